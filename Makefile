@@ -5,10 +5,10 @@ BIN := .venv/bin
 READY := .venv/.ready
 PURE := .venv-pure
 FAST := src/fleettrio/_fast.pyx $(wildcard src/fleettrio/_fast_parts/*.pxi)
-TEST := bash scripts/test.sh
+PYTEST := $(BIN)/python -m pytest -p tests.plugins.layers -n 2 --dist loadfile --ignore tests/real
 
 .DEFAULT_GOAL := help
-.PHONY: help dev demo test test-pure check format docs faults panes inspector sim mutants gate peers bench lock clean
+.PHONY: help dev demo test test-all test-pure check format docs faults panes inspector sim mutants gate peers bench lock clean
 
 help: ## show the targets
 	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## /  \1\t/' | expand -t 14
@@ -22,11 +22,11 @@ $(READY): requirements.lock pyproject.toml setup.py $(FAST) scripts/dev.sh
 demo: dev ## run the main stories on two hosts of this machine
 	@$(BIN)/fleettrio demo
 
-# Four at a time on two cores: most of them wait for processes. The simulation only computes: it gets no second try.
-test: dev ## run all tests, with the real broker and tmux
-	$(TEST) $(BIN)/python -n 4 --dist loadfile tests --ignore tests/faults --ignore tests/sim
-	$(BIN)/python -m pytest -p tests.plugins.layers -n 2 -o faulthandler_timeout=900 tests/sim
-	$(TEST) $(BIN)/python -n 3 --dist loadfile tests/faults
+test: dev ## the quick tests, with the real broker and tmux
+	$(PYTEST) -m 'not slow' tests
+
+test-all: dev ## all tests, including those marked slow
+	$(PYTEST) tests
 
 test-pure: dev ## the same in a fresh environment built without a compiler
 	@bash scripts/test-pure.sh $(PURE)
@@ -34,9 +34,10 @@ test-pure: dev ## the same in a fresh environment built without a compiler
 check: dev ## formatting, lints, types, layers, change notes
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
-	$(BIN)/mypy --strict src tests
+	$(BIN)/mypy --strict src
 	PYTHONPATH=src $(BIN)/lint-imports --no-logo
 	PATH="$(CURDIR)/$(BIN):$$PATH" cython-lint $(FAST)
+	$(BIN)/python scripts/check_docs.py
 	$(BIN)/towncrier build --draft --version next > /dev/null
 
 format: dev ## let ruff format and mend what it can

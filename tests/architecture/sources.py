@@ -35,10 +35,10 @@ def imported(tree: ast.Module) -> Iterator[str]:
 
 
 def called(tree: ast.AST, name: str) -> Iterator[ast.Call]:
-    """Calls of `name(…)` and `anything.name(…)`."""
+    """Calls of `name(…)` and `anything.name(…)`, with or without type arguments."""
     for node in ast.walk(tree):
         if isinstance(node, ast.Call):
-            function = node.func
+            function = node.func.value if isinstance(node.func, ast.Subscript) else node.func
             if (isinstance(function, ast.Attribute) and function.attr == name) or (
                 isinstance(function, ast.Name) and function.id == name
             ):

@@ -13,7 +13,7 @@ from fleettrio.bench.recorded import Recorded, newest, read_csv
 from fleettrio.bench.report import deciding, figure, verdicts
 from fleettrio.bench.results import Row
 
-__all__ = ("PAGE", "RESULTS", "TABLES", "draw", "prose", "recorded", "tables_on_page")
+__all__ = ("PAGE", "RESULTS", "TABLES", "draw", "recorded", "tables_on_page")
 
 ROOT = Path(__file__).parents[2]
 PAGE, RESULTS = ROOT / "docs" / "performance.md", ROOT / "benchmarks" / "results"
@@ -38,11 +38,6 @@ def draw(page: Path = PAGE, folder: Path = RESULTS) -> None:
 
 def tables_on_page() -> dict[str, str]:
     return dict(_MARKED.findall(_text(PAGE)))
-
-
-def prose() -> str:
-    """The page without its tables."""
-    return _MARKED.sub("", _text(PAGE))
 
 
 def _text(page: Path) -> str:

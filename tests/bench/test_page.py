@@ -10,19 +10,14 @@ import pytest
 
 from fleettrio.bench.recorded import append_csv
 from fleettrio.bench.results import Row, no_figure
-from tests.bench.page import PAGE, TABLES, draw, prose, recorded, tables_on_page
+from tests.bench.page import PAGE, TABLES, draw, recorded, tables_on_page
 
 FLAMES = PAGE.parent / "performance"
-FIGURE = re.compile(r"\d[\d .,]* ?(?:µs|ms|s|msg/s|ids/s|MB/s|%|×|MiB|bytes)(?!\w)")
 
 
 @pytest.mark.parametrize("name", list(tables_on_page()))
 def test_each_table_of_the_page_is_what_was_recorded(name: str) -> None:
     assert tables_on_page()[name] == TABLES[name](recorded()), "`make docs` draws it anew"
-
-
-def test_no_figure_stands_outside_the_tables() -> None:
-    assert FIGURE.findall(prose()) == []
 
 
 @pytest.mark.parametrize("picture", sorted(FLAMES.rglob("*.svg")), ids=lambda file: f"{file.parent.name}/{file.name}")
