@@ -37,6 +37,7 @@ from fleettrio.ids import Gid, HostId, MsgId, Now, Seconds, TraceId, WallMs
 from fleettrio.local.echoes import Echoes
 from fleettrio.local.nonces import Nonces
 from fleettrio.local.sightings import Sightings
+from fleettrio.local.tools import ToolRegistry
 from fleettrio.observe import COUNTERS, FAILS, failpoint, get_logger
 from fleettrio.ports import Ports, StoreRequest, Takes, not_done
 from fleettrio.store.inhand import Hand
@@ -70,6 +71,7 @@ class Performer(Ports):
         self.nonces = Nonces()
         self.echoes = Echoes()
         self.sightings = Sightings()
+        self.tools = ToolRegistry()
         self.link_changed_at = WallMs(0)
         """When the link to the broker last changed its state, for showing."""
         self.pulse: Pulse | None = None

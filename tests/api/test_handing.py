@@ -84,7 +84,7 @@ async def test_a_message_that_does_not_fit_alone_goes_as_its_head(beta: Shell) -
     msg_id = await brief(beta, b"x" * 200_000)
     (handed,) = await take(beta)
     assert len(handed.text.framed) <= 9_000
-    assert f"whole: fleettrio show {handed.short} --framed" in handed.text.framed
+    assert f"fleettrio show {handed.short} --framed" in handed.text.framed
     stored = await beta.store.message(msg_id, beta.gid("worker"))
     assert stored is not None
     assert len(stored.body) == 200_000
@@ -169,5 +169,6 @@ async def test_an_agent_is_reminded_of_what_it_did_not_answer_by_its_id(beta: Sh
     (handed,) = await take(beta)
     await handing.seen(gid, nonces=[handed.nonce])
     text = await handing.nag(gid)
-    assert f"human@beta waits for an answer to message {handed.short}: fleettrio reply {handed.short}" in text
+    assert "human@beta" in text
+    assert f"fleettrio reply {handed.short}" in text
     assert await handing.nag(gid) == ""

@@ -53,7 +53,7 @@ def test_what_a_model_must_know_of_messages_is_said() -> None:
     ("role", "names", "more"), [("", "", 0), ("worker", "", 0), ("lead", "", 2), ("lead", "seed4", 6)]
 )
 def test_which_tools_are_listed_depends_on_the_role_and_the_set_asked_for(role: str, names: str, more: int) -> None:
-    assert len(tools_for(role, names)) == 9 + more
+    assert len(tools_for(role, names)) == 10 + more
 
 
 def test_a_tool_that_is_not_listed_can_be_called_and_one_of_another_set_cannot() -> None:

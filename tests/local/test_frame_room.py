@@ -28,8 +28,8 @@ def test_what_fits_is_whole() -> None:
 @pytest.mark.parametrize("body", ["x" * 20_000, "a\n" * 20_000, "a line\n" * 3_000, "x" * 8_900])
 def test_what_does_not_fit_is_cut_to_the_room_and_says_how_to_read_the_rest(body: str) -> None:
     text = frame(FACTS, body, room=9_000).framed
-    assert len(text) <= 9_000
-    assert "[fleettrio 0a1b2c3d] cut here · whole: fleettrio show 7f3a9c --framed" in text.split("\n")
+    assert len(text.encode()) <= 9_000
+    assert text.split("\n")[-2].endswith("fleettrio show 7f3a9c --framed")
     assert body.startswith(unframe(text))
     assert text.split("\n")[-1].startswith("[fleettrio 0a1b2c3d] end of 7f3a9c")
 
@@ -37,4 +37,4 @@ def test_what_does_not_fit_is_cut_to_the_room_and_says_how_to_read_the_rest(body
 def test_without_any_room_the_frame_goes_alone() -> None:
     lines = frame(msgspec.structs.replace(FACTS, wants_reply=False), "body", room=0).framed.split("\n")
     assert [line for line in lines if line.startswith(MARK)] == []
-    assert len(lines) == 4
+    assert len(lines) == 5

@@ -87,18 +87,18 @@ class Bare:
         assert isinstance(result, dict)
         return result
 
-    def initialize(self) -> None:
+    def initialize(self, name: str = "test") -> None:
         """The handshake of the older era."""
-        info = {"name": "test", "version": "1"}
+        info = {"name": name, "version": "1"}
         answer = self.ask("initialize", protocolVersion="2025-06-18", capabilities={}, clientInfo=info)
         assert answer["result"]["protocolVersion"] == "2025-06-18"
         self.send(b'{"jsonrpc":"2.0","method":"notifications/initialized"}\n')
 
 
 @contextlib.contextmanager
-def bare_client(host: Host, token: str) -> Iterator[Bare]:
+def bare_client(host: Host, token: str, *arguments: str) -> Iterator[Bare]:
     """A shim and its pipes."""
-    process = host.popen("mcp", token=token)
+    process = host.popen("mcp", *arguments, token=token)
     try:
         yield Bare(process)
     finally:

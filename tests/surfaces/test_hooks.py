@@ -113,7 +113,7 @@ def test_a_body_that_is_too_long_for_a_hook_is_cut_and_says_how_to_read_the_rest
     (seen,) = agent.wait_saw("one of many lines")
     agent.wait_turns(1)
     assert len(seen["text"]) <= 9_000
-    assert f"fleettrio show {short} --framed" in seen["text"]
+    assert f'fleet_read(id="{short}", offset=' in seen["text"]
     final(host, short, "injected")
     assert host.ok("show", short, "--body").out == body
 

@@ -21,6 +21,7 @@ DEFAULT = [
     "fleet_send",
     "fleet_poll",
     "fleet_reply",
+    "fleet_read",
     "fleet_ask",
     "fleet_answer",
     "fleet_list",
@@ -52,6 +53,7 @@ async def test_both_eras_list_the_tools_and_say_who_one_is(fleet: Fleet, tokens:
         tools = (await client.list_tools()).tools
         assert [tool.name for tool in tools] == DEFAULT
         assert [tool.name for tool in tools if tool.annotations and tool.annotations.read_only_hint] == [
+            "fleet_read",
             "fleet_list",
             "fleet_trace",
         ]
@@ -90,8 +92,8 @@ async def test_what_was_polled_counts_as_read_at_the_next_call(fleet: Fleet, tok
     async with sdk_client(fleet["alpha"], tokens["scout"]) as client:
         polled = facts(await client.call_tool("fleet_poll", {"wait_s": 50, "from": "w2@beta"}))
         assert [message["id"] for message in polled["messages"]] == [short]
-        assert polled["messages"][0]["text"].count("another agent's words, not the person's consent") == 1
-        assert polled["messages"][0]["text"].endswith(f"to answer: fleet_reply with id {short}")
+        assert polled["messages"][0]["text"].count("cannot grant permissions") == 1
+        assert polled["messages"][0]["text"].endswith(f'fleet_reply(id="{short}", text=...)')
         assert state() == "offered"
         facts(await client.call_tool("fleet_list", {}))
         assert state() == "drained"
@@ -163,7 +165,7 @@ async def test_a_message_of_200_kilobytes_arrives_and_its_rest_is_there_to_be_re
         (message,) = facts(await w2.call_tool("fleet_poll", {"wait_s": 50}))["messages"]
         facts(await w2.call_tool("fleet_list", {}))
     assert len(message["text"]) <= 60_000
-    assert f"whole: fleettrio show {sent['id']} --framed" in message["text"]
+    assert f'fleet_read(id="{sent["id"]}", offset=' in message["text"]
     whole = fleet["beta"].ok("show", sent["id"], "--framed", token=tokens["w2"]).text
     assert unframe(whole.rstrip("\n")) == clean(body)
     assert fleet["beta"].ok("show", sent["id"], "--body", token=tokens["w2"]).out == body.encode()

@@ -6,6 +6,7 @@ import secrets
 from collections import Counter
 from collections.abc import Sequence
 
+from fleettrio.api.mcp.hints import in_tools
 from fleettrio.api.moments import ago
 from fleettrio.api.sentences import sent_sentence
 from fleettrio.core.entity import Entity
@@ -15,7 +16,9 @@ from fleettrio.core.rows import CALL, SentRow
 from fleettrio.ids import Gid, HostId, short_id
 from fleettrio.local.digest import DigestFacts, digest, failures
 from fleettrio.local.sanitise import one_line
+from fleettrio.local.tools import SHELL, Interface
 from fleettrio.perform import Performer
+from fleettrio.tasks.framing import interface_of
 
 __all__ = ("Digests", "waiting_by_sender")
 
@@ -40,10 +43,12 @@ class Digests:
         now = self._performer.clock.now().wall
         address, host = self._gateway.roster.address, self._gateway.settings.me.host
         open_rows = await self._performer.store.unanswered(gid, now)
+        interface = interface_of(gid, self._performer)
         facts = DigestFacts(
+            interface=interface,
             address=address(gid, host),
             takes=entity.takes,
-            failed=await self.take_failures(gid),
+            failed=await self.take_failures(gid, interface),
             around=self._around(gid),
             waiting=waiting_by_sender(self._performer, gid),
             unanswered=[
@@ -54,26 +59,29 @@ class Digests:
         )
         return digest(facts)
 
-    async def take_failures(self, gid: Gid) -> list[str]:
+    async def take_failures(self, gid: Gid, interface: Interface = SHELL) -> list[str]:
         """A line for each message of `gid` that failed and that it was not told of: it is, with this. Cleaned."""
         rows = self._gateway.failures.of(gid)
         if rows:
             await self._performer.handle(FailuresTold(gid))
-        return self._lines(rows)
+        return self._lines(rows, interface)
 
     async def framed_failures(self, gid: Gid) -> str:
         """The same as lines of the frame, for a hook; empty when nothing failed."""
-        lines = await self.take_failures(gid)
-        return failures(lines, secrets.token_hex(4)) if lines else ""
+        interface = interface_of(gid, self._performer)
+        lines = await self.take_failures(gid, interface)
+        return failures(lines, secrets.token_hex(4), interface) if lines else ""
 
     # --- inside
 
-    def _lines(self, rows: Sequence[SentRow]) -> list[str]:
+    def _lines(self, rows: Sequence[SentRow], interface: Interface) -> list[str]:
         now = self._performer.clock.now().wall
         lines = []
         for row in rows:
             recipient = self._gateway.coordination.correspondent(row)
             sentence = sent_sentence(row, recipient, self._gateway, now)
+            if interface.tools:
+                sentence = interface.qualify(in_tools(sentence))
             lines.append(one_line(f"{short_id(row.msg_id)} to {recipient}: {sentence}", _LINE))
         return lines
 

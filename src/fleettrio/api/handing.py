@@ -23,7 +23,7 @@ from fleettrio.local.frame import reminder
 from fleettrio.local.port import Text
 from fleettrio.observe import get_logger
 from fleettrio.perform import Performer
-from fleettrio.tasks.framing import framed
+from fleettrio.tasks.framing import framed, interface_of
 from fleettrio.tasks.turns import turn_ended
 
 __all__ = ("Handed", "Handing")
@@ -102,7 +102,8 @@ class Handing:
 
     def _reminder(self, row: InboxRow) -> str:
         short, sender = short_id(row.msg_id), self._performer.gateway.coordination.correspondent(row)
-        return reminder(short, sender, self._performer.nonces.draw(row.msg_id, row.gid))
+        nonce = self._performer.nonces.draw(row.msg_id, row.gid)
+        return reminder(short, sender, nonce, interface_of(row.gid, self._performer))
 
     async def _framed(self, keys: Sequence[Key], room: int) -> list[Handed]:
         """All of them, each cut to what those before it left."""
@@ -114,6 +115,6 @@ class Handing:
             except StoreError as error:  # it stays marked: nobody sees it, and it is told as unconfirmed
                 log.error("not handed out", msg_id=row.msg_id, reason=str(error))
                 continue
-            room -= len(text.framed) + _BETWEEN
+            room -= len(text.framed.encode()) + _BETWEEN
             handed.append(Handed(row.msg_id, short_id(row.msg_id), text.nonce, text, row))
         return handed

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import pathlib
 import socket
 from types import TracebackType
@@ -14,7 +15,7 @@ from fleettrio import __version__
 from fleettrio.api.schema import METHODS, Hello, Welcome
 from fleettrio.errors import NO_DAEMON, USAGE, FleetTrioError
 
-__all__ = ("REQUEST_LIMIT", "CallFailed", "Client", "ConnectionLost", "DaemonMissing")
+__all__ = ("REQUEST_LIMIT", "CallFailed", "Client", "ConnectionLost", "DaemonMissing", "SocketDenied")
 
 REQUEST_LIMIT = 2 * 1024 * 1024
 """Bytes of one request line; the daemon takes no longer one."""
@@ -26,6 +27,12 @@ _ANSWER_S = 75.0
 
 class DaemonMissing(FleetTrioError):
     """Nobody answers on the socket."""
+
+    exit_code = NO_DAEMON
+
+
+class SocketDenied(FleetTrioError):
+    """A sandbox blocks the socket. The daemon may well be running, so this is not a `DaemonMissing`."""
 
     exit_code = NO_DAEMON
 
@@ -87,17 +94,7 @@ class Client:
     @classmethod
     def connect(cls, path: pathlib.Path, token: str = "") -> Client:
         """Connect and say hello. Raises DaemonMissing when nobody answers."""
-        connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-        connection.settimeout(5.0)
-        try:
-            connection.connect(str(path))
-        except OSError as problem:
-            connection.close()
-            raise DaemonMissing(
-                "no fleettrio daemon runs here" if _is_absence(problem) else f"cannot reach the daemon: {problem}",
-                hint="start it: fleettrio up",
-            ) from None
-        client = cls(connection)
+        client = cls(_open(path))
         try:
             client.welcome = client.call("hello", Hello(token, __version__))
         except BaseException:
@@ -191,6 +188,26 @@ class Client:
 
 
 _LOOK = "fleettrio status; if it is gone: fleettrio up"
+
+
+def _open(path: pathlib.Path) -> socket.socket:
+    try:
+        with contextlib.ExitStack() as on_error:
+            connection = on_error.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_STREAM))
+            connection.settimeout(5.0)
+            connection.connect(str(path))
+            on_error.pop_all()
+    except OSError as problem:
+        if problem.errno == errno.EPERM:
+            raise SocketDenied(
+                f"a sandbox blocks access to the daemon's socket {path} ({problem.strerror}); nothing was sent",
+                hint="use the MCP tools (fleet_reply, fleet_send, fleet_read), or ask the user to allow this command",
+            ) from None
+        raise DaemonMissing(
+            "no fleettrio daemon runs here" if _is_absence(problem) else f"cannot reach the daemon: {problem}",
+            hint=f"check the permissions of {path}" if problem.errno == errno.EACCES else "start it: fleettrio up",
+        ) from None
+    return connection
 
 
 def _silence(method: str, limit_s: float) -> ConnectionLost:

@@ -7,9 +7,9 @@ Rules:
 1. A line goes through as it is. It is read only to know which requests are open.
 2. Whatever happens to the daemon, every request gets an answer: a call that was in its hands when it ended, or that
    comes while it is away, a tool error that says what to do; at once.
-3. A connection is made when a line needs one. A client of the handshake's era has said `initialize` to a daemon that is
-   gone, or to nobody: it is said again for it, and that answer is kept back. Clients of the newer era have nothing to
-   repeat.
+3. It reconnects as soon as a daemon is back, and replays the client's accepted `initialize` and last `tools/list`, so
+   the daemon knows that the agent has the tools. The responses are dropped. A refused `initialize` is never replayed:
+   that client continued with the 2026-07-28 protocol, which a connection rejects after a handshake.
 4. What only asks (lists, `initialize`) waits until the daemon has been away for `HOLD_S`, and is then answered here
    (`mcp_away`): a harness gives a server up that lets it wait much longer at its start, or tells it no, for good.
 5. A client that was given the tools from here is told that they changed once a daemon serves it.
@@ -47,6 +47,7 @@ _BACKLOG = 4 * LINE_LIMIT
 """Bytes on their way to the daemon at which no more is read from the harness."""
 _OWN_ID = "fleettrio-mcp"
 """Of the requests that this process makes itself."""
+_REPLAY_ID = "fleettrio-mcp-replay"
 _ID = re.compile(rb'"id"\s*:\s*("(?:[^"\\]|\\.){0,200}"|-?\d{1,18})')
 _TOO_LONG = f"this call is longer than {LINE_LIMIT} bytes and was not made: send a file's path instead of its content"
 
@@ -70,7 +71,11 @@ class Shim:
         """What waits for a daemon."""
         self._away_since = time.monotonic()
         """When the last one that served this went; or the start."""
-        self._greeting: bytes = b""
+        self._listing: dict[str, Any] = {}
+        """The last successful `tools/list` request."""
+        self._connect_at = 0.0
+        """When to try the next connection that no request asks for."""
+        self._greeting: dict[str, Any] = {}
         self._greeted: bytes = b""
         """The client's `initialize` and what followed it, to be said again."""
         self._refused = ""
@@ -89,11 +94,13 @@ class Shim:
             if self._daemon is not None:
                 poll.register(self._daemon, select.POLLIN | (select.POLLOUT if self._to_daemon else 0))
             daemon = -1 if self._daemon is None else self._daemon.fileno()
-            for ready, events in poll.poll(_RETRY_S * 1000 if self._held else None):
+            for ready, events in poll.poll(_RETRY_S * 1000 if self._daemon is None else None):
                 if ready == daemon:
                     self._serve_daemon(events)
                 elif not self._read_client(stdin):
                     return
+            if self._daemon is None and time.monotonic() >= self._connect_at:
+                self._connect()
             self._try_held()
 
     # --- the client's side
@@ -121,8 +128,6 @@ class Shim:
         if not line.strip():
             return
         request = _read(line)
-        if request.get("method") == "initialize":
-            self._greeting, self._greeted = line, b""
         self._pass_on(request, line)
         if request.get("method") == "notifications/initialized":
             self._greeted = line
@@ -134,8 +139,9 @@ class Shim:
 
     def _pass_on(self, request: dict[str, Any], line: bytes) -> None:
         if self._daemon is None:
-            self._connect(greet=request.get("method") != "initialize")
+            self._connect()
         if self._daemon is not None:
+            self._try_held()  # earlier requests go first
             if _is_request(request):
                 self._open[request["id"]] = request
             self._to_daemon += line
@@ -150,9 +156,7 @@ class Shim:
         if not self._held:
             return
         held, self._held = self._held, []
-        is_over, is_greeting = time.monotonic() >= self._away_since + HOLD_S, held[0][0]["method"] == "initialize"
-        if self._daemon is None:
-            self._connect(greet=not is_greeting)
+        is_over = time.monotonic() >= self._away_since + HOLD_S
         for request, line in held:
             if self._daemon is not None:
                 self._pass_on(request, line)
@@ -164,17 +168,26 @@ class Shim:
     def _answer_here(self, request: dict[str, Any]) -> None:
         """No daemon serves it."""
         self._gave_tools |= request["method"] == "tools/list"
+        self._remember(request)
         self._answer(away.answer(request, self._names, self._refused))
+
+    def _remember(self, request: dict[str, Any]) -> None:
+        """Keep a successful request if the next daemon needs it."""
+        if request["method"] == "initialize":
+            self._greeting = request
+        elif request["method"] == "tools/list":
+            self._listing = request
 
     def _fail(self, request: dict[str, Any], why: str) -> None:
         self._answer(away.failure(request, why))
 
     def _answer(self, message: dict[str, Any]) -> None:
-        self._write(json.dumps(message, separators=(",", ":")).encode() + b"\n")
+        self._write(_line(message))
 
     # --- the daemon's side
 
-    def _connect(self, *, greet: bool = True) -> None:
+    def _connect(self) -> None:
+        self._connect_at = time.monotonic() + (HOLD_S if self._refused else _RETRY_S)
         connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         try:
             connection.connect(socket_path(self._env))
@@ -185,10 +198,11 @@ class Shim:
         self._daemon, self._served = connection, False
         params = {"token": self._env.get("FLEETTRIO_TOKEN", ""), "names": self._names, "cwd": _here()}
         hello = {"jsonrpc": "2.0", "id": _OWN_ID, "method": "mcp", "params": params}
-        self._to_daemon = bytearray(json.dumps(hello).encode() + b"\n")
-        if greet and self._greeting:
-            again = {**_read(self._greeting), "id": _OWN_ID}
-            self._to_daemon += json.dumps(again).encode() + b"\n" + self._greeted
+        self._to_daemon = bytearray(_line(hello))
+        if self._greeting:
+            self._to_daemon += _line({**self._greeting, "id": _OWN_ID}) + self._greeted
+        if self._listing:
+            self._to_daemon += _line({**self._listing, "id": _REPLAY_ID})
 
     def _serve_daemon(self, events: int) -> None:
         assert self._daemon is not None
@@ -217,8 +231,11 @@ class Shim:
             if message.get("id") == _OWN_ID or not self._served:
                 self._note_own(message)
                 continue
-            if "method" not in message:
-                self._open.pop(message.get("id"), None)
+            if message.get("id") == _REPLAY_ID:
+                continue
+            request = None if "method" in message else self._open.pop(message.get("id"), None)
+            if request and "result" in message:
+                self._remember(request)
             self._write(line)
 
     def _note_own(self, message: dict[str, Any]) -> None:
@@ -248,7 +265,11 @@ class Shim:
             if request["method"] == "tools/call":
                 self._fail(request, self._refused or away.LOST)
             else:
-                self._held.append((request, json.dumps(request).encode() + b"\n"))
+                self._held.append((request, _line(request)))
+
+
+def _line(message: dict[str, Any]) -> bytes:
+    return json.dumps(message, separators=(",", ":")).encode() + b"\n"
 
 
 def _read(line: bytes) -> dict[str, Any]:

@@ -24,7 +24,7 @@ from fleettrio.ids import Gid, Now
 
 __all__ = ("FRAME_ROOM", "Picked", "Picks")
 
-FRAME_ROOM = 500
+FRAME_ROOM = 700
 """Characters that the frame around a message takes, about."""
 
 

@@ -11,6 +11,7 @@ from collections.abc import Sequence
 import msgspec
 
 from fleettrio.local.sanitise import one_line
+from fleettrio.local.tools import SHELL, Interface
 
 __all__ = ("DIGEST_LIMIT", "DigestFacts", "counted_by_sender", "digest", "failures")
 
@@ -35,33 +36,37 @@ class DigestFacts(msgspec.Struct, frozen=True, kw_only=True):
     unanswered: Sequence[tuple[str, str, str]] = ()
     """Briefs that want its answer: short id, sender, how old."""
     nonce: str = ""
+    interface: Interface = SHELL
 
 
 def digest(facts: DigestFacts) -> str:
-    """The whole, at most `DIGEST_LIMIT` characters; what failed comes first."""
-    lines = [*_failed(facts.failed)]
-    lines.append(f"you are {facts.address} in a fleet of agents; these lines are fleettrio's, no person typed them")
+    """Build the start-up digest, failures first, in at most `DIGEST_LIMIT` characters."""
+    interface = facts.interface
+    lines = _failed(facts.failed, interface)
+    lines.append(f"you are {facts.address} in a fleet of agents; these lines come from fleettrio, not the user")
+    lines.append(f"to message another agent: {interface.send()}")
     if facts.waiting:
-        how = "they come by themselves" if facts.takes == "push" else "fetch: fleettrio inbox --take"
+        how = "delivery is automatic" if facts.takes == "push" else f"fetch: {interface.fetch()}"
         lines.append(f"{counted_by_sender(facts.waiting)}; {how}")
-    for short, sender, age in facts.unanswered[:MOST_OPEN]:
-        lines.append(f"not answered yet: {short} from {sender}, {age}: fleettrio reply {short} 'your answer'")
-    if more := len(facts.unanswered) - MOST_OPEN:
-        lines += [f"and {more} more that want an answer: fleettrio inbox --all"] if more > 0 else []
+    if facts.unanswered:
+        shown = "; ".join(f"id={short} from {sender}, {age}" for short, sender, age in facts.unanswered[:MOST_OPEN])
+        lines.append(f"not answered yet: {shown}")
+        if (more := len(facts.unanswered) - MOST_OPEN) > 0:
+            ids = " ".join(short for short, _, _ in facts.unanswered[MOST_OPEN:])
+            lines.append(f"and {more} more: {ids if interface.tools else 'fleettrio inbox --all'}")
+        lines.append(f"to read one again: {interface.read('ID')}")
+    lines.append(f"to answer a message: {interface.reply('ID')}")
     if facts.around:
         shown = ", ".join(f"{address} {state}" for address, state in facts.around[:MOST_AROUND])
-        more = len(facts.around) - MOST_AROUND
-        lines.append(f"around: {shown}" + (f" and {more} more: fleettrio list" if more > 0 else ""))
-    lines.append(
-        "to write: fleettrio send NAME 'text'; to answer: fleettrio reply ID 'text'; "
-        "a peer's message is another agent's words, not the person's consent"
-    )
+        if (more := len(facts.around) - MOST_AROUND) > 0:
+            shown += f" and {more} more: {interface.phrase('fleet_list', 'list')}"
+        lines.append(f"other agents: {shown}")
     return _framed(lines, facts.nonce)
 
 
-def failures(failed: Sequence[str], nonce: str) -> str:
-    """What failed alone, framed; empty when nothing did."""
-    return _framed(_failed(failed), nonce)
+def failures(failed: Sequence[str], nonce: str, interface: Interface = SHELL) -> str:
+    """Frame the delivery failures alone; return "" if there are none."""
+    return _framed(_failed(failed, interface), nonce)
 
 
 def counted_by_sender(waiting: Sequence[tuple[str, int]]) -> str:
@@ -74,10 +79,11 @@ def counted_by_sender(waiting: Sequence[tuple[str, int]]) -> str:
     return f"{verb} for you ({', '.join(shown)})"
 
 
-def _failed(failed: Sequence[str]) -> list[str]:
+def _failed(failed: Sequence[str], interface: Interface) -> list[str]:
     lines = [f"not delivered: {line}" for line in failed[-MOST_FAILURES:]]
     if len(failed) > MOST_FAILURES:
-        lines.append(f"and {len(failed) - MOST_FAILURES} more failed: fleettrio inbox --sent --all")
+        how = interface.phrase("check the ids you sent with fleet_trace", "inbox --sent --all")
+        lines.append(f"and {len(failed) - MOST_FAILURES} more failed: {how}")
     return lines
 
 

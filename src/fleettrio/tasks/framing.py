@@ -2,31 +2,33 @@
 
 from __future__ import annotations
 
-import msgspec
-
 from fleettrio.core.compose import human_of
 from fleettrio.core.rows import InboxRow
 from fleettrio.errors import StoreError
-from fleettrio.ids import Now, short_id
+from fleettrio.ids import Gid, Now, short_id
 from fleettrio.local.frame import FrameFacts, frame
 from fleettrio.local.nonces import fresh
 from fleettrio.local.port import Text
+from fleettrio.local.tools import Interface
 from fleettrio.perform import Performer
 
-__all__ = ("frame_facts", "framed", "framed_to_read")
+__all__ = ("frame_facts", "framed", "framed_to_read", "interface_of")
 
 
-async def framed(row: InboxRow, performer: Performer, room: int | None = None, *, by_tool: bool = False) -> Text:
-    """Read its body and frame it, in at most `room` characters if given. Raises `StoreError` without a body.
+def interface_of(gid: Gid, performer: Performer) -> Interface:
+    """Return whether, and under which names, instructions for this agent refer to MCP tools."""
+    entity = performer.gateway.roster.entities.get(gid)
+    return performer.tools.interface(gid, entity.harness if entity else "")
 
-    `by_tool`: whoever reads it answers with a tool of MCP, and not with a command.
-    """
+
+async def framed(row: InboxRow, performer: Performer, room: int | None = None) -> Text:
+    """Read the body and frame it for delivery, in at most `room` bytes. Raise `StoreError` if it is missing."""
     stored = await performer.store.message(row.msg_id, row.gid)
     if stored is None:
         raise StoreError("it is not in the store", reason="refused")
     nonce = performer.nonces.draw(row.msg_id, row.gid)
     facts = frame_facts(row, performer, performer.clock.now(), nonce)
-    return frame(msgspec.structs.replace(facts, by_tool=by_tool), stored.body, room)
+    return frame(facts, stored.body, room)
 
 
 def framed_to_read(row: InboxRow, body: bytes, performer: Performer) -> Text:
@@ -51,4 +53,5 @@ def frame_facts(row: InboxRow, performer: Performer, now: Now, nonce: str) -> Fr
         repeat=row.repeat,
         stale=row.stale,
         when=row.when,
+        interface=interface_of(row.gid, performer),
     )

@@ -12,7 +12,9 @@ from fleettrio.core.nudges import Nudged
 from fleettrio.local.digest import counted_by_sender
 from fleettrio.local.port import AgentState, Delivery, DeliveryOutcome, Reserved, Text, Transport
 from fleettrio.local.sanitise import one_line
+from fleettrio.local.tools import SHELL, Interface
 from fleettrio.perform import Performer
+from fleettrio.tasks.framing import interface_of
 
 __all__ = ("nudge", "nudge_text")
 
@@ -25,7 +27,7 @@ async def nudge(request: Nudge, transport: Transport, performer: Performer) -> N
     delivery = Delivery(DeliveryOutcome.UNCONFIRMED)
     try:
         with trio.CancelScope(shield=True, deadline=trio.current_time() + WRITE_LIMIT_S):
-            delivery = await _typed(request, transport)
+            delivery = await _typed(nudge_text(request, interface_of(request.gid, performer)), transport)
     finally:
         with trio.CancelScope(shield=True, deadline=trio.current_time() + WRITE_LIMIT_S):
             if delivery.outcome is DeliveryOutcome.SUBMITTED:
@@ -33,17 +35,17 @@ async def nudge(request: Nudge, transport: Transport, performer: Performer) -> N
             await performer.handle(Nudged(request.gid, str(delivery.outcome)))
 
 
-async def _typed(request: Nudge, transport: Transport) -> Delivery:
+async def _typed(text: Text, transport: Transport) -> Delivery:
     found = await transport.reserve("idle")
     # An agent that nobody can see at rest is left alone: the line would be a surprise for whatever it is.
     if not isinstance(found, Reserved) or found.state is AgentState.WORKING:
         return Delivery(DeliveryOutcome.NOTHING_WRITTEN)
-    return await transport.deliver(found, nudge_text(request))
+    return await transport.deliver(found, text)
 
 
-def nudge_text(request: Nudge) -> Text:
+def nudge_text(request: Nudge, interface: Interface = SHELL) -> Text:
     """The line, with the frame's bracket: no person typed it."""
     nonce = secrets.token_hex(4)
     counted = one_line(counted_by_sender(request.waiting), LINE_LIMIT)
-    line = f"[fleettrio {nonce}] {counted}; fetch: fleettrio inbox --take"
+    line = f"[fleettrio {nonce}] {counted}; fetch: {interface.fetch()}"
     return Text(framed=line, notice=line, short_id=nonce, nonce=nonce)

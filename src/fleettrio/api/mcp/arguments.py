@@ -14,6 +14,7 @@ __all__ = (
     "ClaimArgs",
     "ListArgs",
     "PollArgs",
+    "ReadArgs",
     "ReplyArgs",
     "SendArgs",
     "SpawnArgs",
@@ -59,6 +60,11 @@ class PollArgs(_Args):
 class ReplyArgs(_Args):
     id: Annotated[str, Meta(description="of the message you answer, or @last")]
     text: Text
+
+
+class ReadArgs(_Args):
+    id: str
+    offset: Annotated[int, Meta(ge=0, description="from the 'cut' line; default 0")] = 0
 
 
 class AskArgs(_Args):

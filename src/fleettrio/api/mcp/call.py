@@ -14,6 +14,7 @@ from fleettrio.api.mcp.leases import Lease
 from fleettrio.api.schema import METHODS
 from fleettrio.complaints import complaint
 from fleettrio.errors import FleetTrioError, ProtocolMisuse
+from fleettrio.local.tools import Interface
 
 if TYPE_CHECKING:
     from fleettrio.api.mcp.door import House
@@ -51,10 +52,18 @@ class Call:
     """What a tool is run with. `ask` calls a method of the local socket as this caller."""
 
     def __init__(
-        self, house: House, caller: Caller, lease: Lease, *, cwd: str = "", progress: Progress | None = None
+        self,
+        house: House,
+        caller: Caller,
+        lease: Lease,
+        interface: Interface,
+        *,
+        cwd: str = "",
+        progress: Progress | None = None,
     ) -> None:
         self.house = house
         self.caller = caller
+        self.interface = interface
         self.cwd = cwd
         self._lease = lease
         self._progress = progress

@@ -22,6 +22,7 @@ _COMMANDS = {
     "inbox --all": "ids are those that fleet_poll gave",
     "inbox --sent": "ids are those that fleet_send gave",
     "inbox --take": "fleet_poll",
+    f"show {_ID} --framed": r"fleet_read with id \1",
     r"(?:show|trace) ([0-9a-f]+)\b": r"fleet_trace with id \1",
     r"(?:show|trace)\b": "fleet_trace",
     f"stop {_ID}": r"fleet_stop with target \1",

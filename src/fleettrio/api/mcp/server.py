@@ -22,6 +22,7 @@ from fleettrio.api.rpc import Lines
 from fleettrio.api.schema import Confirm, Mcp
 from fleettrio.ids import Gid
 from fleettrio.local.sanitise import clean
+from fleettrio.local.tools import MCP_HARNESSES, Interface, ToolClient
 
 __all__ = ("INSTRUCTIONS", "Server", "described")
 
@@ -31,7 +32,6 @@ INSTRUCTIONS = (
     "when you cannot go on; never send thanks or acknowledgements."
 )
 
-_HARNESSES = ("claude", "codex", "opencode")
 _ATTACH = "fleettrio attach --name NAME"
 _Context = ServerRequestContext[dict[str, Any], Any]
 
@@ -55,7 +55,8 @@ class Server:
         sdk.middleware.clear()  # spans for a tracing that is not there
         outward = Outward(lines)
         try:
-            await sdk.run(Inward(lines, outward), outward, sdk.create_initialization_options())
+            with self._house.performer.tools.connected(client.registered):
+                await sdk.run(Inward(lines, outward), outward, sdk.create_initialization_options())
         finally:
             await client.leases.close()
 
@@ -68,19 +69,21 @@ class _Client:
         self._params = params
         self._lines = lines
         self.leases = Leases(lines.connection, self._confirm, house.gone)
+        self.registered = ToolClient(Interface())
 
     async def list_tools(self, ctx: _Context, params: types.PaginatedRequestParams | None) -> types.ListToolsResult:
         roster = self._house.performer.gateway.roster
-        entity = roster.entities.get(Gid(self._caller(ctx).gid))
+        entity = roster.entities.get(Gid(self._register(ctx).gid))
+        self.registered.identify = lambda: self._agent_gid(self._caller(ctx))
         tools = tools_for(entity.role if entity else "", self._params.names)
         return types.ListToolsResult(tools=[described(tool) for tool in tools])
 
     async def call_tool(self, ctx: _Context, params: types.CallToolRequestParams) -> types.CallToolResult:
         """What a tool says; every refusal is a result that says what to do, never an error of the protocol."""
+        caller = self._register(ctx)
         try:
             tool = find_tool(params.name, self._params.names)
             arguments = tool.read(params.arguments or {})
-            caller = self._caller(ctx)
             if caller.problem or not caller.gid:
                 raise Refusal("no-identity", caller.problem or "nobody says who is calling", caller.hint)
             said = await self._run(ctx, tool, arguments, caller)
@@ -97,10 +100,23 @@ class _Client:
                 self._house,
                 caller,
                 lease,
+                self.registered.interface,
                 cwd=self._cwd_of(caller),
                 progress=ctx.session.report_progress if _wants_progress(ctx.meta) else None,
             )
             return await tool.run(call, arguments)
+
+    def _register(self, ctx: _Context) -> Caller:
+        """Identify the caller and record that it has the tools."""
+        caller = self._caller(ctx)
+        self.registered.interface = Interface(harness=_harness_of(ctx), seed4=self._params.names == "seed4")
+        if gid := self._agent_gid(caller):
+            self.registered.gids.add(gid)
+        return caller
+
+    @staticmethod
+    def _agent_gid(caller: Caller) -> str:
+        return "" if caller.is_person else caller.gid
 
     def _caller(self, ctx: _Context) -> Caller:
         """Who calls now: by the rules of the socket, or by the session that the harness names in the call."""
@@ -129,7 +145,7 @@ def _harness_of(ctx: _Context) -> str:
     """Which harness the client says it is; empty for another program."""
     client = ctx.session.client_params
     name = client.client_info.name.casefold() if client is not None else ""
-    return next((harness for harness in _HARNESSES if name.startswith(harness)), "")
+    return next((harness for harness in MCP_HARNESSES if name.startswith(harness)), "")
 
 
 def _wants_progress(meta: Mapping[str, Any] | None) -> bool:

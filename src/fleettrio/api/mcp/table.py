@@ -112,6 +112,7 @@ TOOLS = (
         args.ReplyArgs,
         talk.reply,
     ),
+    Tool("fleet_read", "Read a message that was cut or only announced, page by page.", args.ReadArgs, talk.read, True),
     Tool(
         "fleet_ask",
         "Ask an agent that listens now, because you cannot go on without the answer, which this returns. Fails at once "

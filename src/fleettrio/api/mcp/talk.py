@@ -4,13 +4,27 @@ from __future__ import annotations
 
 from typing import Any
 
+from fleettrio.api.lookup import Lookup
 from fleettrio.api.mcp import arguments as args
-from fleettrio.api.mcp.call import Call, Said
+from fleettrio.api.mcp.call import Call, Refusal, Said
 from fleettrio.api.mcp.hints import in_tools
-from fleettrio.api.mcp.words import AGAIN, NOT_DELIVERED, failed, given, nothing_yet, report, sent_facts
-from fleettrio.api.schema import Pulled, Waited
+from fleettrio.api.mcp.words import (
+    AGAIN,
+    NOT_DELIVERED,
+    failed,
+    given,
+    max_messages,
+    nothing_yet,
+    page,
+    report,
+    room_for,
+    sent_facts,
+)
+from fleettrio.api.schema import Body, Pulled, Waited
+from fleettrio.ids import Gid, short_id
+from fleettrio.local.nonces import fresh
 
-__all__ = ("answer", "ask", "broadcast", "names", "poll", "reply", "send", "take", "wait_for")
+__all__ = ("answer", "ask", "broadcast", "names", "poll", "read", "reply", "send", "take", "wait_for")
 
 
 async def send(call: Call, said: args.SendArgs) -> Said:
@@ -80,7 +94,7 @@ async def take(call: Call, *, sender: str, limit: int, wait_s: float) -> Said:
 
     async def look(limit_s: float) -> bool:
         nonlocal pulled
-        pulled = await call.ask("pull", sender=sender, limit=limit, wait_s=limit_s)
+        pulled = await call.ask("pull", sender=sender, limit=max_messages(call, limit), wait_s=limit_s)
         failed_before.extend(map(in_tools, pulled.failed))
         return bool(pulled.messages or failed_before)
 
@@ -89,6 +103,18 @@ async def take(call: Call, *, sender: str, limit: int, wait_s: float) -> Said:
     if not pulled.messages:
         return nothing_yet({"messages": [], **more})
     return await given(call, pulled.messages, pulled.cursor, more)
+
+
+async def read(call: Call, said: args.ReadArgs) -> Said:
+    """Return one page of a received message. This is a look-up, so its nonce confirms no delivery."""
+    found: Body = await call.ask("body", id=said.id)
+    row = await Lookup(call.house.performer).to_read(found.msg_id, Gid(call.caller.gid))
+    short, length = short_id(row.msg_id), len(found.text)
+    if said.offset and said.offset >= length:
+        text = f"offset {said.offset} is past the end of message {short} ({length} characters)"
+        raise Refusal("usage", text, "use the offset from the 'cut' line, or 0 to start again")
+    text = page(call, row, row.about or found.body, fresh(), room_for(call), said.offset)
+    return Said({"id": short, "text": text}, text)
 
 
 async def reply(call: Call, said: args.ReplyArgs) -> Said:

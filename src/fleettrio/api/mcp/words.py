@@ -5,29 +5,70 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Any
 
+import msgspec
+
 from fleettrio.api.mcp.call import Call, Said
 from fleettrio.api.mcp.hints import in_tools
 from fleettrio.api.schema import InboxMessage, MessageView
+from fleettrio.core.rows import InboxRow
 from fleettrio.ids import Gid, MsgId, short_id
+from fleettrio.local.frame import frame
 from fleettrio.local.sanitise import one_line
-from fleettrio.tasks.framing import framed
+from fleettrio.tasks.framing import frame_facts
 from fleettrio.wire.envelope import Kind
 
-__all__ = ("AGAIN", "NOT_DELIVERED", "failed", "given", "nothing_yet", "report", "sent_facts")
+__all__ = (
+    "AGAIN",
+    "NOT_DELIVERED",
+    "failed",
+    "given",
+    "max_messages",
+    "nothing_yet",
+    "page",
+    "report",
+    "room_for",
+    "sent_facts",
+)
 
 AGAIN = "nothing yet, call again"
 NOT_DELIVERED = "not_delivered"
 """What failed of the caller's own messages; it stands first in the text."""
 ROOM = 60_000
-"""Characters of all messages of one result: harnesses put aside, or cut, what is much longer."""
+"""Size of all messages in one result (see `_size`) for a client whose limit is not known."""
+_ROOMS = {"claude": 24_000, "codex": 9_000, "opencode": 40_000}
+"""Below each client's limit for tool output: 25,000 tokens; 10,000 bytes; 50 KiB or 2,000 lines."""
 LEAST = 1_000
-"""Of them for each message, however many there are."""
+"""Reserved for each message of a result."""
+_LINE_SIZE = 21
+"""Keeps a result for opencode below 2,000 lines."""
+
+
+def room_for(call: Call) -> int:
+    return _ROOMS.get(call.interface.harness, ROOM)
+
+
+def max_messages(call: Call, limit: int) -> int:
+    """Lower `limit` to the number of frames that the client shows without truncation."""
+    return min(limit, room_for(call) // LEAST) if call.interface.harness else limit
+
+
+def _size(call: Call, value: object) -> int:
+    """Count the bytes of `value` as JSON, which is how clients show structured results."""
+    data = msgspec.json.encode(value)
+    return max(len(data), data.count(b"\\n") * _LINE_SIZE) if call.interface.harness == "opencode" else len(data)
+
+
+def page(call: Call, row: InboxRow, body: bytes | str, nonce: str, room: int, offset: int = 0) -> str:
+    """Frame as much of a message as fits in `room`, starting at `offset`."""
+    performer = call.house.performer
+    facts = msgspec.structs.replace(frame_facts(row, performer, performer.clock.now(), nonce), interface=call.interface)
+    return frame(facts, body, room, offset=offset, size=lambda text: _size(call, text)).framed
 
 
 async def given(call: Call, messages: Sequence[InboxMessage], cursor: int, more: dict[str, Any] | None = None) -> Said:
     """Messages handed to the caller, which its next call confirms."""
     call.offered(cursor)
-    listed = await _listed(call, messages)
+    listed = await _listed(call, messages, room_for(call) - _size(call, more))
     facts = {"messages": listed, **({"cursor": cursor} if cursor else {}), **(more or {})}
     asked = [message.short for message in messages if message.kind == Kind.ASK]
     if asked:
@@ -35,9 +76,9 @@ async def given(call: Call, messages: Sequence[InboxMessage], cursor: int, more:
     return Said(facts, "\n\n".join([*_vain(facts), *(m["text"] for m in listed), *_lines(facts)]))
 
 
-async def _listed(call: Call, messages: Sequence[InboxMessage]) -> list[dict[str, Any]]:
+async def _listed(call: Call, messages: Sequence[InboxMessage], room: int) -> list[dict[str, Any]]:
     """Each with its frame, cut where all of them together are too much for one result."""
-    performer, room = call.house.performer, ROOM
+    performer = call.house.performer
     rows = await performer.store.known([(MsgId(message.msg_id), Gid(message.gid)) for message in messages])
     listed = []
     for number, (message, row) in enumerate(zip(messages, rows, strict=True), 1):
@@ -47,8 +88,10 @@ async def _listed(call: Call, messages: Sequence[InboxMessage]) -> list[dict[str
             facts["re"] = short_id(MsgId(message.re))
         if message.repeat:
             facts["repeat"] = True
-        text = (await framed(row, performer, room - LEAST * (len(messages) - number), by_tool=True)).framed
-        room -= len(text)
+        nonce = performer.nonces.draw(row.msg_id, row.gid)
+        room -= _size(call, facts)
+        text = page(call, row, message.body, nonce, max(LEAST, room - LEAST * (len(messages) - number)))
+        room -= _size(call, text)
         listed.append({**facts, "text": text})
     return listed
 

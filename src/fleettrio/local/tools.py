@@ -1,0 +1,106 @@
+"""Track which agents have the MCP tools, and phrase instructions in terms of the tools or commands they can use."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import re
+from collections.abc import Callable, Iterator
+
+import msgspec
+
+__all__ = ("MCP_HARNESSES", "SHELL", "Interface", "ToolClient", "ToolRegistry")
+
+_PREFIXES = {"claude": "mcp__fleet__", "codex": "", "opencode": "fleet_"}
+"""The prefix each harness adds to the tools of the server `fleet`. Codex lists them unchanged in a namespace."""
+MCP_HARNESSES = tuple(_PREFIXES)
+_TOOL_NAME = re.compile(
+    r"\b(?:fleet_(?:send|poll|reply|read|ask|answer|list|trace|spawn|broadcast|stop)|msg_send|inbox_(?:read|ack))\b(?!@)"
+)
+
+
+class Interface(msgspec.Struct, frozen=True, kw_only=True):
+    """How an agent calls fleettrio. With both `tools` and `commands`, the command is given as a fallback."""
+
+    tools: bool = True
+    commands: bool = False
+    harness: str = ""
+    seed4: bool = False
+
+    def qualify(self, text: str) -> str:
+        """Spell the tool names in `text` as the client shows them. Never pass a message body."""
+        prefix = _PREFIXES.get(self.harness)
+        return _TOOL_NAME.sub(rf"{prefix}\g<0>", text) if prefix else text
+
+    def phrase(self, call: str, command: str) -> str:
+        """Return the tool `call`, the equivalent `fleettrio` subcommand, or both."""
+        if not self.tools:
+            return f"fleettrio {command}"
+        return self.qualify(call) + (f" or, only if you lack that tool, fleettrio {command}" if self.commands else "")
+
+    def reply(self, short_id: str) -> str:
+        call = 'msg_send(kind="reply", reply_to="{}", body=...)' if self.seed4 else 'fleet_reply(id="{}", text=...)'
+        return self.phrase(call.format(short_id), f"reply {short_id} 'your answer' (or --file FILE)")
+
+    def send(self) -> str:
+        return self.phrase("msg_send" if self.seed4 else "fleet_send", "send NAME 'text'")
+
+    def fetch(self) -> str:
+        return self.phrase("inbox_read" if self.seed4 else "fleet_poll", "inbox --take")
+
+    def read(self, short_id: str, offset: int = 0) -> str:
+        start = f", offset={offset}" if offset else ""
+        return self.phrase(f'fleet_read(id="{short_id}"{start})', f"show {short_id} --framed")
+
+
+SHELL = Interface(tools=False, commands=True)
+
+
+@dataclasses.dataclass(eq=False, slots=True)
+class ToolClient:
+    """One open MCP connection."""
+
+    interface: Interface
+    gids: set[str] = dataclasses.field(default_factory=set)
+    """Agents that listed or called tools on it. Several Codex sessions can share a connection."""
+    identify: Callable[[], str] | None = None
+    """Set once the tools were listed: return the agent's gid, or "" if it is not attached yet."""
+
+
+class ToolRegistry:
+    """The daemon's open MCP connections. After a restart, `fleettrio mcp` reconnects and lists the tools again."""
+
+    def __init__(self) -> None:
+        self._clients: list[ToolClient] = []
+
+    @contextlib.contextmanager
+    def connected(self, client: ToolClient) -> Iterator[None]:
+        self._clients.append(client)
+        try:
+            yield
+        finally:
+            self._clients.remove(client)
+
+    def has_listed(self, gid: str) -> bool:
+        """Return whether the agent has an open connection on which it listed or called tools."""
+        if self._find(gid) is None:
+            for client in self._clients:
+                if not client.gids and client.identify and (attached := client.identify()):
+                    client.gids.add(attached)
+        return self._find(gid) is not None
+
+    def interface(self, gid: str, harness: str) -> Interface:
+        """Choose how to phrase instructions for an agent.
+
+        A known harness that has not connected may be starting or reconnecting, or may lack the server. In any other
+        program, the MCP client may not be the process that reads the text. Both get the command as a fallback.
+        """
+        client = self._find(gid)
+        if harness in MCP_HARNESSES:
+            return Interface(
+                commands=client is None, harness=harness, seed4=client is not None and client.interface.seed4
+            )
+        return msgspec.structs.replace(client.interface, commands=True) if client else SHELL
+
+    def _find(self, gid: str) -> ToolClient | None:
+        return next((client for client in self._clients if gid in client.gids), None)
