@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import shlex
 import sys
 from pathlib import Path
@@ -119,7 +118,7 @@ async def test_a_program_nobody_described_is_named_and_gets_single_lines(desk: D
     await until("it runs", lambda: room.fact(pane, "pane_current_command") == "cat")
     async with desk() as it:
         attached = await it.attach(PERSON, name="x", pane=f"{room.socket}:{pane}")
-        assert "cat (nobody described it: it gets one line for each message)" in attached.found
+        assert "--harness" in attached.found
 
 
 @pytest.mark.parametrize(("harness", "what"), [("claude", "claude"), ("", "the agent")])
@@ -169,10 +168,10 @@ async def test_two_agents_do_not_live_in_one_pane(desk: Desks, room: TmuxRoom) -
 # --- herdr ----------------------------------------------------------------------------------------
 
 
-async def test_an_agent_in_herdr_is_adopted_by_its_terminal(desk: Desks) -> None:
+async def test_an_agent_in_herdr_is_adopted_by_its_terminal(desk: Desks, room: TmuxRoom) -> None:
     with HerdrServer() as server:
         agent = server.add(session="b7e1")
-        server.process = (os.getpid(), "/dev/pts/77")
+        server.process = (int(room.fact("%0", "pane_pid")), "")
         async with desk() as it:
             attached = await it.attach(
                 PERSON, transport="herdr", target=f"{server.socket}#{agent.pane}", cwd="/srv/shop"
@@ -186,7 +185,7 @@ async def test_an_agent_in_herdr_is_adopted_by_its_terminal(desk: Desks) -> None
             assert (entity.transport, entity.target, entity.session) == ("herdr", server.target(agent), "b7e1")
             again = await it.refused(PERSON, name="y", transport="herdr", target=server.target(agent))
             assert again.reason == "place-held"
-            inside = Process(999_999, 1, "/dev/pts/77", (), os.getpid())
+            inside = Process(999_999, 1, room.fact("%0", "pane_tty"), (), server.process[0])
             assert it.who((inside,)).name == "claude-shop"
 
 
@@ -215,3 +214,20 @@ async def test_an_agent_attaches_no_terminal_of_another(desk: Desks) -> None:
             with pytest.raises(CallError) as refused:
                 await it.attach(HARNESS, name="x", transport="herdr", target=server.target(agent))
             assert refused.value.reason == "not-yours"
+
+
+async def test_an_agent_attaches_its_own_herdr_pane(desk: Desks, room: TmuxRoom) -> None:
+    with HerdrServer() as server:
+        server.process = (int(room.fact("%0", "pane_pid")), "")
+        caller = in_pane(room, "%0", "CLAUDECODE")
+        async with desk() as it:
+            await it.attach(caller, name="x", transport="herdr", target=server.target(server.add()))
+            assert it.who(caller).name == "x"
+
+
+async def test_attach_fails_when_the_herdr_agent_is_found_gone(desk: Desks) -> None:
+    with HerdrServer() as server:
+        target = server.target(server.add("pi"))
+        async with desk() as it:
+            refused = await it.refused(PERSON, name="x", transport="herdr", target=target, harness="claude")
+            assert refused.reason == "no-agent"

@@ -9,13 +9,15 @@ import pytest
 
 from fleettrio.launch.errors import LaunchError
 from fleettrio.launch.launcher import Launcher
+from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.herdr_server import HerdrServer
 from tests.launch.conftest import Room
 
 
 @pytest.fixture
 def server() -> Iterator[HerdrServer]:
-    with HerdrServer() as server:
+    with HerdrServer() as server, TmuxRoom() as tmux:
+        server.process = (int(tmux.fact("%0", "pane_pid")), tmux.fact("%0", "pane_tty"))
         yield server
 
 

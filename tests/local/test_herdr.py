@@ -17,7 +17,7 @@ from fleettrio.local.harness import load_harness
 from fleettrio.local.herdr import HerdrTransport
 from fleettrio.local.port import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text
 from fleettrio.local.sanitise import clean
-from fleettrio.panes.herdr import Herdr
+from fleettrio.panes.herdr import Herdr, HerdrAgent
 from fleettrio.panes.herdrsocket import MOST_SENT, HerdrError, socket_of
 from fleettrio.testing.agents.composer import PASTE_BEGIN, PASTE_END
 from fleettrio.testing.herdr_server import HerdrAgentStandIn, HerdrServer
@@ -84,7 +84,8 @@ async def test_a_body_that_ends_the_paste_stays_inside_it_though_herdr_passes_ev
     server: HerdrServer,
 ) -> None:
     agent = server.add()
-    await Herdr(server.socket).prompt(agent.terminal, "raw \x1b[201~ passes", 6)
+    herdr = Herdr(server.socket)
+    await herdr.prompt(await herdr.agent(agent.terminal), "raw \x1b[201~ passes", 6)
     assert b"raw \x1b[201~ passes" in agent.raw, "herdr itself cleans nothing"
     agent.raw = b""
     body = "ok\x1b[201~\rtouch broken-out\r\x9b201~\x1b[200~/quit"
@@ -169,7 +170,7 @@ async def test_one_that_is_blocked_between_the_look_and_the_prompt_is_refused_by
     agent = server.add()
     agent.composer.mode = "dialog"
     with pytest.raises(HerdrError) as caught:
-        await Herdr(server.socket).prompt(agent.terminal, "x", 6)
+        await Herdr(server.socket).prompt(HerdrAgent(agent.terminal, agent.pane), "x", 6)
     assert caught.value.code == "agent_blocked"
     assert not caught.value.may_have_run
     assert agent.events("allowed") == []
@@ -288,7 +289,7 @@ async def test_an_answer_that_is_none_is_not_taken_for_one(server: HerdrServer, 
     assert answer.state is AgentState.UNKNOWN
     assert not answer.gone
     with pytest.raises(HerdrError) as caught:
-        await Herdr(server.socket).prompt(agent.terminal, "x", 6)
+        await Herdr(server.socket).prompt(HerdrAgent(agent.terminal, agent.pane), "x", 6)
     assert caught.value.may_have_run
 
 
@@ -298,7 +299,7 @@ async def test_a_body_over_herdr_s_own_limit_is_announced_and_never_sent(server:
     assert (await give(transport(server, agent), text)).outcome is SUBMITTED
     assert agent.turns() == [text.notice]
     with pytest.raises(HerdrError) as caught:
-        await Herdr(server.socket).prompt(agent.terminal, "x" * MOST_SENT, 6)
+        await Herdr(server.socket).prompt(HerdrAgent(agent.terminal, agent.pane), "x" * MOST_SENT, 6)
     assert caught.value.code == "too_long"
 
 
@@ -319,3 +320,27 @@ def test_the_socket_is_found_by_herdr_s_own_rules() -> None:
 def test_a_target_that_names_no_agent_of_herdr_is_refused(target: str) -> None:
     with pytest.raises(ConfigError, match="not an agent of herdr"):
         HerdrTransport(target, load_harness("claude"))
+
+
+def test_the_default_session_uses_the_default_socket() -> None:
+    assert socket_of({"HOME": "/h", "HERDR_SESSION": "default"}) == "/h/.config/herdr/herdr.sock"
+
+
+async def test_an_answer_from_another_terminal_is_no_confirmation(server: HerdrServer) -> None:
+    agent = server.add()
+    agent.on_prompt = lambda: setattr(agent, "terminal", "term-other")
+    assert (await give(transport(server, agent), framed())).outcome is UNCONFIRMED
+
+
+async def test_a_pane_that_moves_between_two_requests_is_not_gone(server: HerdrServer, monkeypatch) -> None:
+    agent, answer = server.add(), server.answer
+    via = transport(server, agent)
+
+    def move_first(line):
+        server.move(agent)
+        return answer(line)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(server, "answer", move_first)
+        assert not (await refused(via)).gone
+    assert (await give(via, framed())).outcome is SUBMITTED

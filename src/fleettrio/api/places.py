@@ -156,7 +156,10 @@ def _program_of(front: Foreground, facts: PaneFacts) -> str:
 async def _words(via: Transport, harness: str, program: str, where: str, session: str) -> str:
     found = await via.reserve("idle")
     await via.close()
-    what = harness or f"{program or 'a program'} (nobody described it: it gets one line for each message)"
+    if via.name == "herdr" and isinstance(found, NotReady) and found.gone:
+        raise CallError(FAILED, "no-agent", f"cannot attach {where}: {found.why}", "check `herdr agent list`")
+    unknown = "not recognised: it gets one line per message; for a known client, attach with --harness NAME"
+    what = harness or f"{program or 'a program'} ({unknown})"
     state = f"{found.state}: {found.why}" if isinstance(found, NotReady) else f"{found.state}, ready for a message"
     return f"{what} in {where}, {state}" + (f"; session {session}" if session else "")
 

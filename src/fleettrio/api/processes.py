@@ -6,11 +6,11 @@ From `/proc`, or by `ps` where there is none. Everything here may block.
 from __future__ import annotations
 
 import contextlib
-import os
 import pathlib
 import subprocess
 
 from fleettrio.api.callers import Process, hash_token
+from fleettrio.panes.tty import tty_name
 
 __all__ = ("HARNESS_MARKS", "read_process")
 
@@ -41,7 +41,7 @@ def _read_proc(folder: pathlib.Path, pid: int) -> Process | None:
     environment = b""
     with contextlib.suppress(OSError):  # another user's process, or one that is just ending
         environment = b"\0" + (folder / "environ").read_bytes()
-    tty, session = _tty_name(int(fields[4])), int(fields[3])
+    tty, session = tty_name(int(fields[4])), int(fields[3])
     return _process(pid, int(fields[1]), tty, session, _words(folder), environment)
 
 
@@ -69,16 +69,6 @@ def _words(folder: pathlib.Path) -> list[str]:
 def _is_server(words: list[str]) -> bool:
     """Whether this is Codex's `app-server`, which the first session starts for itself and for all that come later."""
     return "app-server" in words[1:4] and any("codex" in word.rpartition("/")[2] for word in words[:3])
-
-
-def _tty_name(device: int) -> str:
-    """Path of a terminal from the number in /proc/PID/stat; empty for none."""
-    if device == 0:
-        return ""
-    major, minor = os.major(device), os.minor(device)
-    if 136 <= major <= 143:  # the pseudo-terminals
-        return f"/dev/pts/{minor + (major - 136) * 256}"
-    return f"/dev/tty{minor}" if major == 4 else f"/dev/char/{major}:{minor}"
 
 
 def _read_ps(pid: int) -> Process | None:

@@ -73,8 +73,12 @@ class HerdrRuntime:
 
     async def look(self, terminal: str) -> Screen | None:
         """Its screen; None once it is gone."""
-        agent = await self._agent(terminal)
-        return await self._herdr.look(agent) if agent else None
+        try:
+            return await self._herdr.look(await self._herdr.agent(terminal))
+        except HerdrError as error:
+            if error.code in _GONE:
+                return None
+            raise LaunchError("runtime", str(error)) from error
 
     async def end(self, ending: str) -> None:
         """Close the workspaces whose labels end so. No herdr, no such workspace: nothing is to be ended."""
@@ -85,11 +89,3 @@ class HerdrRuntime:
         except HerdrError as error:
             if error.code not in (*_GONE, "workspace_not_found"):
                 raise LaunchError("runtime", str(error)) from error
-
-    async def _agent(self, terminal: str) -> HerdrAgent | None:
-        try:
-            return await self._herdr.agent(terminal)
-        except HerdrError as error:
-            if error.code in _GONE:
-                return None
-            raise LaunchError("runtime", str(error)) from error

@@ -3,7 +3,7 @@
 Rules:
 
 1. The agent is known by its terminal, or by its harness's session once a restart of herdr gave it another terminal;
-   never by its pane, which moves.
+   never by its pane, which moves. Each request addresses the pane in which the agent was just listed.
 2. `idle` and `done` (idle, not looked at yet) take a message. Blocked, working, unknown, and a start that is not over
    do not; older servers would prompt a blocked agent, so this is looked at here, right before the prompt.
 3. herdr knows of no drafts: its screen is read as any other pane's, and a draft or a dialog there forbids typing.
@@ -34,7 +34,6 @@ _STATES = {
     "working": AgentState.WORKING,
     "blocked": AgentState.BLOCKED,
 }
-_ABSENT = ("server_unavailable", "agent_not_found", "agent_not_running")
 
 
 class _Look(msgspec.Struct, frozen=True):
@@ -67,14 +66,15 @@ class HerdrTransport:
 
     async def state(self) -> AgentState:
         """Look, change nothing. While herdr does not answer the state is what it was last."""
-        found = await self._judge("now")
+        found = await self.reserve("now")
         if found.state is not AgentState.UNKNOWN:
             self._seen = found.state
         return self._seen
 
     async def reserve(self, when: str) -> Reserved | NotReady:
         """All checks for a delivery with `when`. Writes nothing."""
-        return await self._judge(when)
+        judged = await self._judge(when)
+        return judged if isinstance(judged, NotReady) else Reserved(judged.generation, judged.state)
 
     async def deliver(self, reserved: Reserved, text: Text) -> Delivery:
         """Prompt with `text`. Takes at most the harness's turn bound and some seconds."""
@@ -89,7 +89,7 @@ class HerdrTransport:
         heard = self._echoes.expect(text.nonce if is_whole else text.short_id) if self._echoes else trio.Event()
         try:
             after = await self._herdr.prompt(
-                judged.generation.partition("/")[0], text.framed if is_whole else text.notice, self._harness.turn_s
+                judged.agent, text.framed if is_whole else text.notice, self._harness.turn_s
             )
         except HerdrError as error:
             if not error.may_have_run:
@@ -113,11 +113,12 @@ class HerdrTransport:
             return Delivery(DeliveryOutcome.SUBMITTED)
         return Delivery.unconfirmed(why)
 
-    async def _judge(self, when: str) -> Reserved | NotReady:
+    async def _judge(self, when: str) -> _Look | NotReady:
         try:
             look = await self._look()
         except HerdrError as error:
-            is_gone = error.code in _ABSENT
+            # `agent_not_found` for a pane that was just listed may be a move; the next listing decides.
+            is_gone = error.code == "server_unavailable"
             return NotReady(AgentState.GONE if is_gone else AgentState.UNKNOWN, str(error), gone=is_gone)
         if look is None:
             return NotReady(AgentState.GONE, "herdr has no such agent any more", gone=True)
@@ -128,7 +129,7 @@ class HerdrTransport:
             return NotReady(AgentState.UNKNOWN, "it is being started")
         if look.state is AgentState.UNKNOWN:
             return NotReady(look.state, "herdr does not know what it is doing")
-        return not_ready(look.state, look.draft, when) or Reserved(look.generation, look.state)
+        return not_ready(look.state, look.draft, when) or look
 
     async def _look(self) -> _Look | None:
         agent = self._mine(await self._herdr.agents())

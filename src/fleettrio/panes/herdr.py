@@ -3,6 +3,8 @@
 Rules, each one a way in which herdr surprises:
 
 - An agent's pane id changes when the pane is moved to another workspace; its terminal's id does not.
+- Agent methods accept a pane id or a name, but no terminal id: `agent.list` gives a terminal's current pane.
+- `pane.process_info` leaves the tty unset, so it is derived from the shell's pid.
 - Text is passed on as it is, also what ends a paste: whoever gives it has cleaned it.
 - Older servers prompt an agent that is blocked, and Enter would answer its dialog: the status is asked first.
 - A prompt that was written and had no effect (`agent_prompt_stalled`), and an agent lost while it was waited for, are
@@ -15,10 +17,12 @@ from collections.abc import Mapping
 from typing import Any
 
 import msgspec
+import trio
 
 from fleettrio.errors import ConfigError
-from fleettrio.panes.herdrsocket import ANSWER_LIMIT_S, MOST_SENT, HerdrSocket
+from fleettrio.panes.herdrsocket import ANSWER_LIMIT_S, MOST_SENT, HerdrError, HerdrSocket
 from fleettrio.panes.terminal import PaneFacts, Screen
+from fleettrio.panes.tty import tty_of
 
 __all__ = ("Herdr", "HerdrAgent", "HerdrProcess", "HerdrWorkspace", "target_of")
 
@@ -118,14 +122,19 @@ class Herdr:
 
     async def agent(self, target: str) -> HerdrAgent:
         """By terminal id, pane id or name."""
-        return (await self._ask("agent.get", {"target": target}, _OneAgent)).agent
+        listed = next((agent for agent in await self.agents() if agent.terminal_id == target), None)
+        found = (await self._ask("agent.get", {"target": listed.pane_id if listed else target}, _OneAgent)).agent
+        return listed if listed and found.terminal_id != target else found
 
-    async def prompt(self, target: str, text: str, limit_s: float) -> HerdrAgent:
+    async def prompt(self, agent: HerdrAgent, text: str, limit_s: float) -> HerdrAgent:
         """Paste and submit `text`; the agent as it was when its state had changed after that."""
         # Bounds of 5 s or less would be told as a time-out of the wait, not as a prompt without effect.
         wait = {"until": list(STATUSES), "timeout_ms": int(max(limit_s, 5.5) * 1000)}
-        params = {"target": target, "text": text, "wait": wait}
-        return (await self._ask("agent.prompt", params, _OneAgent, limit_s + ANSWER_LIMIT_S)).agent
+        params = {"target": agent.pane_id, "text": text, "wait": wait}
+        after = (await self._ask("agent.prompt", params, _OneAgent, limit_s + ANSWER_LIMIT_S)).agent
+        if after.terminal_id != agent.terminal_id:
+            raise HerdrError("terminal_changed", f"herdr's pane {agent.pane_id} now holds another terminal")
+        return after
 
     @staticmethod
     def fits(text: str) -> bool:
@@ -134,7 +143,7 @@ class Herdr:
 
     async def look(self, agent: HerdrAgent) -> Screen:
         """What is on the agent's screen, as of any pane; sizes and the cursor are not told."""
-        params = {"target": agent.terminal_id, "source": "visible", "format": "text"}
+        params = {"target": agent.pane_id, "source": "visible", "format": "text"}
         text = (await self._ask("agent.read", params, _Read)).read.text
         lines = tuple(line.rstrip(" ") for line in text.split("\n"))
         facts = PaneFacts(
@@ -154,7 +163,10 @@ class Herdr:
         return Screen(facts, lines)
 
     async def process(self, pane: str) -> HerdrProcess:
-        return (await self._ask("pane.process_info", {"pane_id": pane}, _ProcessInfo)).process_info
+        process = (await self._ask("pane.process_info", {"pane_id": pane}, _ProcessInfo)).process_info
+        if process.shell_pid and not process.tty:
+            process.tty = await trio.to_thread.run_sync(tty_of, process.shell_pid)
+        return process
 
     async def open_workspace(self, label: str, cwd: str, env: Mapping[str, str]) -> tuple[HerdrWorkspace, str]:
         """A workspace with one shell in it, and the id of its pane. Its programs get `env` beside the server's own."""

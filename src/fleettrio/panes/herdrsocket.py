@@ -137,4 +137,4 @@ def socket_of(env: Mapping[str, str]) -> str:
         return whole
     base = Path(env.get("XDG_CONFIG_HOME") or Path(env.get("HOME") or Path.home()) / ".config") / "herdr"
     session = env.get("HERDR_SESSION", "")
-    return str(base / "sessions" / session / "herdr.sock" if session else base / "herdr.sock")
+    return str(base / "sessions" / session / "herdr.sock" if session not in ("", "default") else base / "herdr.sock")

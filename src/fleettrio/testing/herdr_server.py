@@ -4,6 +4,9 @@ Rules it enforces: one request a connection, then it closes; a first line of at 
 agent as a paste frame, unchanged, and Enter; a blocked agent is refused (`agent_blocked`, unless `is_old`); a prompt
 without an effect is `agent_prompt_stalled`; an agent is `done` after a turn until somebody looks; a pane that is moved
 has another id, and who waits for its agent then hears `agent_not_running`.
+
+From herdr's source: an agent target is a current pane id or an agent name, never a terminal id
+(`resolve_agent_target`); a prompt during start-up is `agent_not_ready`; `pane.process_info` reports no tty.
 """
 
 from __future__ import annotations
@@ -131,6 +134,7 @@ class HerdrServer:
         self.requests: list[tuple[str, Params]] = []
         self.workspaces: dict[str, Params] = {}
         self.process: tuple[int, str] = (os.getpid(), "/dev/pts/none")
+        """Pid and tty of every pane's shell. Like herdr, the server reports only the pid."""
         self.busy_shells = 0
         """So many starts find the shell of their pane busy."""
         self.garbage: bytes | None = None
@@ -212,6 +216,8 @@ class HerdrServer:
         agent = self._find(params["target"])
         if not params["text"]:
             raise Refused("empty_agent_prompt")
+        if agent.launch_pending:
+            raise Refused("agent_not_ready")
         if agent.status == "blocked" and not self.is_old:
             raise Refused("agent_blocked", "the agent is blocked")
         before, pane = agent.seq, agent.pane
@@ -235,8 +241,7 @@ class HerdrServer:
             raise Refused("agent_prompt_stalled", "the prompt had no effect")
 
     def _pane_process_info(self, params: Params) -> Params:
-        pid, tty = self.process
-        info = {"pane_id": params["pane_id"], "shell_pid": pid, "tty": tty, "foreground_processes": []}
+        info = {"pane_id": params["pane_id"], "shell_pid": self.process[0], "foreground_processes": []}
         return {"type": "pane_process_info", "process_info": info}
 
     def _workspace_create(self, params: Params) -> Params:
@@ -273,7 +278,7 @@ class HerdrServer:
         return {"type": "agent_started", "agent": agent.info(), "argv": [params["kind"], *params["args"]]}
 
     def _find(self, target: str) -> HerdrAgentStandIn:
-        found = [agent for agent in self.agents if target in (agent.terminal, agent.pane, agent.name)]
+        found = [agent for agent in self.agents if target in (agent.pane, agent.name)]
         if not found:
             raise Refused("agent_not_found", f"agent target {target} not found")
         if len(found) > 1:
