@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from fleettrio.local.harness import harness_of
 from fleettrio.panes.foreground import foreground
 from fleettrio.panes.terminal import PaneFacts
 from fleettrio.panes.tmux import Tmux, TmuxError, parse_target
@@ -69,18 +70,20 @@ async def test_wide_characters_and_wrapped_lines_are_captured_as_they_are(room: 
     assert lines[1] == "❯\xa0"
 
 
-@pytest.mark.parametrize("trouble", ["dead", "copy mode"])
+@pytest.mark.parametrize("trouble", ["dead", "copy mode", "input disabled"])
 async def test_a_pane_that_cannot_take_it_gets_nothing_and_the_server_lives(room: TmuxRoom, trouble: str) -> None:
     pane = room.run(["true"] if trouble == "dead" else ["cat"])
     if trouble == "dead":
         await until("it is dead", lambda: room.fact(pane, "pane_dead") == "1")
+    elif trouble == "input disabled":
+        room.tmux("select-pane", "-d", "-t", pane)
     else:
         room.tmux("copy-mode", "-t", pane)
     tmux = driver(room)
     assert not await tmux.paste(pane, b"words\n")
     assert not await tmux.send_enter(pane, "Enter")
     found = await facts(room, pane)
-    assert (found.dead, found.in_mode) == (trouble == "dead", trouble != "dead")
+    assert (found.dead, found.in_mode) == (trouble == "dead", trouble == "copy mode")
     assert "words" not in room.screen(pane)
     assert room.tmux("list-buffers") == ""
 
@@ -121,3 +124,21 @@ async def test_a_shell_that_waits_for_commands_is_told_from_a_program(
     # The shell that tmux starts it by has handed over the process by then.
     await until("it runs", lambda: command_line.read_bytes().split(b"\0")[:-1] == [word.encode() for word in argv])
     assert foreground(await facts(room, pane)).at_shell_prompt is at_prompt
+
+
+@pytest.mark.parametrize(
+    ("command", "harness"),
+    [
+        (".claude-unwrapped cat", "claude"),
+        ("/nix/store/x/bin/..codex-wrapped-wrapped_ cat", "codex"),
+        ("claude.exe cat", "claude"),
+        ("opencode.real cat", "opencode"),
+        ("node cat -u - /usr/lib/codex.js", "codex"),
+        ("claude-monitor cat", ""),
+    ],
+)
+async def test_wrapped_programs_are_recognised(room: TmuxRoom, command: str, harness: str) -> None:
+    pane = room.run(["bash", "-c", f"exec -a {command}"])
+    command_line = Path("/proc", room.fact(pane, "pane_pid"), "cmdline")
+    await until("it runs", lambda: command_line.read_text().startswith(command.split(maxsplit=1)[0]))
+    assert harness_of(foreground(await facts(room, pane)).words) == harness

@@ -380,3 +380,26 @@ async def both(reserved: Mapping[TmuxTransport, Reserved]) -> list[DeliveryOutco
 def test_a_target_that_names_no_pane_is_refused(target: str) -> None:
     with pytest.raises(ConfigError, match="not a tmux pane"):
         TmuxTransport(target, load_harness("script"))
+
+
+async def test_synchronized_panes_receive_no_byte_of_a_delivery(room: TmuxRoom) -> None:
+    agent, other = await room.start(), await room.start("--mode", "dialog")
+    room.tmux("join-pane", "-s", other.pane, "-t", agent.pane)
+    room.tmux("set-option", "-w", "-t", agent.pane, "synchronize-panes", "on")
+    text = framed()
+    assert (await give(transport(room, agent.target), text)).outcome is DeliveryOutcome.SUBMITTED
+    assert await until("a turn", agent.turns) == [text.framed]
+    room.tmux("send-keys", "-t", agent.pane, "z")
+    assert await until("the user's own key is still synchronized", other.raw) == b"z"
+
+
+async def test_a_message_waits_while_pane_input_is_disabled(room: TmuxRoom) -> None:
+    agent = await room.start()
+    via, text = transport(room, agent.target), framed()
+    reserved = await reserve(via)
+    room.tmux("select-pane", "-d", "-t", agent.pane)
+    assert not (await refused(via)).gone
+    assert (await via.deliver(reserved, text)).outcome is DeliveryOutcome.NOTHING_WRITTEN
+    room.tmux("select-pane", "-e", "-t", agent.pane)
+    assert (await give(via, text)).outcome is DeliveryOutcome.SUBMITTED
+    assert await until("a turn", agent.turns) == [text.framed]

@@ -22,6 +22,7 @@ import msgspec
 from fleettrio.errors import ConfigError
 from fleettrio.home import resolve_paths
 from fleettrio.local.port import AgentState, NotReady
+from fleettrio.panes.foreground import unwrapped
 from fleettrio.panes.terminal import EnterForm, Screen
 
 __all__ = (
@@ -179,7 +180,7 @@ def harness_of(words: Iterable[str]) -> str:
     for name in harness_names():
         with contextlib.suppress(ConfigError):
             known |= dict.fromkeys(load_harness(name).programs, name)
-    return next((known[word] for word in words if word in known), "")
+    return next((known[name] for word in words for name in (word, unwrapped(word)) if name in known), "")
 
 
 def parse_harness(name: str, data: bytes) -> Harness:

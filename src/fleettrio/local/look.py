@@ -33,7 +33,8 @@ class Look(msgspec.Struct, frozen=True):
     @property
     def is_open(self) -> bool:
         """Whether keys would reach the agent at all."""
-        return self.is_in_front and not (self.screen.facts.dead or self.screen.facts.in_mode)
+        facts = self.screen.facts
+        return self.is_in_front and not (facts.dead or facts.in_mode or facts.input_disabled)
 
     @property
     def takes_enter(self) -> bool:
@@ -85,6 +86,8 @@ def trouble(look: Look | None) -> str:
         return "another program came in front of it"
     if look.screen.facts.in_mode:
         return "the pane went into copy mode"
+    if look.screen.facts.input_disabled:
+        return "input to the pane was disabled"
     return "a dialog opened" if look.reading.state is AgentState.BLOCKED else "the text left the screen"
 
 

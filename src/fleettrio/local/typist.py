@@ -134,7 +134,7 @@ class Typist:
             return Delivery.nothing(f"its terminal keeps {MOST_OF_A_LINE} bytes of a line; this one is longer")
         try:
             if not await self._terminal.paste(data.encode(), framed=self._harness.bracketed_paste):
-                return Delivery.nothing("the terminal died or went into copy mode")
+                return Delivery.nothing("the terminal died, went into copy mode or had its input disabled")
         except TerminalError as error:
             return Delivery.unconfirmed(str(error)) if error.may_have_run else Delivery.nothing(str(error))
         failpoint("R5-pasted")
@@ -229,6 +229,8 @@ class Typist:
             return NotReady(AgentState.UNKNOWN, f"another program is in front of it in {self._terminal.name}")
         if facts.in_mode:
             return NotReady(reading.state, "its pane is in copy mode")
+        if facts.input_disabled:
+            return NotReady(reading.state, "input to its pane is disabled (tmux select-pane -e enables it)")
         return not_ready(reading.state, reading.draft, when) or Reserved(look.generation, reading.state)
 
     async def _look(self) -> Look | None:

@@ -8,6 +8,7 @@ of the terminal: what such a program gets beyond `MOST_OF_A_LINE` bytes of one l
 from __future__ import annotations
 
 import os
+import re
 import sys
 import termios
 from pathlib import Path
@@ -16,9 +17,9 @@ import msgspec
 
 from fleettrio.panes.terminal import PaneFacts
 
-__all__ = ("MOST_OF_A_LINE", "Foreground", "foreground", "takes_lines")
+__all__ = ("MOST_OF_A_LINE", "Foreground", "foreground", "takes_lines", "unwrapped")
 
-INTERPRETERS = frozenset({"bun", "node", "python"})
+INTERPRETERS = frozenset({"bun", "node", "nodejs", "python"})
 MOST_OF_A_LINE = 4_095 if sys.platform == "linux" else 1_023
 """Bytes that the system keeps of one line."""
 
@@ -41,12 +42,19 @@ def foreground(facts: PaneFacts) -> Foreground:
         group = int(stat.rpartition(")")[2].split()[5])
         argv = Path(f"/proc/{group}/cmdline").read_text("utf-8", "replace").rstrip("\0").split("\0")
     except (OSError, ValueError, IndexError):
-        return Foreground(0, facts.command.lstrip("-") in SHELLS, (facts.command,))
-    name = argv[0].rpartition("/")[2].lstrip("-")
+        return Foreground(0, unwrapped(facts.command.lstrip("-")) in SHELLS, (facts.command,))
+    name = unwrapped(argv[0].rpartition("/")[2].lstrip("-"))
     # `sh -c …` and `bash script` are programs; a shell with nothing but flags is one that waits for commands.
     is_bare = all(word.startswith("-") for word in argv[1:]) and "-c" not in argv
-    words = argv[:2] if name.rstrip("0123456789.") in INTERPRETERS else argv[:1]
+    words = argv[:1]
+    if name.rstrip("0123456789.") in INTERPRETERS:
+        words += [word for word in argv[1:] if not word.startswith("-")][:1]
     return Foreground(group, name in SHELLS and is_bare, tuple(word.rpartition("/")[2] for word in words))
+
+
+def unwrapped(name: str) -> str:
+    """A program's name without what packagers add: `.claude-unwrapped` (Nix) and `claude.exe` (npm) are `claude`."""
+    return re.sub(r"(?:-(?:un)?wrapped_*|[.-](?:real|bin)|\.exe|\.[cm]?js)+$", "", name.lstrip("."))
 
 
 def takes_lines(tty: str) -> bool:

@@ -36,6 +36,8 @@ class PaneFacts(msgspec.Struct, frozen=True, kw_only=True):
     dead: bool = False
     in_mode: bool = False
     """Copy mode or another one in which keys go to the multiplexer."""
+    input_disabled: bool = False
+    """The multiplexer discards all input to this terminal."""
     alternate: bool = False
     takes_brackets: bool | None = None
     """Whether the program asked for paste brackets; None where nobody tells (tmux 3.3)."""

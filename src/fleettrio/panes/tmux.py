@@ -7,6 +7,9 @@ Rules, each one a way in which tmux loses or breaks something (seen with 3.3a):
   step, and says whether it did it.
 - `-p` without `-r` turns line feeds into Enter. `send-keys -l` eats a `;` at the end and refuses long text: text goes
   by a buffer read from standard input.
+- With `synchronize-panes`, `send-keys` also types into the other panes of the window. `paste-buffer` never does, so
+  a synchronized pane gets Enter as an unbracketed paste of a carriage return.
+- A pane whose input is disabled (`select-pane -d`) discards a paste with exit code 0.
 - A client in a locale that is not UTF-8 prints `_` for everything else: hence `-u`.
 - A look and a key are two commands, and between them a dialog may open that Enter would answer. So Enter can be tied to
   a word that must stand on the screen at that moment: the server searches it in the same step.
@@ -37,6 +40,7 @@ _FIELDS = (
     "pane_id",
     "pane_dead",
     "pane_in_mode",
+    "pane_input_off",
     "pane_pid",
     "pane_width",
     "pane_height",
@@ -48,7 +52,7 @@ _FIELDS = (
 )
 _FORMAT = "|".join([*(f"#{{{field}}}" for field in _FIELDS), "#{s/[|]/_/:pane_current_command}", "#{pane_title}"])
 _NOBODY_THERE = ("can't find pane", "no server running", "error connecting to")
-_WRITABLE = "#{?pane_dead,0,#{?pane_in_mode,0,1}}"
+_WRITABLE = "#{?pane_dead,0,#{?pane_in_mode,0,#{?pane_input_off,0,1}}}"
 
 
 class TmuxError(TerminalError):
@@ -116,29 +120,37 @@ class Tmux:
 
         Raises `TmuxError`; its `may_have_run` says whether bytes may have gone in. After cancellation they may have.
         """
-        name = f"fleettrio-{secrets.token_hex(8)}"
+        name = _buffer_name()
+        return await self._write(pane, name, data, f"paste-buffer -p -r -d -b {name} -t {pane}", _WRITABLE)
+
+    async def send_enter(self, pane: str, form: EnterForm, shown: str = "") -> bool:
+        """Press Enter in this pane only, if `shown` (letters and digits) is on the screen.
+
+        Returns False if it was not pressed. Raises as `paste`.
+        """
+        test = f"#{{&&:{_WRITABLE},#{{C:{shown}}}}}" if shown else _WRITABLE
+        name = _buffer_name()
+        as_paste = f"paste-buffer -d -b {name} -t {pane}"  # without -r, tmux writes LF as CR
+        as_key = f"send-keys -t {pane} {form} ; delete-buffer -b {name}"
+        command = f"if-shell -F -t {pane} '#{{pane_synchronized}}' '{as_paste}' '{as_key}'"
+        return await self._write(pane, name, b"\n", command, test)
+
+    async def _write(self, pane: str, name: str, data: bytes, command: str, test: str) -> bool:
+        """Load `data` into the buffer `name`, and run `command`, which deletes it, if `test` holds."""
         load = ("load-buffer", "-b", name, "-")
         done = False
         try:
-            done = await self._guarded(pane, f"paste-buffer -p -r -d -b {name} -t {pane}", load, data)
+            done = await self._guarded(pane, command, load, data, test)
         finally:
             if not done:
                 await self._forget(name)
         return done
 
-    async def send_enter(self, pane: str, form: EnterForm, shown: str = "") -> bool:
-        """Press Enter, by name or as the control key that is the same, if `shown` (letters and digits) stands on the
-        screen. False: it was not pressed. Raises as `paste`."""
-        test = f"#{{&&:{_WRITABLE},#{{C:{shown}}}}}" if shown else _WRITABLE
-        return await self._guarded(pane, f"send-keys -t {pane} {form}", test=test)
-
-    async def _guarded(
-        self, pane: str, command: str, first: tuple[str, ...] = (), data: bytes = b"", test: str = _WRITABLE
-    ) -> bool:
+    async def _guarded(self, pane: str, command: str, first: tuple[str, ...], data: bytes, test: str) -> bool:
         """Run `command` only if the pane can take it, judged by the server in the same step."""
-        lead = (*first, ";") if first else ()
-        then = f"{command} ; display-message -p done"
-        done = await self._run(*lead, "if-shell", "-F", "-t", pane, test, then, "display-message -p refused", data=data)
+        test = f"#{{&&:#{{==:#{{pane_id}},{pane}}},{test}}}"  # if-shell accepts a target that does not exist
+        branches = (f"{command} ; display-message -p done", "display-message -p refused")
+        done = await self._run(*first, ";", "if-shell", "-F", "-t", pane, test, *branches, data=data)
         said = done.stdout.decode("utf-8", "replace").split()
         if said == ["done"]:
             return True
@@ -175,15 +187,20 @@ class Tmux:
             raise TmuxError(f"tmux cannot be started: {error.strerror}", hint="install the package tmux") from error
 
 
+def _buffer_name() -> str:
+    return f"fleettrio-{secrets.token_hex(8)}"
+
+
 def _read_facts(line: str) -> PaneFacts | None:
     parts = line.split("|", len(_FIELDS) + 1)
     if len(parts) != len(_FIELDS) + 2 or not parts[0].startswith("%"):
         return None
-    pane, dead, mode, pid, width, height, cursor_x, cursor_y, alternate, brackets, tty, command, title = parts
+    pane, dead, mode, off, pid, width, height, cursor_x, cursor_y, alternate, brackets, tty, command, title = parts
     return PaneFacts(
         pane=pane,
         dead=dead == "1",
         in_mode=mode not in ("", "0"),
+        input_disabled=off == "1",
         pid=int(pid or 0),
         width=int(width or 0),
         height=int(height or 0),
