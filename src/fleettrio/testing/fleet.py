@@ -1,4 +1,4 @@
-"""A fleet of hosts on this machine: configured, joined and started as people would, and ended with all they started."""
+"""A fleet of hosts on this machine: configured, joined and started, and ended with all they started."""
 
 from __future__ import annotations
 
@@ -10,10 +10,16 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Self
 
+from fleettrio.clock import SystemClock
+from fleettrio.fleet_owner import add_host, create_fleet
+from fleettrio.identity import import_fleet
+from fleettrio.ids import FleetId, HostId
+from fleettrio.keyfiles import make_host_key, make_operator_token, public_key
 from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.definitions import definitions
 from fleettrio.testing.hosts import Host, clean_environment
 from fleettrio.testing.waiting import wait_until
+from fleettrio.wire.fleet import DEFAULT_GRANTS
 
 __all__ = ("Fleet",)
 
@@ -87,13 +93,18 @@ class Fleet:
         return f"amqp://127.0.0.1:{port or self._port or self.broker.port}/{self.vhost}"
 
     def _join(self) -> None:
-        """As people would: the first host founds, adds the lines of the others, and its signed file is carried over."""
+        """Write the files that `init`, `host add` and `host import` would, without starting a process for each."""
         owner, *others = self._first
-        owner.ok("init", "--new-fleet", self._fleet_id)
+        now = SystemClock(owner.env).wall()
+        for host in self._first:
+            make_operator_token(host.paths)
+            key = make_host_key(host.paths, HostId(host.name))
+            if host is owner:
+                create_fleet(owner.paths, FleetId(self._fleet_id), now)
+            else:
+                add_host(owner.paths, public_key(key), DEFAULT_GRANTS, now)
         for host in others:
-            self.add(host)
-        if others:
-            self.carry(*others)
+            import_fleet(host.paths, owner.paths.fleet_file.read_bytes(), accept_owner=lambda _: True)
 
     def add(self, host: Host, *options: str) -> None:
         """Make the host's key, and let the owner sign it in. Who has not got the new file does not trust it yet."""
