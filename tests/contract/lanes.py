@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import secrets
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from typing import Protocol
 
@@ -22,7 +21,7 @@ from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.definitions import definitions
 from fleettrio.testing.proxy import Proxy
 from fleettrio.testing.raw_client import RawClient, RawClientError, properties
-from tests.contract.stage import QUIET_S, Line, Raw, Scenario, Stage
+from tests.contract.stage import Line, Raw, Scenario, Stage
 from tests.lanes import lane_of
 
 PASSWORD = "not guessed"
@@ -35,29 +34,15 @@ class Lane(Protocol):
     def play(self, scenario: Scenario) -> list[Line]:
         """Play it on a fresh virtual host, and return its transcript."""
 
-    def patient(self) -> Lane:
-        """Another one, on which everything has more time to arrive: a busy machine may need it."""
-
 
 class RabbitLane:
     """The real broker by one of the lanes to it, each scenario in a virtual host of its own."""
 
-    def __init__(self, broker: BrokerNode, vhost: str, name: str = "fast", *, quiet_s: float = QUIET_S) -> None:
-        self._broker, self._vhost, self.name, self._quiet_s = broker, vhost, name, quiet_s
-        self._hosts: tuple[str, ...] = ()
-        """Those with a login of their own, the reporter first."""
-
-    def patient(self) -> RabbitLane:
-        vhost = f"{self._vhost}-{secrets.token_hex(4)}"  # goes with the broker
-        self._broker.add_vhost(vhost)
-        again = RabbitLane(self._broker, vhost, self.name, quiet_s=10 * QUIET_S)
-        if self._hosts:
-            again.add_logins(*self._hosts, reporter=self._hosts[0])
-        return again
+    def __init__(self, broker: BrokerNode, vhost: str, name: str = "fast") -> None:
+        self._broker, self._vhost, self.name = broker, vhost, name
 
     def add_logins(self, *hosts: str, reporter: str) -> None:
         """A login of its own for each host, with the rights that it needs; over everything that the fleet shares."""
-        self._hosts = (reporter, *(host for host in hosts if host != reporter))
         logins = {host: (f"{self._vhost}-{host}", PASSWORD) for host in hosts}
         self._broker.import_definitions(definitions(self._vhost, logins, reporter=reporter, admin="guest"))
 
@@ -66,7 +51,7 @@ class RabbitLane:
 
     async def _play(self, scenario: Scenario) -> list[Line]:
         async with open_border():
-            return await Stage(_Rabbit(self._broker, self._vhost, self.name), self._quiet_s).play(scenario)
+            return await Stage(_Rabbit(self._broker, self._vhost, self.name)).play(scenario)
 
 
 class _Rabbit:
@@ -100,6 +85,9 @@ class _Rabbit:
         async with open_session(settings, epoch) as session:
             assert session.lane == lane_of(settings)
             yield session
+
+    async def wait_idle(self) -> None:
+        await trio.to_thread.run_sync(self._broker.wait_idle)
 
     async def cut(self, session: BrokerSession) -> None:
         self._proxies[session.epoch].cut()
@@ -156,9 +144,6 @@ class ModelLane:
 
     name = "model"
 
-    def patient(self) -> ModelLane:
-        return self
-
     def play(self, scenario: Scenario) -> list[Line]:
         return trio.run(self._play, scenario, clock=trio.testing.MockClock(autojump_threshold=0))
 
@@ -186,6 +171,9 @@ class _Model:
     async def cut(self, session: BrokerSession) -> None:
         assert isinstance(session, MemorySession)
         session.lose()
+
+    async def wait_idle(self) -> None:
+        await trio.testing.wait_all_tasks_blocked()
 
     @contextlib.asynccontextmanager
     async def raw(self, login: str) -> AsyncIterator[Raw]:

@@ -66,6 +66,9 @@ class Backstage(Protocol):
     async def cut(self, session: BrokerSession) -> None:
         """Its connections break without a goodbye; it was opened `lossy`."""
 
+    async def wait_idle(self) -> None:
+        """Wait until the broker has processed everything it has received."""
+
     def raw(self, login: str) -> contextlib.AbstractAsyncContextManager[Raw]: ...
 
     async def raise_alarm(self) -> None: ...
@@ -77,10 +80,8 @@ class Backstage(Protocol):
 
 
 class Stage:
-    def __init__(self, backstage: Backstage, quiet_s: float = QUIET_S) -> None:
-        """`quiet_s`: so long nothing comes when nothing is under way any more."""
+    def __init__(self, backstage: Backstage) -> None:
         self.backstage = backstage
-        self.quiet_s = quiet_s
         self.transcript: list[Line] = []
         self._epochs = 0
         self._ids = 0
@@ -253,7 +254,8 @@ class Player:
     async def wait_a_moment(self) -> None:
         """Long enough for whatever is under way; an answer behind it shows that it was heard."""
         await self.answer()
-        await trio.sleep(self.stage.quiet_s)
+        await trio.sleep(QUIET_S)
+        await self.stage.backstage.wait_idle()
         await self.answer()
 
     async def answer(self) -> None:

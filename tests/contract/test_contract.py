@@ -13,7 +13,6 @@ from pathlib import Path
 from types import ModuleType
 
 import pytest
-import trio
 
 from fleettrio.testing.broker_node import BrokerNode
 from tests.contract.lanes import Lane, RabbitLane
@@ -25,7 +24,6 @@ TRANSCRIPTS = Path(__file__).parent / "transcripts"
 PARTS: tuple[ModuleType, ...] = (confirms, deaths, deliveries, ends, locks, routes)
 BROKER_ALONE: tuple[ModuleType, ...] = (logins,)
 """What the model leaves out."""
-TRIES = 3
 IS_RECORDING = bool(os.environ.get("FLEETTRIO_RECORD"))
 
 
@@ -74,26 +72,10 @@ def test_on_the_broker_alone_because_the_model_knows_no_logins(
 
 
 def compare(lane: Lane, part: str, title: str, scenario: Scenario) -> None:
-    """Played again, and more slowly, where it differs: some messages live for a second, too short on a busy machine."""
-    for again in range(TRIES):
-        transcript = played(lane, scenario, is_last=IS_RECORDING or again == TRIES - 1)
-        if IS_RECORDING and lane.name == "fast":
-            record(part, title, transcript)
-        if transcript == recorded(part)[title]:
-            break
-        lane = lane.patient()
+    transcript = json.loads(json.dumps(lane.play(scenario)))
+    if IS_RECORDING and lane.name == "fast":
+        record(part, title, transcript)
     assert transcript == recorded(part)[title]
-
-
-def played(lane: Lane, scenario: Scenario, *, is_last: bool) -> list[Line]:
-    """Its transcript; an empty one where something that it waits for did not come, or came and went too quickly."""
-    try:
-        transcript: list[Line] = json.loads(json.dumps(lane.play(scenario)))
-    except (trio.TooSlowError, ExceptionGroup) as late:
-        if is_last or (isinstance(late, ExceptionGroup) and late.split(trio.TooSlowError)[1]):
-            raise
-        return []
-    return transcript
 
 
 def test_there_are_enough_scenarios_and_no_stale_transcript() -> None:

@@ -18,7 +18,6 @@ from tests.lanes import LANES
 from tests.singly import Singly, consume_singly
 
 STEPS = 30
-TRIES = 3
 SEEDS = range(3)
 QUEUES = (
     mortal("refusing", max_length=3, overflow="reject-publish"),
@@ -183,10 +182,4 @@ def program(seed: int) -> Scenario:
 def test_a_program_of_chance_ends_alike_on_broker_and_model(
     broker: BrokerNode, vhost: str, lane: str, seed: int
 ) -> None:
-    expected, played = ModelLane().play(program(seed)), RabbitLane(broker, vhost, lane)
-    for _ in range(TRIES):
-        found = played.play(program(seed))
-        if found == expected:
-            break
-        played = played.patient()  # what was under way came too late to be told in its place
-    assert found == expected
+    assert RabbitLane(broker, vhost, lane).play(program(seed)) == ModelLane().play(program(seed))

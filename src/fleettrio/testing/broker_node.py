@@ -105,6 +105,12 @@ class BrokerNode(BrokerProcess):
         self.evaluate(f"{consumers}, [exit(element(1, Consumer), kill) || Consumer <- Consumers].")
         wait_until(f"{queue} has no consumer", lambda: not self._number(f"{consumers}, length(Consumers)."))
 
+    def wait_idle(self) -> None:
+        """Wait until no Erlang process has work to do, for example dead-lettering, which AMQP never confirms."""
+        busy = "[P || P <- processes(), P =/= self(), {status, S} <- [process_info(P, status)], S =/= waiting]"
+        # A scan is not atomic: work can move to a process that it has already passed. So scan twice.
+        wait_until("the broker is idle", lambda: not self._number(f"length({busy}) + length({busy})."))
+
     def _number(self, expression: str) -> int:
         return int(self.evaluate(expression).removeprefix("{ok, ").removesuffix("}"))  # erl_call says that it is well
 

@@ -8,7 +8,7 @@ from tests.contract.scenarios.props import DEAD_BINDING, DLX, make_graveyard, mo
 from tests.contract.stage import Stage, death_table
 
 SHORT_MS, LONG_MS = 150, 60_000
-ENOUGH_MS = 1_000
+ENOUGH_MS = 3_000
 """A life in which a step or two find their time, also on a busy machine."""
 
 

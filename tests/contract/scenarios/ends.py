@@ -5,7 +5,7 @@ from __future__ import annotations
 from tests.contract.scenarios.props import make_graveyard, mortal, queue
 from tests.contract.stage import Stage
 
-HELD_MS, LOOK_MS = 1_000, 100
+HELD_MS, LOOK_MS = 2_000, 100
 
 
 async def a_queue_with_messages_is_deleted_only_when_that_is_meant(stage: Stage) -> None:
