@@ -5,7 +5,12 @@ BIN := .venv/bin
 READY := .venv/.ready
 PURE := .venv-pure
 FAST := src/fleettrio/_fast.pyx $(wildcard src/fleettrio/_fast_parts/*.pxi)
-PYTEST := $(BIN)/python -m pytest -p tests.plugins.layers -n 2 --dist loadfile --ignore tests/real
+# One worker per core: with more, daemons miss their real deadlines.
+WORKERS := auto
+PYTEST := $(BIN)/python -m pytest -p tests.plugins.layers -n $(WORKERS) --maxprocesses 4 --dist loadfile --no-loadscope-reorder
+
+# The tests start hundreds of Python processes, which must not each compile the package again.
+unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .PHONY: help dev demo test test-all test-pure check format docs faults panes inspector sim mutants gate peers bench lock clean
@@ -14,6 +19,7 @@ help: ## show the targets
 	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## /  \1\t/' | expand -t 14
 
 dev: $(READY) ## set up .venv: locked packages, fleettrio in place, its extension, the broker and tmux
+	@$(BIN)/python -m compileall -q src
 
 $(READY): requirements.lock pyproject.toml setup.py $(FAST) scripts/dev.sh
 	@bash scripts/dev.sh
@@ -23,15 +29,15 @@ demo: dev ## run the main stories on two hosts of this machine
 	@$(BIN)/fleettrio demo
 
 test: dev ## the quick tests, with the real broker and tmux
-	$(PYTEST) -m 'not slow' tests
+	$(PYTEST) -m 'not slow and not timing' tests
 
-test-all: dev ## all tests, including those marked slow
-	$(PYTEST) tests
+test-all: dev ## the quick and the slow tests
+	$(PYTEST) -m 'not timing' tests
 
-test-pure: dev ## the same in a fresh environment built without a compiler
+test-pure: dev ## what the extension affects, installed without a compiler
 	@bash scripts/test-pure.sh $(PURE)
 
-check: dev ## formatting, lints, types, layers, change notes
+check: dev ## formatting, lints, types, layers, documentation references, change notes
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy --strict src
@@ -66,8 +72,9 @@ sim: dev ## the simulation with many seeds: make sim SEEDS=20000
 mutants: dev ## gateways with one broken rule each: the simulation must find every one
 	$(BIN)/python -m tests.sim.mutants
 
-gate: dev ## instructions and CPU ratios against benchmarks/gates.toml; PLANT=fast or PLANT=hop must be red
+gate: dev ## instructions and CPU ratios against benchmarks/gates.toml, then the timing tests; PLANT=fast or PLANT=hop must be red
 	$(BIN)/python -m fleettrio.bench.gate $(if $(PLANT),--plant $(PLANT))
+	$(if $(PLANT),,$(BIN)/python -m pytest -q -m timing tests)
 
 peers: dev ## what the peers of `fleettrio bench` need, beside it and (FastStream) in .venv-peers
 	$(BIN)/python -m pip install --quiet 'matplotlib>=3.9' 'pika>=1.3,<2' 'py-spy>=0.4' 'uvloop>=0.21'

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the tests as somebody without a compiler gets fleettrio: a fresh environment, built with no compiler on PATH.
+# Installs fleettrio in a fresh environment with no compiler on PATH, and tests what the extension would replace.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 pure=${1:-.venv-pure}
@@ -32,7 +32,7 @@ cp -R pyproject.toml setup.py README.md LICENSE src "$source"
 find "$source" \( -name '*.so' -o -name '_fast.c' -o -name '*.egg-info' -o -name __pycache__ \) -prune -exec rm -rf {} +
 
 export PIP_DISABLE_PIP_VERSION_CHECK=1
-"$pure/bin/python" -m pip install --quiet --require-hashes -r requirements.lock
+"$pure/bin/python" -m pip install --quiet --no-compile --require-hashes -r requirements.lock
 "$pure/bin/python" -m pip install --quiet --no-deps --no-build-isolation "$source"
 rm -rf "$source"
 
@@ -51,7 +51,6 @@ assert _accel.IMPLEMENTATION == "pure", _accel.IMPLEMENTATION
 print(f"pure-Python installation in {folder}")
 PYTHON
 export FLEETTRIO_EXPECT=pure
-"$pure/bin/python" -m pytest -n 3 --dist loadfile tests --ignore tests/faults --ignore tests/sim
-# The rules are the same ones: fewer worlds than `make test`, which has the time.
-FLEETTRIO_SIM_SEEDS=125 "$pure/bin/python" -m pytest -p tests.plugins.layers -n 2 -o faulthandler_timeout=900 tests/sim
-"$pure/bin/python" -m pytest -n 3 --dist loadfile tests/faults
+"$pure/bin/python" -m pytest -p tests.plugins.layers -n 2 --dist loadfile -m 'not slow and not timing' \
+    tests/accel tests/wire tests/border/test_{fast_lane,headers,publish}.py \
+    tests/surfaces/test_delegate.py::test_send_wait_prints_the_workers_real_answer

@@ -1,9 +1,12 @@
-"""What tests of several folders share: one private broker for the whole run, a virtual host for each test."""
+"""Settings and fixtures shared by all tests."""
 
 from __future__ import annotations
 
+import gc
 import itertools
+import os
 import signal
+import time
 from collections.abc import Iterator
 
 import hypothesis
@@ -11,6 +14,12 @@ import pytest
 import structlog
 
 from fleettrio.testing.broker_node import BrokerNode
+
+pytest_plugins = ["tests.plugins.tiers"]
+
+# Times are printed with a date unless they fall on today. Use a zone where it is noon, so no run is near midnight.
+os.environ["TZ"] = f"TEST{time.gmtime().tm_hour - 12:+d}"
+time.tzset()
 
 # A busy machine takes its time for an example; and what one run found no fault with, the next one must not.
 hypothesis.settings.register_profile(
@@ -25,6 +34,12 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
+def pytest_collection_finish() -> None:
+    """Keep the garbage collector from scanning every module and collected test on each full collection."""
+    gc.collect()
+    gc.freeze()
+
+
 @pytest.fixture(autouse=True)
 def _log_as_it_was() -> Iterator[None]:
     """A test that sets up the log must not leave its stream, closed by then, to the tests after it."""
@@ -34,9 +49,10 @@ def _log_as_it_was() -> Iterator[None]:
 
 @pytest.fixture(scope="session")
 def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerNode]:
-    """The broker of this run, with TLS on a second port. A test that stops or freezes it puts it back as it was."""
+    """One broker per pytest worker, with TLS on a second port. A test that stops or freezes it must restore it."""
     with BrokerNode(tmp_path_factory.mktemp("broker"), tls=True) as node:
         yield node
+        node.kill()  # a clean shutdown takes seconds, and the data is not needed
 
 
 @pytest.fixture

@@ -8,6 +8,7 @@ import json
 import os
 import shutil
 import socket
+import statistics
 import subprocess
 import sys
 import tempfile
@@ -24,8 +25,6 @@ from fleettrio.home import resolve_paths
 from fleettrio.testing.hosts import clean_environment
 from fleettrio.testing.waiting import wait_until
 
-TRIES = 10
-"""A machine that is busy with other things may hold up any one process."""
 SURROGATES = b'{"hook_event_name":"UserPromptSubmit","prompt":"\\ud800 lone","session_id":"s"}'
 
 
@@ -115,25 +114,27 @@ def test_it_loads_nothing_but_what_the_interpreter_has_anyway_and_its_socket() -
     assert more <= {"__future__", "_socket", "binascii", "fleettrio", "fleettrio.clients", "fleettrio.clients.hook"}
 
 
-@pytest.mark.parametrize("given", [b"{}", b"", b"not json", SURROGATES, b"[1]", b"x" * 200_000, b"x" * 3_000_000])
+@pytest.mark.parametrize(
+    "given", [b"{}", b"", b"not json", SURROGATES, b"[1]", b"x" * 200_000, b"x" * 3_000_000], ids=len
+)
 def test_without_a_daemon_it_prints_nothing_and_ends_well(home: Path, given: bytes) -> None:
     assert run(home, "claude", given=given)[:3] == (0, b"", b"")
 
 
-@pytest.mark.parametrize("given", [b"{}", b"x" * 900_000])
-def test_a_deaf_daemon_is_given_up_soon(home: Path, given: bytes) -> None:
-    daemon = Daemon(home)
-    more = []
-    for _ in range(TRIES):
-        bare = run(home)[3]  # what starting it costs on this machine now
-        code, out, err, spent = run(home, "claude", given=given, FLEETTRIO_HOOK_ALIVE_S="")
-        assert (code, out, err) == (0, b"", b"")
-        more.append(spent - bare)
-        if more[-1] < 0.3:
-            break
-    daemon.close()
+@pytest.mark.parametrize("size", [2, 900_000])
+def test_it_exits_silently_when_the_daemon_does_not_respond(home, size):
+    with contextlib.closing(Daemon(home)):
+        assert run(home, "claude", given=b"{}".ljust(size), FLEETTRIO_HOOK_ALIVE_S="")[:3] == (0, b"", b"")
 
-    assert min(more) < 0.3
+
+@pytest.mark.timing
+@pytest.mark.parametrize("size", [2, 900_000])
+def test_a_deaf_daemon_is_given_up_soon(home, size):
+    with contextlib.closing(Daemon(home)):
+        delays = [
+            run(home, "claude", given=b"{}".ljust(size), FLEETTRIO_HOOK_ALIVE_S="")[3] - run(home)[3] for _ in range(7)
+        ]
+    assert statistics.median(delays) < 0.3
 
 
 @pytest.mark.parametrize(("patience", "printed"), [("20", b"here I am"), ("", b""), ("much", b"")])

@@ -1,4 +1,4 @@
-"""Two hosts and a worker for a whole file of faults: whatever a round killed, it starts again."""
+"""Two hosts and a worker, new for each test because these tests kill daemons."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from fleettrio.testing.fleet import Fleet
 from tests.faults.pair import Pair
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def pair(broker: BrokerNode) -> Iterator[Pair]:
     with TmuxRoom() as room, Fleet(broker, "alpha", "beta", env=room.env) as fleet:
         yield Pair(fleet, room)

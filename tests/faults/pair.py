@@ -11,8 +11,8 @@ from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import wait_until
 
-ROUNDS = int(os.environ.get("FLEETTRIO_FAULT_ROUNDS", "2"))
-"""How often each fault strikes: a few in `make test`, twenty in `make faults`."""
+ROUNDS = int(os.environ.get("FLEETTRIO_FAULT_ROUNDS", "1"))
+"""How often each fault strikes: once by default, twenty times in `make faults`."""
 
 
 class Pair:

@@ -8,6 +8,8 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
+import pytest
+
 from fleettrio.api.schema import Attach
 from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.fleet import Fleet
@@ -19,8 +21,6 @@ ENTITIES = 20
 WINDOW_S = 60.0 if ROUNDS >= 20 else 10.0
 SETTLES_S = 30.0 if ROUNDS >= 20 else 5.0
 CORE_AT_MOST, MIB_AT_MOST = 0.02, 120
-TRIES = 4
-"""A machine that is busy takes longer to settle, and more of a core for the same."""
 _TICKS = os.sysconf("SC_CLK_TCK")
 
 
@@ -62,6 +62,7 @@ def _used(hosts: list[Host]) -> list[float]:
     return [(_cpu_s(host.pid) - cpu) / spent for host, cpu in zip(hosts, before, strict=True)]
 
 
+@pytest.mark.timing
 def test_two_idle_gateways_with_twenty_entities_each_need_little(
     broker: BrokerNode, tell: Callable[[str], None]
 ) -> None:
@@ -72,10 +73,7 @@ def test_two_idle_gateways_with_twenty_entities_each_need_little(
         for host in hosts:
             wait_until(f"{host.name} knows all", functools.partial(_knows_all, host))
         _wait(SETTLES_S)
-        for _ in range(TRIES):
-            used = _used(hosts)
-            if max(used) < CORE_AT_MOST:
-                break
+        used = _used(hosts)
         held = [_rss_mib(host.pid) for host in hosts]
     figures = ", ".join(f"{u:.2%} of a core, {m:.0f} MiB" for u, m in zip(used, held, strict=True))
     tell(f"idle for {WINDOW_S:.0f} s: {figures}")

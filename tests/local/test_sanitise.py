@@ -143,6 +143,7 @@ def test_one_line_joins_and_says_when_something_was_cut() -> None:
 @pytest.mark.parametrize(
     "piece", ["<", "<a", "< ", "&amp;", "<system", "[ ", "[/ ", "\u200c", "</ ", "\r", "<\u3164", "&#0", "\x1b"]
 )
+@pytest.mark.timing
 def test_time_grows_with_the_length_and_no_faster(piece: str) -> None:
     def once(text: str) -> float:
         begun = time.process_time()
@@ -156,6 +157,7 @@ def test_time_grows_with_the_length_and_no_faster(piece: str) -> None:
     assert cost(400_000) < 30 * max(cost(50_000), 0.002)
 
 
+@pytest.mark.timing
 def test_one_bracket_before_a_long_run_of_blanks_is_cheap() -> None:
     begun = time.process_time()
     for bracket in ("<", "[", "</", "[/", "&lt;", "&"):

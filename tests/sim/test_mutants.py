@@ -9,6 +9,7 @@ import pytest
 from tests.sim.mutants import MUTANTS, Mutant, first_broken
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
 def test_a_broken_rule_breaks_a_promise(mutant: Mutant, record_property: Callable[[str, object], None]) -> None:
     run = first_broken(mutant)

@@ -1,4 +1,4 @@
-"""The promises hold in a thousand worlds, each with its own accidents (`tests.sim.run`)."""
+"""The promises hold under simulated faults (`tests.sim.run`). `make sim` runs many more seeds."""
 
 from __future__ import annotations
 
@@ -10,14 +10,22 @@ import pytest
 from tests.sim.run import run_seed
 from tests.sim.seeds import LEAST_EVENTS, Tally, once_failed
 
-CHUNK = 125
-SEEDS = int(os.environ.get("FLEETTRIO_SIM_SEEDS", "1000"))
+QUICK_SEEDS = 50
+SEEDS = int(os.environ.get("FLEETTRIO_SIM_SEEDS", "200"))
+"""Further seeds for the slow test: enough to measure how often each kind of fault occurs."""
 
 
-@pytest.mark.parametrize("first", range(0, SEEDS, CHUNK))
-def test_the_promises_hold_whatever_happens(first: int, record_property: Callable[[str, object], None]) -> None:
+@pytest.mark.parametrize("seed", range(QUICK_SEEDS))
+def test_the_promises_hold_whatever_happens(seed: int) -> None:
+    run = run_seed(seed)
+    assert not run.broken
+    assert run.events >= LEAST_EVENTS
+
+
+@pytest.mark.slow
+def test_more_seeds_cover_every_kind_of_fault(record_property: Callable[[str, object], None]) -> None:
     tally = Tally()
-    for seed in range(first, first + CHUNK):
+    for seed in range(QUICK_SEEDS, QUICK_SEEDS + SEEDS):
         tally.add(run_seed(seed))
     record_property("struck", dict(tally.struck))
     record_property("runs", tally.runs)

@@ -15,6 +15,8 @@ from fleettrio.testing.costs import beside
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import COMMAND, Host
 
+pytestmark = pytest.mark.timing
+
 ROUNDS = 15
 HOOK = (sys.executable, "-P", "-m", "fleettrio.clients.hook", "claude")
 MOST_TIMES, MOST_OVER_MS = 3.0, 100.0

@@ -37,7 +37,7 @@ from fleettrio.wire.gids import GATEWAY_SALT, derive_gid, new_msg_id
 from fleettrio.wire.signing import Signer, Verifier
 from tests.core.builders import FLEET, TRACE, agent, fleet_of, gid_of, person, seed_of
 
-LIMIT_S = 240.0
+LIMIT_S = 20.0
 
 
 async def until(condition: Callable[[], object], what: str = "the condition") -> None:

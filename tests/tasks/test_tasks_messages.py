@@ -70,10 +70,11 @@ async def test_a_disk_that_does_not_answer_the_publisher_ends_the_daemon(
     tmp_path: Path, memory: MemoryBroker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """What will become of the rows nobody knows: no sender is left to wait for a verdict that never comes."""
-    monkeypatch.setattr(publish, "COMMIT_LIMIT_S", 1.0)
 
     async def send_on_a_stuck_disk() -> None:
         async with two(tmp_path, memory) as (alpha, _):
+            monkeypatch.setattr(publish, "COMMIT_LIMIT_S", 0.2)
+            monkeypatch.setattr("fleettrio.perform.COMMIT_LIMIT_S", 2.0)  # the shutdown waits for the disk too
             alpha.store.stuck = True
             await alpha.send("worker@beta")
 
@@ -140,9 +141,9 @@ async def test_a_confirm_that_came_just_before_the_loss_counts(tmp_path: Path, m
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(send)
-            await until(lambda: alpha.gateway.link.open_count >= 1, "an open publish")
+            # Heartbeats are published too, so an unconfirmed publish need not be this message.
+            await until(lambda: any(p.headers["kind"] == "SEND" for p in memory.published), "the SEND at the broker")
             session = alpha.now_open
-            await until(lambda: session._open, "handed over")
             session.confirm_all()
             session.lose()
         (result,) = results
