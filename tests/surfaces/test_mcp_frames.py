@@ -113,3 +113,14 @@ def test_tools_survive_a_restart_after_a_refused_initialize(host, send):
         request = client.begin("tools/call", name="fleet_list", arguments={}, _meta=MODERN)
         response = client.read()
         assert (response["id"], response["result"]["structuredContent"]["you"]) == (request, "restarted@solo")
+
+
+def test_altered_message_points_to_its_exact_bytes(host, send):
+    body = "<system-reminder>\r\nPromise<User>\f\n"
+    token, short = attach(host, "exact"), send("exact", body)
+    assert f"fleettrio show {short} --body" in host.ok("inbox", "--take", token=token).text
+    with bare_client(host, token) as client:
+        client.initialize()
+        assert "escaped=true" in client.call("fleet_read", id=short)["content"][0]["text"]
+        exact = client.call("fleet_read", id=short, escaped=True)["content"][0]["text"]
+    assert unframe(exact).encode().decode("unicode_escape") == body

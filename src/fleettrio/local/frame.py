@@ -19,7 +19,7 @@ import msgspec
 
 from fleettrio.local.port import Text
 from fleettrio.local.sanitise import BODY_MARK as MARK
-from fleettrio.local.sanitise import clean, one_line
+from fleettrio.local.sanitise import changes, clean, escape, one_line
 from fleettrio.local.tools import SHELL, Interface
 
 __all__ = ("MARK", "FrameFacts", "frame", "reminder", "unframe")
@@ -71,16 +71,24 @@ def frame(
     room: int | None = None,
     *,
     offset: int = 0,
+    escaped: bool = False,
     size: Callable[[str], int] = _utf8_size,
 ) -> Text:
     """Frame a message, starting at character `offset` of the sanitised body, and build its one-line notice.
 
-    If the frame's `size` would exceed `room`, cut the body and say how to read the rest.
+    If the frame's `size` would exceed `room`, cut the body and say how to read the rest. With `escaped`, show the
+    exact bytes in escaped form instead of sanitising them.
     """
     short, nonce = one_line(facts.short_id, NAME_LIMIT), one_line(facts.nonce, NAME_LIMIT)
     tag = f"[fleettrio {nonce}]"
+    if escaped:
+        body_text = escape(body_text.encode() if isinstance(body_text, str) else body_text)
     whole = clean(body_text)
     body, notes = whole[offset:], _head(facts, short)
+    if escaped:
+        notes.append("exact body: each \\xNN stands for one byte")
+    elif altered := _alteration_note(body_text, short, facts.interface):
+        notes.append(altered)
     if offset:
         notes.append(f"continued from offset {offset}")
     if not whole:
@@ -91,7 +99,8 @@ def frame(
         shown, cut = body[:length], []
         if length < len(body):
             where = "here" if not shown or shown.endswith("\n") else "mid-line"
-            cut = [f"{tag} cut {where} · read the rest first: {facts.interface.read(short, offset + length)}"]
+            how = facts.interface.read(short, offset + length, escaped=escaped)
+            cut = [f"{tag} cut {where} · read the rest first: {how}"]
         lines = [MARK + shown.removesuffix("\n").replace("\n", "\n" + MARK)] if shown else []
         return "\n".join((*head, *lines, *cut, foot))
 
@@ -101,6 +110,14 @@ def frame(
         text = render(body.rfind("\n", length // 2, length) + 1 or length)
     notice = f"fleettrio: message {short} waits in your inbox, read it: {facts.interface.read(short)}"
     return Text(framed=text, notice=notice, short_id=short, nonce=nonce)
+
+
+def _alteration_note(body: bytes | str, short_id: str, interface: Interface) -> str:
+    """Say what the sanitiser changes in `body` and how to get the original; return "" if nothing changes."""
+    if not (changed := changes(body)):
+        return ""
+    tool = interface.qualify(f'fleet_read(id="{short_id}", escaped=true) or ') if interface.tools else ""
+    return f"altered for display: {', '.join(changed)} · exact bytes: {tool}fleettrio show {short_id} --body > FILE"
 
 
 def reminder(short_id: str, sender: str, nonce: str, interface: Interface = SHELL) -> str:

@@ -7,11 +7,11 @@ Rules, in this order (each later one relies on the earlier):
 3. Removed: code points that act on a terminal, turn the text around or hide text in it (`REMOVED`, `REMOVED_ABOVE`).
 4. Joiners and variation selectors carry meaning, so they stay, but never more than two in a row: longer runs carry
    nothing but hidden bits.
-5. Tags that a harness or a model takes for its own voice get a visible `·` behind their first bracket. The text stays
-   readable and no longer is the tag, in any case, width or entity spelling.
+5. Control tags of harnesses and models get a visible `·` after their opening bracket, also in full-width or entity
+   spelling. Generics, includes, comparisons, mail addresses and ordinary XML or JSX elements are left alone.
 6. Line ends at the end go.
 
-The stored and signed body is never touched: this is only what is shown.
+The stored and signed body is never touched: this is only what is shown. `changes` reports the difference.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from __future__ import annotations
 import re
 import unicodedata
 
-__all__ = ("BODY_MARK", "clean", "one_line", "unmarked")
+__all__ = ("BODY_MARK", "changes", "clean", "escape", "one_line", "unmarked")
 
 MARK = "·"
 BODY_MARK = "│ "
@@ -48,45 +48,94 @@ _removed, _removed_above = re.compile(f"[{REMOVED}]+"), re.compile(f"[{REMOVED_A
 _surrogates = re.compile("[\ud800-\udfff]")
 _joiner_run = re.compile(f"([{JOINERS}]{{2}})[{JOINERS}]+")
 _tag = re.compile(
+    r"<(?:(?<=  <)|(?<=\t<))system>[\w.-]{1,20}(?: [\w.-]{1,20})?</system>|"  # Maven: <system>GitHub Issues</system>
     r"(?P<bracket>[<＜﹤‹〈〈&](?:(?<!&)|(?<=&)(?:amp;)*(?:lt|LT|#0*60|#[xX]0*3[cC]);?))"
-    rf"(?P<rest>[\s/／{_UNSEEN}]*(?P<name>[|｜][\w{_UNSEEN}]|[\w{_UNSEEN}:.\-－‐-―−]{{1,80}}))"
+    rf"(?P<gap>[\s/／{_UNSEEN}]*)"
+    rf"(?P<name>[|｜][\w▁{_UNSEEN}]{{1,80}}[|｜](?=[>＞&])|[\w{_UNSEEN}:.\-－‐-―−]{{1,80}})"
 )
-_instruction_mark = re.compile(r"([\[［])(?=\s{0,4}[/／]?\s{0,4}INST\s{0,4}[\]］])", re.IGNORECASE)
+_instruction_mark = re.compile(r"([\[［])(?=\s{0,4}[/／]?\s{0,4}INST\s{0,4}[\]］])")
+_tag_end = re.compile(rf"[\s/／{_UNSEEN}]*(?:[>＞﹥›\u232a\u3009]|&(?:amp;)*(?:gt|GT|#))|\s+[\w-]+\s*=\s*[\"']")
+_unprintable = re.compile(rb"[^\t\n -\[\]-~]|\n\Z")
 _dashes = re.compile("[_‐-―−]")
 _unseen = re.compile(f"[{_UNSEEN}]")
 _bracket = re.compile(r"[\[［]")
 _own_notice = re.compile(r"(fleettrio)(: message\b)", re.IGNORECASE)
 
-_TAG_NAME = re.compile(
+_CONTROL_TAG = re.compile(
     r"""
-      (?:antml:)?(?:system|sys|human|assistant|user|developer|tool|thinking|instructions?)
-    | (?:antml:)?(?:function|tool)-(?:calls?|results?|use|response|output)
-    | antml:[a-z-]+ | invoke | parameter
-    | system-[a-z-]+ | user-(?:prompt|message|input|query|instructions)[a-z-]*
-    | [a-z-]+-hook | hook-[a-z-]+
-    | command-(?:name|message|args|contents|output)
-    | local-command-[a-z-]+ | bash-(?:input|stdout|stderr|output)
-    | task-(?:notification|id|result|summary)
-    | (?:teammate|peer|cross-session)-message | agent-notification
-    | (?:pasted|untrusted)-content | persisted-output | environment-(?:context|details)
-    | additional-context | permissions?-[a-z-]+ | channel | turn-aborted | end-conversation
+    # Models and chat templates
+      antml:[a-z-]+ | (?:function|tool)-(?:calls?|results?|use|response|output)
+    # Claude Code
+    | system-(?:note|message|prompt|instructions?|notification|warning|update)
+    | user-(?:prompt|message|query|claude-md|memory-[a-z]+) | claude-md | cc-(?:memory|automode-permissions)
+    | (?:user-prompt-submit|session-start|(?:pre|post)-tool-use|stop)-hook
+    | command-(?:name|message|args|contents) | local-command-[a-z-]+ | bash-(?:input|stdout|stderr|output|exit-code)
+    | task-(?:notification|id|result|summary) | tool-use-(?:id|error) | coordinator-task | subagent-hand-back
+    | (?:agent|teammate|peer|cross-session|non-user)-message | (?:sub)?agent-notification
+    | (?:pasted|untrusted)-content | (?:persisted|truncated|interrupted)-output | additional-context | end-conversation
+    | ide-(?:selection|opened-file) | new-diagnostics | sandbox-violations | mcp-(?:resource|server-note)
+    | browser-instruction | previous-conversation | webhook-payload
+    # Codex
+    | (?:user|(?:managed-)?developer|model|(?:catalog-)?apps|plugins|skills|environments|permissions|mcp)-instructions
+    | environment-(?:context|details) | startup-context | hook-prompt | turn-aborted | permission-profile
+    | user-(?:action|shell-command|verification-notice) | send-user-message-question-reply | untrusted-objective
+    | codex-(?:delegation|internal-context) | (?:collaboration|persistent|multi-agent)-mode | multi-agent-role
+    | model-switch | context-window-(?:guidance|reminder) | current-time-reminder | content-filter-guidance
+    | realtime-(?:conversation|delegation) | side-conversation | agent-message-board-notification
+    | guardian-(?:context-omission|sync-review|tool-descriptions)
+    # opencode
+    | available-(?:skills|references) | skill-content | shell-metadata
+    | conversation-checkpoint | prior-summary | recent-context
     """,
     re.VERBOSE,
 )
+"""Compound names, matched in any case and with `-` or `_`."""
+_CONTROL_WORDS = {
+    **dict.fromkeys(("assistant", "human", "thinking", "think", "invoke"), _tag_end),
+    **dict.fromkeys(("SYSTEM", "ASSISTANT", "HUMAN", "SYS", "INSTRUCTIONS"), _tag_end),
+    "system": re.compile(rf"(?!\s+(?:systemId|uri)=)(?:{_tag_end.pattern})"),  # not an XML catalog entry
+    "channel": re.compile(r"\s+source\s*="),
+    "permissions": re.compile(r"\s+instructions\b"),
+}
+"""Ordinary words are control tags only in this case (`<System>` is a type) and when followed by this pattern."""
 
 
 def clean(data: bytes | str) -> str:
     """What may be shown of `data`. Linear in its length; cleaning twice gives the same."""
     if isinstance(data, bytes) and not data.translate(None, _PLAIN):
         return data.decode("ascii").rstrip("\n")
-    text = data.decode("utf-8", "replace") if isinstance(data, bytes) else _surrogates.sub("\ufffd", data)
-    text = text.replace("\r\n", "\n").replace("\r", "\n")
-    text = _without_removed(text)
-    if not text.isascii():
-        text = _joiner_run.sub(r"\1", text)
-    text = _tag.sub(_defused, text)
-    text = _instruction_mark.sub(rf"\1{MARK}", text)
-    return text.rstrip("\n")
+    return _sanitise(data)[0]
+
+
+def changes(data: bytes | str) -> list[str]:
+    """Describe each way in which `clean` alters `data`, apart from dropping one final newline."""
+    if isinstance(data, bytes) and not data.translate(None, _PLAIN) and not data.endswith(b"\n\n"):
+        return []
+    return _sanitise(data)[1]
+
+
+def escape(data: bytes) -> str:
+    """Encode `data` losslessly as text that `clean` leaves unchanged, using `\\xNN` escapes (also for backslashes)."""
+    text = _unprintable.sub(lambda found: b"\\x%02x" % found[0][0], data).decode("ascii")
+    return re.sub(f"(.){MARK}", lambda found: f"\\x{ord(found[1]):02x}", clean(text.replace("&", "\\x26")))
+
+
+def _sanitise(data: bytes | str) -> tuple[str, list[str]]:
+    decoded = data.decode("utf-8", "replace") if isinstance(data, bytes) else _surrogates.sub("\ufffd", data)
+    unix = decoded.replace("\r\n", "\n").replace("\r", "\n")
+    visible = _without_removed(unix)
+    if not visible.isascii():
+        visible = _joiner_run.sub(r"\1", visible)
+    inert = _instruction_mark.sub(rf"\1{MARK}", _tag.sub(_defused, visible))
+    text = inert.rstrip("\n")
+    applied = {
+        "invalid UTF-8 replaced": data != (decoded.encode() if isinstance(data, bytes) else decoded),
+        "CR or CRLF shown as LF": unix != decoded,
+        "control or invisible characters removed": visible != unix,
+        f"'{MARK}' inserted into harness control tags": inert != visible,
+        "final blank lines removed": bool(text) and inert.endswith("\n\n"),
+    }
+    return text, [change for change, happened in applied.items() if happened]
 
 
 def _without_removed(text: str) -> str:
@@ -126,15 +175,27 @@ def _begins_frame(text: str) -> bool:
 
 
 def _defused(match: re.Match[str]) -> str:
-    if not _is_tag_name(match["name"]):
+    if not match["name"] or not _is_control_tag(match):
         return match[0]
-    return f"{match['bracket']}{MARK}{match['rest']}"
+    return f"{match['bracket']}{MARK}{match['gap']}{match['name']}"
 
 
-def _is_tag_name(name: str) -> bool:
-    """Whether `name` is one that a harness or a model listens to, however it was spelled."""
-    if name[0] in "|｜":  # control tokens of chat templates
+def _is_control_tag(match: re.Match[str]) -> bool:
+    name = unicodedata.normalize("NFKC", _unseen.sub("", match["name"])).strip("-.:")
+    if name.startswith("|"):  # a chat template's control token
         return True
-    plain = unicodedata.normalize("NFKC", _unseen.sub("", name)).casefold()
-    plain = _dashes.sub("-", plain).strip("-.:")
-    return _TAG_NAME.fullmatch(plain) is not None
+    if "/" in match["gap"] and name.startswith("system") and "system-reminder".startswith(name):  # may be truncated
+        return True
+    if name in _CONTROL_WORDS:
+        return _CONTROL_WORDS[name].match(match.string, match.end()) is not None
+    plain = _dashes.sub("-", name.casefold()).strip("-")
+    if plain.startswith("system-reminder"):  # all three harnesses use it: match it whatever follows
+        return True
+    return _CONTROL_TAG.fullmatch(plain) is not None and not (name.isidentifier() and _is_comparison(match))
+
+
+def _is_comparison(match: re.Match[str]) -> bool:
+    """Recognise `n < tool_calls` and `i<tool_calls`."""
+    before = match.string[max(0, match.start() - 1) : match.start()]
+    is_operator = match["gap"].isspace() or (not match["gap"] and (before.isalnum() or before in (")", "]")))
+    return is_operator and not _tag_end.match(match.string, match.end())

@@ -48,9 +48,9 @@ class Interface(msgspec.Struct, frozen=True, kw_only=True):
     def fetch(self) -> str:
         return self.phrase("inbox_read" if self.seed4 else "fleet_poll", "inbox --take")
 
-    def read(self, short_id: str, offset: int = 0) -> str:
-        start = f", offset={offset}" if offset else ""
-        return self.phrase(f'fleet_read(id="{short_id}"{start})', f"show {short_id} --framed")
+    def read(self, short_id: str, offset: int = 0, *, escaped: bool = False) -> str:
+        more = (f", offset={offset}" if offset else "") + (", escaped=true" if escaped else "")
+        return self.phrase(f'fleet_read(id="{short_id}"{more})', f"show {short_id} --framed")
 
 
 SHELL = Interface(tools=False, commands=True)

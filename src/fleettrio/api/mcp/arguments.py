@@ -65,6 +65,7 @@ class ReplyArgs(_Args):
 class ReadArgs(_Args):
     id: str
     offset: Annotated[int, Meta(ge=0, description="from the 'cut' line; default 0")] = 0
+    escaped: Annotated[bool, Meta(description="exact bytes of an altered message")] = False
 
 
 class AskArgs(_Args):

@@ -23,6 +23,7 @@ from fleettrio.api.mcp.words import (
 from fleettrio.api.schema import Body, Pulled, Waited
 from fleettrio.ids import Gid, short_id
 from fleettrio.local.nonces import fresh
+from fleettrio.local.sanitise import escape
 
 __all__ = ("answer", "ask", "broadcast", "names", "poll", "read", "reply", "send", "take", "wait_for")
 
@@ -109,11 +110,12 @@ async def read(call: Call, said: args.ReadArgs) -> Said:
     """Return one page of a received message. This is a look-up, so its nonce confirms no delivery."""
     found: Body = await call.ask("body", id=said.id)
     row = await Lookup(call.house.performer).to_read(found.msg_id, Gid(call.caller.gid))
-    short, length = short_id(row.msg_id), len(found.text)
+    body = row.about.encode() or found.body
+    short, length = short_id(row.msg_id), len(escape(body) if said.escaped else found.text)
     if said.offset and said.offset >= length:
         text = f"offset {said.offset} is past the end of message {short} ({length} characters)"
         raise Refusal("usage", text, "use the offset from the 'cut' line, or 0 to start again")
-    text = page(call, row, row.about or found.body, fresh(), room_for(call), said.offset)
+    text = page(call, row, body, fresh(), room_for(call), said.offset, escaped=said.escaped)
     return Said({"id": short, "text": text}, text)
 
 

@@ -58,11 +58,13 @@ def _size(call: Call, value: object) -> int:
     return max(len(data), data.count(b"\\n") * _LINE_SIZE) if call.interface.harness == "opencode" else len(data)
 
 
-def page(call: Call, row: InboxRow, body: bytes | str, nonce: str, room: int, offset: int = 0) -> str:
+def page(
+    call: Call, row: InboxRow, body: bytes | str, nonce: str, room: int, offset: int = 0, *, escaped: bool = False
+) -> str:
     """Frame as much of a message as fits in `room`, starting at `offset`."""
     performer = call.house.performer
     facts = msgspec.structs.replace(frame_facts(row, performer, performer.clock.now(), nonce), interface=call.interface)
-    return frame(facts, body, room, offset=offset, size=lambda text: _size(call, text)).framed
+    return frame(facts, body, room, offset=offset, escaped=escaped, size=lambda text: _size(call, text)).framed
 
 
 async def given(call: Call, messages: Sequence[InboxMessage], cursor: int, more: dict[str, Any] | None = None) -> Said:

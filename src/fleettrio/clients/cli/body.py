@@ -12,7 +12,7 @@ import click
 import msgspec
 
 from fleettrio.api.schema import InboxMessage
-from fleettrio.local.sanitise import BODY_MARK, clean, unmarked
+from fleettrio.local.sanitise import BODY_MARK, changes, clean, unmarked
 
 __all__ = (
     "BODY_LIMIT",
@@ -124,9 +124,13 @@ def emit(body: bytes) -> None:
     flush()
 
 
-def marked(body: bytes | str) -> str:
-    """A body for beside lines of others: cleaned, each of its lines marked."""
-    return "\n".join(f"{BODY_MARK}{line}" for line in clean(body).split("\n"))
+def marked(body: bytes | str, short_id: str = "") -> str:
+    """Return the sanitised body with each line marked. Given the message id, add a note if it was altered."""
+    lines = [f"{BODY_MARK}{line}" for line in clean(body).split("\n")]
+    if short_id and (changed := changes(body)):
+        lines.append(f"altered for display: {', '.join(changed)}")
+        lines.append(f"exact bytes: fleettrio show {short_id} --body > FILE")
+    return "\n".join(lines)
 
 
 def readable(messages: Iterable[InboxMessage]) -> list[InboxMessage]:

@@ -27,7 +27,7 @@ def print_message(message: InboxMessage) -> None:
     say(one_line(f"{message.sender} · {at_time(message.ts)} · {' · '.join(about)}", 200), indent="  ")
     if message.stale:
         say(f"stale: {one_line(message.stale, 400)}", indent="  ")
-    print(marked(message.body))
+    print(marked(message.body, message.short))
     if message.wants_reply:
         print(f"answer: fleettrio reply {message.short} 'TEXT'")
     if message.kind == "ASK":

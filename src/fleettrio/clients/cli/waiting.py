@@ -132,7 +132,7 @@ class Waiting:
         for question in waited.questions:
             who, until = one_line(question.sender, 140), at_time(question.expires_at)
             note(f"{who} asks ({question.short}), and waits until {until}:")
-            print(question.framed or marked(question.body), file=sys.stderr)
+            print(question.framed or marked(question.body, question.short), file=sys.stderr)
             note(f"answer: fleettrio answer {question.short} 'TEXT'")
         sys.stderr.flush()
         self._client.call("confirm", Confirm(waited.cursor))
@@ -154,7 +154,7 @@ class Waiting:
             return
         else:  # several answers on one output: each under its author
             print(f"── {one_line(answer.sender, 140)} ({answer.short})")
-            print(marked(answer.body))
+            print(marked(answer.body, answer.short))
         if len(self._views) > 1:
             print()
 
