@@ -31,9 +31,9 @@ from fleettrio.identity import Identity, load_identity
 from fleettrio.ids import FleetId, Gid
 from fleettrio.keyfiles import read_operator_token
 from fleettrio.launch.launcher import Launcher
-from fleettrio.local.port import Keeper
+from fleettrio.local.environments import Environments
 from fleettrio.local.sanitise import one_line
-from fleettrio.local.transports import end_strays, open_way, place_of
+from fleettrio.local.transports import end_strays
 from fleettrio.local.worker_token import worker_token
 from fleettrio.observe import get_logger, set_up_log
 from fleettrio.perform import Performer
@@ -42,7 +42,8 @@ from fleettrio.session import Session
 from fleettrio.startup import gateway_of
 from fleettrio.store.store import Store, open_store
 from fleettrio.supervise import run_supervisor
-from fleettrio.tasks.deliver import run_deliver
+from fleettrio.tasks.agent import AgentTask
+from fleettrio.tasks.isolation import isolated
 from fleettrio.tasks.launch import Launches
 from fleettrio.tasks.look import run_looks
 from fleettrio.tasks.notify import Notifier, run_notify
@@ -74,6 +75,7 @@ def main(env: Mapping[str, str] | None = None) -> int:
     try:
         config = load_config(environment)
         set_up_log(config.log, clean=lambda text: one_line(text, LOG_LIMIT))
+        os.chdir("/")  # the directory it was started in may be deleted or unmounted
         trio.run(run_daemon, config, environment)
     except FleetTrioError as error:
         print(f"error: {error}", file=sys.stderr)
@@ -106,7 +108,8 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
             log.error("safe mode", reason=gateway.safe, hint="fleettrio doctor --fix safe")
         token = read_operator_token(config.paths) or ""
         await performer.start()
-        await end_strays(filter(_is_looked_at, gateway.roster.entities.values()), env)
+        environments = Environments(config.paths, env)
+        await _clean_up(gateway.roster.entities, environments, env)
         # What is there by now stays: to look through it for garbage again and again is a tenth of a busy daemon's time.
         # Nearly all that comes later is freed without a search; what is not is a few cycles of a task that ended.
         gc.collect()
@@ -119,7 +122,7 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
             await local.start(run_reads, read_recv, performer)
             await local.start(run_looks, performer)
             await local.start(run_sightings, performer)
-            await local.start(_run_agents, watch_recv, performer, env, token)
+            await local.start(_run_agents, watch_recv, performer, environments, token)
             profiles = {profile.name: profile for profile in config.profiles}
             launcher = Launcher(config.paths, env)
             launches = Launches(launcher, profiles, performer, env, token)
@@ -136,6 +139,13 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
             await _run_sessions(config, identity, performer, verifier, trust, stopping)
             log.info("ending")
             local.cancel_scope.cancel()
+
+
+async def _clean_up(entities: Mapping[Gid, Entity], environments: Environments, env: Mapping[str, str]) -> None:
+    """Remove the programs and files that the previous daemon left of agents that no longer exist."""
+    with isolated("cleanup"):
+        await end_strays(filter(_is_looked_at, entities.values()), env)
+        environments.keep_only(entities)
 
 
 async def _run_sessions(
@@ -202,51 +212,44 @@ async def _run_launches(actions: trio.MemoryReceiveChannel[do.Launch | do.EndAge
 async def _run_agents(
     watches: trio.MemoryReceiveChannel[do.WatchEntity],
     performer: Performer,
-    env: Mapping[str, str],
+    environments: Environments,
     operator_token: str,
     *,
     task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
 ) -> None:
     """One delivery task for each agent that something can be put into; restarted when the agent changed its place."""
     task_status.started()
-    running: dict[Gid, tuple[Entity, trio.CancelScope]] = {}
+    running: dict[Gid, AgentTask] = {}
+    ending: dict[Gid, trio.Event] = {}
     try:
         async with trio.open_nursery() as nursery:
             async for watch in watches:
                 entity = watch.entity
                 before = running.get(entity.gid)
-                if before and not _is_let_go(before[0], watch):
+                if before and not before.is_outdated(watch):
                     continue
                 if before:
-                    before[1].cancel()
-                    del running[entity.gid]
+                    running.pop(entity.gid).cancel()
+                    ending = {gid: finished for gid, finished in ending.items() if not finished.is_set()}
+                    ending[entity.gid] = before.finished
                 if watch.present and entity.program and not await nursery.start(run_program, entity, performer):
                     continue
                 if watch.present and _is_looked_at(entity):
-                    scope = trio.CancelScope()
-                    running[entity.gid] = (entity, scope)
-                    token = worker_token(operator_token, entity)
-                    await nursery.start(_deliver_within, scope, entity, performer, env, token)
+                    task = AgentTask(entity, performer, environments, worker_token(operator_token, entity))
+                    running[entity.gid] = task
+                    await nursery.start(task.run, ending.get(entity.gid))
     finally:
-        await _end_programs(watches, {gid: entity for gid, (entity, _) in running.items()}, env)
+        await _end_programs(watches, running)
 
 
-def _is_let_go(entity: Entity, watch: do.WatchEntity) -> bool:
-    """Whether nobody delivers to it any more as it was: it is gone, or elsewhere."""
-    return not watch.present or place_of(entity) != place_of(watch.entity)
-
-
-async def _end_programs(
-    watches: trio.MemoryReceiveChannel[do.WatchEntity], running: Mapping[Gid, Entity], env: Mapping[str, str]
-) -> None:
+async def _end_programs(watches: trio.MemoryReceiveChannel[do.WatchEntity], running: Mapping[Gid, AgentTask]) -> None:
     """The programs of agents that were let go in the daemon's last moment end with it: no later one knows of them."""
     with trio.CancelScope(shield=True):
         async with trio.open_nursery() as nursery:
             for watch in _left_in(watches):
-                entity = running.get(watch.entity.gid)
-                transport = open_way(entity, env) if entity and _is_let_go(entity, watch) else None
-                if isinstance(transport, Keeper):
-                    nursery.start_soon(transport.end)
+                task = running.get(watch.entity.gid)
+                if task and task.is_outdated(watch):
+                    nursery.start_soon(task.end_program)
 
 
 def _left_in(watches: trio.MemoryReceiveChannel[do.WatchEntity]) -> Iterator[do.WatchEntity]:
@@ -261,25 +264,6 @@ def _is_looked_at(entity: Entity) -> bool:
     if (entity.transport == "pull" and not entity.target) or entity.status == "gone":
         return False
     return entity.status != "away" or entity.wakes
-
-
-async def _deliver_within(
-    scope: trio.CancelScope,
-    entity: Entity,
-    performer: Performer,
-    env: Mapping[str, str],
-    token: str,
-    *,
-    task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
-) -> None:
-    transport = open_way(entity, env, token, echoes=performer.echoes)
-    try:
-        with scope:
-            await run_deliver(entity, transport, performer, task_status=task_status)
-    finally:
-        if scope.cancel_called and isinstance(transport, Keeper):  # let go, or another command; our own end or not
-            with trio.CancelScope(shield=True):
-                await transport.end()
 
 
 async def _run_pruning(store: Store, clock: SystemClock) -> None:

@@ -19,8 +19,10 @@ from fleettrio.api.rpc import CallError, Connection
 from fleettrio.api.trust import Trust
 from fleettrio.broker.memory import MemoryBroker
 from fleettrio.config import load_config
+from fleettrio.home import Paths
 from fleettrio.identity import load_identity
 from fleettrio.ids import WallMs
+from fleettrio.local.environments import Environments
 from fleettrio.tasks.notify import Notifier
 from fleettrio.testing.agents.room import TmuxRoom
 from tests.tasks.shell import Shell, running
@@ -38,11 +40,11 @@ NOBODY = (Process(920_000, 1),)
 class Desk:
     """The daemon's side of `attach` and `detach`, for callers made up of processes and tokens."""
 
-    def __init__(self, shell: Shell) -> None:
+    def __init__(self, shell: Shell, folder: Path) -> None:
         self.shell = shell
         self.seconds = 1_000.0
         uses = TokenUse(lambda: self.seconds)
-        self.agents = Agents(shell.performer, uses)
+        self.agents = Agents(shell.performer, uses, Environments(Paths(folder, folder, folder), os.environ))
         roster = shell.gateway.roster
         human = shell.gateway.settings.me.human
         self.rules = CallerRules(
@@ -72,7 +74,7 @@ def desk(tmp_path: Path) -> Callable[[], AbstractAsyncContextManager[Desk]]:
     @asynccontextmanager
     async def open_desk() -> AsyncIterator[Desk]:
         async with running("alpha", tmp_path, MemoryBroker(), connected=False) as shell:
-            yield Desk(shell)
+            yield Desk(shell, tmp_path)
 
     return open_desk
 
@@ -216,3 +218,10 @@ async def test_only_a_person_has_the_fleet_file_read_again(tmp_path: Path, name:
             await health.reload(schema.Empty(), Caller(gid=name, name=name), connection)
         reloaded = await health.reload(schema.Empty(), Caller("gid", "human", True), connection)
         assert reloaded.fleet_id == shell.gateway.trust.fleet.fleet_id
+
+
+async def test_only_the_operator_supplies_an_environment(desk: Desks, tmp_path: Path) -> None:
+    async with desk() as it:
+        await it.attach(HARNESS, name="a", env=b"PATH=/a")
+        await it.attach(PERSON, name="b", env=b"PATH=/b")
+    assert [file.read_bytes() for file in (tmp_path / "environments").iterdir()] == [b"PATH=/b"]

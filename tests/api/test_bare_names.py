@@ -15,7 +15,9 @@ from fleettrio.api.schema.pauses import Pause
 from fleettrio.api.spawns import Spawns
 from fleettrio.broker.memory import MemoryBroker
 from fleettrio.core.peer import PeerEntity
+from fleettrio.home import Paths
 from fleettrio.ids import HostId
+from fleettrio.local.environments import Environments
 from tests.core.builders import gid_of
 from tests.tasks.shell import running
 
@@ -28,11 +30,12 @@ async def test_nobody_elsewhere_is_ended_or_held_by_a_bare_name(tmp_path: Path, 
         twin = PeerEntity(gid=gid_of("twin", "beta"), host=HostId("beta"), name="twin")
         shell.gateway.roster.others[twin.gid] = twin
         person = Caller(shell.gid("human"), "human", True)
+        environments = Environments(Paths(tmp_path, tmp_path, tmp_path), {})
         orders: dict[str, tuple[Handler, object]] = {
             "stop": (Spawns(shell.performer).stop, schema.Stop("twin")),
             "pause": (Pauses(shell.performer).pause, Pause(target="twin")),
             "resume": (Pauses(shell.performer).resume, Pause(target="twin")),
-            "detach": (Agents(shell.performer, TokenUse()).detach, schema.Detach("twin", True)),
+            "detach": (Agents(shell.performer, TokenUse(), environments).detach, schema.Detach("twin", True)),
         }
         method, params = orders[command]
         with pytest.raises(CallError) as refused:

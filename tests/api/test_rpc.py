@@ -513,3 +513,21 @@ async def test_a_folder_that_is_a_link_is_refused(path: pathlib.Path) -> None:
     path.parent.symlink_to(target)
     with pytest.raises(FleetTrioError, match="not a folder of this user"):
         await serve(path, {}, rules())
+
+
+@pytest.mark.parametrize(
+    ("step", "error"),
+    [("endpoint.peer_of", OSError), ("callers.CallerRules.lineage", ValueError), ("talk.Talk.read", KeyError)],
+)
+async def test_a_failure_outside_a_request_closes_only_that_connection(path, monkeypatch, step, error):
+    def fail(*_):
+        raise error
+
+    async with serving(path, {"down": done}):
+        with monkeypatch.context() as patch:
+            patch.setattr(f"fleettrio.api.{step}", fail)
+            async with connected(path) as peer:
+                assert await peer.line() is None
+        async with connected(path) as peer:
+            await peer.ask("down")
+            assert "result" in await peer.answer()

@@ -16,6 +16,7 @@ APART = ("bench/", "demo/", "testing/")
 BOUNDARIES = {
     "api/talk.py": "the handling of one request: whatever breaks in it is told, answered, and costs that one",
     "tasks/consume.py": "the handling of one delivery: whatever breaks in it is told and costs that one",
+    "tasks/isolation.py": "the work for one agent: a failure is logged and affects only that agent",
 }
 """File → why it may catch what nobody foresaw, once."""
 

@@ -238,13 +238,12 @@ async def test_a_scope_of_systemd_is_used_where_one_runs_and_the_agent_starts_al
     (runtime / "systemd" / "private").touch()
     assert scope_prefix({"XDG_RUNTIME_DIR": str(runtime), "PATH": str(programs)}) == ()
     fake = programs / "systemd-run"
-    fake.write_text('#!/bin/sh\necho "$@" > "$FAKE_LOG"\nexit 1\n')
+    fake.write_text('#!/bin/sh\necho "$@" > "$XDG_RUNTIME_DIR/../log"\nexit 1\n')
     fake.chmod(0o755)
     log = room.work / "log"
     room.env |= {
         "XDG_RUNTIME_DIR": str(runtime),
         "PATH": f"{programs}:{os.environ['PATH']}",
-        "FAKE_LOG": str(log),
     }
     launcher = Launcher(room.paths, room.env)
     order = room.order(room.profile("sleep", "600"))

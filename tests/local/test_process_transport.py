@@ -292,3 +292,12 @@ async def test_a_client_that_pulls_is_never_pushed() -> None:
     done = await via.deliver(Reserved("", AgentState.UNKNOWN), framed())
     assert done.outcome is DeliveryOutcome.NOTHING_WRITTEN
     assert (via.name, via.wakes) == ("pull", False)
+
+
+async def test_profile_variables_are_not_passed_on_a_command_line(tmp_path: Path) -> None:
+    # With no `env` program on PATH, the command can only run if the transport sets the variable itself.
+    argv = ["env", "KEY=a=b", "/bin/sh", "-c", 'echo "$KEY" >got']
+    via = ProcessTransport(argv, env={"PATH": str(tmp_path)}, cwd=str(tmp_path))
+    delivery = await via.deliver(await via.reserve("idle"), Text("x", "x", "1", "1"))
+    assert delivery.outcome is DeliveryOutcome.SUBMITTED
+    assert (tmp_path / "got").read_text() == "a=b\n"

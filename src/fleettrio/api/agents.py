@@ -6,9 +6,9 @@ all is in `rights`.
 
 from __future__ import annotations
 
-import os
 import secrets
 import shlex
+from collections.abc import Mapping
 
 import msgspec
 import trio
@@ -25,6 +25,7 @@ from fleettrio.core.roster import UnknownRecipient
 from fleettrio.core.topology import EVERYBODY
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.ids import Gid
+from fleettrio.local.environments import Environments
 from fleettrio.local.harness import load_harness
 from fleettrio.local.port import NotReady
 from fleettrio.local.process import find_program
@@ -40,7 +41,8 @@ _MOST_ROLE = 64
 
 
 class Agents:
-    def __init__(self, performer: Performer, uses: TokenUse) -> None:
+    def __init__(self, performer: Performer, uses: TokenUse, environments: Environments) -> None:
+        self._environments = environments
         self._performer = performer
         self._gateway = performer.gateway
         self._names = Names(performer.gateway, uses)
@@ -55,6 +57,8 @@ class Agents:
 
     async def attach(self, params: schema.Attach, caller: Caller, connection: Connection) -> schema.Attached:
         rights.check_caller(params, caller, connection)
+        if not caller.is_person:  # PATH decides which programs the daemon runs
+            params.env = b""
         async with self._naming:  # of two that come at once, each gets a name of its own
             return await self._attach(params, caller, connection)
 
@@ -79,6 +83,7 @@ class Agents:
         check_free(place, name, self._gateway.roster.entities.values())
         token = secrets.token_hex(32)
         entity = self._entity(name, known, params, place, token)
+        self._environments.save(entity.gid, params.env or b"")
         call = self._performer.calls.new()
         await self._performer.handle(ev.Attached(call, entity))
         attached = await self._performer.calls.result(call)
@@ -101,6 +106,7 @@ class Agents:
         call = self._performer.calls.new()
         await self._performer.handle(ev.Detached(call, entity.gid, params.forget))
         await self._performer.calls.result(call)
+        self._environments.save(entity.gid, b"")
         if params.forget:
             return schema.Done(f"{entity.name} is gone; {waiting} waiting messages ended, their senders are told")
         return schema.Done(f"{entity.name} is away; {waiting} messages wait for it")
@@ -130,10 +136,10 @@ class Agents:
         if params.transport == "herdr":
             return _found(await in_herdr(params, caller, connection))
         if params.command:
-            _check_program(params.command[0], params.cwd)
+            _check_program(params.command[0], params.cwd, self._environments.resolve("process", params.env or b""))
             return Place("stream" if params.stream else "process", shlex.join(params.command), wakes=True)
         if params.transport:
-            return await _other_place(params)
+            return await _other_place(params, self._environments.resolve(params.transport, params.env or b""))
         if params.pid:
             await trio.to_thread.run_sync(rights.check_process, params.pid, caller, connection)
         return Place("pull", "", "", params.pid)
@@ -199,15 +205,15 @@ def _found(found: Found) -> Place:
     )
 
 
-def _check_program(program: str, cwd: str) -> None:
+def _check_program(program: str, cwd: str, env: Mapping[str, str]) -> None:
     """Raises CallError for what would fail at the first delivery only."""
-    if find_program(program, cwd, os.environ.get("PATH")) is None:
+    if find_program(program, cwd, env.get("PATH")) is None:
         text = f"--command: there is no program {program!r} that the daemon can run"
         hint = "give its whole path; for a line of shell: --command \"sh -c 'cat; date'\""
         raise CallError(USAGE, "no-program", text, hint)
 
 
-async def _other_place(params: schema.Attach) -> Place:
+async def _other_place(params: schema.Attach, env: Mapping[str, str]) -> Place:
     """Where a transport finds the agent that is attached by name and target. Raises CallError when it finds none."""
     if params.transport in BUILT_IN and params.transport not in BY_NAME:
         text = f"--transport {params.transport}: its agents are not attached by a target"
@@ -221,7 +227,7 @@ async def _other_place(params: schema.Attach) -> Place:
         target=params.target,
         cwd=params.cwd,
     )
-    via = open_transport(made, os.environ)
+    via = open_transport(made, env)
     try:
         found = await via.reserve("idle")
     finally:

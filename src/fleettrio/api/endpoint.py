@@ -21,7 +21,9 @@ from fleettrio.errors import FleetTrioError
 
 __all__ = ("accept", "listen", "peer_of", "remover")
 
-_SHORT_OF = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOBUFS, errno.ECONNABORTED})
+_SHORT_OF = frozenset(
+    {errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOBUFS, errno.ECONNABORTED, errno.EPROTO, errno.EPERM}
+)
 
 
 def listen(path: pathlib.Path) -> trio.socket.SocketType:
@@ -96,7 +98,7 @@ def remover(path: pathlib.Path) -> Callable[[], None]:
 
 
 def peer_of(client: trio.socket.SocketType) -> tuple[int, int]:
-    """`(pid, uid)` of the process at the other end, as the kernel noted them when it connected."""
+    """`(pid, uid)` of the process at the other end. On macOS, raises `OSError` once that has disconnected."""
     if sys.platform == "darwin":
         sol_local, local_peercred, local_peerpid = 0, 1, 2
         _version, uid = struct.unpack("=II", client.getsockopt(sol_local, local_peercred, 8))

@@ -33,6 +33,7 @@ from fleettrio.core.entity import Entity
 from fleettrio.core.gateway import Gateway
 from fleettrio.ids import Gid
 from fleettrio.launch.launcher import Launcher
+from fleettrio.local.environments import Environments
 from fleettrio.local.worker_token import worker_token
 from fleettrio.perform import Performer
 from fleettrio.tasks.notify import Notifier
@@ -58,7 +59,7 @@ async def run_local_socket(
     hooks = Hooks(performer, sessions, evidence, Digests(performer))
     parts = (
         messages,
-        Agents(performer, uses),
+        Agents(performer, uses, Environments(config.paths, os.environ)),
         Health(performer, config, performer.clock.now().wall, trust, stop, notifier, hooks.last_seen),
         Hosts(performer),
         Traces(performer),

@@ -10,12 +10,10 @@ import pathlib
 import subprocess
 
 from fleettrio.api.callers import Process, hash_token
+from fleettrio.environment import HARNESS_MARKS
 from fleettrio.panes.tty import tty_name
 
 __all__ = ("HARNESS_MARKS", "read_process")
-
-HARNESS_MARKS = ("CLAUDECODE", "CLAUDE_CODE_SESSION_ID", "CODEX_THREAD_ID", "OPENCODE_PID")
-"""Variables that a harness sets for what it starts."""
 
 _THREADS = ("CODEX_THREAD_ID", "CLAUDE_CODE_SESSION_ID")
 _PROC = pathlib.Path("/proc")

@@ -11,8 +11,7 @@ Rules that must not break:
    bounded, each on its own connection.
 4. When a connection ends, its running requests are cancelled, then `on_close` runs.
 5. Errors that are part of the contract become an answer. Any other exception is a bug: it is logged, its request is
-   answered with `internal-error`, and connection and daemon go on.
-
+   answered with `internal-error`, and connection and daemon go on. Outside a request it closes that connection only.
 6. A connection may become another protocol's (`streams`): its lines are that one's from then on, with the same bounds.
 
 A client keeps its side open until the answer is there: end-of-file means that it is gone.
@@ -90,14 +89,18 @@ class _Server:
                         jsonrpc.encode_error(None, jsonrpc.busy(f"{self._open - 1} clients are connected"))
                     )
             else:
-                await self._serve_one(stream)
+                with survived("connection"):
+                    await self._serve_one(stream)
         finally:
             self._open -= 1
             # Not `aclose()`: it is a checkpoint, where a shutdown would put Cancelled in place of a bug's exception.
             stream.socket.close()
 
     async def _serve_one(self, stream: trio.SocketStream) -> None:
-        connection = Connection(*endpoint.peer_of(stream.socket))
+        try:
+            connection = Connection(*endpoint.peer_of(stream.socket))
+        except OSError:  # the client has already disconnected
+            return
         # In a thread: reading a stuck process's environment blocks.
         lineage = self._service.callers.lineage
         connection.ancestors = await trio.to_thread.run_sync(lineage, connection.pid, abandon_on_cancel=True)

@@ -201,7 +201,7 @@ def survived(method: str) -> Iterator[None]:
     """The one place where what nobody foresaw in the handling of a client ends: told with its traceback."""
     try:
         yield
-    except Exception:
+    except* Exception:
         log.exception("internal error", method=method[:80])
         COUNTERS.count("internal-error", method[:80])
 

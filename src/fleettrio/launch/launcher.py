@@ -20,6 +20,7 @@ import msgspec
 import trio
 
 from fleettrio.core.entity import Entity
+from fleettrio.environment import inheritable
 from fleettrio.home import Paths
 from fleettrio.ids import Gid
 from fleettrio.launch.errors import LaunchError
@@ -34,13 +35,6 @@ from fleettrio.profiles import Profile
 
 __all__ = ("Launched", "Launcher", "Order", "attach_command", "server_name")
 
-NOT_INHERITED = frozenset(
-    {
-        *("FLEETTRIO_TOKEN", "FLEETTRIO_FAILPOINT", "TMUX", "TMUX_PANE", "INVOCATION_ID", "NOTIFY_SOCKET"),
-        *("HERDR_ENV", "HERDR_PANE_ID", "HERDR_TAB_ID", "HERDR_WORKSPACE_ID"),
-    }
-)
-"""What says who or where the daemon is, and nobody else."""
 LAST_LINES = 12
 """Lines of its screen that say why it did not get ready."""
 
@@ -123,7 +117,7 @@ class Launcher:
             told = {key: value for key, value in env.items() if key in own or key == "FLEETTRIO_HOME"}
             return await self._in_herdr(order, name, told, cwd, worktree)
         try:
-            pane = await self._tmux.start(name, order.spawn_id, profile.argv, cwd, env, sorted(own & set(env)))
+            pane = await self._tmux.start(name, order.spawn_id, profile.argv, cwd, env)
         except TmuxError as error:
             await self.end(order.spawn_id, worktree=worktree)
             raise LaunchError("runtime", str(error)) from error
@@ -219,7 +213,7 @@ class Launcher:
         )
 
     def _environment(self, order: Order) -> dict[str, str]:
-        own = {key: value for key, value in {**os.environ, **self._env}.items() if key not in NOT_INHERITED}
+        own = inheritable(self._env)
         identity = {"FLEETTRIO_NAME": order.name} | ({"FLEETTRIO_TOKEN": order.token} if order.token else {})
         return {**own, **order.profile.env, **identity}
 

@@ -1,8 +1,8 @@
 """Transports that others wrote: found by the entry-point group `fleettrio.transports`, loaded when one is asked for.
 
 An entry point names a callable `(target: str, harness: Harness, env: Mapping[str, str]) -> Transport`. `target` is what
-`attach --target` gave, `harness` what is known of the program, `env` the daemon's environment. It raises `ConfigError`
-for a target it cannot use.
+`attach --target` gave, `harness` what is known of the program, `env` the daemon's environment plus the variables of
+the `attach` command. It raises `ConfigError` for a target it cannot use.
 
 Whatever breaks in such code costs the one agent that is reached by it:
 
@@ -19,6 +19,7 @@ import traceback
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, TypeVar
 
+import msgspec
 import trio
 
 from fleettrio.errors import ConfigError, FleetTrioError
@@ -82,7 +83,7 @@ class Contained:
     async def state(self) -> AgentState:
         """What it sees; `unknown` while it is broken."""
         try:
-            return AgentState(await self._ask(self._via.state, LOOK_LIMIT_S))
+            return AgentState(await self._ask(lambda: self._via.state(), LOOK_LIMIT_S))  # noqa: PLW0108 - may be missing
         except (PluginError, ValueError):
             return AgentState.UNKNOWN
 
@@ -91,7 +92,7 @@ class Contained:
             answer = await self._ask(lambda: self._via.reserve(when), LOOK_LIMIT_S)
         except PluginError as error:
             return NotReady(AgentState.UNKNOWN, str(error))
-        if isinstance(answer, Reserved | NotReady):
+        if isinstance(answer, Reserved) or (isinstance(answer, NotReady) and _is_valid(answer)):
             return answer
         return NotReady(AgentState.UNKNOWN, f"the transport {self.name} answered a look with {_short(answer)}")
 
@@ -101,13 +102,13 @@ class Contained:
             done = await self._ask(lambda: self._via.deliver(reserved, text), float("inf"))
         except PluginError as error:
             return Delivery.unconfirmed(str(error))
-        if isinstance(done, Delivery):
+        if isinstance(done, Delivery) and _is_valid(done):
             return done
         return Delivery.unconfirmed(f"the transport {self.name} told of a write with {_short(done)}")
 
     async def close(self) -> None:
         try:
-            await self._ask(self._via.close, CLOSE_LIMIT_S)
+            await self._ask(lambda: self._via.close(), CLOSE_LIMIT_S)  # noqa: PLW0108 - may be missing
         except PluginError:
             return  # logged; nothing here can let go of what it holds
 
@@ -115,6 +116,15 @@ class Contained:
         with trio.move_on_after(limit_s):
             return await _guarded_await(self.name, call)
         raise PluginError(f"the transport {self.name} did not answer within {limit_s:g} s")
+
+
+def _is_valid(result: NotReady | Delivery) -> bool:
+    """Whether its fields have the declared types: they are stored, and sent to other hosts."""
+    try:
+        msgspec.json.decode(msgspec.json.encode(result), type=type(result))
+    except (msgspec.MsgspecError, TypeError, ValueError):
+        return False
+    return True
 
 
 def _guarded(name: str, call: Callable[[], T]) -> T:

@@ -11,6 +11,7 @@ Rules:
 
 from __future__ import annotations
 
+import itertools
 import os
 import shutil
 import subprocess
@@ -23,17 +24,17 @@ from typing import IO
 
 import trio
 
+from fleettrio.environment import inheritable
 from fleettrio.errors import ConfigError
 from fleettrio.local.pauses import Pauses
 from fleettrio.local.port import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text
 
-__all__ = ("NOT_INHERITED", "ProcessTransport", "bound_output", "find_program", "open_output")
+__all__ = ("ProcessTransport", "bound_output", "find_program", "open_output")
 
 READ_BOUND_S = 10.0
 """How long a command has to read its message before that counts as not seen."""
 POLL_S = 0.02
 WATCH_S = 0.25
-NOT_INHERITED = frozenset({"FLEETTRIO_TOKEN", "TMUX", "TMUX_PANE", "HERDR_ENV", "HERDR_PANE_ID"})
 OUTPUT_LIMIT = 4 * 1024 * 1024
 """Bytes of output kept; what goes beyond starts the file anew."""
 
@@ -44,7 +45,7 @@ def find_program(program: str, cwd: str, path: str | None) -> str | None:
 
 
 class ProcessTransport:
-    """Runs `argv` (no shell) in `cwd`; `env` is added to the daemon's own environment.
+    """Runs `argv` (no shell) in `cwd` with exactly `env`; the default is this process's environment.
 
     `output` is a file for what the commands print, None to drop it. `FLEETTRIO_MSG_ID` is the message's short id.
     """
@@ -63,9 +64,8 @@ class ProcessTransport:
     ) -> None:
         if not argv:
             raise ConfigError(["no command was given for a process agent"], hint="attach it with --command")
-        self._argv = tuple(argv)
-        # As in `open_transport`: who started the daemon is nobody else's identity.
-        self._env = {key: value for key, value in os.environ.items() if key not in NOT_INHERITED} | dict(env or {})
+        self._argv, assigned = _split_assignments(argv)
+        self._env = {**(inheritable(os.environ) if env is None else env), **assigned}
         self._cwd = cwd or None
         self._output = output
         self._read_bound_s = read_bound_s
@@ -138,6 +138,15 @@ class ProcessTransport:
                     return Delivery.unconfirmed(f"its command ended with {status} before it had read the message")
                 await looks.pause()
         return Delivery.unconfirmed(f"its command has not read the message within {self._read_bound_s:g} s")
+
+
+def _split_assignments(argv: Sequence[str]) -> tuple[tuple[str, ...], dict[str, str]]:
+    """Split `env NAME=value COMMAND`, the stored form of a profile's command, so that no value shows in `ps`."""
+    pairs = list(itertools.takewhile(lambda word: "=" in word and word.partition("=")[0].isidentifier(), argv[1:]))
+    command = tuple(argv[1 + len(pairs) :])
+    if argv[0] != "env" or not pairs or not command or "=" in command[0]:
+        return tuple(argv), {}
+    return command, dict(pair.split("=", 1) for pair in pairs)
 
 
 def _watch(child: subprocess.Popen[bytes], output: Path | None) -> None:

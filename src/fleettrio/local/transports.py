@@ -9,6 +9,7 @@ from pathlib import Path
 
 from fleettrio.config import resolve_paths
 from fleettrio.core.entity import Entity
+from fleettrio.environment import inheritable
 from fleettrio.errors import ConfigError
 from fleettrio.local.codexqueue import CodexQueue
 from fleettrio.local.dialects import dialect_of
@@ -20,7 +21,7 @@ from fleettrio.local.ladder import Ladder
 from fleettrio.local.noway import NoWay, pull
 from fleettrio.local.plugins import open_plugin
 from fleettrio.local.port import Transport
-from fleettrio.local.process import NOT_INHERITED, ProcessTransport
+from fleettrio.local.process import ProcessTransport
 from fleettrio.local.resident import Resident
 from fleettrio.local.stream import StreamTransport
 from fleettrio.local.tmux import TmuxTransport
@@ -55,7 +56,7 @@ def open_way(entity: Entity, env: Mapping[str, str], token: str = "", *, echoes:
 def open_transport(
     entity: Entity, env: Mapping[str, str], token: str = "", *, echoes: Echoes | None = None
 ) -> Transport:
-    """The ways into `entity`, as one. `env` is the daemon's; its processes get it with `token` as `FLEETTRIO_TOKEN`.
+    """The ways into `entity`, as one. `env` is the agent's; its processes get it with `token` as `FLEETTRIO_TOKEN`.
     `echoes`: what its prompt hook hears is evidence of a turn.
 
     Raises `ConfigError` for an unknown transport or harness and for a target that the transport cannot use.
@@ -136,8 +137,7 @@ async def end_strays(entities: Iterable[Entity], env: Mapping[str, str]) -> None
 
 def _own_env(env: Mapping[str, str], token: str = "") -> dict[str, str]:
     """The daemon may itself have been started by an agent: who that was is nobody else's identity."""
-    own = {key: value for key, value in env.items() if key not in NOT_INHERITED}
-    return own | ({"FLEETTRIO_TOKEN": token} if token else {})
+    return inheritable(env) | ({"FLEETTRIO_TOKEN": token} if token else {})
 
 
 def _argv(entity: Entity) -> list[str]:

@@ -2,19 +2,22 @@
 
 Rules, each one a way in which tmux surprises:
 
-- A pane's program gets its session's environment, and that is what `update-environment` names of the client's. So
-  variables go there by the environment of the client: never on a command line, where every user of the machine reads.
-- The server keeps the environment of its first client for everybody: what was one agent's alone is taken out again.
-- One word is run by a shell, several are not. A word that ends in `;` ends the command. `#` begins a format.
+- A command line is limited to 16 kB, and every user of the machine can read it. Arguments and variables therefore go
+  through standard input, as a script for `source-file`.
+- The server gives its first client's variables to every pane. It is started with few, and its global environment is
+  emptied before each new session. A pane's PATH comes from the client, and its SHELL from `default-shell`.
+- One word is run by a shell, several are not. `#` begins a format.
 - Without `remain-on-exit` the last screen of a program that died is gone.
 """
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping, Sequence
 
 import msgspec
 
+from fleettrio.environment import session_environment
 from fleettrio.panes.scope import process_of
 from fleettrio.panes.tmux import Tmux, TmuxError
 
@@ -63,31 +66,39 @@ class OwnServer(Tmux):
         # The person's own configuration is for the person's own server.
         self._argv += ["-f", "/dev/null"]
 
-    async def start(
-        self, name: str, mark: str, argv: Sequence[str], cwd: str, env: Mapping[str, str], own: Sequence[str] = ()
-    ) -> Pane:
-        """Run `argv` in a session `name` marked `mark`, with exactly `env`, of which `own` is nobody else's.
+    async def start(self, name: str, mark: str, argv: Sequence[str], cwd: str, env: Mapping[str, str]) -> Pane:
+        """Run `argv` in a session `name` marked `mark`, with exactly `env` and the variables that tmux sets.
 
         Raises `TmuxError`. Cancelled, it may have been started: `find` tells.
         """
         words = [*argv] if len(argv) > 1 else ["env", *argv]
-        command = [
-            *("start-server", ";"),
-            *("set-option", "-g", "remain-on-exit", "on", ";"),
-            *("set-option", "-g", "update-environment", " ".join(sorted(env)), ";"),
+        client = session_environment(self._env) | {"PATH": env.get("PATH", os.defpath)}
+        listed = os.fsdecode((await self._run("show-environment", "-g")).stdout).split("\n")
+        inherited = {*client, "PWD", "INVOCATION_ID", *(line.partition("=")[0] for line in listed)} - {""}
+        shell = env.get("SHELL") or "/bin/sh"
+        variables = (word for key, value in env.items() for word in ("-e", f"{key}={value}"))
+        session = (
             *("new-session", "-d", "-P", "-F", _FORMAT, "-s", name, "-x", str(WIDTH), "-y", str(HEIGHT)),
-            *("-c", _word(cwd.replace("#", "##")), "--", *map(_word, words), ";"),
-            *("set-option", "-t", f"={name}:", MARK, mark),
-            *(word for variable in sorted(own) for word in (";", "set-environment", "-g", "-u", variable)),
+            *(*variables, "-c", cwd.replace("#", "##"), "--", *words),
+        )
+        lines = [
+            *(_quote("set-environment", "-g", "-u", "--", variable) for variable in inherited),
+            _quote("set-option", "-g", "remain-on-exit", "on"),
+            _quote("set-option", "-g", "update-environment", ""),
+            _quote("set-option", "-g", "default-shell", shell),
+            # On one line, so that an existing session of this name is not marked when new-session fails.
+            f"{_quote(*session)} ; {_quote('set-option', '-t', f'={name}:', MARK, mark)}",
         ]
-        done = await self._run(*command, env=env, prefix=self._prefix)
+        script = "".join(f"{line}\n" for line in lines).encode()
+        command = ("start-server", ";", "source-file", "-")
+        done = await self._run(*command, data=script, env=client, prefix=self._prefix)
         pane = _read(done.stdout.decode("utf-8", "replace"))
         if pane is None and self._prefix:
             # A scope is a kindness of the service manager; without it the server is still a session of its own.
-            done = await self._run(*command, env=env)
+            done = await self._run(*command, data=script, env=client)
             pane = _read(done.stdout.decode("utf-8", "replace"))
         if pane is None:
-            said = done.stderr.decode("utf-8", "replace").strip() or "no answer"
+            said = (done.stderr or done.stdout).decode("utf-8", "replace").strip() or "no answer"
             raise TmuxError(f"tmux did not start it: {said}", may_have_run=True)
         return msgspec.structs.replace(pane, mark=mark)
 
@@ -141,8 +152,9 @@ class OwnServer(Tmux):
         await self._run("kill-session", "-t", pane.session)
 
 
-def _word(word: str) -> str:
-    return f"{word[:-1]}\\;" if word.endswith(";") else word
+def _quote(*words: str) -> str:
+    """One command of a tmux script. Octal escapes keep the parser from interpreting any byte."""
+    return " ".join('"' + "".join(f"\\{byte:03o}" for byte in os.fsencode(word)) + '"' for word in words)
 
 
 def _read(text: str) -> Pane | None:

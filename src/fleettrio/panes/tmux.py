@@ -180,6 +180,7 @@ class Tmux:
                     capture_stderr=True,
                     check=False,
                     env=self._env if env is None else env,
+                    cwd="/",  # a server started by this client would keep its directory
                 )
         except trio.TooSlowError as error:
             raise TmuxError(f"tmux did not answer within {COMMAND_LIMIT_S:.0f} s", may_have_run=True) from error

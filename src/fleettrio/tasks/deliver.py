@@ -15,13 +15,14 @@ from fleettrio.core.entity import Entity
 from fleettrio.core.events import AgentNotReady, AgentReserved, AgentSeen, Injected
 from fleettrio.core.nudges import Nudged
 from fleettrio.core.rows import InboxRow
-from fleettrio.errors import StoreError
+from fleettrio.errors import StoreError, first_of
 from fleettrio.ids import Gid
 from fleettrio.local.port import AgentState, Delivery, DeliveryOutcome, Keeper, NotReady, Reserved, Transport
 from fleettrio.observe import failpoint, get_logger
 from fleettrio.perform import Performer
 from fleettrio.ports import LaneWork
 from fleettrio.tasks.framing import framed
+from fleettrio.tasks.isolation import isolated
 from fleettrio.tasks.look import announce_place, drift_of
 from fleettrio.tasks.nudge import nudge
 from fleettrio.tasks.turns import turn_ended
@@ -205,9 +206,12 @@ async def write(row: InboxRow, reserved: Reserved, transport: Transport, perform
     """Put the message in and report what came of it, though cancelled meanwhile."""
     with trio.CancelScope(shield=True, deadline=trio.current_time() + WRITE_LIMIT_S):
         try:
-            text = await framed(row, performer)
-        except StoreError as error:
-            why = f"the body cannot be read: {error}"
+            with isolated("framing", row.gid) as outcome:
+                text = await framed(row, performer)
+            why = outcome.error
+        except* StoreError as errors:
+            why = f"the body cannot be read: {first_of(errors)}"
+        if why:
             await performer.handle(
                 Injected(row.gid, row.msg_id, str(DeliveryOutcome.NOTHING_WRITTEN), transport.name, why)
             )

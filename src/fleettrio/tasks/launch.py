@@ -28,6 +28,7 @@ from fleettrio.local.worker_token import worker_token
 from fleettrio.observe import failpoint, get_logger
 from fleettrio.perform import Performer
 from fleettrio.profiles import Profile
+from fleettrio.tasks.isolation import isolated
 
 __all__ = ("Launches", "detail_of")
 
@@ -58,13 +59,17 @@ class Launches:
     async def run(self, action: Launch | EndAgent) -> None:
         """Do it and report. Cancelled, what was started runs on; the next process finds it by its spawn id."""
         if isinstance(action, EndAgent):
-            await self._end(action.row)
+            with isolated("stop", action.row.spawn_id):
+                await self._end(action.row)
             return
         scope, over = trio.CancelScope(), trio.Event()
         self._under_way[action.row.spawn_id] = scope, over
         try:
-            with scope:
-                await self._launch(action)
+            with scope, isolated("spawn", action.entity.name):
+                with isolated("spawn", action.entity.name) as outcome:
+                    await self._launch(action)
+                if outcome.error and action.row.state is not SpawnState.READY:
+                    await self._give_up(action.row, LaunchError("runtime", outcome.error))
         finally:
             del self._under_way[action.row.spawn_id]
             over.set()
@@ -165,11 +170,14 @@ class Launches:
 
     async def _end_quietly(self, row: SpawnRow) -> str:
         """What is to be said of its end; also that it could not be ended, which is no reason to lose the rest."""
-        try:
-            return await self._launcher.end(row.spawn_id, worktree=row.tree)
-        except (FleetTrioError, OSError) as error:
-            log.error("agent not ended", spawn_id=row.spawn_id, problem=str(error))
-            return f"its program could not be ended: {error}"
+        note = ""
+        with isolated("stop", row.spawn_id) as outcome:
+            try:
+                note = await self._launcher.end(row.spawn_id, worktree=row.tree)
+            except (FleetTrioError, OSError) as error:
+                log.error("agent not ended", spawn_id=row.spawn_id, problem=str(error))
+                note = f"its program could not be ended: {error}"
+        return outcome.error or note
 
 
 def _as_left(row: SpawnRow, entity: Entity) -> Launched:

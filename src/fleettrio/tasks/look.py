@@ -16,6 +16,7 @@ from fleettrio.ids import Gid, WallMs
 from fleettrio.observe import get_logger
 from fleettrio.panes.git import LIMIT_S, look, place_of
 from fleettrio.perform import Performer
+from fleettrio.tasks.isolation import isolated
 from fleettrio.wire.causal import Causal, read_causal
 from fleettrio.wire.envelope import decode_envelope
 
@@ -44,7 +45,8 @@ async def _look(request: LookAtTree, performer: Performer) -> TreeLookedAt:
     found: dict[tuple[str, str], Drift | None] = {}
     with trio.move_on_after(LIMIT_S):
         for row in request.rows:
-            found[row.key] = await drift_of(row, performer)
+            with isolated("drift check", row.gid):
+                found[row.key] = await drift_of(row, performer)
     return TreeLookedAt(request.gid, tuple((row.key, found.get(row.key)) for row in request.rows))
 
 

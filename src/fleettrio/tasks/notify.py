@@ -20,17 +20,20 @@ import urllib.error
 import urllib.request
 from collections.abc import Callable, Mapping
 from email.message import Message
+from http.client import HTTPException
 from typing import IO
 
 import trio
 
 from fleettrio.core.actions import Notify
+from fleettrio.environment import inheritable
 from fleettrio.errors import StoreError
-from fleettrio.local.process import NOT_INHERITED
+from fleettrio.home import resolve_paths
 from fleettrio.local.sanitise import clean, one_line
 from fleettrio.notify_section import NotifySection
 from fleettrio.observe import COUNTERS, get_logger
 from fleettrio.perform import Performer
+from fleettrio.tasks.isolation import isolated
 
 __all__ = ("Notifier", "run_notify")
 
@@ -53,7 +56,7 @@ class Notifier:
         """The terminal of the person's last command."""
         self._performer = performer
         self._host = performer.gateway.settings.me.host
-        self._env = {key: value for key, value in env.items() if key not in NOT_INHERITED}
+        self._env = inheritable(env)
 
     async def tell(self, notice: Notify) -> dict[str, str]:
         """Tell it by every way that is configured; what went wrong by way, empty for what went well.
@@ -106,6 +109,7 @@ class Notifier:
                 _kill(child)
 
     def _start(self, argv: list[str], given: str) -> subprocess.Popen[bytes]:
+        folder = resolve_paths(self._env).config_dir
         with tempfile.TemporaryFile(prefix="fleettrio-") as source:
             source.write(given.encode())
             source.seek(0)
@@ -115,6 +119,7 @@ class Notifier:
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.DEVNULL,
                 env=self._env,
+                cwd=folder if folder.is_dir() else "/",
                 start_new_session=True,
             )
 
@@ -151,7 +156,8 @@ async def run_notify(
         performer.notices = send
     task_status.started()
     async for notice in receive:
-        await notifier.tell(notice)
+        with isolated("notification"):
+            await notifier.tell(notice)
 
 
 def _filled(word: str, known: Mapping[str, str]) -> str:
@@ -184,5 +190,5 @@ def _post(url: str, data: bytes) -> str:
         return f"the server answered {error.code}"
     except urllib.error.URLError as error:
         return f"not reached: {getattr(error.reason, 'strerror', None) or type(error.reason).__name__}"
-    except (OSError, ValueError) as error:
+    except (OSError, ValueError, HTTPException) as error:
         return f"not reached: {type(error).__name__}"

@@ -15,6 +15,7 @@ from fleettrio.core.events import Detached
 from fleettrio.observe import get_logger
 from fleettrio.panes.scope import Process
 from fleettrio.perform import Performer
+from fleettrio.tasks.isolation import isolated
 
 __all__ = ("run_program", "until_ended")
 
@@ -35,20 +36,22 @@ async def run_program(
     is_alive = program.is_alive
     if is_alive:
         task_status.started(True)
-        await until_ended(program)
-    now = performer.gateway.roster.entities.get(entity.gid)
-    if now is not None and (now.program, now.started) == (program.pid, program.started):
-        log.info("its program has ended", agent=entity.name, pid=program.pid)
-        call = performer.calls.new()
-        await performer.handle(Detached(call, entity.gid, forget=False))
-        await performer.calls.result(call)
+    with isolated("process watcher", entity.name):
+        if is_alive:
+            await until_ended(program)
+        now = performer.gateway.roster.entities.get(entity.gid)
+        if now is not None and (now.program, now.started) == (program.pid, program.started):
+            log.info("its program has ended", agent=entity.name, pid=program.pid)
+            call = performer.calls.new()
+            await performer.handle(Detached(call, entity.gid, forget=False))
+            await performer.calls.result(call)
     if not is_alive:
         task_status.started(False)
 
 
 async def until_ended(process: Process) -> None:
     """Return once `process` has ended; at once when it has already. Cancelled, nothing was changed."""
-    if sys.platform == "linux":
+    if sys.platform == "linux" and hasattr(os, "pidfd_open"):  # some builds of Python lack it
         try:
             handle = os.pidfd_open(process.pid)
         except OSError:  # it has ended, or the kernel is too old to say when it does

@@ -8,6 +8,7 @@ from fleettrio.core.events import AgentSeen, TurnEnded
 from fleettrio.ids import Gid
 from fleettrio.local.port import AgentState
 from fleettrio.perform import Performer
+from fleettrio.tasks.isolation import isolated
 
 __all__ = ("run_sightings",)
 
@@ -23,7 +24,8 @@ async def run_sightings(performer: Performer, *, task_status: trio.TaskStatus[No
             await performer.sightings.told_something()
             continue
         for gid in gids:
-            await _look(gid, performer)
+            with isolated("session file check", gid):
+                await _look(gid, performer)
         await trio.sleep(LOOK_S)
 
 

@@ -98,7 +98,7 @@ def _find(path: str, nonces: frozenset[str]) -> set[str]:
             data = os.read(file, TAIL)
         finally:
             os.close(file)
-    except OSError:
+    except (OSError, ValueError):  # ValueError: the path contains a NUL
         return set()
     lines = [line for line in data.split(b"\n") if b"hook_additional_context" in line]
     return {nonce for nonce in nonces if any(nonce.encode() in line for line in lines)}

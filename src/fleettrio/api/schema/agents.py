@@ -47,6 +47,8 @@ class Attach(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """What its harness calls its session."""
     take: bool = False
     """Take the name although a live session holds it (a person's choice)."""
+    env: bytes | msgspec.UnsetType = msgspec.UNSET
+    """The environment for its command or transport: NUL-separated `NAME=value` entries. Only the operator's is used."""
 
 
 class Attached(msgspec.Struct):

@@ -10,7 +10,7 @@ import click
 
 from fleettrio.api.schema import Attach, Attached, Detach, Done, Token
 from fleettrio.clients.cli.body import not_blank
-from fleettrio.clients.cli.connect import TOKEN_VARIABLE, connect
+from fleettrio.clients.cli.connect import TOKEN_VARIABLE, attach_with, connect
 from fleettrio.clients.cli.group import Group
 from fleettrio.clients.cli.ownpane import pane_around
 from fleettrio.clients.cli.table import note, print_json, say
@@ -110,7 +110,7 @@ def attach(
     if bool(transport) != bool(target):
         raise click.UsageError("--transport and --target go together, as in --transport screen --target work")
     with connect() as client:
-        attached: Attached = client.call("attach", request)
+        attached = attach_with(client, request, os.environ if command or transport not in ("", "herdr") else {})
     again = "" if attached.is_new else " again, with the id and inbox it had"
     if attached.found and not as_json:
         note(one_line(f"found: {attached.found}", 300))
@@ -132,7 +132,7 @@ def _pane_of(pane: str, *, here: bool) -> str:
         pane = pane_around(pane, os.environ)
     if pane and _PANE.fullmatch(pane) is None:
         raise click.UsageError(f"{pane!r} is not a pane: write %3, or socket:%3 (tmux list-panes -a -F '#{{pane_id}}')")
-    return pane
+    return os.path.abspath(pane) if "/" in pane else pane
 
 
 def _in_herdr(name: str) -> str:

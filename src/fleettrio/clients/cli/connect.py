@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import os
 import sys
+from collections.abc import Mapping
+
+import msgspec
 
 from fleettrio import __version__
-from fleettrio.api.schema import Empty, Reloaded
+from fleettrio.api.schema import Attach, Attached, Empty, Reloaded
 from fleettrio.clients.client import CallFailed, Client, ConnectionLost, DaemonMissing
+from fleettrio.environment import encode_environment, inheritable
 from fleettrio.home import resolve_paths
 
-__all__ = ("connect", "reload_daemon", "try_connect")
+__all__ = ("attach_with", "connect", "reload_daemon", "try_connect")
 
 TOKEN_VARIABLE = "FLEETTRIO_TOKEN"  # noqa: S105  the variable's name
 
@@ -33,6 +37,19 @@ def try_connect() -> Client | None:
         return connect()
     except DaemonMissing:
         return None
+
+
+def attach_with(client: Client, request: Attach, env: Mapping[str, str]) -> Attached:
+    """Attach an agent whose command or transport is to use `env`."""
+    encoded = encode_environment(inheritable(env))
+    try:
+        attached: Attached = client.call("attach", msgspec.structs.replace(request, env=encoded or msgspec.UNSET))
+    except CallFailed as error:
+        if error.reason != "bad-request" or not encoded:
+            raise
+        attached = client.call("attach", request)  # a daemon that was started before an upgrade does not know `env`
+        print("note: the running daemon is older and uses its own environment; restart it", file=sys.stderr)
+    return attached
 
 
 def reload_daemon() -> None:

@@ -12,14 +12,14 @@ from collections.abc import Mapping
 
 import click
 
-from fleettrio.api.processes import HARNESS_MARKS
 from fleettrio.api.schema import KEPT_OFF, Done, Empty, Status
-from fleettrio.clients.cli.connect import TOKEN_VARIABLE, try_connect
+from fleettrio.clients.cli.connect import try_connect
 from fleettrio.clients.cli.fleetview import broker_words
 from fleettrio.clients.cli.progress import StateLine
 from fleettrio.clients.cli.table import note, print_error, say
 from fleettrio.clients.client import Client, ConnectionLost
 from fleettrio.config import Paths, load_config
+from fleettrio.environment import inheritable
 from fleettrio.errors import FAILED, NO_BROKER, FleetTrioError
 from fleettrio.home import make_run_dir
 from fleettrio.private_files import make_private_folder
@@ -73,8 +73,7 @@ def up(foreground: bool, wait_ready: bool) -> int:
 
 def daemon_environment(env: Mapping[str, str]) -> dict[str, str]:
     """What the daemon inherits: not the identity of whoever happened to start it."""
-    dropped = {TOKEN_VARIABLE, *HARNESS_MARKS}
-    return {name: value for name, value in env.items() if name not in dropped}
+    return inheritable(env) | {name: env[name] for name in ("FLEETTRIO_FAILPOINT",) if name in env}
 
 
 def _start(paths: Paths, line: StateLine) -> Client | None:

@@ -14,9 +14,10 @@ import trio
 from fleettrio.api.schema import AgentView, Empty, Fleet
 from fleettrio.clients.cli.table import note
 from fleettrio.clients.client import Client
+from fleettrio.environment import HARNESS_MARKS, inheritable
 from fleettrio.errors import FleetTrioError
 from fleettrio.home import resolve_paths
-from fleettrio.launch.launcher import NOT_INHERITED, server_name
+from fleettrio.launch.launcher import server_name
 from fleettrio.panes.scope import process_of, scope_prefix
 from fleettrio.panes.server import OwnServer, Pane
 
@@ -36,15 +37,15 @@ class NewPane:
         if shutil.which("tmux") is None:
             hint = "install the package tmux, or run it in a pane of another multiplexer and fleettrio attach"
             raise FleetTrioError("tmux is not installed: an agent's messages are typed into a pane of it", hint=hint)
-        dropped = NOT_INHERITED - {_TOKEN}
-        env = {key: value for key, value in os.environ.items() if key not in dropped}
+        # The command runs again in the pane, on behalf of the same caller and in the same repository.
+        own = {key: value for key, value in os.environ.items() if key == _TOKEN or key.startswith("GIT_")}
+        env = inheritable(os.environ) | own | {key: os.environ[key] for key in HARNESS_MARKS if key in os.environ}
         self._env = env
         self._server = OwnServer(server_name(resolve_paths(os.environ)), env, scope_prefix(env))
         self._pane: Pane = trio.run(self._start, f"{title}-{secrets.token_hex(2)}", argv)
 
     async def _start(self, name: str, argv: Sequence[str]) -> Pane:
-        own = [_TOKEN] if _TOKEN in self._env else []
-        return await self._server.start(name, "", argv, os.getcwd(), self._env, own)
+        return await self._server.start(name, "", argv, os.getcwd(), self._env)
 
     @property
     def attach_command(self) -> str:

@@ -17,17 +17,20 @@ import click
 
 from fleettrio.api.schema import Attach, Attached, Detach
 from fleettrio.clients.cli.body import not_blank
-from fleettrio.clients.cli.connect import TOKEN_VARIABLE, connect, try_connect
+from fleettrio.clients.cli.connect import TOKEN_VARIABLE, attach_with, connect, try_connect
 from fleettrio.clients.cli.ownpane import own_pane
 from fleettrio.clients.cli.table import note, print_json
 from fleettrio.clients.client import Client
 from fleettrio.clients.harnesses.launch import INSTALL, Launch, plan
+from fleettrio.environment import login_environment
 from fleettrio.errors import FleetTrioError
 from fleettrio.wire.gids import NAME_RULE, is_name
 
 __all__ = ("claude", "codex", "ensure_daemon", "opencode")
 
 _START_S = 60.0
+_TRANSPORT_ENV = ("PATH", "CODEX_HOME", "OPENCODE_SERVER_USERNAME", "OPENCODE_SERVER_PASSWORD")
+"""What the daemon needs of the agent's environment to reach it."""
 
 
 def _command(harness: str, title: str, example: str) -> click.Command:
@@ -101,15 +104,18 @@ def ensure_daemon() -> Client:
     client = try_connect()
     if client is not None:
         return client
+    env = login_environment(os.environ)  # this caller's variables are meant for its own agent only
     # Through a process in between: what this one becomes must not be the daemon's parent.
-    done = subprocess.run([sys.executable, "-P", "-m", "fleettrio", "up"], stdout=subprocess.DEVNULL, check=False)
+    done = subprocess.run(
+        [sys.executable, "-P", "-m", "fleettrio", "up"], stdout=subprocess.DEVNULL, env=env, check=False
+    )
     if done.returncode != 0:
         raise FleetTrioError("the daemon could not be started", hint="fleettrio up; fleettrio doctor")
     return connect()
 
 
 def _attach(client: Client, request: Attach, program: str) -> Attached:
-    attached: Attached = client.call("attach", request)
+    attached = attach_with(client, request, {name: os.environ[name] for name in _TRANSPORT_ENV if name in os.environ})
     if not os.access(program, os.X_OK):  # taken away in this very moment
         client.call("detach", Detach(attached.name))
         raise FleetTrioError(f"{program} cannot be run", hint="install it again")

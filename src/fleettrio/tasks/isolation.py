@@ -1,0 +1,34 @@
+"""Keeps an unexpected exception in the work for one agent from ending the daemon."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+from collections.abc import Iterator
+
+from fleettrio.errors import StoreError, first_of
+from fleettrio.observe import COUNTERS, get_logger
+
+__all__ = ("isolated",)
+
+log = get_logger("tasks")
+
+
+@dataclasses.dataclass(slots=True)
+class Outcome:
+    error: str = ""
+    """Empty unless the block failed. Senders see it, so it names only the exception's type."""
+
+
+@contextlib.contextmanager
+def isolated(task: str, agent: str = "") -> Iterator[Outcome]:
+    """Log, count and suppress an exception. Cancellation propagates, as does `StoreError`, which affects everyone."""
+    outcome = Outcome()
+    try:
+        yield outcome
+    except* StoreError:
+        raise
+    except* Exception as group:
+        log.exception("internal error", task=task, agent=agent)
+        COUNTERS.count("internal-error", task)
+        outcome.error = f"{task} failed with {type(first_of(group)).__name__}; see the daemon's log"
