@@ -15,6 +15,7 @@ EVENTS = (
     "PostToolUse",
     "Notification",
     "Stop",
+    "StopFailure",
     "SessionEnd",
 )
 """What we want to hear of. An interrupt is told by none of them (its session file tells)."""
@@ -24,6 +25,8 @@ WAKING = ("SessionStart", "Stop")
 """After these an agent may fall idle: a hook stays behind that can wake it."""
 _HOOK_S, _END_S = 10, 1
 _WAKE_S = 86_400
+_LABELS = {"rewakeSummary": "Fleet message received", "rewakeMessage": "A fleet message arrived for you:"}
+"""Shown to the user and to the model at a wake-up, which Claude Code otherwise presents as a hook error."""
 
 
 def hooks() -> dict[str, list[dict[str, Any]]]:
@@ -37,7 +40,7 @@ def _handlers(event: str) -> list[dict[str, Any]]:
     handlers: list[dict[str, Any]] = [{"type": "command", "command": hook_command("claude"), "timeout": limit}]
     if event in WAKING:
         waiting = hook_command("claude", waits=True)
-        handlers.append({"type": "command", "command": waiting, "asyncRewake": True, "timeout": _WAKE_S})
+        handlers.append({"type": "command", "command": waiting, "asyncRewake": True, "timeout": _WAKE_S} | _LABELS)
     return handlers
 
 

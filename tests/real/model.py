@@ -1,19 +1,21 @@
-"""A model that does what it is told: for trying the real harnesses without an account.
+"""A scripted model server for the Anthropic Messages, OpenAI Responses and Chat Completions APIs.
 
-`python model.py PORT LOG` serves Anthropic's messages, and OpenAI's responses and chat completions, as streams. A
-prompt scripts it: `SLEEP n`, `SAY text`, `USE tool {json}`; what a tool answered is repeated. Each request is a line of
-LOG: what the model really saw.
+The newest scripted input since the model's last output decides the response:
+
+    HOLD gate       wait until the test opens the gate, then continue with the rest of the line
+    SAY word        end the turn with this final message
+    REPLY word      call the reply tool with the name and id that the frame gives
+    CALL name       make the tool call that the test stored under this name
+    FAIL            respond with HTTP 400
 """
 
-from __future__ import annotations
-
+import collections
+import contextlib
 import json
 import re
-import sys
 import threading
 import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from pathlib import Path
 from typing import Any
 
 RESULT = "result of a tool: "
@@ -33,24 +35,28 @@ def texts(content: Any) -> list[str]:
     return found
 
 
-def decide(parts: list[str]) -> tuple[str, str, Json]:
-    """(what is said, tool, its arguments) for the latest part that scripts something; a result counts as the latest."""
-    for part in reversed(parts):
-        if part.startswith(RESULT):
-            return part[:300], "", {}
-    for part in reversed(parts):
-        if slept := re.search(r"SLEEP (\d+)", part):
-            time.sleep(min(int(slept[1]), 60))
-        if used := re.search(r"USE ([\w-]+) (\{.*\})\s*$", part, re.MULTILINE):
-            return "", used[1], json.loads(used[2])
-        if said := re.search(r"SAY (.*)", part):
-            return said[1], "", {}
-    return "nothing was scripted", "", {}
+def new_input(request):
+    """Return the texts that follow the model's last output."""
+    parts = []
+    for item in request.get("messages") or request["input"]:
+        if item.get("role") == "assistant" or item.get("type") == "function_call":
+            parts = []
+        elif item.get("role") == "tool" or item.get("type") == "function_call_output":
+            parts.append(RESULT + " ".join(texts(item.get("content") or item.get("output"))))
+        else:
+            parts += texts(item.get("content"))
+    return parts
 
 
-def anthropic(asked: Json) -> list[tuple[str, Any]]:
-    users = [message for message in asked["messages"] if message["role"] == "user"]
-    said, tool, arguments = decide(texts(users[-1]["content"]))
+def tool_names(request):
+    names = []
+    for tool in request.get("tools") or []:
+        own = tool.get("function", tool).get("name", "")
+        names += [f"{own}__{inner['name']}" for inner in tool["tools"]] if "tools" in tool else [own]
+    return names
+
+
+def anthropic(asked, said, tool, arguments):
     usage = {"input_tokens": 1, "output_tokens": 1}
     message = {"id": name("msg"), "type": "message", "role": "assistant", "model": asked["model"], "content": []}
     if tool:
@@ -71,13 +77,7 @@ def anthropic(asked: Json) -> list[tuple[str, Any]]:
     return [(event["type"], event) for event in events]
 
 
-def responses(asked: Json) -> list[tuple[str, Any]]:
-    items = asked["input"]
-    if items[-1].get("type") == "function_call_output":
-        parts = [RESULT + json.dumps(items[-1]["output"])]
-    else:
-        parts = texts(next(item["content"] for item in reversed(items) if item.get("role") == "user"))
-    said, tool, arguments = decide(parts)
+def responses(asked, said, tool, arguments):
     item: Json
     if tool:
         space, _, short = tool.rpartition("__")
@@ -98,10 +98,7 @@ def responses(asked: Json) -> list[tuple[str, Any]]:
     return [(event["type"], event) for event in events]
 
 
-def chat(asked: Json) -> list[tuple[str, Any]]:
-    last = asked["messages"][-1]
-    parts = texts(last["content"])
-    said, tool, arguments = decide([RESULT + " ".join(parts)] if last["role"] == "tool" else parts)
+def chat(asked, said, tool, arguments):
     base: Json = {"id": name("chat"), "object": "chat.completion.chunk", "created": 1, "model": asked["model"]}
     if tool:
         function = {"name": tool, "arguments": json.dumps(arguments)}
@@ -120,15 +117,65 @@ def name(kind: str) -> str:
     return f"{kind}_{time.time_ns()}"
 
 
-WAYS = {"/messages": anthropic, "/responses": responses, "/chat/completions": chat}
-LOCK = threading.Lock()
+APIS = {"/messages": anthropic, "/responses": responses, "/chat/completions": chat}
+SCRIPT = re.compile(r"(?:HOLD (\w+) )?(?:(SAY|REPLY|CALL) ([a-z]\w+)|(FAIL) now)")
+
+
+class Model(ThreadingHTTPServer):
+    def __init__(self):
+        super().__init__(("127.0.0.1", 0), Handler)
+        self.url = f"http://127.0.0.1:{self.server_port}"
+        self.inputs = []
+        self.requests = []
+        self.calls = {}
+        self.gates = collections.defaultdict(threading.Event)
+        threading.Thread(target=self.serve_forever, daemon=True).start()
+
+    def __exit__(self, *_):
+        for gate in self.gates.values():
+            gate.set()
+        self.shutdown()
+        self.server_close()
+
+    def saw(self, text):
+        """Return the new input of each request that contained `text`."""
+        return [one for one in self.inputs if text in one]
+
+    def decide(self, request):
+        """Return (final message, tool, arguments), or None for an API error."""
+        tools = tool_names(request)
+        if not tools:  # a side request, such as the session title
+            return "title", "", {}
+        text = "\n".join(new_input(request))
+        self.requests.append(request)
+        self.inputs.append(text)
+        scripts = list(SCRIPT.finditer(text))
+        if not scripts:
+            return "done", "", {}
+        gate, verb, word, fails = scripts[-1].groups()
+        if gate:
+            self.gates[gate].wait(180)
+        if fails:
+            return None
+        if verb == "SAY":
+            return word, "", {}
+        if verb == "CALL":
+            tool, arguments = self.calls[word]
+        elif told := re.search(r"(\w*fleet_reply)\D+?id\W+([0-9a-f]{8})", text[scripts[-1].end() :]):
+            tool, arguments = told[1], {"id": told[2], "text": word}
+        else:
+            return "the frame names no reply tool", "", {}
+        offered = [one for one in tools if one == tool or one.endswith(f"__{tool}")]
+        return ("", offered[0], arguments) if offered else (f"no tool {tool} in {tools}", "", {})
 
 
 class Handler(BaseHTTPRequestHandler):
-    log: Path
+    def log_message(self, *_):
+        """Keep the test output free of access logs."""
 
-    def log_message(self, *_: Any) -> None:
-        """Nothing but requests is kept."""
+    def handle(self):
+        with contextlib.suppress(ConnectionError):  # an interrupted client hangs up
+            super().handle()
 
     def do_GET(self) -> None:
         self._answer(b'{"data":[],"models":[]}', "application/json")
@@ -138,27 +185,25 @@ class Handler(BaseHTTPRequestHandler):
 
     def do_POST(self) -> None:
         asked = json.loads(self.rfile.read(int(self.headers.get("content-length", 0))) or b"{}")
-        with LOCK, self.log.open("a", encoding="utf-8") as log:
-            log.write(json.dumps({"path": self.path, "request": asked}) + "\n")
-        way = next((way for end, way in WAYS.items() if self.path.partition("?")[0].endswith(end)), None)
-        if way is None:
+        api = next((api for end, api in APIS.items() if self.path.partition("?")[0].endswith(end)), None)
+        if api is None:
             self._answer(b'{"input_tokens":1}', "application/json")
             return
+        decision = self.server.decide(asked)
+        if decision is None:
+            error = {"type": "error", "error": {"type": "invalid_request_error", "message": "scripted failure"}}
+            self._answer(json.dumps(error).encode(), "application/json", 400)
+            return
         lines = []
-        for event, data in way(asked):
+        for event, data in api(asked, *decision):
             lines += [f"event: {event}\n"] if event else []
             lines.append(f"data: {data if isinstance(data, str) else json.dumps(data)}\n\n")
         self._answer("".join(lines).encode(), "text/event-stream")
 
-    def _answer(self, data: bytes, kind: str) -> None:
-        self.send_response(200)
+    def _answer(self, data: bytes, kind: str, status: int = 200) -> None:
+        self.send_response(status)
         self.send_header("content-type", kind)
         self.send_header("content-length", str(len(data)))
         self.end_headers()
         if self.command != "HEAD":
             self.wfile.write(data)
-
-
-if __name__ == "__main__":
-    Handler.log = Path(sys.argv[2])
-    ThreadingHTTPServer(("127.0.0.1", int(sys.argv[1])), Handler).serve_forever()

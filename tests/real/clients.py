@@ -1,0 +1,170 @@
+"""Run a real agent client in a private tmux server and home directory, against the scripted model."""
+
+import contextlib
+import json
+import os
+import re
+import secrets
+import shlex
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+from fleettrio.testing.waiting import wait_until
+
+KEY = "sk-ant-test-0123456789abcdefghij"
+PROMPTS = {"claude": "❯\xa0", "codex": "› Ask Codex", "opencode": "╹▀"}
+OPTIONS = {"claude": "--permission-mode default", "codex": "", "opencode": ""}
+
+
+def word():
+    return f"w{secrets.token_hex(4)}"
+
+
+class Client:
+    def __init__(self, harness, host, model, name="real"):
+        self.harness, self.host, self.model, self.name = harness, host, model, name
+        self.home = host.paths.config_dir.parent / f"{host.name}-home"
+        self.work = self.home / "work"
+        self.env = {
+            "HOME": str(self.home),
+            "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
+            "LANG": "C.UTF-8",
+            "SHELL": "/bin/sh",
+            "TMPDIR": str(self.home),
+            "TMUX_TMPDIR": host.env["TMUX_TMPDIR"],
+            "FLEETTRIO_HOME": host.env["FLEETTRIO_HOME"],
+            "ANTHROPIC_BASE_URL": model.url,
+            "ANTHROPIC_API_KEY": KEY,
+            "CLAUDE_CODE_DISABLE_NONESSENTIAL_TRAFFIC": "1",
+            "OPENCODE_DISABLE_AUTOUPDATE": "1",
+            "OPENCODE_DISABLE_MODELS_FETCH": "1",
+            "SCRIPT_KEY": "none",
+            # Any other request ends at the scripted model, which refuses to be a proxy.
+            "HTTPS_PROXY": model.url,
+            "NO_PROXY": "127.0.0.1,localhost",
+        }
+        if not self.home.exists():
+            self._configure()
+
+    def _configure(self):
+        """Answer the first-run questions and select the scripted model."""
+        self.work.mkdir(parents=True)
+        url = f"{self.model.url}/v1"
+        provider = {"npm": "@ai-sdk/openai-compatible", "options": {"baseURL": url, "apiKey": "none"}}
+        plugin_api = {"dependencies": {"@opencode-ai/plugin": "*"}}
+        files = {
+            ".claude.json": {
+                "hasCompletedOnboarding": True,
+                "theme": "dark",
+                "projects": {str(self.work): {"hasTrustDialogAccepted": True}},
+                "customApiKeyResponses": {"approved": [KEY[-20:]], "rejected": []},
+            },
+            ".codex/config.toml": (
+                'model = "scripted"\nmodel_provider = "scripted"\ncheck_for_update_on_startup = false\n'
+                'approval_policy = "on-request"\nsandbox_mode = "workspace-write"\n'
+                f'[model_providers.scripted]\nname = "scripted"\nbase_url = "{url}"\nwire_api = "responses"\n'
+                f'env_key = "SCRIPT_KEY"\n[projects."{self.work}"]\ntrust_level = "trusted"\n'
+            ),
+            ".config/opencode/opencode.json": {
+                "model": "scripted/m",
+                "provider": {"scripted": provider | {"models": {"m": {"name": "m"}}}},
+                "permission": {"bash": "ask"},
+            },
+            # Without these, opencode fetches its plugin API from npm at start-up.
+            ".config/opencode/package.json": plugin_api,
+            ".config/opencode/package-lock.json": {"packages": {"": plugin_api}},
+            ".config/opencode/node_modules/.keep": "",
+        }
+        for name, content in files.items():
+            (self.home / name).parent.mkdir(parents=True, exist_ok=True)
+            (self.home / name).write_text(content if isinstance(content, str) else json.dumps(content))
+
+    @contextlib.contextmanager
+    def running(self, mode):
+        """Start the client with `fleettrio CLIENT` (mode `launch`), or by itself after `setup` and `attach`."""
+        options = OPTIONS[self.harness]
+        if mode == "launch":
+            command = f"fleettrio {self.harness} --name {self.name} -- {options}"
+        else:
+            subprocess.run(["fleettrio", "setup", self.harness, "--yes"], env=self.env, capture_output=True, check=True)
+            attach = f"fleettrio attach --name {self.name} --here --harness {self.harness}"
+            command = f'eval "$({attach})"; {self.harness} {options}'
+        self.tmux("new-session", "-d", "-x", "150", "-y", "45", "-c", str(self.work), "sh")
+        try:
+            self.keys(command, "Enter")
+            wait_until(f"{self.harness} is at its prompt", self._is_started, 120)
+            yield self
+        finally:
+            print(self.screen())
+            self.tmux("kill-server")
+            self._end_background_processes()
+
+    def _is_started(self):
+        screen = self.screen()
+        if "Hooks need review" in screen:
+            self.keys("2", "Enter")
+            wait_until("the hooks are trusted", lambda: "Hooks need review" not in self.screen())
+            return False
+        return PROMPTS[self.harness] in screen and self.status() == "idle"
+
+    def _end_background_processes(self):
+        """End what outlives the terminal, such as Codex's server. Only this client's processes have its home."""
+        for path in Path("/proc").glob("[0-9]*/environ"):
+            with contextlib.suppress(OSError):
+                if f"HOME={self.home}".encode() in path.read_bytes().split(b"\0"):
+                    os.kill(int(path.parent.name), signal.SIGKILL)
+
+    def tmux(self, *arguments):
+        command = ["tmux", "-L", f"{self.host.name}-{self.name}", "-f", "/dev/null", *arguments]
+        return subprocess.run(command, env=self.env, capture_output=True, text=True).stdout
+
+    def screen(self):
+        return self.tmux("capture-pane", "-p")
+
+    def wait_screen(self, pattern):
+        wait_until(f"the screen shows {pattern}", lambda: re.search(pattern, self.screen()))
+
+    def keys(self, *keys):
+        self.tmux("send-keys", *keys)
+
+    def draft(self, text):
+        self.tmux("set-buffer", "--", text)
+        self.tmux("paste-buffer", "-p")
+        self.wait_screen(re.escape(text))
+
+    def prompt(self, text):
+        self.draft(text)
+        self.keys("Enter")
+
+    def interrupt(self):
+        if self.harness == "opencode":
+            self.wait_screen("esc interrupt")
+            self.keys("Escape")
+            self.wait_screen("again to interrupt")
+        self.keys("Escape")
+
+    def status(self):
+        agent = self.host.agent(f"{self.name}@{self.host.name}")
+        return agent and agent.status
+
+    def wait_status(self, status):
+        wait_until(f"{self.name} is {status}", lambda: self.status() == status)
+
+    def wait_model(self, text):
+        return wait_until(f"the model receives {text}", lambda: self.model.saw(text))
+
+    def call(self, tool, **arguments):
+        """Return the script that makes the model call a tool."""
+        name = word()
+        prefix = "fleet_" if self.harness == "opencode" and tool.startswith("fleet_") else ""
+        self.model.calls[name] = (prefix + tool, arguments)
+        return f"CALL {name}"
+
+    def touch(self, path):
+        """Return the script for a shell command that needs the user's permission."""
+        command = shlex.join(["touch", str(path)])
+        if self.harness == "codex":
+            return self.call("exec_command", cmd=command, sandbox_permissions="require_escalated", justification="test")
+        return self.call("Bash" if self.harness == "claude" else "bash", command=command, description="test")
