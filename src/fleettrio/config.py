@@ -66,6 +66,13 @@ class LimitsSection(msgspec.Struct, frozen=True):
     inbox_bytes: Annotated[int, msgspec.Meta(ge=64 * _KIB, le=1024 * _MIB)] = 64 * _MIB
 
 
+class ClientsSection(msgspec.Struct, frozen=True):
+    """`[clients]`: Claude Code, Codex and opencode."""
+
+    tools_wait_s: Annotated[float, msgspec.Meta(ge=0, le=60)] = 10.0
+    """How long delivery to a client that has just started waits for it to list the MCP tools."""
+
+
 class TimersSection(msgspec.Struct, frozen=True):
     """`[timers]`, in seconds."""
 
@@ -92,6 +99,7 @@ SECTIONS: Mapping[str, type[msgspec.Struct]] = {
     "coordinator": CoordinatorSection,
     "limits": LimitsSection,
     "timers": TimersSection,
+    "clients": ClientsSection,
     "notify": NotifySection,
     "log": LogSection,
 }
@@ -111,6 +119,7 @@ class Config(msgspec.Struct, frozen=True):
     notify: NotifySection = NotifySection()
     log: LogSection = LogSection()
     profiles: tuple[Profile, ...] = ()
+    clients: ClientsSection = ClientsSection()
     """What may be started here, by name (`[[profile]]`)."""
 
     @property
@@ -155,6 +164,7 @@ def load_config(env: Mapping[str, str] | None = None) -> Config:
     coordinator = decode_section(CoordinatorSection, "coordinator", tables.get("coordinator", {}), problems)
     limits = decode_section(LimitsSection, "limits", tables.get("limits", {}), problems)
     timers = decode_section(TimersSection, "timers", tables.get("timers", {}), problems)
+    clients = decode_section(ClientsSection, "clients", tables.get("clients", {}), problems)
     notify = decode_section(NotifySection, "notify", tables.get("notify", {}), problems)
     log = decode_section(LogSection, "log", tables.get("log", {}), problems)
     if host.id and not is_name(host.id):
@@ -176,6 +186,7 @@ def load_config(env: Mapping[str, str] | None = None) -> Config:
         coordinator=coordinator,
         limits=limits,
         timers=timers,
+        clients=clients,
         notify=notify,
         log=log,
         profiles=profiles,

@@ -16,9 +16,13 @@ from collections.abc import Iterator, Mapping
 
 import trio
 
+from fleettrio.api.digests import Digests
 from fleettrio.api.handing import Handing
 from fleettrio.api.hooks.evidence import Evidence, run_evidence
+from fleettrio.api.hooks.hooks import Hooks
+from fleettrio.api.hooks.spool import Spool
 from fleettrio.api.localsocket import run_local_socket
+from fleettrio.api.sessions import Sessions
 from fleettrio.api.trust import Trust
 from fleettrio.broker.amqp import open_border, open_session
 from fleettrio.broker.port import BrokerSettings
@@ -121,6 +125,7 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
             await local.start(run_sweep, performer)
             await local.start(run_reads, read_recv, performer)
             await local.start(run_looks, performer)
+            sessions, hooks = await _start_hooks(local, config, performer)  # first: an agent may have answered and quit
             await local.start(run_sightings, performer)
             await local.start(_run_agents, watch_recv, performer, environments, token)
             profiles = {profile.name: profile for profile in config.profiles}
@@ -130,10 +135,8 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
             local.start_soon(_run_pruning, store, clock)
             notifier = Notifier(config.notify, performer, env)
             await local.start(run_notify, notifier, performer)
-            evidence = Evidence(Handing(performer))
-            await local.start(run_evidence, evidence)
             await local.start(
-                run_local_socket, config, performer, trust, launcher, notifier, evidence, stopping.set, token
+                run_local_socket, config, performer, trust, launcher, notifier, sessions, hooks, stopping.set, token
             )
             log.info("serving", host=identity.host, fleet=identity.fleet_id, socket=str(config.paths.socket))
             await _run_sessions(config, identity, performer, verifier, trust, stopping)
@@ -184,6 +187,16 @@ async def _run_sessions(
     async with open_border(), trio.open_nursery() as supervisors:
         for one in sessions:
             supervisors.start_soon(run_supervisor, one)
+
+
+async def _start_hooks(nursery: trio.Nursery, config: Config, performer: Performer) -> tuple[Sessions, Hooks]:
+    """Start the tasks behind the hook methods, and apply the events that were saved while no daemon ran."""
+    performer.sightings.tools_wait_s = config.clients.tools_wait_s
+    sessions, evidence = Sessions(performer), Evidence(Handing(performer))
+    hooks = Hooks(performer, sessions, evidence, Digests(performer), Spool(config.paths.socket.with_name("hooks")))
+    await nursery.start(run_evidence, evidence)
+    await nursery.start(hooks.run_replay)
+    return sessions, hooks
 
 
 async def _run_signals(stopping: trio.Event, scope: trio.CancelScope, trust: Trust) -> None:

@@ -186,11 +186,6 @@ class Performer(Ports):
         while (link or self.link).open_count:
             await self._handled.wait()
 
-    async def written(self, gid: Gid) -> None:
-        """Return when nothing is being put into this agent. Cancellation changes nothing."""
-        while self.gateway.inbox.forward.being_written(gid) is not None:
-            await self._handled.wait()
-
     async def deadline_changed(self) -> None:
         """Return when something earlier than `sleeping_until` is waited for. Cancellation changes nothing."""
         await self._deadline_changed.wait()

@@ -47,8 +47,8 @@ async def take(beta: Shell, *, room: int = 9_000, via: str = "hook", wait_s: flo
     )
 
 
-async def brief(beta: Shell, body: bytes = b"do it") -> MsgId:
-    msg_id, _ = await beta.send("worker", body)
+async def brief(beta: Shell, body: bytes = b"do it", **fields) -> MsgId:
+    msg_id, _ = await beta.send("worker", body, **fields)
     return msg_id
 
 
@@ -73,7 +73,7 @@ async def test_its_nonce_in_the_prompt_is_evidence_and_nobody_elses_is(beta: She
 
 
 async def test_several_messages_share_the_room_and_none_is_lost(beta: Shell) -> None:
-    ids = [await brief(beta, b"\n".join([b"%d" % n] * 500)) for n in range(5)]
+    ids = [await brief(beta, b"\n".join([b"%d" % n] * 500), wants_reply=False) for n in range(5)]
     handed = await take(beta)
     assert [one.msg_id for one in handed] == ids
     assert len("\n\n".join(one.text.framed for one in handed)) <= 9_000
@@ -155,7 +155,7 @@ async def test_a_poll_whose_client_dies_before_it_confirms_is_unconfirmed_and_no
 
 async def test_the_end_of_a_turn_answers_each_of_its_messages_with_its_last_words(beta: Shell) -> None:
     handing, gid = Handing(beta.performer), beta.gid("worker")
-    ids = [await brief(beta) for _ in range(3)]
+    ids = [await brief(beta, when="now") for _ in range(3)]
     await handing.seen(gid, nonces=[one.nonce for one in await take(beta)])
     await handing.turn_ended(gid, b"all is well", "done")
     rows = await beta.store.known([(msg_id, gid) for msg_id in ids])

@@ -87,8 +87,8 @@ def test_claude_is_told_of_hooks_one_that_wakes_and_our_tools() -> None:
         for event, groups in settings["hooks"].items()
     }
     plain, waiting = (f"test -x {HOOK} && exec {HOOK} {words} || exit 0" for words in ("claude", "wait claude"))
-    assert commands["UserPromptSubmit"] == commands["PermissionRequest"] == commands["SessionEnd"] == [plain]
-    assert commands["Stop"] == commands["SessionStart"] == [plain, waiting]
+    assert commands["StopFailure"] == commands["PermissionRequest"] == commands["SessionEnd"] == [plain]
+    assert commands["Stop"] == commands["SessionStart"] == commands["UserPromptSubmit"] == [plain, waiting]
     (woken,) = [h for h in settings["hooks"]["Stop"][0]["hooks"] if h.get("asyncRewake")]
     assert woken["timeout"] >= 3600
     entry = claude.mcp_entry()

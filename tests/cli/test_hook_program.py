@@ -180,7 +180,9 @@ def test_it_passes_on_what_it_was_given_and_prints_what_it_is_told(home: Path) -
     assert (hello["method"], hello["params"]) == ("hello", {"token": "ab12"})
     assert (told["method"], told["params"]["harness"]) == ("hook", "claude")
     assert base64.b64decode(told["params"]["input"]) == SURROGATES
-    assert base64.b64decode(told["params"]["env"]).split(b"\0") == [b"TMUX_PANE=%3", b"CLAUDE_PID=77"]
+    *passed, stamp = base64.b64decode(told["params"]["env"]).split(b"\0")
+    assert passed == [b"TMUX_PANE=%3", b"CLAUDE_PID=77"]
+    assert stamp.removeprefix(b"STAMP=").isdigit()
 
 
 @pytest.mark.parametrize("size", [1_100_000, 6_000_000])

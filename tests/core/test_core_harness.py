@@ -5,8 +5,9 @@ from __future__ import annotations
 import pytest
 
 from fleettrio.core import events as ev
+from fleettrio.core.briefs import SHARED
 from fleettrio.core.calls import Unanswered
-from fleettrio.core.harness import NagAsked, PromptTyped
+from fleettrio.core.harness import HandoutSeen, NagAsked, PromptTyped, TurnSeen
 from fleettrio.core.spawned import Spawnable
 from fleettrio.ids import MsgId
 from tests.core.builders import Host, agent, pair, told
@@ -86,14 +87,13 @@ def test_the_turn_after_the_persons_is_the_briefs_own_again() -> None:
     assert alpha.sent(brief).answer == "auto"
 
 
-def test_a_turn_of_the_person_that_was_interrupted_silently_is_over_when_the_agent_is_seen_idle() -> None:
+def test_silently_interrupted_operator_turn_does_not_affect_the_next_task() -> None:
     world, alpha, beta = pair()
-    typed(beta)
-    seen(beta, "working")
-    seen(beta, "idle")
-    beta.wait(3)
+    gid = beta.gid("worker")
+    beta.run(TurnSeen(gid, "t1"), PromptTyped(gid, "t1"))
     brief = at_work(world, alpha, beta)
-    turn_ended(beta)
+    beta.run(TurnSeen(gid, "t2"), HandoutSeen(gid, (brief,), "t2"))
+    beta.run(ev.TurnEnded(gid, b"answer", "done", (beta.new_id(),), "t2"))
     world.settle()
     assert alpha.sent(brief).answer == "auto"
 
@@ -124,16 +124,17 @@ def test_a_turn_that_the_screen_ended_is_not_ended_again_by_its_harness() -> Non
     assert (told(beta.last), alpha.sent(brief).answer) == ([], "ended")
 
 
-def test_every_message_of_a_turn_gets_its_last_words() -> None:
+def test_tasks_of_one_turn_get_a_reply_marked_as_shared() -> None:
     world, alpha, beta = pair()
     hand = Hand(beta)
-    ids = [alpha.send("worker@beta", sender="lead") for _ in range(5)]
+    ids = [alpha.send("worker@beta", sender="lead", when="now") for _ in range(5)]
     world.settle()
     hand.takes()
     hand.seen()
     turn_ended(beta)
     world.settle()
     assert [alpha.sent(msg_id).answer for msg_id in ids] == ["auto"] * 5
+    assert set(alpha.bodies.values()) == {SHARED % 5 + b"all is well"}
 
 
 def test_evidence_of_a_hand_out_that_comes_with_the_end_of_the_turn_has_its_last_words() -> None:

@@ -54,8 +54,8 @@ def test_what_was_taken_is_never_given_or_typed_again(fleet: Fleet) -> None:
 
 def test_a_hook_takes_in_the_order_of_the_lane(fleet: Fleet) -> None:
     _, alpha, beta, hand = fleet
-    low, _ = brief(alpha, beta, priority=1)
-    high, _ = brief(alpha, beta, priority=9, sender="lead")
+    low, _ = brief(alpha, beta, priority=1, wants_reply=False)
+    high, _ = brief(alpha, beta, priority=9, sender="lead", wants_reply=False)
     behind, _ = brief(alpha, beta, priority=9)
     assert hand.takes() == [high, low, behind]
 
@@ -70,14 +70,14 @@ def test_a_hook_takes_only_what_may_land_at_its_moment(fleet: Fleet) -> None:
 
 def test_a_hook_takes_no_more_than_there_is_room_for(fleet: Fleet) -> None:
     _, alpha, beta, hand = fleet
-    ids = [brief(alpha, beta, body=str(n).encode() * 3_000)[0] for n in range(4)]
+    ids = [brief(alpha, beta, body=str(n).encode() * 3_000, wants_reply=False)[0] for n in range(4)]
     assert hand.takes(room=9_000) == ids[:2]
     assert hand.takes(room=100) == ids[2:3], "one alone goes, and its text is cut"
 
 
 def test_a_hook_takes_no_more_than_it_asks_for(fleet: Fleet) -> None:
     _, alpha, beta, hand = fleet
-    ids = [brief(alpha, beta)[0] for _ in range(3)]
+    ids = [brief(alpha, beta, wants_reply=False)[0] for _ in range(3)]
     assert (hand.takes(most=2), hand.takes(most=2)) == (ids[:2], ids[2:])
 
 
@@ -95,7 +95,7 @@ def test_what_was_seen_is_injected_and_told(fleet: Fleet) -> None:
 
 def test_all_that_a_hook_took_is_seen_together(fleet: Fleet) -> None:
     _, alpha, beta, hand = fleet
-    ids = [brief(alpha, beta)[0] for _ in range(2)]
+    ids = [brief(alpha, beta, wants_reply=False)[0] for _ in range(2)]
     hand.takes()
     hand.seen()
     assert [beta.state(msg_id, "worker") for msg_id in ids] == ["injected", "injected"]
@@ -432,3 +432,9 @@ def test_a_question_is_shown_to_a_poll_of_an_agent_that_is_pushed_into(fleet: Fl
     msg_id = asking(alpha, "worker@beta", "lead")
     world.settle()
     assert (hand.got(call), beta.state(msg_id, "worker")) == ([msg_id], "offered")
+
+
+def test_hook_takes_one_task_at_a_time_except_for_urgent_ones(fleet):
+    _, alpha, beta, hand = fleet
+    first, second, urgent = (brief(alpha, beta, when=when)[0] for when in ("idle", "idle", "now"))
+    assert (hand.takes(), hand.takes()) == ([first, urgent], [second])

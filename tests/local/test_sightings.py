@@ -139,3 +139,43 @@ def test_a_session_file_that_cannot_be_read_says_nothing(agent: Agent, tmp_path:
     os.mkfifo(tmp_path / "77.json")
     agent.all.read_file(GID)
     assert agent.judge(IDLE, 9100) is IDLE
+
+
+def test_stale_working_report_stops_blocking_delivery():
+    sightings = Sightings()
+    sightings.told(GID, WORKING, at(1_000))
+    sightings.judge(GID, IDLE, at(2_000))
+    assert sightings.objection(GID, "idle")
+    sightings.judge(GID, IDLE, at(40_000))
+    assert not sightings.objection(GID, "idle")
+    sightings.told(GID, WORKING, at(41_000))
+    assert sightings.objection(GID, "idle")
+
+
+@pytest.mark.parametrize(
+    ("payload", "expected"),
+    [
+        ({"type": "task_complete", "last_agent_message": None, "error": {"message": "400"}}, ("t1", "error", None)),
+        ({"type": "task_complete", "last_agent_message": "answer"}, ("t1", "done", "answer")),
+        ({"type": "turn_aborted"}, ("t1", "interrupt", None)),
+        ({"type": "task_started"}, None),
+        ({"type": "task_complete", "last_agent_message": 7}, None),
+    ],
+)
+def test_codex_rollout_ends_a_turn_that_ran_no_hook(tmp_path, payload, expected):
+    sightings, path = Sightings(), tmp_path / "rollout.jsonl"
+    line = {"timestamp": "1970-01-01T00:00:02.000Z", "type": "event_msg", "payload": payload | {"turn_id": "t1"}}
+    path.write_text("{}\n" + json.dumps(line, separators=(",", ":")) + '\n{"half')
+    sightings.told(GID, WORKING, at(1_000))
+    sightings.follow(GID, "s", path)
+    sightings.read_file(GID)
+    end = sightings.ended_silently(GID, at(5_000))
+    assert (end and (end.turn, end.how, end.words)) == expected
+
+
+@pytest.mark.parametrize("listed_at", [3, None])
+def test_delivery_waits_for_the_tools_for_a_limited_time(listed_at):
+    sightings = Sightings()
+    sightings.tools_wait_s = 10
+    waited = [now for now in range(20) if sightings.awaits_tools(GID, now >= (listed_at or 99), now)]
+    assert waited == list(range(4 if listed_at else 10))

@@ -3,10 +3,14 @@ import { createInterface } from "node:readline"
 import { pathToFileURL } from "node:url"
 
 const sessions = { child: { parentID: "parent" } }
-const said = [
-  { info: { role: "user" }, parts: [{ type: "text", text: "go" }] },
-  { info: { role: "assistant" }, parts: [{ type: "tool" }, { type: "text", text: "all is well" }] },
-]
+const said = []
+let prompts = 0
+// `answer` in an input line is the info of an assistant message to store first, as opencode does before it goes idle.
+const store = (answer) =>
+  said.push({
+    info: { role: "assistant", parentID: `msg_${prompts}`, time: { completed: 1 }, ...answer },
+    parts: [{ type: "tool" }, { type: "text", text: "all is well" }],
+  })
 const client = {
   session: {
     get: async ({ path }) => ({ data: { id: path.id, ...sessions[path.id] } }),
@@ -25,11 +29,14 @@ const load = async () => {
 const plugins = [...(await load()), ...(await load())]
 console.log(JSON.stringify({ ready: true }))
 for await (const line of createInterface({ input: process.stdin })) {
-  const { prompt, session, ...event } = JSON.parse(line)
-  const output = { message: { id: "msg_1" }, parts: [{ id: "prt_1", type: "text", text: prompt ?? "" }] }
+  const { prompt, session, answer, ...event } = JSON.parse(line)
+  if (answer) store(answer)
+  if (prompt !== undefined) prompts += 1
+  const output = { message: { id: `msg_${prompts}`, role: "user" }, parts: [{ id: "prt_1", type: "text", text: prompt ?? "" }] }
   for (const hooks of plugins) {
     if (prompt === undefined) await hooks.event?.({ event })
     else await hooks["chat.message"]?.({ sessionID: session }, output)
   }
+  if (prompt !== undefined) said.push({ info: output.message, parts: output.parts })
   console.log(JSON.stringify({ parts: prompt === undefined ? [] : output.parts.sort((a, b) => (a.id < b.id ? -1 : 1)) }))
 }

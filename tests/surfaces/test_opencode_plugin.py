@@ -54,8 +54,8 @@ class OpenCode:
         parts: list[dict[str, Any]] = found[0]["parts"]
         return parts
 
-    def happens(self, kind: str, **properties: object) -> None:
-        self.tell(type=kind, properties=properties)
+    def happens(self, kind: str, answer=None, **properties: object) -> None:
+        self.tell(answer=answer, type=kind, properties=properties)
 
 
 def status(host: Host, name: str) -> str:
@@ -76,7 +76,10 @@ def test_a_prompt_carries_what_waits_behind_it_and_its_turn_ends_with_last_words
     assert "look at it" in second["text"]
     assert (second["type"], second["synthetic"], second["messageID"]) == ("text", True, "msg_1")
     assert status(host, "oc") == "working"
+    assert "oc@alpha" in second["text"], "the start-up digest"
     agent.happens("session.idle", sessionID="ses_1")
+    assert status(host, "oc") == "working", "an idle event without an answer to this prompt is the previous turn's"
+    agent.happens("session.idle", {"finish": "stop"}, sessionID="ses_1")
     # A person typed in that turn, so its words are not the sender's.
     wait_until("its sender knows", lambda: "typed" in host.ok("show", short).text)
     assert status(host, "oc") == "idle"

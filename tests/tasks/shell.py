@@ -179,7 +179,9 @@ class Shell:
     def new_id(self) -> MsgId:
         return new_msg_id(self.performer.clock.now().wall, os.urandom(10))
 
-    async def send(self, to: str, body: bytes = b"do it", sender: str = "human", key: str = "") -> tuple[MsgId, object]:
+    async def send(
+        self, to: str, body: bytes = b"do it", sender: str = "human", key: str = "", **fields
+    ) -> tuple[MsgId, object]:
         """Send, and wait for the verdict."""
         call, msg_id = self.performer.calls.new(), self.new_id()
         await self.performer.handle(
@@ -191,6 +193,7 @@ class Shell:
                 msg_ids=(msg_id,),
                 trace_id=TRACE,
                 key=key,
+                **fields,
             )
         )
         return msg_id, await self.performer.calls.result(call)

@@ -18,7 +18,7 @@ from fleettrio.core.entity import Entity
 from fleettrio.core.topology import InboxQueue
 from fleettrio.errors import StoreError
 from fleettrio.ids import MsgId, Tag
-from fleettrio.local.port import AgentState, DeliveryOutcome
+from fleettrio.local.port import AgentState, DeliveryOutcome, Turn
 from fleettrio.tasks.deliver import run_deliver
 from fleettrio.wire.envelope import Kind, encode_envelope
 from fleettrio.wire.signing import VerifiedEnvelope
@@ -238,6 +238,19 @@ async def test_a_glance_is_no_look_while_something_else_is_done_for_the_agent(be
         assert not lane.glance()
         pane.may_finish.set()
         await until(lane.glance, "its task at rest again")
+
+
+async def test_turn_that_ended_unnoticed_does_not_answer_the_next_message(beta):
+    pane, ended = Stays(), []
+    pane.turns_over = lambda: [ended.pop()] if ended else []
+    async with delivering(beta, pane):
+        first, _ = await beta.send("worker")
+        await until(lambda: beta.gateway.asks.briefs.count(beta.gid("worker")), "the first turn")
+        ended.append(Turn(b"first answer", "done"))
+        await beta.send("worker")
+        replies = beta.gateway.ledger.lane(beta.gid("human"))
+        await until(lambda: len(pane.texts) == 2 and replies.count, "the second turn and a reply")
+        assert [row.re for row in replies] == [first]
 
 
 def _arrival(beta: Shell) -> ev.Arrived:

@@ -82,6 +82,13 @@ class Caller(msgspec.Struct, frozen=True):
     """With the rule `away`: the agent whose terminal it calls from."""
 
 
+_UNKNOWN_THREAD = Caller(
+    problem="this Codex session runs in a shared background server and is not linked to an agent",
+    hint="restart it with `fleettrio codex --name NAME`, or attach its pane and run `codex --no-daemon`",
+    rule="mark",
+)
+
+
 def hash_token(token: str) -> bytes:
     """What is stored of a token: BLAKE2b-256. The token itself is 32 random bytes, so no salt is needed."""
     return hashlib.blake2b(token.encode("utf-8", "surrogatepass"), digest_size=32).digest()
@@ -163,6 +170,7 @@ class CallerRules:
             _by_process(own, agents)
             or (_by_thread(own, agents) if len(own) < len(ancestors) else None)
             or self._by_token("" if is_inherited else token, agents)
+            or (_UNKNOWN_THREAD if len(own) < len(ancestors) else None)
             or _by_mark(ancestors)
             or self._by_terminal(ancestors)
             or Caller(

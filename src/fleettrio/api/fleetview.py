@@ -117,6 +117,7 @@ class FleetView:
             attach=attach_command(self._config.paths, entity),
             session=entity.session,
             pid=entity.process,
+            problem=sightings.screen_problems.get(entity.gid, ""),
         )
 
     def _other(self, other: PeerEntity) -> schema.AgentView:

@@ -60,6 +60,7 @@ class Handing:
         via: str,
         connection: Connection,
         patience: trio.CancelScope | None = None,
+        takes_task: bool = True,
     ) -> list[Handed]:
         """What may land in the agent `gid` now: at most `most` messages in about `room` characters; nothing there, wait
         until `patience` ends. `via` is `hook`, or `rewake`: that one takes only while the agent is at rest.
@@ -70,7 +71,15 @@ class Handing:
         performer = self._performer
         call, wait = performer.calls.new(), patience is not None
         asked = HandoutAsked(
-            call=call, session=connection.session, gid=gid, whens=whens, room=room, most=most, via=via, wait=wait
+            call=call,
+            session=connection.session,
+            gid=gid,
+            whens=whens,
+            room=room,
+            most=most,
+            via=via,
+            wait=wait,
+            takes_task=takes_task,
         )
         await performer.handle(asked)
         offered = await result_within(performer, call, connection, patience or trio.move_on_after(LOOK_S))
@@ -80,16 +89,16 @@ class Handing:
         async with or_given_up(performer, (call,), connection):
             return await self._framed(offered.keys, room)
 
-    async def seen(self, gid: Gid, *, nonces: Iterable[str]) -> None:
+    async def seen(self, gid: Gid, *, nonces: Iterable[str], turn: str = "") -> None:
         """The agent shows that it has what was delivered with these nonces. Evidence that comes late counts, too."""
         if ids := self._performer.nonces.delivered(nonces, gid):
-            await self._performer.handle(HandoutSeen(gid, ids))
+            await self._performer.handle(HandoutSeen(gid, ids, turn))
 
-    async def turn_ended(self, gid: Gid, words: bytes | None, how: str) -> None:
+    async def turn_ended(self, gid: Gid, words: bytes | None, how: str, turn: str = "") -> None:
         """The turn of this agent is over: `words` and `how` as in `core.events.TurnEnded`. First of all that its last
         hook says: what it took by calls is known to be in it by then, and what it takes next belongs to the next turn.
         """
-        await self._performer.handle(turn_ended(gid, words, how, self._performer))
+        await self._performer.handle(turn_ended(gid, words, how, self._performer, turn))
 
     async def nag(self, gid: Gid) -> str:
         """What to say to an agent whose turn is about to end without an answer that it owes; empty: let it end."""

@@ -12,9 +12,7 @@ from fleettrio.api.asks import Asks
 from fleettrio.api.callers import CallerRules, TokenUse, hash_token
 from fleettrio.api.claims import Claims
 from fleettrio.api.deadletters import DeadLetters
-from fleettrio.api.digests import Digests
 from fleettrio.api.health import Health
-from fleettrio.api.hooks.evidence import Evidence
 from fleettrio.api.hooks.hooks import Hooks
 from fleettrio.api.hosts import Hosts
 from fleettrio.api.mcp.door import Door, House
@@ -47,7 +45,8 @@ async def run_local_socket(
     trust: Trust,
     launcher: Launcher,
     notifier: Notifier,
-    evidence: Evidence,
+    sessions: Sessions,
+    hooks: Hooks,
     stop: Callable[[], None],
     operator_token: str,
     *,
@@ -55,8 +54,7 @@ async def run_local_socket(
 ) -> None:
     """Serve this host's clients until cancelled; `stop` ends the daemon. Starts, and fails, as `rpc.serve` does."""
     uses = TokenUse()
-    messages, sessions, people = Messages(performer), Sessions(performer), People(performer, notifier)
-    hooks = Hooks(performer, sessions, evidence, Digests(performer))
+    messages, people = Messages(performer), People(performer, notifier)
     parts = (
         messages,
         Agents(performer, uses, Environments(config.paths, os.environ)),

@@ -30,6 +30,10 @@ STUCK_MS = 60_000
 
 SAFE_FIX = "read the log, mend it, then: fleettrio doctor --fix safe"
 RESTART = "fleettrio config check, then fleettrio down and fleettrio up (agents live on, messages wait)"
+SCREEN_FIX = (
+    "close any menu in its pane; if the client was updated, submit one prompt there so that fleettrio can use the "
+    "client's own channel, and update fleettrio (docs/clients.md)"
+)
 COPY_FIX = "end the copy (give it a host id of its own), then here: fleettrio doctor --fix clone"
 
 _WORDS = {
@@ -286,6 +290,8 @@ class Problems:
                 problems.append(Check(f"inbox {entity.name}", False, f"its broker queue is {trouble}", fix))
         now = self._performer.clock.now().wall
         for entity in self._gateway.roster.entities.values():
+            if problem := self._performer.sightings.screen_problems.get(entity.gid):
+                problems.append(Check(f"screen {entity.name}", False, f"{entity.name}: {problem}", SCREEN_FIX))
             problems += self._lane_problems(entity, now)
         if self._gateway.refusals.by_reason["conflict"]:
             problems.append(Check("conflict", False, "a message came with a known id and other bytes", "read the log"))

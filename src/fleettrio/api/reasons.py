@@ -72,6 +72,7 @@ HELD: Mapping[str, str] = {
     "claim": "it waits for its claim: who of those who were asked has it, is not decided",
     "loop": "it is held: agents answer each other without a person; `fleettrio resume {id}` on {host} lets it go on",
     "paused": "it is held: somebody paused it; `fleettrio status` on {host} says who, and what lets it go on",
+    "screen": "delivery is blocked; run `fleettrio doctor` on {host}",
     "look": "the work tree is looked at first",
 }
 """Why it waits although its agent could take it."""

@@ -6,7 +6,8 @@ Rules, first that applies:
 2. The session that the harness names (a hook's input, `_meta.threadId`), when an agent here is known by it. It is this
    session's alone; a token is inherited by all that is started with it.
 3. The token it shows.
-4. Nobody. The session is *dormant*: nothing is handed to it, and nothing is said.
+4. The agent for which the nonce in its prompt was drawn. This binds a new thread of the shared Codex server.
+5. Nobody. The session is *dormant*: nothing is handed to it, and nothing is said.
 
 A harness that an agent starts inside its own session is nobody, although its ancestors are the agent's: the message is
 for the one whose name it bears.
@@ -14,7 +15,10 @@ for the one whose name it bears.
 
 from __future__ import annotations
 
+import weakref
+
 from fleettrio.api.callers import Caller
+from fleettrio.api.mcp.leases import Leases
 from fleettrio.api.rpc import Connection
 from fleettrio.core.entity import Entity
 from fleettrio.core.events import SessionSeen
@@ -28,6 +32,13 @@ class Sessions:
     def __init__(self, performer: Performer) -> None:
         self._performer = performer
         self._roster = performer.gateway.roster
+        self.leases = weakref.WeakSet[Leases]()
+        """Those of each MCP connection."""
+
+    async def confirm_tool_results(self, gid: Gid) -> None:
+        """Acknowledge the messages that MCP tools returned to this agent."""
+        for leases in list(self.leases):
+            await leases.confirm(gid)
 
     def entity_of(
         self, caller: Caller, connection: Connection, *, harness: str = "", session: str = "", program: int = 0
@@ -40,6 +51,12 @@ class Sessions:
             entity = self._roster.of_session(session) or entity
         is_other = entity is not None and bool(harness and entity.harness) and entity.harness != harness
         return None if is_other or entity is None or entity.is_let_go else entity
+
+    def recipient_of(self, prompt: str, harness: str) -> Entity | None:
+        """Identify a session by the frame in its prompt, which was typed into exactly one agent's pane."""
+        gid = self._performer.nonces.recipient(self._performer.echoes.awaited(prompt))
+        entity = self._roster.entities.get(gid) if gid else None
+        return entity if entity and entity.harness == harness and not entity.is_let_go else None
 
     async def note(self, gid: Gid, *, session: str = "", api: str = "") -> None:
         """Keep what an agent's harness calls its session now, and where it is asked; empty for what is not known."""

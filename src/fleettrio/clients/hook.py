@@ -12,6 +12,7 @@ daemon needs no new hook. Rules:
 3. `wait` stays until the daemon has something that wakes the agent, across restarts of the daemon, and leaves with the
    program that started it. That may have put a shell in between, which stays: so it leaves as well when nobody is there
    any more to read what it would say.
+4. An agent's event that the daemon did not answer is saved to a file, which the daemon replays (`api.hooks.spool`).
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ import _socket
 import os
 import sys
 from binascii import Error, a2b_base64, b2a_base64
-from time import monotonic, sleep
+from time import monotonic, monotonic_ns, sleep
 
 __all__ = ("main",)
 
@@ -35,6 +36,8 @@ INPUT_LIMIT = 1024 * 1024
 READ_LIMIT = 16 * 1024 * 1024
 """Bytes. What is longer is not looked at: that would take long."""
 ANSWER_LIMIT = 4 * 1024 * 1024
+SPOOL_LIMIT = 256
+"""Saved events. Tool results may fill a quarter, which leaves room for the ends of turns."""
 PASSED_ON = ("TMUX", "TMUX_PANE", "HERDR_PANE_ID", "CLAUDE_PID", "CLAUDE_CODE_SESSION_ID", "OPENCODE_PID")
 
 
@@ -54,21 +57,41 @@ def _run(arguments: list[str]) -> int:
     if len(names) != 1 or not names[0].replace("-", "").isalnum():
         os.write(2, b"usage: fleettrio-hook [wait] claude|codex|opencode, with the hook's input on stdin\n")
         return 0
+    stamp = f"{monotonic_ns():020}"
     given = _read_stdin()
     if len(given) > INPUT_LIMIT:
         given = _without_the_largest(given)
-    request = _request("hook.wait" if waits else "hook", names[0], given)
-    answer = _answer_later(request) if waits else _answer(request, _alive_s(), ANSWER_S)
-    return _say(answer) if answer else 0
+    request = _request("hook.wait" if waits else "hook", names[0], given, stamp)
+    if waits:
+        return _say(_answer_later(request))
+    try:
+        answer = _answer(request, _alive_s(), ANSWER_S)
+    except OSError:
+        answer = b""
+    if b'"result":' not in answer:
+        _spool(f"{stamp}.{names[0]}", given)
+    return _say(answer)
 
 
-def _request(method: str, harness: str, given: bytes) -> bytes:
+def _spool(name: str, given: bytes) -> None:
+    folder = os.path.dirname(_socket_path()) + "/hooks/"
+    with open(folder + "sessions", "rb") as sessions:
+        is_agent = "FLEETTRIO_TOKEN" in os.environ or any(session in given for session in sessions.read().split())
+    limit = SPOOL_LIMIT // 4 if b'"tool_use_id":' in given else SPOOL_LIMIT
+    if (is_agent or b"[fleettrio " in given) and len(os.listdir(folder)) <= limit:
+        with open(os.open(f"{folder}.{name}", os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+            file.write(given)
+        os.rename(f"{folder}.{name}", folder + name)
+
+
+def _request(method: str, harness: str, given: bytes, stamp: str) -> bytes:
     """Two lines: who calls, to which a living daemon says a word at once, and what happened."""
     token = os.environ.get("FLEETTRIO_TOKEN", "")
     shown = token if token.replace("-", "").replace("_", "").isalnum() and len(token) <= 256 else ""
     env = b"\0".join(
         os.fsencode(name) + b"=" + os.fsencode(os.environ[name])[:4096] for name in PASSED_ON if name in os.environ
     )
+    env += b"\0STAMP=" + stamp.encode()
     hello = f'{{"jsonrpc":"2.0","id":1,"method":"hello","params":{{"token":"{shown}"}}}}\n'
     head = f'{{"jsonrpc":"2.0","id":2,"method":"{method}","params":{{"harness":"{harness}","input":"'
     return b"".join((hello.encode(), head.encode(), _base64(given), b'","env":"', _base64(env), b'"}}\n'))

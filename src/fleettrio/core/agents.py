@@ -147,10 +147,11 @@ class Agents:
     def not_ready(self, event: AgentNotReady, now: Now) -> list[Action]:
         """A delivery could not begin; what was seen of the agent is kept all the same."""
         self._inbox.forward.not_ready(event.gid, event.why, now)
+        receipts = self._inbox.forward.report_screen(event.gid, event.why if event.unrecognised else "", now)
         if event.gone:
-            return self.seen(AgentSeen(event.gid, "away"), now)
+            return [*receipts, *self.seen(AgentSeen(event.gid, "away"), now)]
         is_busy = event.status in ("working", "blocked")
-        return self.seen(AgentSeen(event.gid, event.status, looked=True), now) if is_busy else []
+        return [*receipts, *(self.seen(AgentSeen(event.gid, event.status, looked=True), now) if is_busy else [])]
 
 
 def _being_stopped(call: CallId, entity: Entity) -> Fail:

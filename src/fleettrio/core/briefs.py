@@ -1,23 +1,24 @@
-"""A brief wants an answer: which messages an agent took in its turn, and what came of them when that turn ended.
+"""Match each task (a delivered message that wants a reply) to the turn that received it, and settle it when that ends.
 
-    injected ──its agent is at work──► working ──REPLY──► answered
-                                          ├──turn over, its last words are known──► answered (auto)
-                                          └──turn over──► ended (no answer: …) ──a later REPLY──► answered
+    injected ──REPLY──► answered
+        ├──its turn completes with a final message──► answered (auto)
+        └──its turn ends in any other way──► ended (no answer: …) ──a later REPLY──► answered
 
 Rules:
-1. Only what was put into an agent and wants an answer. `wantsReply = false` has none of this.
-2. A turn is over when its harness says so (`TurnEnded`), or when the agent was *seen* at work and then stays idle for
-   2 s, or is gone. Being idle alone proves nothing: many programs do not show that they work, and that one works
-   because something was put into it is no sight of it, after a restart either. Whoever says it first, says it for that
-   turn: what is seen of the agent later is of the next one.
-3. Last words are sent as the answer, marked `auto`, only after a turn that ended by itself: not after an interrupt, an
-   error, or a turn in which the person typed; and only where the agent or its profile wants it (`auto`). With `nag` it
-   is reminded once of each message, before its turn ends; with `manual` nothing is done.
-4. `ended` is the brief's own word, owed to its sender's host until it is confirmed, as any other (`notices`).
+1. A task is bound to a turn by evidence from the harness (`HandoutSeen`), never by timing. The binding is
+   stored with the row. `TurnEnded` settles only the tasks of the turn that it names.
+2. The final message is sent as an automatic reply only if the turn completed, the operator typed nothing in it, and the
+   reply mode is `auto`. A reply that goes to several tasks says so. Mode `nag` reminds the agent once of each task;
+   `manual` does nothing.
+3. If no end is reported, the task ends without an answer: `GRACE_S` after the agent became idle or began another turn.
+   An agent without hooks must have been seen working first, since many programs never show that they work; it then has
+   to stay idle for `SETTLED_S`.
+4. `ended` is a delivery receipt, resent until the broker confirms it (`notices`).
 """
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable, Iterable
 
 import msgspec
@@ -26,41 +27,58 @@ from fleettrio.core.actions import Action, Record, Resolve
 from fleettrio.core.calls import Unanswered
 from fleettrio.core.entity import Entity
 from fleettrio.core.events import AgentSeen, TurnEnded
-from fleettrio.core.harness import NagAsked
+from fleettrio.core.harness import NagAsked, PromptTyped, TurnSeen
 from fleettrio.core.ledger import Ledger
 from fleettrio.core.notices import Notices
-from fleettrio.core.rows import ANSWERED, AUTO, ENDED, InboxRow, InboxState, Key
+from fleettrio.core.recent import Recent
+from fleettrio.core.rows import ANSWERED, AUTO, ENDED, InboxRow, InboxState
 from fleettrio.core.rules import Rules, TimerRules
 from fleettrio.core.timers import Timers
 from fleettrio.ids import Gid, MsgId, Now, Seconds
 
-__all__ = ("Briefs",)
+__all__ = ("GRACE_S", "SHARED", "Briefs")
 
 SETTLED_S = 2.0
-"""Idle for so long after work: between two steps of one turn a screen may look so for a moment."""
+"""A screen can look idle for a moment between two steps of a turn."""
+GRACE_S = 10.0
+"""How long a hook event may be late."""
 MOST = 256
-"""Messages that one turn is remembered to have taken."""
+"""Open tasks tracked per agent."""
+TYPED_TURNS = 8
 NAG = "nag"
-_ENDED_BY_ITSELF = "done"
+SHARED = b"[shared reply: the agent received %d messages in this turn and ended it with the text below]\n"
+_DONE = "done"
 _WHY = {
-    _ENDED_BY_ITSELF: "its turn is over",
+    _DONE: "its turn is over",
     "interrupt": "its turn was interrupted",
     "error": "its turn ended in an error",
     "typed": "the person typed in that turn",
+    "session": "its session ended",
+    "unreported": "its turn was interrupted, or its end was not reported",
+    "unproven": "no turn reported receiving the message",
 }
 
 Say = Callable[[InboxRow, bytes, MsgId, Now], list[Action]]
-"""Send last words as the answer to a brief, under this msgId."""
+"""Send a final message as the reply to a task, under this msgId."""
 
 
-class _Turn(msgspec.Struct):
-    keys: dict[Key, InboxRow] = msgspec.field(default_factory=dict)
-    worked: bool = False
-    """It was seen at work since."""
-    typed: bool = False
-    """The person typed in it."""
-    nagged: set[Key] = msgspec.field(default_factory=set)
-    """Messages that its agent was reminded of."""
+class _Task(msgspec.Struct):
+    row: InboxRow
+    worked: bool
+    """The agent was seen working since the delivery."""
+    turn: str = ""
+    is_ending: bool = False
+    is_nagged: bool = False
+
+
+class _Agent(msgspec.Struct):
+    tasks: dict[MsgId, _Task] = msgspec.field(default_factory=dict)
+    turn: str = ""
+    """The running turn, if the harness named one."""
+    typed: list[str] = msgspec.field(default_factory=list)
+    """The latest turns in which the operator typed."""
+    has_hooks: bool = False
+    is_working: bool = False
 
 
 class Briefs:
@@ -68,153 +86,196 @@ class Briefs:
         self._ledger = ledger
         self._notices = notices
         self._timers = timers
-        self._turns: dict[Gid, _Turn] = {}
-        self._ending: set[Gid] = set()
-        self._early: dict[Key, None] = {}
-        """What was answered before it was known that its agent has it."""
-        self._at_work: set[Gid] = set()
-        """Agents that were seen at work, and not idle since."""
+        self._agents = defaultdict[Gid, _Agent](_Agent)
+        self._early = Recent[tuple[str, str]](MOST)
+        """Answer and reason of tasks that were settled before their transport reported the delivery."""
         self.mode_of: Callable[[Gid], str] = lambda _gid: AUTO
-        """What becomes of an answer that an agent does not give: `auto`, `nag`, `manual`."""
-        self.turn_over: Callable[[Gid, Now], list[Action]] = lambda _gid, _now: []
-        """A turn ends by itself: what that proves of what its agent took (`handouts`)."""
+        """The agent's reply mode: `auto`, `nag` or `manual`."""
+        self.turn_over: Callable[[Gid, str, Now], list[Action]] = lambda _gid, _turn, _now: []
+        """Confirm the messages that the agent polled in a turn that completed (`handouts`)."""
         self.say: Say | None = None
-        """None: last words are not sent from here."""
-        self.rules: Rules = {TurnEnded: self._turn_ended, NagAsked: self._nag}
-        self.timer_rules: TimerRules = {"turn-over": lambda name, now: self._over(Gid(name[0]), "", now)}
+        """None disables automatic replies."""
+        self.rules: Rules = {TurnSeen: self._turn_seen, TurnEnded: self._turn_ended, NagAsked: self._nag}
+        self.timer_rules: TimerRules = {"turn-over": lambda name, now: self._lapse(Gid(name[0]), MsgId(name[1]), now)}
 
     def start(self, rows: Iterable[InboxRow], entities: Iterable[Entity]) -> None:
-        """What was put in and has no answer yet: its turn may go on."""
-        self._at_work.update(e.gid for e in entities if e.shown and e.status in ("working", "blocked"))
-        for row in rows:
-            if row.state is InboxState.INJECTED and row.wants_reply and not row.answer:
-                self._take(row)
+        """Restore the open tasks. Their turns may still be running."""
+        for entity in entities:
+            self._agents[entity.gid].is_working = entity.shown and entity.status in ("working", "blocked")
+        unanswered = (row for row in rows if row.state is InboxState.INJECTED and row.wants_reply and not row.answer)
+        for row in sorted(unanswered, key=lambda row: row.at):
+            self._task(row).turn = row.turn_id
+            if row.turn_id:
+                agent = self._agents[row.gid]
+                agent.turn, agent.has_hooks = row.turn_id, True
 
     def is_ending(self, gid: Gid) -> bool:
-        """True while it is to be looked at whether its turn is really over."""
-        return gid in self._ending
+        """Return whether a task will lapse unless the agent is seen working."""
+        return any(task.is_ending for task in self._agents[gid].tasks.values())
 
     def count(self, gid: Gid) -> int:
-        """How many messages the turn of an agent has to answer."""
-        turn = self._turns.get(gid)
-        return len(turn.keys) if turn else 0
+        """Return the number of open tasks."""
+        return len(self._agents[gid].tasks)
 
-    # --- a turn begins, goes on, ends
+    def turn_of(self, gid: Gid) -> str:
+        """Return the running turn, or "" if none is known."""
+        return self._agents[gid].turn
 
-    def typed(self, gid: Gid, now: Now) -> list[Action]:
-        """A person typed a prompt: a turn begins, or the one that goes on is the person's, too."""
-        over = self._over(gid, "", now) if gid in self._ending else []
-        self._turns.setdefault(gid, _Turn(worked=gid in self._at_work)).typed = True
-        return over
+    def unbound(self, gid: Gid) -> list[InboxRow]:
+        """Return the open tasks that no turn has reported receiving."""
+        return [task.row for task in self._agents[gid].tasks.values() if not task.turn]
 
-    def took(self, row: InboxRow, now: Now) -> list[Action]:
-        """It was put in: the turn that goes on has it, or a new one begins with it."""
-        over = self._over(row.gid, "", now) if row.gid in self._ending else []
-        if self._early.pop(row.key, 0) is None:
-            return [*over, *self._mark(row, ANSWERED, "", now, tell=False)]
-        if row.state is InboxState.INJECTED and row.wants_reply:
-            self._take(row)
-        return over
+    # --- delivery
 
-    def _take(self, row: InboxRow) -> None:
-        keys = self._turns.setdefault(row.gid, _Turn(worked=row.gid in self._at_work)).keys
-        keys[row.key] = row
-        if len(keys) > MOST:
-            del keys[next(iter(keys))]
+    def took(self, row: InboxRow, now: Now, turn: str = "") -> list[Action]:
+        """Track a message after its delivery, or after evidence that `turn` received it."""
+        agent = self._agents[row.gid]
+        lapsed = [] if agent.has_hooks else [task for task in agent.tasks.values() if task.is_ending]
+        actions = self._end(lapsed, _DONE, now)
+        if row.state is not InboxState.INJECTING and (early := self._early.get(row.key)):
+            self._early.drop(row.key)
+            return [*actions, *self._settle(row, *early, now)]
+        is_delivered = row.state is InboxState.INJECTED or (row.state is InboxState.INJECTING and turn != "")
+        if not is_delivered or not row.wants_reply or row.answer or self._early.get(row.key):
+            return actions
+        task = self._task(row)
+        if turn and not task.turn:
+            task.turn = turn
+            self._set_deadline(task, None if turn == agent.turn else GRACE_S, now)
+        return [*actions, *self._store_binding(task, "" if task.turn in agent.typed else task.turn)]
+
+    def _task(self, row: InboxRow) -> _Task:
+        agent = self._agents[row.gid]
+        task = agent.tasks.setdefault(row.msg_id, _Task(row, agent.is_working))
+        task.row = row
+        self._ledger.recent.put(row.key, row)
+        if len(agent.tasks) > MOST:
+            self._forget(next(iter(agent.tasks.values())).row)
+        return task
+
+    def _store_binding(self, task: _Task, turn: str) -> list[Action]:
+        """Record which turn may answer the task after a restart."""
+        row = self._row(task)
+        if row.state is not InboxState.INJECTED or row.turn_id == turn:
+            return []
+        task.row = msgspec.structs.replace(row, turn_id=turn)
+        self._ledger.recent.put(row.key, task.row)
+        if not row.notified:
+            self._notices.remember(task.row)
+        return [Record(task.row, row)]
+
+    # --- turns
+
+    def _turn_seen(self, event: TurnSeen, now: Now) -> list[Action]:
+        agent = self._agents[event.gid]
+        agent.turn, agent.has_hooks = event.turn, True
+        for task in agent.tasks.values():
+            if task.turn:
+                self._set_deadline(task, None if task.turn == event.turn else GRACE_S, now)
+        return []
+
+    def typed(self, event: PromptTyped) -> list[Action]:
+        """Withhold the final message of a turn in which the operator typed."""
+        agent = self._agents[event.gid]
+        if not event.is_queued and event.turn not in agent.typed:
+            agent.typed = [*agent.typed, event.turn][-TYPED_TURNS:]
+        # A queued prompt may yet join this turn, which a restarted daemon could not tell.
+        return [action for task in self._tasks_of(event.gid, event.turn) for action in self._store_binding(task, "")]
 
     def seen(self, before: Entity, event: AgentSeen, now: Now) -> list[Action]:
-        """An agent was looked at."""
-        if event.looked and event.status == "working":
-            self._at_work.add(event.gid)
-        elif event.status != "blocked":
-            self._at_work.discard(event.gid)
-        turn = self._turns.get(event.gid)
-        if turn is None:
-            return []
+        """Apply an observation of the agent's state."""
+        agent = self._agents[event.gid]
         if event.status in ("away", "stopping", "gone"):
-            return self._over(event.gid, "its session ended", now)
-        if event.status == "idle" and event.looked and turn.worked and event.gid not in self._ending:
-            self._ending.add(event.gid)
-            self._timers.set(("turn-over", event.gid), Seconds(now.mono + SETTLED_S))
-        elif event.status in ("working", "blocked") and event.looked:
-            turn.worked = True
-            self._settle(event.gid)
+            ended = self._end(list(agent.tasks.values()), "session", now)
+            del self._agents[event.gid]
+            return ended
+        if event.status != "blocked":
+            agent.is_working = event.looked and event.status == "working"
+        for task in agent.tasks.values() if event.looked else ():
+            if event.status == "idle" and (task.worked or agent.has_hooks):
+                self._set_deadline(task, GRACE_S if agent.has_hooks else SETTLED_S, now)
+            elif event.status in ("working", "blocked") and task.turn in ("", agent.turn):
+                task.worked = True
+                self._set_deadline(task, None, now)
         return []
 
     def _turn_ended(self, event: TurnEnded, now: Now) -> list[Action]:
-        actions = self.turn_over(event.gid, now) if event.how == _ENDED_BY_ITSELF else []
-        turn = self._turns.get(event.gid)
-        how = "typed" if turn and turn.typed and event.how == _ENDED_BY_ITSELF else event.how
-        is_wanted = how == _ENDED_BY_ITSELF and self.mode_of(event.gid) == AUTO
-        has_words = event.words is not None and is_wanted and self.say is not None
-        self._at_work.discard(event.gid)
-        if has_words and turn is not None:
-            for msg_id, (key, row) in zip(event.ids, list(turn.keys.items()), strict=False):
-                del turn.keys[key]
-                actions += self._answer(row, event.words or b"", msg_id, now)
-        return [*actions, *self._over(event.gid, _WHY.get(how, how), now)]
+        agent = self._agents[event.gid]
+        actions = self.turn_over(event.gid, event.turn, now) if event.how == _DONE else []
+        turn, tasks = event.turn or agent.turn, self._tasks_of(event.gid, event.turn)
+        how = "typed" if turn in agent.typed and event.how == _DONE else event.how
+        if turn in agent.typed:
+            agent.typed.remove(turn)  # a hook can continue it under the same id, with a new task
+        if turn == agent.turn:
+            agent.turn, agent.is_working = "", False
+        if how == _DONE and event.words is not None and self.say and self.mode_of(event.gid) == AUTO:
+            words = (SHARED % len(tasks) if len(tasks) > 1 else b"") + event.words
+            for msg_id, task in zip(event.ids, tasks, strict=False):
+                reply = self.say(self._row(task), words, msg_id, now)
+                actions += [*self._settle(self._row(task), AUTO, "", now), *reply]
+            tasks = tasks[len(event.ids) :]
+        return [*actions, *self._end(tasks, how, now)]
 
     def _nag(self, event: NagAsked, now: Now) -> list[Action]:
-        """What its agent is to be reminded of, each message once."""
-        actions = self.turn_over(event.gid, now)
-        turn = self._turns.get(event.gid)
-        is_wanted = turn is not None and not turn.typed and self.mode_of(event.gid) == NAG
-        keys = [key for key in turn.keys if key not in turn.nagged] if turn and is_wanted else []
-        if turn:
-            turn.nagged.update(keys)
-        rows = tuple(self._ledger.get(key) or turn.keys[key] for key in keys) if turn else ()
-        return [*actions, Resolve(event.call, Unanswered(rows))]
+        agent = self._agents[event.gid]
+        actions = self.turn_over(event.gid, agent.turn, now)
+        is_wanted = agent.turn not in agent.typed and self.mode_of(event.gid) == NAG
+        tasks = [task for task in self._tasks_of(event.gid, agent.turn) if is_wanted and not task.is_nagged]
+        for task in tasks:
+            task.is_nagged = True
+        return [*actions, Resolve(event.call, Unanswered(tuple(map(self._row, tasks))))]
 
-    def _answer(self, row: InboxRow, words: bytes, msg_id: MsgId, now: Now) -> list[Action]:
-        assert self.say is not None
-        row = self._ledger.get(row.key) or row
-        said = self.say(row, words, msg_id, now)
-        return [*self._mark(row, AUTO, "", now, tell=False), *said]
+    def _tasks_of(self, gid: Gid, turn: str) -> list[_Task]:
+        return [task for task in self._agents[gid].tasks.values() if turn in ("", task.turn)]
 
-    def _settle(self, gid: Gid) -> None:
-        self._ending.discard(gid)
-        self._timers.cancel(("turn-over", gid))
+    def _row(self, task: _Task) -> InboxRow:
+        return self._ledger.get(task.row.key) or task.row
 
-    def _over(self, gid: Gid, why: str, now: Now) -> list[Action]:
-        self._settle(gid)
-        turn = self._turns.pop(gid, None)
-        actions: list[Action] = []
-        for key, row in (turn.keys if turn else {}).items():
-            current = self._ledger.get(key) or row
-            actions += self._mark(current, ENDED, why or _WHY[_ENDED_BY_ITSELF], now, tell=True)
-        return actions
+    def _set_deadline(self, task: _Task, seconds: float | None, now: Now) -> None:
+        """Start the timer after which the task lapses, unless it is running. None cancels it."""
+        name = ("turn-over", task.row.gid, task.row.msg_id)
+        task.is_ending = seconds is not None
+        if seconds is None:
+            self._timers.cancel(name)
+        else:
+            self._timers.set_if_unset(name, Seconds(now.mono + seconds))
 
-    # --- its answer
+    def _lapse(self, gid: Gid, msg_id: MsgId, now: Now) -> list[Action]:
+        agent = self._agents[gid]
+        task = agent.tasks[msg_id]
+        return self._end([task], "unreported" if task.turn else "unproven" if agent.has_hooks else _DONE, now)
+
+    # --- outcomes
 
     def replied(self, row: InboxRow, now: Now) -> list[Action]:
-        """The agent answered by itself."""
+        """Record that the agent sent a reply itself."""
         row = self._ledger.get(row.key) or row
-        if turn := self._turns.get(row.gid):
-            turn.keys.pop(row.key, None)
-            if not turn.keys and not turn.typed:
-                self._settle(row.gid)
-                del self._turns[row.gid]
-        if row.state is InboxState.INJECTING:
-            self._early[row.key] = None
-            if len(self._early) > MOST:
-                del self._early[next(iter(self._early))]
-        if row.state not in (InboxState.INJECTED, InboxState.UNCONFIRMED) or row.answer == ANSWERED:
-            return []
-        return self._mark(row, ANSWERED, "", now, tell=False)
+        return [] if row.answer == ANSWERED else self._settle(row, ANSWERED, "", now)
 
-    def _mark(self, row: InboxRow, answer: str, why: str, now: Now, *, tell: bool) -> list[Action]:
-        is_owed = tell and self._notices.is_owed(row.from_host)
-        is_new = tell or row.answer != ""  # else its word stays as it was told, to the letter
+    def _end(self, tasks: list[_Task], how: str, now: Now) -> list[Action]:
+        return [action for task in tasks for action in self._settle(self._row(task), ENDED, _WHY.get(how, how), now)]
+
+    def _forget(self, row: InboxRow) -> None:
+        if self._agents[row.gid].tasks.pop(row.msg_id, None):
+            self._timers.cancel(("turn-over", row.gid, row.msg_id))
+
+    def _settle(self, row: InboxRow, answer: str, why: str, now: Now) -> list[Action]:
+        self._forget(row)
+        if row.state is InboxState.INJECTING:
+            self._early.put(row.key, (answer, why))
+        if row.state not in (InboxState.INJECTED, InboxState.UNCONFIRMED):
+            return []
+        needs_receipt = answer == ENDED
         marked = msgspec.structs.replace(
             row,
             answer=answer,
-            detail=why if is_new else row.detail,
-            at=now.wall if tell else row.at,
-            notified=row.notified and not is_owed,
+            detail=why if needs_receipt or row.answer else row.detail,  # otherwise the receipt stays as it was sent
+            at=now.wall if needs_receipt else row.at,
+            notified=row.notified and not (needs_receipt and self._notices.is_owed(row.from_host)),
         )
         self._ledger.recent.put(row.key, marked)
-        if tell:
+        if needs_receipt:
             return [Record(marked, row), *self._notices.owe(marked, now)]
         if not marked.notified:
-            self._notices.remember(marked)  # instead of what it was
-        return [Record(marked, row, may_wait=True)]  # it is on the disk with the answer itself, which is behind it
+            self._notices.remember(marked)
+        return [Record(marked, row, may_wait=True)]  # committed with the reply, which follows it

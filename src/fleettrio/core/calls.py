@@ -115,6 +115,7 @@ class HandoutCall(msgspec.Struct, frozen=True):
     via: str
     sender: Gid | None = None
     wait: bool = True
+    takes_task: bool = True
 
 
 @dataclasses.dataclass(slots=True, eq=False)

@@ -226,6 +226,8 @@ class TurnEnded(Event, frozen=True):
     words: bytes | None
     how: str
     ids: tuple[MsgId, ...] = ()
+    turn: str = ""
+    """Empty from a transport that runs one turn at a time and reports its end in order: it ends all open tasks."""
 
 
 class AgentFoundReady(Event, frozen=True):
@@ -248,6 +250,8 @@ class AgentNotReady(Event, frozen=True):
     why: str
     status: str
     gone: bool = False
+    unrecognised: bool = False
+    """Its screen is not recognised. That does not pass by itself, so the senders are sent `why`."""
 
 
 class TreeLookedAt(Event, frozen=True):

@@ -33,8 +33,9 @@ from fleettrio.core.timers import Timers, at_wall
 from fleettrio.core.wallmark import WallMark
 from fleettrio.ids import Gid, Now, Seconds, WallMs
 
-__all__ = ("ForwardLane",)
+__all__ = ("SCREEN", "ForwardLane")
 
+SCREEN = "screen"
 RETRY_FIRST_S, RETRY_MOST_S = 0.1, 2.0
 CLOSED = ("away", "stopping", "gone")
 """States of an agent in which nothing is put into it."""
@@ -49,6 +50,7 @@ class _Agent(msgspec.Struct):
     since: WallMs = WallMs(0)
     answered: Key | None = None
     """What it answered before the write was over."""
+    may_have_screen_holds: bool = True
 
 
 class ForwardLane:
@@ -176,6 +178,16 @@ class ForwardLane:
         self._note_why(agent, why, now)
         self._timers.set(("gate", gid), Seconds(now.mono + agent.backoff_s))
         agent.backoff_s = min(agent.backoff_s * 2, RETRY_MOST_S)
+
+    def report_screen(self, gid: Gid, problem: str, now: Now) -> list[Action]:
+        """Notify the senders of all queued messages that the agent's screen is not recognised, or is again."""
+        agent = self._agents.get(gid)
+        if agent is None or not (problem or agent.may_have_screen_holds):
+            return []
+        agent.may_have_screen_holds = bool(problem)
+        before, held = ("", SCREEN) if problem else (SCREEN, "")
+        rows = [row for queue in self._ledger.lane(gid).queues() for row in queue if row.held == before]
+        return [action for row in rows for action in self._ledger.change_told(row, now, held=held, detail=problem)]
 
     def injected(self, event: Injected, now: Now) -> list[Action]:
         """What came of the write."""

@@ -228,7 +228,7 @@ class Gateway(Parts):
             return []
         self.depths.typed(event.gid)
         self.guard.typed(event.gid)
-        return self.asks.briefs.typed(event.gid, now)
+        return self.asks.briefs.typed(event)
 
     def keep_safe(self, reason: str) -> None:
         """Keep off the broker until a person says that it need not: the daemon died again and again. Empty: no more."""

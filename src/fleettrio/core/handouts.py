@@ -15,6 +15,8 @@ Rules:
    turn ended by itself. There are 10 s for a hook; a poll is confirmed by the client's next call, so
    it has the lease of an offer. Evidence that comes later counts, too.
 5. The agent is let alone by the transport until that is known, but for a poll: whoever polls is at work.
+6. A hook takes at most one message that wants a reply, so that each gets a final message of its own. `now` messages are
+   exempt, and so are polls.
 """
 
 from __future__ import annotations
@@ -59,6 +61,8 @@ class _Batch(msgspec.Struct):
     session: str
     via: str
     unseen: dict[Key, str]
+    turn: str
+    """The turn that was running then."""
 
 
 class Handouts:
@@ -88,8 +92,9 @@ class Handouts:
         self._batches: dict[int, _Batch] = {}
         self._late: dict[int, _Batch] = {}
         """Polls that were answered, and not confirmed in their time: that may still come."""
-        self.took: Callable[[InboxRow, Now], list[Action]] = lambda _row, _now: []
+        self.took: Callable[[InboxRow, Now, str], list[Action]] = lambda _row, _now, _turn: []
         """A message is in its agent: what that begins (`briefs`)."""
+        self.turn_of: Callable[[Gid], str] = lambda _gid: ""
         self.over: Callable[[Gid, Now], list[Action]] = lambda _gid, _now: []
         """Nothing of an agent is on its way any more: what waited for that (`stops`)."""
         forward.to_calls, forward.is_handed_out = self.give_all, self.is_on_its_way
@@ -100,7 +105,15 @@ class Handouts:
 
     def _asked(self, event: HandoutAsked, now: Now) -> list[Action]:
         call = HandoutCall(
-            event.call, event.session, event.gid, event.whens, event.room, event.most, event.via, wait=event.wait
+            event.call,
+            event.session,
+            event.gid,
+            event.whens,
+            event.room,
+            event.most,
+            event.via,
+            wait=event.wait,
+            takes_task=event.takes_task,
         )
         return self.begin(call, now)
 
@@ -128,7 +141,8 @@ class Handouts:
         if not self._looks.is_at_hand and (unseen := self._to_look_at(call, now)):
             return self._looks.ask(call.gid, unseen)
         held = functools.partial(self._forward.held, now=now)
-        picked = self._picks.among(self._in_order(call), held, now, most=call.most, room=call.room)
+        tasks = None if call.via == POLL else int(call.takes_task)
+        picked = self._picks.among(self._in_order(call), held, now, most=call.most, room=call.room, tasks=tasks)
         actions = picked.actions
         if picked.rows:
             self._waits.end(call.call)
@@ -163,7 +177,7 @@ class Handouts:
         taken = [self._ledger.take_out(row, now, InboxState.INJECTING, self._looks.note(row)) for row in rows]
         unseen = {row.key: "mid-turn" if is_working and row.when == "now" else "not-observed" for row in rows}
         cursor = self._next_cursor()
-        self._batches[cursor] = _Batch(call.gid, call.call, call.session, call.via, unseen)
+        self._batches[cursor] = _Batch(call.gid, call.call, call.session, call.via, unseen, self.turn_of(call.gid))
         limit = LEASE_S if call.via == POLL else EVIDENCE_S
         self._timers.set(("handout", str(cursor)), Seconds(now.mono + limit))
         records = [Record(after, row) for after, row in zip(taken, rows, strict=True)]
@@ -172,12 +186,16 @@ class Handouts:
     # --- what came of it
 
     def _seen(self, event: HandoutSeen, now: Now) -> list[Action]:
-        return self._all_arrived([(msg_id, event.gid) for msg_id in event.ids], now)
+        keys = [(msg_id, event.gid) for msg_id in event.ids]
+        actions = self._all_arrived(keys, now, event.turn)
+        for row in filter(None, map(self._ledger.get, keys)):  # those that a transport delivered, or is delivering
+            actions += [*self._forward.seen_answered(row, now), *self.took(row, now, event.turn)]
+        return actions
 
-    def turn_over(self, gid: Gid, now: Now) -> list[Action]:
+    def turn_over(self, gid: Gid, turn: str, now: Now) -> list[Action]:
         """The turn of an agent ended by itself: what it polled in it, it has read."""
         given = [*self._late.values(), *self._batches.values()]
-        polled = [batch for batch in given if batch.gid == gid and batch.via == POLL]
+        polled = [batch for batch in given if batch.gid == gid and batch.via == POLL and turn in ("", batch.turn)]
         return self._all_arrived([key for batch in polled for key in batch.unseen], now)
 
     def answered(self, row: InboxRow, now: Now) -> list[Action]:
@@ -192,25 +210,27 @@ class Handouts:
         batches = [batch for number, batch in given.items() if batch.session == session and number <= cursor]
         return self._all_arrived([key for batch in batches for key in batch.unseen], now)
 
-    def _all_arrived(self, keys: Iterable[Key], now: Now) -> list[Action]:
+    def _all_arrived(self, keys: Iterable[Key], now: Now, turn: str = "") -> list[Action]:
         actions: list[Action] = []
         gids: dict[Gid, None] = {}
         for key in dict.fromkeys(keys):
-            if arrived := self._arrived(key, now):
+            if arrived := self._arrived(key, now, turn):
                 actions += arrived
                 gids[key[1]] = None
         return [*actions, *(action for gid in gids for action in self._after(gid, now))]
 
-    def _arrived(self, key: Key, now: Now) -> list[Action]:
+    def _arrived(self, key: Key, now: Now, turn: str = "") -> list[Action]:
         """The agent has it, and if nobody thought so any more."""
         via = next((batch.via for batch in self._batches.values() if key in batch.unseen), "")
+        polls = (batch for batch in (*self._batches.values(), *self._late.values()) if batch.via == POLL)
+        turn = turn or next((batch.turn or self.turn_of(batch.gid) for batch in polls if key in batch.unseen), "")
         row = self._ledger.get(key)
         self._forget(key)
         is_mine = via and row is not None and row.state is InboxState.INJECTING
         if row is None or not (is_mine or row.state is InboxState.UNCONFIRMED):
             return []
         done = self._ledger.finish(row, now, InboxState.INJECTED, via=via or row.via)
-        return [*done, *self.took(self._ledger.get(key) or row, now)]
+        return [*done, *self.took(self._ledger.get(key) or row, now, turn)]
 
     def _in_vain(self, cursor: int, now: Now) -> list[Action]:
         """The time for evidence is over."""

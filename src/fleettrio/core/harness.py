@@ -11,7 +11,7 @@ from fleettrio.core.requests import Request
 from fleettrio.core.rules import Event
 from fleettrio.ids import Gid, MsgId
 
-__all__ = ("HandoutAsked", "HandoutSeen", "NagAsked", "PromptTyped")
+__all__ = ("HandoutAsked", "HandoutSeen", "NagAsked", "PromptTyped", "TurnSeen")
 
 
 class HandoutAsked(Request, frozen=True, kw_only=True):
@@ -29,19 +29,31 @@ class HandoutAsked(Request, frozen=True, kw_only=True):
     most: int
     via: str
     wait: bool = False
+    takes_task: bool = True
+    """False if the turn already has a message to answer."""
 
 
 class HandoutSeen(Event, frozen=True):
-    """An agent has these messages: its harness showed that they went in."""
+    """The harness showed that the agent has these messages; `turn` received them, if that is known."""
 
     gid: Gid
     ids: tuple[MsgId, ...]
+    turn: str = ""
+
+
+class TurnSeen(Event, frozen=True):
+    """The harness showed that this turn is running."""
+
+    gid: Gid
+    turn: str
 
 
 class PromptTyped(Event, frozen=True):
-    """A person typed a prompt into the harness of this agent: a turn begins with it, or goes on."""
+    """The operator submitted a prompt in `turn`. With `is_queued`, the model has not received it yet."""
 
     gid: Gid
+    turn: str = ""
+    is_queued: bool = False
 
 
 class NagAsked(Request, frozen=True):

@@ -272,6 +272,7 @@ class Parts:
         briefs.turn_over, briefs.mode_of = self.inbox.handouts.turn_over, self.spawns.reply_of
         briefs.say, self.publishes.confirmed = self.last_words.say, self.last_words.confirmed
         self.inbox.handouts.took, self.inbox.handouts.over = briefs.took, self.stops.written
+        self.inbox.handouts.turn_of = briefs.turn_of
         # Calls and orders that wait for a word.
         self.asks.waiting.ended_too += [self.rpc.call_ended, self.traces.call_ended]
         self.outbox.followers[Kind.SPAWN] = self.spawn_orders.word

@@ -22,6 +22,7 @@ import msgspec
 from fleettrio.core.actions import Action, Note, RecordSetting
 from fleettrio.core.compose import Identity
 from fleettrio.core.controls import Controls
+from fleettrio.core.forward import SCREEN
 from fleettrio.core.gate import Hold
 from fleettrio.core.guard import Guard
 from fleettrio.core.inbox import Inbox
@@ -160,7 +161,7 @@ class Pauses:
 
     def _held(self, target: str) -> list[InboxRow]:
         rows = [row for row in self._inbox.ledger.waiting() if self._matches(row, target)]
-        return [row for row in rows if row.held or self.of(row)]
+        return [row for row in rows if row.held not in ("", SCREEN) or self.of(row)]
 
     def _matches(self, row: InboxRow, target: str) -> bool:
         if target in (ALL, self._me.host):

@@ -51,8 +51,12 @@ class Picks:
         *,
         most: int | None = None,
         room: int | None = None,
+        tasks: int | None = None,
     ) -> Picked:
-        """At most `most` of `waiting`, in about `room` characters, but for the first. `held` is told what holds one."""
+        """At most `most` of `waiting`, in about `room` characters, but for the first. `held` is told what holds one.
+
+        `tasks` limits the messages that want a reply and can wait for a later turn. Only `now` goes past it.
+        """
         picked, behind = Picked([], [], []), set[tuple[Gid, str]]()
         for row in waiting:
             if len(picked.rows) + len(picked.unseen) == most:
@@ -61,6 +65,8 @@ class Picks:
                 continue
             if room is not None and picked.rows and row.size + FRAME_ROOM > room:
                 break
+            if tasks is not None and row.when != "now" and sum(r.wants_reply for r in picked.rows) >= tasks:
+                continue
             verdict, taken = self._gate.take(row, now)
             picked.actions += taken
             match verdict:

@@ -124,9 +124,9 @@ class InboxRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     to: str = ""
     """What it was addressed to, when that is not the gid: a broadcast key, a host, whom SPAWN and STOP mean."""
     turn_id: str = ""
-    """The asking turn (ASK, ANSWER)."""
+    """The asking turn (ASK, ANSWER). Of an open task: the harness turn whose final message answers it."""
     held: str = ""
-    """Why it waits although its agent could take it: `loop`, `paused`, `claim`."""
+    """Why it waits although its agent could take it: `loop`, `paused`, `claim`, `screen`."""
     has_causal: bool = False
     """Its header says what its sender believed of the work tree."""
     on_stale: str = ""

@@ -35,6 +35,11 @@ class Echoes:
             del self._expected[next(iter(self._expected))]
         return event
 
+    def awaited(self, text: str) -> str:
+        """Return the first mark in `text` if it is expected and no prompt has echoed it yet."""
+        mark = match[1] or match[2] if (match := _mark.search(text)) else ""
+        return mark if mark in self._expected else ""
+
     def heard(self, text: str) -> tuple[str, ...]:
         """A prompt became a turn: the expected marks in it, each given back once, in the order they stand there."""
         found: list[str] = []

@@ -237,7 +237,7 @@ def not_ready(state: AgentState, draft: str | None, when: str) -> NotReady | Non
     if state is AgentState.WORKING and when != "now":
         return NotReady(state, "it is working")
     if draft is None:
-        return NotReady(state, "its composer is not on the screen")
+        return NotReady(state, "its composer is not on the screen", no_composer=state is not AgentState.WORKING)
     return NotReady(state, "a draft is in its composer") if draft else None
 
 

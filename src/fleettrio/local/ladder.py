@@ -55,6 +55,8 @@ class Ladder:
             match await way.reserve(when):
                 case NotReady(gone=True) as found:
                     absent = absent or found
+                case NotReady(no_composer=True) if chosen:
+                    pass  # the API needs no screen
                 case NotReady() as found:
                     return found
                 case found:

@@ -12,10 +12,16 @@ from collections.abc import Iterable
 
 from fleettrio.ids import Gid, MsgId, short_id
 
-__all__ = ("Nonces", "fresh", "nonces_in")
+__all__ = ("Nonces", "fresh", "nonces_in", "short_ids_in")
 
 MOST = 8_192
 _TAG = re.compile(r"\[fleettrio ([0-9a-f]{8})\]")
+_SHORT_ID = re.compile(r"^(?:\[fleettrio \w+\] )?(?:(?<=\] )end of|fleettrio: message) ([0-9a-f]{8}) ", re.MULTILINE)
+
+
+def short_ids_in(text: str) -> frozenset[str]:
+    """Return the short ids of the frames and notices in `text`, except those quoted in a body."""
+    return frozenset(_SHORT_ID.findall(text))
 
 
 def nonces_in(text: str) -> frozenset[str]:
@@ -39,6 +45,10 @@ class Nonces:
         while len(self._drawn) > MOST:
             self._drawn.popitem(last=False)
         return nonce
+
+    def recipient(self, mark: str) -> Gid | None:
+        """Return the agent for which this nonce or short id was drawn."""
+        return self._drawn[mark][1] if mark in self._drawn else None
 
     def delivered(self, nonces: Iterable[str], gid: Gid) -> tuple[MsgId, ...]:
         """The messages that these nonces were drawn for, of those delivered to `gid`."""

@@ -51,6 +51,8 @@ class NotReady(msgspec.Struct, frozen=True):
     state: AgentState
     why: str
     gone: bool = False
+    no_composer: bool = False
+    """The screen shows neither work, a dialog nor a composer that the harness description matches."""
 
 
 class DeliveryOutcome(enum.StrEnum):

@@ -12,16 +12,13 @@ Rules:
 from __future__ import annotations
 
 import dataclasses
-import json
-import os
-import stat
 from pathlib import Path
 
-import msgspec
 import trio
 
 from fleettrio.ids import Gid, WallMs
 from fleettrio.local.port import AgentState, NotReady
+from fleettrio.local.sessionfiles import Report, read_report
 
 __all__ = ("Sightings",)
 
@@ -29,29 +26,26 @@ QUIET_MS = 30_000
 SETTLED_MS = 3_000
 SILENT_MS = 2_000
 """So long after its session file became idle a turn is over, though no hook said so."""
+TOOLS_SETTLE_S = 0.5
+"""A client needs a moment to offer the model the tools that it has just listed."""
 LEFT_MS = 5_000
 """A program that said good-bye may still be on the screen for so long."""
-FILE_LIMIT = 65_536
 
 _BUSY = (AgentState.WORKING, AgentState.BLOCKED)
-_FILE_STATES = {"idle": AgentState.IDLE, "busy": AgentState.WORKING, "waiting": AgentState.BLOCKED}
-
-
-class _Word(msgspec.Struct, frozen=True):
-    """What a source said, and when."""
-
-    state: AgentState
-    at: WallMs
 
 
 @dataclasses.dataclass(slots=True)
 class _Agent:
-    hook: _Word | None = None
-    file: _Word | None = None
+    hook: Report | None = None
+    file: Report | None = None
     path: Path | None = None
     session: str = ""
     idle_since: WallMs | None = None
     """Since when its screen has shown nothing but an idle composer."""
+    lapsed: Report | None = None
+    """A `working` report that the screen has contradicted for `QUIET_MS`."""
+    has_listed: bool | None = None
+    tools_due: float = 0.0
     has_called: bool = False
     """A hook that waits to wake it."""
 
@@ -62,10 +56,13 @@ class Sightings:
     def __init__(self) -> None:
         self._agents: dict[Gid, _Agent] = {}
         self._told = trio.Event()
+        self.screen_problems: dict[Gid, str] = {}
+        """The diagnosis for each agent whose screen is not recognised."""
+        self.tools_wait_s = 0.0
 
     def told(self, gid: Gid, state: AgentState, at: WallMs) -> None:
         """A hook said so."""
-        self._agent(gid).hook = _Word(state, at)
+        self._agent(gid).hook = Report(state, at)
         self._told.set()
         self._told = trio.Event()
 
@@ -77,6 +74,14 @@ class Sightings:
         """Whether anything was heard of its hooks: only such an agent takes messages by them."""
         agent = self._agents.get(gid)
         return agent is not None and (agent.has_called or _newest(agent) is not None)
+
+    def awaits_tools(self, gid: Gid, has_listed: bool, now_s: float) -> bool:
+        """Return whether to wait for the agent's MCP tools: `tools_wait_s` at most, and briefly once it lists them."""
+        agent = self._agent(gid)
+        if agent.has_listed != has_listed:
+            agent.has_listed = has_listed
+            agent.tools_due = now_s + (min(TOOLS_SETTLE_S, self.tools_wait_s) if has_listed else self.tools_wait_s)
+        return now_s < agent.tools_due
 
     async def told_something(self) -> None:
         """Return when the next hook says something. Cancellation changes nothing."""
@@ -107,7 +112,7 @@ class Sightings:
         """Read the session file again. Blocks; a file that is missing or of another session says nothing."""
         agent = self._agents.get(gid)
         if agent is not None and agent.path is not None:
-            agent.file = _read(agent.path, agent.session)
+            agent.file = read_report(agent.path, agent.session)
 
     def of_harness(self, gid: Gid) -> AgentState | None:
         """What the harness last said of itself, by hook or file; None when it has said nothing."""
@@ -134,6 +139,7 @@ class Sightings:
                 return AgentState.GONE if age < LEFT_MS else seen
             case AgentState.WORKING:
                 quiet = agent.idle_since is not None and now - max(agent.idle_since, word.at) >= QUIET_MS
+                agent.lapsed = word if quiet else None
                 return seen if quiet else AgentState.WORKING
             case _:
                 return seen if seen is AgentState.WORKING and age > SETTLED_MS else word.state
@@ -143,21 +149,21 @@ class Sightings:
         match self.of_harness(gid):
             case AgentState.BLOCKED:
                 return NotReady(AgentState.BLOCKED, "it is at a dialog or a permission prompt")
-            case AgentState.WORKING if when != "now":
+            case AgentState.WORKING if when != "now" and self._agents[gid].lapsed != _newest(self._agents[gid]):
                 return NotReady(AgentState.WORKING, "it is working")
         return None
 
-    def ended_silently(self, gid: Gid, now: WallMs) -> bool:
-        """True once when a turn is over by the session file and no hook said so: it was interrupted."""
+    def ended_silently(self, gid: Gid, now: WallMs) -> Report | None:
+        """Return, once, the end of a turn that the session file records and no hook has reported."""
         agent = self._agents.get(gid)
         if agent is None or agent.hook is None or agent.file is None:
-            return False
+            return None
         open_turn = agent.hook.state in _BUSY
         is_over = agent.file.state is AgentState.IDLE and agent.file.at > agent.hook.at
         if not open_turn or not is_over or now - agent.file.at < SILENT_MS:
-            return False
-        agent.hook = _Word(AgentState.IDLE, agent.file.at)
-        return True
+            return None
+        agent.hook = agent.file
+        return agent.file
 
     def forget(self, gid: Gid) -> None:
         self._agents.pop(gid, None)
@@ -166,22 +172,6 @@ class Sightings:
         return self._agents.setdefault(gid, _Agent())
 
 
-def _newest(agent: _Agent) -> _Word | None:
+def _newest(agent: _Agent) -> Report | None:
     words = [word for word in (agent.hook, agent.file) if word is not None]
     return max(words, key=lambda word: word.at, default=None)
-
-
-def _read(path: Path, session: str) -> _Word | None:
-    try:
-        file = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
-        try:
-            data = os.read(file, FILE_LIMIT) if stat.S_ISREG(os.fstat(file).st_mode) else b""
-        finally:
-            os.close(file)
-        facts = json.loads(data)
-    except (OSError, ValueError, RecursionError):
-        return None
-    if not isinstance(facts, dict) or (session and facts.get("sessionId") != session):
-        return None
-    state, at = _FILE_STATES.get(str(facts.get("status"))), facts.get("statusUpdatedAt")
-    return _Word(state, WallMs(at)) if state and isinstance(at, int) else None

@@ -27,13 +27,13 @@ from fleettrio.local.stream import StreamTransport
 from fleettrio.local.tmux import TmuxTransport
 from fleettrio.observe import get_logger
 
-__all__ = ("BUILT_IN", "BY_NAME", "end_strays", "open_transport", "open_way", "place_of", "ways_of")
+__all__ = ("BUILT_IN", "BY_NAME", "WITHOUT_TERMINAL", "end_strays", "open_transport", "open_way", "place_of", "ways_of")
 
 BUILT_IN = ("pull", "tmux", "herdr", "process", "stream", "http", "codex-queue")
 """Names that no other package's transport can take."""
 BY_NAME = ("http", "codex-queue")
 """Those of them that a person chooses by name, with a target."""
-_APART = ("pull", "process", "stream", *BY_NAME)
+WITHOUT_TERMINAL = ("pull", "process", "stream", *BY_NAME)
 
 log = get_logger("transports")
 
@@ -73,7 +73,7 @@ def ways_of(entity: Entity) -> tuple[str, ...]:
 def _has_own_api(entity: Entity) -> bool:
     """Whether it lives somewhere else and is reached by its program's own server as well."""
     is_served = entity.harness == "opencode" and bool(entity.api and entity.session)
-    return is_served and entity.transport not in _APART
+    return is_served and entity.transport not in WITHOUT_TERMINAL
 
 
 def _own_api(entity: Entity, env: Mapping[str, str], echoes: Echoes | None) -> list[Transport]:

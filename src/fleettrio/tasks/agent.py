@@ -13,6 +13,7 @@ from fleettrio.local.noway import NoWay
 from fleettrio.local.port import Keeper, Transport
 from fleettrio.local.transports import open_way, place_of
 from fleettrio.perform import Performer
+from fleettrio.tasks.client import ClientTransport, is_client
 from fleettrio.tasks.deliver import run_deliver
 from fleettrio.tasks.isolation import isolated
 
@@ -76,6 +77,8 @@ class AgentTask:
             with isolated("delivery", entity.name) as outcome:
                 self._env = self._environments.load(entity)
                 self._transport = open_way(entity, self._env, self._token, echoes=performer.echoes)
+                if is_client(entity):
+                    self._transport = ClientTransport(entity, self._transport, self._env, performer)
                 await run_deliver(entity, self._transport, performer)
             await trio.lowlevel.checkpoint()
             if trio.current_time() - began > MAX_RETRY_S:

@@ -21,6 +21,7 @@ from fleettrio.local.port import AgentState, Delivery, DeliveryOutcome, Keeper, 
 from fleettrio.observe import failpoint, get_logger
 from fleettrio.perform import Performer
 from fleettrio.ports import LaneWork
+from fleettrio.tasks.client import ClientTransport
 from fleettrio.tasks.framing import framed
 from fleettrio.tasks.isolation import isolated
 from fleettrio.tasks.look import announce_place, drift_of
@@ -106,9 +107,11 @@ async def _deliver(
 ) -> None:
     await _see(entity.gid, transport, performer)
     await announce_place(entity.gid, performer)
+    keeper = transport if isinstance(transport, Keeper) else None
     while True:
         current = performer.gateway.roster.entities.get(entity.gid, entity)
-        request = await lane.next(_pause_s(current, performer))
+        idle_s = transport.look_s if isinstance(transport, ClientTransport) else LOOK_IDLE_S
+        request = await lane.next(_pause_s(current, performer, idle_s))
         if request is None:
             await _see(entity.gid, transport, performer)
         elif isinstance(request, Nudge):
@@ -118,6 +121,9 @@ async def _deliver(
         elif lane.reserved is None:  # another task of this agent looked, and ended
             await performer.handle(_undone(request))
         else:
+            if keeper:  # the look may have seen the previous turn end, which must not answer this message
+                with trio.CancelScope(shield=True, deadline=trio.current_time() + WRITE_LIMIT_S):
+                    await _tell_turns(entity.gid, keeper, performer)
             await write(request.row, lane.reserved, transport, performer)
 
 
@@ -142,14 +148,14 @@ async def _tell_turns(gid: Gid, transport: Keeper, performer: Performer) -> None
         await performer.handle(turn_ended(gid, turn.words, turn.how, performer))
 
 
-def _pause_s(entity: Entity, performer: Performer) -> float:
+def _pause_s(entity: Entity, performer: Performer, idle_s: float) -> float:
     """How long nothing needs to be looked at, unless there is something to deliver."""
     if entity.status in ("working", "blocked") or performer.gateway.asks.briefs.is_ending(entity.gid):
         return LOOK_AGAIN_S
     if entity.status == "away":
         away_s = (performer.clock.now().wall - entity.since) / 1000
         return min(max(away_s, LOOK_AWAY_S), LOOK_IDLE_S)
-    return LOOK_IDLE_S
+    return idle_s
 
 
 async def _give_back(work: trio.MemoryReceiveChannel[LaneWork], performer: Performer) -> None:
@@ -186,7 +192,10 @@ async def reserve(row: InboxRow, transport: Transport, performer: Performer) -> 
             with trio.CancelScope(shield=True, deadline=trio.current_time() + 5):
                 await performer.handle(_undone(Reserve(row)))
     if isinstance(found, NotReady):
-        await performer.handle(AgentNotReady(row.gid, row.msg_id, found.why, _status(found.state), gone=found.gone))
+        unrecognised = row.gid in performer.sightings.screen_problems
+        await performer.handle(
+            AgentNotReady(row.gid, row.msg_id, found.why, _status(found.state), found.gone, unrecognised)
+        )
         return None
     failpoint("R3-before-injecting")
     await performer.handle(AgentReserved(row.gid, row.msg_id, drift))

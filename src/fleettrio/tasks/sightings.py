@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import trio
 
-from fleettrio.core.events import AgentSeen, TurnEnded
+from fleettrio.core.events import AgentSeen
 from fleettrio.ids import Gid
-from fleettrio.local.port import AgentState
 from fleettrio.perform import Performer
 from fleettrio.tasks.isolation import isolated
+from fleettrio.tasks.turns import turn_ended
 
 __all__ = ("run_sightings",)
 
@@ -36,7 +36,9 @@ async def _look(gid: Gid, performer: Performer) -> None:
         return
     await sightings.look_at_file(gid)
     state = sightings.of_harness(gid)
-    if sightings.ended_silently(gid, performer.clock.now().wall):
-        await performer.handle(TurnEnded(gid, None, "interrupt"), AgentSeen(gid, "idle", looked=True))
-    elif state in (AgentState.WORKING, AgentState.BLOCKED) and entities[gid].status != state:
+    if end := sightings.ended_silently(gid, performer.clock.now().wall):
+        turn = end.turn or performer.gateway.asks.briefs.turn_of(gid)
+        ended = [turn_ended(gid, end.words.encode() if end.words else None, end.how, performer, turn)] if turn else []
+        await performer.handle(*ended, AgentSeen(gid, "idle", looked=True))
+    elif sightings.objection(gid, "idle") and gid in entities and entities[gid].status != state:
         await performer.handle(AgentSeen(gid, str(state), looked=True))

@@ -9,7 +9,7 @@ from fleettrio.perform import Performer
 __all__ = ("turn_ended",)
 
 
-def turn_ended(gid: Gid, words: bytes | None, how: str, performer: Performer) -> TurnEnded:
-    """`words` and `how` as in `core.events.TurnEnded`."""
+def turn_ended(gid: Gid, words: bytes | None, how: str, performer: Performer, turn: str = "") -> TurnEnded:
+    """`words`, `how` and `turn` as in `core.events.TurnEnded`."""
     count = performer.gateway.asks.briefs.count(gid)
-    return TurnEnded(gid, words, how, tuple(performer.new_msg_id() for _ in range(count)))
+    return TurnEnded(gid, words, how, tuple(performer.new_msg_id() for _ in range(count)), turn)

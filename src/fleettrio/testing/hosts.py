@@ -56,6 +56,7 @@ def clean_environment() -> dict[str, str]:
         if name not in dropped and (not name.startswith("FLEETTRIO_") or name == "FLEETTRIO_NO_EXTENSIONS")
     }
     path = [source, *filter(None, [kept.get("PYTHONPATH", "")])]
+    kept["FLEETTRIO_CLIENTS_TOOLS_WAIT_S"] = "0"  # the fake agents load no MCP tools
     return {**kept, "PYTHONPATH": os.pathsep.join(path), "PYTHONUTF8": "1"}
 
 

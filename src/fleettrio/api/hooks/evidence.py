@@ -7,8 +7,6 @@ says so; the transcript has only what went in.
 from __future__ import annotations
 
 import dataclasses
-import os
-import stat
 from collections.abc import Iterable
 
 import trio
@@ -16,6 +14,7 @@ import trio
 from fleettrio.api.handing import Handing
 from fleettrio.errors import FleetTrioError
 from fleettrio.ids import Gid
+from fleettrio.local.sessionfiles import read_tail
 from fleettrio.observe import get_logger
 
 __all__ = ("Evidence", "run_evidence")
@@ -35,6 +34,7 @@ class _Search:
     gid: Gid
     path: str
     nonces: set[str]
+    turn: str
     until: float
 
 
@@ -43,62 +43,46 @@ class Evidence:
 
     def __init__(self, handing: Handing) -> None:
         self.handing = handing
-        self._send, self._receive = trio.open_memory_channel[_Search](WAITING)
+        self._searches: list[_Search] = []
+        self._added = trio.Event()
 
-    def look_for(self, gid: Gid, transcript: str, nonces: Iterable[str]) -> None:
-        search = _Search(gid, transcript, set(nonces), trio.current_time() + BOUND_S)
-        try:
-            self._send.send_nowait(search)
-        except trio.WouldBlock:
+    def look_for(self, gid: Gid, transcript: str, nonces: Iterable[str], turn: str) -> None:
+        if len(self._searches) >= WAITING:
             log.warning("too many transcripts to look at", gid=gid)
+            return
+        self._searches.append(_Search(gid, transcript, set(nonces), turn, trio.current_time() + BOUND_S))
+        self._added.set()
 
-    async def next(self) -> _Search:
-        return await self._receive.receive()
+    async def wait(self) -> None:
+        """Return once there is something to search for."""
+        if not self._searches:
+            self._added = trio.Event()
+            await self._added.wait()
 
-    def more(self) -> list[_Search]:
-        """What else was asked for meanwhile."""
-        found = []
-        while True:
+    async def search(self, gid: Gid | None = None) -> None:
+        """Search the transcripts of all agents, or of one, and report what is found."""
+        for search in [search for search in self._searches if gid in (None, search.gid)]:
+            found = await trio.to_thread.run_sync(_find, search.path, frozenset(search.nonces))
+            search.nonces -= found
             try:
-                found.append(self._receive.receive_nowait())
-            except trio.WouldBlock:
-                return found
+                await self.handing.seen(search.gid, nonces=found, turn=search.turn)
+            except FleetTrioError as problem:
+                log.error("evidence not taken", gid=search.gid, reason=str(problem))
+        now = trio.current_time()
+        self._searches = [search for search in self._searches if search.nonces and search.until > now]
 
 
 async def run_evidence(evidence: Evidence, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
     """Look until cancelled; while nothing is looked for, sleep. Cancelled, nothing is lost: other evidence may come."""
     task_status.started()
-    open_searches: list[_Search] = []
     while True:
-        if not open_searches:
-            open_searches.append(await evidence.next())
-        open_searches += evidence.more()
-        for search in open_searches:
-            found = await trio.to_thread.run_sync(_find, search.path, frozenset(search.nonces))
-            if found:
-                search.nonces -= found
-                try:
-                    await evidence.handing.seen(search.gid, nonces=found)
-                except FleetTrioError as problem:
-                    log.error("evidence not taken", gid=search.gid, reason=str(problem))
-        now = trio.current_time()
-        open_searches = [search for search in open_searches if search.nonces and search.until > now]
+        await evidence.wait()
+        await evidence.search()
         await trio.sleep(LOOK_S)
 
 
 def _find(path: str, nonces: frozenset[str]) -> set[str]:
-    """Those nonces that stand in a context of a hook, in the last part of a transcript."""
-    try:
-        file = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
-        try:
-            facts = os.fstat(file)
-            if not stat.S_ISREG(facts.st_mode):
-                return set()
-            os.lseek(file, max(0, facts.st_size - TAIL), os.SEEK_SET)
-            data = os.read(file, TAIL)
-        finally:
-            os.close(file)
-    except (OSError, ValueError):  # ValueError: the path contains a NUL
-        return set()
-    lines = [line for line in data.split(b"\n") if b"hook_additional_context" in line]
-    return {nonce for nonce in nonces if any(nonce.encode() in line for line in lines)}
+    """Return the nonces that the end of a Claude Code or Codex transcript records as model input."""
+    lines = read_tail(path, TAIL).split(b"\n")
+    inputs = [line for line in lines if b"hook_additional_context" in line or b'"type":"response_item"' in line]
+    return {nonce for nonce in nonces if any(nonce.encode() in line for line in inputs)}

@@ -4,43 +4,50 @@
    happens and nothing is said.
 2. Nothing that a hook is given makes it fail: what cannot be read is logged, counted and answered with nothing.
 3. Told twice, it happened once, and is answered once.
-4. A prompt takes whatever waits; a turn's end and the middle of a turn only what may land there; a session's start
-   takes nothing, it may be a phantom. A prompt that is only queued takes nothing: the person may take it back.
+4. The operator's prompt takes queued messages; a turn's end and a tool result take those whose `when` allows it. A
+   session's start takes nothing, nor does a prompt that is only queued: the operator may withdraw it.
 5. A turn goes on for us at most `GOES_ON` times, for new messages only.
-6. Evidence of what was handed out is what can only come after it: its nonce in a prompt, the next hook of that turn.
-   What goes with a prompt may be lost with it, so that is looked up in the transcript, where there is one (`evidence`).
+6. `live` decides which turn an event belongs to and what it proves. Output for a prompt can be lost with that prompt,
+   so it is looked up in the transcript (`evidence`). Saved events (`spool`) are applied before newer ones.
 7. No text of ours names a command line or a token: the harness shows both to the model where it can.
 """
 
 from __future__ import annotations
 
+import dataclasses
+import time
+from pathlib import Path
+
 import trio
 
 from fleettrio.api import schema
-from fleettrio.api.callers import Caller
+from fleettrio.api.callers import Caller, below_server
 from fleettrio.api.digests import Digests
 from fleettrio.api.handing import Handed
 from fleettrio.api.hooks.claude import Claude
 from fleettrio.api.hooks.codex import Codex
 from fleettrio.api.hooks.evidence import Evidence
-from fleettrio.api.hooks.live import Live, Lives, session_file
+from fleettrio.api.hooks.live import ENDS, Live, Step, is_typed
 from fleettrio.api.hooks.once import Once
 from fleettrio.api.hooks.opencode import OpenCode
+from fleettrio.api.hooks.spool import Spool
 from fleettrio.api.hooks.told import Dialect, Told, Unreadable, What
 from fleettrio.api.rpc import Connection, Handler
 from fleettrio.api.sessions import Sessions
 from fleettrio.core.entity import Entity
 from fleettrio.core.events import AgentSeen
 from fleettrio.core.handouts import REWAKE
-from fleettrio.core.harness import PromptTyped
+from fleettrio.core.harness import TurnSeen
 from fleettrio.core.inbox import ALL_WHENS
 from fleettrio.errors import FleetTrioError
-from fleettrio.ids import Gid, WallMs
-from fleettrio.local.echoes import carries_frame
-from fleettrio.local.nonces import nonces_in
+from fleettrio.ids import Gid, MsgId, WallMs, short_id
+from fleettrio.local.nonces import nonces_in, short_ids_in
 from fleettrio.local.port import AgentState
+from fleettrio.local.sessionfiles import find_status_file
 from fleettrio.observe import COUNTERS, get_logger
 from fleettrio.perform import Performer
+from fleettrio.tasks.client import awaits_tools
+from fleettrio.tasks.isolation import isolated
 
 __all__ = ("DIALECTS", "ROOM", "Hooks")
 
@@ -48,7 +55,9 @@ ROOM = 9_000
 """Characters of context. From 10 000 on Claude Code shows the beginning only, and Codex cuts the middle out."""
 MOST = 20
 GOES_ON = 4
-WRITTEN_S = 1.5
+REPLAY_S = 1.0
+APPLY_LIMIT_S = 30.0
+TOOLS_POLL_S, SCREEN_POLL_S = 0.1, 1.0
 
 DIALECTS: dict[str, Dialect] = {"claude": Claude(), "codex": Codex(), "opencode": OpenCode()}
 
@@ -69,20 +78,51 @@ _STATES = {
     What.SESSION_OVER: AgentState.GONE,
 }
 _NOTHING = schema.HookAnswer()
-_NOTICE = "<task-notification>"
-"""How a turn begins that a waiting hook woke: no person typed that."""
+_SAVED = Connection(pid=0, uid=-1)
+"""Stands for the connection of a hook that has exited."""
 
 log = get_logger("hooks")
 
 
+@dataclasses.dataclass(slots=True)
+class _Agent:
+    live: Live
+    introduced: str
+    """The session that has had the start-up digest."""
+    lock: trio.Lock = dataclasses.field(default_factory=trio.Lock)
+    went_on: int = 0
+    """How often its turn was continued since the last prompt."""
+    transcript: str = ""
+    status_file: Path | None = None
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class _Call:
+    entity: Entity
+    told: Told
+    dialect: Dialect
+    connection: Connection
+    program: int
+    at: float
+    """The monotonic time at which the hook started."""
+
+    @property
+    def takes_context(self) -> bool:
+        return self.connection is not _SAVED and self.dialect.takes_context(self.told)
+
+
 class Hooks:
-    def __init__(self, performer: Performer, sessions: Sessions, evidence: Evidence, digests: Digests) -> None:
+    def __init__(
+        self, performer: Performer, sessions: Sessions, evidence: Evidence, digests: Digests, spool: Spool | None = None
+    ) -> None:
         self._performer = performer
         self._sessions = sessions
         self._handing = evidence.handing
         self._evidence = evidence
         self._digests = digests
-        self._lives = Lives()
+        self._spool = spool
+        self._replaying = trio.Lock()
+        self._agents: dict[Gid, _Agent] = {}
         self._once = Once()
         self._waiting: dict[Gid, trio.CancelScope] = {}
         self.last_seen: dict[str, WallMs] = {}
@@ -92,49 +132,60 @@ class Hooks:
         return {"hook": self.hook, "hook.wait": self.wait}
 
     async def hook(self, params: schema.Hook, caller: Caller, connection: Connection) -> schema.HookAnswer:
-        found = self._whose(params, caller, connection)
-        if found is None:
-            return _NOTHING
-        entity, told, dialect = found
-        if self._once.is_repeat(entity.gid, params.input, trio.current_time()):
-            COUNTERS.count("hook-repeated", dialect.name)
-            return _NOTHING
-        self.last_seen[dialect.name] = self._performer.clock.now().wall
-        if told.is_within and told.what is not What.ASKS:  # its prompts stand in front of the whole agent
-            return _NOTHING
-        try:
-            text = await self._happened(entity, told, dialect, params, connection)
-        except FleetTrioError as problem:  # whoever waits for this hook is a person at a prompt
-            log.error("hook", agent=entity.name, hook_event=told.event, reason=str(problem))
-            COUNTERS.count("hook-failed", dialect.name)
-            return _NOTHING
-        return schema.HookAnswer(dialect.context(told, text)) if text else _NOTHING
+        await self._replay()
+        return await self._handle(params, caller, connection)
+
+    async def run_replay(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """Apply saved events until cancelled. Report `started` after those that are already there."""
+        self._watch_sessions()
+        await self._replay()
+        task_status.started()
+        while True:
+            await trio.sleep(REPLAY_S)
+            await self._replay()
 
     async def wait(self, params: schema.Hook, caller: Caller, connection: Connection) -> schema.HookAnswer:
         """Wait until something wakes the agent. The newest call of an agent waits; an older one ends with what it has
         by then, mostly nothing."""
-        found = self._whose(params, caller, connection)
-        if found is None or found[1].is_within:
+        call = self._identify(params, caller, connection)
+        if call is None or call.told.is_within:
             return _NOTHING
-        gid, session = found[0].gid, found[1].session
-        self._performer.sightings.called(gid)
+        gid, sightings = call.entity.gid, self._performer.sightings
+        sightings.called(gid)
         if before := self._waiting.get(gid):
             before.cancel()
-        handed, patience = list[Handed](), trio.CancelScope()
+        # opencode does not report which session is on the screen, so typing is safer while that is recognised.
+        is_fallback = call.dialect.name == "opencode"
+        handed: list[Handed] = []
+        self._waiting[gid] = patience = trio.CancelScope()
         try:
-            while not handed and not patience.cancel_called:
-                self._waiting[gid] = patience = trio.CancelScope()
-                handed = await self._take(gid, ALL_WHENS, ROOM, REWAKE, connection, patience)
-                self._lives.of(gid, session).put_in.update(one.nonce for one in handed)
+            while not handed and self._waiting.get(gid) is patience:
+                self._waiting[gid] = patience = trio.move_on_after(SCREEN_POLL_S) if is_fallback else trio.CancelScope()
+                if is_fallback and gid not in sightings.screen_problems:
+                    await trio.sleep(SCREEN_POLL_S)
+                elif awaits_tools(gid, self._performer):
+                    await trio.sleep(TOOLS_POLL_S)
+                else:
+                    handed = await self._handing.take(
+                        gid, whens=ALL_WHENS, room=ROOM, most=MOST, via=REWAKE, connection=connection, patience=patience
+                    )
         finally:
             if self._waiting.get(gid) is patience:
                 del self._waiting[gid]
-        text = _joined(handed)
-        return schema.HookAnswer(stderr=text.encode(), code=2) if text else _NOTHING
+        return schema.HookAnswer(stderr=_joined(handed).encode(), code=2) if handed else _NOTHING
 
-    def _whose(
-        self, params: schema.Hook, caller: Caller, connection: Connection
-    ) -> tuple[Entity, Told, Dialect] | None:
+    async def _replay(self) -> None:
+        async with self._replaying:
+            for params in self._spool.drain() if self._spool else ():
+                with isolated("hook replay"):
+                    await self._handle(params, Caller(), _SAVED)
+
+    def _watch_sessions(self) -> None:
+        if self._spool:
+            entities = self._performer.gateway.roster.entities.values()
+            self._spool.watch({entity.session for entity in entities if entity.session and not entity.is_let_go})
+
+    def _identify(self, params: schema.Hook, caller: Caller, connection: Connection) -> _Call | None:
         dialect = DIALECTS.get(params.harness)
         if dialect is None:
             log.warning("hook of an unknown harness", harness=params.harness[:40])
@@ -146,148 +197,182 @@ class Hooks:
             log.warning("hook cannot be read", harness=dialect.name, reason=str(problem)[:200])
             COUNTERS.count("hook-unreadable", dialect.name)
             return None
+        program, ancestors = _number(params.env, b"CLAUDE_PID"), connection.ancestors
         entity = self._sessions.entity_of(
-            caller, connection, harness=dialect.name, session=told.session, program=_pid(params.env)
+            caller, connection, harness=dialect.name, session=told.session, program=program
         )
+        if entity is None and (connection is _SAVED or below_server(ancestors) != ancestors):
+            entity = self._sessions.recipient_of(told.prompt, dialect.name)
         COUNTERS.count("hook" if entity else "hook-dormant", dialect.name)
-        return (entity, told, dialect) if entity else None
+        at = min(_number(params.env, b"STAMP") / 1e9 or float("inf"), time.monotonic())
+        return _Call(entity, told, dialect, connection, program, at) if entity else None
 
-    # --- what happened
+    async def _handle(self, params: schema.Hook, caller: Caller, connection: Connection) -> schema.HookAnswer:
+        call = self._identify(params, caller, connection)
+        if call is None:
+            return _NOTHING
+        entity, dialect = call.entity, call.dialect
+        if entity.gid not in self._agents:
+            turn = self._performer.gateway.asks.briefs.turn_of(entity.gid)
+            self._agents[entity.gid] = _Agent(Live(entity.gid, entity.session, turn), entity.session)
+        agent = self._agents[entity.gid]
+        async with agent.lock:
+            if self._once.is_repeat(entity.gid, params.input, call.at):
+                COUNTERS.count("hook-repeated", dialect.name)
+                if connection is _SAVED:
+                    agent.live.output_lost()
+                return _NOTHING
+            self.last_seen[dialect.name] = self._performer.clock.now().wall
+            text = ""
+            # The event counts as applied from here on, even if the hook hangs up.
+            with trio.CancelScope(shield=True, deadline=trio.current_time() + APPLY_LIMIT_S):
+                try:
+                    text = await self._apply(call, agent)
+                except FleetTrioError as problem:  # whoever waits for this hook is a person at a prompt
+                    log.error("hook", agent=entity.name, hook_event=call.told.event, reason=str(problem))
+                    COUNTERS.count("hook-failed", dialect.name)
+        return schema.HookAnswer(dialect.context(call.told, text)) if text else _NOTHING
 
-    async def _happened(
-        self, entity: Entity, told: Told, dialect: Dialect, params: schema.Hook, connection: Connection
-    ) -> str:
-        """Tell the core; what the agent is to read now, empty for nothing."""
-        gid, live = entity.gid, self._lives.of(entity.gid, told.session)
-        if (told.session and told.session != entity.session) or (told.api and told.api != entity.api):
-            await self._sessions.note(gid, session=told.session, api=told.api)
-        if told.transcript != live.transcript:
-            live.transcript = told.transcript
-            pids = (_pid(params.env), entity.process)
-            file = await trio.to_thread.run_sync(session_file, told.transcript, pids, connection.ancestors)
-            live.has_transcript = file is not None
-            self._performer.sightings.follow(gid, told.session, file)
-        await self._note_evidence(gid, live, told)
+    # --- events
+
+    async def _apply(self, call: _Call, agent: _Agent) -> str:
+        """Report the event to the core and return the text for the agent, if any."""
+        gid, told = call.entity.gid, call.told
+        if told.is_within:
+            if told.what is What.ASKS:  # a subagent's dialog blocks the whole agent
+                await self._report(call, What.ASKS)
+            return ""
+        ids = self._messages_in(told.prompt, gid)
+        step = agent.live.observe(told, call.at, ids, queues=call.dialect.queues, mid_turn=self._is_mid_turn(call, ids))
+        if step.is_late:
+            await self._performer.handle(*step.events)
+            self._performer.echoes.heard(told.prompt)
+            await self._end_turn(gid, step)
+            return ""
+        if told.what in (What.PROMPT, What.AT_WORK, What.ASKS) and not step.is_queued:
+            await self._report(call, told.what)  # first, so that the evidence releases no further message
+        await self._performer.handle(*step.events)
+        self._performer.echoes.heard(told.prompt)
+        await self._follow(call, agent)
+        if told.what in (What.AT_WORK, What.TURN_OVER):
+            await self._sessions.confirm_tool_results(gid)
+        return await self._respond(call, agent, step)
+
+    async def _respond(self, call: _Call, agent: _Agent, step: Step) -> str:
+        gid, told = call.entity.gid, call.told
         match told.what:
             case What.SESSION_BEGAN:
-                if dialect.begins_idle:
-                    await self._is(gid, told.what)
-                return await self._digests.digest_of(gid) if dialect.takes_context(told) else ""
-            case What.PROMPT:
-                return await self._prompt(entity, live, told, dialect, connection)
-            case What.AT_WORK:
-                await self._is(gid, told.what)
-                return await self._context(entity, live, told, dialect, connection)
-            case What.TURN_OVER:
-                return await self._turn_over(entity, live, told, dialect, connection)
-            case What.INTERRUPTED | What.FAILED:
-                live.in_turn = False
-                await self._handing.turn_ended(gid, None, "interrupt" if told.what is What.INTERRUPTED else "error")
-                await self._is(gid, told.what)
-            case What.SESSION_OVER if not told.is_clear:
-                live.in_turn = False
-                await self._is(gid, told.what)
-            case What.ASKS:
-                await self._is(gid, told.what)
+                if call.dialect.begins_idle:
+                    await self._report(call, told.what)
+                agent.introduced = ""
+                return await self._digest(call, agent)
+            case What.PROMPT if not step.is_queued and call.takes_context:
+                agent.went_on = 0
+                notes = await self._digest(call, agent) or await self._digests.framed_failures(gid)
+                return await self._context(call, agent, step, notes[: ROOM // 2])
+            case What.AT_WORK if call.takes_context:
+                return await self._context(call, agent, step)
+            case What.TURN_OVER | What.INTERRUPTED | What.FAILED:
+                return await self._turn_over(call, agent, step)
             case What.AT_REST:
-                live.in_turn = False
-                await self._is(gid, told.what)
+                await self._report(call, told.what)
+            # Codex and opencode also end sessions while they keep running; their terminal shows when they exit.
+            case What.SESSION_OVER if not told.is_clear and (call.dialect.begins_idle or not call.entity.pid):
+                await self._report(call, told.what)
         return ""
 
-    async def _note_evidence(self, gid: Gid, live: Live, told: Told) -> None:
-        """A prompt shows what stands in it; a later hook of the same turn, what the one before it put in."""
-        nonces = set(nonces_in(told.prompt))
-        self._performer.echoes.heard(told.prompt)
-        is_later = told.what in (What.AT_WORK, What.TURN_OVER, What.ASKS) and told.turn in ("", live.turn)
-        if is_later or (told.what is What.PROMPT and _is_notice(told.prompt)):
-            nonces |= live.put_in
-        if is_later or told.what is What.PROMPT:
-            live.put_in = set()
-        await self._handing.seen(gid, nonces=nonces)
+    def _messages_in(self, prompt: str, gid: Gid) -> tuple[MsgId, ...]:
+        """Identify the messages in a prompt. Nonces do not survive a restart; the ids of open tasks do."""
+        shorts, unbound = short_ids_in(prompt), self._performer.gateway.asks.briefs.unbound(gid)
+        drawn = self._performer.nonces.delivered(nonces_in(prompt) | shorts, gid)
+        return tuple(sorted({*drawn, *(row.msg_id for row in unbound if short_id(row.msg_id) in shorts)}))
 
-    async def _prompt(self, entity: Entity, live: Live, told: Told, dialect: Dialect, connection: Connection) -> str:
-        is_at_work = live.in_turn if live.in_turn is not None else entity.status == "working"
-        if self._performer.sightings.of_harness(entity.gid) is AgentState.IDLE:
-            is_at_work = False  # an interrupt ran no hook
-        is_queued = dialect.queues and is_at_work and told.turn in ("", live.turn or told.turn)
-        is_typed = not carries_frame(told.prompt) and not _is_notice(told.prompt)
-        if is_queued:
-            live.typed_next = live.typed_next or is_typed
+    def _is_mid_turn(self, call: _Call, ids: tuple[MsgId, ...]) -> bool:
+        """Judge by the agent's state where the turn id cannot tell: there is none, or the turn's start was missed."""
+        gid, performer = call.entity.gid, self._performer
+        if not call.told.turn:
+            return performer.sightings.of_harness(gid) is AgentState.WORKING
+        row = performer.gateway.inbox.forward.being_written(gid)
+        is_working = call.entity.status == "working" and performer.sightings.of_harness(gid) is None
+        return is_working and row is not None and row.when == "now" and row.msg_id in ids
+
+    async def _follow(self, call: _Call, agent: _Agent) -> None:
+        """Record the agent's current session and the file that holds its state."""
+        entity, told = call.entity, call.told
+        if told.session not in ("", entity.session) or told.api not in ("", entity.api):
+            await self._sessions.note(entity.gid, session=told.session, api=told.api)
+        self._watch_sessions()
+        if call.dialect.name == "codex":
+            file = Path(told.transcript) if told.transcript else None
+        elif told.transcript != agent.transcript or agent.status_file is None or told.what is What.SESSION_BEGAN:
+            pids = (entity.process, *(process.pid for process in call.connection.ancestors))
+            file = await trio.to_thread.run_sync(find_status_file, told.transcript, call.program, pids)
+            agent.transcript, agent.status_file = told.transcript, file
+        else:
+            return
+        self._performer.sightings.follow(entity.gid, told.session, file)
+
+    async def _digest(self, call: _Call, agent: _Agent) -> str:
+        """Return the start-up digest at the first event of a session that can carry it."""
+        was_missed = call.entity.harness and agent.introduced != call.told.session
+        if not (call.told.what is What.SESSION_BEGAN or was_missed) or not call.takes_context:
             return ""
-        live.turn, live.in_turn, live.went_on = told.turn, True, 0
-        if is_typed:
-            await self._performer.handle(PromptTyped(entity.gid))
-        await self._is(entity.gid, told.what)
-        return await self._context(entity, live, told, dialect, connection)
+        agent.introduced = call.told.session
+        return await self._digests.digest_of(call.entity.gid)
 
-    async def _turn_over(self, entity: Entity, live: Live, told: Told, dialect: Dialect, connection: Connection) -> str:
-        """The turn's words first; then what is handed out begins what is another turn to us."""
-        gid, may_go_on = entity.gid, live.went_on < GOES_ON and dialect.takes_context(told)
-        await self._written(gid)
+    async def _turn_over(self, call: _Call, agent: _Agent, step: Step) -> str:
+        """Settle the turn's tasks, then continue it with the next message that may be delivered here."""
+        gid, may_go_on = call.entity.gid, agent.went_on < GOES_ON and call.takes_context
+        await self._evidence.search(gid)
         text = await self._handing.nag(gid) if may_go_on else ""
         if not text:
-            await self._handing.turn_ended(gid, told.words.encode() if told.words else None, "done")
-            if live.typed_next:
-                live.typed_next = False
-                await self._performer.handle(PromptTyped(gid))
-            text = await self._context(entity, live, told, dialect, connection) if may_go_on else ""
-        live.in_turn = bool(text)
-        live.went_on += live.in_turn
-        await self._is(gid, What.AT_WORK if text else told.what)
+            await self._end_turn(gid, step)
+            text = await self._context(call, agent, step) if may_go_on else ""
+        if text:
+            agent.went_on += 1
+            await self._performer.handle(TurnSeen(gid, step.turn))
+        await self._report(call, What.AT_WORK if text or agent.live.has_queued else call.told.what)
         return text
 
-    async def _written(self, gid: Gid) -> None:
-        """What was typed into a turn belongs to it, also when the turn is over before whoever typed has looked."""
-        with trio.move_on_after(WRITTEN_S):
-            await self._performer.written(gid)
+    async def _end_turn(self, gid: Gid, step: Step) -> None:
+        if end := step.end:
+            await self._handing.turn_ended(gid, end.words.encode() if end.words else None, ENDS[end.what], step.turn)
 
-    async def _context(self, entity: Entity, live: Live, told: Told, dialect: Dialect, connection: Connection) -> str:
-        """What waits and may land at this event, framed; it counts as handed out from here on."""
-        if not dialect.takes_context(told):
-            return ""
-        failed = await self._digests.framed_failures(entity.gid) if told.what is What.PROMPT else ""
-        failed = failed[: ROOM // 2]
-        handed = await self._take(entity.gid, _WHENS[told.what], ROOM - len(failed), "hook", connection)
-        nonces = [one.nonce for one in handed]
-        if live.has_transcript:
-            self._evidence.look_for(entity.gid, live.transcript, nonces)
-        if not live.has_transcript or told.what is not What.PROMPT:
-            live.put_in.update(nonces)
-        return "\n\n".join(filter(None, (failed, _joined(handed))))
-
-    async def _take(
-        self,
-        gid: Gid,
-        whens: frozenset[str],
-        room: int,
-        via: str,
-        connection: Connection,
-        patience: trio.CancelScope | None = None,
-    ) -> list[Handed]:
-        return await self._handing.take(
-            gid, whens=whens, room=room, most=MOST, via=via, connection=connection, patience=patience
+    async def _context(self, call: _Call, agent: _Agent, step: Step, notes: str = "") -> str:
+        """Take and frame the messages that may be delivered at this event, after `notes`."""
+        gid, told = call.entity.gid, call.told
+        handed = await self._handing.take(
+            gid,
+            whens=_WHENS[told.what],
+            room=ROOM - len(notes),
+            most=MOST,
+            via="hook",
+            connection=call.connection,
+            takes_task=told.what is not What.PROMPT or is_typed(told.prompt),
         )
+        if handed and told.transcript:
+            self._evidence.look_for(gid, told.transcript, [one.nonce for one in handed], step.turn)
+        if agent.status_file is None or told.what is not What.PROMPT:
+            agent.live.returned(one.msg_id for one in handed)
+        return "\n\n".join(filter(None, (notes, _joined(handed))))
 
-    async def _is(self, gid: Gid, what: What) -> None:
-        """What it does now, for the core and for whoever would type into it."""
-        state = _STATES[what]
-        self._performer.sightings.told(gid, state, self._performer.clock.now().wall)
+    async def _report(self, call: _Call, what: What) -> None:
+        """Record the agent's state, for the core and for the transports."""
+        gid, state = call.entity.gid, _STATES[what]
+        age_ms = round((time.monotonic() - call.at) * 1000) if call.connection is _SAVED else 0
+        self._performer.sightings.told(gid, state, WallMs(self._performer.clock.now().wall - age_ms))
         status = "away" if state is AgentState.GONE else str(state)
         await self._performer.handle(AgentSeen(gid, status, looked=True))
-
-
-def _is_notice(prompt: str) -> bool:
-    return prompt.lstrip().startswith(_NOTICE)
 
 
 def _joined(handed: list[Handed]) -> str:
     return "\n\n".join(one.text.framed for one in handed)
 
 
-def _pid(env: bytes) -> int:
-    """The harness's own process, as it tells its hooks; 0 when it does not."""
+def _number(env: bytes, variable: bytes) -> int:
+    """Return a number that the hook passed on, or 0."""
     for entry in env.split(b"\0"):
         name, _, value = entry.partition(b"=")
-        if name == b"CLAUDE_PID" and value.isdigit() and len(value) < 10:
+        if name == variable and value.isdigit() and len(value) <= 20:
             return int(value)
     return 0

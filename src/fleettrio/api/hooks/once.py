@@ -22,7 +22,7 @@ class Once:
         """True when `data` was told of `gid` a moment ago; from the first time on it counts as told."""
         key = hashlib.blake2b(data, digest_size=16, key=gid.encode()[:64]).digest()
         at = self._heard.get(key)
-        if at is not None and now_s - at < MOMENT_S:
+        if at is not None and abs(now_s - at) < MOMENT_S:
             return True
         self._heard[key] = now_s
         self._heard.move_to_end(key)

@@ -1,4 +1,4 @@
-"""How our plugin in opencode speaks (`plugin/opencode.js`; events as seen with 1.18.33)."""
+"""How our plugin in opencode speaks (`clients/harnesses/opencode_plugin.js`)."""
 
 from __future__ import annotations
 
@@ -20,6 +20,8 @@ _WHAT = {
     "session.error": What.FAILED,
     "session.deleted": What.SESSION_OVER,
 }
+_NO_SERVER = "http://localhost:4096/"
+"""The address that opencode gives plugins when it runs no server. Another process may be listening there."""
 
 
 class _Output(msgspec.Struct, frozen=True):
@@ -41,7 +43,7 @@ class OpenCode:
             turn=fields.text("message"),
             prompt=fields.text("prompt"),
             words=fields.text_or_none("words"),
-            api=fields.text("api"),
+            api="" if fields.text("api") == _NO_SERVER else fields.text("api"),
             is_within=bool(fields.text("parent")),
         )
 

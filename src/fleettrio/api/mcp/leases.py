@@ -3,7 +3,8 @@
 Rules:
 1. Each call has a session of its own towards the core while it runs; one after the other they share it. So the cursor
    of one call says nothing of what another call, which was given up, was offered.
-2. The next call of the same agent confirms what the calls before it were given, as far as they were answered.
+2. The next call of the same agent confirms what the calls before it were given, as far as they were answered. So does
+   a hook that reports a tool result or a completed turn: the model may make no further call.
 3. A call that was given up, or whose answer did not go out, confirms nothing: its session is gone, and what it was
    offered waits again, marked as a repeat.
 """
@@ -57,10 +58,7 @@ class Leases:
         Cancelled, what was confirmed by then stays so.
         """
         mine = [lease for lease in self._free if lease.gid == gid]
-        for one in mine:
-            if cursor := one.cursor if upto is None else min(upto, one.cursor):
-                one.cursor = 0 if cursor == one.cursor else one.cursor
-                await self._confirm(one, cursor)
+        await self.confirm(gid, upto)
         lease = next((one for one in mine if one in self._free), None)
         if lease is None:
             lease = Lease(gid, dataclasses.replace(self._connection, session=uuid.uuid4().hex))
@@ -68,6 +66,13 @@ class Leases:
             self._free.remove(lease)
         lease.calls += 1
         return lease
+
+    async def confirm(self, gid: str, upto: int | None = None) -> None:
+        """Acknowledge the messages that the finished calls of `gid` returned."""
+        for one in [lease for lease in self._free if lease.gid == gid]:
+            if cursor := one.cursor if upto is None else min(upto, one.cursor):
+                one.cursor = 0 if cursor == one.cursor else one.cursor
+                await self._confirm(one, cursor)
 
     async def drop(self, lease: Lease, call: int) -> None:
         """Its `call` was given up, or nobody wanted its answer. Runs to its end, bounded, also when cancelled.

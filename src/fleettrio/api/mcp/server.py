@@ -69,6 +69,7 @@ class _Client:
         self._params = params
         self._lines = lines
         self.leases = Leases(lines.connection, self._confirm, house.gone)
+        house.sessions.leases.add(self.leases)
         self.registered = ToolClient(Interface())
 
     async def list_tools(self, ctx: _Context, params: types.PaginatedRequestParams | None) -> types.ListToolsResult:

@@ -100,6 +100,8 @@ class AgentView(msgspec.Struct, kw_only=True):
     """What its harness calls its session; `session:<id>` is an address on its own host."""
     pid: int = 0
     """Its own process, where that is known."""
+    problem: str = ""
+    """Set while the screen of a local agent is not recognised; names the client version."""
 
 
 METHODS: Methods = {

@@ -18,7 +18,7 @@ from fleettrio.profiles import Profile
 
 __all__ = ("add_broker", "border_problems", "config")
 
-_SECTIONS = ("host", "broker", "coordinator", "limits", "timers", "notify", "log")
+_SECTIONS = ("host", "broker", "coordinator", "limits", "timers", "clients", "notify", "log")
 
 
 class SectionView(msgspec.Struct):
@@ -32,6 +32,7 @@ class SectionView(msgspec.Struct):
     coordinator: dict[str, Any]
     limits: dict[str, Any]
     timers: dict[str, Any]
+    clients: dict[str, Any]
     notify: dict[str, Any]
     log: dict[str, Any]
     profiles: list[dict[str, Any]] = []
@@ -190,6 +191,7 @@ def _view(config_: Config) -> SectionView:
         coordinator=coordinator,
         limits=msgspec.to_builtins(config_.limits),
         timers=msgspec.to_builtins(config_.timers),
+        clients=msgspec.to_builtins(config_.clients),
         notify=notify,
         log=msgspec.to_builtins(config_.log),
         profiles=[_without_values(profile) for profile in config_.profiles],

@@ -65,6 +65,9 @@ def _print_agents(agents: list[AgentView]) -> None:
         whole=("AGENT", "SINCE"),
         is_wide=True,
     )
+    for agent in agents:
+        if agent.problem:
+            say(one_line(f"problem: {agent.address}: {agent.problem}; run fleettrio doctor", 300), indent="  ")
 
 
 def _role_of(agent: AgentView) -> str:

@@ -13,6 +13,7 @@ EVENTS = (
     "UserPromptSubmit",
     "PermissionRequest",
     "PostToolUse",
+    "PostToolUseFailure",
     "Notification",
     "Stop",
     "StopFailure",
@@ -21,8 +22,8 @@ EVENTS = (
 """What we want to hear of. An interrupt is told by none of them (its session file tells)."""
 PERMISSIONS = (f"mcp__{MCP_NAME}__*",)
 """Our own tools need no asking, or an agent that nobody watches would wait at a prompt."""
-WAKING = ("SessionStart", "Stop")
-"""After these an agent may fall idle: a hook stays behind that can wake it."""
+WAKING = ("SessionStart", "UserPromptSubmit", "Stop")
+"""After these an agent may fall idle: a hook stays behind that can wake it. An interrupted turn has no Stop."""
 _HOOK_S, _END_S = 10, 1
 _WAKE_S = 86_400
 _LABELS = {"rewakeSummary": "Fleet message received", "rewakeMessage": "A fleet message arrived for you:"}

@@ -46,8 +46,8 @@ def _handler(event: str) -> dict[str, Any]:
 def mcp_entry(*, required: bool = False) -> dict[str, Any]:
     """Our server, as a table of `mcp_servers`. Without `approve` its tools are refused where nobody can be asked.
 
-    `required`: Codex waits for it, and does not start without it. That is for a command without a person, whose first
-    answer would come before our tools; what is written for good must not keep Codex from starting once we are removed.
+    `required`: Codex waits for it, and does not start without it. Otherwise the first turn can begin without
+    the tools. `setup` must not set it, or Codex would no longer start once fleettrio is removed.
     """
     program, *arguments = mcp_command()
     return {

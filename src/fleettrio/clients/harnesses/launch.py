@@ -75,7 +75,7 @@ def _codex(program: str, arguments: tuple[str, ...], _env: Mapping[str, str]) ->
     # Else hooks and tools are started by a server that all sessions share, and know of whoever came first.
     is_headless = first in ("exec", "e", "review")
     alone = () if is_headless or not _knows(program, "--no-daemon") else ("--no-daemon",)
-    overrides = [word for value in codex.overrides(required=is_headless) for word in ("-c", value)]
+    overrides = [word for value in codex.overrides(required=True) for word in ("-c", value)]
     is_resumed = first == "resume" and len(arguments) > 1 and _UUID.fullmatch(arguments[1])
     return Launch((*alone, *overrides, *arguments), session=arguments[1] if is_resumed else "")
 

@@ -2,7 +2,8 @@
 // harnesses run, and puts what waits for the agent behind the prompt that it is sent with.
 //
 // Rules: without a daemon nothing happens and nothing is said; opencode never waits for it longer than LIMIT_MS; a plugin
-// that is loaded twice is one.
+// that is loaded twice is one. Events are reported one at a time, in order. A turn lasts from a prompt until the session is
+// idle, and is named by the id of its first prompt.
 
 import { spawn } from "node:child_process"
 
@@ -17,7 +18,10 @@ export const Fleettrio = async ({ client, serverUrl }) => {
 
   const api = serverUrl ? String(serverUrl) : ""
   const parents = new Map() // session → the session that it helps; "" for one of the person's
-  const aborted = new Set() // sessions whose turn was interrupted, until they are idle
+  const turns = new Map() // session → its running turn: { id, prompt (the latest), error }
+
+  let queue = Promise.resolve()
+  const inOrder = (step) => (queue = queue.then(step).catch(() => {}))
 
   const parentOf = async (session) => {
     if (!parents.has(session)) {
@@ -29,45 +33,69 @@ export const Fleettrio = async ({ client, serverUrl }) => {
 
   const tell = async (event, session, more = {}) => {
     const parent = session ? await parentOf(session) : ""
-    return run(JSON.stringify({ event, session, parent, api, ...more }))
+    const message = turns.get(session)?.id
+    const { stdout } = await run(["opencode"], { event, session, parent, api, message, ...more }, LIMIT_MS)
+    return stdout ? JSON.parse(stdout) : undefined
   }
 
-  const lastWords = async (session) => {
-    const found = await client.session.messages({ path: { id: session } }).catch(() => undefined)
-    const said = (found?.data ?? []).filter((message) => message.info?.role === "assistant").at(-1)
-    return text(said?.parts)
+  // The last assistant message that answers this prompt, or a later one such as a compaction.
+  const answerTo = async (session, prompt) => {
+    const all = (await client.session.messages({ path: { id: session } })).data ?? []
+    const start = all.findIndex(({ info }) => info.id === prompt.id)
+    const later = new Set(start < 0 ? [] : all.slice(start).map(({ info }) => info.id))
+    return all.findLast(({ info }) => info.role === "assistant" && later.has(info.parentID))
+  }
+
+  // The daemon answers only if it cannot type into the pane. The prompt keeps the user's agent and model.
+  const awaitMessage = async (session, { agent, model }) => {
+    const { code, stderr } = await run(["wait", "opencode"], { session })
+    if (code !== 2) return
+    await client.session.promptAsync({
+      path: { id: session },
+      body: { agent, model, parts: [{ type: "text", text: stderr }] },
+    })
   }
 
   const happened = {
     "session.idle": async ({ sessionID }) => {
-      if (aborted.delete(sessionID)) return tell("session.interrupted", sessionID)
-      return tell("session.idle", sessionID, { words: await lastWords(sessionID) })
+      const turn = turns.get(sessionID)
+      if (!turn) return
+      const answer = await answerTo(sessionID, turn.prompt)
+      const isComplete = answer?.info.time?.completed
+      const error = isComplete ? answer.info.error : turn.error
+      if (!isComplete && !error) return // opencode repeats this event, so it is the previous turn's
+      // A turn ends at a tool call when the user refuses its permission.
+      const isStopped = error ? error.name === "MessageAbortedError" : answer.info.finish === "tool-calls"
+      const event = isStopped ? "session.interrupted" : error ? "session.error" : "session.idle"
+      turns.delete(sessionID)
+      await tell(event, sessionID, { message: turn.id, words: text(answer?.parts) })
+      if (!(await parentOf(sessionID))) awaitMessage(sessionID, turn.prompt).catch(() => {})
     },
-    "session.error": async ({ sessionID, error }) => {
-      if (!sessionID) return
-      if (error?.name === "MessageAbortedError") aborted.add(sessionID)
-      else await tell("session.error", sessionID)
+    "session.error": ({ sessionID, error }) => {
+      if (turns.has(sessionID)) turns.get(sessionID).error = error ?? {}
     },
     "session.created": async ({ info }) => {
       parents.set(info.id, info.parentID ?? "")
       await tell("session.created", info.id)
     },
     "session.deleted": ({ info }) => tell("session.deleted", info.id),
-    "permission.asked": ({ sessionID }) => tell("permission.asked", sessionID),
-    "permission.replied": ({ sessionID }) => tell("permission.replied", sessionID),
+    "permission.asked": ({ sessionID, id }) => tell("permission.asked", sessionID, { id }),
+    "permission.replied": ({ sessionID, requestID }) => tell("permission.replied", sessionID, { id: requestID }),
   }
 
-  await tell("plugin.started", "")
+  await inOrder(() => tell("plugin.started", ""))
   return {
     event: async ({ event }) => {
-      await happened[event.type]?.(event.properties ?? {})
+      if (happened[event.type]) await inOrder(() => happened[event.type](event.properties ?? {}))
     },
-    "chat.message": async (input, output) => {
-      const answer = await tell("chat.message", input.sessionID, {
-        message: output.message?.id ?? input.messageID ?? "",
-        prompt: text(output.parts),
-      })
-      if (answer?.context) output.parts.push(behind(output, input.sessionID, answer.context))
+    "chat.message": ({ sessionID }, output) =>
+      inOrder(async () => {
+        turns.set(sessionID, { id: turns.get(sessionID)?.id ?? output.message.id, prompt: output.message })
+        const answer = await tell("chat.message", sessionID, { prompt: text(output.parts) })
+        if (answer?.context) output.parts.push(behind(output, sessionID, answer.context))
+      }),
+    "tool.execute.after": async ({ tool, sessionID, callID }) => {
+      if (tool.startsWith("fleet_")) await inOrder(() => tell("tool.execute.after", sessionID, { tool_use_id: callID }))
     },
   }
 }
@@ -94,23 +122,18 @@ const text = (parts) =>
     .join("\n")
     .slice(0, MOST)
 
-// What the daemon answers, by the hook; undefined for nothing. Never rejects.
-const run = (input) =>
+// Run the hook and collect its output. Never rejects. Without a limit, it does not keep opencode from exiting.
+const run = (words, input, limitMs) =>
   new Promise((resolve) => {
-    const child = spawn(HOOK[0], [...HOOK.slice(1), "opencode"], { stdio: ["pipe", "pipe", "ignore"] })
-    const chunks = []
-    const timer = setTimeout(() => child.kill("SIGKILL"), LIMIT_MS)
-    child.on("error", () => done())
-    child.on("close", () => done())
-    child.stdout.on("data", (chunk) => chunks.push(chunk))
-    child.stdin.on("error", () => {})
-    child.stdin.end(input)
-    const done = () => {
+    const child = spawn(HOOK[0], [...HOOK.slice(1), ...words])
+    const output = { stdout: "", stderr: "" }
+    const timer = limitMs && setTimeout(() => child.kill("SIGKILL"), limitMs)
+    const done = (code) => {
       clearTimeout(timer)
-      try {
-        resolve(JSON.parse(Buffer.concat(chunks).toString("utf8")))
-      } catch {
-        resolve(undefined)
-      }
+      resolve({ code, ...output })
     }
+    child.on("error", () => done()).on("close", done)
+    for (const name in output) child[name].setEncoding("utf8").on("data", (chunk) => (output[name] += chunk))
+    if (!limitMs) for (const handle of [child, child.stdout, child.stderr]) handle.unref?.()
+    child.stdin.on("error", () => {}).end(JSON.stringify(input))
   })

@@ -1,0 +1,38 @@
+"""A client whose layout has changed is reported with its version, also to a sender on another host."""
+
+import os
+
+from fleettrio.testing.waiting import wait_until
+
+CLIENT = """#!/bin/sh
+[ "$1" = --version ] && exec echo codex-cli 9.8.7
+echo a new layout
+read line
+printf '› Ask Codex to do anything\\n\\n  footer'
+read line
+"""
+
+
+def test_send_list_and_doctor_name_the_client_version(fleet, room, tmp_path):
+    alpha, beta, program = fleet["alpha"], fleet["beta"], tmp_path / "codex"
+    program.write_text(CLIENT)
+    program.chmod(0o755)
+    pane = room.run(["env", f"PATH={os.defpath}", str(program)])
+    wait_until("the client runs", lambda: "layout" in room.screen(pane))
+    beta.ok("attach", "--name", "new", "--pane", f"{room.socket}:{pane}", "--harness", "codex")
+    wait_until("it is reported without any message", lambda: beta.agent("new@beta").problem)
+    assert "9.8.7" in beta.ok("list").text
+    doctor = beta.cli("doctor")
+    assert doctor.code != 0
+    assert "9.8.7" in doctor.text
+
+    wait_until("alpha knows it", lambda: alpha.agent("new@beta"))
+    for host in (alpha, beta):
+        with host.popen("send", "new@beta", "hello", "--wait", "--timeout", "60s") as send:
+            assert any(b"9.8.7" in line for line in send.stderr)
+            assert send.poll() is None
+            send.kill()
+    assert "fleettrio" not in room.screen(pane)
+
+    room.tmux("send-keys", "-t", pane, "Enter")
+    wait_until("the report is withdrawn", lambda: not beta.agent("new@beta").problem)
