@@ -1,0 +1,34 @@
+"""An automatic reply comes from the turn that received the task, whatever happens to the hook events."""
+
+from collections import Counter
+
+import pytest
+
+from fleettrio.api.hooks.live import Live
+from fleettrio.core import briefs
+from tests.sim.turns import FAULTS, Simulation
+
+MUTANTS = {
+    "a turn ends all tasks": (briefs.Briefs, "_tasks_of", lambda self, gid, _: list(self._agents[gid].tasks.values())),
+    "the binding is not stored": (briefs.Briefs, "_store_binding", lambda *_: []),
+    "operator prompts are ignored": (briefs.Briefs, "typed", lambda *_: []),
+    "tasks never lapse": (briefs.Briefs, "_lapse", lambda *_: []),
+    "no grace for late hooks": (briefs, "GRACE_S", 0.5),
+    "no event is late": (Live, "_is_late", lambda *_: False),
+}
+
+
+@pytest.mark.parametrize("seeds", [40, pytest.param(600, marks=pytest.mark.slow)])
+def test_replies_match_their_turns(seeds):
+    struck = Counter()
+    for seed in range(seeds):
+        simulation = Simulation(seed)
+        assert simulation.run() == [], f"seed {seed}"
+        struck += simulation.struck
+    assert set(struck) == set(FAULTS)
+
+
+@pytest.mark.parametrize("mutant", MUTANTS)
+def test_simulation_detects_a_broken_rule(mutant, monkeypatch):
+    monkeypatch.setattr(*MUTANTS[mutant])
+    assert any(Simulation(seed).run() for seed in range(100))

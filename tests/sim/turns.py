@@ -1,0 +1,166 @@
+"""Simulate an agent whose hook events are late, missing or reordered, against the real core and turn tracker.
+
+The agent records which turn really received each task. The checker compares that with the replies at the sender.
+"""
+
+import dataclasses
+import heapq
+import itertools
+import random
+from collections import Counter
+
+from fleettrio.api.hooks.live import ENDS, Live
+from fleettrio.api.hooks.told import Told, What
+from fleettrio.core import actions as do
+from fleettrio.core import events as ev
+from tests.core.builders import pair
+
+FAULTS = ("late-hook", "missing-hook", "reordered-hook", "late-transport", "restart", "clear", "operator-steers")
+FRAME = "[fleettrio 00000000] message"
+
+
+@dataclasses.dataclass
+class Turn:
+    name: str
+    session: str
+    task: str | None
+    end: What
+    is_steered: bool = False
+    is_provable: bool = True
+
+
+class Simulation:
+    def __init__(self, seed):
+        self.rng = random.Random(f"turns {seed}")
+        self.world, self.sender, self.host = pair()
+        self.gid = self.host.gid("worker")
+        self.queues = self.rng.random() < 0.5
+        self.session = "s0"
+        self.live = Live(self.gid)
+        self.struck = Counter()
+        self.steps, self.numbers = [], itertools.count(1)
+        self.tasks, self.turns, self.running = [], [], None
+        self.in_flight, self.newest = 0, 0.0
+        self.observe(Told(what=What.TURN_OVER, event="", session=self.session, turn="t0"), self.now, ())
+
+    @property
+    def now(self):
+        return self.world.clock.mono
+
+    def after(self, seconds, step, *arguments):
+        heapq.heappush(self.steps, (self.now + seconds, next(self.numbers), step, arguments))
+
+    def strikes(self, fault, chance):
+        struck = self.rng.random() < chance
+        self.struck[fault] += struck
+        return struck
+
+    def run(self):
+        """Run to the end and return the violations."""
+        for step, count in ((self.send, 8), (self.begin, 4), (self.restart, 2)):
+            for _ in range(count):
+                self.after(self.rng.uniform(0, 30), step)
+        for second in range(150):
+            self.after(second, self.look)
+        while self.steps:
+            at, _, step, arguments = heapq.heappop(self.steps)
+            self.host.wait(max(at - self.now, 0.001))
+            step(*arguments)
+            self.deliver()
+            self.world.settle()
+        return [f"{task}: {problem}" for task in self.tasks if (problem := self.check(task))]
+
+    def check(self, task):
+        (turn,) = [turn for turn in self.turns if turn.task == task]
+        replies = [self.sender.bodies[key] for key, row in self.sender.ledger.items() if row.re == task]
+        right = [turn.name.encode()] if turn.end is What.TURN_OVER and not turn.is_steered else []
+        if replies != right and (replies or turn.is_provable):
+            return f"got {replies} instead of {right}"
+        return "" if self.sender.sent(task).answer == ("auto" if replies else "ended") else "its sender still waits"
+
+    # --- the daemon
+
+    def send(self):
+        self.tasks.append(self.sender.send("worker@beta"))
+
+    def look(self):
+        self.host.run(ev.AgentSeen(self.gid, "working" if self.running else "idle", looked=True))
+
+    def deliver(self):
+        while self.host.asked:
+            request = self.host.asked.pop(0)
+            task = request.row.msg_id
+            if isinstance(request, do.Inject):
+                self.begin(task)
+                self.transmit(self.strikes("late-transport", 0.3), self.host.typed, task, "worker")
+            elif self.running:
+                self.host.run(ev.AgentNotReady(self.gid, task, "it is working", "working"))
+            else:
+                self.host.ready(task, "worker")
+
+    def restart(self):
+        if not self.in_flight:
+            self.struck["restart"] += 1
+            self.host.start()
+            self.host.open()
+            self.live = Live(self.gid, self.live.session, self.host.gateway.asks.briefs.turn_of(self.gid))
+
+    def observe(self, told, at, ids):
+        self.struck["reordered-hook"] += at < self.newest
+        self.newest = max(at, self.newest)
+        step = self.live.observe(told, at, ids, queues=self.queues)
+        self.host.run(*step.events)
+        if end := step.end:
+            reply_ids = tuple(self.host.new_id() for _ in self.tasks)
+            self.host.run(
+                ev.TurnEnded(self.gid, end.words and end.words.encode(), ENDS[end.what], reply_ids, step.turn)
+            )
+        if told.what is What.SESSION_OVER and not step.is_late:
+            self.host.run(ev.AgentSeen(self.gid, "away"))
+
+    def transmit(self, is_late, step, *arguments):
+        def arrive():
+            self.in_flight -= 1
+            step(*arguments)
+
+        self.in_flight += 1
+        self.after(self.rng.uniform(0.5, 6) if is_late else 0.01, arrive)
+
+    # --- the agent
+
+    def hook(self, turn, what, ids=(), **fields):
+        told = Told(what=what, event="", session=turn.session, turn=turn.name, **fields)
+        if self.strikes("missing-hook", 0.1):
+            turn.is_provable &= what is What.AT_WORK
+        else:
+            self.transmit(self.strikes("late-hook", 0.3), self.observe, told, self.now, ids)
+
+    def begin(self, task=None):
+        if self.running:
+            return
+        if self.strikes("clear", 0.15):
+            over = Told(what=What.SESSION_OVER, event="", session=self.session)
+            self.after(self.rng.uniform(0.1, 10), lambda: self.observe(over, self.now, ()))
+            self.session = f"s{next(self.numbers)}"
+            self.observe(Told(what=What.SESSION_BEGAN, event="", session=self.session), self.now, ())
+        end = self.rng.choice([What.TURN_OVER] * 4 + list(ENDS))
+        turn = self.running = Turn(f"t{next(self.numbers)}", self.session, task, end)
+        self.turns.append(turn)
+        self.hook(turn, What.PROMPT, (task,) if task else (), prompt=FRAME if task else "mine")
+        self.look()
+        seconds = self.rng.choice((0.2, 0.2, 1, 2, 3, 12))
+        self.after(seconds / 3, self.hook, turn, What.AT_WORK)
+        if self.strikes("operator-steers", 0.15):
+            self.after(seconds / 2, self.steer, turn)
+        self.after(seconds, self.finish, turn)
+
+    def steer(self, turn):
+        """These two events always arrive: nothing else could show that the operator typed."""
+        turn.is_steered = True
+        for what in (What.PROMPT, What.AT_WORK):
+            self.observe(Told(what=what, event="", session=turn.session, turn=turn.name, prompt="mine"), self.now, ())
+
+    def finish(self, turn):
+        self.running = None
+        self.hook(turn, turn.end, words=turn.name)
+        self.after(0.005, self.look)
