@@ -62,8 +62,14 @@ panes: dev ## twenty rounds of every way in which a tmux pane can be other than 
 inspector: dev ## the MCP inspector's command line calls every tool; needs npm and its registry
 	$(BIN)/python -m tests.surfaces.inspector
 
-real: dev ## the real Claude Code, Codex and opencode, where they are on PATH, against a scripted model
-	$(BIN)/python scripts/real-clients/run.py
+CLAUDE := latest
+CODEX := latest
+OPENCODE := latest
+real: dev ## install Claude Code, Codex and opencode from npm and test them offline; CODEX=0.171.0 picks a version
+	npm install --prefix .clients --no-audit --no-fund --loglevel error \
+		@anthropic-ai/claude-code@$(CLAUDE) @openai/codex@$(CODEX) opencode-ai@$(OPENCODE)
+	npm list --prefix .clients
+	PATH="$(CURDIR)/.clients/node_modules/.bin:$$PATH" $(BIN)/python -m pytest -v -o faulthandler_timeout=0 tests/real $(ARGS)
 
 SEEDS := 20000
 sim: dev ## the simulation with many seeds: make sim SEEDS=20000
@@ -91,7 +97,7 @@ lock: dev ## make requirements.lock anew from pyproject.toml
 	@bash scripts/relock.sh
 
 clean: ## remove everything that the targets made
-	rm -rf .venv .venv-peers $(PURE) build dist src/*.egg-info src/fleettrio/_fast.c src/fleettrio/_fast.html
+	rm -rf .clients .venv .venv-peers $(PURE) build dist src/*.egg-info src/fleettrio/_fast.c src/fleettrio/_fast.html
 	rm -rf .mypy_cache .ruff_cache .hypothesis .import_linter_cache
 	find src -name '_fast*.so' -delete
 	find src tests benchmarks -name __pycache__ -prune -exec rm -rf {} + 2> /dev/null || true

@@ -11,6 +11,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
 
 KEY = "sk-ant-test-0123456789abcdefghij"
@@ -20,6 +21,29 @@ OPTIONS = {"claude": "--permission-mode default", "codex": "", "opencode": ""}
 
 def word():
     return f"w{secrets.token_hex(4)}"
+
+
+def fleet(broker, *names):
+    """Return hosts with the default settings that the test harness otherwise overrides."""
+    hosts = Fleet(broker, *names)
+    for host in hosts.hosts.values():
+        del host.env["FLEETTRIO_CLIENTS_TOOLS_WAIT_S"]
+    return hosts
+
+
+class Request:
+    """A running `fleettrio send --wait`, created once the daemon has accepted the message."""
+
+    def __init__(self, host, *arguments):
+        self._process = host.popen("send", *arguments, "--wait", "--timeout", "60s", "--json")
+        self.id = self._process.stderr.readline().split()[0].decode()
+
+    def result(self):
+        """Return the exit code and the (text, is automatic) of each reply."""
+        out, err = self._process.communicate(timeout=90)
+        print(err.decode(), out.decode()[:1000])
+        self.output = json.loads(out)
+        return self._process.returncode, [(one["text"], one["auto"]) for one in self.output["answers"]]
 
 
 class Client:
@@ -88,26 +112,21 @@ class Client:
         if mode == "launch":
             command = f"fleettrio {self.harness} --name {self.name} -- {options}"
         else:
-            subprocess.run(["fleettrio", "setup", self.harness, "--yes"], env=self.env, capture_output=True, check=True)
             attach = f"fleettrio attach --name {self.name} --here --harness {self.harness}"
-            command = f'eval "$({attach})"; {self.harness} {options}'
+            command = f'fleettrio setup {self.harness} --yes && eval "$({attach})" && clear && {self.harness} {options}'
         self.tmux("new-session", "-d", "-x", "150", "-y", "45", "-c", str(self.work), "sh")
         try:
             self.keys(command, "Enter")
-            wait_until(f"{self.harness} is at its prompt", self._is_started, 120)
+            if (self.harness, mode) == ("codex", "setup"):
+                self.wait_screen("Hooks need review")
+                self.keys("2", "Enter")
+            self.wait_screen(PROMPTS[self.harness])
+            self.wait_status("idle")
             yield self
         finally:
             print(self.screen())
             self.tmux("kill-server")
             self._end_background_processes()
-
-    def _is_started(self):
-        screen = self.screen()
-        if "Hooks need review" in screen:
-            self.keys("2", "Enter")
-            wait_until("the hooks are trusted", lambda: "Hooks need review" not in self.screen())
-            return False
-        return PROMPTS[self.harness] in screen and self.status() == "idle"
 
     def _end_background_processes(self):
         """End what outlives the terminal, such as Codex's server. Only this client's processes have its home."""
@@ -144,6 +163,15 @@ class Client:
             self.keys("Escape")
             self.wait_screen("again to interrupt")
         self.keys("Escape")
+
+    def send(self, text, *options):
+        return Request(self.host, self.name, text, *options)
+
+    def assert_answers(self):
+        """Delegate a task: it must reach the model once and get its own final message."""
+        text = word()
+        assert self.send(f"SAY {text}").result() == (0, [(text, True)])
+        assert len(self.model.saw(f"SAY {text}")) == 1
 
     def status(self):
         agent = self.host.agent(f"{self.name}@{self.host.name}")

@@ -6,7 +6,9 @@ The newest scripted input since the model's last output decides the response:
     SAY word        end the turn with this final message
     REPLY word      call the reply tool with the name and id that the frame gives
     CALL name       make the tool call that the test stored under this name
-    FAIL            respond with HTTP 400
+    FAIL now        respond with HTTP 400
+
+Without a script it follows a frame's instruction to read more, or says "done".
 """
 
 import collections
@@ -119,6 +121,8 @@ def name(kind: str) -> str:
 
 APIS = {"/messages": anthropic, "/responses": responses, "/chat/completions": chat}
 SCRIPT = re.compile(r"(?:HOLD (\w+) )?(?:(SAY|REPLY|CALL) ([a-z]\w+)|(FAIL) now)")
+REPLY = re.compile(r"(\w*fleet_reply)\(id\W+([0-9a-f]{8})")
+READ = re.compile(r"(\w*fleet_read)\(id\W+([0-9a-f]{8})(?:\W+offset=(\d+))?")
 
 
 class Model(ThreadingHTTPServer):
@@ -126,7 +130,6 @@ class Model(ThreadingHTTPServer):
         super().__init__(("127.0.0.1", 0), Handler)
         self.url = f"http://127.0.0.1:{self.server_port}"
         self.inputs = []
-        self.requests = []
         self.calls = {}
         self.gates = collections.defaultdict(threading.Event)
         threading.Thread(target=self.serve_forever, daemon=True).start()
@@ -147,10 +150,11 @@ class Model(ThreadingHTTPServer):
         if not tools:  # a side request, such as the session title
             return "title", "", {}
         text = "\n".join(new_input(request))
-        self.requests.append(request)
         self.inputs.append(text)
         scripts = list(SCRIPT.finditer(text))
         if not scripts:
+            if rest := READ.search(text):
+                return call(tools, rest[1], {"id": rest[2], "offset": int(rest[3] or 0)})
             return "done", "", {}
         gate, verb, word, fails = scripts[-1].groups()
         if gate:
@@ -160,13 +164,15 @@ class Model(ThreadingHTTPServer):
         if verb == "SAY":
             return word, "", {}
         if verb == "CALL":
-            tool, arguments = self.calls[word]
-        elif told := re.search(r"(\w*fleet_reply)\D+?id\W+([0-9a-f]{8})", text[scripts[-1].end() :]):
-            tool, arguments = told[1], {"id": told[2], "text": word}
-        else:
-            return "the frame names no reply tool", "", {}
-        offered = [one for one in tools if one == tool or one.endswith(f"__{tool}")]
-        return ("", offered[0], arguments) if offered else (f"no tool {tool} in {tools}", "", {})
+            return call(tools, *self.calls[word])
+        if told := REPLY.search(text, scripts[-1].end()):
+            return call(tools, told[1], {"id": told[2], "text": word})
+        return "the frame names no reply tool", "", {}
+
+
+def call(tools, tool, arguments):
+    offered = [one for one in tools if one == tool or one.endswith(f"__{tool}")]
+    return ("", offered[0], arguments) if offered else (f"no tool {tool} in {tools}", "", {})
 
 
 class Handler(BaseHTTPRequestHandler):
