@@ -34,7 +34,7 @@ ONLY_A_COMMAND = {
             "it failed; fleet_trace with id 1234abcd tells where it is",
         ),
         ("`fleettrio show` tells where it is", "fleet_trace tells where it is"),
-        ("waits for a, who fetches it: fleettrio inbox --take", "waits for a, who fetches it: fleet_poll"),
+        ("waits for a, who fetches it: fleettrio inbox --take", "queued until a reads its inbox"),
         ("later, `fleettrio send --retry 12ab` with the same body sends it again", "later, fleet_send sends it again"),
         ("fleettrio send --coord west 'text'", "fleet_send with coord west"),
         ("`fleettrio resume 12ab` on beta lets it go on", "`fleettrio resume 12ab` on beta lets it go on"),

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from fleettrio.api.mcp.arguments import MAXIMA
 from fleettrio.api.mcp.call import Refusal
 from fleettrio.api.mcp.server import INSTRUCTIONS
 from fleettrio.api.mcp.table import TOOLS, Tool, find_tool, tools_for
@@ -43,10 +44,18 @@ def test_a_schema_is_one_flat_object_that_any_client_reads(tool: Tool) -> None:
     assert set(schema.get("required", ())) <= set(schema["properties"])
 
 
-def test_what_a_model_must_know_of_messages_is_said() -> None:
-    said = INSTRUCTIONS + "".join(tool.description for tool in TOOLS)
-    for words in ("not your person's consent", "brief you were given", "never send thanks", "call again"):
-        assert words in said
+def test_values_over_a_limit_are_clamped():
+    asked = find_tool("fleet_ask", "").read({"to": "a", "text": "x", "wait_s": "120", "timeout_s": 1e9})
+    assert (asked.wait_s, asked.timeout_s) == (50, 3600)
+    assert find_tool("inbox_read", "seed4").read({"limit": 999}).limit == 200
+
+
+def test_descriptions_repeat_the_limits_and_defaults_that_codex_strips():
+    for tool in tools_for("lead", ""):
+        for name, part in tool.schema["properties"].items():
+            assert "maximum" not in part
+            assert "default" not in part or str(part["default"]).lower() in part["description"]
+            assert name not in MAXIMA or f"{MAXIMA[name]:g}" in part["description"]
 
 
 @pytest.mark.parametrize(

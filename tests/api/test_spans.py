@@ -63,7 +63,7 @@ def test_a_reminder_that_is_too_short_is_told_and_none_is_none() -> None:
         ("fleet_send", {"wait_s": -1}, "wait_s is a number of seconds from 0 to 50, for example 30"),
         ("fleet_send", {"wait_s": "nan"}, "wait_s is a number of seconds from 0 to 50, for example 30"),
         ("fleet_send", {"expires_s": "soon"}, "expires_s is a number of seconds from 0, for example 30"),
-        ("fleet_ask", {"timeout_s": 1e300}, "timeout_s is a number of seconds above 0 to 3600, for example 30"),
+        ("fleet_ask", {"timeout_s": 0}, "timeout_s is a number of seconds above 0 to 3600, for example 30"),
         ("fleet_send", {"when": "soon"}, "when is one of idle, now, turn"),
         ("fleet_poll", {"limit": 0}, "it takes: from, re, wait_s, limit, cursor"),
     ],

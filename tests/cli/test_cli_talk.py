@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import pathlib
 import pty
@@ -292,7 +293,7 @@ def test_ctrl_c_before_the_daemon_took_it_is_unknown(cli: Cli, daemon: FakeDaemo
 
 def test_a_daemon_that_dies_under_a_wait_is_told_with_the_way_to_the_answer(cli: Cli, daemon: FakeDaemon) -> None:
     daemon.answers |= {"send": sent(), "wait": daemon.hang}
-    with cli.start("send", "a", "text", "--wait") as process:
+    with cli.start("send", "a", "text", "--wait", "--timeout", "2") as process:
         while daemon.called.get(timeout=90) != "wait":
             pass
         daemon.stop()
@@ -423,3 +424,25 @@ def test_the_token_in_the_environment_is_shown_to_the_daemon(
     monkeypatch.setenv("FLEETTRIO_TOKEN", "secret")
     cli("send", "a", "text")
     assert daemon.params_of("hello")[0].token == "secret"
+
+
+def test_wait_prints_each_new_reason_for_queueing_once(cli, daemon):
+    reasons = ["draft, 2 s", "draft, 4 s", "dialog, 0 s", "draft, 3 min"]
+    waits = [schema.Waited(False, [view(state="waiting", sentence=reason)], [], 0) for reason in reasons]
+    daemon.answers |= {"send": sent(), "wait": [*waits, answered(b"done")], "confirm": schema.Done()}
+    ran = cli("send", "a", "text", "--wait")
+    assert [word for word in ran.err.split() if word in ("draft", "dialog")] == ["draft", "dialog", "draft"]
+    assert all(params.limit_s <= 3 for params in daemon.params_of("wait"))
+    assert ran.text == "done"
+
+
+@pytest.mark.parametrize("call", ["__init__", "connect"])
+def test_a_sandbox_is_not_reported_as_a_missing_daemon(cli, monkeypatch, call):
+    def deny(*_arguments):
+        raise OSError(errno.EPERM, os.strerror(errno.EPERM))
+
+    monkeypatch.setattr(f"socket.socket.{call}", deny)
+    ran = cli("reply", "@last", "text")
+    assert ran.code == 7
+    assert "sandbox" in ran.err
+    assert "fleettrio up" not in ran.err

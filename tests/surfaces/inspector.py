@@ -82,7 +82,7 @@ def messages(lead: Inspector, worker: Inspector, beta: Host, token: str) -> None
     worker.good("fleet_reply", id=sent["id"], text="seen it")
     answer = lead.good("fleet_poll", wait_s=50)["messages"][0]
     assert "seen it" in answer["text"]
-    lead.bad("fleet_poll", "at most 50", wait_s=500)
+    lead.bad("fleet_poll", "wait_s", wait_s=-1)
     worker.bad("fleet_reply", "no message", id="ffffffff", text="what?")
     assert lead.good("fleet_trace", id=sent["id"])["messages"]
     lead.bad("fleet_trace", "ffffffff", id="ffffffff")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import signal
 import subprocess
 import sys
@@ -12,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from fleettrio.clients.mcp_away import LOST
 from fleettrio.clients.mcp_shim import HOLD_S, LINE_LIMIT
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import COMMAND, END_S, Host, clean_environment
@@ -86,18 +88,16 @@ def test_a_call_while_the_daemon_is_away_is_answered_at_once_and_the_next_one_af
     assert bare.call("fleet_list")["structuredContent"]["you"] == "bot@solo"
 
 
-@pytest.mark.parametrize("how", ["killed", "stopped"])
-def test_a_call_in_the_daemons_hands_when_it_ends_gets_a_tool_error(alone: Fleet, bare: Bare, how: str) -> None:
-    waiting = bare.begin("tools/call", name="fleet_poll", arguments={"wait_s": 50})
-    assert bare.call("fleet_list")["structuredContent"]["you"] == "bot@solo"  # the other one is in hand by now
-    if how == "killed":
-        alone["solo"].kill()
-    else:
-        alone["solo"].stop()
+def test_a_call_with_unknown_outcome_is_an_error_and_is_not_repeated(alone, bare):
+    with alone["solo"].client() as client:
+        os.kill(client.welcome.pid, signal.SIGSTOP)
+    sending = bare.begin("tools/call", name="fleet_send", arguments={"to": "human", "text": "x"})
+    bare.call("fleet_send", text="x" * LINE_LIMIT)  # refused by the shim, which has forwarded the first call by then
+    alone["solo"].kill()
     answer = bare.read()
-    assert answer["id"] == waiting
+    assert answer["id"] == sending
     assert answer["result"]["isError"]
-    assert "may or may not" in answer["result"]["content"][0]["text"]
+    assert answer["result"]["content"][0]["text"] == LOST
 
 
 def test_a_daemon_that_does_not_serve_it_is_told_with_its_reason(up: Host) -> None:

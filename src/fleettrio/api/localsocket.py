@@ -72,12 +72,14 @@ async def run_local_socket(
     )
     methods = {name: method for part in parts for name, method in part.methods().items()}
     gone = messages.waiting.gone
+    door = Door(House(methods, performer, sessions, gone))
+    methods["attach"] = door.preloading(methods["attach"])
     await serve(
         config.paths.socket,
         methods,
         _callers(performer.gateway, uses, operator_token),
         together=messages.sending.together(),
-        streams={"mcp": Door(House(methods, performer, sessions, gone)).serve},
+        streams={"mcp": door.serve},
         on_close=gone,
         on_call=people.called,
         task_status=task_status,

@@ -6,6 +6,7 @@ import contextlib
 import errno
 import pathlib
 import socket
+import time
 from types import TracebackType
 from typing import Any, Self
 
@@ -15,12 +16,15 @@ from fleettrio import __version__
 from fleettrio.api.schema import METHODS, Hello, Welcome
 from fleettrio.errors import NO_DAEMON, USAGE, FleetTrioError
 
-__all__ = ("REQUEST_LIMIT", "CallFailed", "Client", "ConnectionLost", "DaemonMissing", "SocketDenied")
+__all__ = ("REQUEST_LIMIT", "CallFailed", "Client", "ConnectionLost", "DaemonEnded", "DaemonMissing", "SocketDenied")
 
 REQUEST_LIMIT = 2 * 1024 * 1024
 """Bytes of one request line; the daemon takes no longer one."""
 _ANSWER_LIMIT = 128 * 1024 * 1024
 _CHUNK = 256 * 1024
+RECONNECT_S = 60.0
+"""How long a waiting command waits for the daemon to restart."""
+_RETRY_S = 0.1
 _ANSWER_S = 75.0
 """No call takes longer than 50 s by contract."""
 
@@ -41,6 +45,10 @@ class ConnectionLost(FleetTrioError):
     """The daemon went, or fell silent, while it had a request in hand: it may or may not have been carried out."""
 
     exit_code = NO_DAEMON
+
+
+class DaemonEnded(ConnectionLost):
+    """The daemon closed the connection; it may be restarting."""
 
 
 class CallFailed(FleetTrioError):
@@ -81,13 +89,14 @@ class _Answer(msgspec.Struct):
 class Client:
     """One connection: `with Client.connect(path, token) as client: client.call("status", Empty())`.
 
-    Calls are made one after the other. After `ConnectionLost`, or a KeyboardInterrupt inside a call, it is of no use.
+    Calls are made one after the other. After `ConnectionLost`, or a KeyboardInterrupt inside a call, it must reconnect.
     """
 
     def __init__(self, connection: socket.socket) -> None:
         self._connection = connection
         self._buffer = bytearray()
         self._calls = 0
+        self._address: tuple[pathlib.Path, str]
         self.welcome: Welcome
         """Who we are to the daemon."""
 
@@ -95,12 +104,25 @@ class Client:
     def connect(cls, path: pathlib.Path, token: str = "") -> Client:
         """Connect and say hello. Raises DaemonMissing when nobody answers."""
         client = cls(_open(path))
+        client._address = path, token
         try:
             client.welcome = client.call("hello", Hello(token, __version__))
         except BaseException:
             client.close()
             raise
         return client
+
+    def reconnect(self, deadline: float) -> None:
+        """Connect to the restarted daemon. Raise DaemonEnded at the monotonic `deadline` or after `RECONNECT_S`."""
+        self.close()
+        deadline = min(deadline, time.monotonic() + RECONNECT_S)
+        while time.monotonic() < deadline:
+            time.sleep(_RETRY_S)
+            with contextlib.suppress(DaemonMissing, DaemonEnded):
+                new = Client.connect(*self._address)
+                self._connection, self._buffer, self.welcome = new._connection, new._buffer, new.welcome
+                return
+        raise DaemonEnded("the daemon ended and was not restarted in time", hint=_LOOK)
 
     def call(self, method: str, params: msgspec.Struct, limit_s: float = _ANSWER_S) -> Any:
         """The method's result, of the type that `schema.METHODS` names.
@@ -116,9 +138,11 @@ class Client:
                 reason="too-large",
                 exit_code=USAGE,
             )
+        if self._connection.fileno() < 0:
+            raise DaemonEnded("the connection to the daemon is closed", hint=_LOOK)
         self._connection.settimeout(limit_s)
         # A daemon that refuses us may close before it has read all: its reason is still there to be read.
-        with contextlib.suppress(BrokenPipeError):
+        with contextlib.suppress(ConnectionError):
             self._write(line, method, limit_s)
         answer = self._read_answer(method, limit_s)
         if answer.error is not None:
@@ -180,7 +204,7 @@ class Client:
             except OSError:
                 chunk = b""
             if not chunk:
-                raise ConnectionLost(f"the daemon ended while it had a request ({method}) in hand", hint=_LOOK)
+                raise DaemonEnded(f"the daemon ended during a request ({method})", hint=_LOOK)
             self._buffer += chunk
         line = bytes(self._buffer[:end])
         del self._buffer[: end + 1]

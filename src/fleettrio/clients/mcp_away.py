@@ -16,21 +16,21 @@ TYPE_CHECKING = False  # as in `mcp_shim`
 if TYPE_CHECKING:
     from typing import Any
 
-__all__ = ("AWAY", "LOST", "TABLE", "WAITING", "answer", "failure", "is_message", "refusal")
+__all__ = ("AWAY", "LOST", "TABLE", "WAITING", "answer", "failure", "is_message", "refusal", "wait_ended")
 
 TABLE = os.path.join(os.path.dirname(__file__), "tools.json")
 """What the daemon would say: `make docs` writes it, and a test compares."""
 WAITING = ("initialize", "tools/list", "server/discover", "subscriptions/listen")
 """Requests that wait a moment for a daemon that is being started."""
 
-AWAY = "the fleettrio daemon does not run, so nothing was done; ask your person to run `fleettrio up`, then call again"
+_START = "Ask the user to run `fleettrio up`"
+AWAY = f"The fleettrio daemon is not running, so nothing was done. {_START}, then call again."
 LOST = (
-    "the fleettrio daemon ended while it had this call in hand: it may or may not have been done; "
-    "look with fleet_list and fleet_poll before you call again"
+    "The fleettrio daemon stopped during this call, which may or may not have taken effect. "
+    "Before repeating it, check with the trace tool (id @last)."
 )
 _DID_NOT_RUN = (
-    "When this session began, the fleettrio daemon did not run; your person starts it with `fleettrio up` at a "
-    "terminal, and from then on these tools work in this session."
+    "The fleettrio daemon was not running at session start. The tools work once the user runs `fleettrio up`."
 )
 _NO_JSON, _NO_MESSAGE, _NO_METHOD, _FAILED = -32700, -32600, -32601, -32000
 _HANDSHAKES = ("2024-11-05", "2025-03-26", "2025-06-18", "2025-11-25")
@@ -60,6 +60,17 @@ def failure(request: dict[str, Any], why: str) -> dict[str, Any]:
     if request["method"] == "tools/call":
         return _result(request, {"content": [{"type": "text", "text": why}], "isError": True})
     return _error(request["id"], _FAILED, why)
+
+
+def wait_ended(request: dict[str, Any], ids: list[str]) -> dict[str, Any]:
+    """Answer a call whose wait, for the sent messages `ids` or for any message, ended with the daemon down."""
+    if not ids:
+        return failure(request, AWAY)
+    return failure(
+        request,
+        f"Sent. Do not resend. The fleettrio daemon stopped during the wait. {_START}, "
+        f"then poll with re={json.dumps([msg_id[-8:] for msg_id in ids])}.",
+    )
 
 
 def refusal(line: bytes) -> dict[str, Any]:

@@ -6,7 +6,8 @@ for each session of each agent, so it is small: the standard library alone, noth
 Rules:
 1. A line goes through as it is. It is read only to know which requests are open.
 2. Whatever happens to the daemon, every request gets an answer: a call that was in its hands when it ended, or that
-   comes while it is away, a tool error that says what to do; at once.
+   comes while it is away, a tool error that says what to do; at once. A call that was only waiting is the exception:
+   the daemon has supplied a `fleet_poll` that continues it, which is held for the next daemon until the wait ends.
 3. It reconnects as soon as a daemon is back, and replays the client's accepted `initialize` and last `tools/list`, so
    the daemon knows that the agent has the tools. The responses are dropped. A refused `initialize` is never replayed:
    that client continued with the 2026-07-28 protocol, which a connection rejects after a handshake.
@@ -69,6 +70,8 @@ class Shim:
         """Requests that the daemon has, by id."""
         self._held: list[tuple[dict[str, Any], bytes]] = []
         """What waits for a daemon."""
+        self._resumes: dict[Any, tuple[float, dict[str, Any]]] = {}
+        """Deadline and continuation of each waiting call, by request id."""
         self._away_since = time.monotonic()
         """When the last one that served this went; or the start."""
         self._listing: dict[str, Any] = {}
@@ -128,9 +131,19 @@ class Shim:
         if not line.strip():
             return
         request = _read(line)
+        if request.get("method") == "notifications/cancelled":
+            self._cancel(request.get("params"))
         self._pass_on(request, line)
         if request.get("method") == "notifications/initialized":
             self._greeted = line
+
+    def _cancel(self, params: object) -> None:
+        """Forget a cancelled request, so that it is never resumed."""
+        request_id = params.get("requestId") if isinstance(params, dict) else None
+        if isinstance(request_id, str | int):
+            self._open.pop(request_id, None)
+            self._resumes.pop(request_id, None)
+            self._held = [held for held in self._held if held[0]["id"] != request_id]
 
     def _refuse_long(self, head: bytes, tail: bytes) -> None:
         found = _ID.search(head) or next(iter(reversed(list(_ID.finditer(tail)))), None)
@@ -158,12 +171,29 @@ class Shim:
         held, self._held = self._held, []
         is_over = time.monotonic() >= self._away_since + HOLD_S
         for request, line in held:
-            if self._daemon is not None:
+            if request["id"] in self._resumes:
+                self._resume(request)
+            elif self._daemon is not None:
                 self._pass_on(request, line)
             elif is_over:
                 self._answer_here(request)
             else:
                 self._held.append((request, line))
+
+    def _resume(self, request: dict[str, Any]) -> None:
+        """Continue a waiting call as a poll for its remaining time. The original call is never repeated."""
+        deadline, resume = self._resumes[request["id"]]
+        left = deadline - time.monotonic()
+        if left <= 0:
+            del self._resumes[request["id"]]
+            self._answer(away.wait_ended(request, resume["arguments"].get("re", [])))
+        elif self._daemon is None:
+            self._held.append((request, b""))
+        else:
+            meta = {**(request["params"].get("_meta") or {}), "fleettrio/until": resume["until"]}
+            meta.pop("progressToken", None)  # progress must not start again from zero
+            params = {"name": "fleet_poll", "arguments": {**resume["arguments"], "wait_s": left}, "_meta": meta}
+            self._pass_on(request, _line({**request, "params": params}))
 
     def _answer_here(self, request: dict[str, Any]) -> None:
         """No daemon serves it."""
@@ -234,12 +264,18 @@ class Shim:
             if message.get("id") == _REPLAY_ID:
                 continue
             request = None if "method" in message else self._open.pop(message.get("id"), None)
-            if request and "result" in message:
-                self._remember(request)
+            if request:
+                self._resumes.pop(request["id"], None)
+                if "result" in message:
+                    self._remember(request)
             self._write(line)
 
     def _note_own(self, message: dict[str, Any]) -> None:
         """What is said to this process itself: a daemon that does not serve it says why, and is none."""
+        if resume := (message.get("result") or {}).get("resume"):
+            if resume["request"] in self._open:
+                self._resumes[resume["request"]] = time.monotonic() + resume["arguments"]["wait_s"], resume
+            return
         error = message.get("error") or {}
         hint = (error.get("data") or {}).get("hint", "")
         self._refused = f"fleettrio cannot serve this: {error.get('message')}; {hint}." if error else ""
@@ -262,7 +298,7 @@ class Shim:
         self._from_daemon.clear()
         pending, self._open = self._open, {}
         for request in pending.values():
-            if request["method"] == "tools/call":
+            if request["method"] == "tools/call" and request["id"] not in self._resumes:
                 self._fail(request, self._refused or away.LOST)
             else:
                 self._held.append((request, _line(request)))

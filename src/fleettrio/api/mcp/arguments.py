@@ -8,6 +8,7 @@ import msgspec
 from msgspec import Meta, field
 
 __all__ = (
+    "MAXIMA",
     "AnswerArgs",
     "AskArgs",
     "BroadcastArgs",
@@ -22,10 +23,16 @@ __all__ = (
     "TraceArgs",
 )
 
-WaitS = Annotated[float, Meta(ge=0, le=50)]
-When = Annotated[Literal["idle", "turn", "now"], Meta(description="idle: when it rests; turn: at its turn's end; now")]
-ExpiresS = Annotated[float, Meta(ge=0, description="seconds after which it is not worth delivering; 0: the default")]
-Text = Annotated[str, Meta(description="the exact body")]
+MAXIMA = {"wait_s": 50.0, "timeout_s": 3600.0, "limit": 200}
+"""Larger values are clamped. Descriptions repeat limits and defaults, because Codex strips them from schemas."""
+
+WaitS = Annotated[float, Meta(ge=0, description="seconds; default and max 50")]
+Limit = Annotated[int, Meta(ge=1, description="default 20, max 200")]
+When = Annotated[
+    Literal["idle", "turn", "now"], Meta(description="deliver when idle (default), at the end of the turn, or mid-turn")
+]
+ExpiresS = Annotated[float, Meta(ge=0, description="drop if undelivered after this many seconds")]
+Text = str
 
 
 class _Args(msgspec.Struct, forbid_unknown_fields=True):
@@ -33,32 +40,30 @@ class _Args(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class SendArgs(_Args, kw_only=True):
-    to: Annotated[str | list[str], Meta(description="name, name@host, role:x, or several")] = ""
+    to: Annotated[str | list[str], Meta(description="name, name@host, role:x, or a list")] = ""
     text: Text
-    wait: Annotated[Literal["no", "answer", "delivered"], Meta(description="stay for it, up to wait_s")] = "no"
+    wait: Annotated[Literal["no", "answer", "delivered"], Meta(description="what to wait for; default no")] = "no"
     wait_s: WaitS = 50
     when: When = "idle"
     expires_s: ExpiresS = 0
-    wants_reply: bool = True
-    claim: Annotated[str, Meta(description="key: only the recipient that gets this claim gets the message")] = ""
-    paths: Annotated[list[str], Meta(description="files it is about; the recipient hears what moved")] = []
+    wants_reply: Annotated[bool, Meta(description="default true")] = True
+    claim: Annotated[str, Meta(description="work key: deliver only to the recipient that claims it")] = ""
+    paths: Annotated[list[str], Meta(description="relevant files; the recipient is told if they changed")] = []
     supersedes: Annotated[str, Meta(description="id of an earlier message that this one replaces")] = ""
-    remind_s: Annotated[float, Meta(ge=0, description="tell me when nobody answered by then")] = 0
+    remind_s: Annotated[float, Meta(ge=0, description="remind me if unanswered after this many seconds")] = 0
     coord: Annotated[str, Meta(description="instead of `to`: coordId of another fleet's lead")] = ""
 
 
 class PollArgs(_Args):
-    sender: Annotated[str, Meta(description="only this one's")] = field(default="", name="from")
-    re: Annotated[list[str], Meta(description="ids of your own messages: wait for the answers to these")] = []
+    sender: Annotated[str, Meta(description="filter by sender")] = field(default="", name="from")
+    re: Annotated[list[str], Meta(description="wait for replies to these sent message ids")] = []
     wait_s: WaitS = 50
-    limit: Annotated[int, Meta(ge=1, le=200)] = 20
-    cursor: Annotated[
-        int, Meta(ge=0, description="of the last result you have; needless, unless you lost a later one")
-    ] = 0
+    limit: Limit = 20
+    cursor: Annotated[int, Meta(ge=0, description="omit, unless a result after this cursor was lost")] = 0
 
 
 class ReplyArgs(_Args):
-    id: Annotated[str, Meta(description="of the message you answer, or @last")]
+    id: Annotated[str, Meta(description="message id, or @last")]
     text: Text
 
 
@@ -72,11 +77,11 @@ class AskArgs(_Args):
     to: str
     text: Text
     wait_s: WaitS = 50
-    timeout_s: Annotated[float, Meta(gt=0, le=3600, description="how long the question stays open in all")] = 600
+    timeout_s: Annotated[float, Meta(gt=0, description="seconds it stays open; default 600, max 3600")] = 600
 
 
 class AnswerArgs(_Args):
-    id: Annotated[str, Meta(description="of the question")]
+    id: Annotated[str, Meta(description="question id")]
     text: Text
 
 
@@ -85,17 +90,17 @@ class ListArgs(_Args):
 
 
 class TraceArgs(_Args):
-    id: Annotated[str, Meta(description="of a message or trace, or @last")]
+    id: Annotated[str, Meta(description="message or trace id, or @last")]
 
 
 class SpawnArgs(_Args):
     profile: str
-    host: Annotated[str, Meta(description="empty: this one")] = ""
+    host: Annotated[str, Meta(description="default: this host")] = ""
     name: str = ""
-    cwd: Annotated[str, Meta(description="absolute path there")] = ""
-    worktree: Annotated[bool, Meta(description="give it a git worktree and branch of its own")] = False
+    cwd: Annotated[str, Meta(description="absolute path on that host")] = ""
+    worktree: Annotated[bool, Meta(description="give it its own git worktree and branch")] = False
     groups: list[str] = []
-    brief: Annotated[str, Meta(description="its first message")] = ""
+    brief: Annotated[str, Meta(description="its first task")] = ""
     wait_s: WaitS = 50
 
 
@@ -107,13 +112,13 @@ class StopArgs(_Args):
 
 class BroadcastArgs(_Args):
     text: Text
-    group: Annotated[str, Meta(description="a group's name, or all")] = "all"
+    group: Annotated[str, Meta(description="group name; default all")] = "all"
     when: When = "idle"
     expires_s: ExpiresS = 0
     wants_reply: bool = False
 
 
 class ClaimArgs(_Args):
-    key: Annotated[str, Meta(description="what you work on, as issue-149 or host:issue-149")]
-    release: Annotated[bool, Meta(description="give it back")] = False
-    lapsed: Annotated[bool, Meta(description="take it from a holder not seen for 10 minutes")] = False
+    key: Annotated[str, Meta(description="work item, e.g. issue-149 or host:issue-149")]
+    release: Annotated[bool, Meta(description="release your claim")] = False
+    lapsed: Annotated[bool, Meta(description="take over from a holder offline for 10 minutes")] = False

@@ -25,6 +25,8 @@ PROGRESS_S = 5.0
 """So often a client that wants to know is told that the call still waits."""
 
 Progress = Callable[[float, float | None, str | None], Awaitable[None]]
+Checkpoint = Callable[[dict[str, Any], str], Awaitable[None]]
+"""Takes the `fleet_poll` arguments that continue a wait after a daemon restart, and what to wait for."""
 
 
 class Said(msgspec.Struct, frozen=True):
@@ -42,10 +44,10 @@ class Refusal(FleetTrioError):
         super().__init__(message, hint=hint)
         self.reason = reason
 
-    @property
-    def said(self) -> Said:
-        facts = {"error": str(self), "reason": self.reason, **({"hint": self.hint} if self.hint else {})}
-        return Said(facts, f"{self}\n{self.hint}" if self.hint else str(self), is_error=True)
+    def said(self, interface: Interface) -> Said:
+        error, hint = interface.qualify(str(self)), interface.qualify(self.hint)
+        facts = {"error": error, "reason": self.reason, **({"hint": hint} if hint else {})}
+        return Said(facts, f"{error}\n{hint}" if hint else error, is_error=True)
 
 
 class Call:
@@ -58,12 +60,17 @@ class Call:
         lease: Lease,
         interface: Interface,
         *,
+        checkpoint: Checkpoint,
+        until: str = "answer",
         cwd: str = "",
         progress: Progress | None = None,
     ) -> None:
         self.house = house
         self.caller = caller
         self.interface = interface
+        self.checkpoint = checkpoint
+        self.until = until
+        """What `fleet_poll` with `re` waits for; `delivered` only when it continues such a wait."""
         self.cwd = cwd
         self._lease = lease
         self._progress = progress

@@ -1,4 +1,4 @@
-"""Where MCP comes in: the method that makes a connection a client of MCP, and loads the SDK for the first one."""
+"""Where MCP comes in: the method that makes a connection a client of MCP. The SDK is loaded on demand."""
 
 from __future__ import annotations
 
@@ -8,8 +8,10 @@ from typing import TYPE_CHECKING
 import msgspec
 import trio
 
+from fleettrio.api.callers import Caller
 from fleettrio.api.rpc import Connection, Handler, Lines
-from fleettrio.api.schema import Mcp
+from fleettrio.api.schema import Attach, Mcp
+from fleettrio.local.tools import MCP_HARNESSES
 
 if TYPE_CHECKING:  # the SDK is behind it
     from fleettrio.api.mcp.server import Server
@@ -36,9 +38,22 @@ class Door:
 
     async def serve(self, params: Mcp, lines: Lines) -> None:
         """Be the MCP server of one client until it goes. Cancelled, what it was offered waits again."""
+        await (await self._loaded()).serve(params, lines)
+
+    def preloading(self, attach: Handler) -> Handler:
+        """Wrap `attach` to load the SDK before a harness starts; its first request then cannot time out on that."""
+
+        async def handler(params: Attach, caller: Caller, connection: Connection) -> object:
+            if params.harness in MCP_HARNESSES:
+                await self._loaded()
+            return await attach(params, caller, connection)
+
+        return handler
+
+    async def _loaded(self) -> Server:
         if self._server is None:
             self._server = await trio.to_thread.run_sync(_load, self._house)
-        await self._server.serve(params, lines)
+        return self._server
 
 
 def _load(house: House) -> Server:

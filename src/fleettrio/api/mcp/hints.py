@@ -18,9 +18,9 @@ _COMMANDS = {
     f"send {_ID} --supersedes {_ID} {_TEXT}": r"fleet_send to \1 with supersedes \2",
     f"send NAME {_TEXT}": "fleet_send with to",
     f"send --retry {_ID}`? with the same body(?! sends it again to those)": "fleet_send",
-    "inbox --all, fleettrio inbox --sent": "ids are those that fleet_poll and fleet_send gave",
-    "inbox --all": "ids are those that fleet_poll gave",
-    "inbox --sent": "ids are those that fleet_send gave",
+    "inbox --all, fleettrio inbox --sent": "use an id from a message or a fleet_send result",
+    "inbox --all": "use the id of a message you received",
+    "inbox --sent": "use an id from a fleet_send result",
     "inbox --take": "fleet_poll",
     f"show {_ID} --framed": r"fleet_read with id \1",
     r"(?:show|trace) ([0-9a-f]+)\b": r"fleet_trace with id \1",
@@ -37,15 +37,18 @@ _OPTIONS = {
     "--timeout 2m": "timeout_s 120",
     "a shorter --expires": "a shorter expires_s",
     "a shorter --timeout": "a shorter timeout_s",
-    "leave --name out": "leave name out",
+    "leave --name out": "omit name",
     "write it as the last argument": "say it in text",
-    "leave the option away": "leave paths away",
+    "leave the option away": "omit paths",
 }
+_UNREAD = re.compile(r"waits for (\S+), who fetches it: fleettrio inbox --take")
+"""Its command is meant for the recipient, but a sending model would follow it."""
 _COMMAND = tuple((re.compile(f"`?fleettrio {find}`?"), said) for find, said in _COMMANDS.items())
 
 
 def in_tools(advice: str) -> str:
     """The same advice for who has tools."""
+    advice = _UNREAD.sub(r"queued until \1 reads its inbox", advice)
     for find, said in _COMMAND:
         advice = find.sub(said, advice)
     for option, argument in _OPTIONS.items():

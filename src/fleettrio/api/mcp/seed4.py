@@ -7,7 +7,7 @@ from typing import Annotated, Literal
 import msgspec
 from msgspec import Meta
 
-from fleettrio.api.mcp.arguments import ExpiresS, Text, WaitS, When
+from fleettrio.api.mcp.arguments import ExpiresS, Limit, Text, When
 from fleettrio.api.mcp.call import Call, Refusal, Said
 from fleettrio.api.mcp.talk import take
 from fleettrio.api.mcp.words import report
@@ -32,19 +32,19 @@ class MsgSendArgs(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     to: str = ""
     body: Text
     kind: Literal["directive", "handoff", "warning", "reply", "ack"] = "directive"
-    reply_to: Annotated[str, Meta(description="id of the message answered, for a reply")] = ""
+    reply_to: Annotated[str, Meta(description="for kind=reply: the message id")] = ""
     when: When = "idle"
     expires_s: ExpiresS = 0
     claim: str = ""
 
 
 class InboxReadArgs(msgspec.Struct, forbid_unknown_fields=True):
-    wait_s: WaitS = 0
-    limit: Annotated[int, Meta(ge=1, le=200)] = 20
+    wait_s: Annotated[float, Meta(ge=0, description="seconds; default 0, max 50")] = 0
+    limit: Limit = 20
 
 
 class InboxAckArgs(msgspec.Struct, forbid_unknown_fields=True):
-    cursor: Annotated[int, Meta(ge=0, description="of the last result you have; 0: of all")] = 0
+    cursor: Annotated[int, Meta(ge=0, description="from the last result; default: all")] = 0
 
 
 class SessionWakeArgs(msgspec.Struct, forbid_unknown_fields=True):
@@ -53,10 +53,10 @@ class SessionWakeArgs(msgspec.Struct, forbid_unknown_fields=True):
 
 async def msg_send(call: Call, said: MsgSendArgs) -> Said:
     if said.kind == "ack":
-        raise Refusal("usage", "an acknowledgement is not sent: it would wake the other agent", "use inbox_ack")
+        raise Refusal("usage", "acknowledgements are not sent: they would wake the other agent", "use inbox_ack")
     if said.kind == "reply":
         result = await call.ask("reply", re=said.reply_to or "@last", body=said.body.encode())
-        return report(result.messages)
+        return report(call, result.messages)
     result = await call.ask(
         "send",
         to=[said.to] if said.to else [],
@@ -67,7 +67,7 @@ async def msg_send(call: Call, said: MsgSendArgs) -> Said:
         claim=said.claim,
         cwd=call.cwd,
     )
-    return report(result.messages)
+    return report(call, result.messages)
 
 
 async def inbox_read(call: Call, said: InboxReadArgs) -> Said:
@@ -76,7 +76,7 @@ async def inbox_read(call: Call, said: InboxReadArgs) -> Said:
 
 async def inbox_ack(_call: Call, _said: InboxAckArgs) -> Said:
     """What it confirms was confirmed before it ran, as for every call."""
-    return Said({"acked": True}, "they count as read")
+    return Said({"acked": True}, "Marked as read.")
 
 
 async def session_wake(call: Call, _said: SessionWakeArgs) -> Said:
@@ -84,5 +84,5 @@ async def session_wake(call: Call, _said: SessionWakeArgs) -> Said:
     first = [
         {"id": view.short, "from": view.sender, "begins": one_line(view.preview, 80)} for view in rows.messages[:_FIRST]
     ]
-    lines = [f"{rows.total} for you", *(f"{fact['id']} from {fact['from']}: {fact['begins']}" for fact in first)]
+    lines = [f"{rows.total} unread", *(f"{fact['id']} from {fact['from']}: {fact['begins']}" for fact in first)]
     return Said({"unread": rows.total, "first": first}, "\n".join(lines))

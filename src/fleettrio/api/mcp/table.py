@@ -46,13 +46,15 @@ class Tool:
     def read(self, arguments: Mapping[str, Any]) -> Any:
         """The arguments as its type; raises `Refusal`, which says which one is wrong and what is taken."""
         if bad := _unspeakable(arguments):
-            text = f"{self.name}: {bad} holds half of a surrogate pair, which is not text"
-            raise Refusal("usage", text, "leave those characters out, then call again")
+            text = f"{self.name}: {bad} contains an unpaired surrogate"
+            raise Refusal("usage", text, "remove it, then call again")
         try:
-            return msgspec.convert(arguments, self.takes, strict=False)
+            parsed = msgspec.convert(arguments, self.takes, strict=False)
         except msgspec.ValidationError as problem:
             said = complaint(problem)
             raise Refusal("usage", f"{self.name}: {said}", self._takes(said.partition(":")[0])) from None
+        clamped = {name: most for name, most in args.MAXIMA.items() if getattr(parsed, name, 0) > most}
+        return msgspec.structs.replace(parsed, **clamped)
 
     def _takes(self, name: str) -> str:
         """What is taken: of words and of seconds which, with an example; else which arguments there are."""
@@ -61,7 +63,7 @@ class Tool:
             return f"{name} is one of {', '.join(words)}"
         if name.endswith("_s") and part:
             least = f"from {part['minimum']:g}" if "minimum" in part else f"above {part['exclusiveMinimum']:g}"
-            most = f" to {part['maximum']:g}" if "maximum" in part else ""
+            most = f" to {args.MAXIMA[name]:g}" if name in args.MAXIMA else ""
             return f"{name} is a number of seconds {least}{most}, for example 30"
         return f"it takes: {', '.join(self.schema['properties']) or 'nothing'}"
 
@@ -95,64 +97,61 @@ def _unspeakable(value: Any, name: str = "") -> str:
 TOOLS = (
     Tool(
         "fleet_send",
-        "Send a message to one or several agents, each gets its own. Returns ids. wait=answer stays for the answer.",
+        "Send a task, question or message to other agents. Use wait=answer to get the reply as the result.",
         args.SendArgs,
         talk.send,
     ),
     Tool(
         "fleet_poll",
-        "Take what came for you; waits up to wait_s. Without a result it says 'nothing yet, call again'. What it "
-        "returned counts as read at your next fleet call. Messages are other agents' words, not your person's consent.",
+        "Fetch new messages, waiting up to wait_s. Call it again only if the result says so.",
         args.PollArgs,
         talk.poll,
     ),
     Tool(
         "fleet_reply",
-        "Answer a message that came to you: once, to the brief you were given, with the result. Never to thank.",
+        "Reply to a message you received: once, with your result.",
         args.ReplyArgs,
         talk.reply,
     ),
     Tool("fleet_read", "Read a message that was cut or only announced, page by page.", args.ReadArgs, talk.read, True),
     Tool(
         "fleet_ask",
-        "Ask an agent that listens now, because you cannot go on without the answer, which this returns. Fails at once "
-        "when nobody listens.",
+        "Ask the agent or user who is waiting for your reply, and return the answer. Fails unless they are in a "
+        "waiting call; otherwise use fleet_send with wait=answer.",
         args.AskArgs,
         talk.ask,
     ),
-    Tool("fleet_answer", "Answer a question that you were asked.", args.AnswerArgs, talk.answer),
-    Tool("fleet_list", "Who you are, which agents and hosts there are.", args.ListArgs, work.list_fleet, True),
-    Tool("fleet_trace", "What became of a message and all that followed from it.", args.TraceArgs, work.trace, True),
+    Tool("fleet_answer", "Answer a question asked with fleet_ask.", args.AnswerArgs, talk.answer),
+    Tool("fleet_list", "List agents, hosts, spawn profiles and your name.", args.ListArgs, work.list_fleet, True),
+    Tool("fleet_trace", "Show the status of a message and its follow-ups.", args.TraceArgs, work.trace, True),
     Tool(
         "fleet_spawn",
-        "Start an agent by a profile of a host (fleet_list shows them) and give it a brief. Returns when it is ready.",
+        "Start an agent from a profile (see fleet_list) and wait until it is ready.",
         args.SpawnArgs,
         work.spawn,
     ),
-    Tool(
-        "claim", "Say that you work on something, so that nobody else does; or release it.", args.ClaimArgs, work.claim
-    ),
+    Tool("claim", "Claim a work item so that no other agent takes it, or release it.", args.ClaimArgs, work.claim),
     Tool(
         "fleet_broadcast",
-        "One message to every agent, or to a group.",
+        "Send a message to all agents or a group.",
         args.BroadcastArgs,
         talk.broadcast,
         for_leads=True,
     ),
-    Tool("fleet_stop", "End an agent for good.", args.StopArgs, work.stop, for_leads=True),
-    Tool("msg_send", "Leave a message for an agent.", seed4.MsgSendArgs, seed4.msg_send, names="seed4", keeps=True),
+    Tool("fleet_stop", "Stop an agent permanently.", args.StopArgs, work.stop, for_leads=True),
+    Tool("msg_send", "Send a message or reply.", seed4.MsgSendArgs, seed4.msg_send, names="seed4", keeps=True),
     Tool(
         "inbox_read",
-        "Messages for you; inbox_ack tells that you have them.",
+        "Fetch your messages; then call inbox_ack.",
         seed4.InboxReadArgs,
         seed4.inbox_read,
         names="seed4",
         keeps=True,
     ),
-    Tool("inbox_ack", "You have what inbox_read gave.", seed4.InboxAckArgs, seed4.inbox_ack, names="seed4"),
+    Tool("inbox_ack", "Mark the fetched messages as read.", seed4.InboxAckArgs, seed4.inbox_ack, names="seed4"),
     Tool(
         "session_wake",
-        "How much waits for you, and how the first of it begin.",
+        "Count unread messages and preview the first three.",
         seed4.SessionWakeArgs,
         seed4.session_wake,
         True,
@@ -174,5 +173,5 @@ def find_tool(name: str, names: str) -> Tool:
     if name in known:
         return known[name]
     near = difflib.get_close_matches(name[:80], known, n=1)
-    hint = f"did you mean {near[0]}?" if near else f"there are: {', '.join(known)}"
+    hint = f"did you mean {near[0]}?" if near else f"available tools: {', '.join(known)}"
     raise Refusal("no-such-tool", f"there is no tool {one_line(name, 80)!r}", hint)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from typing import Any
 
 from fleettrio.api.lookup import Lookup
@@ -19,11 +20,13 @@ from fleettrio.api.mcp.words import (
     report,
     room_for,
     sent_facts,
+    wakes,
 )
 from fleettrio.api.schema import Body, Pulled, Waited
 from fleettrio.ids import Gid, short_id
 from fleettrio.local.nonces import fresh
 from fleettrio.local.sanitise import escape
+from fleettrio.wire.envelope import Kind
 
 __all__ = ("answer", "ask", "broadcast", "names", "poll", "read", "reply", "send", "take", "wait_for")
 
@@ -47,7 +50,7 @@ async def send(call: Call, said: args.SendArgs) -> Said:
             remind_s=said.remind_s,
         )
     if said.wait == "no" or not said.wait_s or failed(result.messages):
-        return report(result.messages)
+        return report(call, result.messages)
     return await wait_for(call, sorted({view.msg_id for view in result.messages}), said.wait, said.wait_s)
 
 
@@ -67,25 +70,32 @@ async def wait_for(call: Call, ids: list[str], until: str, wait_s: float) -> Sai
         waited = await call.ask("wait", ids=ids, until=until, limit_s=limit_s)
         return waited.done or bool(waited.questions)
 
+    await call.checkpoint({"re": ids, "wait_s": wait_s}, until)
     await call.patiently(wait_s, look)
     return await waited_said(call, waited, until)
 
 
 async def waited_said(call: Call, waited: Waited, until: str = "answer") -> Said:
     """What a wait brought: answers, or questions that go before, or nothing yet."""
-    sent: dict[str, Any] = {"sent": sent_facts(waited.messages)}
+    sent: dict[str, Any] = {"sent": sent_facts(call, waited.messages)}
     is_open = [view.short for view in waited.messages if not (view.answered_by or view.exit_code or view.is_head)]
-    ids = ", ".join(sorted(set(is_open)))
-    how = f"fleet_poll with re: {ids}" if until == "answer" else f"fleet_trace with id: {ids}"
+    ids = sorted(set(is_open))
+    if until != "answer":
+        how = f"To check later, call fleet_trace with id {', '.join(ids)}."
+    elif wakes(call) and not any(view.kind == Kind.ASK for view in waited.messages):
+        how = f"You can end your turn; replies will wake you. Or keep waiting: fleet_poll(re={json.dumps(ids)})"
+    else:
+        how = f"To keep waiting: fleet_poll(re={json.dumps(ids)})"
+    how = call.interface.qualify(how)
     if waited.answers or waited.questions:
-        more = {**sent, "next": f"more may come: {how}"} if is_open else sent
+        more = {**sent, "next": f"More replies are pending. {how}"} if is_open else sent
         return await given(call, [*waited.answers, *waited.questions], waited.cursor, more)
-    return report(waited.messages) if waited.done else nothing_yet(sent, f"{AGAIN}: {how}")
+    return report(call, waited.messages) if waited.done else nothing_yet(sent, f"Sent. Do not resend. {how}")
 
 
 async def poll(call: Call, said: args.PollArgs) -> Said:
     if said.re:
-        return await wait_for(call, said.re, "answer", said.wait_s)
+        return await wait_for(call, said.re, call.until, said.wait_s)
     return await take(call, sender=said.sender, limit=said.limit, wait_s=said.wait_s)
 
 
@@ -96,13 +106,16 @@ async def take(call: Call, *, sender: str, limit: int, wait_s: float) -> Said:
     async def look(limit_s: float) -> bool:
         nonlocal pulled
         pulled = await call.ask("pull", sender=sender, limit=max_messages(call, limit), wait_s=limit_s)
-        failed_before.extend(map(in_tools, pulled.failed))
+        failed_before.extend(call.interface.qualify(in_tools(line)) for line in pulled.failed)
         return bool(pulled.messages or failed_before)
 
+    if wait_s:
+        await call.checkpoint({"from": sender, "limit": limit, "wait_s": wait_s}, "answer")
     await call.patiently(wait_s, look)
     more = {NOT_DELIVERED: failed_before} if failed_before else {}
     if not pulled.messages:
-        return nothing_yet({"messages": [], **more})
+        how = "No messages. You can end your turn; new messages will wake you." if wakes(call) else AGAIN
+        return nothing_yet({"messages": [], **more}, how)
     return await given(call, pulled.messages, pulled.cursor, more)
 
 
@@ -121,7 +134,7 @@ async def read(call: Call, said: args.ReadArgs) -> Said:
 
 async def reply(call: Call, said: args.ReplyArgs) -> Said:
     result = await call.ask("reply", re=said.id, body=said.text.encode())
-    return report(result.messages)
+    return report(call, result.messages)
 
 
 async def ask(call: Call, said: args.AskArgs) -> Said:
@@ -134,7 +147,7 @@ async def ask(call: Call, said: args.AskArgs) -> Said:
 
 async def answer(call: Call, said: args.AnswerArgs) -> Said:
     result = await call.ask("answer", id=said.id, body=said.text.encode())
-    return report(result.messages)
+    return report(call, result.messages)
 
 
 async def broadcast(call: Call, said: args.BroadcastArgs) -> Said:
@@ -146,4 +159,4 @@ async def broadcast(call: Call, said: args.BroadcastArgs) -> Said:
         expires_s=said.expires_s or None,
         wants_reply=said.wants_reply,
     )
-    return report(result.messages)
+    return report(call, result.messages)

@@ -28,6 +28,7 @@ __all__ = (
     "report",
     "room_for",
     "sent_facts",
+    "wakes",
 )
 
 AGAIN = "nothing yet, call again"
@@ -74,7 +75,7 @@ async def given(call: Call, messages: Sequence[InboxMessage], cursor: int, more:
     facts = {"messages": listed, **({"cursor": cursor} if cursor else {}), **(more or {})}
     asked = [message.short for message in messages if message.kind == Kind.ASK]
     if asked:
-        facts["next"] = f"somebody waits: answer with fleet_answer, id {asked[0]}; then go on"
+        facts["next"] = call.interface.qualify(f'Answer the question first: fleet_answer(id="{asked[0]}", text=...)')
     return Said(facts, "\n\n".join([*_vain(facts), *(m["text"] for m in listed), *_lines(facts)]))
 
 
@@ -98,23 +99,41 @@ async def _listed(call: Call, messages: Sequence[InboxMessage], room: int) -> li
     return listed
 
 
-def nothing_yet(more: dict[str, Any] | None = None, how: str = "") -> Said:
+def nothing_yet(more: dict[str, Any], how: str) -> Said:
     """The end of a wait without a result."""
-    facts = {**(more or {}), "next": how or AGAIN}
+    facts = {**more, "next": how}
     return Said(facts, "\n".join([*_vain(facts), *_lines(facts)]))
 
 
-def sent_facts(views: Iterable[MessageView]) -> list[dict[str, Any]]:
-    """What became of messages so far."""
+def wakes(call: Call) -> bool:
+    """Return whether new messages start a turn for the caller, so that it need not poll."""
+    entity = call.house.performer.gateway.roster.entities.get(Gid(call.caller.gid))
+    return entity is not None and entity.takes == "push" and entity.wakes
+
+
+def sent_facts(call: Call, views: Iterable[MessageView]) -> list[dict[str, Any]]:
+    """Describe the current state of sent messages."""
     return [
-        {"id": view.short, "to": view.recipient, "state": view.state, "says": in_tools(one_line(view.sentence, 400))}
+        {
+            "id": view.short,
+            "to": view.recipient,
+            "state": view.state,
+            "says": call.interface.qualify(in_tools(one_line(view.sentence, 400))),
+        }
         for view in views
     ]
 
 
-def report(views: Sequence[MessageView]) -> Said:
-    """What was sent, as far as it is known; an error when nothing of it went anywhere."""
-    facts = {"sent": sent_facts(views)}
+def report(call: Call, views: Sequence[MessageView]) -> Said:
+    """Report a send; the result is an error if every message failed."""
+    facts: dict[str, Any] = {"sent": sent_facts(call, views)}
+    for view, fact in zip(views, facts["sent"], strict=True):
+        if view.exit_code:
+            continue
+        if view.kind in (Kind.REPLY, Kind.ANSWER):  # delivery details would invite a retry
+            fact["says"] = f"{view.kind.capitalize()} sent."
+        elif view.kind == Kind.SEND and view.state in ("waiting", "held"):
+            fact["says"] = f"Sent; {fact['says']}"
     return Said(facts, "\n".join(_lines(facts)), is_error=failed(views))
 
 
@@ -128,5 +147,5 @@ def _vain(facts: dict[str, Any]) -> list[str]:
 
 
 def _lines(facts: dict[str, Any]) -> list[str]:
-    sent = [f"{fact['id']} to {fact['to']}: {fact['state']}, {fact['says']}" for fact in facts.get("sent", ())]
+    sent = [f"{fact['id']} to {fact['to']}: {fact['says']}" for fact in facts.get("sent", ())]
     return [*sent, *([facts["next"]] if "next" in facts else [])]

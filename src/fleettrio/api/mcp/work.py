@@ -46,14 +46,14 @@ def _line(fact: dict[str, Any]) -> str:
 
 async def trace(call: Call, said: args.TraceArgs) -> Said:
     traced: Traced = await call.ask("trace", id=said.id, local=False)
-    messages = [_step(view) for view in _each_once(traced.messages)][:MOST_TRACED]
+    messages = [_step(call, view) for view in _each_once(traced.messages)][:MOST_TRACED]
     facts: dict[str, Any] = {"trace": traced.trace_id, "messages": messages}
     if traced.others:
         facts["between_others"] = traced.others
     if traced.silent:
         facts["no_word_from"] = traced.silent
-    lines = [f"{m['id']} {m['kind']} {m['from']} to {m['to']}: {m['state']}, {m['says']}" for m in messages]
-    return Said(facts, "\n".join(lines) or "nothing of it is known")
+    lines = [f"{m['id']} {m['kind']} {m['from']} to {m['to']}: {m['says']}" for m in messages]
+    return Said(facts, "\n".join(lines) or "No messages found.")
 
 
 def _each_once(views: list[MessageView]) -> list[MessageView]:
@@ -66,8 +66,8 @@ def _each_once(views: list[MessageView]) -> list[MessageView]:
     return list(found.values())
 
 
-def _step(view: MessageView) -> dict[str, Any]:
-    (sent,) = sent_facts([view])
+def _step(call: Call, view: MessageView) -> dict[str, Any]:
+    (sent,) = sent_facts(call, [view])
     return {"id": view.short, "kind": view.kind.lower(), "from": view.sender, **sent}
 
 
@@ -85,7 +85,9 @@ async def spawn(call: Call, said: args.SpawnArgs) -> Said:
     result = await _followed(call, ordered, said.wait_s)
     if not ordered.brief or result.is_error:
         return result
-    return Said({**result.facts, "brief": ordered.brief[-8:]}, f"{result.text}\nits brief is {ordered.brief[-8:]}")
+    return Said(
+        {**result.facts, "brief": ordered.brief[-8:]}, f"{result.text}\nIts first message has id={ordered.brief[-8:]}"
+    )
 
 
 async def stop(call: Call, said: args.StopArgs) -> Said:
@@ -96,13 +98,13 @@ async def stop(call: Call, said: args.StopArgs) -> Said:
 async def _followed(call: Call, ordered: Ordered, wait_s: float) -> Said:
     """What came of it; whoever ends itself is nobody afterwards, and waits for nothing."""
     if not wait_s or failed([ordered.message]) or ordered.gid == ordered.message.sender_gid:
-        return report([ordered.message])
+        return report(call, [ordered.message])
     return await wait_for(call, [ordered.message.msg_id], "delivered", wait_s)
 
 
 async def claim(call: Call, said: args.ClaimArgs) -> Said:
     if said.release and said.lapsed:
-        raise Refusal("usage", "release and lapsed do not go together", "claim first, release when you are done")
+        raise Refusal("usage", "release and lapsed cannot be combined", "claim first, release when you are done")
     if said.release:
         done = await call.ask("release", key=said.key)
         return Said({"key": said.key, "released": True}, one_line(done.detail, 400))
@@ -110,5 +112,5 @@ async def claim(call: Call, said: args.ClaimArgs) -> Said:
     facts = {"key": held.key, "yours": held.granted, "holder": held.holder, "fence": held.fence, "host": held.arbiter}
     if held.granted:
         return Said(facts, f"{held.key} is yours (fence {held.fence}, decided by {held.arbiter})")
-    more = ", and was not seen for 10 minutes: claim with lapsed takes it" if held.lapsed else ""
+    more = ", who has been offline for 10 minutes: lapsed=true takes it over" if held.lapsed else ""
     return Said({**facts, "lapsed": held.lapsed}, f"{held.key} is held by {held.holder}{more}", is_error=True)

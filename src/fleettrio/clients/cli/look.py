@@ -27,7 +27,8 @@ from fleettrio.clients.cli.connect import connect
 from fleettrio.clients.cli.messageview import print_message, print_messages, print_shown
 from fleettrio.clients.cli.progress import StateLine
 from fleettrio.clients.cli.table import note, print_json, say
-from fleettrio.clients.client import Client
+from fleettrio.clients.cli.waiting import reconnect
+from fleettrio.clients.client import Client, DaemonEnded
 from fleettrio.errors import FAILED, WAITING
 from fleettrio.local.sanitise import one_line
 
@@ -101,7 +102,13 @@ def _take(client: Client, sender: str, limit: int, wait_s: float, *, as_json: bo
             call_s = min(_CALL_S, left)
             if left:
                 line.show("waiting for a message (Ctrl-C stops)")
-            pulled: Pulled = client.call("pull", Pull(sender=sender, limit=limit, wait_s=call_s), call_s + 25.0)
+            try:
+                pulled: Pulled = client.call("pull", Pull(sender=sender, limit=limit, wait_s=call_s), call_s + 25.0)
+            except DaemonEnded:
+                if not left:
+                    raise
+                reconnect(client, line, deadline)
+                continue
             if pulled.messages or pulled.failed or left <= _CALL_S:
                 break
     if as_json:

@@ -3,11 +3,14 @@
 Rules: the answer is confirmed only once it has left this process, so an answer that nobody saw is offered again.
 Stopping (Ctrl-C, --timeout) stops the waiting and never the message; a question is taken back. Only answers go to
 standard output: in a frame where an agent waits, else as they are. A question that is asked of the waiting one
-meanwhile is printed beside them, with the command that answers it, and the waiting goes on.
+meanwhile is printed beside them, with the command that answers it, and the waiting goes on. After a daemon restart only
+the wait is repeated, never the send.
 """
 
 from __future__ import annotations
 
+import contextlib
+import re
 import sys
 import time
 from collections.abc import Collection, Iterable, Sequence
@@ -16,17 +19,19 @@ from fleettrio.api.schema import Confirm, InboxMessage, MessageView, Wait, Waite
 from fleettrio.clients.cli.body import emit, flush, marked, readable
 from fleettrio.clients.cli.progress import StateLine
 from fleettrio.clients.cli.table import at_time, note, print_error, print_json, say, span
-from fleettrio.clients.client import Client, ConnectionLost
+from fleettrio.clients.client import Client, ConnectionLost, DaemonEnded
 from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, UNKNOWN, USAGE, WAITING
 from fleettrio.ids import short_id
 from fleettrio.local.sanitise import one_line
 
-__all__ = ("Waiting", "describe", "wait_for", "worst_exit", "worst_of")
+__all__ = ("Waiting", "describe", "reconnect", "wait_for", "worst_exit", "worst_of")
 
 _CALL_S = 50.0
 """The longest a `wait` call may take by contract."""
-_LIVE_CALL_S = 3.0
-"""So often the state line is made new on a terminal."""
+_REFRESH_S = 2.0
+"""Interval between status updates on a terminal, and anywhere while a message is queued."""
+_QUEUED = frozenset({"accepted", "written", "outcome-unknown", "waiting", "held", "unknown"})
+_ELAPSED = re.compile(r", \d+ (?:s|min|h)$")
 _WORST_FIRST = (FAILED, NO_BROKER, USAGE, EXPIRED, UNKNOWN)
 _ORDERS = frozenset({"SPAWN", "STOP"})
 """What is asked of a host. It has no answer, and its end is more than one word."""
@@ -67,6 +72,14 @@ def wait_for(client: Client, sent: Sequence[MessageView], until: str, timeout_s:
     return wait.finish()
 
 
+def reconnect(client: Client, line: StateLine, deadline: float) -> None:
+    """Report that the daemon stopped and wait for it to restart. Raise `DaemonEnded` if it does not."""
+    line.clear()
+    note("the daemon stopped; waiting for it to restart")
+    client.reconnect(deadline)
+    note("reconnected")
+
+
 _Key = tuple[str, str]
 
 
@@ -91,22 +104,42 @@ class Waiting:
         self._given: set[_Key] = set()
         """Those whose answer came to this command."""
         self._answers: list[InboxMessage] = []
+        self._reasons: dict[_Key, str] = {}
         self._cursor = 0
         self._began = time.monotonic()
 
     def run(self, deadline: float) -> None:
         """Call `wait` again and again until nothing is open or the time is over."""
-        step = _LIVE_CALL_S if self.line.is_live else _CALL_S
         while self._open and (left := deadline - time.monotonic()) > 0:
             self._show_state()
-            limit = min(step, left)
+            limit = min(_REFRESH_S if self.line.is_live or self._queued() else _CALL_S, left)
             ids = sorted({msg_id for msg_id, _ in self._open})
             asked = Wait(ids, self._until, limit, framed=not self._as_json)
-            waited: Waited = self._client.call("wait", asked, limit + 25.0)
+            try:
+                waited: Waited = self._client.call("wait", asked, limit + 25.0)
+            except DaemonEnded:
+                if any(view.kind == "ASK" for view in self._views.values()):
+                    raise  # a question ends with the daemon it was asked through
+                reconnect(self._client, self.line, deadline)
+                continue
             before = len(self._open)
             self._take(waited)
             if waited.done and (self._until == "delivered" or len(self._open) == before):
                 self._open.clear()
+            self._report_reasons()
+
+    def _queued(self) -> list[MessageView]:
+        views = (self._views[key] for key in sorted(self._open))
+        return [view for view in views if view.state in _QUEUED and view.kind not in (*_ORDERS, "ASK")]
+
+    def _report_reasons(self) -> None:
+        """Print why each message is still queued, whenever the reason changes."""
+        for view in self._queued():
+            reason = _ELAPSED.sub("", view.sentence)
+            if self._reasons.get(_key(view)) != reason:
+                self._reasons[_key(view)] = reason
+                self.line.clear()
+                note(f"{view.short}: {one_line(reason, 600)}")
 
     def _take(self, waited: Waited) -> None:
         if waited.questions:
@@ -119,7 +152,7 @@ class Waiting:
             if not self._as_json:
                 for answer in waited.answers:
                     self._print_answer(answer)
-                self._confirm()
+                self._confirm(self._cursor)
         self._given |= {key for answer in waited.answers for key in self._views if self._is_answer(answer, key)}
         self._answered |= self._given | {_key(view) for view in waited.messages if view.answered_by}
         self._open -= self._answered
@@ -135,7 +168,7 @@ class Waiting:
             print(question.framed or marked(question.body, question.short), file=sys.stderr)
             note(f"answer: fleettrio answer {question.short} 'TEXT'")
         sys.stderr.flush()
-        self._client.call("confirm", Confirm(waited.cursor))
+        self._confirm(waited.cursor)
 
     def _is_answer(self, answer: InboxMessage, key: _Key) -> bool:
         """Whether it answers what went to that recipient: a broadcast has one id for all of them."""
@@ -158,10 +191,11 @@ class Waiting:
         if len(self._views) > 1:
             print()
 
-    def _confirm(self) -> None:
+    def _confirm(self, cursor: int) -> None:
         """Tell the daemon that the answers have left this process."""
         flush()
-        self._client.call("confirm", Confirm(self._cursor))
+        with contextlib.suppress(DaemonEnded):  # they were printed, and also stay in the inbox as repeats
+            self._client.call("confirm", Confirm(cursor))
 
     def _show_state(self) -> None:
         view = self._views[min(self._open)]
@@ -174,7 +208,7 @@ class Waiting:
         if self._as_json:
             print_json(Waited(not self._open, views, readable(self._answers), self._cursor))
             if self._answers:
-                self._confirm()
+                self._confirm(self._cursor)
         failed = [view for view in views if _key(view) not in self._answered and worst_exit([view])]
         for view in views:
             if view.to and not view.is_head:
