@@ -70,7 +70,7 @@ def login_environment(caller: Mapping[str, str]) -> dict[str, str]:
     source = str(Path(__file__).resolve().parent.parent)
     if source in map(os.path.realpath, caller.get("PYTHONPATH", "").split(os.pathsep)):
         env["PYTHONPATH"] = source  # fleettrio runs from a checkout
-    return inheritable(env)
+    return env
 
 
 def _shell_environment(base: Mapping[str, str], *flags: str) -> dict[str, str]:

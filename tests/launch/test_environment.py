@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from fleettrio.clients.cli.lifecycle import daemon_environment
 from fleettrio.environment import decode_environment, login_environment
 from fleettrio.panes.server import OwnServer
 from fleettrio.testing.agents.room import until
@@ -49,7 +50,8 @@ async def test_large_and_unusual_arguments_and_variables_arrive_exactly(room):
 def test_the_login_environment_comes_from_the_shell_profile(tmp_path, ending, expected):
     (tmp_path / ".profile").write_text(f"export FROM_PROFILE=yes FLEETTRIO_HOME=/other\n{ending}\n")
     caller = {"HOME": str(tmp_path), "SHELL": "/bin/sh", "FLEETTRIO_HOME": "/h", "FLEETTRIO_TOKEN": "caller-only"}
-    env = login_environment(caller | {"API_KEY": "caller-only", "PATH": f"/caller-only:{os.environ['PATH']}"})
+    caller |= {"API_KEY": "caller-only", "PATH": f"/caller-only:{os.environ['PATH']}"}
+    env = daemon_environment(login_environment(caller))
     assert (env.get("FROM_PROFILE"), env["FLEETTRIO_HOME"]) == (expected, "/h")
     assert "caller-only" not in str(env)
     assert shutil.which("tmux", path=env["PATH"])

@@ -42,6 +42,14 @@ pattern = "up"
         assert b"first-only" not in file.read_bytes()
 
 
+@pytest.mark.parametrize("flags", [(), ("--keep-env",)])
+def test_up_passes_on_its_variables_only_on_request(desk, flags):
+    desk.host.configure(more='[notify]\ncommand = ["sh", "-c", "env >notify.env"]')
+    assert desk.host.cli("up", *flags, env={"API_KEY": "of-up"}).code == 0
+    desk.host.ok("notify", "--test")
+    assert ("of-up" in (desk.host.paths.config_dir / "notify.env").read_text()) is bool(flags)
+
+
 @pytest.mark.parametrize("flags", [(), ("--stream",)])
 def test_a_command_gets_the_environment_and_directory_of_its_latest_attach(desk, flags):
     host, log = desk.host, desk.folder / "log"

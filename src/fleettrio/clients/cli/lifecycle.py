@@ -19,7 +19,7 @@ from fleettrio.clients.cli.progress import StateLine
 from fleettrio.clients.cli.table import note, print_error, say
 from fleettrio.clients.client import Client, ConnectionLost
 from fleettrio.config import Paths, load_config
-from fleettrio.environment import inheritable
+from fleettrio.environment import inheritable, login_environment
 from fleettrio.errors import FAILED, NO_BROKER, FleetTrioError
 from fleettrio.home import make_run_dir
 from fleettrio.private_files import make_private_folder
@@ -38,7 +38,8 @@ _LOG_LINES = 12
 )
 @click.option("--foreground", "-f", is_flag=True, help="Stay, and log to this terminal (for service managers).")
 @click.option("--wait-ready", is_flag=True, help="Return only once the broker is reached too; exit 8 if it is not.")
-def up(foreground: bool, wait_ready: bool) -> int:
+@click.option("--keep-env", is_flag=True, help="Give the daemon this shell's variables instead of a login shell's.")
+def up(foreground: bool, wait_ready: bool, keep_env: bool) -> int:
     """Start the daemon of this host.
 
     Returns once agents of this host can use it. When it runs already, says so.
@@ -54,7 +55,7 @@ def up(foreground: bool, wait_ready: bool) -> int:
         client = try_connect()
         was_running = client is not None
         if client is None:
-            client = _start(paths, line)
+            client = _start(paths, line, os.environ if keep_env else login_environment(os.environ))
         if client is None:
             return FAILED
         with client:
@@ -76,7 +77,7 @@ def daemon_environment(env: Mapping[str, str]) -> dict[str, str]:
     return inheritable(env) | {name: env[name] for name in ("FLEETTRIO_FAILPOINT",) if name in env}
 
 
-def _start(paths: Paths, line: StateLine) -> Client | None:
+def _start(paths: Paths, line: StateLine, env: Mapping[str, str]) -> Client | None:
     """Start the daemon apart from this terminal and wait until it answers; None when it did not, which is said."""
     make_private_folder(paths.state_dir)
     # Who comes while another one starts it waits for that one, or two daemons would find each other.
@@ -86,7 +87,7 @@ def _start(paths: Paths, line: StateLine) -> Client | None:
         while not _is_ours(turn) and time.monotonic() < until:
             line.show("another command is starting it")
             time.sleep(_LOOK_S)
-        return try_connect() or _begin(paths, line)
+        return try_connect() or _begin(paths, line, env)
     finally:
         os.close(turn)
 
@@ -100,7 +101,7 @@ def _is_ours(turn: int) -> bool:
     return True
 
 
-def _begin(paths: Paths, line: StateLine) -> Client | None:
+def _begin(paths: Paths, line: StateLine, env: Mapping[str, str]) -> Client | None:
     log = paths.log_file
     with open(os.open(log, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600), "ab") as output:
         begins_at = output.tell()
@@ -110,7 +111,7 @@ def _begin(paths: Paths, line: StateLine) -> Client | None:
             stdin=subprocess.DEVNULL,
             stdout=output,
             stderr=output,
-            env=daemon_environment(os.environ),
+            env=daemon_environment(env),
             start_new_session=True,
         )
     began = time.monotonic()

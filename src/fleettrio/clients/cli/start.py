@@ -22,7 +22,6 @@ from fleettrio.clients.cli.ownpane import own_pane
 from fleettrio.clients.cli.table import note, print_json
 from fleettrio.clients.client import Client
 from fleettrio.clients.harnesses.launch import INSTALL, Launch, plan
-from fleettrio.environment import login_environment
 from fleettrio.errors import FleetTrioError
 from fleettrio.wire.gids import NAME_RULE, is_name
 
@@ -104,11 +103,8 @@ def ensure_daemon() -> Client:
     client = try_connect()
     if client is not None:
         return client
-    env = login_environment(os.environ)  # this caller's variables are meant for its own agent only
     # Through a process in between: what this one becomes must not be the daemon's parent.
-    done = subprocess.run(
-        [sys.executable, "-P", "-m", "fleettrio", "up"], stdout=subprocess.DEVNULL, env=env, check=False
-    )
+    done = subprocess.run([sys.executable, "-P", "-m", "fleettrio", "up"], stdout=subprocess.DEVNULL, check=False)
     if done.returncode != 0:
         raise FleetTrioError("the daemon could not be started", hint="fleettrio up; fleettrio doctor")
     return connect()
