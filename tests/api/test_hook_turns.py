@@ -141,6 +141,16 @@ async def test_nonce_binds_one_thread_of_the_shared_server(client):
     assert await client.replies() == [b"answer"]
 
 
+@codex
+@pytest.mark.parametrize(("body", "is_inline"), [(b"plain text", True), (b"Promise<User>", False)])
+async def test_stop_hook_announces_a_body_that_codex_would_escape(client, body, is_inline):
+    await client.shell.send("worker", body, when="turn")
+    output = await client.hook("Stop", "t1", said="earlier")
+    assert (body in output, b"fleet_read" in output) == (is_inline, not is_inline)
+    await client.hook("Stop", "t1", said="answer")
+    assert await client.replies() == [b"answer"]
+
+
 @both
 async def test_saved_events_are_replayed_in_order_and_deleted(client):
     await client.hook("SessionStart")

@@ -1,10 +1,12 @@
 """Delegation to each real client, started by `fleettrio CLIENT` and by itself after `setup`."""
 
+import json
 import subprocess
 from importlib import resources
 
 import pytest
 
+from fleettrio.local.frame import MARK, unframe
 from fleettrio.testing.waiting import wait_until
 from tests.real.clients import PROMPTS, Client, fleet, word
 from tests.real.model import Model
@@ -154,6 +156,19 @@ def test_reply_returned_by_a_tool_is_acknowledged(client):
     wait_until("it is acknowledged", lambda: "drained" in host.ok("show", reply["short"], "--json").text)
     client.assert_answers()
     assert len(client.model.saw("helped you")) == 1
+
+
+@pytest.mark.parametrize("when", ["idle", "turn"])
+def test_source_code_reaches_the_model_unchanged(client, when):
+    gate, running = held(client)
+    text = word()
+    code = f'#include <sys/types.h>\n\tconst user: Promise<User> = a && b < "é" \n\n<Item id="&amp;" />\nSAY {text}'
+    request = client.send(code, "--when", when)
+    client.model.gates[gate].set()
+    assert (running.result()[0], request.result()) == (0, (0, [(text, True)]))
+    (received,) = client.model.saw(text)
+    as_tool_result = json.dumps(code.replace("\n", f"\n{MARK}"), ensure_ascii=False)[1:-1]
+    assert unframe(received) == code or as_tool_result in received
 
 
 def test_long_message_reaches_the_model_in_full(client):

@@ -1,10 +1,10 @@
-"""Transport into a Codex thread by `codex queue`, for one that runs in no pane: the program wakes its session itself.
+"""Transport into a Codex thread by `codex queue`: the program wakes its session itself.
 
 Rules:
 
 1. What stands on a command line can be read by every user of the machine. So a message goes as one line that names the
-   inbox, marked with the nonce of the delivery; its body is fetched by the agent. Nobody is reached this way unless
-   a person chose it (`attach --transport codex-queue`).
+   inbox, marked with the nonce of the delivery; its body is fetched by the agent. It is used after
+   `attach --transport codex-queue`, and for a pane whose screen is not recognised.
 2. Nothing is seen of the session: its state comes from its hooks.
 3. The command's good end says queued, no more. `submitted` needs the echo of the prompt hook; without it the outcome is
    `unconfirmed`. A command line that Codex does not take was not queued; any other failure may have been.
@@ -66,8 +66,7 @@ class CodexQueue:
         if reserved.generation != self._thread:
             return Delivery.nothing("it was reserved for another thread")
         echo = self._echoes.expect(text.nonce) if self._echoes else None
-        line = f"[fleettrio {text.nonce}] {text.notice}"
-        done = await self._run("queue", "--thread", self._thread, "--message", line)
+        done = await self._run("queue", "--thread", self._thread, "--message", text.tagged_notice)
         if done is None or done.returncode != 0:
             said = one_line(done.stderr, 200) if done else f"it was not over within {COMMAND_LIMIT_S:g} s"
             was_refused = done is not None and done.returncode == _USAGE

@@ -37,6 +37,11 @@ class Text(msgspec.Struct, frozen=True):
     short_id: str
     nonce: str
 
+    @property
+    def tagged_notice(self) -> str:
+        """The notice with the nonce, for channels that cannot carry the body but confirm by nonce."""
+        return f"[fleettrio {self.nonce}] {self.notice}"
+
 
 class Reserved(msgspec.Struct, frozen=True):
     """All checks passed. `generation` names the very agent that was looked at."""

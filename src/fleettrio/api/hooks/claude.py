@@ -70,5 +70,8 @@ class Claude:
     def takes_context(self, told: Told) -> bool:
         return told.event in _TAKING
 
+    def alters(self, told: Told, text: str) -> bool:
+        return False
+
     def context(self, told: Told, text: str) -> bytes:
         return msgspec.json.encode(_Output(_Specific(_TAKING[told.event], text)))

@@ -64,6 +64,10 @@ class Codex:
     def takes_context(self, told: Told) -> bool:
         return told.event in _TAKING or told.event == "Stop"
 
+    def alters(self, told: Told, text: str) -> bool:
+        """Codex XML-escapes the reason of a Stop hook."""
+        return told.event == "Stop" and any(character in text for character in "<>&")
+
     def context(self, told: Told, text: str) -> bytes:
         if told.event == "Stop":
             return msgspec.json.encode(_GoOn(text))

@@ -354,7 +354,10 @@ class Hooks:
             self._evidence.look_for(gid, told.transcript, [one.nonce for one in handed], step.turn)
         if agent.status_file is None or told.what is not What.PROMPT:
             agent.live.returned(one.msg_id for one in handed)
-        return "\n\n".join(filter(None, (notes, _joined(handed))))
+        texts = [
+            one.text.tagged_notice if call.dialect.alters(told, one.text.framed) else one.text.framed for one in handed
+        ]
+        return "\n\n".join(filter(None, (notes, *texts)))
 
     async def _report(self, call: _Call, what: What) -> None:
         """Record the agent's state, for the core and for the transports."""

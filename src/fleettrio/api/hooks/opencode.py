@@ -50,5 +50,8 @@ class OpenCode:
     def takes_context(self, told: Told) -> bool:
         return told.what is What.PROMPT
 
+    def alters(self, told: Told, text: str) -> bool:
+        return False
+
     def context(self, told: Told, text: str) -> bytes:
         return msgspec.json.encode(_Output(text))

@@ -98,5 +98,8 @@ class Dialect(Protocol):
     def takes_context(self, told: Told) -> bool:
         """Whether something can be put in at this event."""
 
+    def alters(self, told: Told, text: str) -> bool:
+        """Whether the harness would change `text` on its way to the model."""
+
     def context(self, told: Told, text: str) -> bytes:
         """What the hook prints so that the agent gets `text`; at a turn's end it goes on with it."""
