@@ -34,8 +34,9 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
-def pytest_collection_finish() -> None:
-    """Keep the garbage collector from scanning every module and collected test on each full collection."""
+@pytest.fixture(scope="module", autouse=True)
+def _freeze_older_objects() -> None:
+    """Keep the garbage collector from rescanning the collected tests and the caches of earlier modules."""
     gc.collect()
     gc.freeze()
 
