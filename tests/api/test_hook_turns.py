@@ -151,6 +151,15 @@ async def test_stop_hook_announces_a_body_that_codex_would_escape(client, body, 
     assert await client.replies() == [b"answer"]
 
 
+@claude
+@pytest.mark.parametrize(("prompts", "stored"), [((), "t1"), (("mine",), "")])
+async def test_store_records_which_turn_may_answer(client, prompts, stored):
+    for prompt in (await client.task(), *prompts):
+        await client.hook("UserPromptSubmit", "t1", prompt=prompt)
+    (row,) = await client.shell.store.unanswered(client.gid, 0)
+    assert row.turn_id == stored
+
+
 @both
 async def test_saved_events_are_replayed_in_order_and_deleted(client):
     await client.hook("SessionStart")

@@ -147,15 +147,17 @@ def test_daemon_restart_keeps_the_answer_and_the_tools(client):
     assert client.send("REPLY restarted").result() == (0, [("restarted", False)])
 
 
-def test_reply_returned_by_a_tool_is_acknowledged(client):
-    host = client.host
+def test_long_reply_to_a_waiting_tool_arrives_once_across_a_restart(client):
+    host, lines = client.host, [f"row {number} of {word()}" for number in range(2_500)]
     token = host.ok("attach", "--name", "helper", "--json").json()["token"]
     client.prompt(client.call("fleet_send", to="helper", text="help", wait="answer", wait_s=120))
     (task,) = wait_until("the task arrives", lambda: host.ok("inbox", "--json", token=token).json()["messages"])
-    (reply,) = host.ok("reply", task["short"], "helped you", "--json", token=token).json()["messages"]
+    host.stop()
+    host.up()
+    (reply,) = host.ok("reply", task["short"], "\n".join(lines), "--json", token=token).json()["messages"]
     wait_until("it is acknowledged", lambda: "drained" in host.ok("show", reply["short"], "--json").text)
     client.assert_answers()
-    assert len(client.model.saw("helped you")) == 1
+    assert {len(client.model.saw(line)) for line in lines} == {1}
 
 
 @pytest.mark.parametrize("when", ["idle", "turn"])

@@ -154,7 +154,8 @@ def _waiting(row: SentRow, recipient: str, gateway: Gateway, now: WallMs) -> str
     if note == "absent":
         return f"waits: {row.to_host} has not got it; it lies at the broker still, or is lost (you are told at its end)"
     if note in HELD:
-        held = reason_text(HELD, note, "", who=recipient, host=row.to_host, short=short_id(row.msg_id))
+        detail = gateway.outbox.view_detail(row.key)
+        held = reason_text(HELD, note, detail, who=recipient, host=row.to_host, short=short_id(row.msg_id))
         return f"waits at {row.to_host} for {recipient}: {held}"
     if why := _undecided_there(row, gateway, now):
         return f"waits at {row.to_host} for {recipient}: {why}"

@@ -33,7 +33,7 @@ class OpenRows:
         self._recent: Recent[SentRow] = Recent()
         self._waits = waits
         self._timers = timers
-        self._local_views: dict[Key, str] = {}
+        self._local_views: dict[Key, tuple[str, str]] = {}
         """What a QUERY was answered with that changes only the view."""
         self.followers: dict[str, Callable[[SentRow, Now], list[Action]]] = {}
         """By kind: who goes on when a row reaches another state."""
@@ -65,7 +65,10 @@ class OpenRows:
             self._arm(before, now, not_before=Seconds(now.mono + UNDO_RETRY_S))
 
     def view_note(self, key: Key) -> str:
-        return self._local_views.get(key, "")
+        return self._local_views.get(key, ("", ""))[0]
+
+    def view_detail(self, key: Key) -> str:
+        return self._local_views.get(key, ("", ""))[1]
 
     def open_rows(self) -> Iterator[SentRow]:
         return (r for r in self.rows.values() if is_open(r))

@@ -137,7 +137,7 @@ class Outbox(OpenRows):
         if row.said_by == TURN:
             return []
         if word.state in VIEW_WORDS:
-            return self._view_word(row, word.state, word.reason or word.state, now)
+            return self._view_word(row, word.state, word.reason or word.state, now, word.detail)
         if row.kind == Kind.ASK and word.state == SentState.DRAINED:  # its answer is what counts
             return self._view_word(row, "offered", word.reason or "offered", now)
         made = made_of(row, word, said_by)
@@ -238,11 +238,11 @@ class Outbox(OpenRows):
 
     # --- inside
 
-    def _view_word(self, row: SentRow, state: str, note: str, now: Now) -> list[Action]:
+    def _view_word(self, row: SentRow, state: str, note: str, now: Now, detail: str = "") -> list[Action]:
         key = row.key
         if key not in self.rows:
             return []
-        self._local_views[key] = note
+        self._local_views[key] = note, detail
         if row.state in (SentState.OUTCOME_UNKNOWN, SentState.UNKNOWN) and state != "absent":
             return self._change(row, now, state=SentState.CONFIRMED, reason="", detail="")
         return []

@@ -26,7 +26,7 @@ QUIET_MS = 30_000
 SETTLED_MS = 3_000
 SILENT_MS = 2_000
 """So long after its session file became idle a turn is over, though no hook said so."""
-TOOLS_SETTLE_S = 0.5
+TOOLS_SETTLE_S = 0.8
 """A client needs a moment to offer the model the tools that it has just listed."""
 LEFT_MS = 5_000
 """A program that said good-bye may still be on the screen for so long."""
@@ -75,13 +75,13 @@ class Sightings:
         agent = self._agents.get(gid)
         return agent is not None and (agent.has_called or _newest(agent) is not None)
 
-    def awaits_tools(self, gid: Gid, has_listed: bool, now_s: float) -> bool:
+    def awaits_tools(self, gid: Gid, has_listed: bool, now_s: float, lead_s: float = 0.0) -> bool:
         """Return whether to wait for the agent's MCP tools: `tools_wait_s` at most, and briefly once it lists them."""
         agent = self._agent(gid)
         if agent.has_listed != has_listed:
             agent.has_listed = has_listed
             agent.tools_due = now_s + (min(TOOLS_SETTLE_S, self.tools_wait_s) if has_listed else self.tools_wait_s)
-        return now_s < agent.tools_due
+        return now_s + lead_s < agent.tools_due
 
     async def told_something(self) -> None:
         """Return when the next hook says something. Cancellation changes nothing."""

@@ -154,7 +154,7 @@ class MessageTable(Table[R]):
 LEDGER = MessageTable(
     "ledger",
     InboxRow,
-    changing=("state", "reason", "detail", "via", "at", "repeat", "notified", "held", "stale", "answer"),
+    changing=("state", "reason", "detail", "via", "at", "repeat", "notified", "held", "stale", "answer", "turn_id"),
 )
 OUTBOX = MessageTable(
     "outbox",

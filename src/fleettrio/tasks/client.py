@@ -35,9 +35,9 @@ def is_client(entity: Entity) -> bool:
     return entity.harness in MCP_HARNESSES and entity.transport not in WITHOUT_TERMINAL
 
 
-def awaits_tools(gid: Gid, performer: Performer) -> bool:
-    """Return whether delivery should still wait for the client to list its tools."""
-    return performer.sightings.awaits_tools(gid, performer.tools.has_listed(gid), performer.clock.now().mono)
+def awaits_tools(gid: Gid, performer: Performer, lead_s: float = 0.0) -> bool:
+    """Return whether delivery should still wait for the client to list its tools. `lead_s` shortens the wait."""
+    return performer.sightings.awaits_tools(gid, performer.tools.has_listed(gid), performer.clock.now().mono, lead_s)
 
 
 class ClientTransport:

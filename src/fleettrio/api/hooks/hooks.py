@@ -163,7 +163,7 @@ class Hooks:
                 self._waiting[gid] = patience = trio.move_on_after(SCREEN_POLL_S) if is_fallback else trio.CancelScope()
                 if is_fallback and gid not in sightings.screen_problems:
                     await trio.sleep(SCREEN_POLL_S)
-                elif awaits_tools(gid, self._performer):
+                elif awaits_tools(gid, self._performer, lead_s=3 * TOOLS_POLL_S):  # ahead of typing
                     await trio.sleep(TOOLS_POLL_S)
                 else:
                     handed = await self._handing.take(
