@@ -300,3 +300,15 @@ def test_a_wrong_call_says_how_it_is_called_and_ends_well(home: Path) -> None:
     code, out, err, _ = run(home, "claude", "codex")
     assert (code, out) == (0, b"")
     assert err.startswith(b"usage: fleettrio-hook")
+
+
+@pytest.mark.parametrize(
+    "env",
+    [
+        {},
+        {"FLEETTRIO_TOKEN": "ab12", "CLAUDE_CODE_SESSION_ATTENDED": "0"},
+        {"FLEETTRIO_TOKEN": "ab12", "CLAUDE_CODE_SESSION_ATTENDED": "", "CLAUDE_CODE_ENTRYPOINT": "sdk-cli"},
+    ],
+)
+def test_waiting_hook_of_an_unattached_or_headless_session_does_not_wait_for_a_daemon(home, env):
+    assert run(home, "wait", "claude", **env)[:3] == (0, b"", b"")

@@ -9,6 +9,7 @@ import shlex
 import signal
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 from fleettrio.testing.fleet import Fleet
@@ -107,7 +108,10 @@ class Client:
 
     @contextlib.contextmanager
     def running(self, mode):
-        """Start the client with `fleettrio CLIENT` (mode `launch`), or by itself after `setup` and `attach`."""
+        """Start the client with `fleettrio CLIENT` (mode `launch`), or by itself after `setup` and `attach`.
+
+        Mode `attach` is for a home in which another client has already been set up.
+        """
         options = OPTIONS[self.harness]
         if mode == "launch":
             command = f"fleettrio {self.harness} --name {self.name} -- {options}"
@@ -119,14 +123,22 @@ class Client:
             self.keys(command, "Enter")
             if (self.harness, mode) == ("codex", "setup"):
                 self.wait_screen("Hooks need review")
-                self.keys("2", "Enter")
+                wait_until("the hooks are trusted", self._trust_hooks)
             self.wait_screen(PROMPTS[self.harness])
             self.wait_status("idle")
             yield self
         finally:
-            print(self.screen())
+            print(self.name, self.screen())
             self.tmux("kill-server")
             self._end_background_processes()
+
+    def _trust_hooks(self):
+        """Advance the dialog by one key. Codex discards keys that are pressed while it opens."""
+        screen = self.screen()
+        if "Hooks need review" in screen:
+            self.keys("Enter" if "› 2." in screen else "Down" if "› 1." in screen else "Up")
+            time.sleep(0.5)  # for the redraw
+        return "trusted_hash" in (self.home / ".codex/config.toml").read_text()
 
     def _end_background_processes(self):
         """End what outlives the terminal, such as Codex's server. Only this client's processes have its home."""

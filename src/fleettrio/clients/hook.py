@@ -63,7 +63,7 @@ def _run(arguments: list[str]) -> int:
         given = _without_the_largest(given)
     request = _request("hook.wait" if waits else "hook", names[0], given, stamp)
     if waits:
-        return _say(_answer_later(request))
+        return 0 if names[0] == "claude" and _is_headless() else _say(_answer_later(request, _is_agent(given)))
     try:
         answer = _answer(request, _alive_s(), ANSWER_S)
     except OSError:
@@ -73,12 +73,30 @@ def _run(arguments: list[str]) -> int:
     return _say(answer)
 
 
+def _is_headless() -> bool:
+    """Return whether this is `claude -p`, which would block on a waiting hook."""
+    attended = os.environ.get("CLAUDE_CODE_SESSION_ATTENDED")
+    return attended == "0" if attended else os.environ.get("CLAUDE_CODE_ENTRYPOINT", "").startswith("sdk")
+
+
+def _spool_folder() -> str:
+    return os.path.dirname(_socket_path()) + "/hooks/"
+
+
+def _is_agent(given: bytes) -> bool:
+    """Return whether the event may be an agent's, without asking the daemon."""
+    if "FLEETTRIO_TOKEN" in os.environ or b"[fleettrio " in given:
+        return True
+    try:
+        with open(_spool_folder() + "sessions", "rb") as sessions:
+            return any(session in given for session in sessions.read().split())
+    except OSError:
+        return False
+
+
 def _spool(name: str, given: bytes) -> None:
-    folder = os.path.dirname(_socket_path()) + "/hooks/"
-    with open(folder + "sessions", "rb") as sessions:
-        is_agent = "FLEETTRIO_TOKEN" in os.environ or any(session in given for session in sessions.read().split())
-    limit = SPOOL_LIMIT // 4 if b'"tool_use_id":' in given else SPOOL_LIMIT
-    if (is_agent or b"[fleettrio " in given) and len(os.listdir(folder)) <= limit:
+    folder, limit = _spool_folder(), SPOOL_LIMIT // 4 if b'"tool_use_id":' in given else SPOOL_LIMIT
+    if _is_agent(given) and len(os.listdir(folder)) <= limit:
         with open(os.open(f"{folder}.{name}", os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
             file.write(given)
         os.rename(f"{folder}.{name}", folder + name)
@@ -123,7 +141,7 @@ def _answer(request: bytes, alive_s: float, answer_s: float) -> bytes:
         connection.close()
 
 
-def _answer_later(request: bytes) -> bytes:
+def _answer_later(request: bytes, is_agent: bool) -> bytes:
     """The daemon's answer, whenever it comes; empty when the program that started us is gone."""
     parent, pause_s = os.getppid(), AGAIN_S[0]
     while _is_awaited(parent):
@@ -131,13 +149,14 @@ def _answer_later(request: bytes) -> bytes:
         connection = _socket.socket(_socket.AF_UNIX, _socket.SOCK_STREAM)
         try:
             _connect(connection, request, ANSWER_S)
+            is_agent = True  # or the daemon answers at once
             answer = _listen(connection, parent)
         except OSError:
             answer = None
         finally:
             connection.close()
-        if answer is not None:
-            return answer
+        if answer is not None or not is_agent:  # other sessions would gather a process per turn while no daemon runs
+            return answer or b""
         pause_s = AGAIN_S[0] if monotonic() - began > AGAIN_S[1] else min(pause_s * 2, AGAIN_S[1])
         sleep(pause_s)
     return b""

@@ -49,7 +49,7 @@ HOOK_PATIENCE = "FLEETTRIO_HOOK_ALIVE_S"
 def clean_environment() -> dict[str, str]:
     """The caller's environment without what would make these hosts somebody else's: settings, identity, terminal."""
     source = str(Path(fleettrio.__file__).resolve().parent.parent)
-    dropped = {"TMUX", "TMUX_PANE", *HARNESS_MARKS}
+    dropped = {"TMUX", "TMUX_PANE", "CLAUDE_CODE_SESSION_ATTENDED", "CLAUDE_CODE_ENTRYPOINT", *HARNESS_MARKS}
     kept = {
         name: value
         for name, value in os.environ.items()

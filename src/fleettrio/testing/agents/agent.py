@@ -282,6 +282,7 @@ class Agent(Composer):
         if self.is_codex:
             return dict(os.environ)
         own = {"CLAUDECODE": "1", "CLAUDE_PID": str(os.getpid()), "CLAUDE_CODE_SESSION_ID": self.session}
+        own["CLAUDE_CODE_SESSION_ATTENDED"] = "1"
         return {**os.environ, **own, "CLAUDE_PROJECT_DIR": self.cwd, "CLAUDE_CODE_ENTRYPOINT": "cli"}
 
 
