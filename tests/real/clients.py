@@ -107,12 +107,12 @@ class Client:
             (self.home / name).write_text(content if isinstance(content, str) else json.dumps(content))
 
     @contextlib.contextmanager
-    def running(self, mode):
+    def running(self, mode, options=""):
         """Start the client with `fleettrio CLIENT` (mode `launch`), or by itself after `setup` and `attach`.
 
         Mode `attach` is for a home in which another client has already been set up.
         """
-        options = OPTIONS[self.harness]
+        options = f"{OPTIONS[self.harness]} {options}"
         if mode == "launch":
             command = f"fleettrio {self.harness} --name {self.name} -- {options}"
         else:

@@ -34,6 +34,14 @@ def test_message_queued_before_the_start_is_answered_by_tool(desk, harness):
         assert request.result() == (0, [("early", False)])
 
 
+def test_opencode_with_a_server_is_reached_by_http(desk, free_tcp_port):
+    with Client("opencode", *desk).running("launch", f"--port {free_tcp_port}") as client:
+        client.assert_answers()
+        request = client.send("SAY served")
+        assert request.result() == (0, [("served", True)])
+        assert request.output["messages"][0]["via"] == "http"
+
+
 @pytest.mark.parametrize("command", ["claude -- -p", "codex -- exec --skip-git-repo-check", "opencode -- run"])
 def test_waiting_hook_does_not_keep_a_headless_run_alive(desk, command):
     client = Client(command.split()[0], *desk)

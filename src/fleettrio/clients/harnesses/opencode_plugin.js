@@ -11,17 +11,18 @@ const HOOK = JSON.parse(process.env.FLEETTRIO_HOOK || '["fleettrio-hook"]')
 const LIMIT_MS = 8000
 const MOST = 262144 // characters of a prompt, or of last words, that are passed on
 
+// opencode can load the plugin from two places and initialise it again, after which only some instances get events.
+const shared = (globalThis[Symbol.for("fleettrio.state")] ??= {
+  parents: new Map(), // session → its parent session, or ""
+  turns: new Map(), // session → its running turn: { id, prompt (the latest), error }
+  queue: Promise.resolve(),
+})
+globalThis[Symbol.for("fleettrio.plugin")] = true // disables an installed copy from release 0.1.0
+const { parents, turns } = shared
+const inOrder = (step) => (shared.queue = shared.queue.then(step).catch(() => {}))
+
 export const Fleettrio = async ({ client, serverUrl }) => {
-  const loaded = Symbol.for("fleettrio.plugin")
-  if (globalThis[loaded]) return {}
-  globalThis[loaded] = true
-
   const api = serverUrl ? String(serverUrl) : ""
-  const parents = new Map() // session → the session that it helps; "" for one of the person's
-  const turns = new Map() // session → its running turn: { id, prompt (the latest), error }
-
-  let queue = Promise.resolve()
-  const inOrder = (step) => (queue = queue.then(step).catch(() => {}))
 
   const parentOf = async (session) => {
     if (!parents.has(session)) {
@@ -90,6 +91,7 @@ export const Fleettrio = async ({ client, serverUrl }) => {
     },
     "chat.message": ({ sessionID }, output) =>
       inOrder(async () => {
+        if (turns.get(sessionID)?.prompt.id === output.message.id) return
         turns.set(sessionID, { id: turns.get(sessionID)?.id ?? output.message.id, prompt: output.message })
         const answer = await tell("chat.message", sessionID, { prompt: text(output.parts) })
         if (answer?.context) output.parts.push(behind(output, sessionID, answer.context))
