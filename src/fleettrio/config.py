@@ -119,8 +119,8 @@ class Config(msgspec.Struct, frozen=True):
     notify: NotifySection = NotifySection()
     log: LogSection = LogSection()
     profiles: tuple[Profile, ...] = ()
-    clients: ClientsSection = ClientsSection()
     """What may be started here, by name (`[[profile]]`)."""
+    clients: ClientsSection = ClientsSection()
 
     @property
     def host_id(self) -> HostId:

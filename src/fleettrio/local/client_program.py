@@ -11,6 +11,7 @@ from pathlib import Path
 import trio
 
 from fleettrio.core.entity import Entity
+from fleettrio.environment import decode_environment
 from fleettrio.panes.foreground import unwrapped
 
 __all__ = ("client_environment", "client_version")
@@ -25,11 +26,11 @@ def client_environment(entity: Entity, fallback: Mapping[str, str]) -> dict[str,
     """
     try:
         pid = entity.program or int(Path(f"/proc/{entity.pid}/stat").read_bytes().rpartition(b")")[2].split()[5])
-        argv, pairs = (os.fsdecode(Path(f"/proc/{pid}/{name}").read_bytes()) for name in ("cmdline", "environ"))
+        argv, pairs = (Path(f"/proc/{pid}/{name}").read_bytes() for name in ("cmdline", "environ"))
     except (OSError, ValueError, IndexError):
         return dict(fallback)
-    env = dict(pair.split("=", 1) for pair in pairs.split("\0") if "=" in pair[1:])
-    paths = map(Path, argv.split("\0")[:2])
+    env = decode_environment(pairs)
+    paths = map(Path, os.fsdecode(argv).split("\0")[:2])
     own = [str(path.parent) for path in paths if path.is_absolute() and unwrapped(path.name) == entity.harness]
     return env | {"PATH": os.pathsep.join([*own, env.get("PATH", os.defpath)])}
 

@@ -19,7 +19,7 @@ import msgspec
 
 from fleettrio.local.port import Text
 from fleettrio.local.sanitise import BODY_MARK as MARK
-from fleettrio.local.sanitise import changes, clean, escape, one_line
+from fleettrio.local.sanitise import clean, clean_with_changes, escape, one_line
 from fleettrio.local.tools import SHELL, Interface
 
 __all__ = ("MARK", "FrameFacts", "frame", "reminder", "unframe")
@@ -83,12 +83,12 @@ def frame(
     tag = f"[fleettrio {nonce}]"
     if escaped:
         body_text = escape(body_text.encode() if isinstance(body_text, str) else body_text)
-    whole = clean(body_text)
+    whole, changed = clean_with_changes(body_text)
     body, notes = whole[offset:], _head(facts, short)
     if escaped:
         notes.append("exact body: each \\xNN stands for one byte")
-    elif altered := _alteration_note(body_text, short, facts.interface):
-        notes.append(altered)
+    elif changed:
+        notes.append(_alteration_note(changed, short, facts.interface))
     if offset:
         notes.append(f"continued from offset {offset}")
     if not whole:
@@ -112,10 +112,8 @@ def frame(
     return Text(framed=text, notice=notice, short_id=short, nonce=nonce)
 
 
-def _alteration_note(body: bytes | str, short_id: str, interface: Interface) -> str:
-    """Say what the sanitiser changes in `body` and how to get the original; return "" if nothing changes."""
-    if not (changed := changes(body)):
-        return ""
+def _alteration_note(changed: list[str], short_id: str, interface: Interface) -> str:
+    """Say what the sanitiser changed and how to get the original."""
     tool = interface.qualify(f'fleet_read(id="{short_id}", escaped=true) or ') if interface.tools else ""
     return f"altered for display: {', '.join(changed)} · exact bytes: {tool}fleettrio show {short_id} --body > FILE"
 

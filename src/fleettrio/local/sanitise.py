@@ -19,7 +19,7 @@ from __future__ import annotations
 import re
 import unicodedata
 
-__all__ = ("BODY_MARK", "changes", "clean", "escape", "one_line", "unmarked")
+__all__ = ("BODY_MARK", "changes", "clean", "clean_with_changes", "escape", "one_line", "unmarked")
 
 MARK = "·"
 BODY_MARK = "│ "
@@ -109,9 +109,14 @@ def clean(data: bytes | str) -> str:
 
 def changes(data: bytes | str) -> list[str]:
     """Describe each way in which `clean` alters `data`, apart from dropping one final newline."""
+    return clean_with_changes(data)[1]
+
+
+def clean_with_changes(data: bytes | str) -> tuple[str, list[str]]:
+    """Return the results of `clean` and `changes` from one pass."""
     if isinstance(data, bytes) and not data.translate(None, _PLAIN) and not data.endswith(b"\n\n"):
-        return []
-    return _sanitise(data)[1]
+        return data.decode("ascii").rstrip("\n"), []
+    return _sanitise(data)
 
 
 def escape(data: bytes) -> str:
