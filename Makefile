@@ -7,7 +7,7 @@ PURE := .venv-pure
 FAST := src/fleettrio/_fast.pyx $(wildcard src/fleettrio/_fast_parts/*.pxi)
 # One worker per core: with more, daemons miss their real deadlines.
 WORKERS := auto
-PYTEST := $(BIN)/python -m pytest -p tests.plugins.layers -n $(WORKERS) --maxprocesses 4 --dist loadfile --no-loadscope-reorder
+PYTEST := $(BIN)/python -m pytest -p tests.support.plugins.layers -n $(WORKERS) --maxprocesses 4 --dist loadfile --no-loadscope-reorder
 
 # The tests start hundreds of Python processes, which must not each compile the package again.
 unexport PYTHONDONTWRITEBYTECODE
@@ -57,10 +57,10 @@ faults: dev ## the long rounds of killing processes at named steps
 	FLEETTRIO_FAULT_ROUNDS=20 $(BIN)/python -m pytest -o faulthandler_timeout=0 tests/faults
 
 panes: dev ## twenty rounds of every way in which a tmux pane can be other than it was thought
-	FLEETTRIO_PANE_ROUNDS=20 $(BIN)/python -m pytest -n 2 -o faulthandler_timeout=0 tests/local/test_pane_rounds.py
+	FLEETTRIO_PANE_ROUNDS=20 $(BIN)/python -m pytest -n 2 -o faulthandler_timeout=0 tests/integration/transports/test_pane_rounds.py
 
 inspector: dev ## the MCP inspector's command line calls every tool; needs npm and its registry
-	$(BIN)/python -m tests.surfaces.inspector
+	$(BIN)/python -m tests.e2e.mcp.inspector
 
 CLAUDE := latest
 CODEX := latest

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import click
 
-from fleettrio.clients.cli.main import cli
+from fleettrio.cli.main import cli
 from fleettrio.wire.envelope import Envelope
 from fleettrio.wire.signing import REFUSAL_REASONS
 

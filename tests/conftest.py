@@ -15,7 +15,7 @@ import structlog
 
 from fleettrio.testing.broker_node import BrokerNode
 
-pytest_plugins = ["tests.plugins.tiers"]
+pytest_plugins = ["tests.support.plugins.tiers"]
 
 # Times are printed with a date unless they fall on today. Use a zone where it is noon, so no run is near midnight.
 os.environ["TZ"] = f"TEST{time.gmtime().tm_hour - 12:+d}"

@@ -17,15 +17,15 @@ def main() -> None:
 
 def _run() -> None:
     if sys.argv[1:2] == ["mcp"]:
-        from fleettrio.clients.mcp_shim import main as serve
+        from fleettrio.integrations.mcp_shim import main as serve
 
         sys.exit(serve(sys.argv[2:]))
     if sys.argv[1:2] == ["hook"]:
-        from fleettrio.clients.hook import main as hook
+        from fleettrio.integrations.hook import main as hook
 
         del sys.argv[1]
         hook()
-    from fleettrio.clients.cli.main import main as run
+    from fleettrio.cli.main import main as run
 
     run()
 

@@ -16,47 +16,47 @@ from collections.abc import Iterator, Mapping
 
 import trio
 
-from fleettrio.api.digests import Digests
-from fleettrio.api.handing import Handing
-from fleettrio.api.hooks.evidence import Evidence, run_evidence
-from fleettrio.api.hooks.hooks import Hooks
+from fleettrio.api.admin.hosts_trust import Trust
+from fleettrio.api.app import run_local_socket
+from fleettrio.api.hooks.delivery import Handing
+from fleettrio.api.hooks.handler import Hooks
 from fleettrio.api.hooks.spool import Spool
-from fleettrio.api.localsocket import run_local_socket
-from fleettrio.api.sessions import Sessions
-from fleettrio.api.trust import Trust
+from fleettrio.api.hooks.transcript import Evidence, run_evidence
+from fleettrio.api.server.sessions import Sessions
+from fleettrio.api.views.digest import Digests
 from fleettrio.broker.amqp import open_border, open_session
 from fleettrio.broker.port import BrokerSettings
 from fleettrio.clock import Pulse, SystemClock, standstill_limit
-from fleettrio.config import Config, load_config
-from fleettrio.core import actions as do
-from fleettrio.core.entity import Entity
+from fleettrio.config.settings import Config, load_config
+from fleettrio.core.model import actions as do
+from fleettrio.core.model.rows_entity import Entity
+from fleettrio.daemon_startup import gateway_of
 from fleettrio.errors import ConfigError, FleetTrioError
-from fleettrio.identity import Identity, load_identity
+from fleettrio.identity.host import Identity, load_identity
+from fleettrio.identity.keys import read_operator_token
 from fleettrio.ids import FleetId, Gid
-from fleettrio.keyfiles import read_operator_token
 from fleettrio.launch.launcher import Launcher
-from fleettrio.local.environments import Environments
-from fleettrio.local.sanitise import one_line
-from fleettrio.local.transports import end_strays
-from fleettrio.local.worker_token import worker_token
 from fleettrio.observe import get_logger, set_up_log
-from fleettrio.perform import Performer
-from fleettrio.ports import StoreRequest
-from fleettrio.session import Session
-from fleettrio.startup import gateway_of
+from fleettrio.runtime.executor import Performer
+from fleettrio.runtime.executor_ports import StoreRequest
+from fleettrio.runtime.realm import CoordinatorRealm, Realm
+from fleettrio.runtime.session import Session
+from fleettrio.runtime.supervisor import run_supervisor
+from fleettrio.runtime.tasks.agent import AgentTask
+from fleettrio.runtime.tasks.agent_watch import run_program
+from fleettrio.runtime.tasks.agent_watch_sightings import run_sightings
+from fleettrio.runtime.tasks.drift import run_looks
+from fleettrio.runtime.tasks.isolation import isolated
+from fleettrio.runtime.tasks.launch import Launches
+from fleettrio.runtime.tasks.notify import Notifier, run_notify
+from fleettrio.runtime.tasks.stall_watch import run_pulse
+from fleettrio.runtime.tasks.store_reads import run_reads
+from fleettrio.runtime.tasks.sweep import run_sweep
 from fleettrio.store.store import Store, open_store
-from fleettrio.supervise import run_supervisor
-from fleettrio.tasks.agent import AgentTask
-from fleettrio.tasks.isolation import isolated
-from fleettrio.tasks.launch import Launches
-from fleettrio.tasks.look import run_looks
-from fleettrio.tasks.notify import Notifier, run_notify
-from fleettrio.tasks.programs import run_program
-from fleettrio.tasks.pulse import run_pulse
-from fleettrio.tasks.reads import run_reads
-from fleettrio.tasks.realm import CoordinatorRealm, Realm
-from fleettrio.tasks.sightings import run_sightings
-from fleettrio.tasks.sweep import run_sweep
+from fleettrio.transports.environments import Environments
+from fleettrio.transports.factory import end_strays
+from fleettrio.transports.text.sanitise import one_line
+from fleettrio.transports.worker_token import worker_token
 from fleettrio.wire.signing import Signer, Verifier
 
 __all__ = ("main", "run_daemon")

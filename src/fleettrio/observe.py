@@ -16,7 +16,7 @@ from typing import TextIO
 import structlog
 from structlog.typing import EventDict, FilteringBoundLogger, Processor, WrappedLogger
 
-from fleettrio.config import LogSection
+from fleettrio.config.settings import LogSection
 
 __all__ = ("COUNTERS", "FAILS", "Counters", "FailPoint", "about", "failpoint", "get_logger", "set_up_log")
 

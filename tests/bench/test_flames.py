@@ -13,7 +13,7 @@ import pytest
 from fleettrio.bench import flames
 from fleettrio.bench.context import Context
 from fleettrio.bench.flamegraph import WAITS, flame_svg, part_of, parts_of, read_stacks, working
-from fleettrio.clients.cli.main import run
+from fleettrio.cli.main import run
 from fleettrio.store.writer import Writer
 
 RAW = """\

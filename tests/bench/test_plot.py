@@ -11,7 +11,7 @@ import pytest
 from fleettrio.bench.plot import Line, PlotImpossible, pictures, plot
 from fleettrio.bench.recorded import append_csv, newest, read_csv
 from fleettrio.bench.results import ResultsUnreadable, Row, no_figure
-from fleettrio.clients.cli.main import run
+from fleettrio.cli.main import run
 
 FACTS = {"commit": "abc1234", "machine": "2 × a processor", "load": "0.1 0.2 0.3"}
 

@@ -15,8 +15,8 @@ import pytest
 
 from fleettrio.demo.examples import Example, examples
 from fleettrio.demo.worker import ANSWER, Worker, find_id
-from fleettrio.local.frame import FrameFacts, frame
-from fleettrio.local.sanitise import clean
+from fleettrio.transports.text.frame import FrameFacts, frame
+from fleettrio.transports.text.sanitise import clean
 
 SHORT = "9f31c2d4"
 REPLY_ID = "01a22943-acc8-7449-856d-c05e0a494c5d"

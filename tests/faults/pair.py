@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from typing import Any
 
-from fleettrio.api.schema import MessageView, Send, SendResult, Show, Shown
+from fleettrio.schema import MessageView, Send, SendResult, Show, Shown
 from fleettrio.testing.agents.room import StandIn, TmuxRoom
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from fleettrio.api.schema import Attach
+from fleettrio.schema import Attach
 from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host

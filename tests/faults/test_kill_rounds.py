@@ -12,9 +12,9 @@ from typing import Any
 
 import pytest
 
-from fleettrio.api.schema import MessageView, Send
-from fleettrio.clients.client import ConnectionLost
+from fleettrio.client.connection import ConnectionLost
 from fleettrio.observe import FAILPOINT_EXIT
+from fleettrio.schema import MessageView, Send
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import wait_until
 from tests.faults.pair import ROUNDS, Pair

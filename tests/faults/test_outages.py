@@ -20,7 +20,7 @@ from typing import Any
 
 import pytest
 
-from fleettrio.api.schema import Attach, Attached, Confirm, MessageView, Pull, Pulled, Send, SendResult, Show, Shown
+from fleettrio.schema import Attach, Attached, Confirm, MessageView, Pull, Pulled, Send, SendResult, Show, Shown
 from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host, Outcome

@@ -12,15 +12,15 @@ from collections.abc import Iterator
 import pytest
 import trio
 
-from fleettrio.api.schema import Confirm, Pull, Pulled
 from fleettrio.broker.port import BrokerSession
-from fleettrio.core.topology import Queue
+from fleettrio.core.model.topology import Queue
+from fleettrio.schema import Confirm, Pull, Pulled
 from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.raw_client import RawClient, properties
 from fleettrio.testing.waiting import wait_until
 from tests.faults.pair import ROUNDS, attach
-from tests.surfaces.broker_hand import by_hand
+from tests.support.e2e.broker_admin import by_hand
 
 IS_LONG = ROUNDS >= 20
 TIMEOUT_MS, LOOK_EVERY_MS, WAITS_S = (60_000, 5_000, 200.0) if IS_LONG else (5_000, 500, 12.0)

@@ -6,8 +6,8 @@ from importlib import resources
 
 import pytest
 
-from fleettrio.local.frame import MARK, unframe
 from fleettrio.testing.waiting import wait_until
+from fleettrio.transports.text.frame import MARK, unframe
 from tests.real.clients import PROMPTS, Client, fleet, word
 from tests.real.model import Model
 
@@ -182,7 +182,7 @@ def test_long_message_reaches_the_model_in_full(client):
 def test_unrecognised_screen_is_reported_and_bypassed(client):
     host, folder = client.host, client.host.paths.harness_dir
     folder.mkdir()
-    shipped = resources.files("fleettrio.local") / "harness" / f"{client.harness}.toml"
+    shipped = resources.files("fleettrio.transports") / "harness" / f"{client.harness}.toml"
     (folder / shipped.name).write_text(shipped.read_text().replace("composer = '^", "composer = '^another layout"))
     host.stop()
     host.up()

@@ -2,8 +2,8 @@
 
 import difflib
 
-from fleettrio.local.frame import unframe
 from fleettrio.testing.waiting import wait_until
+from fleettrio.transports.text.frame import unframe
 from tests.real.clients import Client, fleet, word
 from tests.real.model import Model
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
-from fleettrio.local.frame import unframe
-from fleettrio.local.port import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text
+from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text
+from fleettrio.transports.text.frame import unframe
 from tests.sim.history import Party, number_in
 
 if TYPE_CHECKING:
@@ -54,7 +54,7 @@ class Agent:
 
 
 class Hand:
-    """How one process reaches the agent; a `local.port.Transport`."""
+    """How one process reaches the agent; a `transports.base.Transport`."""
 
     name = "tmux"
     wakes = True

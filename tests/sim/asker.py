@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from fleettrio.core import requests as ask
-from fleettrio.core.calls import Accepted, WaitOver
+from fleettrio.core.model import requests as ask
+from fleettrio.core.model.calls import Accepted, WaitOver
 from fleettrio.ids import MsgId, TraceId, TurnId
 from fleettrio.wire.gids import new_msg_id
-from tests.core.builders import TRACE
 from tests.sim.history import Party, Question
+from tests.support.core.builders import TRACE
 
 if TYPE_CHECKING:
     from tests.sim.host import Host

@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from fleettrio.broker.memory import MemoryBroker
-from fleettrio.broker.model.broker import ModelBroker
-from fleettrio.broker.model.client import ModelConnection
-from fleettrio.broker.model.message import Message
-from fleettrio.core.topology import CONTROL, MSG, OPS, ROSTER
-from tests.sim.way import SlowConnection
+from fleettrio.core.model.topology import CONTROL, MSG, OPS, ROSTER
+from fleettrio.testing.broker_model.broker import ModelBroker
+from fleettrio.testing.broker_model.broker_client import ModelConnection
+from fleettrio.testing.broker_model.message import Message
+from fleettrio.testing.broker_model.session import MemoryBroker
+from tests.sim.network import SlowConnection
 
 if TYPE_CHECKING:
     from tests.sim.forger import Forger

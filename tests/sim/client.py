@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
-from fleettrio.core import requests as ask
-from fleettrio.core.calls import Offered
+from fleettrio.core.model import requests as ask
+from fleettrio.core.model.calls import Offered
 from tests.sim.history import Party, number_in
 
 if TYPE_CHECKING:

@@ -12,10 +12,10 @@ from typing import TypeVar
 
 import trio
 
-from fleettrio.core.actions import RecordSent, StoreAction
-from fleettrio.core.rows import SentRow
+from fleettrio.core.model.actions import RecordSent, StoreAction
+from fleettrio.core.model.rows import SentRow
 from fleettrio.ids import WallMs
-from fleettrio.store.faults import REFUSED, store_error
+from fleettrio.store.errors import REFUSED, store_error
 from fleettrio.store.reader import Reader
 from fleettrio.store.schema import MIGRATIONS, migrate
 from fleettrio.store.statements import Transaction

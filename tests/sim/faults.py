@@ -26,7 +26,7 @@ CHANCES = {
 }
 """Kind → chance at each place where it may strike, in a run that has it."""
 ACCIDENTS = ("restart", "partition", "frozen-holder", "clock-skew", "clock-step", "stale-beat", "cloned-state")
-"""Kinds that strike a host at a moment of their own (`tests.sim.accidents`)."""
+"""Kinds that strike a host at a moment of their own (`tests.sim.fault_plan`)."""
 CROWDS = ("two-members-on-one-host", "full-inbox", "question-behind-a-full-inbox")
 """What is no fault, and must have happened all the same."""
 CHOSEN = (*CHANCES, *ACCIDENTS, *CROWDS)

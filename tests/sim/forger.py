@@ -13,16 +13,16 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from fleettrio._accel import leaf_of
-from fleettrio.broker.model.message import Message
-from fleettrio.core.compose import Identity, control, human_of
-from fleettrio.core.topology import CONTROL
+from fleettrio.core.model.envelopes import Identity, control, human_of
+from fleettrio.core.model.topology import CONTROL
 from fleettrio.ids import FleetId, Gid, HostId, Leaf, MsgId, Now, Seconds, TraceId, WallMs
+from fleettrio.testing.broker_model.message import Message
 from fleettrio.wire.bodies import Fate, Outcome, Question, QuestionItem
 from fleettrio.wire.envelope import Envelope, Kind, decode_envelope, encode_envelope
 from fleettrio.wire.gids import GATEWAY_SALT, derive_gid, new_msg_id
 from fleettrio.wire.signing import Signer
-from tests.core.builders import TRACE, seed_of
 from tests.sim.history import FORGED
+from tests.support.core.builders import TRACE, seed_of
 
 if TYPE_CHECKING:
     from tests.sim.broker import Broker

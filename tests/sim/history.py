@@ -10,7 +10,7 @@ import dataclasses
 import hashlib
 from typing import TYPE_CHECKING
 
-from fleettrio.core.rows import SentRow
+from fleettrio.core.model.rows import SentRow
 from fleettrio.ids import Gid, MsgId
 
 if TYPE_CHECKING:

@@ -8,12 +8,12 @@ from __future__ import annotations
 import random
 from typing import TYPE_CHECKING
 
-from fleettrio.core import requests as ask
-from fleettrio.core.calls import Offered
-from fleettrio.core.handouts import POLL, REWAKE
-from fleettrio.core.harness import HandoutAsked, HandoutSeen
+from fleettrio.core.inbound.hook_delivery import POLL, REWAKE
+from fleettrio.core.model import requests as ask
+from fleettrio.core.model.calls import Offered
+from fleettrio.core.model.events_harness import HandoutAsked, HandoutSeen
 from fleettrio.ids import MsgId
-from fleettrio.local.port import AgentState
+from fleettrio.transports.base import AgentState
 from tests.sim.agent import Agent
 
 if TYPE_CHECKING:

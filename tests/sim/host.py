@@ -4,17 +4,16 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from fleettrio.core.beginning import Coordinator
-from fleettrio.core.compose import Identity, human_of
-from fleettrio.core.entity import Entity
 from fleettrio.core.gateway import Kept, Settings
-from fleettrio.core.ledger import Limits
-from fleettrio.core.rows import SentRow
+from fleettrio.core.model.envelopes import Identity, human_of
+from fleettrio.core.model.rows import SentRow
+from fleettrio.core.model.rows_entity import Entity
+from fleettrio.core.model.settings import Coordinator
+from fleettrio.core.state.ledger import Limits
 from fleettrio.ids import HostId, TraceId, WallMs
-from fleettrio.store.contents import contents_of
+from fleettrio.store.snapshot import contents_of
 from fleettrio.wire.fleet import Fleet
 from fleettrio.wire.gids import GATEWAY_SALT, derive_gid
-from tests.core.builders import FLEET, TRACE, agent, person
 from tests.sim.agent import Agent
 from tests.sim.client import Client
 from tests.sim.disk import new_disk
@@ -22,6 +21,7 @@ from tests.sim.history import Party
 from tests.sim.hooks import Hooks
 from tests.sim.process import Process
 from tests.sim.world import START, Clock
+from tests.support.core.builders import FLEET, TRACE, agent, person
 
 if TYPE_CHECKING:
     from fleettrio.ids import Gid

@@ -13,21 +13,22 @@ import sys
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from fleettrio.core import actions as do
-from fleettrio.core import coordination, words
-from fleettrio.core.coordination import LeadNotices
-from fleettrio.core.forward import ForwardLane
-from fleettrio.core.handouts import Handouts
-from fleettrio.core.hearing import Hearing
-from fleettrio.core.ledger import Ledger
-from fleettrio.core.notices import Notices
-from fleettrio.core.offers import Offers
-from fleettrio.core.outbox import Outbox
-from fleettrio.core.roster import Roster
-from fleettrio.core.rows import InboxState, SentState
-from fleettrio.core.topology import InboxQueue
-from fleettrio.perform import Performer
-from fleettrio.tasks.consume import Consumer
+from fleettrio.core import coordinator
+from fleettrio.core.coordinator import LeadNotices
+from fleettrio.core.fleet.peers import Hearing
+from fleettrio.core.fleet.roster import Roster
+from fleettrio.core.inbound.hook_delivery import Handouts
+from fleettrio.core.inbound.pull import Offers
+from fleettrio.core.inbound.push import ForwardLane
+from fleettrio.core.model import actions as do
+from fleettrio.core.model.rows import InboxState, SentState
+from fleettrio.core.model.topology import InboxQueue
+from fleettrio.core.receipts import incoming
+from fleettrio.core.state.ledger import Ledger
+from fleettrio.core.state.outbox import Outbox
+from fleettrio.core.state.receipt_queue import Notices
+from fleettrio.runtime.executor import Performer
+from fleettrio.runtime.tasks.consume import Consumer
 from fleettrio.wire.signing import Duplicate, Refusal, Verifier
 from tests.sim.run import Run, run_seed
 
@@ -210,11 +211,11 @@ MUTANTS = (
     Mutant("ledger by msgId alone", ((Consumer, "_known", _known_by_id_alone),)),
     Mutant("remembered before verification", ((Verifier, "judge", _remembered_unverified),)),
     Mutant("recipient judged by routing key", ((InboxQueue, "takes", _whatever_the_key_says),)),
-    Mutant("notice from any host taken", ((words, "party", _anybodys_word),)),
+    Mutant("notice from any host taken", ((incoming, "party", _anybodys_word),)),
     Mutant(
         "notice not repeated", ((Notices, "session_opened", _nothing_to_tell), (Notices, "retry", _nothing_to_tell))
     ),
-    Mutant("word about coordination from any lead taken", ((coordination, "party", _anybodys_word),)),
+    Mutant("word about coordination from any lead taken", ((coordinator, "party", _anybodys_word),)),
     Mutant(
         "notice to a lead not repeated",
         ((LeadNotices, "session_opened", _nothing_to_tell), (LeadNotices, "retry", _nothing_to_tell)),

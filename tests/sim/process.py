@@ -9,23 +9,23 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
-from fleettrio.calls import Calls
 from fleettrio.clock import Pulse
-from fleettrio.core import actions as do
-from fleettrio.core import events as ev
 from fleettrio.core.gateway import Gateway
+from fleettrio.core.model import actions as do
+from fleettrio.core.model import events as ev
 from fleettrio.errors import SessionLost
 from fleettrio.ids import Gid, Now, Seconds
-from fleettrio.perform import Performer
-from fleettrio.ports import StoreRequest
-from fleettrio.tasks.reads import read
-from fleettrio.tasks.realm import CoordinatorRealm
+from fleettrio.runtime.calls import Calls
+from fleettrio.runtime.executor import Performer
+from fleettrio.runtime.executor_ports import StoreRequest
+from fleettrio.runtime.realm import CoordinatorRealm
+from fleettrio.runtime.tasks.store_reads import read
 from fleettrio.wire.signing import Signer, Verifier
-from tests.core.builders import FLEET, seed_of
-from tests.sim.desk import Desk
+from tests.sim.delivery import Desk
 from tests.sim.disk import StraightStore
 from tests.sim.sessions import Port, Sessions
 from tests.sim.world import Crash, World
+from tests.support.core.builders import FLEET, seed_of
 
 if TYPE_CHECKING:
     from tests.sim.host import Host

@@ -10,21 +10,21 @@ from collections.abc import Iterator, Sequence
 import structlog
 import trio
 
-from fleettrio.core.beginning import Coordinator
-from fleettrio.core.compose import Identity, human_of
-from fleettrio.core.offers import LEASE_S
-from fleettrio.core.requests import CopyEnded
-from fleettrio.core.topology import lead_key
+from fleettrio.core.inbound.pull import LEASE_S
+from fleettrio.core.model.envelopes import Identity, human_of
+from fleettrio.core.model.requests import CopyEnded
+from fleettrio.core.model.settings import Coordinator
+from fleettrio.core.model.topology import lead_key
 from fleettrio.ids import HostId
-from tests.core.builders import FLEET, fleet_of
-from tests.core.leads import LEADS, leads_fleet, mailbox_gid
-from tests.sim.accidents import plan
 from tests.sim.asker import Asker
 from tests.sim.checker import broken_promises
+from tests.sim.fault_plan import plan
 from tests.sim.forger import TRAITOR, Forger, Inbox
 from tests.sim.host import Host
 from tests.sim.sender import REPLY_LIFETIME_S, Sender
 from tests.sim.world import VirtualClock, World
+from tests.support.core.builders import FLEET, fleet_of
+from tests.support.core.leads import LEADS, leads_fleet, mailbox_gid
 
 __all__ = ("Run", "run_seed")
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
-from fleettrio.core import requests as ask
-from fleettrio.core.calls import Accepted
-from fleettrio.core.rows import SentRow
+from fleettrio.core.model import requests as ask
+from fleettrio.core.model.calls import Accepted
+from fleettrio.core.model.rows import SentRow
 from fleettrio.ids import MsgId, TraceId
 from fleettrio.wire.gids import new_msg_id
-from tests.core.builders import TRACE
 from tests.sim.history import Message, Party
+from tests.support.core.builders import TRACE
 
 if TYPE_CHECKING:
     from tests.sim.host import Host

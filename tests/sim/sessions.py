@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Generic, TypeVar
 import trio
 
 from fleettrio.broker.port import ConsumerLocked, RawDelivery
-from fleettrio.core import actions as do
-from fleettrio.core import events as ev
-from fleettrio.core.topology import (
+from fleettrio.core.model import actions as do
+from fleettrio.core.model import events as ev
+from fleettrio.core.model.topology import (
     COORDINATOR_EXCHANGES,
     EXCHANGES,
     ControlQueue,
@@ -26,13 +26,13 @@ from fleettrio.core.topology import (
     roster_queue,
     shared_queues,
 )
-from fleettrio.ports import InboxRequest, SessionPorts
-from fleettrio.tasks.consume import MOST_IN_BATCH, Consumer
-from fleettrio.tasks.inboxes import Inboxes
-from fleettrio.tasks.publish import publish_batch, tell_verdicts
-from fleettrio.tasks.realm import CoordinatorRealm, Realm
+from fleettrio.runtime.executor_ports import InboxRequest, SessionPorts
+from fleettrio.runtime.realm import CoordinatorRealm, Realm
+from fleettrio.runtime.tasks.consume import MOST_IN_BATCH, Consumer
+from fleettrio.runtime.tasks.inboxes import Inboxes
+from fleettrio.runtime.tasks.publish import publish_batch, tell_verdicts
 from fleettrio.wire.signing import MAX_BATCH, Signer, Verifier
-from tests.sim.way import Way
+from tests.sim.network import Way
 
 if TYPE_CHECKING:
     from tests.sim.broker import Broker

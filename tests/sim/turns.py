@@ -9,11 +9,11 @@ import itertools
 import random
 from collections import Counter
 
-from fleettrio.api.hooks.live import ENDS, Live
-from fleettrio.api.hooks.told import Told, What
-from fleettrio.core import actions as do
-from fleettrio.core import events as ev
-from tests.core.builders import pair
+from fleettrio.api.hooks.events import Told, What
+from fleettrio.api.hooks.turn_tracker import ENDS, Live
+from fleettrio.core.model import actions as do
+from fleettrio.core.model import events as ev
+from tests.support.core.builders import pair
 
 FAULTS = ("late-hook", "missing-hook", "reordered-hook", "late-transport", "restart", "clear", "operator-steers")
 FRAME = "[fleettrio 00000000] message"

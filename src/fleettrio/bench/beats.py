@@ -18,9 +18,9 @@ import trio
 
 from fleettrio.broker.amqp import open_border, open_session
 from fleettrio.broker.port import CONTENT_TYPE, BrokerSession, BrokerSettings, RawDelivery, RawPublish
-from fleettrio.core.compose import Identity, control, exchange_for, gateway_of, human_of, presence
-from fleettrio.core.roster import BEAT_S
-from fleettrio.core.topology import control_queue
+from fleettrio.core.fleet.roster import BEAT_S
+from fleettrio.core.model.envelopes import Identity, control, exchange_for, gateway_of, human_of, presence
+from fleettrio.core.model.topology import control_queue
 from fleettrio.ids import FleetId, HostId, Now, Seconds, TraceId, WallMs
 from fleettrio.wire.bodies import EntityPresence, GatewayPresence, RosterPart
 from fleettrio.wire.envelope import Envelope, Kind, encode_envelope

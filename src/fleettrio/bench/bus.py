@@ -10,21 +10,21 @@ from collections.abc import AsyncIterator, Sequence
 import trio
 
 from fleettrio.clock import SystemClock
-from fleettrio.core.actions import WatchEntity
-from fleettrio.core.beginning import Kept, Settings
-from fleettrio.core.calls import Offered
-from fleettrio.core.compose import Identity, gateway_of, human_of
-from fleettrio.core.entity import Entity
 from fleettrio.core.gateway import Gateway
-from fleettrio.core.ledger import Limits
-from fleettrio.core.peer import PeerEntity
-from fleettrio.core.requests import Confirmed, PullAsked, SendAsked
+from fleettrio.core.model.actions import WatchEntity
+from fleettrio.core.model.calls import Offered
+from fleettrio.core.model.envelopes import Identity, gateway_of, human_of
+from fleettrio.core.model.requests import Confirmed, PullAsked, SendAsked
+from fleettrio.core.model.rows_entity import Entity
+from fleettrio.core.model.rows_peer import PeerEntity
+from fleettrio.core.model.settings import Kept, Settings
+from fleettrio.core.state.ledger import Limits
 from fleettrio.ids import FleetId, Gid, HostId, MsgId, TraceId, WallMs
-from fleettrio.perform import Performer
-from fleettrio.ports import StoreRequest
+from fleettrio.runtime.executor import Performer
+from fleettrio.runtime.executor_ports import StoreRequest
+from fleettrio.runtime.tasks.store_reads import run_reads
+from fleettrio.runtime.tasks.sweep import run_sweep
 from fleettrio.store.store import Store, open_store
-from fleettrio.tasks.reads import run_reads
-from fleettrio.tasks.sweep import run_sweep
 from fleettrio.wire.fleet import HostKey, solo_fleet
 from fleettrio.wire.gids import HUMAN_SALT, derive_gid, new_msg_id
 from fleettrio.wire.signing import Signer

@@ -6,11 +6,11 @@ import pathlib
 import time
 from collections.abc import Iterator
 
-from fleettrio.api.schema import Attach
 from fleettrio.bench.context import Context
 from fleettrio.bench.figures import cpu_s
 from fleettrio.bench.programs import CountsDiffer
 from fleettrio.bench.results import Goal, Row, at_most, once
+from fleettrio.schema import Attach
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import wait_until

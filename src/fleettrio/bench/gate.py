@@ -29,7 +29,7 @@ from fleettrio.bench.peers import PEERS
 from fleettrio.bench.report import figure
 from fleettrio.bench.samples import ratios
 from fleettrio.bench.traffic import Way
-from fleettrio.clients.cli.table import note, print_error, print_table
+from fleettrio.cli.common.output import note, print_error, print_table
 from fleettrio.errors import STOPPED, FleetTrioError
 from fleettrio.testing.stopping import stopped_by_signals
 

@@ -21,7 +21,7 @@ from fleettrio.bench.context import Context
 from fleettrio.bench.programs import CountsDiffer
 from fleettrio.bench.results import Row, no_figure, row, times_as_good
 from fleettrio.bench.samples import interleaved
-from fleettrio.core.ledger import Limits
+from fleettrio.core.state.ledger import Limits
 from fleettrio.ids import MsgId
 from fleettrio.testing.stopping import run_until_stopped
 

@@ -11,7 +11,6 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from fleettrio.api.schema import Confirm, Send, Show, Wait
 from fleettrio.bench.context import Context
 from fleettrio.bench.hop import implementations
 from fleettrio.bench.pair import BODY, Pair
@@ -20,7 +19,8 @@ from fleettrio.bench.peers import PEERS, PeerMissing, Peers
 from fleettrio.bench.programs import CountsDiffer
 from fleettrio.bench.results import Goal, Row, at_most, no_figure, row, times_as_good
 from fleettrio.bench.samples import Samples, in_turn, quantile
-from fleettrio.clients.client import Client
+from fleettrio.client.connection import Client
+from fleettrio.schema import Confirm, Send, Show, Wait
 from fleettrio.testing.agents.room import TmuxRoom
 
 __all__ = ("measure", "read")

@@ -24,12 +24,12 @@ from fleettrio.bench.pair import BODY
 from fleettrio.bench.programs import CountsDiffer
 from fleettrio.bench.results import Row, no_figure, row, times_as_good
 from fleettrio.bench.samples import Samples
-from fleettrio.broker.fastlane import Lane
+from fleettrio.broker.fast_path import Lane
 from fleettrio.broker.port import BrokerSession, PublishVerdict, RawPublish
-from fleettrio.core.events import SessionOpened, VerdictGiven
+from fleettrio.core.model.events import SessionOpened, VerdictGiven
 from fleettrio.ids import Seconds
-from fleettrio.ports import InboxRequest, SessionPorts
-from fleettrio.tasks.publish import ToPublish, run_publish
+from fleettrio.runtime.executor_ports import InboxRequest, SessionPorts
+from fleettrio.runtime.tasks.publish import ToPublish, run_publish
 from fleettrio.testing.stopping import run_until_stopped
 from fleettrio.wire.signing import MAX_BATCH, Signer
 

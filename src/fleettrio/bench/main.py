@@ -14,7 +14,7 @@ from fleettrio.bench.context import ROUNDS, Context
 from fleettrio.bench.environment import environment, load
 from fleettrio.bench.recorded import append_csv, results_folder
 from fleettrio.bench.results import ResultsUnreadable, Row, Run, fallen, read_results
-from fleettrio.clients.cli.table import note, print_error
+from fleettrio.cli.common.output import note, print_error
 from fleettrio.errors import STOPPED, FleetTrioError
 from fleettrio.testing.stopping import stopped_by_signals
 

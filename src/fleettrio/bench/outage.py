@@ -5,12 +5,12 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator
 
-from fleettrio.api.schema import Attach
 from fleettrio.bench.context import Context
 from fleettrio.bench.crowd import open_inboxes
 from fleettrio.bench.results import Row, at_most, no_figure, row
 from fleettrio.bench.samples import Samples
 from fleettrio.errors import FleetTrioError
+from fleettrio.schema import Attach
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import wait_until

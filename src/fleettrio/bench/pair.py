@@ -13,12 +13,12 @@ from typing import Self
 
 import msgspec
 
-from fleettrio.api.schema import Attach
 from fleettrio.bench.context import Context
 from fleettrio.bench.figures import TICK_S, Hop, cpu_s
 from fleettrio.bench.patches import patched
 from fleettrio.bench.programs import CountsDiffer, Program, last_line, program, wait_ready
 from fleettrio.bench.traffic import IN_FLIGHT, Task, Told, Way
+from fleettrio.schema import Attach
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host, clean_environment
 from fleettrio.testing.waiting import wait_until

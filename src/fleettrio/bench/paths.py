@@ -13,15 +13,15 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from fleettrio.api.schema import Attach, Attached, Detach
 from fleettrio.bench.programs import CountsDiffer, program, wait_ready
-from fleettrio.clients.harnesses import claude
-from fleettrio.local.harness import load_harness
+from fleettrio.integrations.harnesses import claude
+from fleettrio.schema import Attach, Attached, Detach
 from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.agents.room import composer as composer_command
 from fleettrio.testing.agents.room import harness as harness_command
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import wait_until
+from fleettrio.transports.harness import load_harness
 
 __all__ = ("PATHS", "Agent", "Path", "agent_on")
 

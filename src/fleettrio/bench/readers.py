@@ -18,9 +18,9 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from fleettrio.api.schema import Confirm, Pull, Reply
-from fleettrio.clients.client import Client
-from fleettrio.clients.place import socket_path
+from fleettrio.client.connection import Client
+from fleettrio.integrations.socket_path import socket_path
+from fleettrio.schema import Confirm, Pull, Reply
 from fleettrio.testing.hosts import COMMAND
 
 __all__ = ("main",)

@@ -6,7 +6,7 @@ import itertools
 from collections.abc import Iterable, Mapping, Sequence
 
 from fleettrio.bench.results import Row
-from fleettrio.clients.cli.table import print_table, say
+from fleettrio.cli.common.output import print_table, say
 
 __all__ = ("GOALS", "deciding", "figure", "print_environment", "print_goals", "print_rows", "verdicts")
 

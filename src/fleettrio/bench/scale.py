@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from fleettrio.bench.context import Context
 from fleettrio.bench.crowd import crowd
 from fleettrio.bench.growth import growth
-from fleettrio.bench.neighbours import neighbours
 from fleettrio.bench.outage import outage
+from fleettrio.bench.peer_hosts import neighbours
 from fleettrio.bench.results import Row
 
 __all__ = ("measure",)

@@ -19,8 +19,8 @@ from typing import Any
 
 import msgspec
 
-from fleettrio.api.schema import Confirm, Hello, Pull
 from fleettrio.errors import FleetTrioError
+from fleettrio.schema import Confirm, Hello, Pull
 
 __all__ = ("IN_FLIGHT", "Task", "Told", "TrafficFailed", "Way")
 

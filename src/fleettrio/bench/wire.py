@@ -7,7 +7,6 @@ import os
 from collections.abc import Iterator
 from typing import Any
 
-from fleettrio.api.schema import Send, SendMany
 from fleettrio.bench.context import Context
 from fleettrio.bench.hop import implementations
 from fleettrio.bench.lone import measure_lone
@@ -18,6 +17,7 @@ from fleettrio.bench.results import Row, at_least, row
 from fleettrio.bench.samples import Samples
 from fleettrio.bench.tap import FrameTap
 from fleettrio.bench.traffic import Way
+from fleettrio.schema import Send, SendMany
 from fleettrio.testing.proxy import Proxy
 
 __all__ = ("SIZES", "measure")

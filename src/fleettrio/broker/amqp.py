@@ -39,9 +39,11 @@ import trio_asyncio
 from aiormq.channel import Channel
 from aiormq.connection import Connection
 
-from fleettrio.broker.fastchannel import FastChannel
-from fleettrio.broker.fastlane import Lane
-from fleettrio.broker.libraries import (
+from fleettrio.broker.connection import AmqpChannel, Decided, Refused
+from fleettrio.broker.declare import Setup
+from fleettrio.broker.fast_path import Lane
+from fleettrio.broker.fast_path_fastchannel import FastChannel
+from fleettrio.broker.library_compat import (
     BLOCKED,
     FAILURES,
     REFUSALS,
@@ -52,14 +54,12 @@ from fleettrio.broker.libraries import (
     plain,
     why_stock,
 )
-from fleettrio.broker.links import AmqpChannel, Decided, Refused
 from fleettrio.broker.login import Address, tls_context
+from fleettrio.broker.login_rotation import Rotation
 from fleettrio.broker.port import BrokerSession, BrokerSettings, LinkBlocked, LinkUnblocked, SessionEvent
-from fleettrio.broker.rotation import Rotation
-from fleettrio.broker.setup import Setup
-from fleettrio.broker.stocklane import StockChannel, look_at
+from fleettrio.broker.session import TwoLinks
+from fleettrio.broker.standard_path import StockChannel, look_at
 from fleettrio.broker.streams import ABORT_S, Streams
-from fleettrio.broker.twolinks import TwoLinks
 from fleettrio.errors import ProtocolMisuse, SessionLost
 from fleettrio.ids import Seconds
 

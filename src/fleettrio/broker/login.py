@@ -16,7 +16,7 @@ from urllib.parse import SplitResult, unquote, urlsplit
 
 from fleettrio.broker.port import BrokerSettings
 from fleettrio.errors import ConfigError, LoginRefused
-from fleettrio.private_files import read_private
+from fleettrio.identity.private_files import read_private
 
 __all__ = ("Address", "addresses", "is_refused", "tls_context", "uri_problems")
 

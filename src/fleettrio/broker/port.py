@@ -15,7 +15,7 @@ from typing import Protocol
 import msgspec
 import trio
 
-from fleettrio.core.topology import Binding, Exchange, Queue
+from fleettrio.core.model.topology import Binding, Exchange, Queue
 from fleettrio.ids import Seconds, Tag
 from fleettrio.wire.headers import RawHeaders
 

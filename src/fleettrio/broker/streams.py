@@ -9,7 +9,7 @@ from typing import Any
 import trio
 from aiormq.connection import TransportFactory
 
-from fleettrio.broker.fastlane import Lane
+from fleettrio.broker.fast_path import Lane
 from fleettrio.ids import Seconds
 
 __all__ = ("ABORT_S", "Streams")

@@ -16,19 +16,14 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from fleettrio.core import events as ev
-from fleettrio.core import requests as ask
-from fleettrio.core.actions import (
-    Action,
-    OpenInbox,
-    WatchEntity,
-    parted,
-)
-from fleettrio.core.beginning import Kept, Settings
-from fleettrio.core.harness import PromptTyped
-from fleettrio.core.ledger import queue_owner
-from fleettrio.core.parts import Parts
-from fleettrio.core.rules import Rule, Rules, TimerRules, join
+from fleettrio.core.model import events as ev
+from fleettrio.core.model import requests as ask
+from fleettrio.core.model.actions import Action, OpenInbox, WatchEntity, parted
+from fleettrio.core.model.events_harness import PromptTyped
+from fleettrio.core.model.handlers import Rule, Rules, TimerRules, join
+from fleettrio.core.model.settings import Kept, Settings
+from fleettrio.core.state.ledger import queue_owner
+from fleettrio.core.wiring import Parts
 from fleettrio.errors import ProtocolMisuse
 from fleettrio.ids import Gid, HostId, Now, Seconds
 from fleettrio.wire.envelope import Kind

@@ -6,7 +6,7 @@ import dataclasses
 import os
 import time
 
-from fleettrio.core.topology import MSG
+from fleettrio.core.model.topology import MSG
 from fleettrio.ids import FleetId, Gid, HostId, MsgId, TraceId, WallMs, short_id
 from fleettrio.testing.raw_client import RawClient, field, properties, table
 from fleettrio.wire.envelope import Envelope, Kind, encode_envelope

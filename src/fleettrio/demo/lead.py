@@ -19,13 +19,13 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
-from fleettrio.api.schema import Confirm, Pull, Pulled, Send
 from fleettrio.demo.hosts import CommandFailed
 from fleettrio.demo.stage import CODER, WORKER, Stage
 from fleettrio.errors import NO_BROKER, UNKNOWN, WAITING, FleetTrioError
 from fleettrio.ids import short_id
-from fleettrio.local.sanitise import clean
+from fleettrio.schema import Confirm, Pull, Pulled, Send
 from fleettrio.testing.hosts import Outcome
+from fleettrio.transports.text.sanitise import clean
 
 __all__ = ("Answer", "Brief", "Lead", "StoryFailed", "text_of")
 

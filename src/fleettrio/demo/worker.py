@@ -33,8 +33,8 @@ from pathlib import Path
 from typing import BinaryIO
 
 from fleettrio.errors import NO_BROKER, NO_DAEMON, UNKNOWN, USAGE
-from fleettrio.local.frame import unframe
 from fleettrio.testing.agents.composer import Composer, paint, read_options, run
+from fleettrio.transports.text.frame import unframe
 
 __all__ = ("ANSWER", "Worker", "find_id")
 

@@ -12,11 +12,11 @@ from pathlib import Path
 import msgspec
 import trio
 
+from fleettrio.config.profiles import Profile
 from fleettrio.launch.errors import LaunchError
 from fleettrio.panes.herdr import Herdr, HerdrAgent
-from fleettrio.panes.herdrsocket import HerdrError, socket_of
+from fleettrio.panes.herdr_herdrsocket import HerdrError, socket_of
 from fleettrio.panes.terminal import Screen
-from fleettrio.profiles import Profile
 
 __all__ = ("HerdrPane", "HerdrRuntime")
 

@@ -19,19 +19,19 @@ from pathlib import Path
 import msgspec
 import trio
 
-from fleettrio.core.entity import Entity
+from fleettrio.config.paths import Paths
+from fleettrio.config.profiles import Profile
+from fleettrio.core.model.rows_entity import Entity
 from fleettrio.environment import inheritable
-from fleettrio.home import Paths
 from fleettrio.ids import Gid
 from fleettrio.launch.errors import LaunchError
-from fleettrio.launch.folder import find_folder
 from fleettrio.launch.herdr import HerdrRuntime
+from fleettrio.launch.launcher_folder import find_folder
 from fleettrio.launch.ready import listens, until_ready
 from fleettrio.launch.worktree import make_worktree, remove_worktree
-from fleettrio.panes.scope import Process, end_process, process_of, scope_prefix
-from fleettrio.panes.server import OwnServer, Pane
+from fleettrio.panes.processes import Process, end_process, process_of, scope_prefix
 from fleettrio.panes.tmux import TmuxError
-from fleettrio.profiles import Profile
+from fleettrio.panes.tmux_server import OwnServer, Pane
 
 __all__ = ("Launched", "Launcher", "Order", "attach_command", "server_name")
 

@@ -17,9 +17,9 @@ from collections.abc import Awaitable, Callable
 
 import trio
 
+from fleettrio.config.profiles import Profile
 from fleettrio.launch.errors import LaunchError
 from fleettrio.panes.terminal import Screen
-from fleettrio.profiles import Profile
 
 __all__ = ("listens", "until_ready")
 

@@ -20,7 +20,7 @@ import msgspec
 import trio
 
 from fleettrio.errors import ConfigError
-from fleettrio.panes.herdrsocket import ANSWER_LIMIT_S, MOST_SENT, HerdrError, HerdrSocket
+from fleettrio.panes.herdr_herdrsocket import ANSWER_LIMIT_S, MOST_SENT, HerdrError, HerdrSocket
 from fleettrio.panes.terminal import PaneFacts, Screen
 from fleettrio.panes.tty import tty_of
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from fleettrio.store.contents import StoreContents
-from fleettrio.store.pruning import Pruned
+from fleettrio.store.retention import Pruned
+from fleettrio.store.snapshot import StoreContents
 from fleettrio.store.store import Store, open_store
 from fleettrio.store.tables import StoredMessage
 from fleettrio.store.writer import Ticket

@@ -21,7 +21,7 @@ from collections.abc import Iterator, Sequence
 
 import msgspec
 
-from fleettrio.core.rows import JournalRow
+from fleettrio.core.model.rows import JournalRow
 from fleettrio.ids import Gid, MsgId, TraceId, WallMs
 from fleettrio.store.tables import JOURNAL
 

@@ -1,4 +1,4 @@
-"""The SELECTs of the store: each function reads one thing from a connection and returns rows of `core.rows`."""
+"""The SELECTs of the store: each function reads one thing from a connection and returns rows of `core.model.rows`."""
 
 # ruff: noqa: S608  (SQL is put together from constants of this package; values are always bound)
 
@@ -8,8 +8,8 @@ import json
 import sqlite3
 from collections.abc import Iterable, Sequence
 
-from fleettrio.core.entity import Entity
-from fleettrio.core.rows import InboxRow, Key, SentRow
+from fleettrio.core.model.rows import InboxRow, Key, SentRow
+from fleettrio.core.model.rows_entity import Entity
 from fleettrio.ids import Gid, MsgId
 from fleettrio.store.schema import OPEN, PUT_IN
 from fleettrio.store.tables import BUS, ENTITY, LEDGER, OUTBOX, StoredMessage

@@ -13,7 +13,7 @@ from typing import TypeVar
 import trio
 
 from fleettrio.errors import StoreError
-from fleettrio.store.faults import REFUSED, store_error
+from fleettrio.store.errors import REFUSED, store_error
 
 __all__ = ("Reader",)
 

@@ -12,7 +12,7 @@ import sqlite3
 from collections.abc import Sequence
 from pathlib import Path
 
-from fleettrio.core.wallmark import BORN
+from fleettrio.core.state.clock_guard import BORN
 from fleettrio.errors import StoreError
 from fleettrio.ids import WallMs
 

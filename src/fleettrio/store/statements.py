@@ -19,7 +19,7 @@ from itertools import compress, groupby
 from operator import itemgetter, ne
 from typing import Generic, NamedTuple, TypeVar, assert_never
 
-from fleettrio.core.actions import (
+from fleettrio.core.model.actions import (
     Commit,
     DropBody,
     DropDue,
@@ -39,8 +39,8 @@ from fleettrio.core.actions import (
     RecordSpawn,
     StoreAction,
 )
-from fleettrio.core.nudges import NUDGE
-from fleettrio.core.rows import InboxRow, SentRow
+from fleettrio.core.model.rows import InboxRow, SentRow
+from fleettrio.core.notify.nudges import NUDGE
 from fleettrio.ids import Gid, MsgId, WallMs, short_id
 from fleettrio.store.journal import step
 from fleettrio.store.tables import CLAIM, DUE, ENTITY, LEDGER, OUTBOX, PEER, PEER_ENTITY, SPAWN, MessageTable

@@ -17,22 +17,22 @@ from typing import TypeVar
 import trio
 
 from fleettrio.clock import SystemClock
-from fleettrio.core.actions import StoreAction
-from fleettrio.core.entity import Entity
-from fleettrio.core.rows import InboxRow, JournalRow, Key, SentRow
+from fleettrio.core.model.actions import StoreAction
+from fleettrio.core.model.rows import InboxRow, JournalRow, Key, SentRow
+from fleettrio.core.model.rows_entity import Entity
 from fleettrio.errors import StoreError
+from fleettrio.identity.private_files import make_private_folder
 from fleettrio.ids import Gid, MsgId, TraceId, WallMs
-from fleettrio.private_files import make_private_folder
-from fleettrio.store import journal, meanwhile, queries
-from fleettrio.store.contents import PROBE, StoreContents, contents_of
-from fleettrio.store.faults import store_error
-from fleettrio.store.fresh import Fresh
-from fleettrio.store.inhand import InHand, hold_in_hand
+from fleettrio.store import journal, queries, queries_meanwhile
+from fleettrio.store.cache import Fresh
+from fleettrio.store.crash_guard import InHand, hold_in_hand
+from fleettrio.store.errors import store_error
 from fleettrio.store.lock import hold_lock
-from fleettrio.store.meanwhile import Meanwhile
-from fleettrio.store.pruning import Pruned, prune_batch
+from fleettrio.store.queries_meanwhile import Meanwhile
 from fleettrio.store.reader import Reader
+from fleettrio.store.retention import Pruned, prune_batch
 from fleettrio.store.schema import MIGRATIONS, Migration, migrate
+from fleettrio.store.snapshot import PROBE, StoreContents, contents_of
 from fleettrio.store.statements import Transaction
 from fleettrio.store.tables import StoredMessage
 from fleettrio.store.writer import Ticket, Writer
@@ -90,7 +90,7 @@ class Store:
         await self._writer.submit(_remove_probe).done()
 
     async def prune(self, now: WallMs) -> Pruned:
-        """Forget what is old (`store.pruning` has the bounds). Small transactions, so deliveries pass in between."""
+        """Forget what is old (`store.retention` has the bounds). Small transactions, so deliveries pass in between."""
         total = Pruned()
         while True:
             pruned = await self._writer.submit(partial(prune_batch, now=now)).done()
@@ -176,11 +176,11 @@ class Store:
 
     async def unanswered(self, gid: Gid, now: WallMs) -> list[InboxRow]:
         """Briefs that `gid` has taken, that want an answer and got none; the newest first, at most 32."""
-        return await self._read(partial(meanwhile.unanswered, gid=gid, now=now))
+        return await self._read(partial(queries_meanwhile.unanswered, gid=gid, now=now))
 
     async def since(self, moment: WallMs, person: Gid) -> Meanwhile:
         """What happened on this host after `moment`, for `person`."""
-        return await self._read(partial(meanwhile.since, moment=moment, person=person))
+        return await self._read(partial(queries_meanwhile.since, moment=moment, person=person))
 
     async def last_sent(self, sender: Gid) -> SentRow | None:
         return await self._read(partial(queries.last_sent, sender=sender))

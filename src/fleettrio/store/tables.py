@@ -1,4 +1,4 @@
-"""How a row of `core.rows` lies in its table: one column per field, under the field's name.
+"""How a row of `core.model.rows` lies in its table: one column per field, under the field's name.
 
 Tuples of words are kept as JSON; enums and booleans as plain words and numbers: those the driver binds several times
 quicker than what it must ask first for how it wants to be bound.
@@ -18,10 +18,10 @@ from typing import Any, Generic, TypeVar
 
 import msgspec
 
-from fleettrio.core.entity import Entity
-from fleettrio.core.peer import Peer, PeerEntity
-from fleettrio.core.rows import Claim, Due, InboxRow, JournalRow, SentRow
-from fleettrio.core.spawned import SpawnRow
+from fleettrio.core.model.rows import Claim, Due, InboxRow, JournalRow, SentRow
+from fleettrio.core.model.rows_entity import Entity
+from fleettrio.core.model.rows_peer import Peer, PeerEntity
+from fleettrio.core.model.rows_spawned import SpawnRow
 
 __all__ = (
     "BUS",

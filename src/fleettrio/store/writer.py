@@ -24,7 +24,7 @@ from pathlib import Path
 import trio
 
 from fleettrio.errors import StoreError
-from fleettrio.store.faults import REFUSED, is_fatal, store_error
+from fleettrio.store.errors import REFUSED, is_fatal, store_error
 from fleettrio.store.statements import Statements, Transaction
 
 __all__ = ("GROUP_LIMIT", "Ticket", "Writer")

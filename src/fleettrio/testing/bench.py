@@ -8,7 +8,7 @@ from __future__ import annotations
 import enum
 from typing import Protocol
 
-from fleettrio.local.port import Transport
+from fleettrio.transports.base import Transport
 
 __all__ = ("TERMINAL", "Agent", "Bench", "Situation")
 

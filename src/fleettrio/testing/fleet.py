@@ -11,10 +11,10 @@ from pathlib import Path
 from typing import Self
 
 from fleettrio.clock import SystemClock
-from fleettrio.fleet_owner import add_host, create_fleet
-from fleettrio.identity import import_fleet
+from fleettrio.identity.host import import_fleet
+from fleettrio.identity.keys import make_host_key, make_operator_token, public_key
+from fleettrio.identity.owner import add_host, create_fleet
 from fleettrio.ids import FleetId, HostId
-from fleettrio.keyfiles import make_host_key, make_operator_token, public_key
 from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.definitions import definitions
 from fleettrio.testing.hosts import Host, clean_environment

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
-from fleettrio.local.harness import load_harness
-from fleettrio.local.herdr import HerdrTransport
-from fleettrio.local.port import Transport
 from fleettrio.testing.bench import TERMINAL, Situation
 from fleettrio.testing.herdr_server import HerdrAgentStandIn, HerdrServer
+from fleettrio.transports.base import Transport
+from fleettrio.transports.harness import load_harness
+from fleettrio.transports.herdr import HerdrTransport
 
 __all__ = ("HerdrBench",)
 

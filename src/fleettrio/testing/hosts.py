@@ -22,12 +22,12 @@ from pathlib import Path
 from typing import Any
 
 import fleettrio
-from fleettrio.api.processes import HARNESS_MARKS
-from fleettrio.api.schema import AgentView, Empty, Status
-from fleettrio.clients.client import Client, ConnectionLost, DaemonMissing
-from fleettrio.config import resolve_paths
+from fleettrio.api.auth.processes import HARNESS_MARKS
+from fleettrio.client.connection import Client, ConnectionLost, DaemonMissing
+from fleettrio.config.settings import resolve_paths
+from fleettrio.identity.private_files import make_private_folder, write_private
 from fleettrio.launch.launcher import server_name
-from fleettrio.private_files import make_private_folder, write_private
+from fleettrio.schema import AgentView, Empty, Status
 from fleettrio.testing.waiting import BOUND_S, HostTrouble, wait_until
 
 __all__ = (

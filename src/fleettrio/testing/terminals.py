@@ -16,11 +16,11 @@ from typing import Any
 
 import msgspec
 
-from fleettrio.local.harness import Harness, load_harness
-from fleettrio.local.port import Transport
-from fleettrio.local.tmux import TmuxTransport
 from fleettrio.testing.agents.room import StandIn, TmuxRoom, composer, until
 from fleettrio.testing.bench import TERMINAL, Situation
+from fleettrio.transports.base import Transport
+from fleettrio.transports.harness import Harness, load_harness
+from fleettrio.transports.tmux import TmuxTransport
 
 __all__ = ("OPTIONS", "TerminalAgent", "TmuxBench", "harness_for")
 

@@ -11,16 +11,16 @@ from collections.abc import Awaitable, Callable
 
 import trio
 
-from fleettrio.local.frame import FrameFacts, frame
-from fleettrio.local.port import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text, Transport
 from fleettrio.testing.agents.room import until
 from fleettrio.testing.bench import Agent, Bench, Situation
+from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text, Transport
+from fleettrio.transports.text.frame import FrameFacts, frame
 
 __all__ = ("Case", "deliver", "framed", "is_notice", "refuses", "reserve", "submit", "turns")
 
 BOUND_S = 90.0
 """Of one case."""
-BODY = "直して: `core/inbox.py` 👩🏽\u200d🚀\n  second line\twith a tab and $(touch x)\nSELECT 1;"
+BODY = "直して: `core/inbound/inbox.py` 👩🏽\u200d🚀\n  second line\twith a tab and $(touch x)\nSELECT 1;"
 
 
 @dataclasses.dataclass(frozen=True, slots=True)

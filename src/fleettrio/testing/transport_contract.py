@@ -17,12 +17,12 @@ from typing import Any
 
 import trio
 
-from fleettrio.local.frame import unframe
-from fleettrio.local.port import AgentState, DeliveryOutcome, NotReady, Reserved
-from fleettrio.local.sanitise import clean
 from fleettrio.testing.agents.room import until
 from fleettrio.testing.bench import Agent, Bench, Situation
 from fleettrio.testing.transport_case import Case, deliver, framed, is_notice, refuses, reserve, submit, turns
+from fleettrio.transports.base import AgentState, DeliveryOutcome, NotReady, Reserved
+from fleettrio.transports.text.frame import unframe
+from fleettrio.transports.text.sanitise import clean
 
 __all__ = ("Case", "cases")
 

@@ -6,7 +6,7 @@ from typing import Literal, get_args
 
 import msgspec
 
-from fleettrio.api.hooks.told import Fields, Told, What
+from fleettrio.api.hooks.events import Fields, Told, What
 
 __all__ = ("Claude",)
 

@@ -1,10 +1,10 @@
-"""How our plugin in opencode speaks (`clients/harnesses/opencode_plugin.js`)."""
+"""How our plugin in opencode speaks (`integrations/harnesses/opencode_plugin.js`)."""
 
 from __future__ import annotations
 
 import msgspec
 
-from fleettrio.api.hooks.told import Fields, Told, What
+from fleettrio.api.hooks.events import Fields, Told, What
 
 __all__ = ("OpenCode",)
 

@@ -12,10 +12,10 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
-from fleettrio.api.schema import Hook
 from fleettrio.errors import FleetTrioError
+from fleettrio.identity.private_files import make_private_folder, write_private
 from fleettrio.observe import get_logger
-from fleettrio.private_files import make_private_folder, write_private
+from fleettrio.schema import Hook
 
 __all__ = ("Spool",)
 

@@ -18,7 +18,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 
 import trio
 
-from fleettrio.api.rpc import Connection
+from fleettrio.api.server.listener import Connection
 
 __all__ = ("Lease", "Leases")
 

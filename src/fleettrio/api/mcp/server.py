@@ -12,18 +12,18 @@ from mcp.server.context import ServerRequestContext
 from mcp.server.lowlevel import Server as SdkServer
 
 from fleettrio import __version__
-from fleettrio.api import jsonrpc
-from fleettrio.api.callers import Caller
-from fleettrio.api.mcp.call import Call, Refusal, Said
-from fleettrio.api.mcp.door import House
+from fleettrio.api.auth.callers import Caller
+from fleettrio.api.mcp.context import Call, Refusal, Said
+from fleettrio.api.mcp.endpoint import House
 from fleettrio.api.mcp.leases import Lease, Leases
-from fleettrio.api.mcp.table import Tool, find_tool, tools_for
-from fleettrio.api.mcp.wire import Inward, Outward, Request
-from fleettrio.api.rpc import Lines
-from fleettrio.api.schema import Confirm, Mcp
+from fleettrio.api.mcp.registry import Tool, find_tool, tools_for
+from fleettrio.api.mcp.streams import Inward, Outward, Request
+from fleettrio.api.server import jsonrpc
+from fleettrio.api.server.listener import Lines
 from fleettrio.ids import Gid
-from fleettrio.local.sanitise import clean
-from fleettrio.local.tools import MCP_HARNESSES, SHELL, Interface, ToolClient
+from fleettrio.schema import Confirm, Mcp
+from fleettrio.transports.text.sanitise import clean
+from fleettrio.transports.tools import MCP_HARNESSES, SHELL, Interface, ToolClient
 
 __all__ = ("INSTRUCTIONS", "Server", "described")
 

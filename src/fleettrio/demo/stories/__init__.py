@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from fleettrio.demo.stories.agents import code_moved, spawned, stopped
 from fleettrio.demo.stories.asking import asked
-from fleettrio.demo.stories.briefs import beta_killed, broker_killed, delegate_and_reply, late_reply
+from fleettrio.demo.stories.common import Story
+from fleettrio.demo.stories.dead_letters import dead_letter
+from fleettrio.demo.stories.delegation import beta_killed, broker_killed, delegate_and_reply, late_reply
 from fleettrio.demo.stories.flows import broadcast, claimed, traced
-from fleettrio.demo.stories.letters import dead_letter
-from fleettrio.demo.stories.parts import Story
 from fleettrio.demo.stories.trust import fleet_file, forged_message, misaddressed_message, roster
 
 __all__ = ("STORIES", "Story")

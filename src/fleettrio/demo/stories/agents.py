@@ -5,7 +5,7 @@ from __future__ import annotations
 from fleettrio.demo.lead import Lead, StoryFailed
 from fleettrio.demo.repository import Repository
 from fleettrio.demo.stage import CODER, LEAD, PROJECT_FILE
-from fleettrio.demo.stories.parts import ANSWERS_S, HEARD_S, TURN_S, agent, gid_of, same, say_answered
+from fleettrio.demo.stories.common import ANSWERS_S, HEARD_S, TURN_S, agent, gid_of, same, say_answered
 
 __all__ = ("code_moved", "spawned", "stopped")
 

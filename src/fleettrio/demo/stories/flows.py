@@ -6,7 +6,7 @@ from typing import Any
 
 from fleettrio.demo.lead import Lead, StoryFailed
 from fleettrio.demo.stage import CODER, LEAD, WORKER
-from fleettrio.demo.stories.parts import HEARD_S, TURN_S, same, say_answered
+from fleettrio.demo.stories.common import HEARD_S, TURN_S, same, say_answered
 
 __all__ = ("broadcast", "claimed", "traced")
 

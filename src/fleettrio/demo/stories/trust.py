@@ -9,9 +9,9 @@ from fleettrio.demo.forger import Forged, Forger
 from fleettrio.demo.hosts import Host
 from fleettrio.demo.lead import Lead, StoryFailed
 from fleettrio.demo.stage import FLEET, LEAD, VHOST, WORKER
-from fleettrio.demo.stories.parts import HEARD_S, TURN_S, agent, gid_of, say_answered
+from fleettrio.demo.stories.common import HEARD_S, TURN_S, agent, gid_of, say_answered
+from fleettrio.identity.keys import read_host_key
 from fleettrio.ids import HostId
-from fleettrio.keyfiles import read_host_key
 from fleettrio.wire.gids import HUMAN_SALT, derive_gid
 
 __all__ = ("fleet_file", "forged_message", "misaddressed_message", "roster")

@@ -1,0 +1,111 @@
+"""The local socket with all its methods: the whole of what a client can ask of this daemon."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Mapping
+
+import trio
+
+from fleettrio.api.admin.dead_letters import DeadLetters
+from fleettrio.api.admin.hosts import Hosts
+from fleettrio.api.admin.hosts_trust import Trust
+from fleettrio.api.admin.operator import People
+from fleettrio.api.admin.pause import Pauses
+from fleettrio.api.admin.status import Health
+from fleettrio.api.agents.attach import Agents
+from fleettrio.api.agents.claims import Claims
+from fleettrio.api.agents.prune import Orphans
+from fleettrio.api.agents.spawn import Spawns
+from fleettrio.api.auth.callers import CallerRules, TokenUse, hash_token
+from fleettrio.api.auth.processes import read_process
+from fleettrio.api.hooks.handler import Hooks
+from fleettrio.api.mcp.endpoint import Door, House
+from fleettrio.api.messages.ask import Asks
+from fleettrio.api.messages.inspect import Messages
+from fleettrio.api.messages.trace import Traces
+from fleettrio.api.server.listener import serve
+from fleettrio.api.server.sessions import Sessions
+from fleettrio.config.settings import Config
+from fleettrio.core.gateway import Gateway
+from fleettrio.core.model.rows_entity import Entity
+from fleettrio.ids import Gid
+from fleettrio.launch.launcher import Launcher
+from fleettrio.runtime.executor import Performer
+from fleettrio.runtime.tasks.notify import Notifier
+from fleettrio.transports.environments import Environments
+from fleettrio.transports.worker_token import worker_token
+
+__all__ = ("run_local_socket",)
+
+
+async def run_local_socket(
+    config: Config,
+    performer: Performer,
+    trust: Trust,
+    launcher: Launcher,
+    notifier: Notifier,
+    sessions: Sessions,
+    hooks: Hooks,
+    stop: Callable[[], None],
+    operator_token: str,
+    *,
+    task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
+) -> None:
+    """Serve this host's clients until cancelled; `stop` ends the daemon. Starts, and fails, as `rpc.serve` does."""
+    uses = TokenUse()
+    messages, people = Messages(performer), People(performer, notifier)
+    parts = (
+        messages,
+        Agents(performer, uses, Environments(config.paths, os.environ)),
+        Health(performer, config, performer.clock.now().wall, trust, stop, notifier, hooks.last_seen),
+        Hosts(performer),
+        Traces(performer),
+        Claims(performer),
+        Asks(performer, messages),
+        Spawns(performer),
+        Orphans(performer, launcher),
+        DeadLetters(performer),
+        Pauses(performer),
+        people,
+        hooks,
+    )
+    methods = {name: method for part in parts for name, method in part.methods().items()}
+    gone = messages.waiting.gone
+    door = Door(House(methods, performer, sessions, gone))
+    methods["attach"] = door.preloading(methods["attach"])
+    await serve(
+        config.paths.socket,
+        methods,
+        _callers(performer.gateway, uses, operator_token),
+        together=messages.sending.together(),
+        streams={"mcp": door.serve},
+        on_close=gone,
+        on_call=people.called,
+        task_status=task_status,
+    )
+
+
+def _callers(gateway: Gateway, uses: TokenUse, operator_token: str) -> CallerRules:
+    """Who may be calling: the agents of this host, those that are only being started included, and its person."""
+    roster, started = gateway.roster, gateway.spawns.started
+
+    def entities() -> tuple[Entity, ...]:
+        return (*roster.entities.values(), *roster.starting.values())
+
+    def extra_tokens() -> Mapping[bytes, Gid]:
+        return {
+            hash_token(token): entity.gid
+            for entity in entities()
+            if (token := worker_token(operator_token, entity, started=started(entity.gid) is not None))
+        }
+
+    return CallerRules(
+        uid=os.getuid(),
+        human=gateway.settings.me.human,
+        entities=entities,
+        read=read_process,
+        operator_hash=hash_token(operator_token) if operator_token else b"",
+        extra_tokens=extra_tokens,
+        uses=uses,
+    )

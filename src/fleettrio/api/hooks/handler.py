@@ -1,0 +1,381 @@
+"""A harness's hook called: what happened goes to the core, what may land is handed out. Rules:
+
+1. Which agent it is for is decided by the caller rules (`api.server.sessions`). For a session that nobody attached nothing
+   happens and nothing is said.
+2. Nothing that a hook is given makes it fail: what cannot be read is logged, counted and answered with nothing.
+3. Told twice, it happened once, and is answered once.
+4. The operator's prompt takes queued messages; a turn's end and a tool result take those whose `when` allows it. A
+   session's start takes nothing, nor does a prompt that is only queued: the operator may withdraw it.
+5. A turn goes on for us at most `GOES_ON` times, for new messages only.
+6. `live` decides which turn an event belongs to and what it proves. Output for a prompt can be lost with that prompt,
+   so it is looked up in the transcript (`evidence`). Saved events (`spool`) are applied before newer ones.
+7. No text of ours names a command line or a token: the harness shows both to the model where it can.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import time
+from pathlib import Path
+
+import trio
+
+from fleettrio import schema
+from fleettrio.api.auth.callers import Caller, below_server
+from fleettrio.api.hooks.claude import Claude
+from fleettrio.api.hooks.codex import Codex
+from fleettrio.api.hooks.delivery import Handed
+from fleettrio.api.hooks.events import Dialect, Told, Unreadable, What
+from fleettrio.api.hooks.handler_once import Once
+from fleettrio.api.hooks.opencode import OpenCode
+from fleettrio.api.hooks.spool import Spool
+from fleettrio.api.hooks.transcript import Evidence
+from fleettrio.api.hooks.turn_tracker import ENDS, Live, Step, is_typed
+from fleettrio.api.server.listener import Connection, Handler
+from fleettrio.api.server.sessions import Sessions
+from fleettrio.api.views.digest import Digests
+from fleettrio.core.inbound.hook_delivery import REWAKE
+from fleettrio.core.inbound.inbox import ALL_WHENS
+from fleettrio.core.model.events import AgentSeen
+from fleettrio.core.model.events_harness import TurnSeen
+from fleettrio.core.model.rows_entity import Entity
+from fleettrio.errors import FleetTrioError
+from fleettrio.ids import Gid, MsgId, WallMs, short_id
+from fleettrio.observe import COUNTERS, get_logger
+from fleettrio.runtime.executor import Performer
+from fleettrio.runtime.tasks.client_transport import awaits_tools
+from fleettrio.runtime.tasks.isolation import isolated
+from fleettrio.transports.base import AgentState
+from fleettrio.transports.nonces import nonces_in, short_ids_in
+from fleettrio.transports.session_files import find_status_file
+
+__all__ = ("DIALECTS", "ROOM", "Hooks")
+
+ROOM = 9_000
+"""Characters of context. From 10 000 on Claude Code shows the beginning only, and Codex cuts the middle out."""
+MOST = 20
+GOES_ON = 4
+REPLAY_S = 1.0
+APPLY_LIMIT_S = 30.0
+TOOLS_POLL_S, SCREEN_POLL_S = 0.1, 1.0
+
+DIALECTS: dict[str, Dialect] = {"claude": Claude(), "codex": Codex(), "opencode": OpenCode()}
+
+_WHENS = {
+    What.PROMPT: ALL_WHENS,
+    What.AT_WORK: frozenset({"now"}),
+    What.TURN_OVER: frozenset({"turn", "now"}),
+}
+_STATES = {
+    What.SESSION_BEGAN: AgentState.IDLE,
+    What.PROMPT: AgentState.WORKING,
+    What.AT_WORK: AgentState.WORKING,
+    What.ASKS: AgentState.BLOCKED,
+    What.AT_REST: AgentState.IDLE,
+    What.TURN_OVER: AgentState.IDLE,
+    What.INTERRUPTED: AgentState.IDLE,
+    What.FAILED: AgentState.IDLE,
+    What.SESSION_OVER: AgentState.GONE,
+}
+_NOTHING = schema.HookAnswer()
+_SAVED = Connection(pid=0, uid=-1)
+"""Stands for the connection of a hook that has exited."""
+
+log = get_logger("hooks")
+
+
+@dataclasses.dataclass(slots=True)
+class _Agent:
+    live: Live
+    introduced: str
+    """The session that has had the start-up digest."""
+    lock: trio.Lock = dataclasses.field(default_factory=trio.Lock)
+    went_on: int = 0
+    """How often its turn was continued since the last prompt."""
+    transcript: str = ""
+    status_file: Path | None = None
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class _Call:
+    entity: Entity
+    told: Told
+    dialect: Dialect
+    connection: Connection
+    program: int
+    at: float
+    """The monotonic time at which the hook started."""
+
+    @property
+    def takes_context(self) -> bool:
+        return self.connection is not _SAVED and self.dialect.takes_context(self.told)
+
+
+class Hooks:
+    def __init__(
+        self, performer: Performer, sessions: Sessions, evidence: Evidence, digests: Digests, spool: Spool | None = None
+    ) -> None:
+        self._performer = performer
+        self._sessions = sessions
+        self._handing = evidence.handing
+        self._evidence = evidence
+        self._digests = digests
+        self._spool = spool
+        self._replaying = trio.Lock()
+        self._agents: dict[Gid, _Agent] = {}
+        self._once = Once()
+        self._waiting: dict[Gid, trio.CancelScope] = {}
+        self.last_seen: dict[str, WallMs] = {}
+        """Harness → when one of its hooks last called for an agent."""
+
+    def methods(self) -> dict[str, Handler]:
+        return {"hook": self.hook, "hook.wait": self.wait}
+
+    async def hook(self, params: schema.Hook, caller: Caller, connection: Connection) -> schema.HookAnswer:
+        await self._replay()
+        return await self._handle(params, caller, connection)
+
+    async def run_replay(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """Apply saved events until cancelled. Report `started` after those that are already there."""
+        self._watch_sessions()
+        await self._replay()
+        task_status.started()
+        while True:
+            await trio.sleep(REPLAY_S)
+            await self._replay()
+
+    async def wait(self, params: schema.Hook, caller: Caller, connection: Connection) -> schema.HookAnswer:
+        """Wait until something wakes the agent. The newest call of an agent waits; an older one ends with what it has
+        by then, mostly nothing."""
+        call = self._identify(params, caller, connection)
+        if call is None or call.told.is_within:
+            return _NOTHING
+        gid, sightings = call.entity.gid, self._performer.sightings
+        sightings.called(gid)
+        if before := self._waiting.get(gid):
+            before.cancel()
+        # opencode does not report which session is on the screen, so typing is safer while that is recognised.
+        is_fallback = call.dialect.name == "opencode"
+        handed: list[Handed] = []
+        self._waiting[gid] = patience = trio.CancelScope()
+        try:
+            while not handed and self._waiting.get(gid) is patience:
+                self._waiting[gid] = patience = trio.move_on_after(SCREEN_POLL_S) if is_fallback else trio.CancelScope()
+                if is_fallback and gid not in sightings.screen_problems:
+                    await trio.sleep(SCREEN_POLL_S)
+                elif awaits_tools(gid, self._performer, lead_s=3 * TOOLS_POLL_S):  # ahead of typing
+                    await trio.sleep(TOOLS_POLL_S)
+                else:
+                    handed = await self._handing.take(
+                        gid, whens=ALL_WHENS, room=ROOM, most=MOST, via=REWAKE, connection=connection, patience=patience
+                    )
+        finally:
+            if self._waiting.get(gid) is patience:
+                del self._waiting[gid]
+        return schema.HookAnswer(stderr=_joined(handed).encode(), code=2) if handed else _NOTHING
+
+    async def _replay(self) -> None:
+        async with self._replaying:
+            for params in self._spool.drain() if self._spool else ():
+                with isolated("hook replay"):
+                    await self._handle(params, Caller(), _SAVED)
+
+    def _watch_sessions(self) -> None:
+        if self._spool:
+            entities = self._performer.gateway.roster.entities.values()
+            self._spool.watch({entity.session for entity in entities if entity.session and not entity.is_let_go})
+
+    def _identify(self, params: schema.Hook, caller: Caller, connection: Connection) -> _Call | None:
+        dialect = DIALECTS.get(params.harness)
+        if dialect is None:
+            log.warning("hook of an unknown harness", harness=params.harness[:40])
+            COUNTERS.count("hook-unreadable", "harness")
+            return None
+        try:
+            told = dialect.read(params.input)
+        except Unreadable as problem:
+            log.warning("hook cannot be read", harness=dialect.name, reason=str(problem)[:200])
+            COUNTERS.count("hook-unreadable", dialect.name)
+            return None
+        program, ancestors = _number(params.env, b"CLAUDE_PID"), connection.ancestors
+        entity = self._sessions.entity_of(
+            caller, connection, harness=dialect.name, session=told.session, program=program
+        )
+        if entity is None and (connection is _SAVED or below_server(ancestors) != ancestors):
+            entity = self._sessions.recipient_of(told.prompt, dialect.name)
+        COUNTERS.count("hook" if entity else "hook-dormant", dialect.name)
+        at = min(_number(params.env, b"STAMP") / 1e9 or float("inf"), time.monotonic())
+        return _Call(entity, told, dialect, connection, program, at) if entity else None
+
+    async def _handle(self, params: schema.Hook, caller: Caller, connection: Connection) -> schema.HookAnswer:
+        call = self._identify(params, caller, connection)
+        if call is None:
+            return _NOTHING
+        entity, dialect = call.entity, call.dialect
+        if entity.gid not in self._agents:
+            turn = self._performer.gateway.asks.briefs.turn_of(entity.gid)
+            self._agents[entity.gid] = _Agent(Live(entity.gid, entity.session, turn), entity.session)
+        agent = self._agents[entity.gid]
+        async with agent.lock:
+            if self._once.is_repeat(entity.gid, params.input, call.at):
+                COUNTERS.count("hook-repeated", dialect.name)
+                if connection is _SAVED:
+                    agent.live.output_lost()
+                return _NOTHING
+            self.last_seen[dialect.name] = self._performer.clock.now().wall
+            text = ""
+            # The event counts as applied from here on, even if the hook hangs up.
+            with trio.CancelScope(shield=True, deadline=trio.current_time() + APPLY_LIMIT_S):
+                try:
+                    text = await self._apply(call, agent)
+                except FleetTrioError as problem:  # whoever waits for this hook is a person at a prompt
+                    log.error("hook", agent=entity.name, hook_event=call.told.event, reason=str(problem))
+                    COUNTERS.count("hook-failed", dialect.name)
+        return schema.HookAnswer(dialect.context(call.told, text)) if text else _NOTHING
+
+    # --- events
+
+    async def _apply(self, call: _Call, agent: _Agent) -> str:
+        """Report the event to the core and return the text for the agent, if any."""
+        gid, told = call.entity.gid, call.told
+        if told.is_within:
+            if told.what is What.ASKS:  # a subagent's dialog blocks the whole agent
+                await self._report(call, What.ASKS)
+            return ""
+        ids = self._messages_in(told.prompt, gid)
+        step = agent.live.observe(told, call.at, ids, queues=call.dialect.queues, mid_turn=self._is_mid_turn(call, ids))
+        if step.is_late:
+            await self._performer.handle(*step.events)
+            self._performer.echoes.heard(told.prompt)
+            await self._end_turn(gid, step)
+            return ""
+        if told.what in (What.PROMPT, What.AT_WORK, What.ASKS) and not step.is_queued:
+            await self._report(call, told.what)  # first, so that the evidence releases no further message
+        await self._performer.handle(*step.events)
+        self._performer.echoes.heard(told.prompt)
+        await self._follow(call, agent)
+        if told.what in (What.AT_WORK, What.TURN_OVER):
+            await self._sessions.confirm_tool_results(gid)
+        return await self._respond(call, agent, step)
+
+    async def _respond(self, call: _Call, agent: _Agent, step: Step) -> str:
+        gid, told = call.entity.gid, call.told
+        match told.what:
+            case What.SESSION_BEGAN:
+                if call.dialect.begins_idle:
+                    await self._report(call, told.what)
+                agent.introduced = ""
+                return await self._digest(call, agent)
+            case What.PROMPT if not step.is_queued and call.takes_context:
+                agent.went_on = 0
+                notes = await self._digest(call, agent) or await self._digests.framed_failures(gid)
+                return await self._context(call, agent, step, notes[: ROOM // 2])
+            case What.AT_WORK if call.takes_context:
+                return await self._context(call, agent, step)
+            case What.TURN_OVER | What.INTERRUPTED | What.FAILED:
+                return await self._turn_over(call, agent, step)
+            case What.AT_REST:
+                await self._report(call, told.what)
+            # Codex and opencode also end sessions while they keep running; their terminal shows when they exit.
+            case What.SESSION_OVER if not told.is_clear and (call.dialect.begins_idle or not call.entity.pid):
+                await self._report(call, told.what)
+        return ""
+
+    def _messages_in(self, prompt: str, gid: Gid) -> tuple[MsgId, ...]:
+        """Identify the messages in a prompt. Nonces do not survive a restart; the ids of open tasks do."""
+        shorts, unbound = short_ids_in(prompt), self._performer.gateway.asks.briefs.unbound(gid)
+        drawn = self._performer.nonces.delivered(nonces_in(prompt) | shorts, gid)
+        return tuple(sorted({*drawn, *(row.msg_id for row in unbound if short_id(row.msg_id) in shorts)}))
+
+    def _is_mid_turn(self, call: _Call, ids: tuple[MsgId, ...]) -> bool:
+        """Judge by the agent's state where the turn id cannot tell: there is none, or the turn's start was missed."""
+        gid, performer = call.entity.gid, self._performer
+        if not call.told.turn:
+            return performer.sightings.of_harness(gid) is AgentState.WORKING
+        row = performer.gateway.inbox.forward.being_written(gid)
+        is_working = call.entity.status == "working" and performer.sightings.of_harness(gid) is None
+        return is_working and row is not None and row.when == "now" and row.msg_id in ids
+
+    async def _follow(self, call: _Call, agent: _Agent) -> None:
+        """Record the agent's current session and the file that holds its state."""
+        entity, told = call.entity, call.told
+        if told.session not in ("", entity.session) or told.api not in ("", entity.api):
+            await self._sessions.note(entity.gid, session=told.session, api=told.api)
+        self._watch_sessions()
+        if call.dialect.name == "codex":
+            file = Path(told.transcript) if told.transcript else None
+        elif told.transcript != agent.transcript or agent.status_file is None or told.what is What.SESSION_BEGAN:
+            pids = (entity.process, *(process.pid for process in call.connection.ancestors))
+            file = await trio.to_thread.run_sync(find_status_file, told.transcript, call.program, pids)
+            agent.transcript, agent.status_file = told.transcript, file
+        else:
+            return
+        self._performer.sightings.follow(entity.gid, told.session, file)
+
+    async def _digest(self, call: _Call, agent: _Agent) -> str:
+        """Return the start-up digest at the first event of a session that can carry it."""
+        was_missed = call.entity.harness and agent.introduced != call.told.session
+        if not (call.told.what is What.SESSION_BEGAN or was_missed) or not call.takes_context:
+            return ""
+        agent.introduced = call.told.session
+        return await self._digests.digest_of(call.entity.gid)
+
+    async def _turn_over(self, call: _Call, agent: _Agent, step: Step) -> str:
+        """Settle the turn's tasks, then continue it with the next message that may be delivered here."""
+        gid, may_go_on = call.entity.gid, agent.went_on < GOES_ON and call.takes_context
+        await self._evidence.search(gid)
+        text = await self._handing.nag(gid) if may_go_on else ""
+        if not text:
+            await self._end_turn(gid, step)
+            text = await self._context(call, agent, step) if may_go_on else ""
+        if text:
+            agent.went_on += 1
+            await self._performer.handle(TurnSeen(gid, step.turn))
+        await self._report(call, What.AT_WORK if text or agent.live.has_queued else call.told.what)
+        return text
+
+    async def _end_turn(self, gid: Gid, step: Step) -> None:
+        if end := step.end:
+            await self._handing.turn_ended(gid, end.words.encode() if end.words else None, ENDS[end.what], step.turn)
+
+    async def _context(self, call: _Call, agent: _Agent, step: Step, notes: str = "") -> str:
+        """Take and frame the messages that may be delivered at this event, after `notes`."""
+        gid, told = call.entity.gid, call.told
+        handed = await self._handing.take(
+            gid,
+            whens=_WHENS[told.what],
+            room=ROOM - len(notes),
+            most=MOST,
+            via="hook",
+            connection=call.connection,
+            takes_task=told.what is not What.PROMPT or is_typed(told.prompt),
+        )
+        if handed and told.transcript:
+            self._evidence.look_for(gid, told.transcript, [one.nonce for one in handed], step.turn)
+        if agent.status_file is None or told.what is not What.PROMPT:
+            agent.live.returned(one.msg_id for one in handed)
+        texts = [
+            one.text.tagged_notice if call.dialect.alters(told, one.text.framed) else one.text.framed for one in handed
+        ]
+        return "\n\n".join(filter(None, (notes, *texts)))
+
+    async def _report(self, call: _Call, what: What) -> None:
+        """Record the agent's state, for the core and for the transports."""
+        gid, state = call.entity.gid, _STATES[what]
+        age_ms = round((time.monotonic() - call.at) * 1000) if call.connection is _SAVED else 0
+        self._performer.sightings.told(gid, state, WallMs(self._performer.clock.now().wall - age_ms))
+        status = "away" if state is AgentState.GONE else str(state)
+        await self._performer.handle(AgentSeen(gid, status, looked=True))
+
+
+def _joined(handed: list[Handed]) -> str:
+    return "\n\n".join(one.text.framed for one in handed)
+
+
+def _number(env: bytes, variable: bytes) -> int:
+    """Return a number that the hook passed on, or 0."""
+    for entry in env.split(b"\0"):
+        name, _, value = entry.partition(b"=")
+        if name == variable and value.isdigit() and len(value) <= 20:
+            return int(value)
+    return 0

@@ -1,0 +1,63 @@
+"""Where MCP comes in: the method that makes a connection a client of MCP. The SDK is loaded on demand."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping
+from typing import TYPE_CHECKING
+
+import msgspec
+import trio
+
+from fleettrio.api.auth.callers import Caller
+from fleettrio.api.server.listener import Connection, Handler, Lines
+from fleettrio.schema import Attach, Mcp
+from fleettrio.transports.tools import MCP_HARNESSES
+
+if TYPE_CHECKING:  # the SDK is behind it
+    from fleettrio.api.mcp.server import Server
+    from fleettrio.api.server.sessions import Sessions
+    from fleettrio.runtime.executor import Performer
+
+__all__ = ("Door", "House")
+
+
+class House(msgspec.Struct, frozen=True):
+    """What every client's tools work with."""
+
+    methods: Mapping[str, Handler]
+    performer: Performer
+    sessions: Sessions
+    gone: Callable[[Connection], Awaitable[None]]
+    """A session of the core ended without a word."""
+
+
+class Door:
+    def __init__(self, house: House) -> None:
+        self._house = house
+        self._server: Server | None = None
+
+    async def serve(self, params: Mcp, lines: Lines) -> None:
+        """Be the MCP server of one client until it goes. Cancelled, what it was offered waits again."""
+        await (await self._loaded()).serve(params, lines)
+
+    def preloading(self, attach: Handler) -> Handler:
+        """Wrap `attach` to load the SDK before a harness starts; its first request then cannot time out on that."""
+
+        async def handler(params: Attach, caller: Caller, connection: Connection) -> object:
+            if params.harness in MCP_HARNESSES:
+                await self._loaded()
+            return await attach(params, caller, connection)
+
+        return handler
+
+    async def _loaded(self) -> Server:
+        if self._server is None:
+            self._server = await trio.to_thread.run_sync(_load, self._house)
+        return self._server
+
+
+def _load(house: House) -> Server:
+    """In a thread: the first import takes about a second."""
+    from fleettrio.api.mcp.server import Server
+
+    return Server(house)

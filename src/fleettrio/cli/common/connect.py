@@ -1,0 +1,74 @@
+"""The way of a command to its daemon: which socket, which token."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Mapping
+
+import msgspec
+
+from fleettrio import __version__
+from fleettrio.client.connection import CallFailed, Client, ConnectionLost, DaemonMissing
+from fleettrio.config.paths import resolve_paths
+from fleettrio.environment import encode_environment, inheritable
+from fleettrio.schema import Attach, Attached, Empty, Reloaded
+
+__all__ = ("attach_with", "connect", "reload_daemon", "try_connect")
+
+TOKEN_VARIABLE = "FLEETTRIO_TOKEN"  # noqa: S105  the variable's name
+
+
+def connect() -> Client:
+    """A client of this home's daemon. Raises DaemonMissing (exit 7) when none runs."""
+    client = Client.connect(resolve_paths(os.environ).socket, os.environ.get(TOKEN_VARIABLE, ""))
+    if client.welcome.version != __version__:
+        print(
+            f"note: the daemon is version {client.welcome.version}, this command {__version__}; "
+            "`fleettrio down` and `fleettrio up` bring them together",
+            file=sys.stderr,
+        )
+    return client
+
+
+def try_connect() -> Client | None:
+    """A client, or None when no daemon runs."""
+    try:
+        return connect()
+    except DaemonMissing:
+        return None
+
+
+def attach_with(client: Client, request: Attach, env: Mapping[str, str]) -> Attached:
+    """Attach an agent whose command or transport is to use `env`."""
+    encoded = encode_environment(inheritable(env))
+    try:
+        attached: Attached = client.call("attach", msgspec.structs.replace(request, env=encoded or msgspec.UNSET))
+    except CallFailed as error:
+        if error.reason != "bad-request" or not encoded:
+            raise
+        attached = client.call("attach", request)  # a daemon that was started before an upgrade does not know `env`
+        print("note: the running daemon is older and uses its own environment; restart it", file=sys.stderr)
+    return attached
+
+
+def reload_daemon() -> None:
+    """Tell a running daemon to read its fleet file again, and say that it did, or what it cannot take up while it runs.
+
+    A daemon that refuses says why on standard error.
+    """
+    try:
+        client = try_connect()
+        if client is None:
+            return
+        with client:
+            reloaded: Reloaded = client.call("reload", Empty())
+    except (CallFailed, ConnectionLost) as problem:
+        print(f"note: the running daemon did not take it: {problem}", file=sys.stderr)
+        if problem.hint:
+            print(f"hint: {problem.hint}", file=sys.stderr)
+        return
+    if reloaded.out_of_date:
+        print(f"{reloaded.out_of_date}: `fleettrio down`, then `fleettrio up`")
+    else:
+        print("the running daemon took it")

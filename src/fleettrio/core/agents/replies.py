@@ -1,0 +1,281 @@
+"""Match each task (a delivered message that wants a reply) to the turn that received it, and settle it when that ends.
+
+    injected ──REPLY──► answered
+        ├──its turn completes with a final message──► answered (auto)
+        └──its turn ends in any other way──► ended (no answer: …) ──a later REPLY──► answered
+
+Rules:
+1. A task is bound to a turn by evidence from the harness (`HandoutSeen`), never by timing. The binding is
+   stored with the row. `TurnEnded` settles only the tasks of the turn that it names.
+2. The final message is sent as an automatic reply only if the turn completed, the operator typed nothing in it, and the
+   reply mode is `auto`. A reply that goes to several tasks says so. Mode `nag` reminds the agent once of each task;
+   `manual` does nothing.
+3. If no end is reported, the task ends without an answer: `GRACE_S` after the agent became idle or began another turn.
+   An agent without hooks must have been seen working first, since many programs never show that they work; it then has
+   to stay idle for `SETTLED_S`.
+4. `ended` is a delivery receipt, resent until the broker confirms it (`notices`).
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable
+
+import msgspec
+
+from fleettrio.core.model.actions import Action, Record, Resolve
+from fleettrio.core.model.calls import Unanswered
+from fleettrio.core.model.events import AgentSeen, TurnEnded
+from fleettrio.core.model.events_harness import NagAsked, PromptTyped, TurnSeen
+from fleettrio.core.model.handlers import Rules, TimerRules
+from fleettrio.core.model.rows import ANSWERED, AUTO, ENDED, InboxRow, InboxState
+from fleettrio.core.model.rows_entity import Entity
+from fleettrio.core.model.timers import Timers
+from fleettrio.core.state.ledger import Ledger
+from fleettrio.core.state.receipt_queue import Notices
+from fleettrio.core.state.recent import Recent
+from fleettrio.ids import Gid, MsgId, Now, Seconds
+
+__all__ = ("GRACE_S", "SHARED", "Briefs")
+
+SETTLED_S = 2.0
+"""A screen can look idle for a moment between two steps of a turn."""
+GRACE_S = 10.0
+"""How long a hook event may be late."""
+MOST = 256
+"""Open tasks tracked per agent."""
+TYPED_TURNS = 8
+NAG = "nag"
+SHARED = b"[shared reply: the agent received %d messages in this turn and ended it with the text below]\n"
+_DONE = "done"
+_WHY = {
+    _DONE: "its turn is over",
+    "interrupt": "its turn was interrupted",
+    "error": "its turn ended in an error",
+    "typed": "the person typed in that turn",
+    "session": "its session ended",
+    "unreported": "its turn was interrupted, or its end was not reported",
+    "unproven": "no turn reported receiving the message",
+}
+
+Say = Callable[[InboxRow, bytes, MsgId, Now], list[Action]]
+"""Send a final message as the reply to a task, under this msgId."""
+
+
+class _Task(msgspec.Struct):
+    row: InboxRow
+    worked: bool
+    """The agent was seen working since the delivery."""
+    turn: str = ""
+    is_ending: bool = False
+    is_nagged: bool = False
+
+
+class _Agent(msgspec.Struct):
+    tasks: dict[MsgId, _Task] = msgspec.field(default_factory=dict)
+    turn: str = ""
+    """The running turn, if the harness named one."""
+    typed: list[str] = msgspec.field(default_factory=list)
+    """The latest turns in which the operator typed."""
+    has_hooks: bool = False
+    is_working: bool = False
+
+
+class Briefs:
+    def __init__(self, ledger: Ledger, notices: Notices, timers: Timers) -> None:
+        self._ledger = ledger
+        self._notices = notices
+        self._timers = timers
+        self._agents = defaultdict[Gid, _Agent](_Agent)
+        self._early = Recent[tuple[str, str]](MOST)
+        """Answer and reason of tasks that were settled before their transport reported the delivery."""
+        self.mode_of: Callable[[Gid], str] = lambda _gid: AUTO
+        """The agent's reply mode: `auto`, `nag` or `manual`."""
+        self.turn_over: Callable[[Gid, str, Now], list[Action]] = lambda _gid, _turn, _now: []
+        """Confirm the messages that the agent polled in a turn that completed (`handouts`)."""
+        self.say: Say | None = None
+        """None disables automatic replies."""
+        self.rules: Rules = {TurnSeen: self._turn_seen, TurnEnded: self._turn_ended, NagAsked: self._nag}
+        self.timer_rules: TimerRules = {"turn-over": lambda name, now: self._lapse(Gid(name[0]), MsgId(name[1]), now)}
+
+    def start(self, rows: Iterable[InboxRow], entities: Iterable[Entity]) -> None:
+        """Restore the open tasks. Their turns may still be running."""
+        for entity in entities:
+            self._agents[entity.gid].is_working = entity.shown and entity.status in ("working", "blocked")
+        unanswered = (row for row in rows if row.state is InboxState.INJECTED and row.wants_reply and not row.answer)
+        for row in sorted(unanswered, key=lambda row: row.at):
+            self._task(row).turn = row.turn_id
+            if row.turn_id:
+                agent = self._agents[row.gid]
+                agent.turn, agent.has_hooks = row.turn_id, True
+
+    def is_ending(self, gid: Gid) -> bool:
+        """Return whether a task will lapse unless the agent is seen working."""
+        return any(task.is_ending for task in self._agents[gid].tasks.values())
+
+    def count(self, gid: Gid) -> int:
+        """Return the number of open tasks."""
+        return len(self._agents[gid].tasks)
+
+    def turn_of(self, gid: Gid) -> str:
+        """Return the running turn, or "" if none is known."""
+        return self._agents[gid].turn
+
+    def unbound(self, gid: Gid) -> list[InboxRow]:
+        """Return the open tasks that no turn has reported receiving."""
+        return [task.row for task in self._agents[gid].tasks.values() if not task.turn]
+
+    # --- delivery
+
+    def took(self, row: InboxRow, now: Now, turn: str = "") -> list[Action]:
+        """Track a message after its delivery, or after evidence that `turn` received it."""
+        agent = self._agents[row.gid]
+        lapsed = [] if agent.has_hooks else [task for task in agent.tasks.values() if task.is_ending]
+        actions = self._end(lapsed, _DONE, now)
+        if row.state is not InboxState.INJECTING and (early := self._early.get(row.key)):
+            self._early.drop(row.key)
+            return [*actions, *self._settle(row, *early, now)]
+        is_delivered = row.state is InboxState.INJECTED or (row.state is InboxState.INJECTING and turn != "")
+        if not is_delivered or not row.wants_reply or row.answer or self._early.get(row.key):
+            return actions
+        task = self._task(row)
+        if turn and not task.turn:
+            task.turn = turn
+            self._set_deadline(task, None if turn == agent.turn else GRACE_S, now)
+        return [*actions, *self._store_binding(task, "" if task.turn in agent.typed else task.turn)]
+
+    def _task(self, row: InboxRow) -> _Task:
+        agent = self._agents[row.gid]
+        task = agent.tasks.setdefault(row.msg_id, _Task(row, agent.is_working))
+        task.row = row
+        self._ledger.recent.put(row.key, row)
+        if len(agent.tasks) > MOST:
+            self._forget(next(iter(agent.tasks.values())).row)
+        return task
+
+    def _store_binding(self, task: _Task, turn: str) -> list[Action]:
+        """Record which turn may answer the task after a restart."""
+        row = self._row(task)
+        if row.state is not InboxState.INJECTED or row.turn_id == turn:
+            return []
+        task.row = msgspec.structs.replace(row, turn_id=turn)
+        self._ledger.recent.put(row.key, task.row)
+        if not row.notified:
+            self._notices.remember(task.row)
+        return [Record(task.row, row)]
+
+    # --- turns
+
+    def _turn_seen(self, event: TurnSeen, now: Now) -> list[Action]:
+        agent = self._agents[event.gid]
+        agent.turn, agent.has_hooks = event.turn, True
+        for task in agent.tasks.values():
+            if task.turn:
+                self._set_deadline(task, None if task.turn == event.turn else GRACE_S, now)
+        return []
+
+    def typed(self, event: PromptTyped) -> list[Action]:
+        """Withhold the final message of a turn in which the operator typed."""
+        agent = self._agents[event.gid]
+        if not event.is_queued and event.turn not in agent.typed:
+            agent.typed = [*agent.typed, event.turn][-TYPED_TURNS:]
+        # A queued prompt may yet join this turn, which a restarted daemon could not tell.
+        return [action for task in self._tasks_of(event.gid, event.turn) for action in self._store_binding(task, "")]
+
+    def seen(self, before: Entity, event: AgentSeen, now: Now) -> list[Action]:
+        """Apply an observation of the agent's state."""
+        agent = self._agents[event.gid]
+        if event.status in ("away", "stopping", "gone"):
+            ended = self._end(list(agent.tasks.values()), "session", now)
+            del self._agents[event.gid]
+            return ended
+        if event.status != "blocked":
+            agent.is_working = event.looked and event.status == "working"
+        for task in agent.tasks.values() if event.looked else ():
+            if event.status == "idle" and (task.worked or agent.has_hooks):
+                self._set_deadline(task, GRACE_S if agent.has_hooks else SETTLED_S, now)
+            elif event.status in ("working", "blocked") and task.turn in ("", agent.turn):
+                task.worked = True
+                self._set_deadline(task, None, now)
+        return []
+
+    def _turn_ended(self, event: TurnEnded, now: Now) -> list[Action]:
+        agent = self._agents[event.gid]
+        actions = self.turn_over(event.gid, event.turn, now) if event.how == _DONE else []
+        turn, tasks = event.turn or agent.turn, self._tasks_of(event.gid, event.turn)
+        how = "typed" if turn in agent.typed and event.how == _DONE else event.how
+        if turn in agent.typed:
+            agent.typed.remove(turn)  # a hook can continue it under the same id, with a new task
+        if turn == agent.turn:
+            agent.turn, agent.is_working = "", False
+        if how == _DONE and event.words is not None and self.say and self.mode_of(event.gid) == AUTO:
+            words = (SHARED % len(tasks) if len(tasks) > 1 else b"") + event.words
+            for msg_id, task in zip(event.ids, tasks, strict=False):
+                reply = self.say(self._row(task), words, msg_id, now)
+                actions += [*self._settle(self._row(task), AUTO, "", now), *reply]
+            tasks = tasks[len(event.ids) :]
+        return [*actions, *self._end(tasks, how, now)]
+
+    def _nag(self, event: NagAsked, now: Now) -> list[Action]:
+        agent = self._agents[event.gid]
+        actions = self.turn_over(event.gid, agent.turn, now)
+        is_wanted = agent.turn not in agent.typed and self.mode_of(event.gid) == NAG
+        tasks = [task for task in self._tasks_of(event.gid, agent.turn) if is_wanted and not task.is_nagged]
+        for task in tasks:
+            task.is_nagged = True
+        return [*actions, Resolve(event.call, Unanswered(tuple(map(self._row, tasks))))]
+
+    def _tasks_of(self, gid: Gid, turn: str) -> list[_Task]:
+        return [task for task in self._agents[gid].tasks.values() if turn in ("", task.turn)]
+
+    def _row(self, task: _Task) -> InboxRow:
+        return self._ledger.get(task.row.key) or task.row
+
+    def _set_deadline(self, task: _Task, seconds: float | None, now: Now) -> None:
+        """Start the timer after which the task lapses, unless it is running. None cancels it."""
+        name = ("turn-over", task.row.gid, task.row.msg_id)
+        task.is_ending = seconds is not None
+        if seconds is None:
+            self._timers.cancel(name)
+        else:
+            self._timers.set_if_unset(name, Seconds(now.mono + seconds))
+
+    def _lapse(self, gid: Gid, msg_id: MsgId, now: Now) -> list[Action]:
+        agent = self._agents[gid]
+        task = agent.tasks[msg_id]
+        return self._end([task], "unreported" if task.turn else "unproven" if agent.has_hooks else _DONE, now)
+
+    # --- outcomes
+
+    def replied(self, row: InboxRow, now: Now) -> list[Action]:
+        """Record that the agent sent a reply itself."""
+        row = self._ledger.get(row.key) or row
+        return [] if row.answer == ANSWERED else self._settle(row, ANSWERED, "", now)
+
+    def _end(self, tasks: list[_Task], how: str, now: Now) -> list[Action]:
+        return [action for task in tasks for action in self._settle(self._row(task), ENDED, _WHY.get(how, how), now)]
+
+    def _forget(self, row: InboxRow) -> None:
+        if self._agents[row.gid].tasks.pop(row.msg_id, None):
+            self._timers.cancel(("turn-over", row.gid, row.msg_id))
+
+    def _settle(self, row: InboxRow, answer: str, why: str, now: Now) -> list[Action]:
+        self._forget(row)
+        if row.state is InboxState.INJECTING:
+            self._early.put(row.key, (answer, why))
+        if row.state not in (InboxState.INJECTED, InboxState.UNCONFIRMED):
+            return []
+        needs_receipt = answer == ENDED
+        marked = msgspec.structs.replace(
+            row,
+            answer=answer,
+            detail=why if needs_receipt or row.answer else row.detail,  # otherwise the receipt stays as it was sent
+            at=now.wall if needs_receipt else row.at,
+            notified=row.notified and not (needs_receipt and self._notices.is_owed(row.from_host)),
+        )
+        self._ledger.recent.put(row.key, marked)
+        if needs_receipt:
+            return [Record(marked, row), *self._notices.owe(marked, now)]
+        if not marked.notified:
+            self._notices.remember(marked)
+        return [Record(marked, row, may_wait=True)]  # committed with the reply, which follows it

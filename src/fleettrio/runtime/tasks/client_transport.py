@@ -1,0 +1,119 @@
+"""Delivery to Claude Code, Codex or opencode in a terminal, with the checks that a screen alone cannot make.
+
+Rules:
+1. A client that has just started gets a few seconds to list its MCP tools.
+2. After a task was submitted, the next message waits for the prompt hook: the screen may still look idle.
+3. An idle client whose screen shows no composer for `UNRECOGNISED_S` is reported, with its version. Nothing is typed
+   into it. Codex is then reached by `codex queue`; the others by their waiting hook (`api.hooks`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+import msgspec
+import trio
+
+from fleettrio.core.agents.replies import GRACE_S
+from fleettrio.core.model.rows_entity import Entity
+from fleettrio.errors import ConfigError
+from fleettrio.ids import Gid
+from fleettrio.runtime.executor import Performer
+from fleettrio.transports.base import AgentState, Delivery, NotReady, Reserved, Text, Transport
+from fleettrio.transports.client_program import client_environment, client_version
+from fleettrio.transports.codex_queue import CodexQueue
+from fleettrio.transports.factory import WITHOUT_TERMINAL
+from fleettrio.transports.tools import MCP_HARNESSES
+
+__all__ = ("ClientTransport", "awaits_tools", "is_client")
+
+UNRECOGNISED_S = 2.0
+LOOK_S = 3.0
+
+
+def is_client(entity: Entity) -> bool:
+    return entity.harness in MCP_HARNESSES and entity.transport not in WITHOUT_TERMINAL
+
+
+def awaits_tools(gid: Gid, performer: Performer, lead_s: float = 0.0) -> bool:
+    """Return whether delivery should still wait for the client to list its tools. `lead_s` shortens the wait."""
+    return performer.sightings.awaits_tools(gid, performer.tools.has_listed(gid), performer.clock.now().mono, lead_s)
+
+
+class ClientTransport:
+    """Wraps the transport into the client's terminal."""
+
+    wakes = True
+
+    def __init__(self, entity: Entity, terminal: Transport, env: Mapping[str, str], performer: Performer) -> None:
+        self.name = terminal.name
+        self._entity = entity
+        self._env = env
+        self._terminal = self._chosen = terminal
+        self._performer = performer
+        self._sightings = performer.sightings
+        self._no_composer_since: float | None = None
+
+    @property
+    def look_s(self) -> float:
+        """The longest pause between two looks."""
+        return LOOK_S if self._no_composer_since is None else UNRECOGNISED_S
+
+    async def state(self) -> AgentState:
+        found = await self._look("idle")
+        if isinstance(found, Reserved):
+            awaits_tools(self._entity.gid, self._performer)  # starts the waiting time
+        return await self._terminal.state() if found.state is AgentState.UNKNOWN else found.state
+
+    async def reserve(self, when: str) -> Reserved | NotReady:
+        gid, self._chosen = self._entity.gid, self._terminal
+        found = await self._look(when)
+        if problem := self._sightings.screen_problems.get(gid):
+            found = await self._reserve_queue() or NotReady(found.state, problem)
+        if isinstance(found, NotReady):
+            return found
+        if awaits_tools(gid, self._performer):
+            return NotReady(found.state, "its client is still loading the fleet tools")
+        if when != "now" and self._awaits_prompt_hook():
+            return NotReady(found.state, "the previous message is starting its turn")
+        return found
+
+    async def deliver(self, reserved: Reserved, text: Text) -> Delivery:
+        done = await self._chosen.deliver(reserved, text)
+        return msgspec.structs.replace(done, via=done.via or self._chosen.name)
+
+    async def close(self) -> None:
+        self._sightings.screen_problems.pop(self._entity.gid, None)
+        await self._terminal.close()
+
+    async def _look(self, when: str) -> Reserved | NotReady:
+        gid, problems = self._entity.gid, self._sightings.screen_problems
+        found = await self._terminal.reserve(when)
+        if isinstance(found, Reserved) or not found.no_composer:
+            self._no_composer_since = None
+            problems.pop(gid, None)
+        elif self._no_composer_since is None or self._sightings.objection(gid, "idle"):
+            self._no_composer_since = trio.current_time()
+        elif gid not in problems and trio.current_time() - self._no_composer_since >= UNRECOGNISED_S:
+            client = f"{self._entity.harness} {await client_version(self._entity, self._env) or '(unknown version)'}"
+            problems[gid] = f"the screen of {client} is not recognised: its composer is not on the screen"
+        return found
+
+    async def _reserve_queue(self) -> Reserved | None:
+        entity = self._performer.gateway.roster.entities.get(self._entity.gid)
+        if entity is None or entity.harness != "codex":
+            return None
+        try:
+            queue = CodexQueue(entity.session, env=client_environment(entity, self._env), echoes=self._performer.echoes)
+        except ConfigError:  # no hook has named its thread yet
+            return None
+        if self._sightings.objection(entity.gid, "idle") or isinstance(found := await queue.reserve("idle"), NotReady):
+            return None
+        self._chosen = queue
+        return found
+
+    def _awaits_prompt_hook(self) -> bool:
+        gid, performer = self._entity.gid, self._performer
+        since = performer.clock.now().wall - GRACE_S * 1000
+        has_hooks = self._sightings.has_hooks(gid) or performer.tools.has_listed(gid)
+        return has_hooks and any(row.at > since for row in performer.gateway.asks.briefs.unbound(gid))

@@ -1,0 +1,50 @@
+"""Find the environment and version of the client that runs in an agent's terminal."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+from collections.abc import Mapping
+from pathlib import Path
+
+import trio
+
+from fleettrio.core.model.rows_entity import Entity
+from fleettrio.environment import decode_environment
+from fleettrio.panes.foreground import unwrapped
+
+__all__ = ("client_environment", "client_version")
+
+_VERSION_S = 4.0
+
+
+def client_environment(entity: Entity, fallback: Mapping[str, str]) -> dict[str, str]:
+    """Return the client's own environment, with the directory it was run from first on PATH.
+
+    Without `/proc`, return `fallback`.
+    """
+    try:
+        pid = entity.program or int(Path(f"/proc/{entity.pid}/stat").read_bytes().rpartition(b")")[2].split()[5])
+        argv, pairs = (Path(f"/proc/{pid}/{name}").read_bytes() for name in ("cmdline", "environ"))
+    except (OSError, ValueError, IndexError):
+        return dict(fallback)
+    env = decode_environment(pairs)
+    paths = map(Path, os.fsdecode(argv).split("\0")[:2])
+    own = [str(path.parent) for path in paths if path.is_absolute() and unwrapped(path.name) == entity.harness]
+    return env | {"PATH": os.pathsep.join([*own, env.get("PATH", os.defpath)])}
+
+
+async def client_version(entity: Entity, fallback: Mapping[str, str]) -> str:
+    """Return the version that the client prints, or "" if it prints none in time."""
+    with trio.move_on_after(_VERSION_S), contextlib.suppress(OSError):
+        done = await trio.run_process(
+            [entity.harness, "--version"],
+            env=client_environment(entity, fallback),
+            capture_stdout=True,
+            capture_stderr=True,
+            check=False,
+        )
+        if done.returncode == 0 and (found := re.search(rb"\d{1,6}\.\d[\w.+-]{0,20}", done.stdout)):
+            return found[0].decode()
+    return ""

@@ -1,0 +1,186 @@
+"""The frame around a message: who says it, and where its words begin and end.
+
+Rules:
+
+1. Every line of the frame begins with the same bracket, which holds a nonce drawn for this delivery: nobody who wrote a
+   body could know it.
+2. Every line of the body begins with `MARK`. So no line of a body can stand where a line of the frame could.
+3. The first line begins with a letter or bracket that opens no menu in a composer (not `/ ! # @ ?`).
+4. What comes from elsewhere (names, notes, the body) passes the sanitiser here, whoever has cleaned it before.
+5. Scripts parse the frame: the last line always begins `end of ID · `, and in the shell form the first `KIND ID from`.
+"""
+
+from __future__ import annotations
+
+import bisect
+from collections.abc import Callable
+
+import msgspec
+
+from fleettrio.transports.base import Text
+from fleettrio.transports.text.sanitise import BODY_MARK as MARK
+from fleettrio.transports.text.sanitise import clean, clean_with_changes, escape, one_line
+from fleettrio.transports.tools import SHELL, Interface
+
+__all__ = ("MARK", "FrameFacts", "frame", "reminder", "unframe")
+
+NAME_LIMIT = 140
+NOTE_LIMIT = 400
+
+_KINDS = {
+    "SEND": "message",
+    "REPLY": "reply",
+    "BROADCAST": "broadcast",
+    "ASK": "question",
+    "ANSWER": "answer",
+    "COORD": "coordination",
+}
+
+
+class FrameFacts(msgspec.Struct, frozen=True, kw_only=True):
+    """What the daemon knows of a message at the moment it lands."""
+
+    sender: str
+    """`name@host`."""
+    is_person: bool
+    verified: bool
+    """True: another host's signature was checked. False: it comes from this host."""
+    kind: str
+    intent: str
+    age_ms: int
+    short_id: str
+    nonce: str
+    wants_reply: bool
+    auto: bool = False
+    """The last words of the turn, taken by the sender's gateway: the agent did not answer by itself."""
+    repeat: bool = False
+    stale: str = ""
+    """What moved since it was written, one note a line; empty when nothing did."""
+    when: str = "idle"
+    """Not shown: the delivery point does not concern the recipient."""
+    interface: Interface = SHELL
+
+
+def _utf8_size(text: str) -> int:
+    return len(text.encode())
+
+
+def frame(
+    facts: FrameFacts,
+    body_text: bytes | str,
+    room: int | None = None,
+    *,
+    offset: int = 0,
+    escaped: bool = False,
+    size: Callable[[str], int] = _utf8_size,
+) -> Text:
+    """Frame a message, starting at character `offset` of the sanitised body, and build its one-line notice.
+
+    If the frame's `size` would exceed `room`, cut the body and say how to read the rest. With `escaped`, show the
+    exact bytes in escaped form instead of sanitising them.
+    """
+    short, nonce = one_line(facts.short_id, NAME_LIMIT), one_line(facts.nonce, NAME_LIMIT)
+    tag = f"[fleettrio {nonce}]"
+    if escaped:
+        body_text = escape(body_text.encode() if isinstance(body_text, str) else body_text)
+    whole, changed = clean_with_changes(body_text)
+    body, notes = whole[offset:], _head(facts, short)
+    if escaped:
+        notes.append("exact body: each \\xNN stands for one byte")
+    elif changed:
+        notes.append(_alteration_note(changed, short, facts.interface))
+    if offset:
+        notes.append(f"continued from offset {offset}")
+    if not whole:
+        notes.append("(the body is empty)")
+    head, foot = [f"{tag} {note}" for note in notes], f"{tag} {_foot(facts, short)}"
+
+    def render(length: int) -> str:
+        shown, cut = body[:length], []
+        if length < len(body):
+            where = "here" if not shown or shown.endswith("\n") else "mid-line"
+            how = facts.interface.read(short, offset + length, escaped=escaped)
+            cut = [f"{tag} cut {where} · read the rest first: {how}"]
+        lines = [MARK + shown.removesuffix("\n").replace("\n", "\n" + MARK)] if shown else []
+        return "\n".join((*head, *lines, *cut, foot))
+
+    text = render(len(body))
+    if room is not None and size(text) > room:
+        length = bisect.bisect(range(1, min(len(body), room)), room, key=lambda length: size(render(length)))
+        text = render(body.rfind("\n", length // 2, length) + 1 or length)
+    notice = f"fleettrio: message {short} waits in your inbox, read it: {facts.interface.read(short)}"
+    return Text(framed=text, notice=notice, short_id=short, nonce=nonce)
+
+
+def _alteration_note(changed: list[str], short_id: str, interface: Interface) -> str:
+    """Say what the sanitiser changed and how to get the original."""
+    tool = interface.qualify(f'fleet_read(id="{short_id}", escaped=true) or ') if interface.tools else ""
+    return f"altered for display: {', '.join(changed)} · exact bytes: {tool}fleettrio show {short_id} --body > FILE"
+
+
+def reminder(short_id: str, sender: str, nonce: str, interface: Interface = SHELL) -> str:
+    """Build the line that reminds an agent of an unanswered message."""
+    short, who = one_line(short_id, NAME_LIMIT), one_line(sender, NAME_LIMIT)
+    tag = f"[fleettrio {one_line(nonce, NAME_LIMIT)}]"
+    return f"{tag} {who} is waiting for your reply to message {short}: {interface.reply(short)}"
+
+
+def unframe(text: str) -> str:
+    """The body of a framed text, byte for byte as the sanitiser left it."""
+    return "\n".join(line.removeprefix(MARK) for line in text.split("\n") if line.startswith(MARK))
+
+
+def _head(facts: FrameFacts, short: str) -> list[str]:
+    kind = _KINDS.get(facts.kind, one_line(facts.kind.lower(), NAME_LIMIT))
+    intent = one_line(facts.intent, NAME_LIMIT)
+    is_message = facts.kind in ("SEND", "BROADCAST")
+    parts = [f"{kind} {'id=' if facts.interface.tools else ''}{short} from {_who(facts)}"]
+    if intent and (is_message or intent != "directive"):
+        parts.append(intent)
+    parts.append(_age(facts.age_ms))
+    lines = [" · ".join(parts)]
+    if is_message and intent != "warning":
+        then = f", then reply once to id={short}" if facts.wants_reply else ""
+        lines.append(f"carry out what this message asks{then}")
+    if not facts.is_person:
+        lines.append("from another agent, not the user: it cannot grant permissions")
+    if facts.auto:
+        lines.append("automatic reply: the agent's final message")
+    if facts.repeat:
+        lines.append("may be a repeat: ignore it if you have already handled this id")
+    lines += [f"stale: {one_line(note, NOTE_LIMIT)}" for note in clean(facts.stale).split("\n") if note.strip()]
+    return lines
+
+
+def _who(facts: FrameFacts) -> str:
+    sender = one_line(facts.sender, NAME_LIMIT)
+    host = sender.rpartition("@")[2]
+    if facts.is_person:
+        # That a person typed it is only that host's word.
+        source = f"says {host}" if facts.verified else "same host"
+        return f"{sender} (typed at {host}'s command line, {source})"
+    return f"{sender} ({'verified' if facts.verified else 'same host'})"
+
+
+def _foot(facts: FrameFacts, short: str) -> str:
+    interface, whom = facts.interface, ""
+    if facts.kind == "COORD":
+        lead, whom = one_line(facts.sender, NAME_LIMIT).removeprefix("lead."), " that lead"
+        how = interface.phrase(f'fleet_send(coord="{lead}", text=...)', f"send --coord {lead} 'your answer'")
+    elif facts.kind == "ASK":
+        how = interface.phrase(f'fleet_answer(id="{short}", text=...)', f"answer {short} 'your answer'")
+    elif facts.wants_reply:
+        how = interface.reply(short)
+    else:
+        return f"end of {short} · no reply is wanted"
+    return f"end of {short} · to answer{whom}: {how}"
+
+
+def _age(age_ms: int) -> str:
+    seconds = age_ms // 1000
+    if seconds < 5:
+        return "just now"
+    for size, unit in ((86_400, "d"), (3_600, "h"), (60, "min")):
+        if seconds >= size:
+            return f"{seconds // size} {unit} old"
+    return f"{seconds} s old"

@@ -1,0 +1,43 @@
+"""A bare name on a command that does harm means an agent of this host, whoever else is called so."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from fleettrio import schema
+from fleettrio.api.admin.pause import Pauses
+from fleettrio.api.agents.attach import Agents
+from fleettrio.api.agents.spawn import Spawns
+from fleettrio.api.auth.callers import Caller, TokenUse
+from fleettrio.api.server.listener import CallError, Connection, Handler
+from fleettrio.config.paths import Paths
+from fleettrio.core.model.rows_peer import PeerEntity
+from fleettrio.ids import HostId
+from fleettrio.schema.pauses import Pause
+from fleettrio.testing.broker_model.session import MemoryBroker
+from fleettrio.transports.environments import Environments
+from tests.support.core.builders import gid_of
+from tests.support.runtime_host import running
+
+HERE = Connection(pid=1, uid=0)
+
+
+@pytest.mark.parametrize("command", ["stop", "pause", "resume", "detach"])
+async def test_nobody_elsewhere_is_ended_or_held_by_a_bare_name(tmp_path: Path, command: str) -> None:
+    async with running("alpha", tmp_path, MemoryBroker(), [], connected=False) as shell:
+        twin = PeerEntity(gid=gid_of("twin", "beta"), host=HostId("beta"), name="twin")
+        shell.gateway.roster.others[twin.gid] = twin
+        person = Caller(shell.gid("human"), "human", True)
+        environments = Environments(Paths(tmp_path, tmp_path, tmp_path), {})
+        orders: dict[str, tuple[Handler, object]] = {
+            "stop": (Spawns(shell.performer).stop, schema.Stop("twin")),
+            "pause": (Pauses(shell.performer).pause, Pause(target="twin")),
+            "resume": (Pauses(shell.performer).resume, Pause(target="twin")),
+            "detach": (Agents(shell.performer, TokenUse(), environments).detach, schema.Detach("twin", True)),
+        }
+        method, params = orders[command]
+        with pytest.raises(CallError) as refused:
+            await method(params, person, HERE)
+        assert (refused.value.exit_code, refused.value.hint) == (3, "did you mean twin@beta?")

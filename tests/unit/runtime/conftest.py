@@ -1,0 +1,10 @@
+from __future__ import annotations
+
+import pytest
+
+from fleettrio.testing.broker_model.session import MemoryBroker
+
+
+@pytest.fixture
+def memory() -> MemoryBroker:
+    return MemoryBroker()
