@@ -3,6 +3,8 @@
 Nesting: signals, configuration, log → store → local (local socket, agents' delivery, sweeper, reads: all that goes on
 without a broker) → the border's loop → supervisor → session. A first signal leaves politely: intake ends, open confirms
 get a grace, agents finish the write in hand. A second one cancels at once.
+
+What the gateway of this host begins with: who it is, what was configured, and what the store holds.
 """
 
 from __future__ import annotations
@@ -10,13 +12,15 @@ from __future__ import annotations
 import contextlib
 import gc
 import os
+import secrets
 import signal
 import sys
 from collections.abc import Iterator, Mapping
 
 import trio
 
-from fleettrio.api.admin.hosts_trust import Trust
+import fleettrio
+from fleettrio.api.admin.hosts import Trust
 from fleettrio.api.app import run_local_socket
 from fleettrio.api.hooks.delivery import Handing
 from fleettrio.api.hooks.handler import Hooks
@@ -28,23 +32,29 @@ from fleettrio.broker.amqp import open_border, open_session
 from fleettrio.broker.port import BrokerSettings
 from fleettrio.clock import Pulse, SystemClock, standstill_limit
 from fleettrio.config.settings import Config, load_config
+from fleettrio.core.control import pause
+from fleettrio.core.fleet import epochs
+from fleettrio.core.gateway import Gateway, Kept, Settings
 from fleettrio.core.model import actions as do
-from fleettrio.core.model.rows_entity import Entity
-from fleettrio.daemon_startup import gateway_of
+from fleettrio.core.model.envelopes import Identity as WireIdentity
+from fleettrio.core.model.envelopes import human_of
+from fleettrio.core.model.rows import Entity, Spawnable
+from fleettrio.core.model.settings import Coordinator
+from fleettrio.core.notify import operator
+from fleettrio.core.state import clock_guard
+from fleettrio.core.state.ledger import Limits
 from fleettrio.errors import ConfigError, FleetTrioError
-from fleettrio.identity.host import Identity, load_identity
+from fleettrio.identity.host import Identity, load_fleet, load_identity
 from fleettrio.identity.keys import read_operator_token
-from fleettrio.ids import FleetId, Gid
+from fleettrio.ids import FleetId, Gid, TraceId, WallMs
 from fleettrio.launch.launcher import Launcher
 from fleettrio.observe import get_logger, set_up_log
-from fleettrio.runtime.executor import Performer
-from fleettrio.runtime.executor_ports import StoreRequest
+from fleettrio.runtime.executor import Performer, StoreRequest
 from fleettrio.runtime.realm import CoordinatorRealm, Realm
 from fleettrio.runtime.session import Session
 from fleettrio.runtime.supervisor import run_supervisor
 from fleettrio.runtime.tasks.agent import AgentTask
-from fleettrio.runtime.tasks.agent_watch import run_program
-from fleettrio.runtime.tasks.agent_watch_sightings import run_sightings
+from fleettrio.runtime.tasks.agent_watch import run_program, run_sightings
 from fleettrio.runtime.tasks.drift import run_looks
 from fleettrio.runtime.tasks.isolation import isolated
 from fleettrio.runtime.tasks.launch import Launches
@@ -52,14 +62,16 @@ from fleettrio.runtime.tasks.notify import Notifier, run_notify
 from fleettrio.runtime.tasks.stall_watch import run_pulse
 from fleettrio.runtime.tasks.store_reads import run_reads
 from fleettrio.runtime.tasks.sweep import run_sweep
+from fleettrio.store.snapshot import StoreContents
 from fleettrio.store.store import Store, open_store
 from fleettrio.transports.environments import Environments
 from fleettrio.transports.factory import end_strays
 from fleettrio.transports.text.sanitise import one_line
 from fleettrio.transports.worker_token import worker_token
+from fleettrio.wire.gids import GATEWAY_SALT, HUMAN_SALT, derive_gid
 from fleettrio.wire.signing import Signer, Verifier
 
-__all__ = ("main", "run_daemon")
+__all__ = ("gateway_of", "main", "run_daemon")
 
 WATCH_CAPACITY = 4_096
 READ_CAPACITY = 4_096
@@ -71,6 +83,80 @@ SEARCHED_AFTER = 20_000
 """New objects until the youngest are searched for cycles; some megabytes at most."""
 
 log = get_logger("daemon")
+
+
+def _wire_identity(identity: Identity, fleet_id: FleetId) -> WireIdentity:
+    return WireIdentity(
+        host=identity.host,
+        fleet_id=fleet_id,
+        gid=derive_gid(fleet_id, identity.host, GATEWAY_SALT),
+        human=human_of(fleet_id, identity.host),
+        key_gen=identity.key_gen,
+    )
+
+
+def _coordinator(config: Config, identity: Identity) -> Coordinator | None:
+    """Who this host is among leads; None without a coordinator, or without its fleet file."""
+    section, fleet = config.coordinator, load_fleet(config.paths.of_coordinator)
+    if not section.uris or fleet is None:
+        return None
+    me = _wire_identity(identity, fleet.fleet_id)
+    return Coordinator(me=me, coord_id=section.coord_id, lead=section.lead, fleet=fleet)
+
+
+def gateway_of(config: Config, identity: Identity, contents: StoreContents, now: WallMs) -> Gateway:
+    """The gateway of this host, as it begins: what was configured, and what the store holds."""
+    me, coordinator = _wire_identity(identity, identity.fleet_id), _coordinator(config, identity)
+    is_missing = bool(config.coordinator.uris) and coordinator is None
+    no_coordinator = "the coordinator's fleet file was not imported yet" if is_missing else ""
+    entities = {entity.gid: entity for entity in contents.entities}
+    if me.human not in entities:
+        entities[me.human] = Entity(gid=me.human, name="human", salt=HUMAN_SALT, since=now)
+    return Gateway(
+        Settings(
+            me=me,
+            fleet=identity.fleet,
+            version=fleettrio.__version__,
+            standalone=config.is_standalone,
+            epoch=max(int(contents.settings.get(epochs.SETTING, "0")) + 1, now),
+            trace_id=TraceId(secrets.token_hex(16)),
+            born=contents.born,
+            highest_wall=WallMs(int(contents.settings.get(clock_guard.SETTING, "0"))),
+            paused=contents.settings.get(pause.SETTING, ""),
+            person_seen=WallMs(int(contents.settings.get(operator.SETTING, "0"))),
+            news=config.notify.on,
+            limits=Limits(config.limits.inbox_messages, config.limits.inbox_bytes),
+            body_limit=config.limits.body_bytes,
+            coordinator=coordinator,
+            no_coordinator=no_coordinator,
+            profiles=tuple(
+                Spawnable(
+                    name=profile.name,
+                    most=profile.max,
+                    transport=profile.runtime,
+                    role=profile.role,
+                    harness=profile.harness,
+                    groups=profile.groups,
+                    reply=profile.reply,
+                )
+                for profile in config.profiles
+            ),
+        ),
+        Kept(
+            entities=tuple(entities.values()),
+            inbox=contents.inbox,
+            landed=contents.landed,
+            sent=contents.sent,
+            peers=contents.peers,
+            others=contents.peer_entities,
+            spawns=contents.spawns,
+            claims=contents.claims,
+            dues=contents.dues,
+            owed=contents.owed,
+            untold=contents.untold,
+            seq=contents.next_seq - 1,
+        ),
+    )
 
 
 def main(env: Mapping[str, str] | None = None) -> int:

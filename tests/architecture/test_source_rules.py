@@ -32,7 +32,11 @@ def test_no_nursery_leaves_its_owners_file() -> None:
 
 
 def test_the_model_broker_itself_has_no_tasks_and_no_clock() -> None:
-    model = {name: set(imported(tree)) for name, tree in package().items() if name.startswith("testing/broker_model/") and not name.startswith("testing/broker_model/session")}
+    model = {
+        name: set(imported(tree))
+        for name, tree in package().items()
+        if name.startswith("testing/broker_model/") and not name.startswith("testing/broker_model/session")
+    }
     assert model
     assert {name for name, modules in model.items() if modules & {"trio", "time", "random"}} == set()
 

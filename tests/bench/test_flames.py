@@ -22,7 +22,7 @@ run (fleettrio/daemon.py:5);handle (/home/someone/src/fleettrio/core/gateway.py:
 run (fleettrio/daemon.py:5);commit (/opt/v/lib/python3.11/site-packages/fleettrio/store/writer.py:8) 19
 run (fleettrio/daemon.py:5);seldom (fleettrio/daemon.py:9) 1
 process 12:python
-"""  # noqa: E501 - as it comes
+"""
 
 
 def test_a_flame_graph_names_functions_and_no_place_of_the_machine() -> None:

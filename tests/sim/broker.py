@@ -8,8 +8,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from fleettrio.core.model.topology import CONTROL, MSG, OPS, ROSTER
-from fleettrio.testing.broker_model.broker import ModelBroker
-from fleettrio.testing.broker_model.broker_client import ModelConnection
+from fleettrio.testing.broker_model.broker import ModelBroker, ModelConnection
 from fleettrio.testing.broker_model.message import Message
 from fleettrio.testing.broker_model.session import MemoryBroker
 from tests.sim.network import SlowConnection

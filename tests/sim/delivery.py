@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 
 from fleettrio.core.model import actions as do
 from fleettrio.core.model.events import AgentSeen
-from fleettrio.core.model.rows_entity import Entity
-from fleettrio.runtime.executor_ports import LaneWork
+from fleettrio.core.model.rows import Entity
+from fleettrio.runtime.executor import LaneWork
 from fleettrio.runtime.tasks.deliver import reserve, write
 from fleettrio.transports.base import Reserved
 from tests.sim.agent import Agent, Hand

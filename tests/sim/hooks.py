@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from fleettrio.core.inbound.hook_delivery import POLL, REWAKE
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.calls import Offered
-from fleettrio.core.model.events_harness import HandoutAsked, HandoutSeen
+from fleettrio.core.model.events import HandoutAsked, HandoutSeen
 from fleettrio.ids import MsgId
 from fleettrio.transports.base import AgentState
 from tests.sim.agent import Agent

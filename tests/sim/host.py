@@ -6,8 +6,7 @@ from typing import TYPE_CHECKING
 
 from fleettrio.core.gateway import Kept, Settings
 from fleettrio.core.model.envelopes import Identity, human_of
-from fleettrio.core.model.rows import SentRow
-from fleettrio.core.model.rows_entity import Entity
+from fleettrio.core.model.rows import Entity, SentRow
 from fleettrio.core.model.settings import Coordinator
 from fleettrio.core.state.ledger import Limits
 from fleettrio.ids import HostId, TraceId, WallMs

@@ -16,8 +16,7 @@ from fleettrio.core.model import events as ev
 from fleettrio.errors import SessionLost
 from fleettrio.ids import Gid, Now, Seconds
 from fleettrio.runtime.calls import Calls
-from fleettrio.runtime.executor import Performer
-from fleettrio.runtime.executor_ports import StoreRequest
+from fleettrio.runtime.executor import Performer, StoreRequest
 from fleettrio.runtime.realm import CoordinatorRealm
 from fleettrio.runtime.tasks.store_reads import read
 from fleettrio.wire.signing import Signer, Verifier

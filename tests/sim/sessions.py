@@ -26,7 +26,7 @@ from fleettrio.core.model.topology import (
     roster_queue,
     shared_queues,
 )
-from fleettrio.runtime.executor_ports import InboxRequest, SessionPorts
+from fleettrio.runtime.executor import InboxRequest, SessionPorts
 from fleettrio.runtime.realm import CoordinatorRealm, Realm
 from fleettrio.runtime.tasks.consume import MOST_IN_BATCH, Consumer
 from fleettrio.runtime.tasks.inboxes import Inboxes

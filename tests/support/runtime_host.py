@@ -14,14 +14,12 @@ from fleettrio.core.gateway import Gateway, Kept, Settings
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.envelopes import Identity, human_of
-from fleettrio.core.model.rows import InboxRow, SentRow
-from fleettrio.core.model.rows_entity import Entity
+from fleettrio.core.model.rows import Entity, InboxRow, SentRow
 from fleettrio.core.model.settings import Coordinator
 from fleettrio.core.state.ledger import Limits
 from fleettrio.errors import StoreError
 from fleettrio.ids import Gid, HostId, MsgId, TraceId, WallMs
-from fleettrio.runtime.executor import Performer
-from fleettrio.runtime.executor_ports import StoreRequest
+from fleettrio.runtime.executor import Performer, StoreRequest
 from fleettrio.runtime.session import Session
 from fleettrio.runtime.supervisor import run_supervisor
 from fleettrio.runtime.tasks.deliver import run_deliver

@@ -8,8 +8,7 @@ from collections.abc import Callable, Mapping
 import trio
 
 from fleettrio.api.admin.dead_letters import DeadLetters
-from fleettrio.api.admin.hosts import Hosts
-from fleettrio.api.admin.hosts_trust import Trust
+from fleettrio.api.admin.hosts import Hosts, Trust
 from fleettrio.api.admin.operator import People
 from fleettrio.api.admin.pause import Pauses
 from fleettrio.api.admin.status import Health
@@ -28,7 +27,7 @@ from fleettrio.api.server.listener import serve
 from fleettrio.api.server.sessions import Sessions
 from fleettrio.config.settings import Config
 from fleettrio.core.gateway import Gateway
-from fleettrio.core.model.rows_entity import Entity
+from fleettrio.core.model.rows import Entity
 from fleettrio.ids import Gid
 from fleettrio.launch.launcher import Launcher
 from fleettrio.runtime.executor import Performer

@@ -15,13 +15,11 @@ from fleettrio.core.model.actions import WatchEntity
 from fleettrio.core.model.calls import Offered
 from fleettrio.core.model.envelopes import Identity, gateway_of, human_of
 from fleettrio.core.model.requests import Confirmed, PullAsked, SendAsked
-from fleettrio.core.model.rows_entity import Entity
-from fleettrio.core.model.rows_peer import PeerEntity
+from fleettrio.core.model.rows import Entity, PeerEntity
 from fleettrio.core.model.settings import Kept, Settings
 from fleettrio.core.state.ledger import Limits
 from fleettrio.ids import FleetId, Gid, HostId, MsgId, TraceId, WallMs
-from fleettrio.runtime.executor import Performer
-from fleettrio.runtime.executor_ports import StoreRequest
+from fleettrio.runtime.executor import Performer, StoreRequest
 from fleettrio.runtime.tasks.store_reads import run_reads
 from fleettrio.runtime.tasks.sweep import run_sweep
 from fleettrio.store.store import Store, open_store

@@ -28,7 +28,7 @@ from fleettrio.broker.fast_path import Lane
 from fleettrio.broker.port import BrokerSession, PublishVerdict, RawPublish
 from fleettrio.core.model.events import SessionOpened, VerdictGiven
 from fleettrio.ids import Seconds
-from fleettrio.runtime.executor_ports import InboxRequest, SessionPorts
+from fleettrio.runtime.executor import InboxRequest, SessionPorts
 from fleettrio.runtime.tasks.publish import ToPublish, run_publish
 from fleettrio.testing.stopping import run_until_stopped
 from fleettrio.wire.signing import MAX_BATCH, Signer

@@ -41,8 +41,7 @@ from aiormq.connection import Connection
 
 from fleettrio.broker.connection import AmqpChannel, Decided, Refused
 from fleettrio.broker.declare import Setup
-from fleettrio.broker.fast_path import Lane
-from fleettrio.broker.fast_path_fastchannel import FastChannel
+from fleettrio.broker.fast_path import FastChannel, Lane
 from fleettrio.broker.library_compat import (
     BLOCKED,
     FAILURES,
@@ -54,8 +53,7 @@ from fleettrio.broker.library_compat import (
     plain,
     why_stock,
 )
-from fleettrio.broker.login import Address, tls_context
-from fleettrio.broker.login_rotation import Rotation
+from fleettrio.broker.login import Address, Rotation, tls_context
 from fleettrio.broker.port import BrokerSession, BrokerSettings, LinkBlocked, LinkUnblocked, SessionEvent
 from fleettrio.broker.session import TwoLinks
 from fleettrio.broker.standard_path import StockChannel, look_at

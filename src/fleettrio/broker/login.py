@@ -3,6 +3,8 @@
 Rules: a URI carries no options (the libraries' own switch verification off); TLS verifies certificate and host name;
 plaintext stays on loopback unless the configuration allows it; a password is read anew for each connection, so that it
 can rotate; nothing but `host:port` is ever shown.
+
+Several brokers, tried in turn, beginning with the last one that took us.
 """
 
 from __future__ import annotations
@@ -11,16 +13,20 @@ import dataclasses
 import errno
 import ipaddress
 import ssl
+from collections.abc import Awaitable, Callable
 from pathlib import Path
+from typing import TypeVar
 from urllib.parse import SplitResult, unquote, urlsplit
 
 from fleettrio.broker.port import BrokerSettings
-from fleettrio.errors import ConfigError, LoginRefused
+from fleettrio.errors import ConfigError, LoginRefused, SessionLost
 from fleettrio.identity.private_files import read_private
 
-__all__ = ("Address", "addresses", "is_refused", "tls_context", "uri_problems")
+__all__ = ("Address", "Rotation", "addresses", "is_refused", "tls_context", "uri_problems")
 
 _PORTS = {"amqp": 5672, "amqps": 5671}
+
+T = TypeVar("T")
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -134,3 +140,31 @@ def is_refused(error: BaseException) -> bool:
     """Whether nobody listens there. For a name with several addresses the error is one text, without a number."""
     number = errno.ECONNREFUSED
     return isinstance(error, OSError) and (error.errno == number or f"[Errno {number}]" in str(error))
+
+
+class Rotation:
+    """Remembers for each list of URIs which one took us last."""
+
+    def __init__(self) -> None:
+        self._last_good: dict[tuple[str, ...], int] = {}
+
+    async def first(self, settings: BrokerSettings, connect: Callable[[Address], Awaitable[T]]) -> T:
+        """What `connect` gave for the first broker of `settings.uris` that takes us.
+
+        Raises `ConfigError` for settings that cannot be used; when none takes us, what `connect` raised if that is the
+        same of each, else `SessionLost`. Cancellation goes through.
+        """
+        choices = addresses(settings)
+        first = self._last_good.get(settings.uris, 0)
+        refusals: list[SessionLost] = []
+        for place in (*range(first, len(choices)), *range(first)):
+            try:
+                connected = await connect(choices[place])
+            except SessionLost as refusal:
+                refusals.append(refusal)
+                continue
+            self._last_good[settings.uris] = place
+            return connected
+        kinds = {type(refusal) for refusal in refusals}
+        kind = kinds.pop() if len(kinds) == 1 else SessionLost
+        raise kind("; ".join(map(str, refusals)), hint=refusals[0].hint) from refusals[0]

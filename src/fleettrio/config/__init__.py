@@ -4,17 +4,16 @@ import importlib
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
+    from fleettrio.config.paths import Paths, resolve_paths
     from fleettrio.config.settings import (
         SECTIONS,
         Config,
         HostSection,
         LimitsSection,
         LogSection,
-        Paths,
         TimersSection,
         default_host_id,
         load_config,
-        resolve_paths,
         written_settings,
     )
 

@@ -11,23 +11,29 @@ Rules:
    `report` there (`deadletters`).
 4. A COORD is delivered like any message (`inbox`): gated by the lead's state, at most once. In the rows of either side
    the other lead has the gid of its host's gateway: it has one lead, and gids of agents do not cross between fleets.
+
+Who the leads are: the one here, the others by the coordinator's fleet file, and what all of them are called.
+
+The mailbox of this host's lead, at the coordinator's broker: whether it is consumed.
+
+Rules:
+1. It is consumed while the lead is here and takes more; else what comes waits there.
+2. A session begins without it, and ends it.
 """
 
 from __future__ import annotations
 
+import difflib
 from collections.abc import Sequence
 
 import msgspec
 
-from fleettrio.core.coordinator_leads import Leads
-from fleettrio.core.coordinator_mailbox import Mailbox
 from fleettrio.core.fleet.link import Link
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.inbound.trust import lost_trust
-from fleettrio.core.model.actions import Ack, Action, AtCoordinator, Fail, Note, Reject
-from fleettrio.core.model.calls import SendCall
-from fleettrio.core.model.calls_waits import Waits
+from fleettrio.core.model.actions import Ack, Action, AtCoordinator, Fail, Note, OpenInbox, PauseInbox, Reject
+from fleettrio.core.model.calls import SendCall, Waits
 from fleettrio.core.model.envelopes import gateway_of, message, sent_row
 from fleettrio.core.model.events import (
     Arrived,
@@ -48,8 +54,7 @@ from fleettrio.core.model.events import (
 )
 from fleettrio.core.model.handlers import Rules, TimerRules
 from fleettrio.core.model.requests import CancelAsked, CoordAsked, ReplyAsked
-from fleettrio.core.model.rows import InboxRow, SentRow
-from fleettrio.core.model.rows_entity import Entity
+from fleettrio.core.model.rows import Entity, InboxRow, SentRow
 from fleettrio.core.model.settings import Settings
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.model.topology import ControlQueue, LeadQueue, lead_key
@@ -57,21 +62,131 @@ from fleettrio.core.outbound.send import Sends
 from fleettrio.core.receipts.abandoned import Owed
 from fleettrio.core.receipts.confirms import Publishes
 from fleettrio.core.receipts.dead_letters import DeadLetters
-from fleettrio.core.receipts.incoming import party, words_of
+from fleettrio.core.receipts.incoming import REPORT, party, words_of
 from fleettrio.core.receipts.refusals import Refusals, Refused
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.state.loader import LookUps
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.core.state.receipt_queue import Notices
 from fleettrio.errors import FAILED, USAGE, MalformedEnvelope
-from fleettrio.ids import HostId, Now, Tag
+from fleettrio.ids import Gid, HostId, Now, Tag
 from fleettrio.wire.envelope import Kind, default_lifetime_ms, encode_envelope, longest_lifetime_ms
 from fleettrio.wire.gids import derive_gid
 from fleettrio.wire.signing import Refusal, VerifiedEnvelope
 
-__all__ = ("Coordination", "LeadNotices")
+__all__ = ("Coordination", "LeadNotices", "Leads", "Mailbox")
+
+_NOT_HERE = ("starting", "stopping", "gone")
+"""States of the lead in which its mailbox is left alone."""
 
 _WORDS = (Kind.INJECTED, Kind.FAILED, Kind.OUTCOME)
+
+
+class Leads:
+    def __init__(self, settings: Settings, roster: Roster) -> None:
+        given = settings.coordinator
+        self.is_there = given is not None
+        self.me = given.me if given else settings.me
+        self.fleet = given.fleet if given else settings.fleet
+        self.coord_id = given.coord_id if given else ""
+        self.lead_name = given.lead if given else ""
+        self.why_not = settings.no_coordinator or "this host's configuration has no [coordinator]"
+        self._roster = roster
+
+    def lead(self) -> Entity | None:
+        """The agent here that is the lead, whatever it does."""
+        entity = self._roster.by_name(self.lead_name) if self.is_there else None
+        return None if entity is None or entity.status in _NOT_HERE else entity
+
+    def kept_as(self, gid: Gid) -> Gid:
+        """By which gid the rows of what was sent to `gid` there are kept here: the mailbox is the lead's."""
+        lead = self.lead()
+        return lead.gid if lead is not None and gid == self.me.gid else gid
+
+    def correspondent(self, row: InboxRow | SentRow) -> str:
+        """Who is at the other end of any message, for showing: an agent of the fleet, or another lead."""
+        host, gid = (row.from_host, row.sender) if isinstance(row, InboxRow) else (row.to_host, row.gid)
+        return self.address(host) if row.kind == Kind.COORD else self._roster.address(gid, host)
+
+    def address(self, host: HostId) -> str:
+        """The lead on a host of the coordinator's fleet, for showing."""
+        coord_id = self.fleet.coord_id(host) if self.is_there else ""
+        return lead_key(coord_id) if coord_id else f"a lead at {host}"
+
+    @property
+    def problem(self) -> tuple[str, str] | None:
+        """What a person must mend, and how. Links are not looked at."""
+        paired = self.fleet.coord_id(self.me.host)
+        if not self.is_there:
+            return None
+        if paired != self.coord_id:
+            says = f"calls the lead on {self.me.host} {paired!r}" if paired else f"has no lead on {self.me.host}"
+            text = f"the coordinator's fleet file {says}; here it is {self.coord_id!r}"
+            return text, f"its owner pairs them: fleettrio host add LINE --coord-id {self.coord_id}"
+        if self.lead() is None:
+            text = f"no agent here is called {self.lead_name!r}, so what other leads send waits at their broker"
+            return text, f"fleettrio attach --name {self.lead_name}, or correct coordinator.lead in fleettrio.toml"
+        return None
+
+    def others(self) -> list[str]:
+        """The coordIds of the other leads."""
+        return sorted(h.coord_id for h in self.fleet.hosts.values() if h.coord_id and h.coord_id != self.coord_id)
+
+    def reporters(self) -> list[str]:
+        """The coordIds of the leads, the one here among them, whose hosts may tell what died in a mailbox."""
+        hosts = self.fleet.hosts.values()
+        return sorted(h.coord_id for h in hosts if h.coord_id and REPORT in self.fleet.grants(h.host))
+
+    def others_in_words(self) -> str:
+        return f"the other leads are: {', '.join(self.others()) or 'none yet'}"
+
+    def unknown_lead(self, event: CoordAsked) -> Fail:
+        near = difflib.get_close_matches(event.coord_id, self.others(), n=3)
+        text = f"the coordinator's fleet file knows no lead {event.coord_id!r}"
+        hint = f"did you mean {' or '.join(near)}?" if near else self.others_in_words()
+        return Fail(event.call, FAILED, "no-such-recipient", text, hint)
+
+
+class Mailbox:
+    def __init__(self, leads: Leads, link: Link, ledger: Ledger, roster: Roster) -> None:
+        self.state = ""
+        """How it is in this session: `open`, or its trouble; empty: not consumed."""
+        self._leads = leads
+        self._link = link
+        self._ledger = ledger
+        self._roster = roster
+        self._consumed: Gid | None = None
+        self._followed = -1
+
+    def session_opened(self) -> None:
+        self.state, self._consumed, self._followed = "", None, -1
+
+    def session_closed(self) -> None:
+        self.state, self._consumed = "", None
+
+    def bound(self, _: InboxBound, now: Now) -> list[Action]:
+        """The broker has its consumer."""
+        self.state = "open"
+        return []
+
+    def troubled(self, event: InboxTrouble, now: Now) -> list[Action]:
+        self.state = event.trouble
+        return []
+
+    def follow(self) -> list[Action]:
+        """Consume the mailbox or leave it alone, as the lead is now."""
+        if not self._link.is_open or self._followed == self._roster.rev:
+            return []
+        self._followed = self._roster.rev
+        lead = self._leads.lead()
+        wanted = lead.gid if lead is not None and not self._ledger.is_full(lead.gid) else None
+        if wanted == self._consumed:
+            return []
+        before, self._consumed, self.state = self._consumed, wanted, ""
+        actions: list[Action] = [AtCoordinator(PauseInbox(before))] if before else []
+        if wanted:
+            actions.append(AtCoordinator(OpenInbox(LeadQueue(wanted, coord_id=self._leads.coord_id))))
+        return actions
 
 
 class Coordination(Leads):

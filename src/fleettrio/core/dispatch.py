@@ -15,8 +15,7 @@ from fleettrio.core.fleet.ping import Pings
 from fleettrio.core.fleet.presence import Presence
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.inbox import Inbox
-from fleettrio.core.inbound.tombstones import is_tombstone
-from fleettrio.core.inbound.tombstones_recalled import leaf_for
+from fleettrio.core.inbound.tombstones import is_tombstone, leaf_for
 from fleettrio.core.model.actions import Ack, Action
 from fleettrio.core.model.events import Arrived, DuplicateArrived
 from fleettrio.core.model.rows import InboxRow, SentRow

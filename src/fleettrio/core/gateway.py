@@ -19,7 +19,7 @@ from collections.abc import Sequence
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.actions import Action, OpenInbox, WatchEntity, parted
-from fleettrio.core.model.events_harness import PromptTyped
+from fleettrio.core.model.events import PromptTyped
 from fleettrio.core.model.handlers import Rule, Rules, TimerRules, join
 from fleettrio.core.model.settings import Kept, Settings
 from fleettrio.core.state.ledger import queue_owner

@@ -3,19 +3,26 @@
 Each part decides about one thing and brings its own tables of rules (`core.model.handlers`). They are made in this order, since
 most need some that are made before them. What a part needs of one that is made after it is a table, a list or a hook of
 its own, empty at first; all of them are filled in one place, at the end (`_join`).
+
+What wants an answer, put together: what is asked from here (`questions`) and the turns that wait for it (`turns`),
+the entities that are asked here (`asked`), the calls in which both wait (`waiting`), and the briefs that agents here
+took (`briefs`).
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable, Sequence
+
 from fleettrio.core.agents.registry import Agents
-from fleettrio.core.agents.replies_lastwords import LastWords
+from fleettrio.core.agents.replies import Briefs, LastWords
 from fleettrio.core.agents.spawn import Spawns
 from fleettrio.core.agents.spawn_client import SpawnOrders
 from fleettrio.core.agents.stop import Stops
-from fleettrio.core.control.claims import Claims
-from fleettrio.core.control.claims_claimgate import ClaimGate
-from fleettrio.core.control.client import Orders
-from fleettrio.core.control.client_live import Live
+from fleettrio.core.asks.asker import Questions, Turns
+from fleettrio.core.asks.long_poll import Waiting
+from fleettrio.core.asks.responder import Asked
+from fleettrio.core.control.claims import ClaimGate, Claims
+from fleettrio.core.control.client import Live, Orders
 from fleettrio.core.control.pause import Pauses
 from fleettrio.core.control.rpc import Rpc
 from fleettrio.core.control.server import Controls
@@ -32,24 +39,25 @@ from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.inbound.loop_guard import Guard
 from fleettrio.core.inbound.trust import Trust
 from fleettrio.core.model import events as ev
-from fleettrio.core.model.actions import DropDue, RecordClaim, RecordDue, RecordSpawn
-from fleettrio.core.model.calls_waits import Waits
-from fleettrio.core.model.depth import Depths
-from fleettrio.core.model.rows import Due
+from fleettrio.core.model.actions import Action, DropDue, RecordClaim, RecordDue, RecordSpawn
+from fleettrio.core.model.calls import Waits
+from fleettrio.core.model.depth import Depths, Step
+from fleettrio.core.model.envelopes import Identity
+from fleettrio.core.model.handlers import Rules, TimerRules
+from fleettrio.core.model.requests import AnswerAsked, AskAsked
+from fleettrio.core.model.rows import Due, Entity, InboxRow, SentRow
 from fleettrio.core.model.settings import Kept, Settings
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.notify.failures import Failures
 from fleettrio.core.notify.nudges import NUDGE, Nudges
-from fleettrio.core.notify.operator import News
-from fleettrio.core.notify.operator_beside import Beside
+from fleettrio.core.notify.operator import Beside, News
 from fleettrio.core.outbound.broadcast import Broadcasts
 from fleettrio.core.outbound.scheduler import Dues
 from fleettrio.core.outbound.send import Sends
 from fleettrio.core.receipts.abandoned import Owed
 from fleettrio.core.receipts.confirms import Publishes
 from fleettrio.core.receipts.dead_letters import DeadLetters
-from fleettrio.core.receipts.incoming import Words
-from fleettrio.core.receipts.incoming_neighbours import Neighbours
+from fleettrio.core.receipts.incoming import Neighbours, Words
 from fleettrio.core.receipts.reconcile import LIVE, Fates
 from fleettrio.core.receipts.refusals import Refusals
 from fleettrio.core.state.clock_guard import WallMark
@@ -58,11 +66,56 @@ from fleettrio.core.state.loader import LookUps
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.core.state.receipt_queue import Notices
 from fleettrio.core.store_failure import StoreFault
-from fleettrio.core.wiring_asks import Asks
 from fleettrio.ids import Now
 from fleettrio.wire.envelope import Kind
 
-__all__ = ("Parts",)
+__all__ = ("Asks", "Parts")
+
+
+class Asks:
+    def __init__(
+        self,
+        me: Identity,
+        roster: Roster,
+        live: Live,
+        outbox: Outbox,
+        inbox: Inbox,
+        notices: Notices,
+        lookups: LookUps,
+        pings: Pings,
+        waits: Waits,
+        timers: Timers,
+        owed: Owed,
+        step: Callable[[Entity], Step],
+        body_limit: int,
+    ) -> None:
+        self.turns = Turns(me, roster, outbox, inbox, waits, timers, owed)
+        self.questions = Questions(me, roster, live, inbox.ledger, self.turns, step, body_limit)
+        self.asked = Asked(me, roster, live, inbox, notices, lookups, waits, timers, self.turns, body_limit)
+        self.briefs = Briefs(inbox.ledger, notices, timers)
+        self._roster = roster
+        self.waiting = Waiting(waits, outbox, inbox, pings, self.turns, self.asked)
+        self.rules: Rules = {
+            AskAsked: self.questions.ask,
+            AnswerAsked: self.asked.answer,
+            **self.waiting.rules,
+            **self.briefs.rules,
+        }
+        self.timer_rules: TimerRules = {
+            "turn": self.turns.due,
+            "question": self.asked.due,
+            **self.briefs.timer_rules,
+        }
+
+    @staticmethod
+    def is_mine(row: InboxRow) -> bool:
+        return row.kind in LIVE
+
+    def start(self, inbox: Sequence[InboxRow], sent: Iterable[SentRow], now: Now) -> list[Action]:
+        """Questions and answers that the last process left: its turns, and the calls of whoever listened, are over.
+        The turns of agents go on."""
+        self.briefs.start(inbox, self._roster.entities.values())
+        return [*self.turns.start(sent, now), *self.asked.start(filter(self.is_mine, inbox), now)]
 
 
 class Parts:

@@ -11,7 +11,8 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Callable
 
-from fleettrio.config.settings import Config, Paths
+from fleettrio.config.paths import Paths
+from fleettrio.config.settings import Config
 from fleettrio.errors import ConfigError
 from fleettrio.identity.keys import (
     HostKeyFile,

@@ -14,8 +14,7 @@ import trio
 
 from fleettrio.config.profiles import Profile
 from fleettrio.launch.errors import LaunchError
-from fleettrio.panes.herdr import Herdr, HerdrAgent
-from fleettrio.panes.herdr_herdrsocket import HerdrError, socket_of
+from fleettrio.panes.herdr import Herdr, HerdrAgent, HerdrError, socket_of
 from fleettrio.panes.terminal import Screen
 
 __all__ = ("HerdrPane", "HerdrRuntime")

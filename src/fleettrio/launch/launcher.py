@@ -5,6 +5,8 @@ Rules:
    start and the record of it leaves nothing that nobody knows.
 2. It is started so that neither a restart of the daemon nor the end of the daemon's process group touches it.
 3. What an agent gets told by its environment (its token) is never on a command line.
+
+Where an agent is started: a requested folder must lie under one of its profile's roots, as the disk says.
 """
 
 from __future__ import annotations
@@ -13,7 +15,7 @@ import hashlib
 import os
 import shlex
 import shutil
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 
 import msgspec
@@ -21,22 +23,45 @@ import trio
 
 from fleettrio.config.paths import Paths
 from fleettrio.config.profiles import Profile
-from fleettrio.core.model.rows_entity import Entity
+from fleettrio.core.model.rows import Entity
 from fleettrio.environment import inheritable
 from fleettrio.ids import Gid
 from fleettrio.launch.errors import LaunchError
 from fleettrio.launch.herdr import HerdrRuntime
-from fleettrio.launch.launcher_folder import find_folder
 from fleettrio.launch.ready import listens, until_ready
 from fleettrio.launch.worktree import make_worktree, remove_worktree
 from fleettrio.panes.processes import Process, end_process, process_of, scope_prefix
 from fleettrio.panes.tmux import TmuxError
 from fleettrio.panes.tmux_server import OwnServer, Pane
 
-__all__ = ("Launched", "Launcher", "Order", "attach_command", "server_name")
+__all__ = ("Launched", "Launcher", "Order", "attach_command", "find_folder", "server_name")
 
 LAST_LINES = 12
 """Lines of its screen that say why it did not get ready."""
+
+
+def find_folder(wanted: str, roots: Sequence[str]) -> Path:
+    """The real path of `wanted`, which lies under one of `roots` once every symlink is followed. Blocks shortly.
+
+    Raises `LaunchError` for anything else. A relative path would be another folder for each reader, so it is refused.
+    """
+    path = Path(wanted)
+    if "\0" in wanted or not path.is_absolute() or ".." in path.parts:
+        raise LaunchError("cwd", f"{wanted!r} is not an absolute path without `..`")
+    allowed = [real for root in roots if (real := _real(Path(root))) is not None]
+    real = _real(path)
+    # Whether a folder outside exists is none of the requester's business: both cases get the same answer.
+    if real is None or not any(real.is_relative_to(root) for root in allowed):
+        raise LaunchError("cwd", f"{wanted} is not a folder under the roots of this profile ({' '.join(roots)})")
+    return real
+
+
+def _real(path: Path) -> Path | None:
+    try:
+        real = path.resolve(strict=True)
+        return real if real.is_dir() else None
+    except (OSError, RuntimeError):
+        return None
 
 
 class Order(msgspec.Struct, frozen=True, kw_only=True):

@@ -15,8 +15,7 @@ from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.events import Event, FromCoordinator, StoreFailed
 from fleettrio.ids import Gid
 from fleettrio.runtime.calls import Calls
-from fleettrio.runtime.executor import Performer
-from fleettrio.runtime.executor_ports import SessionPorts
+from fleettrio.runtime.executor import Performer, SessionPorts
 from fleettrio.store.crash_guard import Hand
 from fleettrio.store.store import Store
 from fleettrio.wire.fleet import Fleet

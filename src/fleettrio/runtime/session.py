@@ -38,8 +38,7 @@ from fleettrio.core.model.topology import (
 from fleettrio.errors import SessionLost
 from fleettrio.ids import HostId
 from fleettrio.observe import get_logger
-from fleettrio.runtime.executor import Performer
-from fleettrio.runtime.executor_ports import SessionPorts
+from fleettrio.runtime.executor import Performer, SessionPorts
 from fleettrio.runtime.realm import CoordinatorRealm, Realm
 from fleettrio.runtime.tasks.consume import Consumer
 from fleettrio.runtime.tasks.dead_letters import run_deadletters

@@ -1,24 +1,26 @@
-"""What a gateway takes up at its start: all that is open in the store, in one consistent view."""
+"""What a gateway takes up at its start: all that is open in the store, in one consistent view.
 
-# ruff: noqa: S608  (SQL is put together from constants of this package; values are always bound)
+What would be lost with a store, for whoever is about to throw it away: read beside its daemon, or without one.
+"""
 
 from __future__ import annotations
 
+import contextlib
 import sqlite3
+from pathlib import Path
+from urllib.parse import quote
 
 import msgspec
 
-from fleettrio.core.model.rows import Claim, Due, InboxRow, Key, SentRow
-from fleettrio.core.model.rows_entity import Entity
-from fleettrio.core.model.rows_peer import Peer, PeerEntity
-from fleettrio.core.model.rows_spawned import SpawnRow
+from fleettrio.core.model.rows import Claim, Due, Entity, InboxRow, Key, Peer, PeerEntity, SentRow, SpawnRow
 from fleettrio.core.notify.failures import TOLD
 from fleettrio.core.state.clock_guard import BORN
 from fleettrio.ids import WallMs
-from fleettrio.store.schema import OPEN, PUT_IN, UNANSWERED, UNFINISHED
+from fleettrio.store.errors import REFUSED, store_error
+from fleettrio.store.schema import MIGRATIONS, OPEN, PUT_IN, UNANSWERED, UNFINISHED, newer_schema
 from fleettrio.store.tables import CLAIM, DUE, ENTITY, LEDGER, OUTBOX, PEER, PEER_ENTITY, SPAWN
 
-__all__ = ("PROBE", "StoreContents", "contents_of")
+__all__ = ("PROBE", "Holdings", "StoreContents", "contents_of", "holdings_of", "look_at_store")
 
 UNTOLD_MS = 2 * 86_400_000
 """What is older is not told any more."""
@@ -113,3 +115,53 @@ def contents_of(connection: sqlite3.Connection, now: WallMs) -> StoreContents:
         )
     finally:
         run("COMMIT")
+
+
+class Holdings(msgspec.Struct, frozen=True):
+    agents: tuple[str, ...] = ()
+    """Names of those that are here, not away."""
+    waiting: tuple[tuple[str, int], ...] = ()
+    """Whose messages wait, and how many; the name of the person is empty."""
+    later: int = 0
+    """Messages that were to be sent at a time to come."""
+
+
+_AGENTS = "SELECT name FROM entity WHERE status NOT IN ('away', 'stopping', 'gone') ORDER BY name"
+_WAITING = (
+    f"SELECT coalesce(entity.name, ''), count(*) FROM ledger LEFT JOIN entity USING (gid) WHERE {OPEN}"
+    " GROUP BY ledger.gid ORDER BY 1"
+)
+_LATER = "SELECT count(*) FROM due WHERE what = 'send'"
+
+
+def look_at_store(path: Path) -> None:
+    """Return when a daemon could open the store at `path`, or make it. Raises `StoreError` that says why not."""
+    if not path.exists():
+        return
+    try:
+        with _opened(path) as connection:
+            version = int(connection.execute("PRAGMA user_version").fetchone()[0])
+            connection.execute("SELECT count(*) FROM sqlite_master").fetchone()
+    except REFUSED as error:
+        raise store_error(error, f"opening {path}") from error
+    if version > len(MIGRATIONS):
+        raise newer_schema(path, version, len(MIGRATIONS))
+
+
+def _opened(path: Path) -> contextlib.closing[sqlite3.Connection]:
+    return contextlib.closing(sqlite3.connect(f"file:{quote(str(path))}?mode=ro", uri=True))
+
+
+def holdings_of(path: Path) -> Holdings:
+    """What the store at `path` holds; nothing where there is no such file. Raises `StoreError`."""
+    if not path.exists():
+        return Holdings()
+    try:
+        with _opened(path) as connection:
+            return Holdings(
+                tuple(name for (name,) in connection.execute(_AGENTS)),
+                tuple(connection.execute(_WAITING)),
+                int(connection.execute(_LATER).fetchone()[0]),
+            )
+    except REFUSED as error:
+        raise store_error(error, "reading the store") from error

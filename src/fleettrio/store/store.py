@@ -18,17 +18,16 @@ import trio
 
 from fleettrio.clock import SystemClock
 from fleettrio.core.model.actions import StoreAction
-from fleettrio.core.model.rows import InboxRow, JournalRow, Key, SentRow
-from fleettrio.core.model.rows_entity import Entity
+from fleettrio.core.model.rows import Entity, InboxRow, JournalRow, Key, SentRow
 from fleettrio.errors import StoreError
 from fleettrio.identity.private_files import make_private_folder
 from fleettrio.ids import Gid, MsgId, TraceId, WallMs
-from fleettrio.store import journal, queries, queries_meanwhile
+from fleettrio.store import journal, queries
 from fleettrio.store.cache import Fresh
 from fleettrio.store.crash_guard import InHand, hold_in_hand
 from fleettrio.store.errors import store_error
 from fleettrio.store.lock import hold_lock
-from fleettrio.store.queries_meanwhile import Meanwhile
+from fleettrio.store.queries import Meanwhile
 from fleettrio.store.reader import Reader
 from fleettrio.store.retention import Pruned, prune_batch
 from fleettrio.store.schema import MIGRATIONS, Migration, migrate
@@ -176,11 +175,11 @@ class Store:
 
     async def unanswered(self, gid: Gid, now: WallMs) -> list[InboxRow]:
         """Briefs that `gid` has taken, that want an answer and got none; the newest first, at most 32."""
-        return await self._read(partial(queries_meanwhile.unanswered, gid=gid, now=now))
+        return await self._read(partial(queries.unanswered, gid=gid, now=now))
 
     async def since(self, moment: WallMs, person: Gid) -> Meanwhile:
         """What happened on this host after `moment`, for `person`."""
-        return await self._read(partial(queries_meanwhile.since, moment=moment, person=person))
+        return await self._read(partial(queries.since, moment=moment, person=person))
 
     async def last_sent(self, sender: Gid) -> SentRow | None:
         return await self._read(partial(queries.last_sent, sender=sender))

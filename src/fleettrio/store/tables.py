@@ -18,10 +18,7 @@ from typing import Any, Generic, TypeVar
 
 import msgspec
 
-from fleettrio.core.model.rows import Claim, Due, InboxRow, JournalRow, SentRow
-from fleettrio.core.model.rows_entity import Entity
-from fleettrio.core.model.rows_peer import Peer, PeerEntity
-from fleettrio.core.model.rows_spawned import SpawnRow
+from fleettrio.core.model.rows import Claim, Due, Entity, InboxRow, JournalRow, Peer, PeerEntity, SentRow, SpawnRow
 
 __all__ = (
     "BUS",

@@ -1,6 +1,6 @@
 """What an administrator prepares at a broker, once: a virtual host, what the fleet shares, a login for each host.
 
-A host's login has the rights of `core.model.topology_permissions`, which `fleettrio broker permissions` prints for an administrator.
+A host's login has the rights of `core.model.topology`, which `fleettrio broker permissions` prints for an administrator.
 """
 
 from __future__ import annotations
@@ -11,8 +11,13 @@ import secrets
 from collections.abc import Mapping
 from typing import Any
 
-from fleettrio.core.model.topology import COORDINATOR_EXCHANGES, EXCHANGES, shared_queues
-from fleettrio.core.model.topology_permissions import coordinator_permissions_of, permissions_of
+from fleettrio.core.model.topology import (
+    COORDINATOR_EXCHANGES,
+    EXCHANGES,
+    coordinator_permissions_of,
+    permissions_of,
+    shared_queues,
+)
 
 __all__ = ("definitions",)
 

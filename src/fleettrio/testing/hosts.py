@@ -24,7 +24,7 @@ from typing import Any
 import fleettrio
 from fleettrio.api.auth.processes import HARNESS_MARKS
 from fleettrio.client.connection import Client, ConnectionLost, DaemonMissing
-from fleettrio.config.settings import resolve_paths
+from fleettrio.config.paths import resolve_paths
 from fleettrio.identity.private_files import make_private_folder, write_private
 from fleettrio.launch.launcher import server_name
 from fleettrio.schema import AgentView, Empty, Status

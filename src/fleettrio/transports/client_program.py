@@ -10,7 +10,7 @@ from pathlib import Path
 
 import trio
 
-from fleettrio.core.model.rows_entity import Entity
+from fleettrio.core.model.rows import Entity
 from fleettrio.environment import decode_environment
 from fleettrio.panes.foreground import unwrapped
 

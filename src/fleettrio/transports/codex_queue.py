@@ -21,7 +21,7 @@ import trio
 
 from fleettrio.errors import ConfigError
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text
-from fleettrio.transports.nonces_echoes import Echoes
+from fleettrio.transports.nonces import Echoes
 from fleettrio.transports.process import find_program
 from fleettrio.transports.text.sanitise import one_line
 

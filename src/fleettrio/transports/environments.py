@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Container, Mapping
 
 from fleettrio.config.paths import Paths
-from fleettrio.core.model.rows_entity import Entity
+from fleettrio.core.model.rows import Entity
 from fleettrio.environment import decode_environment, inheritable
 from fleettrio.identity.private_files import write_private
 

@@ -1,4 +1,7 @@
-"""Which ways an entity is reached by."""
+"""Which ways an entity is reached by.
+
+Transport into an agent that nothing can be put into: its messages wait, and whoever asks is told why.
+"""
 
 from __future__ import annotations
 
@@ -7,27 +10,36 @@ import shlex
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
-from fleettrio.config.settings import resolve_paths
-from fleettrio.core.model.rows_entity import Entity
+from fleettrio.config.paths import resolve_paths
+from fleettrio.core.model.rows import Entity
 from fleettrio.environment import inheritable
 from fleettrio.errors import ConfigError
 from fleettrio.observe import get_logger
-from fleettrio.transports.base import Transport
+from fleettrio.transports.base import AgentState, Delivery, NotReady, Reserved, Text, Transport
 from fleettrio.transports.child_process import Resident
 from fleettrio.transports.codex_queue import CodexQueue
-from fleettrio.transports.factory_noway import NoWay, pull
 from fleettrio.transports.fallback import Ladder
 from fleettrio.transports.harness import load_harness
 from fleettrio.transports.herdr import HerdrTransport
 from fleettrio.transports.http import HttpTransport
-from fleettrio.transports.nonces_echoes import Echoes
+from fleettrio.transports.nonces import Echoes
 from fleettrio.transports.plugins import open_plugin
 from fleettrio.transports.process import ProcessTransport
-from fleettrio.transports.stream import StreamTransport
-from fleettrio.transports.stream_dialects import dialect_of
+from fleettrio.transports.stream import StreamTransport, dialect_of
 from fleettrio.transports.tmux import TmuxTransport
 
-__all__ = ("BUILT_IN", "BY_NAME", "WITHOUT_TERMINAL", "end_strays", "open_transport", "open_way", "place_of", "ways_of")
+__all__ = (
+    "BUILT_IN",
+    "BY_NAME",
+    "WITHOUT_TERMINAL",
+    "NoWay",
+    "end_strays",
+    "open_transport",
+    "open_way",
+    "place_of",
+    "pull",
+    "ways_of",
+)
 
 BUILT_IN = ("pull", "tmux", "herdr", "process", "stream", "http", "codex-queue")
 """Names that no other package's transport can take."""
@@ -36,6 +48,34 @@ BY_NAME = ("http", "codex-queue")
 WITHOUT_TERMINAL = ("pull", "process", "stream", *BY_NAME)
 
 log = get_logger("transports")
+
+
+class NoWay:
+    """Never ready, because of `why`. `name` is the way that would have been taken."""
+
+    wakes = False
+
+    def __init__(self, name: str, why: str) -> None:
+        self.name = name
+        self._why = why
+
+    async def state(self) -> AgentState:
+        """Nothing is seen of it."""
+        return AgentState.UNKNOWN
+
+    async def reserve(self, when: str) -> Reserved | NotReady:
+        return NotReady(AgentState.UNKNOWN, self._why)
+
+    async def deliver(self, reserved: Reserved, text: Text) -> Delivery:
+        return Delivery.nothing(self._why)
+
+    async def close(self) -> None:
+        """Nothing is held."""
+
+
+def pull() -> NoWay:
+    """Of a client that fetches its messages: what waits is offered when it does."""
+    return NoWay("pull", "it fetches its messages itself")
 
 
 def place_of(entity: Entity) -> tuple[object, ...]:

@@ -80,7 +80,7 @@ class Harness(msgspec.Struct, frozen=True, kw_only=True):
     programs: frozenset[str]
     """Names of its program's file, by which one that runs already is recognised."""
     stream: str
-    """What it speaks when it stays and is fed a line for each message (`transports.stream_dialects`)."""
+    """What it speaks when it stays and is fed a line for each message (`transports.stream`)."""
     bracketed_paste: bool
     """False: it gets `Text.notice`, because a paste would arrive as loose lines."""
     composer: re.Pattern[str]

@@ -17,11 +17,10 @@ from __future__ import annotations
 import msgspec
 import trio
 
-from fleettrio.panes.herdr import Herdr, HerdrAgent, target_of
-from fleettrio.panes.herdr_herdrsocket import HerdrError
+from fleettrio.panes.herdr import Herdr, HerdrAgent, HerdrError, target_of
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text
 from fleettrio.transports.harness import Harness, not_ready, read_screen
-from fleettrio.transports.nonces_echoes import Echoes
+from fleettrio.transports.nonces import Echoes
 from fleettrio.transports.text.sanitise import one_line
 
 __all__ = ("HerdrTransport",)

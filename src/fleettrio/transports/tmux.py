@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from fleettrio.panes.terminal import EnterForm, Screen
 from fleettrio.panes.tmux import Tmux, parse_target
 from fleettrio.transports.harness import Harness
-from fleettrio.transports.nonces_echoes import Echoes
+from fleettrio.transports.nonces import Echoes
 from fleettrio.transports.terminal import Typist
 
 __all__ = ("TmuxTransport",)

@@ -12,7 +12,7 @@ from __future__ import annotations
 import hashlib
 import hmac
 
-from fleettrio.core.model.rows_entity import Entity
+from fleettrio.core.model.rows import Entity
 
 __all__ = ("worker_token",)
 

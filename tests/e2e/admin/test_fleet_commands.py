@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from fleettrio.config.settings import resolve_paths
+from fleettrio.config.paths import resolve_paths
 from fleettrio.identity.keys import read_operator_token
 from fleettrio.panes.processes import process_of
 from fleettrio.testing.hosts import clean_environment

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from fleettrio.launch.errors import LaunchError
-from fleettrio.launch.launcher_folder import find_folder
+from fleettrio.launch.launcher import find_folder
 
 
 def test_a_folder_under_a_root_is_found_by_its_real_path(tmp_path: Path) -> None:

@@ -14,7 +14,7 @@ from fleettrio.testing.agents.room import until
 from fleettrio.testing.transport_case import framed
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved
 from fleettrio.transports.codex_queue import CodexQueue
-from fleettrio.transports.nonces_echoes import Echoes, carries_frame
+from fleettrio.transports.nonces import Echoes, carries_frame
 
 PROGRAM = """#!/bin/sh
 # Stands in for codex, as far as its queue goes: writes down what it was given.

@@ -11,15 +11,14 @@ import pytest
 import trio
 
 from fleettrio.errors import ConfigError
-from fleettrio.panes.herdr import Herdr, HerdrAgent
-from fleettrio.panes.herdr_herdrsocket import MOST_SENT, HerdrError, socket_of
+from fleettrio.panes.herdr import MOST_SENT, Herdr, HerdrAgent, HerdrError, socket_of
 from fleettrio.testing.agents.composer import PASTE_BEGIN, PASTE_END
 from fleettrio.testing.herdr_server import HerdrAgentStandIn, HerdrServer
 from fleettrio.testing.transport_case import framed as brief
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text
 from fleettrio.transports.harness import load_harness
 from fleettrio.transports.herdr import HerdrTransport
-from fleettrio.transports.nonces_echoes import Echoes
+from fleettrio.transports.nonces import Echoes
 from fleettrio.transports.text.frame import unframe
 from fleettrio.transports.text.sanitise import clean
 

@@ -14,10 +14,10 @@ from fleettrio.errors import ConfigError
 from fleettrio.testing.agents.room import until
 from fleettrio.testing.opencode_server import OpencodeServer
 from fleettrio.testing.transport_case import framed
-from fleettrio.transports import http, http_httpcall
+from fleettrio.transports import http
 from fleettrio.transports.base import AgentState, DeliveryOutcome, NotReady, Reserved
 from fleettrio.transports.http import HttpTransport, parse_api
-from fleettrio.transports.nonces_echoes import Echoes
+from fleettrio.transports.nonces import Echoes
 
 
 @pytest.fixture
@@ -101,7 +101,7 @@ async def test_a_server_with_a_password_lets_in_who_knows_it(password: str, is_i
         ("/session/status", 200, b"[]", "like no opencode"),
         ("/session/status", 500, b"", "with 500"),
         ("/permission", 302, b"", "with 302"),
-        ("/permission", 200, b'"' + b"x" * (http_httpcall.ANSWER_LIMIT + 1) + b'"', "more than"),
+        ("/permission", 200, b'"' + b"x" * (http.ANSWER_LIMIT + 1) + b'"', "more than"),
     ],
     ids=["no json", "another shape", "broken", "elsewhere", "flood"],
 )
@@ -164,7 +164,7 @@ def test_a_session_is_named_apart_or_in_the_address() -> None:
 
 
 async def test_a_server_that_does_not_answer_in_time_is_not_ready(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(http_httpcall, "CALL_LIMIT_S", 0.1)
+    monkeypatch.setattr(http, "CALL_LIMIT_S", 0.1)
     with socket.create_server(("127.0.0.1", 0)) as silent:
         port = silent.getsockname()[1]
         answer = await refused_by(HttpTransport(f"http://127.0.0.1:{port}", "ses_1"))

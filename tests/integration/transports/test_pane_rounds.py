@@ -27,7 +27,7 @@ from fleettrio.testing.agents.room import StandIn, TmuxRoom, until
 from fleettrio.testing.transport_case import framed as brief
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text
 from fleettrio.transports.harness import load_harness
-from fleettrio.transports.nonces_echoes import Echoes
+from fleettrio.transports.nonces import Echoes
 from fleettrio.transports.tmux import TmuxTransport
 
 ROUNDS = int(os.environ.get("FLEETTRIO_PANE_ROUNDS", "1"))

@@ -14,15 +14,14 @@ import msgspec
 import pytest
 import trio
 
-from fleettrio.core.model.rows_entity import Entity
+from fleettrio.core.model.rows import Entity
 from fleettrio.errors import ConfigError
 from fleettrio.ids import Gid
 from fleettrio.testing.agents.room import SOURCE, until
 from fleettrio.testing.transport_case import framed as brief
 from fleettrio.transports import process
 from fleettrio.transports.base import AgentState, DeliveryOutcome, NotReady, Reserved, Text
-from fleettrio.transports.factory import open_transport
-from fleettrio.transports.factory_noway import NoWay, pull
+from fleettrio.transports.factory import NoWay, open_transport, pull
 from fleettrio.transports.process import ProcessTransport
 from fleettrio.transports.text.frame import unframe
 from fleettrio.transports.text.sanitise import clean

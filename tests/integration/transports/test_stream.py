@@ -18,8 +18,7 @@ from fleettrio.testing.agents.room import BOUND_S, SOURCE, StandIn, until
 from fleettrio.testing.transport_case import framed
 from fleettrio.transports import child_process, stream
 from fleettrio.transports.base import AgentState, DeliveryOutcome, Keeper, NotReady, Reserved, Turn
-from fleettrio.transports.stream import StreamTransport
-from fleettrio.transports.stream_dialects import LINES, STREAM_JSON, Began, Dialect
+from fleettrio.transports.stream import LINES, STREAM_JSON, Began, Dialect, StreamTransport
 
 TALKER = [sys.executable, "-m", "fleettrio.testing.agents.talker"]
 

@@ -25,7 +25,7 @@ from fleettrio import schema
 from fleettrio.api.auth.callers import Caller, CallerRules, Process
 from fleettrio.api.server.listener import Connection, serve
 from fleettrio.cli.main import run
-from fleettrio.config.settings import resolve_paths
+from fleettrio.config.paths import resolve_paths
 
 Answer = Any
 """A result, an exception to raise, a function of the params, or a list of these, taken one a call."""

@@ -21,10 +21,20 @@ from fleettrio.core.model import requests as ask
 from fleettrio.core.model.calls import Accepted, AttachedAs, Offered, PongHeard, WaitOver
 from fleettrio.core.model.drift import Drift
 from fleettrio.core.model.envelopes import Identity, human_of
-from fleettrio.core.model.rows import Claim, Due, InboxRow, InboxState, JournalRow, SentRow, SentState
-from fleettrio.core.model.rows_entity import Entity
-from fleettrio.core.model.rows_peer import Peer, PeerEntity
-from fleettrio.core.model.rows_spawned import Spawnable, SpawnRow
+from fleettrio.core.model.rows import (
+    Claim,
+    Due,
+    Entity,
+    InboxRow,
+    InboxState,
+    JournalRow,
+    Peer,
+    PeerEntity,
+    SentRow,
+    SentState,
+    Spawnable,
+    SpawnRow,
+)
 from fleettrio.core.model.settings import Coordinator
 from fleettrio.core.model.topology import ControlQueue, InboxQueue, QueueOwner, RosterQueue
 from fleettrio.core.state.ledger import Limits, queue_owner

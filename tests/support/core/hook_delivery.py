@@ -5,7 +5,7 @@ from __future__ import annotations
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.calls import Offered
-from fleettrio.core.model.events_harness import HandoutAsked, HandoutSeen
+from fleettrio.core.model.events import HandoutAsked, HandoutSeen
 from fleettrio.ids import MsgId
 from tests.support.core.builders import Host
 

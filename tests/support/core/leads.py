@@ -10,7 +10,7 @@ from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.envelopes import Identity, gateway_of, human_of, message
-from fleettrio.core.model.rows_entity import Entity
+from fleettrio.core.model.rows import Entity
 from fleettrio.core.model.settings import Coordinator
 from fleettrio.core.model.topology import ControlQueue, LeadQueue, QueueOwner, lead_key
 from fleettrio.ids import FleetId, Gid, HostId, MsgId, Tag, WallMs

@@ -6,7 +6,7 @@ from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.envelopes import gateway_of, message
-from fleettrio.core.model.rows_spawned import Spawnable
+from fleettrio.core.model.rows import Spawnable
 from fleettrio.ids import Gid, MsgId, SpawnId
 from fleettrio.wire.bodies import SpawnBody, StopBody
 from fleettrio.wire.envelope import Kind

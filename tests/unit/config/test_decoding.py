@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from fleettrio.api.server.jsonrpc import BadRequest, parse_params, parse_request
-from fleettrio.config.decoding_complaints import complaint
+from fleettrio.config.decoding import complaint
 
 
 @pytest.mark.parametrize(

@@ -9,9 +9,8 @@ import pytest
 
 from fleettrio.broker.port import BrokerSettings
 from fleettrio.config.env import override_keys
-from fleettrio.config.paths import SOCKET_PATH_LIMIT, make_run_dir
-from fleettrio.config.settings import SECTIONS, Config, default_host_id, load_config, resolve_paths
-from fleettrio.config.settings_notify_section import NotifySection
+from fleettrio.config.paths import SOCKET_PATH_LIMIT, make_run_dir, resolve_paths
+from fleettrio.config.settings import SECTIONS, Config, NotifySection, default_host_id, load_config
 from fleettrio.core.notify.operator import NEWS
 from fleettrio.errors import ConfigError
 from fleettrio.wire.gids import is_name

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from fleettrio.core.model.rows import InboxState, SentState
-from fleettrio.core.model.rows_spawned import SpawnState
+from fleettrio.core.model.rows import InboxState, SentState, SpawnState
 from fleettrio.core.state.outcomes import FINAL_WORDS, PEER_STEPS, WORDS
 from tests.unit.core.tables import kinds
 from tests.unit.core.tables.page import TABLES, cells, kinds_on_page

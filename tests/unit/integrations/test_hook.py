@@ -111,7 +111,16 @@ def test_it_loads_nothing_but_what_the_interpreter_has_anyway_and_its_socket() -
         return set(out.stdout.decode().split())
 
     more = modules("import fleettrio.clients.hook") - modules("pass")
-    assert more <= {"__future__", "_socket", "binascii", "fleettrio", "fleettrio.clients", "fleettrio.clients.hook", "fleettrio.integrations", "fleettrio.integrations.hook"}
+    assert more <= {
+        "__future__",
+        "_socket",
+        "binascii",
+        "fleettrio",
+        "fleettrio.clients",
+        "fleettrio.clients.hook",
+        "fleettrio.integrations",
+        "fleettrio.integrations.hook",
+    }
 
 
 @pytest.mark.parametrize(

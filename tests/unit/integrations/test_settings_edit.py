@@ -8,8 +8,7 @@ from typing import Any
 from hypothesis import event, given, settings
 from hypothesis import strategies as st
 
-from fleettrio.integrations.setup.json_edit import Part, containers, has_all, with_parts, without
-from fleettrio.integrations.setup.json_edit_jsontree import BrokenText, read_json
+from fleettrio.integrations.setup.json_edit import BrokenText, Part, containers, has_all, read_json, with_parts, without
 
 NAMES = st.sampled_from(["hooks", "Stop", "permissions", "allow", "model", "x,y", 'a"b', "é"])
 PLAIN = st.one_of(st.integers(-5, 5), st.booleans(), st.none(), st.sampled_from(["", "//", "/* */", "},]", "ü\\"]))

@@ -12,7 +12,7 @@ import trio
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.envelopes import message
-from fleettrio.core.model.rows_entity import Entity
+from fleettrio.core.model.rows import Entity
 from fleettrio.core.model.topology import InboxQueue
 from fleettrio.errors import StoreError
 from fleettrio.ids import MsgId, Tag

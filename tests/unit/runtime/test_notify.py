@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 import trio
 
-from fleettrio.config.settings_notify_section import NotifySection
+from fleettrio.config.settings import NotifySection
 from fleettrio.core.model.actions import Notify
 from fleettrio.observe import COUNTERS
 from fleettrio.runtime.tasks import notify

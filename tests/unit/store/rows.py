@@ -7,9 +7,7 @@ from typing import Any
 import msgspec
 
 from fleettrio.core.model.actions import Commit
-from fleettrio.core.model.rows import InboxRow, InboxState, SentRow, SentState
-from fleettrio.core.model.rows_entity import Entity
-from fleettrio.core.model.rows_peer import Peer, PeerEntity
+from fleettrio.core.model.rows import Entity, InboxRow, InboxState, Peer, PeerEntity, SentRow, SentState
 from fleettrio.ids import Gid, HostId, Leaf, MsgId, TraceId, WallMs
 
 NOW = WallMs(1_800_000_000_000)

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from fleettrio.core.model.rows_entity import Entity
+from fleettrio.core.model.rows import Entity
 from fleettrio.errors import StoreError
 from fleettrio.store import Store, open_store
 from fleettrio.store.lock import filesystem_of

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from fleettrio.core.model.rows_entity import Entity
+from fleettrio.core.model.rows import Entity
 from fleettrio.ids import Gid
 from fleettrio.transports.factory import open_transport, ways_of
 

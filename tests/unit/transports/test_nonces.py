@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from fleettrio.transports.nonces_echoes import MOST, Echoes, carries_frame
+from fleettrio.transports.nonces import MAX_ECHOES, Echoes, carries_frame
 from fleettrio.transports.text.frame import frame
 from tests.unit.transports.text.test_frame import FACTS
 
@@ -32,11 +32,11 @@ def test_a_typed_notice_is_echoed_by_the_short_id_in_it() -> None:
 
 def test_marks_that_never_came_back_do_not_pile_up() -> None:
     echoes = Echoes()
-    for number in range(MOST + 10):
+    for number in range(MAX_ECHOES + 10):
         echoes.expect(f"{number:08x}")
 
     assert echoes.heard("[fleettrio 00000000] x") == ()
-    assert echoes.heard(f"[fleettrio {MOST + 9:08x}] x") == (f"{MOST + 9:08x}",)
+    assert echoes.heard(f"[fleettrio {MAX_ECHOES + 9:08x}] x") == (f"{MAX_ECHOES + 9:08x}",)
 
 
 def test_a_prompt_that_carries_a_frame_was_typed_by_no_person_though_its_nonce_is_unknown() -> None:

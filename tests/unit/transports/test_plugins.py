@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from fleettrio.core.model.rows_entity import Entity
+from fleettrio.core.model.rows import Entity
 from fleettrio.errors import ConfigError
 from fleettrio.ids import Gid
 from fleettrio.transports import plugins

@@ -1,28 +1,30 @@
-"""What is wrong with this host and its fleet, each with what mends it: the daemon's part of `doctor`."""
+"""What is wrong with this host and its fleet, each with what mends it: the daemon's part of `doctor`.
+
+What `doctor` says of the agents here: which of them could read this host's key, and whether hooks call.
+"""
 
 from __future__ import annotations
 
 import shutil
+from collections.abc import Mapping
 
-from fleettrio.api.admin.hosts_trust import Trust
+from fleettrio.api.admin.hosts import Trust
 from fleettrio.api.views.messages import is_revoked
-from fleettrio.api.views.reasons_refused import REVOKED
+from fleettrio.api.views.reasons import REVOKED
 from fleettrio.api.views.status_text import paused_words
 from fleettrio.api.views.times import ago
 from fleettrio.config.settings import Config, written_settings
 from fleettrio.core.fleet.link import Link, LinkState
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.inbound.loop_guard import LOOP
-from fleettrio.core.model.rows import InboxRow
-from fleettrio.core.model.rows_entity import Entity
-from fleettrio.core.model.rows_peer import Peer
+from fleettrio.core.model.rows import Entity, InboxRow, Peer
 from fleettrio.core.model.topology import control_queue
 from fleettrio.ids import HostId, WallMs
 from fleettrio.runtime.executor import Performer
 from fleettrio.runtime.tasks.notify import Notifier
 from fleettrio.schema import CLOCK_WARN_MS, KEPT_OFF, Check
 
-__all__ = ("Problems", "broker_word", "may_not_read")
+__all__ = ("Problems", "agent_checks", "broker_word", "may_not_read")
 
 DISK_LOW = 200 * 1024 * 1024
 STUCK_MS = 60_000
@@ -43,6 +45,9 @@ _WORDS = {
     LinkState.BLOCKED: "blocked",
     LinkState.DOWN: "connecting",
 }
+
+_NAMED = 4
+_HOOKED = frozenset({"claude", "codex", "opencode"})
 
 
 def broker_word(link: Link, *, is_kept_off: bool = False) -> str:
@@ -324,3 +329,33 @@ class Problems:
     def _is_all_closed(self) -> bool:
         """Nothing is put into any agent now, which is a problem of its own."""
         return bool(self._gateway.inbox.forward.closed) or self._gateway.mark.is_ahead(self._performer.clock.now())
+
+
+def agent_checks(gateway: Gateway, config: Config, seen: Mapping[str, WallMs], now: WallMs) -> list[Check]:
+    """`seen`: harness → when one of its hooks last called, since the daemon began."""
+    here = [agent for agent in gateway.roster.entities.values() if agent.harness and agent.status != "away"]
+    checks = [_hooks(harness, seen.get(harness), now) for harness in sorted({a.harness for a in here} & _HOOKED)]
+    open_ones = [agent for agent in here if not _is_boxed(agent, gateway, config)]
+    return [*checks, _sandbox(open_ones)] if here else checks
+
+
+def _hooks(harness: str, at: WallMs | None, now: WallMs) -> Check:
+    if at is None:
+        detail = f"none has called since the daemon began; a test: fleettrio doctor --probe {harness}"
+    else:
+        detail = f"last called {ago(at, now)} ago"
+    return Check(f"hooks {harness}", ok=True, detail=detail)
+
+
+def _is_boxed(agent: Entity, gateway: Gateway, config: Config) -> bool:
+    spawn = gateway.spawns.started(agent.gid)
+    return spawn is not None and any(p.sandbox for p in config.profiles if p.name == spawn.profile)
+
+
+def _sandbox(agents: list[Entity]) -> Check:
+    """No fault: most people want it so. They should know."""
+    if not agents:
+        return Check("sandbox", ok=True, detail="every agent here runs in one")
+    names = ", ".join(sorted(agent.name for agent in agents)[:_NAMED]) + ", …" * (len(agents) > _NAMED)
+    detail = f"none around {names}: as your user they could read this host's key in the end (docs/spawn.md)"
+    return Check("sandbox", ok=True, detail=detail)

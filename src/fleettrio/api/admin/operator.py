@@ -6,15 +6,15 @@ from fleettrio import schema
 from fleettrio.api.auth.callers import Caller
 from fleettrio.api.server.listener import CallError, Connection, Handler
 from fleettrio.api.views.lookup import Lookup
-from fleettrio.api.views.messages_viewer import Viewer
+from fleettrio.api.views.messages import Viewer
 from fleettrio.core.model.actions import Notify
-from fleettrio.core.notify.operator_beside import PersonActed
+from fleettrio.core.notify.operator import PersonActed
 from fleettrio.errors import FAILED
 from fleettrio.ids import Gid, WallMs
 from fleettrio.runtime.executor import Performer
 from fleettrio.runtime.tasks.notify import Notifier
 from fleettrio.schema import operator
-from fleettrio.store.queries_meanwhile import Meanwhile
+from fleettrio.store.queries import Meanwhile
 from fleettrio.wire.envelope import Kind
 
 __all__ = ("People",)

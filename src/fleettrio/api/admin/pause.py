@@ -12,7 +12,7 @@ from fleettrio.api.auth.callers import Caller
 from fleettrio.api.server.listener import CallError, Connection, Handler
 from fleettrio.api.views import reasons
 from fleettrio.api.views.lookup import Lookup
-from fleettrio.api.views.reasons_refused import NOT_GRANTED, refusal_of, why_refused
+from fleettrio.api.views.reasons import NOT_GRANTED, refusal_of, why_refused
 from fleettrio.core.control.pause import ALL
 from fleettrio.core.fleet.roster import Target
 from fleettrio.core.model.calls import Accepted

@@ -22,7 +22,7 @@ from fleettrio.api.server.listener import CallError, Connection, Handler
 from fleettrio.core.fleet.roster import UnknownRecipient
 from fleettrio.core.model import calls
 from fleettrio.core.model import events as ev
-from fleettrio.core.model.rows_entity import Entity
+from fleettrio.core.model.rows import Entity
 from fleettrio.core.model.topology import EVERYBODY
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.ids import Gid

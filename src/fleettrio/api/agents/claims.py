@@ -8,7 +8,7 @@ from typing import Any
 from fleettrio.api.auth.callers import Caller
 from fleettrio.api.server.listener import CallError, Connection, Handler
 from fleettrio.core.control.claims import key_problem, no_such_arbiter, split_key
-from fleettrio.core.model.rows_entity import Entity
+from fleettrio.core.model.rows import Entity
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.ids import Gid, HostId
 from fleettrio.runtime.executor import Performer

@@ -19,7 +19,7 @@ from fleettrio import schema
 from fleettrio.api.auth.callers import Caller, TokenUse
 from fleettrio.api.server.listener import CallError
 from fleettrio.core.gateway import Gateway
-from fleettrio.core.model.rows_entity import Entity
+from fleettrio.core.model.rows import Entity
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.panes.processes import Process, process_of
 from fleettrio.panes.tmux import Tmux, parse_target

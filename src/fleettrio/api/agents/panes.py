@@ -25,11 +25,10 @@ from fleettrio.api.agents.names import Place
 from fleettrio.api.auth.callers import Caller, is_terminal
 from fleettrio.api.server import permissions
 from fleettrio.api.server.listener import CallError, Connection
-from fleettrio.core.model.rows_entity import Entity
+from fleettrio.core.model.rows import Entity
 from fleettrio.errors import FAILED, USAGE, ConfigError
 from fleettrio.panes.foreground import Foreground, foreground
-from fleettrio.panes.herdr import Herdr, target_of
-from fleettrio.panes.herdr_herdrsocket import HerdrError
+from fleettrio.panes.herdr import Herdr, HerdrError, target_of
 from fleettrio.panes.processes import Process, process_of
 from fleettrio.panes.terminal import PaneFacts
 from fleettrio.panes.tmux import Tmux, TmuxError, parse_target

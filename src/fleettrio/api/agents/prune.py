@@ -12,13 +12,12 @@ from fleettrio import schema
 from fleettrio.api.auth.callers import Caller
 from fleettrio.api.server.listener import CallError, Connection, Handler
 from fleettrio.core.model import actions as do
-from fleettrio.core.model.rows_spawned import SpawnState
+from fleettrio.core.model.rows import SpawnState
 from fleettrio.core.model.topology import InboxQueue, inbox_queue
 from fleettrio.errors import FAILED, FleetTrioError
 from fleettrio.ids import Gid
 from fleettrio.launch.launcher import Launcher
-from fleettrio.runtime.executor import Performer
-from fleettrio.runtime.executor_ports import SessionPorts
+from fleettrio.runtime.executor import Performer, SessionPorts
 
 __all__ = ("Orphans",)
 

@@ -15,7 +15,7 @@ from fleettrio.api.server.listener import Connection
 from fleettrio.api.server.results import or_given_up, result_within
 from fleettrio.core.inbound.selection import FRAME_ROOM
 from fleettrio.core.model.calls import Offered, Unanswered
-from fleettrio.core.model.events_harness import HandoutAsked, HandoutSeen, NagAsked
+from fleettrio.core.model.events import HandoutAsked, HandoutSeen, NagAsked
 from fleettrio.core.model.rows import InboxRow, Key
 from fleettrio.errors import StoreError
 from fleettrio.ids import Gid, MsgId, short_id

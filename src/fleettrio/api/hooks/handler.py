@@ -10,12 +10,16 @@
 6. `live` decides which turn an event belongs to and what it proves. Output for a prompt can be lost with that prompt,
    so it is looked up in the transcript (`evidence`). Saved events (`spool`) are applied before newer ones.
 7. No text of ours names a command line or a token: the harness shows both to the model where it can.
+
+A hook that runs twice for one event says it twice: the same words of the same session within a moment are one.
 """
 
 from __future__ import annotations
 
 import dataclasses
+import hashlib
 import time
+from collections import OrderedDict
 from pathlib import Path
 
 import trio
@@ -26,7 +30,6 @@ from fleettrio.api.hooks.claude import Claude
 from fleettrio.api.hooks.codex import Codex
 from fleettrio.api.hooks.delivery import Handed
 from fleettrio.api.hooks.events import Dialect, Told, Unreadable, What
-from fleettrio.api.hooks.handler_once import Once
 from fleettrio.api.hooks.opencode import OpenCode
 from fleettrio.api.hooks.spool import Spool
 from fleettrio.api.hooks.transcript import Evidence
@@ -36,9 +39,8 @@ from fleettrio.api.server.sessions import Sessions
 from fleettrio.api.views.digest import Digests
 from fleettrio.core.inbound.hook_delivery import REWAKE
 from fleettrio.core.inbound.inbox import ALL_WHENS
-from fleettrio.core.model.events import AgentSeen
-from fleettrio.core.model.events_harness import TurnSeen
-from fleettrio.core.model.rows_entity import Entity
+from fleettrio.core.model.events import AgentSeen, TurnSeen
+from fleettrio.core.model.rows import Entity
 from fleettrio.errors import FleetTrioError
 from fleettrio.ids import Gid, MsgId, WallMs, short_id
 from fleettrio.observe import COUNTERS, get_logger
@@ -49,7 +51,11 @@ from fleettrio.transports.base import AgentState
 from fleettrio.transports.nonces import nonces_in, short_ids_in
 from fleettrio.transports.session_files import find_status_file
 
-__all__ = ("DIALECTS", "ROOM", "Hooks")
+__all__ = ("DIALECTS", "ROOM", "Hooks", "Once")
+
+MOMENT_S = 1.0
+"""Two hooks of one event run side by side, and no turn of a model is as short as that."""
+MAX_RECENT_EVENTS = 1024
 
 ROOM = 9_000
 """Characters of context. From 10 000 on Claude Code shows the beginning only, and Codex cuts the middle out."""
@@ -82,6 +88,23 @@ _SAVED = Connection(pid=0, uid=-1)
 """Stands for the connection of a hook that has exited."""
 
 log = get_logger("hooks")
+
+
+class Once:
+    def __init__(self) -> None:
+        self._heard: OrderedDict[bytes, float] = OrderedDict()
+
+    def is_repeat(self, gid: Gid, data: bytes, now_s: float) -> bool:
+        """True when `data` was told of `gid` a moment ago; from the first time on it counts as told."""
+        key = hashlib.blake2b(data, digest_size=16, key=gid.encode()[:64]).digest()
+        at = self._heard.get(key)
+        if at is not None and abs(now_s - at) < MOMENT_S:
+            return True
+        self._heard[key] = now_s
+        self._heard.move_to_end(key)
+        while len(self._heard) > MAX_RECENT_EVENTS:
+            self._heard.popitem(last=False)
+        return False
 
 
 @dataclasses.dataclass(slots=True)

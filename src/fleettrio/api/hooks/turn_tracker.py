@@ -18,10 +18,10 @@ from collections import deque
 from collections.abc import Iterable
 
 from fleettrio.api.hooks.events import Told, What
-from fleettrio.core.model.events_harness import HandoutSeen, PromptTyped, TurnSeen
+from fleettrio.core.model.events import HandoutSeen, PromptTyped, TurnSeen
 from fleettrio.core.model.handlers import Event
 from fleettrio.ids import Gid, MsgId
-from fleettrio.transports.nonces_echoes import carries_frame
+from fleettrio.transports.nonces import carries_frame
 
 __all__ = ("ENDS", "Live", "Step", "is_typed")
 

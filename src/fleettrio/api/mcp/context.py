@@ -11,7 +11,7 @@ from fleettrio.api.auth.callers import Caller
 from fleettrio.api.mcp.hints import in_tools
 from fleettrio.api.mcp.leases import Lease
 from fleettrio.api.server import jsonrpc
-from fleettrio.config.decoding_complaints import complaint
+from fleettrio.config.decoding import complaint
 from fleettrio.errors import FleetTrioError, ProtocolMisuse
 from fleettrio.schema import METHODS
 from fleettrio.transports.tools import Interface

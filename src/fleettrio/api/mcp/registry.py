@@ -13,7 +13,7 @@ import msgspec
 from fleettrio.api.mcp import agent_tools, compat_tools, message_tools
 from fleettrio.api.mcp import arguments as args
 from fleettrio.api.mcp.context import Call, Refusal, Said
-from fleettrio.config.decoding_complaints import complaint
+from fleettrio.config.decoding import complaint
 from fleettrio.core.agents.spawn_client import WORKER
 from fleettrio.transports.text.sanitise import one_line
 

@@ -6,7 +6,7 @@ import os
 
 from fleettrio.api.auth.callers import Caller
 from fleettrio.api.messages.inspect import Messages
-from fleettrio.api.messages.send_spans import lifetime_ms
+from fleettrio.api.messages.send import lifetime_ms
 from fleettrio.api.server.listener import CallError, Connection, Handler
 from fleettrio.api.server.permissions import identity_of
 from fleettrio.api.server.results import result_of

@@ -13,7 +13,7 @@ from fleettrio.api.server.listener import CallError, Connection, Handler
 from fleettrio.api.server.permissions import identity_of
 from fleettrio.api.server.results import result_of
 from fleettrio.api.views.lookup import Lookup
-from fleettrio.api.views.messages_viewer import Viewer
+from fleettrio.api.views.messages import Viewer
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.rows import Due, InboxRow
 from fleettrio.core.state.outbox import CALLED_BACK

@@ -16,7 +16,7 @@ from fleettrio.api.server.permissions import identity_of
 from fleettrio.api.server.results import or_given_up, result_of, result_within
 from fleettrio.api.views.digest import Digests
 from fleettrio.api.views.lookup import Lookup
-from fleettrio.api.views.messages_viewer import Viewer
+from fleettrio.api.views.messages import Viewer
 from fleettrio.core.fleet.roster import Target
 from fleettrio.core.model import calls
 from fleettrio.core.model import requests as ask

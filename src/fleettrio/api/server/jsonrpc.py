@@ -10,7 +10,7 @@ from typing import Any
 
 import msgspec
 
-from fleettrio.config.decoding_complaints import complaint
+from fleettrio.config.decoding import complaint
 from fleettrio.errors import FAILED, NO_BROKER, USAGE, FleetTrioError, SessionLost
 from fleettrio.runtime.calls import CallFailed
 from fleettrio.schema import METHODS

@@ -21,7 +21,7 @@ from fleettrio.api.auth.callers import Caller
 from fleettrio.api.mcp.leases import Leases
 from fleettrio.api.server.listener import Connection
 from fleettrio.core.model.events import SessionSeen
-from fleettrio.core.model.rows_entity import Entity
+from fleettrio.core.model.rows import Entity
 from fleettrio.ids import Gid
 from fleettrio.runtime.executor import Performer
 

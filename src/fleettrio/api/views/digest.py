@@ -9,9 +9,7 @@ from collections.abc import Sequence
 from fleettrio.api.mcp.hints import in_tools
 from fleettrio.api.views.status_text import sent_sentence
 from fleettrio.api.views.times import ago
-from fleettrio.core.model.rows import CALL, SentRow
-from fleettrio.core.model.rows_entity import Entity
-from fleettrio.core.model.rows_peer import PeerEntity
+from fleettrio.core.model.rows import CALL, Entity, PeerEntity, SentRow
 from fleettrio.core.notify.failures import FailuresTold
 from fleettrio.ids import Gid, HostId, short_id
 from fleettrio.runtime.executor import Performer

@@ -1,22 +1,28 @@
-"""Rows as people and programs see them: a state, and one sentence that says where a message is, why, and what to do."""
+"""Rows as people and programs see them: a state, and one sentence that says where a message is, why, and what to do.
+
+The messages of this host as its clients see them: rows as they are now, with what only the store has beside them.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 
-from fleettrio.api.views.broadcast import group_name, tally
+from fleettrio.api.views.broadcast import group_name, in_order, tally
+from fleettrio.api.views.lookup import Lookup
 from fleettrio.api.views.status_text import inbox_sentence, sent_sentence
 from fleettrio.api.views.times import dated
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.rows import AUTO, ENDED, InboxRow, InboxState, JournalRow, SentRow, SentState
 from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, UNKNOWN
-from fleettrio.ids import HostId, WallMs, short_id
+from fleettrio.ids import HostId, MsgId, WallMs, short_id
+from fleettrio.runtime.executor import Performer
 from fleettrio.schema import JournalLine, MessageView, SentWord
 from fleettrio.transports.text.sanitise import one_line
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.fleet import Fleet
+from fleettrio.wire.kinds import MESSAGE_KINDS
 
-__all__ = ("PREVIEW", "inbox_view", "is_revoked", "journal_line", "sent_view", "sent_word")
+__all__ = ("PREVIEW", "Viewer", "inbox_view", "is_revoked", "journal_line", "sent_view", "sent_word")
 
 _EXIT: dict[str, int] = {
     SentState.FAILED: FAILED,
@@ -31,6 +37,8 @@ PREVIEW = 60
 """Characters of a body, or of what an order asks for."""
 _NO_ANSWER = {ENDED: "no answer", AUTO: "auto"}
 _NO_BROKER = ("broker-unreachable", "broker-blocked", "host-silent")
+
+MOST_LINES = 200
 
 
 def is_revoked(fleet: Fleet, host: HostId) -> bool:
@@ -155,3 +163,47 @@ def _at_time(row: JournalRow) -> str:
     """When what is put off is due: the store has it in milliseconds."""
     at = row.detail.removeprefix("at ")
     return f"at {dated(int(at), row.at)}" if at.isdecimal() else row.detail
+
+
+class Viewer:
+    def __init__(self, performer: Performer, lookup: Lookup) -> None:
+        self._performer = performer
+        self._gateway = performer.gateway
+        self._store = performer.store
+        self._lookup = lookup
+
+    async def sent(self, rows: Sequence[SentRow]) -> list[MessageView]:
+        """Sent messages; a broadcast's head comes first and counts its members, given or not."""
+        views = []
+        for row in in_order(rows):
+            members = await self._lookup.members(row) if row.is_head else ()
+            views.append(sent_view(row, self._gateway, self._now(), members))
+        return views
+
+    async def received(self, rows: Sequence[InboxRow]) -> list[MessageView]:
+        """Messages that came here, with the beginning of their bodies."""
+        stored = await self._store.messages([row.key for row in rows]) if rows else []
+        return [
+            inbox_view(
+                self._gateway.ledger.get(row.key) or row,
+                self._gateway,
+                self._now(),
+                one_line(message.body[:400], PREVIEW) if message and row.kind in MESSAGE_KINDS else "",
+            )
+            for row, message in zip(rows, stored, strict=True)
+        ]
+
+    async def journal(self, msg_ids: Sequence[MsgId]) -> list[JournalLine]:
+        """What happened to these messages here, oldest first."""
+        return self.lines(await self._store.journal(msg_ids=msg_ids, limit=MOST_LINES))
+
+    def lines(self, steps: Sequence[JournalRow]) -> list[JournalLine]:
+        roster, host = self._gateway.roster, self._gateway.settings.me.host
+        known = {step.gid for step in steps if step.gid is not None and roster.knows(step.gid)}
+        return [
+            journal_line(step, host, roster.address(step.gid, HostId("")) if step.gid in known else "")
+            for step in steps
+        ]
+
+    def _now(self) -> WallMs:
+        return self._performer.clock.now().wall

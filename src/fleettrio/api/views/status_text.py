@@ -7,13 +7,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from fleettrio.api.views.reasons import ENDED, FAILED, HELD, NO_WAITER, UNCONFIRMED, UNKNOWN, reason_text
-from fleettrio.api.views.reasons_refused import why_refused
+from fleettrio.api.views.reasons import ENDED, FAILED, HELD, NO_WAITER, UNCONFIRMED, UNKNOWN, reason_text, why_refused
 from fleettrio.api.views.times import ago, clock, dated, means
 from fleettrio.core.control.claims import split_key
 from fleettrio.core.control.pause import ALL
 from fleettrio.core.gateway import Gateway
-from fleettrio.core.inbound.tombstones_recalled import RECALL_LIMIT
+from fleettrio.core.inbound.tombstones import RECALL_LIMIT
 from fleettrio.core.model.rows import ANSWERED, AUTO, CALL, InboxRow, InboxState, SentRow, SentState
 from fleettrio.core.model.rows import ENDED as ENDED_TURN
 from fleettrio.core.state.outcomes import REFUSED, WAITING_STATES

@@ -1,36 +1,259 @@
 """`fleettrio broker`: what must be on the broker, whether it is, and what each host's login may do there.
 
 Everything goes through the broker's AMQP port: no management interface is needed. What is needed, and which rights, is
-data in `core.model.topology` and `core.model.topology_permissions`.
+data in `core.model.topology` and `core.model.topology`.
+
+What the fleet needs on its broker: exchanges, queues, bindings and limits as facts, and for reading.
+
+What is on the broker: made by an administrator's login, and compared with the plan by anybody's.
+
+Everything goes through the broker's AMQP port. What a login may not see is said to be so, and is not taken for wrong.
 """
 
 from __future__ import annotations
 
+import json
 import os
+import shlex
 import sys
+from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING
 from urllib.parse import quote, unquote, urlsplit
 
 import click
 import msgspec
 
-from fleettrio.cli.admin.broker_brokerlooks import CheckView, compare, make_shared, own_inboxes, print_looks
-from fleettrio.cli.admin.broker_brokerplan import PolicyView, plan_of, policy_lines, print_plan
+from fleettrio.cli.common.connect import try_connect
 from fleettrio.cli.common.group import Group
-from fleettrio.cli.common.output import print_json, say
+from fleettrio.cli.common.output import print_json, print_table, say
 from fleettrio.config.broker import BrokerSection
 from fleettrio.config.settings import Config, load_config
-from fleettrio.core.model.topology import COORDINATOR_EXCHANGES, EXCHANGES
-from fleettrio.core.model.topology_permissions import coordinator_permissions_of, permissions_of, rabbitmqctl_lines
-from fleettrio.errors import FAILED, ConfigError
+from fleettrio.core.model.topology import (
+    COORDINATOR_EXCHANGES,
+    EXCHANGES,
+    Binding,
+    Exchange,
+    InboxQueue,
+    LeadQueue,
+    Queue,
+    control_queue,
+    coordinator_permissions_of,
+    inbox_queue,
+    permissions_of,
+    rabbitmqctl_lines,
+    roster_queue,
+    shared_queues,
+)
+from fleettrio.errors import FAILED, BrokerUnavailable, ConfigError, SessionLost, first_of
 from fleettrio.identity.keys import read_host_key
-from fleettrio.ids import HostId
+from fleettrio.ids import Gid, HostId
 from fleettrio.wire.gids import NAME_RULE, is_name
 
 if TYPE_CHECKING:
     from fleettrio.broker.port import BrokerSettings
 
-__all__ = ("broker",)
+__all__ = (
+    "CheckView",
+    "ExchangeView",
+    "LookView",
+    "PlanView",
+    "PolicyView",
+    "QueueView",
+    "broker",
+    "compare",
+    "make_shared",
+    "own_inboxes",
+    "plan_of",
+    "policy_lines",
+    "print_looks",
+    "print_plan",
+)
+
+_LOWERED = ("x-max-length", "x-max-length-bytes", "x-message-ttl")
+_POLICIES = (("fleettrio-queues", r"^(agent|control)\."), ("fleettrio-dead-letters", r"^fleet\.dlq"))
+
+
+class LookView(msgspec.Struct):
+    what: str
+    name: str
+    state: str
+    """`ok`, `missing`, `differs`, `cannot tell`."""
+    detail: str
+    fix: str
+
+
+class CheckView(msgspec.Struct):
+    host: str
+    looks: list[LookView]
+    note: str
+
+
+def own_inboxes(host: HostId) -> list[Queue] | None:
+    """The inboxes of this host's agents, as its daemon knows them; None when none runs."""
+    from fleettrio.schema import Empty, Fleet
+
+    client = try_connect()
+    if client is None:
+        return None
+    with client:
+        fleet: Fleet = client.call("list", Empty())
+    return [inbox_queue(host, InboxQueue(Gid(agent.gid)))[0] for agent in fleet.agents if agent.host == host]
+
+
+def make_shared(settings: BrokerSettings, exchanges: Sequence[Exchange]) -> None:
+    """Make what the fleet shares. Raises `BrokerUnavailable`."""
+    from fleettrio.broker.amqp import open_border, open_setup
+
+    async def declare() -> None:
+        queues, bindings = shared_queues()
+        async with open_border(), open_setup(settings) as setup:
+            await setup.declare(exchanges, queues, bindings)
+
+    _run(declare)
+
+
+def compare(settings: BrokerSettings, host: HostId, inboxes: list[Queue]) -> list[LookView]:
+    """What is there against the plan: what is shared, and what is `host`'s. Raises `BrokerUnavailable`."""
+    from fleettrio.broker.amqp import open_border, open_setup
+
+    shared, _ = shared_queues()
+    control, _ = control_queue(host)
+    things: list[Exchange | Queue] = [*EXCHANGES, *shared, control, *inboxes]
+    found: list[LookView] = []
+
+    async def look() -> None:
+        async with open_border(), open_setup(settings) as setup:
+            for thing in things:
+                seen = await setup.look(thing)
+                what = "exchange" if isinstance(thing, Exchange) else "queue"
+                found.append(LookView(what, thing.name, str(seen.fit), seen.detail, _fix(thing, str(seen.fit))))
+
+    _run(look)
+    return found
+
+
+def _fix(thing: Exchange | Queue, state: str) -> str:
+    is_shared = isinstance(thing, Exchange) or thing.shared
+    match state:
+        case "missing" if is_shared:
+            return "an administrator makes it: fleettrio broker plan --apply --user NAME"
+        case "missing":
+            return "its daemon makes it when it connects: fleettrio up"
+        case "differs" if isinstance(thing, Exchange):
+            return "it cannot be changed: use another virtual host, or delete it while every daemon is stopped"
+        case "differs":
+            return f"drain it, stop what uses it, then: rabbitmqctl delete_queue {thing.name}; it is made anew"
+        case "cannot tell":
+            return "fleettrio broker check --user NAME, with an administrator's login"
+        case _:
+            return ""
+
+
+def print_looks(looks: list[LookView], note: str) -> None:
+    """What is not as planned, with what mends it; then how many. `note` comes last."""
+    for look in looks:
+        say(f"{look.state:<11}  {look.what} {look.name}" + (f": {look.detail}" if look.detail else ""), indent=" " * 13)
+        if look.fix and look.state != "cannot tell":
+            say(f"{'':<11}  → {look.fix}", indent=" " * 15)
+    hidden = sum(look.state == "cannot tell" for look in looks)
+    wrong = sum(look.state in ("missing", "differs") for look in looks)
+    say(f"{wrong} of {len(looks)} are not as planned" if wrong else "nothing found that is not as planned")
+    if hidden:
+        say(f"{hidden} could not be compared with this login: fleettrio broker check --user NAME", indent="  ")
+    if note:
+        say(note, indent="  ")
+
+
+def _run(function: Callable[[], Awaitable[None]]) -> None:
+    """Run it to its end. Raises `BrokerUnavailable` when the broker cannot be reached or asked."""
+    import trio
+
+    lost: BaseException | None = None
+    try:
+        trio.run(function)
+    except* SessionLost as group:
+        lost = first_of(group)
+    if lost is not None:  # raised up there, early releases of Python 3.11 would put it into a group again
+        raise BrokerUnavailable(str(lost), hint=getattr(lost, "hint", "")) from lost
+
+
+class ExchangeView(msgspec.Struct):
+    name: str
+    type: str
+    durable: bool
+
+
+class QueueView(msgspec.Struct):
+    """A queue with its bindings; `<gid>`, `<group>` and `<nonce>` stand for what differs."""
+
+    name: str
+    shared: bool
+    """One for the fleet, made once; else a host makes its own."""
+    durable: bool
+    exclusive: bool
+    arguments: dict[str, str | int]
+    bindings: list[list[str]]
+    """Exchange and routing key."""
+
+
+class PlanView(msgspec.Struct):
+    host: str
+    exchanges: list[ExchangeView]
+    queues: list[QueueView]
+
+
+class PolicyView(msgspec.Struct):
+    lines: list[str]
+
+
+def plan_of(host: HostId, coord_id: str = "") -> PlanView:
+    """For the fleet's virtual host; with `coord_id`, for the coordinator's."""
+    shared, shared_bindings = shared_queues()
+    if coord_id:
+        mailbox = LeadQueue(Gid(""), coord_id=coord_id)
+        exchanges, own = COORDINATOR_EXCHANGES, [inbox_queue(host, mailbox), control_queue(host)]
+    else:
+        every_inbox = InboxQueue(Gid("<gid>"), groups=("<group>",), broadcast=True)
+        exchanges = EXCHANGES
+        own = [inbox_queue(host, every_inbox), control_queue(host), roster_queue(host, "<nonce>")]
+    queues = [*(queue for queue, _ in own), *shared]
+    bindings = [*(binding for _, bound in own for binding in bound), *shared_bindings]
+    return PlanView(
+        host,
+        [ExchangeView(exchange.name, exchange.type, exchange.durable) for exchange in exchanges],
+        [_queue_view(queue, bindings) for queue in queues],
+    )
+
+
+def _queue_view(queue: Queue, bindings: list[Binding]) -> QueueView:
+    bound = [[binding.exchange, binding.routing_key] for binding in bindings if binding.queue == queue.name]
+    return QueueView(queue.name, queue.shared, queue.durable, queue.exclusive, dict(queue.arguments), bound)
+
+
+def print_plan(view: PlanView) -> None:
+    print_table(
+        ("EXCHANGE", "TYPE", "DURABLE"), ((e.name, e.type, "yes" if e.durable else "no") for e in view.exchanges)
+    )
+    for queue in view.queues:
+        marks = ["the fleet's" if queue.shared else f"made by {view.host}", "durable" if queue.durable else "transient"]
+        marks += ["exclusive"] * queue.exclusive
+        say(f"\n{queue.name}  ({', '.join(marks)})", indent="  ")
+        for exchange, key in queue.bindings:
+            say(f"  bound to {exchange}: {key or '(every key)'}", indent="    ")
+        for name, value in queue.arguments.items():
+            say(f"  {name} = {value}", indent="    ")
+
+
+def policy_lines(vhost: str) -> list[str]:
+    """One line for each kind of queue, with the limits that hold now: of a policy and an argument the smaller wins."""
+    shared, _ = shared_queues()
+    control, _ = control_queue(HostId("host"))
+    lines = []
+    for (name, pattern), queue in zip(_POLICIES, (control, shared[0]), strict=True):
+        limits = {key.removeprefix("x-"): queue.arguments[key] for key in _LOWERED}
+        words = ["set_policy", "-p", vhost, "--apply-to", "queues", name, pattern, json.dumps(limits)]
+        lines.append(shlex.join(["rabbitmqctl", *words]))
+    return lines
 
 
 class RightsView(msgspec.Struct):

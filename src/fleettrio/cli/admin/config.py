@@ -10,8 +10,9 @@ import click
 import msgspec
 
 from fleettrio.cli.common.group import Group
+from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.config.profiles import Profile
-from fleettrio.config.settings import Config, Paths, load_config, resolve_paths
+from fleettrio.config.settings import Config, load_config
 from fleettrio.errors import ConfigError
 from fleettrio.identity.keys import read_host_key
 from fleettrio.identity.private_files import write_private

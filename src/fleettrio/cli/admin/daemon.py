@@ -14,11 +14,10 @@ import click
 
 from fleettrio.cli.common.connect import try_connect
 from fleettrio.cli.common.fleet_view import broker_words
-from fleettrio.cli.common.output import note, print_error, say
-from fleettrio.cli.common.output_progress import StateLine
+from fleettrio.cli.common.output import StateLine, note, print_error, say
 from fleettrio.client.connection import Client, ConnectionLost
-from fleettrio.config.paths import make_run_dir
-from fleettrio.config.settings import Paths, load_config
+from fleettrio.config.paths import Paths, make_run_dir
+from fleettrio.config.settings import load_config
 from fleettrio.environment import inheritable, login_environment
 from fleettrio.errors import FAILED, NO_BROKER, FleetTrioError
 from fleettrio.identity.private_files import make_private_folder

@@ -13,8 +13,7 @@ from typing import BinaryIO
 import click
 import msgspec
 
-from fleettrio.cli.common.connect import connect, reload_daemon
-from fleettrio.cli.common.connect_person import require_person
+from fleettrio.cli.common.connect import connect, reload_daemon, require_person
 from fleettrio.cli.common.group import Group
 from fleettrio.cli.common.output import say
 from fleettrio.clock import SystemClock

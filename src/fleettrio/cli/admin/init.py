@@ -7,11 +7,11 @@ import os
 import click
 
 from fleettrio.cli.admin.config import add_broker
-from fleettrio.cli.common.connect import reload_daemon
-from fleettrio.cli.common.connect_person import require_person
+from fleettrio.cli.common.connect import reload_daemon, require_person
 from fleettrio.cli.common.output import say
 from fleettrio.clock import SystemClock
-from fleettrio.config.settings import Config, Paths, load_config
+from fleettrio.config.paths import Paths
+from fleettrio.config.settings import Config, load_config
 from fleettrio.errors import ConfigError
 from fleettrio.identity.host import load_fleet
 from fleettrio.identity.keys import make_operator_token, read_host_key, read_owner_key, rename_host

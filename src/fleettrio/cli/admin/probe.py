@@ -15,8 +15,7 @@ import click
 import msgspec
 
 from fleettrio.api.views.times import means
-from fleettrio.cli.common.connect import connect
-from fleettrio.cli.common.connect_person import require_person
+from fleettrio.cli.common.connect import connect, require_person
 from fleettrio.cli.common.output import print_json, say
 from fleettrio.client.connection import Client
 from fleettrio.config.paths import resolve_paths

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import click
 
-from fleettrio.cli.common.connect_person import require_person
+from fleettrio.cli.common.connect import require_person
 from fleettrio.cli.common.output import note, say
 from fleettrio.config.paths import resolve_paths
 from fleettrio.integrations.setup.changes import Change, Setup

@@ -11,14 +11,14 @@ import click
 
 from fleettrio.cli.admin.daemon import end_daemon
 from fleettrio.cli.admin.setup import ask, short, take_back
-from fleettrio.cli.common.connect_person import require_person
+from fleettrio.cli.common.connect import require_person
 from fleettrio.cli.common.output import note, say
 from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.errors import FAILED, ConfigError, StoreError
 from fleettrio.integrations.setup.changes import Setup
 from fleettrio.integrations.setup.plans import HARNESSES
 from fleettrio.integrations.setup.undo_log import Records
-from fleettrio.store.snapshot_holdings import holdings_of
+from fleettrio.store.snapshot import holdings_of
 
 __all__ = ("uninstall",)
 

@@ -12,7 +12,7 @@ from fleettrio.cli.common.body import not_blank
 from fleettrio.cli.common.connect import TOKEN_VARIABLE, attach_with, connect
 from fleettrio.cli.common.group import Group
 from fleettrio.cli.common.output import note, print_json, say
-from fleettrio.cli.common.panes_ownpane import pane_around
+from fleettrio.cli.common.panes import pane_around
 from fleettrio.schema import Attach, Attached, Detach, Done, Token
 from fleettrio.transports.text.sanitise import one_line
 
@@ -142,7 +142,7 @@ def _in_herdr(name: str) -> str:
         if not name:
             raise click.UsageError("--herdr: this terminal is not a pane of herdr (give a terminal, pane or name)")
     # Here, because no other command needs it.
-    from fleettrio.panes.herdr_herdrsocket import socket_of
+    from fleettrio.panes.herdr import socket_of
 
     return name if "#" in name else f"{socket_of(os.environ)}#{name}"
 

@@ -1,4 +1,7 @@
-"""`spawn`, `stop`: agents that are started and ended by request, here or on another host."""
+"""`spawn`, `stop`: agents that are started and ended by request, here or on another host.
+
+`prune`: what agents that are gone left behind, shown, and taken away when that is wanted.
+"""
 
 from __future__ import annotations
 
@@ -12,9 +15,10 @@ from fleettrio.cli.common.output import note, print_error, print_json, say
 from fleettrio.cli.common.wait import describe, wait_for, worst_exit
 from fleettrio.client.connection import Client
 from fleettrio.errors import WAITING
-from fleettrio.schema import Empty, Fleet, Ordered, Spawn, Stop
+from fleettrio.schema import Empty, Fleet, Ordered, Prune, Pruned, Spawn, Stop
+from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("spawn", "stop")
+__all__ = ("prune", "spawn", "stop")
 
 _LIMIT = "10m"
 
@@ -127,3 +131,26 @@ def _say_more(client: Client, ordered: Ordered, *, is_ready: bool) -> None:
         for agent in fleet.agents:
             if agent.gid == ordered.gid and agent.attach:
                 note(f"to look at it: {agent.attach}")
+
+
+@click.command(epilog="\b\nExamples:\n  fleettrio prune\n  fleettrio prune --yes")
+@click.option("--yes", is_flag=True, help="Take it away; without this it is only shown.")
+@click.option("--json", "as_json", is_flag=True, help="Print the facts as JSON.")
+def prune(yes: bool, as_json: bool) -> int:
+    """Show what agents that are gone left behind: panes, git worktrees, inboxes at the broker.
+
+    With --yes it is taken away. A worktree in which something is not committed stays, whatever is asked. What lies in
+    an inbox is refused, and its senders are told.
+    """
+    with connect() as client:
+        pruned: Pruned = client.call("prune", Prune(yes), 300.0)
+    if as_json:
+        print_json(pruned)
+    for orphan in pruned.orphans if not as_json else ():
+        state = "gone" if orphan.gone else "left"
+        say(one_line(f"{state}  {orphan.kind} {orphan.what}: {orphan.detail}", 500), indent="      ")
+    if not pruned.orphans:
+        note("nothing is left of agents that are gone")
+    elif not yes:
+        note("nothing was taken away: fleettrio prune --yes does that")
+    return 3 if yes and not all(orphan.gone for orphan in pruned.orphans) else 0

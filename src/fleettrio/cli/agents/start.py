@@ -18,7 +18,7 @@ import click
 from fleettrio.cli.common.body import not_blank
 from fleettrio.cli.common.connect import TOKEN_VARIABLE, attach_with, connect, try_connect
 from fleettrio.cli.common.output import note, print_json
-from fleettrio.cli.common.panes_ownpane import own_pane
+from fleettrio.cli.common.panes import own_pane
 from fleettrio.client.connection import Client
 from fleettrio.errors import FleetTrioError
 from fleettrio.integrations.harnesses.launch import INSTALL, Launch, plan

@@ -1,7 +1,14 @@
-"""The way of a command to its daemon: which socket, which token."""
+"""The way of a command to its daemon: which socket, which token.
+
+Who may change the fleet: the person of this host, never an agent.
+
+Rules: a running daemon knows its agents by process, terminal and token, so its word decides. Where none runs, only the
+environment can tell: the operator's token is the person, another token or a harness's mark is an agent.
+"""
 
 from __future__ import annotations
 
+import hmac
 import os
 import sys
 from collections.abc import Mapping
@@ -9,12 +16,15 @@ from collections.abc import Mapping
 import msgspec
 
 from fleettrio import __version__
+from fleettrio.api.auth.processes import HARNESS_MARKS
 from fleettrio.client.connection import CallFailed, Client, ConnectionLost, DaemonMissing
-from fleettrio.config.paths import resolve_paths
+from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.environment import encode_environment, inheritable
+from fleettrio.errors import ConfigError
+from fleettrio.identity.keys import read_operator_token
 from fleettrio.schema import Attach, Attached, Empty, Reloaded
 
-__all__ = ("attach_with", "connect", "reload_daemon", "try_connect")
+__all__ = ("attach_with", "connect", "reload_daemon", "require_person", "try_connect")
 
 TOKEN_VARIABLE = "FLEETTRIO_TOKEN"  # noqa: S105  the variable's name
 
@@ -72,3 +82,30 @@ def reload_daemon() -> None:
         print(f"{reloaded.out_of_date}: `fleettrio down`, then `fleettrio up`")
     else:
         print("the running daemon took it")
+
+
+def require_person(paths: Paths) -> None:
+    """Return when this host's person runs this command. Raises `ConfigError` when an agent does, or nobody says who."""
+    client = try_connect()
+    if client is None:
+        agent = _agent_by_environment(paths)
+    else:
+        with client:
+            told = client.welcome
+        agent = "" if told.is_person else told.caller_problem or f"the daemon says that {told.caller} is calling"
+    if agent:
+        raise ConfigError(
+            [f"only the person of this host may change the fleet, not an agent: {agent}"],
+            hint=f"run it in a terminal of your own, outside any agent and without {TOKEN_VARIABLE}",
+        )
+
+
+def _agent_by_environment(paths: Paths) -> str:
+    """What in the environment shows that an agent runs this; empty when nothing does."""
+    token = os.environ.get(TOKEN_VARIABLE, "")
+    if token:
+        operator = read_operator_token(paths)
+        is_operator = operator is not None and hmac.compare_digest(token.encode(), operator.encode())
+        return "" if is_operator else f"{TOKEN_VARIABLE} is set here, and is not the operator's"
+    marks = [mark for mark in HARNESS_MARKS if os.environ.get(mark)]
+    return f"{marks[0]} is set here, as an agent's harness does" if marks else ""

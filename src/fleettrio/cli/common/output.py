@@ -1,6 +1,8 @@
 """How facts look on a terminal and in a pipe: 80 columns at most, plain in a pipe, and no text of a peer is obeyed.
 
 What was asked for goes to standard output; notes, errors and progress go to standard error.
+
+One line on a person's terminal that says what is being waited for, and leaves no trace when it is over.
 """
 
 from __future__ import annotations
@@ -10,13 +12,15 @@ import re
 import sys
 import time
 from collections.abc import Collection, Iterable, Sequence
+from types import TracebackType
+from typing import Self
 from unicodedata import combining, east_asian_width
 
 import msgspec
 
 from fleettrio.transports.text.sanitise import one_line, unmarked
 
-__all__ = ("WIDTH", "at_time", "note", "print_error", "print_json", "print_table", "say", "span", "width")
+__all__ = ("WIDTH", "StateLine", "at_time", "note", "print_error", "print_json", "print_table", "say", "span", "width")
 
 WIDTH = 80
 _CELL_LIMIT = 400
@@ -201,3 +205,31 @@ def _wrapped(text: str, indent: str) -> str:
                 line = indent
             line += char
     return "\n".join([*lines, line])
+
+
+class StateLine:
+    """`with StateLine() as line: line.show("worker@beta: waiting")`. Silent when standard error is no terminal."""
+
+    def __init__(self) -> None:
+        self.is_live = sys.stderr.isatty()
+        self._shown = ""
+
+    def show(self, text: str) -> None:
+        """Replace what the line says."""
+        if self.is_live and text != self._shown:
+            self._shown = text
+            print(f"\r\x1b[2K{one_line(text, width() - 1)}", end="", file=sys.stderr, flush=True)
+
+    def clear(self) -> None:
+        """Take the line away, before something else is printed."""
+        if self._shown:
+            self._shown = ""
+            print("\r\x1b[2K", end="", file=sys.stderr, flush=True)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, problem: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        self.clear()

@@ -1,4 +1,7 @@
-"""A session of this home's own tmux server for a program that a person starts outside tmux: shown, or left alone."""
+"""A session of this home's own tmux server for a program that a person starts outside tmux: shown, or left alone.
+
+Which tmux pane this very command runs in, if it does, and what a pane of its server is to the daemon.
+"""
 
 from __future__ import annotations
 
@@ -7,10 +10,11 @@ import secrets
 import shutil
 import subprocess
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 import trio
 
+from fleettrio.api.auth.processes import read_process
 from fleettrio.cli.common.output import note
 from fleettrio.client.connection import Client
 from fleettrio.config.paths import resolve_paths
@@ -21,13 +25,15 @@ from fleettrio.panes.processes import process_of, scope_prefix
 from fleettrio.panes.tmux_server import OwnServer, Pane
 from fleettrio.schema import AgentView, Empty, Fleet
 
-__all__ = ("NewPane",)
+__all__ = ("NewPane", "own_pane", "pane_around")
 
 _LAST_LINES = 12
 _LOOK_S = 0.1
 _END_S = 5.0
 """tmux is told of an ended program a little later than everybody can see it, on a busy machine much later."""
 _TOKEN = "FLEETTRIO_TOKEN"  # noqa: S105  the variable's name
+
+_LIMIT_S = 5.0
 
 
 class NewPane:
@@ -117,3 +123,33 @@ class NewPane:
     async def _let_be(self) -> None:
         """From now on the pane goes with its program."""
         await self._server.keep_screen(self._pane, keep=False)
+
+
+def own_pane(env: Mapping[str, str]) -> str:
+    """The pane of this terminal as the daemon takes it: `%3`, or `/path/of/socket:%3`; empty outside tmux.
+
+    A terminal that was opened from inside tmux (an editor's, another window's) has tmux's variables too, without being
+    one of its panes: so the pane must have our own terminal.
+    """
+    socket, pane = env.get("TMUX", "").rsplit(",", 2)[0], env.get("TMUX_PANE", "")
+    ours = read_process(os.getpid())
+    if not socket or not pane or ours is None or not ours.tty:
+        return ""
+    ask = ["tmux", "-u", "-S", socket, "display-message", "-p", "-t", pane, "#{pane_tty}"]
+    try:
+        done = subprocess.run(ask, capture_output=True, text=True, timeout=_LIMIT_S, check=False)
+    except (OSError, subprocess.TimeoutExpired):
+        return ""
+    if done.stdout.strip() != ours.tty:
+        return ""
+    return pane_around(pane, env)
+
+
+def pane_around(pane: str, env: Mapping[str, str]) -> str:
+    """A pane of the tmux server that this command runs in: `%3`, or `/path/of/socket:%3`; as it is outside tmux.
+
+    A name without its path would be another server where the daemon has another `TMUX_TMPDIR`.
+    """
+    socket = env.get("TMUX", "").rsplit(",", 2)[0]
+    is_usual = socket == f"/tmp/tmux-{os.getuid()}/default" and not env.get("TMUX_TMPDIR")  # noqa: S108
+    return pane if is_usual or not socket else f"{socket}:{pane}"

@@ -16,8 +16,7 @@ import time
 from collections.abc import Collection, Iterable, Sequence
 
 from fleettrio.cli.common.body import emit, flush, marked, readable
-from fleettrio.cli.common.output import at_time, note, print_error, print_json, say, span
-from fleettrio.cli.common.output_progress import StateLine
+from fleettrio.cli.common.output import StateLine, at_time, note, print_error, print_json, say, span
 from fleettrio.client.connection import Client, ConnectionLost, DaemonEnded
 from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, UNKNOWN, USAGE, WAITING
 from fleettrio.ids import short_id

@@ -11,8 +11,7 @@ import click
 from fleettrio.cli.common.body import DURATION, emit, flush, readable
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.message_view import print_message, print_messages, print_shown
-from fleettrio.cli.common.output import note, print_json, say
-from fleettrio.cli.common.output_progress import StateLine
+from fleettrio.cli.common.output import StateLine, note, print_json, say
 from fleettrio.cli.common.wait import reconnect
 from fleettrio.client.connection import Client, DaemonEnded
 from fleettrio.errors import FAILED, WAITING

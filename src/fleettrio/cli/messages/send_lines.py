@@ -15,7 +15,7 @@ import msgspec
 from fleettrio.cli.common.output import note
 from fleettrio.cli.common.wait import worst_of
 from fleettrio.client.connection import REQUEST_LIMIT, CallFailed, Client, ConnectionLost
-from fleettrio.config.decoding_complaints import complaint
+from fleettrio.config.decoding import complaint
 from fleettrio.errors import UNKNOWN, USAGE
 from fleettrio.schema import NotSent, Send, SendMany, Sent, SentMany, SentWord
 

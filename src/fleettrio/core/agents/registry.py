@@ -32,7 +32,7 @@ from fleettrio.core.model.depth import Depths
 from fleettrio.core.model.events import AgentNotReady, AgentSeen, Attached, Detached, SessionSeen, TreeMoved
 from fleettrio.core.model.handlers import Rules
 from fleettrio.core.model.requests import CallId
-from fleettrio.core.model.rows_entity import Entity
+from fleettrio.core.model.rows import Entity
 from fleettrio.core.state.ledger import queue_owner
 from fleettrio.errors import FAILED, ProtocolMisuse
 from fleettrio.ids import Gid, Now

@@ -9,15 +9,14 @@ from __future__ import annotations
 
 import msgspec
 
-from fleettrio.core.agents.spawn_admission import no_profile
+from fleettrio.core.agents.spawn import no_profile
 from fleettrio.core.control.client import Order, Orders
 from fleettrio.core.fleet.roster import Roster, Target
 from fleettrio.core.model.actions import Action, Fail, RecordSent
 from fleettrio.core.model.envelopes import Identity, gateway_of, human_of
 from fleettrio.core.model.handlers import Rules
 from fleettrio.core.model.requests import SpawnAsked, StopAsked
-from fleettrio.core.model.rows import Key, SentRow, SentState
-from fleettrio.core.model.rows_entity import Entity
+from fleettrio.core.model.rows import Entity, Key, SentRow, SentState
 from fleettrio.core.outbound.send import Sends
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.errors import FAILED

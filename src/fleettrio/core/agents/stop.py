@@ -25,9 +25,7 @@ from fleettrio.core.model.actions import Action, CloseInbox, DropEntity, EndAgen
 from fleettrio.core.model.envelopes import Identity
 from fleettrio.core.model.events import AgentEnded
 from fleettrio.core.model.handlers import Rules
-from fleettrio.core.model.rows import InboxRow, InboxState
-from fleettrio.core.model.rows_entity import Entity
-from fleettrio.core.model.rows_spawned import SpawnState
+from fleettrio.core.model.rows import Entity, InboxRow, InboxState, SpawnState
 from fleettrio.core.receipts.refusals import Refused
 from fleettrio.core.state.ledger import queue_owner
 from fleettrio.ids import Gid, HostId, Now

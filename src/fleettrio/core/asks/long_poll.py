@@ -11,13 +11,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from fleettrio.core.asks.asker_turns import Turns
+from fleettrio.core.asks.asker import Turns
 from fleettrio.core.asks.responder import Asked
 from fleettrio.core.fleet.ping import Pings
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.model.actions import Action, Resolve
-from fleettrio.core.model.calls import PullCall, WaitCall
-from fleettrio.core.model.calls_waits import Waits
+from fleettrio.core.model.calls import PullCall, WaitCall, Waits
 from fleettrio.core.model.handlers import Rules
 from fleettrio.core.model.requests import CallAgain, CallEnded, CallTimedOut, Confirmed, PullAsked, WaitAsked
 from fleettrio.core.state.outbox import Outbox

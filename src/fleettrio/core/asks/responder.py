@@ -22,18 +22,16 @@ from collections.abc import Iterable, Sequence
 
 import msgspec
 
-from fleettrio.core.asks.asker_turns import ABANDONED, Turns
-from fleettrio.core.control.client_live import Live
+from fleettrio.core.asks.asker import ABANDONED, Turns
+from fleettrio.core.control.client import Live
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.gate import Hold
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.inbound.loop_guard import LOOP
 from fleettrio.core.inbound.tombstones import of_abandoned
 from fleettrio.core.model.actions import Ack, Action, Commit, Fail, Note, Record, Reject
-from fleettrio.core.model.calls import PullCall, WaitCall
-from fleettrio.core.model.calls_waits import Waits
-from fleettrio.core.model.envelopes import Identity, message
-from fleettrio.core.model.envelopes_bodies import unfit
+from fleettrio.core.model.calls import PullCall, WaitCall, Waits
+from fleettrio.core.model.envelopes import Identity, message, unfit
 from fleettrio.core.model.requests import AnswerAsked, CallAgain
 from fleettrio.core.model.rows import CALL, InboxRow, InboxState, SentRow
 from fleettrio.core.model.timers import Timers, at_wall

@@ -23,7 +23,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from fleettrio.core.control.client_live import Live
+from fleettrio.core.control.client import Live
 from fleettrio.core.control.server import Controls
 from fleettrio.core.fleet.link import ForControl, Link
 from fleettrio.core.model.actions import Action, Fail, Resolve

@@ -22,7 +22,7 @@ from fleettrio.core.model.actions import Ack, Action, Fail, ForgetPeer, RecordPe
 from fleettrio.core.model.envelopes import Identity, control
 from fleettrio.core.model.handlers import Rules, TimerRules
 from fleettrio.core.model.requests import ForgetAsked
-from fleettrio.core.model.rows_peer import Peer, PeerEntity
+from fleettrio.core.model.rows import Peer, PeerEntity
 from fleettrio.core.model.timers import Timers, at_wall
 from fleettrio.core.receipts.reconcile import Fates
 from fleettrio.core.receipts.refusals import STALE_EPOCH, Refused

@@ -17,7 +17,7 @@ from fleettrio.core.model.envelopes import Identity, control, presence
 from fleettrio.core.model.events import BeatDue, ControlLocked, Leaving, StoodStill
 from fleettrio.core.model.handlers import Rules, TimerRules
 from fleettrio.core.model.requests import CopyEnded
-from fleettrio.core.model.rows_entity import Entity
+from fleettrio.core.model.rows import Entity
 from fleettrio.core.model.timers import Timers
 from fleettrio.errors import MalformedEnvelope
 from fleettrio.ids import Gid, HostId, Now, Seconds, TraceId, WallMs

@@ -34,9 +34,8 @@ from fleettrio.core.inbound.pull import LEASE_S
 from fleettrio.core.inbound.push import ForwardLane
 from fleettrio.core.inbound.selection import Picks
 from fleettrio.core.model.actions import Action, Record, Resolve
-from fleettrio.core.model.calls import HandoutCall, Offered
-from fleettrio.core.model.calls_waits import Waits
-from fleettrio.core.model.events_harness import HandoutAsked, HandoutSeen
+from fleettrio.core.model.calls import HandoutCall, Offered, Waits
+from fleettrio.core.model.events import HandoutAsked, HandoutSeen
 from fleettrio.core.model.handlers import Rules, TimerRules
 from fleettrio.core.model.requests import CallEnded
 from fleettrio.core.model.rows import InboxRow, InboxState, Key

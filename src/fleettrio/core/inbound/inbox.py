@@ -22,8 +22,7 @@ from fleettrio.core.inbound.pull import Offers
 from fleettrio.core.inbound.push import ForwardLane
 from fleettrio.core.inbound.selection import Picks
 from fleettrio.core.model.actions import Action
-from fleettrio.core.model.calls import HandoutCall, PullCall
-from fleettrio.core.model.calls_waits import Waits
+from fleettrio.core.model.calls import HandoutCall, PullCall, Waits
 from fleettrio.core.model.events import TreeLookedAt
 from fleettrio.core.model.rows import InboxRow, InboxState, Key
 from fleettrio.core.model.timers import Timers, at_wall

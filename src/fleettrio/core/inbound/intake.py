@@ -18,9 +18,9 @@ from fleettrio.core.inbound.gate import End, Gate, Hold
 from fleettrio.core.inbound.loop_guard import Guard
 from fleettrio.core.inbound.pull import FETCHING_S, Offers
 from fleettrio.core.inbound.push import ForwardLane
-from fleettrio.core.inbound.tombstones_supersedes import Supersedes
+from fleettrio.core.inbound.tombstones import Supersedes
 from fleettrio.core.model.actions import Action, Commit, Note, Record
-from fleettrio.core.model.calls_waits import Waits
+from fleettrio.core.model.calls import Waits
 from fleettrio.core.model.rows import AUTO, InboxRow, InboxState, Key, SentRow
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.state.clock_guard import WallMark

@@ -25,8 +25,7 @@ from fleettrio.core.inbound.drift_check import Looks
 from fleettrio.core.inbound.gate import Gate, Hold
 from fleettrio.core.inbound.selection import Picked, Picks
 from fleettrio.core.model.actions import Action, Record, Resolve
-from fleettrio.core.model.calls import Offered, PullCall, WaitCall, WaitOver
-from fleettrio.core.model.calls_waits import Waits
+from fleettrio.core.model.calls import Offered, PullCall, WaitCall, WaitOver, Waits
 from fleettrio.core.model.rows import CALL, InboxRow, InboxState, Key
 from fleettrio.core.model.timers import Timers, at_wall
 from fleettrio.core.state.ledger import Ledger

@@ -25,12 +25,10 @@ from fleettrio.core.inbound.drift_check import dropped
 from fleettrio.core.inbound.gate import End, Gate, Hold
 from fleettrio.core.model.actions import Action, Inject, Record, Reserve
 from fleettrio.core.model.events import AgentFoundReady, AgentReserved, Injected
-from fleettrio.core.model.rows import InboxRow, InboxState, Key
-from fleettrio.core.model.rows_entity import Entity
+from fleettrio.core.model.rows import Entity, InboxRow, InboxState, Key
 from fleettrio.core.model.timers import Timers, at_wall
 from fleettrio.core.state.clock_guard import WallMark
-from fleettrio.core.state.ledger import Ledger
-from fleettrio.core.state.ledger_lane import Lane, urgency
+from fleettrio.core.state.ledger import Lane, Ledger, urgency
 from fleettrio.ids import Gid, Now, Seconds, WallMs
 
 __all__ = ("SCREEN", "ForwardLane")

@@ -16,8 +16,7 @@ import msgspec
 from fleettrio.core.inbound.drift_check import Looks
 from fleettrio.core.inbound.gate import End, Gate, Hold, Look
 from fleettrio.core.model.actions import Action
-from fleettrio.core.model.calls import HandoutCall, PullCall
-from fleettrio.core.model.calls_waits import Waits
+from fleettrio.core.model.calls import HandoutCall, PullCall, Waits
 from fleettrio.core.model.rows import InboxRow
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.ids import Gid, Now

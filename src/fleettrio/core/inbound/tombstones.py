@@ -4,20 +4,67 @@ Rules:
 1. A tombstone has no leaf, since nobody here knows the message: it is a row of its own, and the message that comes for
    it is recorded under its leaf.
 2. It is kept as long as the message could live, and no longer.
+
+What was called back before it came: the traces that RECALLs leave where there is no message yet.
+
+Rules:
+1. A host that is told `recalled` has a promise: what it named, a message with that leaf, is never delivered.
+2. Who the message comes from is not known before it is here, and any host of the fleet may call back anything. So the
+   traces of several hosts stand beside each other in one row: none takes away another one's promise, and each stands
+   in the way of its own host's message alone.
+3. A message that is here, or was, is no trace: nobody but its own host has a say in it.
+4. What one host may leave behind is bounded (`PER_HOST`). Over it nothing is promised: the message is `absent`, and
+   lands when it comes. Whoever called it back does so again, as for any that is not settled.
+
+A message that its own sender replaces is not delivered any more, whichever of the two comes first.
+
+    (not come yet) ──replaced──► tombstone ──it comes──► superseded, told
+    waiting ──replaced──► superseded, told
+    offered ──replaced──► unconfirmed(offered) with the end of its lease
+
+Rules:
+1. Only the same `from` has a say. A tombstone of another sender stands in nobody's way.
+2. What an agent is being shown, or was, stays as it is.
+3. What comes for a tombstone (`tombstones`) is recorded under its leaf and acknowledged; its body is not kept.
 """
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 import msgspec
 
-from fleettrio.core.model.rows import InboxRow, InboxState, Key
-from fleettrio.ids import Gid, HostId, Leaf, MsgId, Now, WallMs
+from fleettrio.core.inbound.pull import Offers
+from fleettrio.core.inbound.rate_limit import Pace
+from fleettrio.core.model.actions import Action, Record
+from fleettrio.core.model.rows import InboxRow, InboxState, Key, SentRow
+from fleettrio.core.state.ledger import Ledger
+from fleettrio.core.state.loader import LookUps
+from fleettrio.core.state.receipt_queue import Notices
+from fleettrio.ids import Gid, HostId, Leaf, MsgId, Now, TraceId, WallMs, short_id
 from fleettrio.wire.envelope import Envelope, Kind, longest_lifetime_ms
 from fleettrio.wire.gids import msg_id_wall_ms
 
-__all__ = ("is_tombstone", "of_abandoned", "of_replaced")
+__all__ = (
+    "PER_HOST",
+    "RECALL_LIMIT",
+    "Supersedes",
+    "as_told",
+    "is_tombstone",
+    "is_trace",
+    "leaf_for",
+    "of_abandoned",
+    "of_replaced",
+    "trace",
+)
 
 _NO_LEAF = Leaf(b"")
+
+PER_HOST = Pace(at_once=4_096, every_ms=120_000)
+"""Traces: more than an honest host calls back after a day without the broker, and few enough to keep of each."""
+RECALL_LIMIT = "recall-limit"
+"""Why a message that has not come is not marked as called back."""
+_BETWEEN = ", "
 
 
 def is_tombstone(row: InboxRow) -> bool:
@@ -68,3 +115,119 @@ def of_abandoned(key: Key, notice: Envelope, reason: str, now: Now) -> InboxRow:
         reason=reason,
         turn_id=notice.turn_id or "",
     )
+
+
+def is_trace(row: InboxRow) -> bool:
+    """True for a row that a RECALL made."""
+    return row.state is InboxState.RECALLED and not row.kind
+
+
+def leaf_for(row: InboxRow, host: HostId) -> Leaf | None:
+    """The leaf under which a message of `host` is known by this row; None when the row is not in its way."""
+    return _named(row).get(host) if is_trace(row) else row.leaf
+
+
+def as_told(row: InboxRow, host: HostId) -> InboxRow:
+    """A trace as `host` is told of it: as if there were no other."""
+    return msgspec.structs.replace(row, from_host=host, leaf=_named(row)[host], detail="")
+
+
+def trace(
+    before: InboxRow | None,
+    msg_id: MsgId,
+    gid: Gid,
+    leaf: Leaf,
+    host: HostId,
+    expires_at: WallMs,
+    trace_id: TraceId,
+    now: Now,
+) -> InboxRow:
+    """`host` calls back what has not come; `before` is what is here in its place.
+
+    Kept no longer than any message may live, whatever the other host says.
+    """
+    named = _named(before) if before is not None and is_trace(before) else {}
+    named = {host: leaf, **{other: theirs for other, theirs in named.items() if other != host}}
+    until = min(expires_at, WallMs(now.wall + longest_lifetime_ms(Kind.REPLY)))
+    return InboxRow(
+        msg_id=msg_id,
+        gid=gid,
+        leaf=leaf,
+        state=InboxState.RECALLED,
+        kind="",
+        sender=Gid(""),
+        from_host=host,
+        trace_id=trace_id,
+        ts=now.wall,
+        expires_at=max(until, before.expires_at) if before is not None and len(named) > 1 else until,
+        arrived_at=now.wall,
+        at=now.wall,
+        seq=0,
+        size=0,
+        detail=_BETWEEN.join(f"{other} {theirs.hex()}" for other, theirs in named.items() if other != host),
+    )
+
+
+def _named(row: InboxRow) -> dict[HostId, Leaf]:
+    """Who has called it back, and the leaf that each of them named: the latest first, the others in `detail`."""
+    others = [item.partition(" ") for item in row.detail.split(_BETWEEN) if item]
+    return {row.from_host: row.leaf, **{HostId(host): Leaf(bytes.fromhex(leaf)) for host, _, leaf in others}}
+
+
+class Supersedes:
+    def __init__(self, ledger: Ledger, offers: Offers, notices: Notices, lookups: LookUps) -> None:
+        self._ledger = ledger
+        self._offers = offers
+        self._notices = notices
+        self._lookups = lookups
+
+    def replaces(self, older: MsgId, by: InboxRow, now: Now) -> list[Action]:
+        """`by` came, which replaces `older`."""
+
+        if older == by.msg_id:
+            return []
+
+        def then(rows: Sequence[InboxRow | None], _: Sequence[SentRow | None], now: Now) -> list[Action]:
+            row = rows[0]
+            return self._bury(older, by, now) if row is None else self._end(row, by, now)
+
+        return self._lookups.look_up([(older, by.gid)], (), then, now)
+
+    def _end(self, row: InboxRow, by: InboxRow, now: Now) -> list[Action]:
+        if row.sender != by.sender:
+            return []
+        if row.state is InboxState.OFFERED:
+            self._offers.end_with_lease(row)
+        if row.state is not InboxState.WAITING:
+            return []
+        ended = self._ledger.finish_undelivered(row, now, InboxState.SUPERSEDED, detail=_by(by))
+        return [*ended, *self._ledger.check_full(row.gid, now)]
+
+    def _bury(self, older: MsgId, by: InboxRow, now: Now) -> list[Action]:
+        grave = of_replaced(older, by, _by(by), now)
+        if grave is None:
+            return []
+        self._ledger.recent.put(grave.key, grave)
+        return [Record(grave)]
+
+    def came(self, row: InboxRow, grave: InboxRow, now: Now) -> list[Action] | None:
+        """What a tombstone was for has come: it ends, and its sender is told. None: it is another sender's.
+
+        Of an abandoned question its host need not be told: it said so itself.
+        """
+        is_abandoned = grave.state is InboxState.RECALLED
+        if (grave.from_host != row.from_host) if is_abandoned else (grave.sender != row.sender):
+            return None
+        row = msgspec.structs.replace(
+            row,
+            state=grave.state,
+            reason=grave.reason,
+            detail=grave.detail,
+            notified=is_abandoned or not self._notices.is_owed(row.from_host),
+        )
+        self._ledger.recent.put(row.key, row)
+        return [Record(row, grave), *([] if is_abandoned else self._notices.owe(row, now))]
+
+
+def _by(row: InboxRow) -> str:
+    return f"by {short_id(row.msg_id)}"

@@ -1,6 +1,8 @@
 """Making envelopes: what this host says, with its names, lifetimes and exchange filled in.
 
 An empty `msg_id` is minted by the publisher; only messages, which people and outboxes correlate by, have one here.
+
+Which bodies leave this host: something to read, and not more than it sends.
 """
 
 from __future__ import annotations
@@ -11,14 +13,26 @@ import msgspec
 
 from fleettrio._accel import leaf_of
 from fleettrio.core.model import topology
-from fleettrio.core.model.rows import SentRow, SentState
-from fleettrio.core.model.rows_entity import Entity
+from fleettrio.core.model.actions import Fail
+from fleettrio.core.model.rows import Entity, SentRow, SentState
+from fleettrio.errors import USAGE
 from fleettrio.ids import FleetId, Gid, HostId, Leaf, MsgId, Now, TraceId, WallMs
 from fleettrio.wire.envelope import Envelope, Kind, default_lifetime_ms
 from fleettrio.wire.gids import GATEWAY_SALT, HUMAN_SALT, derive_gid
 from fleettrio.wire.kinds import MESSAGE_KINDS
 
-__all__ = ("Identity", "begins", "control", "exchange_for", "gateway_of", "human_of", "message", "presence", "sent_row")
+__all__ = (
+    "Identity",
+    "begins",
+    "control",
+    "exchange_for",
+    "gateway_of",
+    "human_of",
+    "message",
+    "presence",
+    "sent_row",
+    "unfit",
+)
 
 _NO_MSG_ID = MsgId("")
 _SHOWN = 60
@@ -138,3 +152,13 @@ def _of_gateway(me: Identity, kind: Kind, to: str, trace_id: TraceId, now: Now, 
         expires_at=WallMs(now.wall + default_lifetime_ms(kind)),
         re=re,
     )
+
+
+def unfit(call: int, body: bytes, limit: int, what: str = "body") -> Fail | None:
+    """The end of a call whose body cannot be sent; `what` says what it would have been."""
+    if not body or body.isspace():
+        return Fail(call, USAGE, "empty", f"the {what} is empty: nothing was sent", "write it as the last argument")
+    if len(body) > limit:
+        text = f"the {what} has {len(body)} bytes; this host sends at most {limit}"
+        return Fail(call, USAGE, "oversize", text, "put it into a file or a commit and send where it is")
+    return None

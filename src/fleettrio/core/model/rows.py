@@ -2,6 +2,12 @@
 
 Others have a file each: `entity`, `peer`, `spawned`. Plain data, shared by the core (which decides), the store (which
 keeps) and the surfaces (which show).
+
+An entity: what can be written to on this host, and what is known of the agent behind it.
+
+Another host, and the entities there, as that host says.
+
+Agents that this host starts: what may be started, and the row of each that was.
 """
 
 from __future__ import annotations
@@ -20,13 +26,19 @@ __all__ = (
     "PROMISED",
     "Claim",
     "Due",
+    "Entity",
     "InboxRow",
     "InboxState",
     "JournalRow",
     "Key",
+    "Peer",
+    "PeerEntity",
     "Report",
     "SentRow",
     "SentState",
+    "SpawnRow",
+    "SpawnState",
+    "Spawnable",
 )
 
 Key = tuple[MsgId, Gid]
@@ -278,3 +290,146 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
     trace_id: TraceId
     reason: str
     detail: str
+
+
+class Entity(msgspec.Struct, frozen=True, kw_only=True):
+    """A message-addressable entity of this host."""
+
+    gid: Gid
+    name: str
+    salt: bytes
+    role: str = ""
+    takes: str = "pull"
+    groups: tuple[str, ...] = ()
+    harness: str = ""
+    status: str = "idle"
+    """`starting idle working blocked away stopping gone` (`docs/states.md`)."""
+    shown: bool = False
+    """It showed `status` itself, on its screen or by its harness; else that is only concluded from what was done."""
+    since: WallMs = WallMs(0)
+    transport: str = "pull"
+    target: str = ""
+    """What the transport needs to find the agent: a tmux pane, a command."""
+    tty: str = ""
+    pid: int = 0
+    cwd: str = ""
+    repo: str = ""
+    head: str = ""
+    wakes: bool = False
+    full: bool = False
+    token_hash: bytes = b""
+    rev: int = 0
+    left: tuple[str, ...] = ()
+    """Broadcast keys of groups it left, whose bindings the broker may still have."""
+    session: str = ""
+    """What its harness calls its session, as last heard; empty when it is not known."""
+    api: str = ""
+    """URL of the server that its harness runs for this session (opencode)."""
+    program: int = 0
+    """The harness's own process, where that is not the first one of its pane (`pid`); 0 where it is."""
+    started: int = 0
+    """Start time of `program`, by which it is told from another one that has its pid (`panes.processes`)."""
+
+    reply: str = ""
+    """What becomes of an answer that it does not give: `auto` (its last words), `nag` (it is reminded once, then that
+    is said), `manual` (that is said). Empty: as its profile says, else `auto`."""
+
+    @property
+    def is_let_go(self) -> bool:
+        """It lived in a pane, was detached or its program ended, and only an attach brings it back."""
+        return self.status == "away" and not self.wakes and self.takes == "push" and self.pid > 0
+
+    @property
+    def process(self) -> int:
+        """The process whose children speak for it; 0 when none is known."""
+        return self.program or self.pid
+
+
+class Peer(msgspec.Struct, frozen=True, kw_only=True):
+    """What this host knows of another one, from its signed presence."""
+
+    host: HostId
+    epoch: int = 0
+    seq: int = 0
+    roster_rev: int = -1
+    trust_rev: int = 0
+    version: str = ""
+    kinds: tuple[str, ...] = ()
+    profiles: tuple[str, ...] = ()
+    heard_at: WallMs = WallMs(0)
+    """Our wall clock when its last beat came."""
+    offset_ms: int = 0
+    """Its wall clock minus ours at that beat."""
+    refuses_us: str = ""
+    """Reason of its last refusal of our messages, empty when it takes them."""
+    we_refuse: str = ""
+    """Reason of our last refusal of its messages."""
+    has_left: bool = False
+    """Its last beat said that its daemon ends."""
+
+
+class PeerEntity(msgspec.Struct, frozen=True, kw_only=True):
+    """An entity of another host, as that host announced it."""
+
+    gid: Gid
+    host: HostId
+    name: str
+    role: str = ""
+    takes: str = "pull"
+    groups: tuple[str, ...] = ()
+    status: str = "idle"
+    since: WallMs = WallMs(0)
+    harness: str = ""
+    wakes: bool = False
+    full: bool = False
+    repo: str = ""
+    head: str = ""
+    rev: int = 0
+
+
+class SpawnState(enum.StrEnum):
+    STARTING = "starting"
+    READY = "ready"
+    STOPPING = "stopping"
+    ENDED = "ended"
+    """It is gone, or never got ready. Its id is never used again."""
+
+    @property
+    def is_in_use(self) -> bool:
+        return self is not SpawnState.ENDED
+
+
+class SpawnRow(msgspec.Struct, frozen=True, kw_only=True):
+    """An agent that this host started, or tried to. Its name, place and state are those of its entity."""
+
+    spawn_id: Gid
+    """Also the agent's gid."""
+    host: HostId
+    """The host that asked for it."""
+    profile: str
+    state: SpawnState
+    trace_id: TraceId
+    depth: int = 0
+    cwd: str = ""
+    """The folder that was asked for; empty for the profile's own."""
+    worktree: bool = False
+    """A git worktree was asked for; `tree` is its folder once it is there."""
+    tree: str = ""
+    started: int = 0
+    """Start time of its process, which tells it from another one with its pid (`panes.processes`)."""
+    reason: str = ""
+    detail: str = ""
+    at: WallMs = WallMs(0)
+
+
+class Spawnable(msgspec.Struct, frozen=True, kw_only=True):
+    """What the core has to know of a profile; the rest of it is the launcher's."""
+
+    name: str
+    most: int
+    transport: str
+    role: str = ""
+    harness: str = ""
+    groups: tuple[str, ...] = ()
+    reply: str = "auto"
+    """What becomes of an answer that its agent did not give: `auto` (its last words), `nag`, `manual`."""

@@ -7,10 +7,7 @@ from collections.abc import Mapping
 import msgspec
 
 from fleettrio.core.model.envelopes import Identity
-from fleettrio.core.model.rows import Claim, Due, InboxRow, Key, SentRow
-from fleettrio.core.model.rows_entity import Entity
-from fleettrio.core.model.rows_peer import Peer, PeerEntity
-from fleettrio.core.model.rows_spawned import Spawnable, SpawnRow
+from fleettrio.core.model.rows import Claim, Due, Entity, InboxRow, Key, Peer, PeerEntity, SentRow, Spawnable, SpawnRow
 from fleettrio.core.state.ledger import Limits
 from fleettrio.ids import TraceId, WallMs
 from fleettrio.wire.fleet import Fleet

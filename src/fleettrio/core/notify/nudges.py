@@ -36,8 +36,7 @@ from fleettrio.core.model.actions import (
     StoreAction,
 )
 from fleettrio.core.model.handlers import Event, Rules, TimerRules
-from fleettrio.core.model.rows import CALL, Due, InboxRow, InboxState
-from fleettrio.core.model.rows_entity import Entity
+from fleettrio.core.model.rows import CALL, Due, Entity, InboxRow, InboxState
 from fleettrio.core.model.timers import Timers, at_wall
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.ids import Gid, MsgId, Now, Seconds, WallMs

@@ -7,6 +7,12 @@ Rules:
 3. What a waiting call of the person gets at once is no news: the person is there.
 4. A host is gone when it was not heard for 3 beats, while the broker was there to hear it by. Without the broker that
    itself is the news, and nothing is said of hosts. What becomes of hosts also goes into the journal.
+
+The person beside the agents: when the last command came from a terminal.
+
+Whoever was away for more than 15 minutes is told, with the first look at the fleet, what happened meanwhile. Being
+there is a command from a terminal; what a script does with the operator's token is not, nor what is typed into an
+agent.
 """
 
 from __future__ import annotations
@@ -15,8 +21,7 @@ from collections import OrderedDict
 from collections.abc import Iterable, Iterator, Sequence
 
 from fleettrio.core.fleet.link import SETTLING_S, Link
-from fleettrio.core.fleet.roster import Roster
-from fleettrio.core.fleet.roster_directory import SILENT_MS
+from fleettrio.core.fleet.roster import SILENT_MS, Roster
 from fleettrio.core.inbound.loop_guard import LOOP
 from fleettrio.core.model.actions import (
     Action,
@@ -26,20 +31,19 @@ from fleettrio.core.model.actions import (
     RecordEntity,
     RecordPeer,
     RecordSent,
+    RecordSetting,
     Resolve,
     StoreAction,
 )
 from fleettrio.core.model.calls import NOBODY, Accepted, Offered, WaitOver
 from fleettrio.core.model.envelopes import Identity
-from fleettrio.core.model.handlers import TimerRules
-from fleettrio.core.model.rows import InboxRow, Key, SentRow, SentState
-from fleettrio.core.model.rows_entity import Entity
-from fleettrio.core.model.rows_peer import Peer
+from fleettrio.core.model.handlers import Event, Rules, TimerRules
+from fleettrio.core.model.rows import Entity, InboxRow, Key, Peer, SentRow, SentState
 from fleettrio.core.model.timers import Timers, at_wall
 from fleettrio.ids import Gid, HostId, Now, Seconds, WallMs, short_id
 from fleettrio.wire.envelope import Kind
 
-__all__ = ("HOST", "NEWS", "News", "has_failed", "told_fates")
+__all__ = ("HOST", "NEWS", "SETTING", "Beside", "News", "PersonActed", "has_failed", "told_fates")
 
 NEWS = ("blocked", "loop", "failed", "reply", "host")
 """The kinds of news, as a person asks for them."""
@@ -50,6 +54,9 @@ SUBJECTS = 1_024
 _FAILED = frozenset({SentState.FAILED, SentState.EXPIRED})
 _SUBJECTS = frozenset({RecordEntity, Note, RecordPeer})
 _WORDS = {Kind.REPLY: "answered", Kind.ASK: "asks", Kind.ANSWER: "answered", Kind.BROADCAST: "announced something"}
+
+SETTING = "person-seen"
+RECORD_EVERY_MS = 60_000
 
 
 def has_failed(action: RecordSent) -> bool:
@@ -191,3 +198,23 @@ class News:
         if len(self._told) > SUBJECTS:
             self._told.popitem(last=False)
         yield Notify(what=what, text=text, about=about)
+
+
+class PersonActed(Event, frozen=True):
+    """The person at this host gave a command at a terminal."""
+
+
+class Beside:
+    def __init__(self, seen_at: WallMs) -> None:
+        self.seen_at = seen_at
+        """When the person was last there; 0: never, as far as is known."""
+        self._recorded = seen_at
+        self.rules: Rules = {PersonActed: self._acted}
+
+    def _acted(self, _: PersonActed, now: Now) -> list[Action]:
+        """Recorded once a minute at most: a minute more or less does not matter."""
+        self.seen_at = now.wall
+        if abs(now.wall - self._recorded) < RECORD_EVERY_MS:
+            return []
+        self._recorded = now.wall
+        return [RecordSetting(SETTING, str(now.wall))]

@@ -25,13 +25,11 @@ from fleettrio.core.fleet.link import Link, LinkState
 from fleettrio.core.fleet.roster import Roster, Target
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.model.actions import Action, Fail, RecordSent
-from fleettrio.core.model.calls import NO_VERDICT_YET, SendCall
-from fleettrio.core.model.calls_waits import Waits
+from fleettrio.core.model.calls import NO_VERDICT_YET, SendCall, Waits
 from fleettrio.core.model.envelopes import Identity, begins, message
 from fleettrio.core.model.handlers import Rules
 from fleettrio.core.model.requests import BroadcastAgainAsked, BroadcastAsked
-from fleettrio.core.model.rows import Key, SentRow, SentState
-from fleettrio.core.model.rows_entity import Entity
+from fleettrio.core.model.rows import Entity, Key, SentRow, SentState
 from fleettrio.core.model.topology import EVERYBODY, broadcast_key
 from fleettrio.core.outbound.send import Sends
 from fleettrio.core.state.outbox import PARTLY, Outbox

@@ -12,8 +12,7 @@ from collections.abc import Collection, Iterable, Sequence
 from fleettrio._accel import leaf_of
 from fleettrio.core.fleet.roster import Roster, Target
 from fleettrio.core.model.actions import Action, Fail, RecordKey
-from fleettrio.core.model.calls import SendCall
-from fleettrio.core.model.calls_waits import Waits
+from fleettrio.core.model.calls import SendCall, Waits
 from fleettrio.core.model.requests import BroadcastAsked, CoordAsked, ReplyAsked, SendAsked
 from fleettrio.core.model.rows import Key, SentRow
 from fleettrio.core.state.outbox import Outbox

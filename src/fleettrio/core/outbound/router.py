@@ -16,8 +16,7 @@ from fleettrio.core.fleet.roster import Roster, Target
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.inbound.loop_guard import Guard
 from fleettrio.core.model.actions import Action, Publish, RecordKey, RecordSent
-from fleettrio.core.model.calls import SendCall
-from fleettrio.core.model.calls_waits import Waits
+from fleettrio.core.model.calls import SendCall, Waits
 from fleettrio.core.model.envelopes import Identity, sent_row
 from fleettrio.core.model.rows import Key, SentRow, SentState
 from fleettrio.core.outbound.idempotency import Keys

@@ -27,8 +27,7 @@ from fleettrio.core.model.depth import Step
 from fleettrio.core.model.envelopes import Identity, message
 from fleettrio.core.model.handlers import Rules, TimerRules
 from fleettrio.core.model.requests import DueCancelled, LaterAsked, SendAsked
-from fleettrio.core.model.rows import Due, InboxRow, SentRow
-from fleettrio.core.model.rows_entity import Entity
+from fleettrio.core.model.rows import Due, Entity, InboxRow, SentRow
 from fleettrio.core.model.timers import Timers, at_wall
 from fleettrio.core.outbound.send import Sends
 from fleettrio.core.state.loader import LookUps

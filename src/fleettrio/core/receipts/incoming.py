@@ -11,6 +11,8 @@ Rules:
 5. A refusal (`FAILED refused: <reason> at <host>`) also says that the host does not trust us, or that we are wrong:
    it is kept with the peer, so that a person is shown the command that mends it, until that host takes something of
    ours. A grant that is missing (`not-authorised`) is about one message, and not kept.
+
+Words between neighbours: what became of a message, told to the row of its sender, who lives on this host, too.
 """
 
 from __future__ import annotations
@@ -23,18 +25,18 @@ from fleettrio.core.fleet.ping import Pings
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Ack, Action, Note, RecordPeer, Reject
 from fleettrio.core.model.envelopes import Identity
-from fleettrio.core.model.rows import InboxRow, Key, SentRow, SentState
+from fleettrio.core.model.rows import ENDED, InboxRow, Key, SentRow, SentState
 from fleettrio.core.receipts.dead_letters import DEATHS
 from fleettrio.core.state.loader import LookUps
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.core.state.outcomes import REFUSED, Word
-from fleettrio.core.state.receipt_queue import NO_WAITER, TOO_LATE
+from fleettrio.core.state.receipt_queue import NO_WAITER, TOO_LATE, is_ended, reason_of
 from fleettrio.ids import Gid, HostId, Leaf, MsgId, Now, Tag, WallMs
 from fleettrio.wire.bodies import Failed, Injected, Outcome, TurnNotice
 from fleettrio.wire.envelope import Envelope, Kind
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("REPORT", "TRUST_REASONS", "Words", "party", "words_of")
+__all__ = ("REPORT", "TRUST_REASONS", "Neighbours", "Words", "party", "words_of")
 
 REPORT = "report"
 """The grant of a reporter, and whose word its words are."""
@@ -175,3 +177,22 @@ def words_of(message: VerifiedEnvelope) -> list[Word]:
                 Word(f.msg_id, f.gid, f.leaf, f.state, f.reason, f.detail, f.via, f.at, f.stale)
                 for f in reversed(told_once.values())
             ]
+
+
+class Neighbours:
+    def __init__(self, outbox: Outbox, lookups: LookUps) -> None:
+        self._outbox = outbox
+        self._lookups = lookups
+
+    def tell(self, row: InboxRow, now: Now) -> list[Action]:
+        """The sender's row learns the word without a broker."""
+        state = "held" if row.state.is_open else ENDED if is_ended(row) else str(row.state)
+
+        def then(_: Sequence[InboxRow | None], sent: Sequence[SentRow | None], now: Now) -> list[Action]:
+            known = sent[0]
+            if known is None:
+                return []
+            word = Word(*row.key, row.leaf, state, reason_of(row), row.detail, row.via, row.at, row.stale)
+            return self._outbox.word(known, word, "peer", now)
+
+        return self._lookups.look_up((), (row.key,), then, now)

@@ -16,7 +16,7 @@ from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.inbound.intake import LEDGER_LOST
 from fleettrio.core.inbound.rate_limit import Buckets
-from fleettrio.core.inbound.tombstones_recalled import PER_HOST, RECALL_LIMIT, as_told, is_trace, leaf_for, trace
+from fleettrio.core.inbound.tombstones import PER_HOST, RECALL_LIMIT, as_told, is_trace, leaf_for, trace
 from fleettrio.core.model.actions import Action, Note, Record
 from fleettrio.core.model.envelopes import Identity, control
 from fleettrio.core.model.handlers import TimerRules

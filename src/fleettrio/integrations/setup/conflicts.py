@@ -18,7 +18,7 @@ import msgspec
 
 from fleettrio.integrations.harnesses.programs import MCP_NAME
 from fleettrio.integrations.setup.dotfiles import as_text, read_dotfile
-from fleettrio.integrations.setup.json_edit_jsontree import BrokenText, read_json
+from fleettrio.integrations.setup.json_edit import BrokenText, read_json
 from fleettrio.integrations.setup.plans import Plan
 
 __all__ = ("Obstacle", "obstacles")

@@ -17,8 +17,7 @@ import msgspec
 
 from fleettrio.errors import ConfigError
 from fleettrio.integrations.setup.dotfiles import Dotfile, as_bytes, as_text
-from fleettrio.integrations.setup.json_edit import Part, containers, has_all, with_parts, without
-from fleettrio.integrations.setup.json_edit_jsontree import BrokenText
+from fleettrio.integrations.setup.json_edit import BrokenText, Part, containers, has_all, with_parts, without
 from fleettrio.integrations.setup.toml_edit import has_table, table_of, with_table, without_table
 
 __all__ = ("JsonPiece", "Made", "Piece", "TomlPiece", "WholePiece", "is_our_server")

@@ -13,7 +13,7 @@ from typing import Any
 
 import msgspec
 
-from fleettrio.integrations.setup.json_edit_jsontree import BrokenText
+from fleettrio.integrations.setup.json_edit import BrokenText
 
 __all__ = ("has_table", "table_of", "with_table", "without_table")
 

@@ -7,15 +7,14 @@ from collections.abc import Mapping
 import trio
 
 from fleettrio.core.model.actions import WatchEntity
-from fleettrio.core.model.rows_entity import Entity
+from fleettrio.core.model.rows import Entity
 from fleettrio.runtime.executor import Performer
 from fleettrio.runtime.tasks.client_transport import ClientTransport, is_client
 from fleettrio.runtime.tasks.deliver import run_deliver
 from fleettrio.runtime.tasks.isolation import isolated
 from fleettrio.transports.base import Keeper, Transport
 from fleettrio.transports.environments import Environments
-from fleettrio.transports.factory import open_way, place_of
-from fleettrio.transports.factory_noway import NoWay
+from fleettrio.transports.factory import NoWay, open_way, place_of
 
 __all__ = ("AgentTask",)
 

@@ -1,6 +1,8 @@
 """A harness that a person started at a shell's prompt: when its process ends, its agent is away, at once.
 
 Its pane lives on, and belongs to the person again. Nobody looks there for the agent until it is started once more.
+
+Watches the session files of agents that are in a turn: an interrupt runs no hook, and only the file tells it.
 """
 
 from __future__ import annotations
@@ -10,19 +12,23 @@ import sys
 
 import trio
 
-from fleettrio.core.model.events import Detached
-from fleettrio.core.model.rows_entity import Entity
+from fleettrio.core.model.events import AgentSeen, Detached
+from fleettrio.core.model.rows import Entity
+from fleettrio.ids import Gid
 from fleettrio.observe import get_logger
 from fleettrio.panes.processes import Process
 from fleettrio.runtime.executor import Performer
 from fleettrio.runtime.tasks.isolation import isolated
+from fleettrio.runtime.tasks.turn_end import turn_ended
 
-__all__ = ("run_program", "until_ended")
+__all__ = ("run_program", "run_sightings", "until_ended")
 
 POLL_S = 1.0
 """Where the system cannot wait for a process that is not ours."""
 
 log = get_logger("programs")
+
+LOOK_S = 0.5
 
 
 async def run_program(
@@ -65,3 +71,32 @@ async def until_ended(process: Process) -> None:
             return
     while process.is_alive:  # noqa: ASYNC110 - a process that is no child tells nobody
         await trio.sleep(POLL_S)
+
+
+async def run_sightings(performer: Performer, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+    """Watch until cancelled; sleeps while no agent with a session file is in a turn. Cancelled, nothing is lost."""
+    task_status.started()
+    while True:
+        gids = performer.sightings.in_turns()
+        if not gids:
+            await performer.sightings.told_something()
+            continue
+        for gid in gids:
+            with isolated("session file check", gid):
+                await _look(gid, performer)
+        await trio.sleep(LOOK_S)
+
+
+async def _look(gid: Gid, performer: Performer) -> None:
+    sightings, entities = performer.sightings, performer.gateway.roster.entities
+    if gid not in entities:
+        sightings.forget(gid)
+        return
+    await sightings.look_at_file(gid)
+    state = sightings.of_harness(gid)
+    if end := sightings.ended_silently(gid, performer.clock.now().wall):
+        turn = end.turn or performer.gateway.asks.briefs.turn_of(gid)
+        ended = [turn_ended(gid, end.words.encode() if end.words else None, end.how, performer, turn)] if turn else []
+        await performer.handle(*ended, AgentSeen(gid, "idle", looked=True))
+    elif sightings.objection(gid, "idle") and gid in entities and entities[gid].status != state:
+        await performer.handle(AgentSeen(gid, str(state), looked=True))

@@ -15,7 +15,7 @@ import msgspec
 import trio
 
 from fleettrio.core.agents.replies import GRACE_S
-from fleettrio.core.model.rows_entity import Entity
+from fleettrio.core.model.rows import Entity
 from fleettrio.errors import ConfigError
 from fleettrio.ids import Gid
 from fleettrio.runtime.executor import Performer

@@ -3,32 +3,39 @@
 From `Inject` on it runs to its end under a bounded shield: the row says `injecting`, and only this task can say what
 came of it. If it breaks all the same, the row is closed as `unconfirmed`. Whatever it was asked and did not do is given
 back when it ends.
+
+Typing one line that says what waits, into the pane of a client that fetches its mail. The core decides when.
 """
 
 from __future__ import annotations
+
+import secrets
 
 import trio
 
 from fleettrio.core.model.actions import Inject, Nudge, Reserve
 from fleettrio.core.model.drift import Drift
 from fleettrio.core.model.events import AgentNotReady, AgentReserved, AgentSeen, Injected
-from fleettrio.core.model.rows import InboxRow
-from fleettrio.core.model.rows_entity import Entity
+from fleettrio.core.model.rows import Entity, InboxRow
 from fleettrio.core.notify.nudges import Nudged
 from fleettrio.errors import StoreError, first_of
 from fleettrio.ids import Gid
 from fleettrio.observe import failpoint, get_logger
-from fleettrio.runtime.executor import Performer
-from fleettrio.runtime.executor_ports import LaneWork
+from fleettrio.runtime.executor import LaneWork, Performer
 from fleettrio.runtime.tasks.client_transport import ClientTransport
-from fleettrio.runtime.tasks.deliver_nudge import nudge
 from fleettrio.runtime.tasks.drift import announce_place, drift_of
-from fleettrio.runtime.tasks.framing import framed
+from fleettrio.runtime.tasks.framing import framed, interface_of
 from fleettrio.runtime.tasks.isolation import isolated
 from fleettrio.runtime.tasks.turn_end import turn_ended
-from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, Keeper, NotReady, Reserved, Transport
+from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, Keeper, NotReady, Reserved, Text, Transport
+from fleettrio.transports.text.digest import counted_by_sender
+from fleettrio.transports.text.sanitise import one_line
+from fleettrio.transports.tools import SHELL, Interface
 
-__all__ = ("reserve", "run_deliver", "write")
+__all__ = ("nudge", "nudge_text", "reserve", "run_deliver", "write")
+
+NUDGE_WRITE_LIMIT_S = 60.0
+LINE_LIMIT = 400
 
 WRITE_LIMIT_S = 60.0
 LOOK_AGAIN_S = 0.5
@@ -40,6 +47,35 @@ LOOK_AWAY_S = 1.0
 _ENDED = "its delivery task ended"
 
 log = get_logger("deliver")
+
+
+async def nudge(request: Nudge, transport: Transport, performer: Performer) -> None:
+    """Type the line if the agent would take one now, and report what came of it, though cancelled meanwhile."""
+    delivery = Delivery(DeliveryOutcome.UNCONFIRMED)
+    try:
+        with trio.CancelScope(shield=True, deadline=trio.current_time() + NUDGE_WRITE_LIMIT_S):
+            delivery = await _typed(nudge_text(request, interface_of(request.gid, performer)), transport)
+    finally:
+        with trio.CancelScope(shield=True, deadline=trio.current_time() + NUDGE_WRITE_LIMIT_S):
+            if delivery.outcome is DeliveryOutcome.SUBMITTED:
+                await performer.handle(AgentSeen(request.gid, "working", looked=delivery.saw_work))
+            await performer.handle(Nudged(request.gid, str(delivery.outcome)))
+
+
+async def _typed(text: Text, transport: Transport) -> Delivery:
+    found = await transport.reserve("idle")
+    # An agent that nobody can see at rest is left alone: the line would be a surprise for whatever it is.
+    if not isinstance(found, Reserved) or found.state is AgentState.WORKING:
+        return Delivery(DeliveryOutcome.NOTHING_WRITTEN)
+    return await transport.deliver(found, text)
+
+
+def nudge_text(request: Nudge, interface: Interface = SHELL) -> Text:
+    """The line, with the frame's bracket: no person typed it."""
+    nonce = secrets.token_hex(4)
+    counted = one_line(counted_by_sender(request.waiting), LINE_LIMIT)
+    line = f"[fleettrio {nonce}] {counted}; fetch: {interface.fetch()}"
+    return Text(framed=line, notice=line, short_id=nonce, nonce=nonce)
 
 
 async def run_deliver(

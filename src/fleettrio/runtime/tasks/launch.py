@@ -16,8 +16,7 @@ from fleettrio.core.agents.spawn import CRASHED
 from fleettrio.core.model.actions import EndAgent, Launch
 from fleettrio.core.model.events import Adopted, AgentEnded, SpawnFailed, SpawnReady
 from fleettrio.core.model.events import Launched as LaunchedEvent
-from fleettrio.core.model.rows_entity import Entity
-from fleettrio.core.model.rows_spawned import SpawnRow, SpawnState
+from fleettrio.core.model.rows import Entity, SpawnRow, SpawnState
 from fleettrio.errors import ConfigError, FleetTrioError
 from fleettrio.ids import Gid
 from fleettrio.launch.errors import LaunchError

@@ -26,7 +26,7 @@ from typing import IO
 import trio
 
 from fleettrio.config.paths import resolve_paths
-from fleettrio.config.settings_notify_section import NotifySection
+from fleettrio.config.settings import NotifySection
 from fleettrio.core.model.actions import Notify
 from fleettrio.environment import inheritable
 from fleettrio.errors import StoreError

@@ -8,8 +8,7 @@ from fleettrio.core.model.actions import Load, LoadTrace
 from fleettrio.core.model.events import Loaded, LoadFailed, StoreRecovered, TraceRead
 from fleettrio.errors import StoreError
 from fleettrio.observe import get_logger
-from fleettrio.runtime.executor import Performer
-from fleettrio.runtime.executor_ports import StoreRequest
+from fleettrio.runtime.executor import Performer, StoreRequest
 
 __all__ = ("read", "run_reads")
 

@@ -1,6 +1,6 @@
 """A program that stays and takes a message a line: `python -m fleettrio.testing.agents.talker --log FILE [options]`.
 
-It speaks `lines` or, with `--stream-json`, as `claude -p --input-format stream-json` does (`fleettrio.transports.stream_dialects`).
+It speaks `lines` or, with `--stream-json`, as `claude -p --input-format stream-json` does (`fleettrio.transports.stream`).
 Each turn is answered with `--answer`, at once or, with `--hold`, when SIGUSR2 comes. With `--deaf` it reads nothing.
 
 The log has one JSON object a line: `{"event": …}` with `begun` (`pid`), `turn` (`text`) and `over`.

@@ -6,8 +6,14 @@ import pytest
 
 from fleettrio.broker.amqp import open_session
 from fleettrio.broker.port import BrokerSession, BrokerSettings, ConsumerLocked, Verdict
-from fleettrio.core.model.topology import EXCHANGES, InboxQueue, control_queue, inbox_queue, shared_queues
-from fleettrio.core.model.topology_permissions import permissions_of
+from fleettrio.core.model.topology import (
+    EXCHANGES,
+    InboxQueue,
+    control_queue,
+    inbox_queue,
+    permissions_of,
+    shared_queues,
+)
 from fleettrio.errors import SessionLost
 from fleettrio.ids import Gid, HostId
 from fleettrio.testing.broker_node import BrokerNode

@@ -18,9 +18,7 @@ from pamqp.commands import Basic
 from pamqp.header import ContentHeader
 from pamqp.heartbeat import Heartbeat
 
-from fleettrio.broker.fast_path import HEARTBEAT, Lane
-from fleettrio.broker.fast_path_fastconsumer import Consumer
-from fleettrio.broker.fast_path_fastpublisher import Publisher
+from fleettrio.broker.fast_path import HEARTBEAT, Consumer, Lane, Publisher
 from fleettrio.broker.port import PublishVerdict, RawDelivery, RawPublish, Verdict
 from fleettrio.ids import Tag
 from tests.integration.broker.amqp.inbox import message

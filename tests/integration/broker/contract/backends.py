@@ -12,8 +12,7 @@ import trio.testing
 
 from fleettrio.broker.amqp import open_border, open_session
 from fleettrio.broker.port import BrokerSession, BrokerSettings
-from fleettrio.testing.broker_model.broker import ModelBroker
-from fleettrio.testing.broker_model.broker_client import ModelChannel, ModelConnection
+from fleettrio.testing.broker_model.broker import ModelBroker, ModelChannel, ModelConnection
 from fleettrio.testing.broker_model.frames import ChannelClosed, Confirmed, Returned
 from fleettrio.testing.broker_model.message import Message, Value, encode_table
 from fleettrio.testing.broker_model.session import SETTINGS, MemoryBroker, MemorySession

@@ -10,8 +10,7 @@ import trio.testing
 from fleettrio.broker.port import RawDelivery, RawPublish, Verdict
 from fleettrio.core.model.topology import Queue
 from fleettrio.errors import SessionLost
-from fleettrio.testing.broker_model.broker import ModelBroker
-from fleettrio.testing.broker_model.broker_client import ModelChannel, ModelConnection, Unanswered
+from fleettrio.testing.broker_model.broker import ModelBroker, ModelChannel, ModelConnection, Unanswered
 from fleettrio.testing.broker_model.frames import (
     Blocked,
     Cancelled,

@@ -11,12 +11,12 @@ import pytest
 import trio
 
 from fleettrio import schema
-from fleettrio.api.admin.hosts_trust import Trust
+from fleettrio.api.admin.hosts import Trust
 from fleettrio.api.admin.status import Health
 from fleettrio.api.auth.callers import Caller
 from fleettrio.api.server.listener import CallError, Connection
 from fleettrio.api.views.messages import inbox_view, sent_view
-from fleettrio.api.views.reasons_refused import REVOKED
+from fleettrio.api.views.reasons import REVOKED
 from fleettrio.config.settings import Config, load_config
 from fleettrio.core.model import events as ev
 from fleettrio.core.state.ledger import Limits

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from fleettrio import schema
-from fleettrio.api.admin.hosts_trust import Trust
+from fleettrio.api.admin.hosts import Trust
 from fleettrio.api.admin.status import Health
 from fleettrio.api.agents.attach import Agents
 from fleettrio.api.auth.callers import Caller, CallerRules, Process, TokenUse, lineage

@@ -13,7 +13,7 @@ from fleettrio.api.agents.spawn import Spawns
 from fleettrio.api.auth.callers import Caller, TokenUse
 from fleettrio.api.server.listener import CallError, Connection, Handler
 from fleettrio.config.paths import Paths
-from fleettrio.core.model.rows_peer import PeerEntity
+from fleettrio.core.model.rows import PeerEntity
 from fleettrio.ids import HostId
 from fleettrio.schema.pauses import Pause
 from fleettrio.testing.broker_model.session import MemoryBroker

@@ -14,7 +14,7 @@ import pytest
 
 from fleettrio.api.auth.callers import Caller, CallerRules, Process, TokenUse, hash_token, lineage
 from fleettrio.api.auth.processes import HARNESS_MARKS, _read_ps, read_process
-from fleettrio.core.model.rows_entity import Entity
+from fleettrio.core.model.rows import Entity
 from fleettrio.ids import Gid
 
 HUMAN = "gid-human"

@@ -14,7 +14,7 @@ from fleettrio.api.hooks.delivery import Handed, Handing
 from fleettrio.api.messages.wait import Waiting
 from fleettrio.api.server.listener import Connection
 from fleettrio.api.views.lookup import Lookup
-from fleettrio.api.views.messages_viewer import Viewer
+from fleettrio.api.views.messages import Viewer
 from fleettrio.core.model import events as ev
 from fleettrio.ids import MsgId
 from fleettrio.schema import Confirm, Pull

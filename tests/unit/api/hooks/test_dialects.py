@@ -12,8 +12,7 @@ from hypothesis import strategies as st
 from fleettrio.api.hooks.claude import Claude
 from fleettrio.api.hooks.codex import Codex
 from fleettrio.api.hooks.events import Dialect, Told, Unreadable, What
-from fleettrio.api.hooks.handler import DIALECTS
-from fleettrio.api.hooks.handler_once import Once
+from fleettrio.api.hooks.handler import DIALECTS, Once
 from fleettrio.api.hooks.opencode import OpenCode
 from fleettrio.ids import Gid
 from fleettrio.integrations.harnesses import claude, codex

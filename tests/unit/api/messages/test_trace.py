@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 from typing import Any
 
-from fleettrio.api.messages.trace_timeline import ordered_lines, ordered_messages, set_right
+from fleettrio.api.messages.trace import ordered_lines, ordered_messages, set_right
 from fleettrio.schema import JournalLine, MessageView
 from tests.support.cli.canned import view
 

@@ -15,7 +15,7 @@ from fleettrio.api.hooks.delivery import Handing
 from fleettrio.api.messages.wait import Waiting
 from fleettrio.api.server.listener import Connection
 from fleettrio.api.views.lookup import Lookup
-from fleettrio.api.views.messages_viewer import Viewer
+from fleettrio.api.views.messages import Viewer
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import requests as ask
 from fleettrio.ids import MsgId, WallMs

@@ -10,7 +10,7 @@ from fleettrio.api.auth.processes import read_process
 from fleettrio.api.server.listener import Connection
 from fleettrio.api.server.sessions import Sessions
 from fleettrio.core.model import events as ev
-from fleettrio.core.model.rows_entity import Entity
+from fleettrio.core.model.rows import Entity
 from fleettrio.testing.broker_model.session import MemoryBroker
 from fleettrio.wire.gids import derive_gid
 from tests.support.runtime_host import Shell, running

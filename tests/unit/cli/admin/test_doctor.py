@@ -16,7 +16,7 @@ import pytest
 
 from fleettrio import schema
 from fleettrio.cli.admin.daemon import daemon_environment
-from fleettrio.config.settings import resolve_paths
+from fleettrio.config.paths import resolve_paths
 from fleettrio.store.lock import lock_path
 from fleettrio.testing.ports import held_port
 from tests.support.cli.canned import status

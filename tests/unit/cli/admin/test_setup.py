@@ -13,7 +13,7 @@ from collections.abc import Callable
 import pytest
 
 from fleettrio.api.mcp.registry import TOOLS
-from fleettrio.integrations.setup.json_edit_jsontree import read_json
+from fleettrio.integrations.setup.json_edit import read_json
 from fleettrio.integrations.setup.plans import plan
 from tests.architecture.sources import ROOT
 from tests.support.cli.fake_daemon import Cli

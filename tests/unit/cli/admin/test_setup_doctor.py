@@ -79,7 +79,7 @@ def test_a_program_that_hooks_would_not_find_is_a_problem(
     cli: Cli, folder: pathlib.Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     install(folder, "claude")
-    monkeypatch.setattr("fleettrio.cli.admin.doctor_harnesschecks.hook_program", lambda: "/nonexistent/fleettrio-hook")
+    monkeypatch.setattr("fleettrio.cli.admin.doctor.hook_program", lambda: "/nonexistent/fleettrio-hook")
     found = checks(cli)["hook program"]
     assert not found.ok
     assert "/nonexistent/fleettrio-hook" in found.detail

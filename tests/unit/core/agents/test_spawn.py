@@ -6,7 +6,7 @@ import pytest
 
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
-from fleettrio.core.model.rows_spawned import SpawnState
+from fleettrio.core.model.rows import SpawnState
 from fleettrio.ids import MsgId
 from fleettrio.wire.bodies import Failed, Outcome
 from fleettrio.wire.envelope import Kind

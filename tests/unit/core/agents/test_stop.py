@@ -6,7 +6,7 @@ import pytest
 
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
-from fleettrio.core.model.rows_spawned import SpawnState
+from fleettrio.core.model.rows import SpawnState
 from tests.support.core.builders import Host, World, agent, told
 from tests.support.core.messages import brief
 from tests.support.core.spawning import control_state, hosts, launched, ready, spawn, spawned, stop, stop_by_hand

@@ -7,8 +7,8 @@ import pytest
 from fleettrio.core.agents.replies import SHARED
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.calls import Unanswered
-from fleettrio.core.model.events_harness import HandoutSeen, NagAsked, PromptTyped, TurnSeen
-from fleettrio.core.model.rows_spawned import Spawnable
+from fleettrio.core.model.events import HandoutSeen, NagAsked, PromptTyped, TurnSeen
+from fleettrio.core.model.rows import Spawnable
 from fleettrio.ids import MsgId
 from tests.support.core.builders import Host, agent, pair, told
 from tests.support.core.hook_delivery import Hand

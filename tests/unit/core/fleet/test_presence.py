@@ -9,7 +9,7 @@ from fleettrio.core.fleet.roster import MOST_ENTITIES, MOST_GONE, Target, Unknow
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.envelopes import control, presence
-from fleettrio.core.model.rows_entity import Entity
+from fleettrio.core.model.rows import Entity
 from fleettrio.ids import Gid
 from fleettrio.wire.bodies import EntityPresence, GatewayPresence, RosterPart
 from fleettrio.wire.envelope import Kind

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from fleettrio.core.fleet.roster_named import Others
-from fleettrio.core.model.rows_peer import PeerEntity
+from fleettrio.core.fleet.roster import Others
+from fleettrio.core.model.rows import PeerEntity
 from fleettrio.ids import Gid, HostId
 
 

@@ -7,7 +7,7 @@ import pytest
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.calls import Offered
-from fleettrio.core.model.events_harness import NagAsked
+from fleettrio.core.model.events import NagAsked
 from tests.support.core.asks import asking
 from tests.support.core.builders import Host, World, pair, told
 from tests.support.core.hook_delivery import Hand

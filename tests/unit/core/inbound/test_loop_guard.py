@@ -7,9 +7,8 @@ import msgspec
 from fleettrio.core.inbound.loop_guard import LOOP
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
-from fleettrio.core.model.events_harness import PromptTyped
-from fleettrio.core.model.rows import InboxRow
-from fleettrio.core.model.rows_entity import Entity
+from fleettrio.core.model.events import PromptTyped
+from fleettrio.core.model.rows import Entity, InboxRow
 from fleettrio.ids import Gid, HostId, Leaf, MsgId, TraceId, WallMs
 from tests.support.core.asks import answering, answers, asking, heard, listening, waiting
 from tests.support.core.builders import START, WAITING, Host, World, agent, gid_of, pair

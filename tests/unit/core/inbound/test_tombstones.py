@@ -1,4 +1,4 @@
-"""A message that its sender replaces before it came is not delivered any more when it comes (`core.inbound.tombstones_supersedes`)."""
+"""A message that its sender replaces before it came is not delivered any more when it comes (`core.inbound.tombstones`)."""
 
 from __future__ import annotations
 

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from fleettrio.core.model import events as ev
 from fleettrio.core.notify.failures import FailuresTold
-from fleettrio.core.notify.operator import NEWS
-from fleettrio.core.notify.operator_beside import PersonActed
+from fleettrio.core.notify.operator import NEWS, PersonActed
 from fleettrio.ids import MsgId
 from tests.support.core.builders import Host, World, agent, pair
 

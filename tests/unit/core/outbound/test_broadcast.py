@@ -11,7 +11,7 @@ from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.calls import Accepted, WaitOver
-from fleettrio.core.model.rows_entity import Entity
+from fleettrio.core.model.rows import Entity
 from fleettrio.core.state.ledger import Limits, queue_owner
 from fleettrio.ids import MsgId
 from tests.support.core.builders import Host, World, agent, fleet_of, gid_of, told

@@ -6,7 +6,7 @@ import pytest
 
 from fleettrio.api.views.status_text import sent_sentence
 from fleettrio.core.dispatch import known_leaf
-from fleettrio.core.inbound.tombstones_recalled import PER_HOST
+from fleettrio.core.inbound.tombstones import PER_HOST
 from fleettrio.core.model import actions as do
 from fleettrio.core.model.calls import Offered
 from fleettrio.core.model.events import Event, Loaded, LoadFailed

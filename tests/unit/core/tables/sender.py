@@ -12,7 +12,7 @@ from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.envelopes import message
 from fleettrio.core.model.rows import Key, SentRow
-from fleettrio.core.state.outbox_openrows import GRACE_MS
+from fleettrio.core.state.outbox import GRACE_MS
 from fleettrio.ids import Gid, Leaf, MsgId
 from fleettrio.wire.envelope import Kind
 from tests.support.core.builders import TRACE, Host, fleet_of, pair

@@ -11,7 +11,7 @@ from fleettrio.config.settings import LogSection
 from fleettrio.core.model.actions import Nudge
 from fleettrio.ids import Gid
 from fleettrio.observe import get_logger, set_up_log
-from fleettrio.runtime.tasks.deliver_nudge import nudge_text
+from fleettrio.runtime.tasks.deliver import nudge_text
 from fleettrio.transports.text.digest import DIGEST_LIMIT, DigestFacts, digest
 from fleettrio.transports.text.frame import MARK, FrameFacts, frame
 from fleettrio.transports.text.sanitise import clean, one_line
