@@ -17,7 +17,7 @@ import trio
 from fleettrio.errors import ConfigError
 from fleettrio.ids import Now, Seconds, WallMs
 
-__all__ = ("Clock", "Pulse", "Standstill", "SystemClock", "since_boot", "standstill_limit")
+__all__ = ("Clock", "Stall", "StallDetector", "SystemClock", "since_boot", "standstill_limit")
 
 OFFSET_VARIABLE = "FLEETTRIO_CLOCK_OFFSET_MS"
 MOST_OFFSET_MS = 10 * 365 * 24 * 60 * 60 * 1000
@@ -61,14 +61,14 @@ def since_boot() -> tuple[Seconds, Seconds]:
     return Seconds(boot), Seconds(boot - awake)
 
 
-class Standstill(msgspec.Struct, frozen=True):
+class Stall(msgspec.Struct, frozen=True):
     """This process did not run for `seconds`; for `slept` of them its machine slept."""
 
     seconds: float
     slept: float
 
 
-class Pulse:
+class StallDetector:
     """Notices that this process stood still: it was frozen, or asleep with its machine.
 
     Whoever lets it tick every `EVERY_S` is told of a standstill behind it. What was in hand then may be somebody
@@ -92,7 +92,7 @@ class Pulse:
         self._is_in_doubt = self._is_in_doubt or self._standstill() is not None
         return self._is_in_doubt
 
-    def tick(self) -> Standstill | None:
+    def tick(self) -> Stall | None:
         """The standstill since the last tick, if there was one."""
         found = self._standstill()
         self._is_in_doubt = self._is_in_doubt or found is not None
@@ -103,19 +103,19 @@ class Pulse:
         """A session begins: what comes in hand from now on is ours. A standstill that no tick has told of stays."""
         self._is_in_doubt = self._standstill() is not None
 
-    def _standstill(self) -> Standstill | None:
+    def _standstill(self) -> Stall | None:
         at, slept = self._read()
         seconds, asleep = at - self._ticked - self.EVERY_S, slept - self._slept
         if seconds <= self._limit_s and asleep <= self.SLEPT_S:
             return None
-        return Standstill(max(seconds, asleep), max(0.0, asleep))
+        return Stall(max(seconds, asleep), max(0.0, asleep))
 
 
 def standstill_limit(heartbeat_s: float) -> float:
-    """What a `Pulse` is given, so that every standstill of 1.5 heartbeats of the broker is noticed.
+    """What a `StallDetector` is given, so that every standstill of 1.5 heartbeats of the broker is noticed.
 
     A broker gives our queues to another two heartbeats after it heard us, not earlier; it hears us every half of one.
     A pulse may have begun to wait just when the standstill began, and takes its wait off. Below four seconds a
     heartbeat is the limit: no busy moment is to end a session.
     """
-    return max(heartbeat_s, 1.5 * heartbeat_s - Pulse.EVERY_S)
+    return max(heartbeat_s, 1.5 * heartbeat_s - StallDetector.EVERY_S)

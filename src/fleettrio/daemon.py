@@ -28,28 +28,27 @@ from fleettrio.api.hooks.spool import Spool
 from fleettrio.api.hooks.transcript import Evidence, run_evidence
 from fleettrio.api.server.sessions import Sessions
 from fleettrio.api.views.digest import Digests
-from fleettrio.broker.amqp import open_border, open_session
-from fleettrio.broker.port import BrokerSettings
-from fleettrio.clock import Pulse, SystemClock, standstill_limit
+from fleettrio.broker.amqp import open_adapter, open_session
+from fleettrio.clock import StallDetector, SystemClock, standstill_limit
+from fleettrio.config.broker import BrokerSettings
 from fleettrio.config.settings import Config, load_config
 from fleettrio.core.control import pause
 from fleettrio.core.fleet import epochs
-from fleettrio.core.gateway import Gateway, Kept, Settings
+from fleettrio.core.gateway import Gateway, RestoredState, Settings
 from fleettrio.core.model import actions as do
-from fleettrio.core.model.envelopes import Identity as WireIdentity
+from fleettrio.core.model.envelopes import GatewayIdentity as WireIdentity
 from fleettrio.core.model.envelopes import human_of
 from fleettrio.core.model.rows import Entity, Spawnable
-from fleettrio.core.model.settings import Coordinator
+from fleettrio.core.model.settings import CoordinatorSettings, InboxLimits
 from fleettrio.core.notify import operator
 from fleettrio.core.state import clock_guard
-from fleettrio.core.state.ledger import Limits
 from fleettrio.errors import ConfigError, FleetTrioError
 from fleettrio.identity.host import Identity, load_fleet, load_identity
 from fleettrio.identity.keys import read_operator_token
 from fleettrio.ids import FleetId, Gid, TraceId, WallMs
 from fleettrio.launch.launcher import Launcher
 from fleettrio.observe import get_logger, set_up_log
-from fleettrio.runtime.executor import Performer, StoreRequest
+from fleettrio.runtime.executor import Executor, StoreRequest
 from fleettrio.runtime.realm import CoordinatorRealm, Realm
 from fleettrio.runtime.session import Session
 from fleettrio.runtime.supervisor import run_supervisor
@@ -95,13 +94,13 @@ def _wire_identity(identity: Identity, fleet_id: FleetId) -> WireIdentity:
     )
 
 
-def _coordinator(config: Config, identity: Identity) -> Coordinator | None:
+def _coordinator(config: Config, identity: Identity) -> CoordinatorSettings | None:
     """Who this host is among leads; None without a coordinator, or without its fleet file."""
     section, fleet = config.coordinator, load_fleet(config.paths.of_coordinator)
     if not section.uris or fleet is None:
         return None
     me = _wire_identity(identity, fleet.fleet_id)
-    return Coordinator(me=me, coord_id=section.coord_id, lead=section.lead, fleet=fleet)
+    return CoordinatorSettings(me=me, coord_id=section.coord_id, lead=section.lead, fleet=fleet)
 
 
 def gateway_of(config: Config, identity: Identity, contents: StoreContents, now: WallMs) -> Gateway:
@@ -125,7 +124,7 @@ def gateway_of(config: Config, identity: Identity, contents: StoreContents, now:
             paused=contents.settings.get(pause.SETTING, ""),
             person_seen=WallMs(int(contents.settings.get(operator.SETTING, "0"))),
             news=config.notify.on,
-            limits=Limits(config.limits.inbox_messages, config.limits.inbox_bytes),
+            limits=InboxLimits(config.limits.inbox_messages, config.limits.inbox_bytes),
             body_limit=config.limits.body_bytes,
             coordinator=coordinator,
             no_coordinator=no_coordinator,
@@ -142,7 +141,7 @@ def gateway_of(config: Config, identity: Identity, contents: StoreContents, now:
                 for profile in config.profiles
             ),
         ),
-        Kept(
+        RestoredState(
             entities=tuple(entities.values()),
             inbox=contents.inbox,
             landed=contents.landed,
@@ -185,11 +184,11 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
         watch_send, watch_recv = trio.open_memory_channel[do.WatchEntity](WATCH_CAPACITY)
         read_send, read_recv = trio.open_memory_channel[StoreRequest](READ_CAPACITY)
         launch_send, launch_recv = trio.open_memory_channel[do.Launch | do.EndAgent](LAUNCH_CAPACITY)
-        performer = Performer(gateway, store, clock, watch_send, read_send)
-        performer.launches = launch_send
-        performer.pulse = Pulse(standstill_limit(config.broker_section.heartbeat_s))
+        executor = Executor(gateway, store, clock, watch_send, read_send)
+        executor.launches = launch_send
+        executor.pulse = StallDetector(standstill_limit(config.broker_section.heartbeat_s))
         verifier = Verifier(identity.fleet)
-        trust = Trust(config, identity, verifier, performer)
+        trust = Trust(config, identity, verifier, executor)
         stopping = trio.Event()
         if identity.problem:
             log.error("identity", problem=identity.problem)
@@ -197,7 +196,7 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
         if gateway.safe:
             log.error("safe mode", reason=gateway.safe, hint="fleettrio doctor --fix safe")
         token = read_operator_token(config.paths) or ""
-        await performer.start()
+        await executor.start()
         environments = Environments(config.paths, env)
         await _clean_up(gateway.roster.entities, environments, env)
         # What is there by now stays: to look through it for garbage again and again is a tenth of a busy daemon's time.
@@ -207,25 +206,25 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
         gc.set_threshold(SEARCHED_AFTER, *gc.get_threshold()[1:])
         async with trio.open_nursery() as local:
             local.start_soon(_run_signals, stopping, local.cancel_scope, trust)
-            await local.start(run_pulse, performer.pulse, performer)
-            await local.start(run_sweep, performer)
-            await local.start(run_reads, read_recv, performer)
-            await local.start(run_looks, performer)
-            sessions, hooks = await _start_hooks(local, config, performer)  # first: an agent may have answered and quit
-            await local.start(run_sightings, performer)
-            await local.start(_run_agents, watch_recv, performer, environments, token)
+            await local.start(run_pulse, executor.pulse, executor)
+            await local.start(run_sweep, executor)
+            await local.start(run_reads, read_recv, executor)
+            await local.start(run_looks, executor)
+            sessions, hooks = await _start_hooks(local, config, executor)  # first: an agent may have answered and quit
+            await local.start(run_sightings, executor)
+            await local.start(_run_agents, watch_recv, executor, environments, token)
             profiles = {profile.name: profile for profile in config.profiles}
             launcher = Launcher(config.paths, env)
-            launches = Launches(launcher, profiles, performer, env, token)
+            launches = Launches(launcher, profiles, executor, env, token)
             local.start_soon(_run_launches, launch_recv, launches)
             local.start_soon(_run_pruning, store, clock)
-            notifier = Notifier(config.notify, performer, env)
-            await local.start(run_notify, notifier, performer)
+            notifier = Notifier(config.notify, executor, env)
+            await local.start(run_notify, notifier, executor)
             await local.start(
-                run_local_socket, config, performer, trust, launcher, notifier, sessions, hooks, stopping.set, token
+                run_local_socket, config, executor, trust, launcher, notifier, sessions, hooks, stopping.set, token
             )
             log.info("serving", host=identity.host, fleet=identity.fleet_id, socket=str(config.paths.socket))
-            await _run_sessions(config, identity, performer, verifier, trust, stopping)
+            await _run_sessions(config, identity, executor, verifier, trust, stopping)
             log.info("ending")
             local.cancel_scope.cancel()
 
@@ -240,14 +239,14 @@ async def _clean_up(entities: Mapping[Gid, Entity], environments: Environments, 
 async def _run_sessions(
     config: Config,
     identity: Identity,
-    performer: Performer,
+    executor: Executor,
     verifier: Verifier,
     trust: Trust,
     stopping: trio.Event,
 ) -> None:
     """Keep a session at the fleet's broker and one at the coordinator's, each where there is one, until `stopping`."""
     sessions = []
-    fleet, leads, settings = config.broker(), config.coordinator_broker(), performer.gateway.settings.coordinator
+    fleet, leads, settings = config.broker(), config.coordinator_broker(), executor.gateway.settings.coordinator
 
     def session(settings: BrokerSettings, realm: Realm, signs_for: FleetId, verifier: Verifier) -> Session:
         return Session(
@@ -263,23 +262,23 @@ async def _run_sessions(
         )
 
     if fleet is not None:
-        sessions.append(session(fleet, performer, identity.fleet_id, verifier))
+        sessions.append(session(fleet, executor, identity.fleet_id, verifier))
     if leads is not None and settings is not None:
         trust.coordinator = Verifier(settings.fleet)
-        sessions.append(session(leads, CoordinatorRealm(performer), settings.me.fleet_id, trust.coordinator))
+        sessions.append(session(leads, CoordinatorRealm(executor), settings.me.fleet_id, trust.coordinator))
     if not sessions:
         await stopping.wait()
         return
-    async with open_border(), trio.open_nursery() as supervisors:
+    async with open_adapter(), trio.open_nursery() as supervisors:
         for one in sessions:
             supervisors.start_soon(run_supervisor, one)
 
 
-async def _start_hooks(nursery: trio.Nursery, config: Config, performer: Performer) -> tuple[Sessions, Hooks]:
+async def _start_hooks(nursery: trio.Nursery, config: Config, executor: Executor) -> tuple[Sessions, Hooks]:
     """Start the tasks behind the hook methods, and apply the events that were saved while no daemon ran."""
-    performer.sightings.tools_wait_s = config.clients.tools_wait_s
-    sessions, evidence = Sessions(performer), Evidence(Handing(performer))
-    hooks = Hooks(performer, sessions, evidence, Digests(performer), Spool(config.paths.socket.with_name("hooks")))
+    executor.sightings.tools_wait_s = config.clients.tools_wait_s
+    sessions, evidence = Sessions(executor), Evidence(Handing(executor))
+    hooks = Hooks(executor, sessions, evidence, Digests(executor), Spool(config.paths.socket.with_name("hooks")))
     await nursery.start(run_evidence, evidence)
     await nursery.start(hooks.run_replay)
     return sessions, hooks
@@ -310,7 +309,7 @@ async def _run_launches(actions: trio.MemoryReceiveChannel[do.Launch | do.EndAge
 
 async def _run_agents(
     watches: trio.MemoryReceiveChannel[do.WatchEntity],
-    performer: Performer,
+    executor: Executor,
     environments: Environments,
     operator_token: str,
     *,
@@ -331,10 +330,10 @@ async def _run_agents(
                     running.pop(entity.gid).cancel()
                     ending = {gid: finished for gid, finished in ending.items() if not finished.is_set()}
                     ending[entity.gid] = before.finished
-                if watch.present and entity.program and not await nursery.start(run_program, entity, performer):
+                if watch.present and entity.program and not await nursery.start(run_program, entity, executor):
                     continue
                 if watch.present and _is_looked_at(entity):
-                    task = AgentTask(entity, performer, environments, worker_token(operator_token, entity))
+                    task = AgentTask(entity, executor, environments, worker_token(operator_token, entity))
                     running[entity.gid] = task
                     await nursery.start(task.run, ending.get(entity.gid))
     finally:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from fleettrio.core.model import requests as ask
-from fleettrio.core.model.calls import Accepted, WaitOver
+from fleettrio.core.model.calls import Accepted, WaitResult
 from fleettrio.ids import MsgId, TraceId, TurnId
 from fleettrio.wire.gids import new_msg_id
 from tests.sim.history import Party, Question
@@ -51,7 +51,7 @@ class Asker:
 
         process.calls.then[call] = then
         self._world.history.questions[question.number] = question
-        asked = ask.AskAsked(
+        asked = ask.AskRequested(
             call=call,
             sender=asker.gid,
             to=to.gid,
@@ -61,14 +61,14 @@ class Asker:
             turn_id=TurnId(self._world.rng.randbytes(16).hex()),
             expires_in_ms=int(rng.choice(PATIENCE_S) * 1000),
         )
-        await process.enter(lambda: process.performer.handle(asked))
+        await process.enter(lambda: process.executor.handle(asked))
 
     async def _wait(self, process: Process, question: Question) -> None:
         rows = await process.store.sent_known([(question.msg_id, question.to.gid)])
         call = process.calls.new()
 
         async def then(result: object) -> None:
-            assert isinstance(result, WaitOver)
+            assert isinstance(result, WaitResult)
             stored = await process.store.messages(result.answers)
             process.step()
             for message in stored:
@@ -76,19 +76,19 @@ class Asker:
                 self._world.history.got_answer(question.number, message.body.decode())
             if result.cursor:
                 confirmed = ask.Confirmed(process.calls.new(), question.session, result.cursor)
-                await process.performer.handle(confirmed)
+                await process.executor.handle(confirmed)
             elif result.questions:
                 await self._wait(process, question)
 
         process.calls.then[call] = then
         if self._world.rng.random() < 0.2:
             process.soon(self._world.rng.uniform(0.5, 8.0), lambda: self._give_up(process, call, question.session))
-        until = ask.WaitAsked(call, question.session, question.asker.gid, tuple(filter(None, rows)), "answer")
-        await process.performer.handle(until)
+        until = ask.WaitRequested(call, question.session, question.asker.gid, tuple(filter(None, rows)), "answer")
+        await process.executor.handle(until)
 
     async def _give_up(self, process: Process, call: int, session: str) -> None:
         if process.calls.then.pop(call, None):
-            await process.performer.handle(ask.CallEnded(call, session, gone=True))
+            await process.executor.handle(ask.CallEnded(call, session, gone=True))
 
     async def answer(self, number: int, party: Party) -> None:
         """The one who was asked answers; now and then twice, from two windows."""
@@ -105,10 +105,10 @@ class Asker:
             question.given.append(f"!{number}.{len(question.given)} by {party.address}")
             body = question.given[-1].encode()
             self._numbers += 1
-            given = ask.AnswerAsked(
+            given = ask.AnswerRequested(
                 call=process.calls.new(), sender=party.gid, question=row, body=body, msg_id=self._new_id(host)
             )
-            await process.performer.handle(given)
+            await process.executor.handle(given)
 
         await process.enter(step)
 

@@ -44,7 +44,7 @@ class Client:
         session = self._session
         if not is_healed and rng.random() < 0.08:
             self._next_life()
-            await process.enter(lambda: process.performer.handle(ask.CallEnded(None, session, gone=True)))
+            await process.enter(lambda: process.executor.handle(ask.CallEnded(None, session, gone=True)))
         elif self._cursor and rng.random() < 0.8:
             await process.enter(self._confirm)
         else:
@@ -63,7 +63,7 @@ class Client:
 
         async def then(result: object) -> None:
             if result is None:  # nothing came in this call, and the next one follows
-                await process.performer.handle(ask.CallAgain(session, self.party.gid))
+                await process.executor.handle(ask.CallAgain(session, self.party.gid))
                 return
             assert isinstance(result, Offered)
             rows = await process.store.known(result.keys)
@@ -86,12 +86,12 @@ class Client:
         is_patient = not self._world.is_quiet and self._world.rng.random() < 0.5
         if is_patient:
             process.soon(self._world.rng.uniform(2.0, 6.0), lambda: self._call_again(process, call, session))
-        await process.performer.handle(ask.PullAsked(call, session, self.party.gid, 50, wait=is_patient))
+        await process.executor.handle(ask.PullRequested(call, session, self.party.gid, 50, wait=is_patient))
 
     async def _call_again(self, process: Process, call: int, session: str) -> None:
         """It has waited its time."""
         if call in process.calls.then:
-            await process.performer.handle(ask.CallTimedOut(call, session))
+            await process.executor.handle(ask.CallTimedOut(call, session))
 
     def _asked(self, number: int) -> None:
         """A question came: mostly it is answered."""
@@ -105,4 +105,4 @@ class Client:
         cursor, self._cursor = self._cursor, 0
         self._world.history.has_confirmed(self._session, cursor)
         call = process.calls.new()
-        await process.performer.handle(ask.Confirmed(call, self._session, cursor))
+        await process.executor.handle(ask.Confirmed(call, self._session, cursor))

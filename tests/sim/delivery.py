@@ -53,10 +53,10 @@ class Desk:
         self._is_busy = True
         request = self._work.pop(0)
         if isinstance(request, do.Reserve):
-            self._reserved = await reserve(request.row, self._hand, self._process.performer)
+            self._reserved = await reserve(request.row, self._hand, self._process.executor)
         else:
             assert self._reserved is not None
-            await write(request.row, self._reserved, self._hand, self._process.performer)
+            await write(request.row, self._reserved, self._hand, self._process.executor)
         self._is_busy = False
         if self._work:
             self._process.soon(self._process.world.a_moment(), self._serve)
@@ -68,7 +68,7 @@ class Desk:
         if not self._is_busy:
             state = await self._hand.state()
             status = {"gone": "away", "unknown": "idle"}.get(str(state), str(state))
-            await self._process.performer.handle(AgentSeen(self._entity.gid, status))
-        current = self._process.performer.gateway.roster.entities.get(self._entity.gid)
+            await self._process.executor.handle(AgentSeen(self._entity.gid, status))
+        current = self._process.executor.gateway.roster.entities.get(self._entity.gid)
         is_quiet = current is None or current.status not in ("working", "blocked", "away")
         self._process.soon(20.0 if is_quiet else 1.0, self._look)

@@ -13,11 +13,11 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from fleettrio._accel import leaf_of
-from fleettrio.core.model.envelopes import Identity, control, human_of
+from fleettrio.core.model.envelopes import GatewayIdentity, control, human_of
 from fleettrio.core.model.topology import CONTROL
 from fleettrio.ids import FleetId, Gid, HostId, Leaf, MsgId, Now, Seconds, TraceId, WallMs
 from fleettrio.testing.broker_model.message import Message
-from fleettrio.wire.bodies import Fate, Outcome, Question, QuestionItem
+from fleettrio.wire.bodies import Outcome, OutcomeEntry, Question, QuestionItem
 from fleettrio.wire.envelope import Envelope, Kind, decode_envelope, encode_envelope
 from fleettrio.wire.gids import GATEWAY_SALT, derive_gid, new_msg_id
 from fleettrio.wire.signing import Signer
@@ -48,7 +48,7 @@ class Inbox:
 class Forger:
     def __init__(self, world: World, broker: Broker, fleet: FleetId, inboxes: Sequence[Inbox]) -> None:
         self._world, self._broker, self._fleet, self._inboxes = world, broker, fleet, inboxes
-        self._me = Identity(
+        self._me = GatewayIdentity(
             TRAITOR, fleet, derive_gid(fleet, TRAITOR, GATEWAY_SALT), human_of(fleet, TRAITOR), key_gen=1
         )
         self._signer = Signer(fleet, TRAITOR, 1, seed_of(TRAITOR))
@@ -99,7 +99,7 @@ class Forger:
     def _lie(self, message: Message) -> Message:
         """What became of a message, told by a host that it did not go to."""
         envelope, leaf = self._read(message)
-        fate = Fate(
+        fate = OutcomeEntry(
             msg_id=envelope.msg_id,
             gid=self._recipient(envelope).gid,
             leaf=leaf,

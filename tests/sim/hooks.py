@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from fleettrio.core.inbound.hook_delivery import POLL, REWAKE
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.calls import Offered
-from fleettrio.core.model.events import HandoutAsked, HandoutSeen
+from fleettrio.core.model.events import HookDeliveryObserved, HookDeliveryRequested
 from fleettrio.ids import MsgId
 from fleettrio.transports.base import AgentState
 from tests.sim.agent import Agent
@@ -48,7 +48,9 @@ class Hooks:
             return
         shown, self._shown = self._shown, []
         if shown and self._rng.random() < 0.8:
-            await process.enter(lambda: process.performer.handle(HandoutSeen(self._agent.party.gid, tuple(shown))))
+            await process.enter(
+                lambda: process.executor.handle(HookDeliveryObserved(self._agent.party.gid, tuple(shown)))
+            )
         if self._host.process is process and not (is_quiet and self._waiting):
             await process.enter(lambda: self._ask(process))
 
@@ -70,14 +72,14 @@ class Hooks:
 
         process.calls.then[call] = then
         if via == POLL:
-            await process.performer.handle(ask.PullAsked(call, session, gid, 20, wait=False))
+            await process.executor.handle(ask.PullRequested(call, session, gid, 20, wait=False))
             return
         if via == REWAKE:
             self._waiting = (process, call)
-        asked = HandoutAsked(
+        asked = HookDeliveryRequested(
             call=call, session=session, gid=gid, whens=WHENS, room=9_000, most=3, via=via, wait=via == REWAKE
         )
-        await process.performer.handle(asked)
+        await process.executor.handle(asked)
 
     async def _give_up(self, process: Process) -> None:
         """A newer call takes its place."""
@@ -85,7 +87,7 @@ class Hooks:
         _, call = self._waiting
         self._waiting = None
         if process.calls.then.pop(call, None):
-            await process.performer.handle(ask.CallEnded(call, "", gone=False))
+            await process.executor.handle(ask.CallEnded(call, "", gone=False))
 
     async def _show(self, process: Process, taken: Offered, session: str, via: str) -> None:
         rows = await process.store.known(taken.keys)
@@ -93,7 +95,7 @@ class Hooks:
         process.step()
         is_killed = self._rng.random() < 0.15
         if is_killed and via == POLL:
-            await process.performer.handle(ask.CallEnded(None, session, gone=True))
+            await process.executor.handle(ask.CallEnded(None, session, gone=True))
         if is_killed:
             return
         for row, message in zip(rows, stored, strict=True):
@@ -105,4 +107,4 @@ class Hooks:
             self._agent.take(text)
             self._shown.append(row.msg_id)
         if via == POLL and taken.keys and self._rng.random() < 0.8:
-            await process.performer.handle(ask.Confirmed(process.calls.new(), session, taken.cursor))
+            await process.executor.handle(ask.Confirmed(process.calls.new(), session, taken.cursor))

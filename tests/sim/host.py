@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from fleettrio.core.gateway import Kept, Settings
-from fleettrio.core.model.envelopes import Identity, human_of
+from fleettrio.core.gateway import RestoredState, Settings
+from fleettrio.core.model.envelopes import GatewayIdentity, human_of
 from fleettrio.core.model.rows import Entity, SentRow
-from fleettrio.core.model.settings import Coordinator
-from fleettrio.core.state.ledger import Limits
+from fleettrio.core.model.settings import CoordinatorSettings, InboxLimits
 from fleettrio.ids import HostId, TraceId, WallMs
 from fleettrio.store.snapshot import contents_of
 from fleettrio.wire.fleet import Fleet
@@ -35,7 +34,7 @@ COPY = 100
 
 
 class Host:
-    def __init__(self, world: World, name: str, fleet: Fleet, coordinator: Coordinator | None = None) -> None:
+    def __init__(self, world: World, name: str, fleet: Fleet, coordinator: CoordinatorSettings | None = None) -> None:
         self.world, self.name, self.fleet = world, HostId(name), fleet
         self.coordinator = coordinator
         self.clock = Clock(world)
@@ -46,7 +45,7 @@ class Host:
         """No way to the broker."""
         self.is_off = False
         """Nothing runs here until somebody switches it on."""
-        self.limits = Limits(world.rng.choice((2, 1_000)))
+        self.limits = InboxLimits(world.rng.choice((2, 1_000)))
         self.process: Process | None = None
         self._processes = 0
         self.entities: list[Entity] = [
@@ -90,7 +89,7 @@ class Host:
     @property
     def has_stopped(self) -> bool:
         """Whether it says that another machine uses its key."""
-        return self.process is not None and bool(self.process.performer.gateway.epochs.copy)
+        return self.process is not None and bool(self.process.executor.gateway.epochs.copy)
 
     async def start(self) -> None:
         """A new process on the same disk, unless one runs, or nobody is to."""
@@ -106,26 +105,26 @@ class Host:
 
     def is_full(self, gid: Gid) -> bool:
         """Whether this inbox takes nothing more for now."""
-        return self.process is not None and self.process.performer.gateway.ledger.is_full(gid)
+        return self.process is not None and self.process.executor.gateway.ledger.is_full(gid)
 
     # --- what its person sees of others
 
     def sees_silent(self, name: HostId) -> bool:
         """Whether `list` says that this host is not heard."""
-        return self.process is not None and self.process.performer.gateway.roster.is_silent(name, self.clock.now().wall)
+        return self.process is not None and self.process.executor.gateway.roster.is_silent(name, self.clock.now().wall)
 
     def knows_epoch(self, name: HostId, epoch: int) -> bool:
         """Whether it has heard that host since its last start."""
-        known = self.process.performer.gateway.roster.peers.get(name) if self.process else None
+        known = self.process.executor.gateway.roster.peers.get(name) if self.process else None
         return known is not None and known.epoch == epoch
 
-    def settings(self) -> tuple[Settings, Kept]:
+    def settings(self) -> tuple[Settings, RestoredState]:
         """What the daemon tells a gateway at its start."""
         now = self.clock.now().wall
         contents = contents_of(self.disk, now)
         known = {e.gid: e for e in (*self.entities, *contents.entities)}
         settings = Settings(
-            me=Identity(
+            me=GatewayIdentity(
                 self.name, FLEET, derive_gid(FLEET, self.name, GATEWAY_SALT), human_of(FLEET, self.name), key_gen=1
             ),
             fleet=self.fleet,
@@ -138,7 +137,7 @@ class Host:
             highest_wall=WallMs(int(contents.settings.get("highest-wall", "0"))),
             coordinator=self.coordinator,
         )
-        kept = Kept(
+        kept = RestoredState(
             entities=tuple(known.values()),
             inbox=contents.inbox,
             sent=contents.sent,

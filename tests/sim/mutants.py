@@ -14,20 +14,20 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from fleettrio.core import coordinator
-from fleettrio.core.coordinator import LeadNotices
-from fleettrio.core.fleet.peers import Hearing
+from fleettrio.core.coordinator import CoordinatorReceiptQueue
+from fleettrio.core.fleet.peers import PeerTracker
 from fleettrio.core.fleet.roster import Roster
-from fleettrio.core.inbound.hook_delivery import Handouts
-from fleettrio.core.inbound.pull import Offers
-from fleettrio.core.inbound.push import ForwardLane
+from fleettrio.core.inbound.hook_delivery import HookDelivery
+from fleettrio.core.inbound.pull import PullDelivery
+from fleettrio.core.inbound.push import PushDelivery
 from fleettrio.core.model import actions as do
 from fleettrio.core.model.rows import InboxState, SentState
 from fleettrio.core.model.topology import InboxQueue
 from fleettrio.core.receipts import incoming
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.state.outbox import Outbox
-from fleettrio.core.state.receipt_queue import Notices
-from fleettrio.runtime.executor import Performer
+from fleettrio.core.state.receipt_queue import ReceiptQueue
+from fleettrio.runtime.executor import Executor
 from fleettrio.runtime.tasks.consume import Consumer
 from fleettrio.wire.signing import Duplicate, Refusal, Verifier
 from tests.sim.run import Run, run_seed
@@ -71,7 +71,7 @@ def first_broken(mutant: Mutant) -> Run | None:
 
 
 def _ack_first(perform: Any) -> Any:
-    async def broken(self: Performer, listed: list[do.Action], now: Any) -> None:
+    async def broken(self: Executor, listed: list[do.Action], now: Any) -> None:
         for action in listed:
             if isinstance(action, do.Ack):
                 self.hand_over(action)
@@ -81,18 +81,18 @@ def _ack_first(perform: Any) -> Any:
 
 
 def _unmarked(reserved: Any) -> Any:
-    def broken(self: ForwardLane, *arguments: Any) -> list[do.Action]:
+    def broken(self: PushDelivery, *arguments: Any) -> list[do.Action]:
         actions = reserved(self, *arguments)
         if any(isinstance(action, do.Inject) for action in actions):
-            return [action for action in actions if not isinstance(action, do.Record)]
+            return [action for action in actions if not isinstance(action, do.RecordInbox)]
         return list(actions)
 
     return broken
 
 
 def _taken_unmarked(hand_out: Any) -> Any:
-    def broken(self: Handouts, *arguments: Any) -> list[do.Action]:
-        return [action for action in hand_out(self, *arguments) if not isinstance(action, do.Record)]
+    def broken(self: HookDelivery, *arguments: Any) -> list[do.Action]:
+        return [action for action in hand_out(self, *arguments) if not isinstance(action, do.RecordInbox)]
 
     return broken
 
@@ -121,7 +121,7 @@ def _only_open_rows(_: Any) -> Any:
 
 
 def _nothing_to_tell(_: Any) -> Any:
-    def broken(self: Notices, *arguments: Any) -> list[do.Action]:
+    def broken(self: ReceiptQueue, *arguments: Any) -> list[do.Action]:
         return []
 
     return broken
@@ -138,7 +138,7 @@ def _by_own_clock(bound_passed: Any) -> Any:
 
 
 def _drained_at_once(pull: Any) -> Any:
-    def broken(self: Offers, call: Any, now: Any) -> list[do.Action]:
+    def broken(self: PullDelivery, call: Any, now: Any) -> list[do.Action]:
         return [*pull(self, call, now), *self.confirmed(call.session, self._cursor, now)]
 
     return broken
@@ -187,7 +187,7 @@ def _anybodys_word(_: Any) -> Any:
 
 
 def _any_number(_: Any) -> Any:
-    def broken(self: Hearing, *arguments: Any) -> None:
+    def broken(self: PeerTracker, *arguments: Any) -> None:
         pass
 
     return broken
@@ -204,25 +204,29 @@ def _taken_whatever_epoch(beat: Any) -> Any:
 
 
 MUTANTS = (
-    Mutant("ack before commit", ((Performer, "_perform", _ack_first),)),
-    Mutant("injecting after the first byte", ((ForwardLane, "reserved", _unmarked),)),
-    Mutant("hand-out marked after its result", ((Handouts, "_hand_out", _taken_unmarked),)),
+    Mutant("ack before commit", ((Executor, "_perform", _ack_first),)),
+    Mutant("injecting after the first byte", ((PushDelivery, "reserved", _unmarked),)),
+    Mutant("hand-out marked after its result", ((HookDelivery, "_hand_out", _taken_unmarked),)),
     Mutant("no ledger", ((Consumer, "_known", _nothing_known), (Ledger, "get", _only_open_rows))),
     Mutant("ledger by msgId alone", ((Consumer, "_known", _known_by_id_alone),)),
     Mutant("remembered before verification", ((Verifier, "judge", _remembered_unverified),)),
     Mutant("recipient judged by routing key", ((InboxQueue, "takes", _whatever_the_key_says),)),
     Mutant("notice from any host taken", ((incoming, "party", _anybodys_word),)),
     Mutant(
-        "notice not repeated", ((Notices, "session_opened", _nothing_to_tell), (Notices, "retry", _nothing_to_tell))
+        "notice not repeated",
+        ((ReceiptQueue, "session_opened", _nothing_to_tell), (ReceiptQueue, "retry", _nothing_to_tell)),
     ),
     Mutant("word about coordination from any lead taken", ((coordinator, "party", _anybodys_word),)),
     Mutant(
         "notice to a lead not repeated",
-        ((LeadNotices, "session_opened", _nothing_to_tell), (LeadNotices, "retry", _nothing_to_tell)),
+        (
+            (CoordinatorReceiptQueue, "session_opened", _nothing_to_tell),
+            (CoordinatorReceiptQueue, "retry", _nothing_to_tell),
+        ),
     ),
-    Mutant("lower epoch taken", ((Hearing, "_check_number", _any_number), (Roster, "beat", _taken_whatever_epoch))),
+    Mutant("lower epoch taken", ((PeerTracker, "_check_number", _any_number), (Roster, "beat", _taken_whatever_epoch))),
     Mutant("expired by the sender's clock", ((Outbox, "bound_passed", _by_own_clock),)),
-    Mutant("drain without confirmation", ((Offers, "pull", _drained_at_once),)),
+    Mutant("drain without confirmation", ((PullDelivery, "pull", _drained_at_once),)),
     Mutant("replay refused instead of acked", ((Verifier, "judge", _refused_replays),)),
     Mutant("crash closed as failed", ((Ledger, "finish", _failed_when_crashed),)),
 )

@@ -1,4 +1,4 @@
-"""One process of a gateway: the shipped core, performer, batch functions and store, driven step by step.
+"""One process of a gateway: the shipped core, executor, batch functions and store, driven step by step.
 
 Before each thing it does to the outside (`step`) it may die or lose a link: that is each place between two actions, and
 both sides of each commit.
@@ -9,14 +9,14 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
-from fleettrio.clock import Pulse
+from fleettrio.clock import StallDetector
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.errors import SessionLost
 from fleettrio.ids import Gid, Now, Seconds
-from fleettrio.runtime.calls import Calls
-from fleettrio.runtime.executor import Performer, StoreRequest
+from fleettrio.runtime.calls import PendingCalls
+from fleettrio.runtime.executor import Executor, StoreRequest
 from fleettrio.runtime.realm import CoordinatorRealm
 from fleettrio.runtime.tasks.store_reads import read
 from fleettrio.wire.signing import Signer, Verifier
@@ -45,7 +45,7 @@ class _Gateway(Gateway):
         return super().decide(event, now)
 
 
-class _Calls(Calls):
+class _Calls(PendingCalls):
     """Results go to whoever asked, a moment later, in order."""
 
     def __init__(self, process: Process) -> None:
@@ -70,21 +70,23 @@ class Process:
         self.store = StraightStore(host.disk, self._commits, host.told)
         gateway = _Gateway(*host.settings())
         gateway.world = host.world
-        self.performer = Performer(
+        self.executor = Executor(
             gateway,
             self.store,
             host.clock,
             Port[do.WatchEntity](self, self._watch),
             Port[StoreRequest](self, self._read),
         )
-        self.performer.pulse = self._pulse = Pulse(BROKER_TIMEOUT_S, lambda: (host.clock.now().mono, Seconds(0.0)))
-        self.calls = self.performer.calls = _Calls(self)
+        self.executor.pulse = self._pulse = StallDetector(
+            BROKER_TIMEOUT_S, lambda: (host.clock.now().mono, Seconds(0.0))
+        )
+        self.calls = self.executor.calls = _Calls(self)
         signer = Signer(FLEET, host.name, 1, seed_of(host.name))
-        self.links = [Sessions(self, self.performer, host.world.broker, signer, Verifier(host.fleet))]
+        self.links = [Sessions(self, self.executor, host.world.broker, signer, Verifier(host.fleet))]
         if host.coordinator is not None:
             leads = host.coordinator.fleet
             signer = Signer(leads.fleet_id, host.name, 1, seed_of(host.name))
-            realm = CoordinatorRealm(self.performer)
+            realm = CoordinatorRealm(self.executor)
             self.links.append(Sessions(self, realm, host.world.leads, signer, Verifier(leads)))
         self.desks: dict[Gid, Desk] = {}
         self._frozen_until = 0.0
@@ -139,7 +141,7 @@ class Process:
         self._arm()
 
     def _arm(self) -> None:
-        deadline = self.performer.gateway.next_deadline()
+        deadline = self.executor.gateway.next_deadline()
         if deadline is None or self.is_dead:
             return
         at = max(self.world.now, deadline - 1_000.0)
@@ -154,18 +156,18 @@ class Process:
         self._sweep_at = None
         for link in self.links:
             await link.sweep()
-        await self.performer.expire()
+        await self.executor.expire()
 
     async def start(self) -> None:
-        await self.performer.start()
-        self.soon(Pulse.EVERY_S, self._tick)
+        await self.executor.start()
+        self.soon(StallDetector.EVERY_S, self._tick)
         for link in self.links:
             link.soon(self.world.a_moment(0.01, 0.3), link.connect)
 
     async def _tick(self) -> None:
-        self.soon(Pulse.EVERY_S, self._tick)
+        self.soon(StallDetector.EVERY_S, self._tick)
         if found := self._pulse.tick():
-            await self.performer.handle(ev.StoodStill(found.seconds, found.slept))
+            await self.executor.handle(ev.ProcessStalled(found.seconds, found.slept))
 
     def lose(self, reason: str, broker_notices_s: float = 0.001, noticed_s: float = 0.001) -> None:
         """Every link is gone."""
@@ -183,7 +185,7 @@ class Process:
     # --- the store and the agents
 
     def _read(self, request: StoreRequest) -> None:
-        self.soon(self.world.a_moment(0.0001, 0.003), lambda: read(request, self.performer))
+        self.soon(self.world.a_moment(0.0001, 0.003), lambda: read(request, self.executor))
 
     def _watch(self, watch: do.WatchEntity) -> None:
         """As the daemon does: one desk for each agent that something can be put into."""
@@ -191,7 +193,7 @@ class Process:
         is_wanted = watch.present and entity.transport != "pull" and entity.status not in ("away", "gone")
         if entity.gid in self.desks and not is_wanted:
             self.desks.pop(entity.gid).close()
-            self.performer.lanes.pop(entity.gid, None)
+            self.executor.lanes.pop(entity.gid, None)
         elif is_wanted and entity.gid not in self.desks:
             desk = self.desks[entity.gid] = Desk(self, entity, self.host.agents[entity.gid])
-            self.performer.lanes[entity.gid] = desk
+            self.executor.lanes[entity.gid] = desk

@@ -11,9 +11,9 @@ import structlog
 import trio
 
 from fleettrio.core.inbound.pull import LEASE_S
-from fleettrio.core.model.envelopes import Identity, human_of
-from fleettrio.core.model.requests import CopyEnded
-from fleettrio.core.model.settings import Coordinator
+from fleettrio.core.model.envelopes import GatewayIdentity, human_of
+from fleettrio.core.model.requests import CloneCleared
+from fleettrio.core.model.settings import CoordinatorSettings
 from fleettrio.core.model.topology import lead_key
 from fleettrio.ids import HostId
 from tests.sim.asker import Asker
@@ -97,14 +97,14 @@ async def _live(world: World) -> None:
     await _leap(world, hosts)
 
 
-def _leads(world: World, names: Sequence[str]) -> list[Coordinator | None]:
+def _leads(world: World, names: Sequence[str]) -> list[CoordinatorSettings | None]:
     """Who the leads of these hosts are: one that fetches its mail, or one that it is put into."""
     if not world.has_leads:
         return [None] * len(names)
     fleet = leads_fleet({TRAITOR: "", **{name: f"lead-{name}" for name in names}}, reporters=())
     return [
-        Coordinator(
-            me=Identity(HostId(name), LEADS, mailbox_gid(name), human_of(LEADS, HostId(name)), key_gen=1),
+        CoordinatorSettings(
+            me=GatewayIdentity(HostId(name), LEADS, mailbox_gid(name), human_of(LEADS, HostId(name)), key_gen=1),
             coord_id=f"lead-{name}",
             lead=world.rng_of_leads.choice(("lead", "w1")),
             fleet=fleet,
@@ -137,7 +137,7 @@ async def _go_on(host: Host) -> None:
     """Its person says that there is no other machine with its key."""
     process = host.process
     if process:
-        await process.enter(lambda: process.performer.handle(CopyEnded(process.calls.new())))
+        await process.enter(lambda: process.executor.handle(CloneCleared(process.calls.new())))
 
 
 async def _part(world: World, host: Host, copy: Host) -> None:

@@ -53,8 +53,8 @@ class Sender:
         message = self._asked(sender, to, "SEND", rng.choice(WHENS), lifetime_s)
         older = self._older(message) if rng.random() < 0.08 else None
         call = self._new_call(process, [message])
-        await process.performer.handle(
-            ask.SendAsked(
+        await process.executor.handle(
+            ask.SendRequested(
                 call=call,
                 sender=sender.gid,
                 to=(to.gid,),
@@ -81,8 +81,8 @@ class Sender:
         self._world.faults.struck["two-members-on-one-host"] += 1
         messages = [self._asked(sender, members[0], "BROADCAST", "idle", lifetime_s)]
         messages += [self._asked(sender, to, "BROADCAST", "idle", lifetime_s, messages[0]) for to in members[1:]]
-        await process.performer.handle(
-            ask.BroadcastAsked(
+        await process.executor.handle(
+            ask.BroadcastRequested(
                 call=self._new_call(process, messages),
                 sender=sender.gid,
                 group="all",
@@ -106,8 +106,8 @@ class Sender:
         lifetime_s = self._world.rng_of_leads.choice(LIFETIMES_S)
         message = self._asked(host.lead, other.lead, "COORD", "idle", lifetime_s)
         message.mailbox = other.coordinator.me.gid
-        await process.performer.handle(
-            ask.CoordAsked(
+        await process.executor.handle(
+            ask.CoordRequested(
                 call=self._new_call(process, [message]),
                 sender=host.lead.gid,
                 coord_id=other.coordinator.coord_id,
@@ -131,8 +131,8 @@ class Sender:
                 return
             message = self._asked(agent, original.sender, "REPLY", "idle", REPLY_LIFETIME_S)
             call, msg_id = self._new_call(process, [message]), message.msg_id
-            await process.performer.handle(
-                ask.ReplyAsked(call=call, sender=agent.gid, original=row, body=message.body, msg_id=msg_id)
+            await process.executor.handle(
+                ask.ReplyRequested(call=call, sender=agent.gid, original=row, body=message.body, msg_id=msg_id)
             )
 
         await process.enter(step)
@@ -164,11 +164,11 @@ class Sender:
 
     async def _retry(self, process: Process, message: Message, row: SentRow) -> None:
         message.was_retried = True
-        await process.performer.handle(ask.RetryAsked(process.calls.new(), row, message.body))
+        await process.executor.handle(ask.RetryRequested(process.calls.new(), row, message.body))
 
     async def _cancel(self, process: Process, message: Message, row: SentRow) -> None:
         message.was_cancelled = True
-        await process.performer.handle(ask.CancelAsked(process.calls.new(), row))
+        await process.executor.handle(ask.CancelRequested(process.calls.new(), row))
 
     # --- inside
 

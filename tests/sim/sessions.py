@@ -52,7 +52,7 @@ CAPACITY = 16_384
 
 
 class Port(Generic[T]):
-    """Where the performer hands something over: one more place to die at."""
+    """Where the executor hands something over: one more place to die at."""
 
     def __init__(self, process: Process, then: Callable[[T], None]) -> None:
         self._process = process
@@ -107,7 +107,7 @@ class Sessions:
 
     async def sweep(self) -> None:
         if self.current:
-            await self.realm.handle(ev.LinkHeard(self.current.way.session.last_heard))
+            await self.realm.handle(ev.LinkActive(self.current.way.session.last_heard))
 
     async def connect(self) -> None:
         if self.current is not None:
@@ -182,7 +182,7 @@ class Sessions:
         """As `session` leaves: what was not handed over, the verdicts that came, the end, the verdicts of the end."""
         if self.current is not session:
             return
-        lost = [ev.PublishNotHanded(p.id, "broker-unreachable", "the session ended") for p in session.publishes]
+        lost = [ev.PublishNotWritten(p.id, "broker-unreachable", "the session ended") for p in session.publishes]
         self.current = None
         if lost:
             await self.realm.handle(*lost)
@@ -200,7 +200,7 @@ class Sessions:
 
     async def _beat(self, session: _Session) -> None:
         if self.current is session:
-            await self.realm.handle(ev.BeatDue())
+            await self.realm.handle(ev.HeartbeatDue())
             beat_s = QUIET_BEAT_S if self.world.is_quiet else BEAT_S
             self.soon(beat_s * self.world.rng.uniform(0.9, 1.1), lambda: self._beat(session))
 
@@ -288,7 +288,7 @@ class Sessions:
             if not is_given_up:
                 wait_s = self.world.rng.uniform(0.5, 5.0)
                 self.soon(wait_s, lambda: self._open_inbox(session, owner, since))
-            await self.realm.handle(ev.InboxTrouble(owner.gid, trouble, str(error)))
+            await self.realm.handle(ev.InboxFailed(owner.gid, trouble, str(error)))
         else:
             await self.realm.handle(ev.InboxBound(owner.gid))
 

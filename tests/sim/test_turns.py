@@ -4,17 +4,21 @@ from collections import Counter
 
 import pytest
 
-from fleettrio.api.hooks.turn_tracker import Live
+from fleettrio.api.hooks.turn_tracker import TurnTracker
 from fleettrio.core.agents import replies
 from tests.sim.turns import FAULTS, Simulation
 
 MUTANTS = {
-    "a turn ends all tasks": (replies.Briefs, "_tasks_of", lambda self, gid, _: list(self._agents[gid].tasks.values())),
-    "the binding is not stored": (replies.Briefs, "_store_binding", lambda *_: []),
-    "operator prompts are ignored": (replies.Briefs, "typed", lambda *_: []),
-    "tasks never lapse": (replies.Briefs, "_lapse", lambda *_: []),
+    "a turn ends all tasks": (
+        replies.ReplyTracker,
+        "_tasks_of",
+        lambda self, gid, _: list(self._agents[gid].tasks.values()),
+    ),
+    "the binding is not stored": (replies.ReplyTracker, "_store_binding", lambda *_: []),
+    "operator prompts are ignored": (replies.ReplyTracker, "typed", lambda *_: []),
+    "tasks never lapse": (replies.ReplyTracker, "_lapse", lambda *_: []),
     "no grace for late hooks": (replies, "GRACE_S", 0.5),
-    "no event is late": (Live, "_is_late", lambda *_: False),
+    "no event is late": (TurnTracker, "_is_late", lambda *_: False),
 }
 
 

@@ -9,8 +9,8 @@ import itertools
 import random
 from collections import Counter
 
-from fleettrio.api.hooks.events import Told, What
-from fleettrio.api.hooks.turn_tracker import ENDS, Live
+from fleettrio.api.hooks.events import EventType, HookEvent
+from fleettrio.api.hooks.turn_tracker import ENDS, TurnTracker
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from tests.support.core.builders import pair
@@ -24,7 +24,7 @@ class Turn:
     name: str
     session: str
     task: str | None
-    end: What
+    end: EventType
     is_steered: bool = False
     is_provable: bool = True
 
@@ -36,12 +36,12 @@ class Simulation:
         self.gid = self.host.gid("worker")
         self.queues = self.rng.random() < 0.5
         self.session = "s0"
-        self.live = Live(self.gid)
+        self.live = TurnTracker(self.gid)
         self.struck = Counter()
         self.steps, self.numbers = [], itertools.count(1)
         self.tasks, self.turns, self.running = [], [], None
         self.in_flight, self.newest = 0, 0.0
-        self.observe(Told(what=What.TURN_OVER, event="", session=self.session, turn="t0"), self.now, ())
+        self.observe(HookEvent(what=EventType.TURN_OVER, event="", session=self.session, turn="t0"), self.now, ())
 
     @property
     def now(self):
@@ -73,7 +73,7 @@ class Simulation:
     def check(self, task):
         (turn,) = [turn for turn in self.turns if turn.task == task]
         replies = [self.sender.bodies[key] for key, row in self.sender.ledger.items() if row.re == task]
-        right = [turn.name.encode()] if turn.end is What.TURN_OVER and not turn.is_steered else []
+        right = [turn.name.encode()] if turn.end is EventType.TURN_OVER and not turn.is_steered else []
         if replies != right and (replies or turn.is_provable):
             return f"got {replies} instead of {right}"
         return "" if self.sender.sent(task).answer == ("auto" if replies else "ended") else "its sender still waits"
@@ -103,7 +103,7 @@ class Simulation:
             self.struck["restart"] += 1
             self.host.start()
             self.host.open()
-            self.live = Live(self.gid, self.live.session, self.host.gateway.asks.briefs.turn_of(self.gid))
+            self.live = TurnTracker(self.gid, self.live.session, self.host.gateway.asks.briefs.turn_of(self.gid))
 
     def observe(self, told, at, ids):
         self.struck["reordered-hook"] += at < self.newest
@@ -115,7 +115,7 @@ class Simulation:
             self.host.run(
                 ev.TurnEnded(self.gid, end.words and end.words.encode(), ENDS[end.what], reply_ids, step.turn)
             )
-        if told.what is What.SESSION_OVER and not step.is_late:
+        if told.what is EventType.SESSION_OVER and not step.is_late:
             self.host.run(ev.AgentSeen(self.gid, "away"))
 
     def transmit(self, is_late, step, *arguments):
@@ -129,9 +129,9 @@ class Simulation:
     # --- the agent
 
     def hook(self, turn, what, ids=(), **fields):
-        told = Told(what=what, event="", session=turn.session, turn=turn.name, **fields)
+        told = HookEvent(what=what, event="", session=turn.session, turn=turn.name, **fields)
         if self.strikes("missing-hook", 0.1):
-            turn.is_provable &= what is What.AT_WORK
+            turn.is_provable &= what is EventType.AT_WORK
         else:
             self.transmit(self.strikes("late-hook", 0.3), self.observe, told, self.now, ids)
 
@@ -139,17 +139,17 @@ class Simulation:
         if self.running:
             return
         if self.strikes("clear", 0.15):
-            over = Told(what=What.SESSION_OVER, event="", session=self.session)
+            over = HookEvent(what=EventType.SESSION_OVER, event="", session=self.session)
             self.after(self.rng.uniform(0.1, 10), lambda: self.observe(over, self.now, ()))
             self.session = f"s{next(self.numbers)}"
-            self.observe(Told(what=What.SESSION_BEGAN, event="", session=self.session), self.now, ())
-        end = self.rng.choice([What.TURN_OVER] * 4 + list(ENDS))
+            self.observe(HookEvent(what=EventType.SESSION_BEGAN, event="", session=self.session), self.now, ())
+        end = self.rng.choice([EventType.TURN_OVER] * 4 + list(ENDS))
         turn = self.running = Turn(f"t{next(self.numbers)}", self.session, task, end)
         self.turns.append(turn)
-        self.hook(turn, What.PROMPT, (task,) if task else (), prompt=FRAME if task else "mine")
+        self.hook(turn, EventType.PROMPT, (task,) if task else (), prompt=FRAME if task else "mine")
         self.look()
         seconds = self.rng.choice((0.2, 0.2, 1, 2, 3, 12))
-        self.after(seconds / 3, self.hook, turn, What.AT_WORK)
+        self.after(seconds / 3, self.hook, turn, EventType.AT_WORK)
         if self.strikes("operator-steers", 0.15):
             self.after(seconds / 2, self.steer, turn)
         self.after(seconds, self.finish, turn)
@@ -157,8 +157,10 @@ class Simulation:
     def steer(self, turn):
         """These two events always arrive: nothing else could show that the operator typed."""
         turn.is_steered = True
-        for what in (What.PROMPT, What.AT_WORK):
-            self.observe(Told(what=what, event="", session=turn.session, turn=turn.name, prompt="mine"), self.now, ())
+        for what in (EventType.PROMPT, EventType.AT_WORK):
+            self.observe(
+                HookEvent(what=what, event="", session=turn.session, turn=turn.name, prompt="mine"), self.now, ()
+            )
 
     def finish(self, turn):
         self.running = None

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from fleettrio.broker.library_compat import why_stock
-from fleettrio.broker.port import BrokerSettings
+from fleettrio.config.broker import BrokerSettings
 
 __all__ = ("LANES", "lane_of")
 

@@ -1,4 +1,4 @@
-"""A host with its real store, performer and tasks, on the broker in memory; its agents are objects that keep texts."""
+"""A host with its real store, executor and tasks, on the broker in memory; its agents are objects that keep texts."""
 
 from __future__ import annotations
 
@@ -10,16 +10,15 @@ from pathlib import Path
 import trio
 
 from fleettrio.clock import SystemClock
-from fleettrio.core.gateway import Gateway, Kept, Settings
+from fleettrio.core.gateway import Gateway, RestoredState, Settings
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import requests as ask
-from fleettrio.core.model.envelopes import Identity, human_of
+from fleettrio.core.model.envelopes import GatewayIdentity, human_of
 from fleettrio.core.model.rows import Entity, InboxRow, SentRow
-from fleettrio.core.model.settings import Coordinator
-from fleettrio.core.state.ledger import Limits
+from fleettrio.core.model.settings import CoordinatorSettings, InboxLimits
 from fleettrio.errors import StoreError
 from fleettrio.ids import Gid, HostId, MsgId, TraceId, WallMs
-from fleettrio.runtime.executor import Performer, StoreRequest
+from fleettrio.runtime.executor import Executor, StoreRequest
 from fleettrio.runtime.session import Session
 from fleettrio.runtime.supervisor import run_supervisor
 from fleettrio.runtime.tasks.deliver import run_deliver
@@ -154,7 +153,7 @@ class Shell:
         self.name, self.store, self.gateway, self.broker = HostId(name), store, gateway, broker
         watch_send, self.watches = trio.open_memory_channel[do.WatchEntity](4096)
         read_send, self.reads = trio.open_memory_channel[StoreRequest](4096)
-        self.performer = Performer(gateway, store, clock, watch_send, read_send)
+        self.executor = Executor(gateway, store, clock, watch_send, read_send)
         self.verifier = Verifier(gateway.trust.fleet)
         self.signer = Signer(FLEET, self.name, 1, seed_of(name))
         self.panes: dict[Gid, Pane] = {}
@@ -162,7 +161,7 @@ class Shell:
         self.session = Session(
             settings=SETTINGS,
             open_session=broker.open,
-            realm=self.performer,
+            realm=self.executor,
             signer=self.signer,
             verifier=self.verifier,
             body_limit=2**18,
@@ -175,15 +174,15 @@ class Shell:
         return gid_of(name, self.name)
 
     def new_id(self) -> MsgId:
-        return new_msg_id(self.performer.clock.now().wall, os.urandom(10))
+        return new_msg_id(self.executor.clock.now().wall, os.urandom(10))
 
     async def send(
         self, to: str, body: bytes = b"do it", sender: str = "human", key: str = "", **fields
     ) -> tuple[MsgId, object]:
         """Send, and wait for the verdict."""
-        call, msg_id = self.performer.calls.new(), self.new_id()
-        await self.performer.handle(
-            ask.SendAsked(
+        call, msg_id = self.executor.calls.new(), self.new_id()
+        await self.executor.handle(
+            ask.SendRequested(
                 call=call,
                 sender=self.gid(sender),
                 to=(to,),
@@ -194,7 +193,7 @@ class Shell:
                 **fields,
             )
         )
-        return msg_id, await self.performer.calls.result(call)
+        return msg_id, await self.executor.calls.result(call)
 
     async def is_state(self, msg_id: MsgId, name: str, state: str) -> bool:
         (row,) = await self.store.known([(msg_id, self.gid(name))])
@@ -211,9 +210,9 @@ class Shell:
     @property
     def now_open(self) -> MemorySession:
         """Its session, to be unkind to."""
-        assert self.performer.session is not None
-        assert isinstance(self.performer.session.broker, MemorySession)
-        return self.performer.session.broker
+        assert self.executor.session is not None
+        assert isinstance(self.executor.session.broker, MemorySession)
+        return self.executor.session.broker
 
 
 @contextlib.asynccontextmanager
@@ -224,9 +223,9 @@ async def running(
     entities: Sequence[Entity] = (),
     *,
     connected: bool = True,
-    limits: Limits | None = None,
+    limits: InboxLimits | None = None,
     deliver: bool = True,
-    coordinator: Coordinator | None = None,
+    coordinator: CoordinatorSettings | None = None,
 ) -> AsyncIterator[Shell]:
     """A host from its start to its polite end (or cancelled with the test)."""
     clock = SystemClock({})
@@ -235,7 +234,9 @@ async def running(
         assert isinstance(opened, UnkindStore)
         contents = await opened.load(clock.wall())
         known = {e.gid: e for e in (person(name), *entities, *contents.entities)}
-        me = Identity(HostId(name), FLEET, derive_gid(FLEET, name, GATEWAY_SALT), human_of(FLEET, HostId(name)), 1)
+        me = GatewayIdentity(
+            HostId(name), FLEET, derive_gid(FLEET, name, GATEWAY_SALT), human_of(FLEET, HostId(name)), 1
+        )
         gateway = Gateway(
             Settings(
                 me=me,
@@ -245,10 +246,10 @@ async def running(
                 epoch=max(int(contents.settings.get("epoch", "0")) + 1, clock.wall()),
                 trace_id=TraceId(TRACE),
                 born=contents.born,
-                limits=limits or Limits(),
+                limits=limits or InboxLimits(),
                 coordinator=coordinator,
             ),
-            Kept(
+            RestoredState(
                 entities=tuple(known.values()),
                 inbox=contents.inbox,
                 sent=contents.sent,
@@ -258,15 +259,15 @@ async def running(
             ),
         )
         shell = Shell(name, opened, gateway, broker, clock)
-        await shell.performer.start()
+        await shell.executor.start()
         async with trio.open_nursery() as nursery:
-            await nursery.start(run_sweep, shell.performer)
-            await nursery.start(run_reads, shell.reads, shell.performer)
-            await nursery.start(run_looks, shell.performer)
+            await nursery.start(run_sweep, shell.executor)
+            await nursery.start(run_reads, shell.reads, shell.executor)
+            await nursery.start(run_looks, shell.executor)
             for entity in known.values():
                 if entity.takes == "push" and deliver:
                     shell.panes[entity.gid] = Pane()
-                    await nursery.start(run_deliver, entity, shell.panes[entity.gid], shell.performer)
+                    await nursery.start(run_deliver, entity, shell.panes[entity.gid], shell.executor)
             if connected:
                 nursery.start_soon(run_supervisor, shell.session)
                 await until(lambda: shell.link == "up", f"the session of {name}")

@@ -7,22 +7,23 @@ from collections.abc import Callable, Mapping
 
 import trio
 
-from fleettrio.api.admin.dead_letters import DeadLetters
-from fleettrio.api.admin.hosts import Hosts, Trust
-from fleettrio.api.admin.operator import People
-from fleettrio.api.admin.pause import Pauses
-from fleettrio.api.admin.status import Health
-from fleettrio.api.agents.attach import Agents
-from fleettrio.api.agents.claims import Claims
-from fleettrio.api.agents.prune import Orphans
-from fleettrio.api.agents.spawn import Spawns
+from fleettrio.api.admin.dead_letters import DeadLetterMethods
+from fleettrio.api.admin.hosts import HostMethods, Trust
+from fleettrio.api.admin.operator import OperatorMethods
+from fleettrio.api.admin.pause import PauseMethods
+from fleettrio.api.admin.status import StatusMethods
+from fleettrio.api.agents.attach import AttachMethods
+from fleettrio.api.agents.claims import ClaimMethods
+from fleettrio.api.agents.prune import PruneMethods
+from fleettrio.api.agents.spawn import SpawnMethods
 from fleettrio.api.auth.callers import CallerRules, TokenUse, hash_token
 from fleettrio.api.auth.processes import read_process
 from fleettrio.api.hooks.handler import Hooks
-from fleettrio.api.mcp.endpoint import Door, House
-from fleettrio.api.messages.ask import Asks
-from fleettrio.api.messages.inspect import Messages
-from fleettrio.api.messages.trace import Traces
+from fleettrio.api.mcp.context import McpContext
+from fleettrio.api.mcp.endpoint import McpEndpoint
+from fleettrio.api.messages.ask import AskMethods
+from fleettrio.api.messages.inspect import InspectMethods
+from fleettrio.api.messages.trace import TraceMethods
 from fleettrio.api.server.listener import serve
 from fleettrio.api.server.sessions import Sessions
 from fleettrio.config.settings import Config
@@ -30,7 +31,7 @@ from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.rows import Entity
 from fleettrio.ids import Gid
 from fleettrio.launch.launcher import Launcher
-from fleettrio.runtime.executor import Performer
+from fleettrio.runtime.executor import Executor
 from fleettrio.runtime.tasks.notify import Notifier
 from fleettrio.transports.environments import Environments
 from fleettrio.transports.worker_token import worker_token
@@ -40,7 +41,7 @@ __all__ = ("run_local_socket",)
 
 async def run_local_socket(
     config: Config,
-    performer: Performer,
+    executor: Executor,
     trust: Trust,
     launcher: Launcher,
     notifier: Notifier,
@@ -53,30 +54,30 @@ async def run_local_socket(
 ) -> None:
     """Serve this host's clients until cancelled; `stop` ends the daemon. Starts, and fails, as `rpc.serve` does."""
     uses = TokenUse()
-    messages, people = Messages(performer), People(performer, notifier)
+    messages, people = InspectMethods(executor), OperatorMethods(executor, notifier)
     parts = (
         messages,
-        Agents(performer, uses, Environments(config.paths, os.environ)),
-        Health(performer, config, performer.clock.now().wall, trust, stop, notifier, hooks.last_seen),
-        Hosts(performer),
-        Traces(performer),
-        Claims(performer),
-        Asks(performer, messages),
-        Spawns(performer),
-        Orphans(performer, launcher),
-        DeadLetters(performer),
-        Pauses(performer),
+        AttachMethods(executor, uses, Environments(config.paths, os.environ)),
+        StatusMethods(executor, config, executor.clock.now().wall, trust, stop, notifier, hooks.last_seen),
+        HostMethods(executor),
+        TraceMethods(executor),
+        ClaimMethods(executor),
+        AskMethods(executor, messages),
+        SpawnMethods(executor),
+        PruneMethods(executor, launcher),
+        DeadLetterMethods(executor),
+        PauseMethods(executor),
         people,
         hooks,
     )
     methods = {name: method for part in parts for name, method in part.methods().items()}
     gone = messages.waiting.gone
-    door = Door(House(methods, performer, sessions, gone))
+    door = McpEndpoint(McpContext(methods, executor, sessions, gone))
     methods["attach"] = door.preloading(methods["attach"])
     await serve(
         config.paths.socket,
         methods,
-        _callers(performer.gateway, uses, operator_token),
+        _callers(executor.gateway, uses, operator_token),
         together=messages.sending.together(),
         streams={"mcp": door.serve},
         on_close=gone,

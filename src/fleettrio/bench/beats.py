@@ -16,10 +16,11 @@ from collections.abc import Sequence
 import msgspec
 import trio
 
-from fleettrio.broker.amqp import open_border, open_session
-from fleettrio.broker.port import CONTENT_TYPE, BrokerSession, BrokerSettings, RawDelivery, RawPublish
+from fleettrio.broker.amqp import open_adapter, open_session
+from fleettrio.broker.port import CONTENT_TYPE, BrokerSession, RawDelivery, RawPublish
+from fleettrio.config.broker import BrokerSettings
 from fleettrio.core.fleet.roster import BEAT_S
-from fleettrio.core.model.envelopes import Identity, control, exchange_for, gateway_of, human_of, presence
+from fleettrio.core.model.envelopes import GatewayIdentity, control, exchange_for, gateway_of, human_of, presence
 from fleettrio.core.model.topology import control_queue
 from fleettrio.ids import FleetId, HostId, Now, Seconds, TraceId, WallMs
 from fleettrio.wire.bodies import EntityPresence, GatewayPresence, RosterPart
@@ -56,7 +57,7 @@ def seed_of(host: str) -> bytes:
 class _Host:
     def __init__(self, name: str, task: Task) -> None:
         fleet_id, host = FleetId(task.fleet_id), HostId(name)
-        self.me = Identity(host, fleet_id, gateway_of(fleet_id, host), human_of(fleet_id, host), 1)
+        self.me = GatewayIdentity(host, fleet_id, gateway_of(fleet_id, host), human_of(fleet_id, host), 1)
         self.signer = Signer(fleet_id, host, 1, seed_of(name))
         self.queue, self.bindings = control_queue(host)
         self._trace_id = TraceId(os.urandom(16).hex())
@@ -157,7 +158,7 @@ async def run(task: Task) -> None:
     hosts = [_Host(name, task) for name in task.hosts]
     settings = BrokerSettings(uris=(task.uri,), user=task.user, password_file=task.password_file)
     send, deliveries = trio.open_memory_channel[list[RawDelivery]](_CAPACITY)
-    async with open_border(), open_session(settings, 1) as broker, trio.open_nursery() as nursery:
+    async with open_adapter(), open_session(settings, 1) as broker, trio.open_nursery() as nursery:
         speaker = _Speaker(broker)
         nursery.start_soon(broker.run_until_lost)
         nursery.start_soon(_drain, broker)

@@ -13,13 +13,12 @@ from fleettrio.clock import SystemClock
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.actions import WatchEntity
 from fleettrio.core.model.calls import Offered
-from fleettrio.core.model.envelopes import Identity, gateway_of, human_of
-from fleettrio.core.model.requests import Confirmed, PullAsked, SendAsked
+from fleettrio.core.model.envelopes import GatewayIdentity, gateway_of, human_of
+from fleettrio.core.model.requests import Confirmed, PullRequested, SendRequested
 from fleettrio.core.model.rows import Entity, PeerEntity
-from fleettrio.core.model.settings import Kept, Settings
-from fleettrio.core.state.ledger import Limits
+from fleettrio.core.model.settings import InboxLimits, RestoredState, Settings
 from fleettrio.ids import FleetId, Gid, HostId, MsgId, TraceId, WallMs
-from fleettrio.runtime.executor import Performer, StoreRequest
+from fleettrio.runtime.executor import Executor, StoreRequest
 from fleettrio.runtime.tasks.store_reads import run_reads
 from fleettrio.runtime.tasks.sweep import run_sweep
 from fleettrio.store.store import Store, open_store
@@ -39,8 +38,8 @@ _CAPACITY = 64
 class Bus:
     """A running host without socket and broker. Made by `bus`."""
 
-    def __init__(self, performer: Performer, store: Store, gids: dict[str, Gid]) -> None:
-        self.performer = performer
+    def __init__(self, executor: Executor, store: Store, gids: dict[str, Gid]) -> None:
+        self.executor = executor
         self.store = store
         self.gids = gids
 
@@ -48,15 +47,15 @@ class Bus:
         """One message to each of `to`, asked for together, from the person here; returns when all are accepted."""
         asked = await self.ask(*to, body=body)
         for one in asked:
-            await self.performer.calls.result(one.call)
+            await self.executor.calls.result(one.call)
         return [one.msg_ids[0] for one in asked]
 
-    async def ask(self, *to: str, body: bytes) -> list[SendAsked]:
+    async def ask(self, *to: str, body: bytes) -> list[SendRequested]:
         """The same, but what comes of their calls is not waited for."""
-        performer, wall = self.performer, self.performer.clock.now().wall
+        executor, wall = self.executor, self.executor.clock.now().wall
         asked = [
-            SendAsked(
-                call=performer.calls.new(),
+            SendRequested(
+                call=executor.calls.new(),
                 sender=self.gids[HUMAN],
                 to=(name,),
                 body=body,
@@ -65,39 +64,39 @@ class Bus:
             )
             for name in to
         ]
-        await performer.handle(*asked)
+        await executor.handle(*asked)
         return asked
 
     async def pull(self, name: str, most: int = _PULL, confirmed: int = 0) -> tuple[list[MsgId], list[bytes], int]:
         """What waits for `name`, as soon as something does: ids, bodies, and the cursor to confirm it by. `confirmed`:
         the cursor of what is there; that is said together with asking for more."""
-        call = self.performer.calls.new()
-        asked = PullAsked(call, _SESSION, self.gids[name], most, True)
+        call = self.executor.calls.new()
+        asked = PullRequested(call, _SESSION, self.gids[name], most, True)
         if confirmed:
-            said = self.performer.calls.new()
-            await self.performer.handle(Confirmed(said, _SESSION, confirmed), asked)
-            await self.performer.calls.result(said)
+            said = self.executor.calls.new()
+            await self.executor.handle(Confirmed(said, _SESSION, confirmed), asked)
+            await self.executor.calls.result(said)
         else:
-            await self.performer.handle(asked)
-        offered = await self.performer.calls.result(call)
+            await self.executor.handle(asked)
+        offered = await self.executor.calls.result(call)
         assert isinstance(offered, Offered)
         stored = await self.store.messages(offered.keys)
         return [msg_id for msg_id, _ in offered.keys], [one.body for one in stored if one], offered.cursor
 
     async def confirm(self, cursor: int) -> None:
-        call = self.performer.calls.new()
-        await self.performer.handle(Confirmed(call, _SESSION, cursor))
-        await self.performer.calls.result(call)
+        call = self.executor.calls.new()
+        await self.executor.handle(Confirmed(call, _SESSION, cursor))
+        await self.executor.calls.result(call)
 
 
 @contextlib.asynccontextmanager
 async def bus(
-    folder: pathlib.Path, *names: str, elsewhere: Sequence[str] = (), limits: Limits | None = None
+    folder: pathlib.Path, *names: str, elsewhere: Sequence[str] = (), limits: InboxLimits | None = None
 ) -> AsyncIterator[Bus]:
     """A host whose agents `names` take messages by a call; its store is in `folder`. It knows of agents `elsewhere`, on
     another host, whom nothing reaches while there is no session with a broker."""
     fleet_id, host, clock = FleetId("bench"), HostId("here"), SystemClock({})
-    me = Identity(host, fleet_id, gateway_of(fleet_id, host), human_of(fleet_id, host), 1)
+    me = GatewayIdentity(host, fleet_id, gateway_of(fleet_id, host), human_of(fleet_id, host), 1)
     key = HostKey(host, 1, Signer(fleet_id, host, 1, bytes(32)).public_key)
     entities = [Entity(gid=me.human, name=HUMAN, salt=HUMAN_SALT)]
     for name in names:
@@ -117,15 +116,15 @@ async def bus(
             epoch=clock.wall(),
             trace_id=TraceId(os.urandom(16).hex()),
             born=contents.born,
-            limits=limits or Limits(),
+            limits=limits or InboxLimits(),
         )
-        gateway = Gateway(settings, Kept(entities=tuple(entities), others=others))
+        gateway = Gateway(settings, RestoredState(entities=tuple(entities), others=others))
         watches, _watched = trio.open_memory_channel[WatchEntity](len(entities))
         reads, asked = trio.open_memory_channel[StoreRequest](_CAPACITY)
-        performer = Performer(gateway, store, clock, watches, reads)
-        await performer.start()
+        executor = Executor(gateway, store, clock, watches, reads)
+        await executor.start()
         async with trio.open_nursery() as nursery:
-            await nursery.start(run_sweep, performer)
-            await nursery.start(run_reads, asked, performer)
-            yield Bus(performer, store, {one.name: one.gid for one in entities})
+            await nursery.start(run_sweep, executor)
+            await nursery.start(run_reads, asked, executor)
+            yield Bus(executor, store, {one.name: one.gid for one in entities})
             nursery.cancel_scope.cancel()

@@ -21,7 +21,7 @@ from fleettrio.bench.context import Context
 from fleettrio.bench.programs import CountsDiffer
 from fleettrio.bench.results import Row, no_figure, row, times_as_good
 from fleettrio.bench.samples import interleaved
-from fleettrio.core.state.ledger import Limits
+from fleettrio.core.model.settings import InboxLimits
 from fleettrio.ids import MsgId
 from fleettrio.testing.stopping import run_until_stopped
 
@@ -35,7 +35,7 @@ _MESSAGES, _LEAST = 1_280, 128
 _BYTES_A_ROUND = 16 * 1024 * 1024
 _FLAT = times_as_good(0.67)
 """At most half as much again as the smallest point: caches and trees get deeper."""
-_ROOMY = Limits(messages=100_000, bytes=1 << 32)
+_ROOMY = InboxLimits(messages=100_000, bytes=1 << 32)
 
 Point = Callable[[pathlib.Path], float]
 

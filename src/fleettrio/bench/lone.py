@@ -24,9 +24,9 @@ from fleettrio.bench.pair import BODY
 from fleettrio.bench.programs import CountsDiffer
 from fleettrio.bench.results import Row, no_figure, row, times_as_good
 from fleettrio.bench.samples import Samples
-from fleettrio.broker.fast_path import Lane
+from fleettrio.broker.fast_path import FastPath
 from fleettrio.broker.port import BrokerSession, PublishVerdict, RawPublish
-from fleettrio.core.model.events import SessionOpened, VerdictGiven
+from fleettrio.core.model.events import PublishSettled, SessionOpened
 from fleettrio.ids import Seconds
 from fleettrio.runtime.executor import InboxRequest, SessionPorts
 from fleettrio.runtime.tasks.publish import ToPublish, run_publish
@@ -66,7 +66,7 @@ class _Socket:
         self.written_at = 0.0
         self.written = trio.Event()
         self.ids: list[int] = []
-        self._lane = Lane(self._write, lambda: None, lambda _: None)
+        self._lane = FastPath(self._write, lambda: None, lambda _: None)
         self._lane.begin(_FRAME_MAX)
         self._publisher = self._lane.publisher(_CHANNEL, self._decided)
 
@@ -92,13 +92,13 @@ async def _round(folder: pathlib.Path) -> tuple[float, float]:
     spent: tuple[list[float], list[float]] = ([], [])
     async with bus(folder, elsewhere=(_ELSEWHERE,)) as host, trio.open_nursery() as nursery:
         ways = [await _session(host, socket, most, nursery) for most in (None, 1)]
-        host.performer.session = ways[0]
-        await host.performer.handle(SessionOpened(1))
+        host.executor.session = ways[0]
+        await host.executor.handle(SessionOpened(1))
         await socket.written.wait()  # that this host is there
         for number in range(2 * (_PAIRS + _WARM)):
             # Which way is first changes from one pair to the next.
             place = (number + number // 2) % 2
-            host.performer.session = ways[place]
+            host.executor.session = ways[place]
             spent[place].append(await _message(host, socket))
         nursery.cancel_scope.cancel()
     shipped, unbatched = (statistics.median(found[_WARM:]) for found in spent)
@@ -107,12 +107,12 @@ async def _round(folder: pathlib.Path) -> tuple[float, float]:
 
 async def _session(host: Bus, socket: _Socket, most: int | None, nursery: trio.Nursery) -> SessionPorts:
     """A session with a publisher that signs at most so many together; None: as many as it does."""
-    identity = host.performer.gateway.settings.me
+    identity = host.executor.gateway.settings.me
     signer = Signer(identity.fleet_id, identity.host, 1, bytes(32))
     requests = ToPublish(MAX_BATCH)
     inboxes, _ = trio.open_memory_channel[InboxRequest](MAX_BATCH)
     broker = cast(BrokerSession, socket)  # nothing else of it is asked for here
-    await nursery.start(functools.partial(run_publish, most=most), requests, broker, host.performer, signer)
+    await nursery.start(functools.partial(run_publish, most=most), requests, broker, host.executor, signer)
     return SessionPorts(broker, requests, inboxes, lambda _: None)
 
 
@@ -124,6 +124,6 @@ async def _message(host: Bus, socket: _Socket) -> float:
     await socket.written.wait()
     took = socket.written_at - began
     ids, socket.ids = socket.ids, []
-    await host.performer.handle(*(VerdictGiven(each, "confirmed", "") for each in ids))
-    await host.performer.calls.result(asked.call)
+    await host.executor.handle(*(PublishSettled(each, "confirmed", "") for each in ids))
+    await host.executor.calls.result(asked.call)
     return took

@@ -41,7 +41,7 @@ from aiormq.connection import Connection
 
 from fleettrio.broker.connection import AmqpChannel, Decided, Refused
 from fleettrio.broker.declare import Setup
-from fleettrio.broker.fast_path import FastChannel, Lane
+from fleettrio.broker.fast_path import FastChannel, FastPath
 from fleettrio.broker.library_compat import (
     BLOCKED,
     FAILURES,
@@ -54,14 +54,15 @@ from fleettrio.broker.library_compat import (
     why_stock,
 )
 from fleettrio.broker.login import Address, Rotation, tls_context
-from fleettrio.broker.port import BrokerSession, BrokerSettings, LinkBlocked, LinkUnblocked, SessionEvent
-from fleettrio.broker.session import TwoLinks
-from fleettrio.broker.standard_path import StockChannel, look_at
+from fleettrio.broker.port import BrokerSession, LinkBlocked, LinkUnblocked, SessionEvent
+from fleettrio.broker.session import AmqpSession
+from fleettrio.broker.standard_path import StandardChannel, look_at
 from fleettrio.broker.streams import ABORT_S, Streams
+from fleettrio.config.broker import BrokerSettings
 from fleettrio.errors import ProtocolMisuse, SessionLost
 from fleettrio.ids import Seconds
 
-__all__ = ("open_border", "open_session", "open_setup")
+__all__ = ("open_adapter", "open_session", "open_setup")
 
 T = TypeVar("T")
 
@@ -93,7 +94,7 @@ _BORDER: contextvars.ContextVar[_Border] = contextvars.ContextVar("fleettrio bor
 
 
 @contextlib.asynccontextmanager
-async def open_border() -> AsyncIterator[None]:
+async def open_adapter() -> AsyncIterator[None]:
     """Run the asyncio loop for the body; sessions are opened inside. Raises `ConfigError` for libraries we do not know.
 
     After cancellation the loop has ended and nothing of it is left.
@@ -132,7 +133,7 @@ class _Link:
         self._call_limit_s = settings.call_limit_s
         self.epoch = epoch
         self._why_stock = why_stock() if settings.fast_lane else "the configuration says fast_lane = false"
-        self._lane = None if self._why_stock else Lane(self._write, self._flush_soon, self._broken)
+        self._lane = None if self._why_stock else FastPath(self._write, self._flush_soon, self._broken)
         self._streams = Streams(tls_context(settings.ca_file) if address.secure else None, self._lane)
         self._pika: _Pika | None = None
         self._serials = itertools.count(1)
@@ -236,7 +237,7 @@ class _Link:
             raise SessionLost(f"the {self._role} connection is closed")
         opening = self._connection.channel(publisher_confirms=decided is not None, on_return_raises=True)
         opened = cast(Channel, await self.call(f"an AMQP channel of the {self._role} connection", opening))
-        channel: AmqpChannel = StockChannel(self, opened, next(self._serials), decided)
+        channel: AmqpChannel = StandardChannel(self, opened, next(self._serials), decided)
         if self._lane is not None and not self._why_stock:
             channel = fast = FastChannel(self._lane, channel, opened.number, self.epoch, decided)
             opened.closing.add_done_callback(lambda closing: fast.closed(_why(closing)))
@@ -327,7 +328,7 @@ async def open_session(settings: BrokerSettings, epoch: int) -> AsyncIterator[Br
     open publish has its verdict then.
     """
     links = await _connect(settings, epoch)
-    session = TwoLinks(*links, epoch)
+    session = AmqpSession(*links, epoch)
     try:
         await session.start()
         yield session

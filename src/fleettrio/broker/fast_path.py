@@ -6,7 +6,7 @@ nothing knows asyncio or the library.
 
 Rules:
 
-1. Every byte from the broker passes `Lane.hear`. What is the lane's is taken out, all else goes on to the library in
+1. Every byte from the broker passes `FastPath.hear`. What is the lane's is taken out, all else goes on to the library in
    its order, whole frames only. What is written here is whole frames, too: so both may write.
 2. What one read brings is told in one list for each channel; what is handed over together is written in one go.
 3. A channel is over with its Channel.Close or CloseOk, and when we ask for that: nothing is written on it afterwards,
@@ -55,7 +55,7 @@ from fleettrio.broker.port import PublishVerdict, RawDelivery, RawPublish, Verdi
 from fleettrio.ids import Tag
 from fleettrio.wire.headers import MAX_TABLE
 
-__all__ = ("HEARTBEAT", "Consumer", "FastChannel", "Lane", "Publisher", "Way")
+__all__ = ("HEARTBEAT", "Consumer", "FastChannel", "FastPath", "Publisher", "Way")
 
 _CHUNK = 256 * 1024
 """Bytes of bodies that are encoded together: what waits for a slow broker waits as it was handed over."""
@@ -269,7 +269,7 @@ class _End(Protocol):
         """Nothing may be written on this channel any more."""
 
 
-class Lane:
+class FastPath:
     """One connection. `write` takes whole frames; `soon` is asked to have `flush` called when this turn is over;
     `broken` hears why nothing can be read any more."""
 
@@ -379,7 +379,7 @@ class Lane:
 class FastChannel:
     """See `links.AmqpChannel`. `stock` is the same channel as the library has it, `number` is AMQP's of it."""
 
-    def __init__(self, lane: Lane, stock: AmqpChannel, number: int, epoch: int, decided: Decided | None) -> None:
+    def __init__(self, lane: FastPath, stock: AmqpChannel, number: int, epoch: int, decided: Decided | None) -> None:
         self.serial = stock.serial
         self._lane = lane
         self._stock = stock

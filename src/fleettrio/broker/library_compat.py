@@ -21,7 +21,7 @@ from aiormq.connection import Connection
 
 from fleettrio.broker.fast_path import HEARTBEAT
 from fleettrio.broker.login import Address, is_refused
-from fleettrio.broker.port import BrokerSettings
+from fleettrio.config.broker import BrokerSettings
 from fleettrio.errors import ConfigError, LoginRefused, PortRefused, SessionLost
 from fleettrio.wire.headers import read_content_header
 

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import TypeVar
 from urllib.parse import SplitResult, unquote, urlsplit
 
-from fleettrio.broker.port import BrokerSettings
+from fleettrio.config.broker import BrokerSettings
 from fleettrio.errors import ConfigError, LoginRefused, SessionLost
 from fleettrio.identity.private_files import read_private
 

@@ -15,6 +15,7 @@ from typing import Protocol
 import msgspec
 import trio
 
+from fleettrio.config.broker import BrokerSettings
 from fleettrio.core.model.topology import Binding, Exchange, Queue
 from fleettrio.ids import Seconds, Tag
 from fleettrio.wire.headers import RawHeaders
@@ -22,7 +23,6 @@ from fleettrio.wire.headers import RawHeaders
 __all__ = (
     "CONTENT_TYPE",
     "BrokerSession",
-    "BrokerSettings",
     "ConsumerCancelled",
     "ConsumerLocked",
     "LinkBlocked",
@@ -47,21 +47,6 @@ class Verdict(enum.StrEnum):
     UNROUTABLE = "unroutable"
     NACKED = "nacked"
     UNKNOWN = "outcome-unknown"
-
-
-class BrokerSettings(msgspec.Struct, frozen=True, kw_only=True):
-    """How to reach the broker. URIs never appear in a log; `user` and `password_file` are read at each connect."""
-
-    uris: tuple[str, ...]
-    user: str = ""
-    password_file: str = ""
-    ca_file: str = ""
-    allow_plaintext: bool = False
-    heartbeat_s: int = 10
-    call_limit_s: float = 4.0
-    connect_limit_s: float = 4.0
-    fast_lane: bool = True
-    """False: the stock lane, whatever is installed."""
 
 
 class RawDelivery(msgspec.Struct, frozen=True, gc=False):

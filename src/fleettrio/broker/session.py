@@ -27,7 +27,7 @@ from fleettrio.core.model.topology import Binding, Exchange, Queue
 from fleettrio.errors import ProtocolMisuse, SessionLost
 from fleettrio.ids import Seconds, Tag
 
-__all__ = ("TwoLinks",)
+__all__ = ("AmqpSession",)
 
 _VERDICTS = 65_536
 """Lists; more than any publishing window: a full verdict channel is a bug of ours."""
@@ -46,7 +46,7 @@ class _Consumer:
         """Why it ended before its start was known to have succeeded."""
 
 
-class TwoLinks:
+class AmqpSession:
     """See `BrokerSession`."""
 
     def __init__(self, publishing: Link, consuming: Link, epoch: int) -> None:

@@ -22,7 +22,7 @@ from fleettrio.broker.port import PublishVerdict, RawDelivery, RawPublish, Verdi
 from fleettrio.ids import Tag
 from fleettrio.wire.headers import MAX_TABLE, RawHeaders, table_size
 
-__all__ = ("StockChannel", "look_at")
+__all__ = ("StandardChannel", "look_at")
 
 T = TypeVar("T")
 
@@ -30,7 +30,7 @@ _SHORT_STRING = 255
 """Bytes of a routing key."""
 
 
-class StockLink(Protocol):
+class StandardLink(Protocol):
     """The connection of a channel."""
 
     epoch: int
@@ -42,10 +42,10 @@ class StockLink(Protocol):
     def spawn(self, coroutine: Coroutine[Any, Any, None], tasks: set[asyncio.Task[None]]) -> asyncio.Task[None]: ...
 
 
-class StockChannel:
+class StandardChannel:
     """See `links.AmqpChannel`."""
 
-    def __init__(self, link: StockLink, channel: Channel, serial: int, decided: Decided | None) -> None:
+    def __init__(self, link: StandardLink, channel: Channel, serial: int, decided: Decided | None) -> None:
         self._link = link
         self._channel = channel
         self.serial = serial

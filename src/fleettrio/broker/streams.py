@@ -9,7 +9,7 @@ from typing import Any
 import trio
 from aiormq.connection import TransportFactory
 
-from fleettrio.broker.fast_path import Lane
+from fleettrio.broker.fast_path import FastPath
 from fleettrio.ids import Seconds
 
 __all__ = ("ABORT_S", "Streams")
@@ -22,7 +22,7 @@ class _Reader(asyncio.StreamReader):
     """Knows when bytes last came, and lets the lane have them first."""
 
     heard = Seconds(0.0)
-    lane: Lane | None = None
+    lane: FastPath | None = None
 
     def feed_data(self, data: Any) -> None:
         self.heard = Seconds(trio.current_time())
@@ -34,7 +34,7 @@ class _Reader(asyncio.StreamReader):
 class _Protocol(asyncio.StreamReaderProtocol):
     """Has the lane wait, too, while the socket takes no more."""
 
-    lane: Lane | None = None
+    lane: FastPath | None = None
 
     def pause_writing(self) -> None:
         super().pause_writing()
@@ -61,7 +61,7 @@ class _Writer(asyncio.StreamWriter):
 class Streams(TransportFactory):
     """Makes the TCP or TLS transport of one connection, and keeps it, so that it can be cut."""
 
-    def __init__(self, context: ssl.SSLContext | None, lane: Lane | None) -> None:
+    def __init__(self, context: ssl.SSLContext | None, lane: FastPath | None) -> None:
         self._context = context
         self._lane = lane
         self.reader: _Reader | None = None

@@ -2,17 +2,29 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 from urllib.parse import urlsplit
 
 import msgspec
 
 from fleettrio.wire.gids import NAME_RULE, is_name
 
-if TYPE_CHECKING:
-    from fleettrio.broker.port import BrokerSettings
+__all__ = ("BrokerSection", "BrokerSettings", "CoordinatorSection", "broker_problems", "coordinator_problems")
 
-__all__ = ("BrokerSection", "CoordinatorSection", "broker_problems", "coordinator_problems")
+
+class BrokerSettings(msgspec.Struct, frozen=True, kw_only=True):
+    """How to reach the broker. URIs never appear in a log; `user` and `password_file` are read at each connect."""
+
+    uris: tuple[str, ...]
+    user: str = ""
+    password_file: str = ""
+    ca_file: str = ""
+    allow_plaintext: bool = False
+    heartbeat_s: int = 10
+    call_limit_s: float = 4.0
+    connect_limit_s: float = 4.0
+    fast_lane: bool = True
+    """False: the stock lane, whatever is installed."""
 
 
 class BrokerSection(msgspec.Struct, frozen=True):
@@ -32,8 +44,6 @@ class BrokerSection(msgspec.Struct, frozen=True):
 
     def settings(self) -> BrokerSettings | None:
         """How to reach that broker; None when there is none."""
-        # Imported here: every CLI call reads the configuration, and the port would make each of them load Trio.
-        from fleettrio.broker.port import BrokerSettings
 
         if not self.uris:
             return None

@@ -29,7 +29,7 @@ from fleettrio.ids import HostId
 from fleettrio.wire.gids import NAME_RULE, RESERVED_NAMES, is_name
 
 if TYPE_CHECKING:
-    from fleettrio.broker.port import BrokerSettings
+    from fleettrio.config.broker import BrokerSettings
 
 __all__ = (
     "SECTIONS",

@@ -28,53 +28,53 @@ from collections.abc import Sequence
 
 import msgspec
 
-from fleettrio.core.fleet.link import Link
+from fleettrio.core.fleet.link import BrokerLink
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.inbound.trust import lost_trust
-from fleettrio.core.model.actions import Ack, Action, AtCoordinator, Fail, Note, OpenInbox, PauseInbox, Reject
-from fleettrio.core.model.calls import SendCall, Waits
+from fleettrio.core.model.actions import Ack, Action, AppendJournal, AtCoordinator, Fail, OpenInbox, PauseInbox, Reject
+from fleettrio.core.model.calls import CallRegistry, SendCall
 from fleettrio.core.model.envelopes import gateway_of, message, sent_row
 from fleettrio.core.model.events import (
     Arrived,
     DuplicateArrived,
     FromCoordinator,
     InboxBound,
-    InboxTrouble,
+    InboxFailed,
+    LinkActive,
     LinkBlocked,
-    LinkHeard,
     LinkUnblocked,
-    PublishHanded,
-    PublishNotHanded,
+    PublishNotWritten,
+    PublishSettled,
+    PublishWritten,
     RefusedArrival,
     SessionClosed,
     SessionOpened,
     TrustChanged,
-    VerdictGiven,
 )
-from fleettrio.core.model.handlers import Rules, TimerRules
-from fleettrio.core.model.requests import CancelAsked, CoordAsked, ReplyAsked
+from fleettrio.core.model.handlers import Handlers, Refused, TimerHandlers
+from fleettrio.core.model.requests import CancelRequested, CoordRequested, ReplyRequested
 from fleettrio.core.model.rows import Entity, InboxRow, SentRow
 from fleettrio.core.model.settings import Settings
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.model.topology import ControlQueue, LeadQueue, lead_key
-from fleettrio.core.outbound.send import Sends
-from fleettrio.core.receipts.abandoned import Owed
-from fleettrio.core.receipts.confirms import Publishes
-from fleettrio.core.receipts.dead_letters import DeadLetters
+from fleettrio.core.outbound.send import Sender
+from fleettrio.core.receipts.abandoned import AbandonNotifier
+from fleettrio.core.receipts.confirms import ConfirmHandler
+from fleettrio.core.receipts.dead_letters import DeadLetterReporter
 from fleettrio.core.receipts.incoming import REPORT, party, words_of
-from fleettrio.core.receipts.refusals import Refusals, Refused
+from fleettrio.core.receipts.refusals import Refusals
 from fleettrio.core.state.ledger import Ledger
-from fleettrio.core.state.loader import LookUps
+from fleettrio.core.state.loader import RowLoader
 from fleettrio.core.state.outbox import Outbox
-from fleettrio.core.state.receipt_queue import Notices
+from fleettrio.core.state.receipt_queue import ReceiptQueue
 from fleettrio.errors import FAILED, USAGE, MalformedEnvelope
 from fleettrio.ids import Gid, HostId, Now, Tag
 from fleettrio.wire.envelope import Kind, default_lifetime_ms, encode_envelope, longest_lifetime_ms
 from fleettrio.wire.gids import derive_gid
 from fleettrio.wire.signing import Refusal, VerifiedEnvelope
 
-__all__ = ("Coordination", "LeadNotices", "Leads", "Mailbox")
+__all__ = ("Coordination", "CoordinatorReceiptQueue", "LeadDirectory", "Mailbox")
 
 _NOT_HERE = ("starting", "stopping", "gone")
 """States of the lead in which its mailbox is left alone."""
@@ -82,7 +82,7 @@ _NOT_HERE = ("starting", "stopping", "gone")
 _WORDS = (Kind.INJECTED, Kind.FAILED, Kind.OUTCOME)
 
 
-class Leads:
+class LeadDirectory:
     def __init__(self, settings: Settings, roster: Roster) -> None:
         given = settings.coordinator
         self.is_there = given is not None
@@ -140,7 +140,7 @@ class Leads:
     def others_in_words(self) -> str:
         return f"the other leads are: {', '.join(self.others()) or 'none yet'}"
 
-    def unknown_lead(self, event: CoordAsked) -> Fail:
+    def unknown_lead(self, event: CoordRequested) -> Fail:
         near = difflib.get_close_matches(event.coord_id, self.others(), n=3)
         text = f"the coordinator's fleet file knows no lead {event.coord_id!r}"
         hint = f"did you mean {' or '.join(near)}?" if near else self.others_in_words()
@@ -148,7 +148,7 @@ class Leads:
 
 
 class Mailbox:
-    def __init__(self, leads: Leads, link: Link, ledger: Ledger, roster: Roster) -> None:
+    def __init__(self, leads: LeadDirectory, link: BrokerLink, ledger: Ledger, roster: Roster) -> None:
         self.state = ""
         """How it is in this session: `open`, or its trouble; empty: not consumed."""
         self._leads = leads
@@ -169,7 +169,7 @@ class Mailbox:
         self.state = "open"
         return []
 
-    def troubled(self, event: InboxTrouble, now: Now) -> list[Action]:
+    def troubled(self, event: InboxFailed, now: Now) -> list[Action]:
         self.state = event.trouble
         return []
 
@@ -189,7 +189,7 @@ class Mailbox:
         return actions
 
 
-class Coordination(Leads):
+class Coordination(LeadDirectory):
     """Always there; without a coordinator its link is standalone, and nothing comes from there."""
 
     def __init__(
@@ -198,14 +198,14 @@ class Coordination(Leads):
         roster: Roster,
         inbox: Inbox,
         outbox: Outbox,
-        owed: Owed,
-        lookups: LookUps,
-        sends: Sends,
-        waits: Waits,
+        owed: AbandonNotifier,
+        lookups: RowLoader,
+        sends: Sender,
+        waits: CallRegistry,
         timers: Timers,
     ) -> None:
         super().__init__(settings, roster)
-        self.link = Link(timers, standalone=not self.is_there, is_coordinator=True)
+        self.link = BrokerLink(timers, standalone=not self.is_there, is_coordinator=True)
         self._inbox = inbox
         self._ledger: Ledger = inbox.ledger
         self._outbox = outbox
@@ -213,30 +213,30 @@ class Coordination(Leads):
         self._sends = sends
         self._waits = waits
         self.mailbox = Mailbox(self, self.link, self._ledger, roster)
-        self.publishes = Publishes(self.link, outbox, self._ledger, owed)
+        self.publishes = ConfirmHandler(self.link, outbox, self._ledger, owed)
         self.refusals = Refusals(self.me, self.link, None, None)
-        self.notices = LeadNotices(self.me, self.link, timers, roster)
-        self.rules: Rules = {CoordAsked: self._send, FromCoordinator: self._from_coordinator}
-        self.timer_rules: TimerRules = {
+        self.notices = CoordinatorReceiptQueue(self.me, self.link, timers, roster)
+        self.rules: Handlers = {CoordRequested: self._send, FromCoordinator: self._from_coordinator}
+        self.timer_handlers: TimerHandlers = {
             "coordinator-link": lambda _, now: self.publishes.late(now),
             self.notices.timer: lambda name, now: self.notices.retry(HostId(name[0]), now),
         }
-        self._from_there: Rules = {
+        self._from_there: Handlers = {
             Arrived: self._arrived,
             DuplicateArrived: lambda event, _: [AtCoordinator(Ack(event.tag))],
             RefusedArrival: lambda event, now: self._refuse(event.tag, event.refusal, now),
-            PublishHanded: self.publishes.handed,
-            PublishNotHanded: self.publishes.not_handed,
-            VerdictGiven: self.publishes.verdict,
+            PublishWritten: self.publishes.handed,
+            PublishNotWritten: self.publishes.not_handed,
+            PublishSettled: self.publishes.verdict,
             SessionOpened: self._opened,
             SessionClosed: self._closed,
             LinkBlocked: self.link.blocked,
             LinkUnblocked: self._unblocked,
-            LinkHeard: self.link.rules[LinkHeard],
+            LinkActive: self.link.rules[LinkActive],
             InboxBound: self.mailbox.bound,
-            InboxTrouble: self.mailbox.troubled,
+            InboxFailed: self.mailbox.troubled,
             TrustChanged: self._trust_changed,
-            **DeadLetters(self.me, self.link).rules,
+            **DeadLetterReporter(self.me, self.link).rules,
         }
 
     def _from_coordinator(self, event: FromCoordinator, now: Now) -> list[Action]:
@@ -246,7 +246,7 @@ class Coordination(Leads):
 
     # --- what the lead asks
 
-    def _send(self, event: CoordAsked, now: Now) -> list[Action]:
+    def _send(self, event: CoordRequested, now: Now) -> list[Action]:
         to = lead_key(event.coord_id)
         if (again := self._sends.keys.again_to(event, to)) is not None:
             return again
@@ -278,7 +278,7 @@ class Coordination(Leads):
         self._waits.add_send(SendCall(event.call, {key: self._outbox.get(key) or row}))
         return actions
 
-    def _not_sent(self, event: CoordAsked, lead: Entity | None) -> Fail | None:
+    def _not_sent(self, event: CoordRequested, lead: Entity | None) -> Fail | None:
         """Why this caller may not say this to any lead."""
         if not self.is_there:
             return Fail(event.call, USAGE, "no-coordinator", self.why_not, "`fleettrio config show`: [coordinator]")
@@ -294,13 +294,13 @@ class Coordination(Leads):
             return Fail(event.call, USAGE, "lifetime", text, "give a shorter --expires")
         return self._sends.recipients.unfit(event.call, event.body)
 
-    def no_reply(self, event: ReplyAsked) -> Fail:
+    def no_reply(self, event: ReplyRequested) -> Fail:
         """A COORD has no reply: its sender's turn does not wait for one."""
         name = self.correspondent(event.original).removeprefix(lead_key(""))
         text = "coordination is not replied to: leads send to each other"
         return Fail(event.call, USAGE, "not-repliable", text, f"fleettrio send --coord {name} 'text'")
 
-    def no_cancel(self, event: CancelAsked) -> Fail:
+    def no_cancel(self, event: CancelRequested) -> Fail:
         text = "coordination cannot be called back: nothing but coordination goes by the coordinator's broker"
         return Fail(event.call, USAGE, "not-recallable", text, "send the other lead what holds now")
 
@@ -354,7 +354,9 @@ class Coordination(Leads):
                 said_by = party(word, row, notice.envelope, grants) if row and is_ours else ""
                 if row is None or not said_by:
                     trace_id, state = notice.envelope.trace_id, word.state[:64]
-                    actions.append(Note("not-party", word.msg_id, word.gid, trace_id, host, state, word.reason))
+                    actions.append(
+                        AppendJournal("not-party", word.msg_id, word.gid, trace_id, host, state, word.reason)
+                    )
                     continue
                 is_party = True
                 actions += self._outbox.word(row, word, said_by, now)
@@ -389,7 +391,7 @@ class Coordination(Leads):
         return [action for host in gone for action in self._inbox.revoke(host, now, is_coordinator=True)]
 
 
-class LeadNotices(Notices):
+class CoordinatorReceiptQueue(ReceiptQueue):
     """What other leads are told of theirs, by the coordinator's vhost. No other lead lives on this host."""
 
     timer = "coordinator-notice"

@@ -9,27 +9,28 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from fleettrio.core.control.server import Controls
-from fleettrio.core.fleet.peers import Hearing
+from fleettrio.core.control.server import ControlServer
+from fleettrio.core.fleet.peers import PeerTracker
 from fleettrio.core.fleet.ping import Pings
-from fleettrio.core.fleet.presence import Presence
+from fleettrio.core.fleet.presence import HeartbeatSender
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.inbound.tombstones import is_tombstone, leaf_for
 from fleettrio.core.model.actions import Ack, Action
 from fleettrio.core.model.events import Arrived, DuplicateArrived
+from fleettrio.core.model.handlers import Refused
 from fleettrio.core.model.rows import InboxRow, SentRow
 from fleettrio.core.model.topology import InboxQueue
-from fleettrio.core.receipts.incoming import Words
-from fleettrio.core.receipts.reconcile import Fates
-from fleettrio.core.receipts.refusals import Refusals, Refused
-from fleettrio.core.state.loader import LookUps
+from fleettrio.core.receipts.incoming import ReceiptHandler
+from fleettrio.core.receipts.reconcile import Reconciler
+from fleettrio.core.receipts.refusals import Refusals
+from fleettrio.core.state.loader import RowLoader
 from fleettrio.errors import MalformedEnvelope
 from fleettrio.ids import Gid, HostId, Leaf, MsgId, Now, Tag
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.signing import Refusal, VerifiedEnvelope
 
-__all__ = ("Arrivals", "known_leaf")
+__all__ = ("Dispatcher", "known_leaf")
 
 TakeMessage = Callable[[VerifiedEnvelope, Gid, Now], list[Action]]
 """A message for the entity with this gid, which lives here and does not have it yet. Acknowledged afterwards."""
@@ -47,20 +48,20 @@ def known_leaf(row: InboxRow, host: HostId) -> Leaf | None:
     return None if is_tombstone(row) else leaf_for(row, host)
 
 
-class Arrivals:
+class Dispatcher:
     """What each kind is taken by. The tables have further kinds once all parts are made (`parts`)."""
 
     def __init__(
         self,
         roster: Roster,
         inbox: Inbox,
-        fates: Fates,
-        lookups: LookUps,
+        fates: Reconciler,
+        lookups: RowLoader,
         pings: Pings,
-        presence: Presence,
-        hearing: Hearing,
-        words: Words,
-        controls: Controls,
+        presence: HeartbeatSender,
+        hearing: PeerTracker,
+        words: ReceiptHandler,
+        controls: ControlServer,
         refusals: Refusals,
     ) -> None:
         self._roster = roster

@@ -18,25 +18,25 @@ from collections.abc import Sequence
 
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
-from fleettrio.core.model.actions import Action, OpenInbox, WatchEntity, parted
+from fleettrio.core.model.actions import Action, OpenInbox, WatchEntity, split_actions
 from fleettrio.core.model.events import PromptTyped
-from fleettrio.core.model.handlers import Rule, Rules, TimerRules, join
-from fleettrio.core.model.settings import Kept, Settings
+from fleettrio.core.model.handlers import Handler, Handlers, TimerHandlers, merge_tables
+from fleettrio.core.model.settings import RestoredState, Settings
 from fleettrio.core.state.ledger import queue_owner
-from fleettrio.core.wiring import Parts
+from fleettrio.core.wiring import Components
 from fleettrio.errors import ProtocolMisuse
 from fleettrio.ids import Gid, HostId, Now, Seconds
 from fleettrio.wire.envelope import Kind
 
-__all__ = ("Gateway", "Kept", "Settings")
+__all__ = ("Gateway", "RestoredState", "Settings")
 
 
-class Gateway(Parts):
-    def __init__(self, settings: Settings, kept: Kept) -> None:
+class Gateway(Components):
+    def __init__(self, settings: Settings, kept: RestoredState) -> None:
         super().__init__(settings, kept)
         self._kept = kept
         self.safe = ""
-        self.rules, self.timer_rules = self._rules(), self._timer_rules()
+        self.rules, self.timer_handlers = self._rules(), self._timer_handlers()
         self.inbox_state: dict[Gid, str] = {}  # in this session: `open`, or its trouble; missing: being opened
 
     # --- the three calls
@@ -59,7 +59,7 @@ class Gateway(Parts):
         actions += [*self.spawns.start(now), *self.stops.start(now), *self.dues.start(now)]
         self.news.start(now)
         actions += self.nudges.start(now)
-        self._kept = Kept()
+        self._kept = RestoredState()
         return self.settle(actions, now)
 
     def handle(self, event: ev.Event, now: Now) -> list[Action]:
@@ -80,9 +80,9 @@ class Gateway(Parts):
         actions = [*self.mark.saw(now), *decided]
         actions += [*self.inbox.intake.settle(now), *self.waits.settle(), *self.coordination.mailbox.follow()]
         actions += [*self.notices.tell(now), *self.coordination.notices.tell(now)]
-        records, hand_overs = parted(actions)
+        records, hand_overs = split_actions(actions)
         noted = [*self.failures.follow(records, hand_overs), *self.news.follow(records, hand_overs, now)]
-        noted_records, told = parted([*noted, *self.nudges.follow(records, now)])
+        noted_records, told = split_actions([*noted, *self.nudges.follow(records, now)])
         return [*records, *noted_records, *hand_overs, *told]
 
     def next_deadline(self) -> Seconds | None:
@@ -93,36 +93,36 @@ class Gateway(Parts):
         """What is to be done about the time that has passed."""
         actions: list[Action] = []
         for name in self.timers.due(now):
-            if name[0] not in self.timer_rules:
+            if name[0] not in self.timer_handlers:
                 raise ProtocolMisuse(f"no rule for the timer {name!r}")
-            actions += self.timer_rules[name[0]](name[1:], now)
+            actions += self.timer_handlers[name[0]](name[1:], now)
         return self.settle(actions, now)
 
     # --- tables
 
-    def _rules(self) -> Rules:
-        return join(
+    def _rules(self) -> Handlers:
+        return merge_tables(
             {
                 ev.Arrived: self._heard_then(self.arrivals.take),
                 ev.DuplicateArrived: self._heard_then(self.arrivals.again),
                 ev.RefusedArrival: self._heard_then(self.refusals.refused),
-                ev.PublishHanded: self.publishes.handed,
-                ev.PublishNotHanded: self.publishes.not_handed,
-                ev.VerdictGiven: self.publishes.verdict,
+                ev.PublishWritten: self.publishes.handed,
+                ev.PublishNotWritten: self.publishes.not_handed,
+                ev.PublishSettled: self.publishes.verdict,
                 ev.AgentFoundReady: self.inbox.forward.found_ready,
                 ev.AgentReserved: self.inbox.forward.reserved,
-                ev.TreeLookedAt: self.inbox.looked,
+                ev.DriftChecked: self.inbox.looked,
                 ev.Injected: self._injected,
                 ev.SessionOpened: self._session_opened,
                 ev.SessionClosed: self._session_closed,
                 ev.LinkUnblocked: self._unblocked,
                 ev.InboxBound: self._inbox_bound,
-                ev.InboxTrouble: self._inbox_trouble,
+                ev.InboxFailed: self._inbox_trouble,
                 ev.ClockAccepted: self._clock_accepted,
                 PromptTyped: self._prompt_typed,
-                ask.ReplyAsked: self._reply_asked,
-                ask.RetryAsked: self.sends.retry,
-                ask.CancelAsked: self._cancel_asked,
+                ask.ReplyRequested: self._reply_asked,
+                ask.RetryRequested: self.sends.retry,
+                ask.CancelRequested: self._cancel_asked,
             },
             self.inbox.handouts.rules,
             self.presence.rules,
@@ -149,8 +149,8 @@ class Gateway(Parts):
             self.nudges.rules,
         )
 
-    def _timer_rules(self) -> TimerRules:
-        return join(
+    def _timer_handlers(self) -> TimerHandlers:
+        return merge_tables(
             {
                 "link": lambda _, now: self.publishes.late(now),
                 "expiry": lambda name, now: self.inbox.expired(Gid(name[0]), now),
@@ -160,22 +160,22 @@ class Gateway(Parts):
                 "lease": lambda name, now: self.inbox.lease_over(int(name[0]), now),
                 "notice": lambda name, now: self.notices.retry(HostId(name[0]), now),
             },
-            self.inbox.handouts.timer_rules,
-            self.presence.timer_rules,
-            self.hearing.timer_rules,
-            self.fates.timer_rules,
-            self.asks.timer_rules,
-            self.store_fault.timer_rules,
-            self.rpc.timer_rules,
-            self.traces.timer_rules,
-            self.coordination.timer_rules,
-            self.claim_gate.timer_rules,
-            self.dues.timer_rules,
-            self.news.timer_rules,
-            self.nudges.timer_rules,
+            self.inbox.handouts.timer_handlers,
+            self.presence.timer_handlers,
+            self.hearing.timer_handlers,
+            self.fates.timer_handlers,
+            self.asks.timer_handlers,
+            self.store_fault.timer_handlers,
+            self.rpc.timer_handlers,
+            self.traces.timer_handlers,
+            self.coordination.timer_handlers,
+            self.claim_gate.timer_handlers,
+            self.dues.timer_handlers,
+            self.news.timer_handlers,
+            self.nudges.timer_handlers,
         )
 
-    def _heard_then(self, rule: Rule) -> Rule:
+    def _heard_then(self, rule: Handler) -> Handler:
         """A delivery is a sign of life of the broker, too."""
 
         def heard(event: ev.Event, now: Now) -> list[Action]:
@@ -209,7 +209,7 @@ class Gateway(Parts):
         self.inbox_state[event.gid] = "open"
         return [*self.agents.unbound(event.gid, event.unbound), *self.spawns.inbox_open(event.gid, now)]
 
-    def _inbox_trouble(self, event: ev.InboxTrouble, now: Now) -> list[Action]:
+    def _inbox_trouble(self, event: ev.InboxFailed, now: Now) -> list[Action]:
         self.inbox_state[event.gid] = event.trouble
         return []
 
@@ -237,12 +237,12 @@ class Gateway(Parts):
 
     # --- calls
 
-    def _reply_asked(self, event: ask.ReplyAsked, now: Now) -> list[Action]:
+    def _reply_asked(self, event: ask.ReplyRequested, now: Now) -> list[Action]:
         if event.original.kind == Kind.COORD:
             return [self.coordination.no_reply(event)]
         return self.sends.reply(event, now)
 
-    def _cancel_asked(self, event: ask.CancelAsked, now: Now) -> list[Action]:
+    def _cancel_asked(self, event: ask.CancelRequested, now: Now) -> list[Action]:
         if event.row.kind == Kind.COORD:
             return [self.coordination.no_cancel(event)]
         if event.row.kind == Kind.ASK:

@@ -16,35 +16,35 @@ from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.inbound.push import CLOSED
 from fleettrio.core.model.actions import (
     Action,
-    Commit,
     EndSession,
     Fail,
     ProbeStore,
-    Record,
     RecordEntity,
+    RecordInbox,
     RecordSent,
+    StoreMessage,
     WatchEntity,
 )
 from fleettrio.core.model.events import LoadFailed, StoreFailed, StoreRecovered
-from fleettrio.core.model.handlers import Rules, TimerRules
+from fleettrio.core.model.handlers import Handlers, TimerHandlers
 from fleettrio.core.model.rows import Key
 from fleettrio.core.model.timers import Timers
-from fleettrio.core.outbound.send import Sends
-from fleettrio.core.state.loader import LookUps
+from fleettrio.core.outbound.send import Sender
+from fleettrio.core.state.loader import RowLoader
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.errors import FAILED
 from fleettrio.ids import Now, Seconds
 
-__all__ = ("StoreFault",)
+__all__ = ("StoreFailureHandler",)
 
 PROBE_S = 5.0
 
 Undo = Callable[[Any, Now], None]
 
 
-class StoreFault:
+class StoreFailureHandler:
     def __init__(
-        self, inbox: Inbox, outbox: Outbox, sends: Sends, lookups: LookUps, roster: Roster, timers: Timers
+        self, inbox: Inbox, outbox: Outbox, sends: Sender, lookups: RowLoader, roster: Roster, timers: Timers
     ) -> None:
         self.trouble = ""
         """Why nothing can be recorded; empty when all is well."""
@@ -54,19 +54,19 @@ class StoreFault:
         self._roster = roster
         self._timers = timers
         self.undo: dict[type, Undo] = {
-            Commit: lambda action, now: inbox.undo(action.row, None, now),
-            Record: lambda action, now: inbox.undo(action.row, action.before, now),
+            StoreMessage: lambda action, now: inbox.undo(action.row, None, now),
+            RecordInbox: lambda action, now: inbox.undo(action.row, action.before, now),
             RecordSent: lambda action, now: outbox.undo(action.row, action.before, now),
         }
         """What goes back to what it was. Rows that other parts record are added in `parts`."""
         self.recovered: list[Callable[[Now], list[Action]]] = []
         """Parts that go on when the store takes writes again, too."""
-        self.rules: Rules = {
+        self.rules: Handlers = {
             StoreFailed: self._failed,
             StoreRecovered: self._recovered,
             LoadFailed: self._not_loaded,
         }
-        self.timer_rules: TimerRules = {"probe": self._probe}
+        self.timer_handlers: TimerHandlers = {"probe": self._probe}
 
     def broke(self, reason: str, now: Now) -> list[Action]:
         is_first, self.trouble = not self.trouble, reason

@@ -13,98 +13,98 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 
-from fleettrio.core.agents.registry import Agents
-from fleettrio.core.agents.replies import Briefs, LastWords
+from fleettrio.core.agents.registry import AgentRegistry
+from fleettrio.core.agents.replies import AutoReplier, ReplyTracker
 from fleettrio.core.agents.spawn import Spawns
-from fleettrio.core.agents.spawn_client import SpawnOrders
+from fleettrio.core.agents.spawn_client import SpawnClient
 from fleettrio.core.agents.stop import Stops
-from fleettrio.core.asks.asker import Questions, Turns
-from fleettrio.core.asks.long_poll import Waiting
-from fleettrio.core.asks.responder import Asked
+from fleettrio.core.asks.asker import Asker, Questions
+from fleettrio.core.asks.long_poll import LongPolls
+from fleettrio.core.asks.responder import Responder
 from fleettrio.core.control.claims import ClaimGate, Claims
-from fleettrio.core.control.client import Live, Orders
+from fleettrio.core.control.client import ControlClient, ImmediateSender
 from fleettrio.core.control.pause import Pauses
 from fleettrio.core.control.rpc import Rpc
-from fleettrio.core.control.server import Controls
+from fleettrio.core.control.server import ControlServer
 from fleettrio.core.control.trace import Traces
 from fleettrio.core.coordinator import Coordination
-from fleettrio.core.dispatch import Arrivals
+from fleettrio.core.dispatch import Dispatcher
 from fleettrio.core.fleet.epochs import Epochs
-from fleettrio.core.fleet.link import Link
-from fleettrio.core.fleet.peers import Hearing
+from fleettrio.core.fleet.link import BrokerLink
+from fleettrio.core.fleet.peers import PeerTracker
 from fleettrio.core.fleet.ping import Pings
-from fleettrio.core.fleet.presence import Presence
+from fleettrio.core.fleet.presence import HeartbeatSender
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.inbox import Inbox
-from fleettrio.core.inbound.loop_guard import Guard
+from fleettrio.core.inbound.loop_guard import LoopGuard
 from fleettrio.core.inbound.trust import Trust
 from fleettrio.core.model import events as ev
-from fleettrio.core.model.actions import Action, DropDue, RecordClaim, RecordDue, RecordSpawn
-from fleettrio.core.model.calls import Waits
+from fleettrio.core.model.actions import Action, DropJob, RecordClaim, RecordJob, RecordSpawn
+from fleettrio.core.model.calls import CallRegistry
 from fleettrio.core.model.depth import Depths, Step
-from fleettrio.core.model.envelopes import Identity
-from fleettrio.core.model.handlers import Rules, TimerRules
-from fleettrio.core.model.requests import AnswerAsked, AskAsked
-from fleettrio.core.model.rows import Due, Entity, InboxRow, SentRow
-from fleettrio.core.model.settings import Kept, Settings
+from fleettrio.core.model.envelopes import GatewayIdentity
+from fleettrio.core.model.handlers import Handlers, TimerHandlers
+from fleettrio.core.model.requests import AnswerRequested, AskRequested
+from fleettrio.core.model.rows import Entity, InboxRow, ScheduledJob, SentRow
+from fleettrio.core.model.settings import RestoredState, Settings
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.notify.failures import Failures
 from fleettrio.core.notify.nudges import NUDGE, Nudges
-from fleettrio.core.notify.operator import Beside, News
+from fleettrio.core.notify.operator import OperatorActivity, OperatorAlerts
 from fleettrio.core.outbound.broadcast import Broadcasts
-from fleettrio.core.outbound.scheduler import Dues
-from fleettrio.core.outbound.send import Sends
-from fleettrio.core.receipts.abandoned import Owed
-from fleettrio.core.receipts.confirms import Publishes
-from fleettrio.core.receipts.dead_letters import DeadLetters
-from fleettrio.core.receipts.incoming import Neighbours, Words
-from fleettrio.core.receipts.reconcile import LIVE, Fates
+from fleettrio.core.outbound.scheduler import Scheduler
+from fleettrio.core.outbound.send import Sender
+from fleettrio.core.receipts.abandoned import AbandonNotifier
+from fleettrio.core.receipts.confirms import ConfirmHandler
+from fleettrio.core.receipts.dead_letters import DeadLetterReporter
+from fleettrio.core.receipts.incoming import LocalReceipts, ReceiptHandler
+from fleettrio.core.receipts.reconcile import LIVE, Reconciler
 from fleettrio.core.receipts.refusals import Refusals
-from fleettrio.core.state.clock_guard import WallMark
+from fleettrio.core.state.clock_guard import ClockGuard
 from fleettrio.core.state.ledger import Ledger
-from fleettrio.core.state.loader import LookUps
+from fleettrio.core.state.loader import RowLoader
 from fleettrio.core.state.outbox import Outbox
-from fleettrio.core.state.receipt_queue import Notices
-from fleettrio.core.store_failure import StoreFault
+from fleettrio.core.state.receipt_queue import ReceiptQueue
+from fleettrio.core.store_failure import StoreFailureHandler
 from fleettrio.ids import Now
 from fleettrio.wire.envelope import Kind
 
-__all__ = ("Asks", "Parts")
+__all__ = ("Asks", "Components")
 
 
 class Asks:
     def __init__(
         self,
-        me: Identity,
+        me: GatewayIdentity,
         roster: Roster,
-        live: Live,
+        live: ImmediateSender,
         outbox: Outbox,
         inbox: Inbox,
-        notices: Notices,
-        lookups: LookUps,
+        notices: ReceiptQueue,
+        lookups: RowLoader,
         pings: Pings,
-        waits: Waits,
+        waits: CallRegistry,
         timers: Timers,
-        owed: Owed,
+        owed: AbandonNotifier,
         step: Callable[[Entity], Step],
         body_limit: int,
     ) -> None:
-        self.turns = Turns(me, roster, outbox, inbox, waits, timers, owed)
+        self.turns = Asker(me, roster, outbox, inbox, waits, timers, owed)
         self.questions = Questions(me, roster, live, inbox.ledger, self.turns, step, body_limit)
-        self.asked = Asked(me, roster, live, inbox, notices, lookups, waits, timers, self.turns, body_limit)
-        self.briefs = Briefs(inbox.ledger, notices, timers)
+        self.asked = Responder(me, roster, live, inbox, notices, lookups, waits, timers, self.turns, body_limit)
+        self.briefs = ReplyTracker(inbox.ledger, notices, timers)
         self._roster = roster
-        self.waiting = Waiting(waits, outbox, inbox, pings, self.turns, self.asked)
-        self.rules: Rules = {
-            AskAsked: self.questions.ask,
-            AnswerAsked: self.asked.answer,
+        self.waiting = LongPolls(waits, outbox, inbox, pings, self.turns, self.asked)
+        self.rules: Handlers = {
+            AskRequested: self.questions.ask,
+            AnswerRequested: self.asked.answer,
             **self.waiting.rules,
             **self.briefs.rules,
         }
-        self.timer_rules: TimerRules = {
+        self.timer_handlers: TimerHandlers = {
             "turn": self.turns.due,
             "question": self.asked.due,
-            **self.briefs.timer_rules,
+            **self.briefs.timer_handlers,
         }
 
     @staticmethod
@@ -118,8 +118,8 @@ class Asks:
         return [*self.turns.start(sent, now), *self.asked.start(filter(self.is_mine, inbox), now)]
 
 
-class Parts:
-    def __init__(self, settings: Settings, kept: Kept) -> None:
+class Components:
+    def __init__(self, settings: Settings, kept: RestoredState) -> None:
         self.settings = settings
         self._link_and_rows(kept)
         self._lanes(kept)
@@ -130,26 +130,26 @@ class Parts:
         self._people(kept)
         self._join()
 
-    def _link_and_rows(self, kept: Kept) -> None:
+    def _link_and_rows(self, kept: RestoredState) -> None:
         """The link to the broker, and the rows of messages both ways."""
         me, settings = self.settings.me, self.settings
         self.timers = Timers()
-        self.waits = Waits()
-        self.mark = WallMark(settings.highest_wall, settings.born)
-        self.link = Link(self.timers, standalone=settings.standalone)
+        self.waits = CallRegistry()
+        self.mark = ClockGuard(settings.highest_wall, settings.born)
+        self.link = BrokerLink(self.timers, standalone=settings.standalone)
         self.roster = Roster(me, kept.entities, kept.peers, kept.others, settings.epoch, settings.fleet.hosts)
         self.outbox = Outbox(kept.sent, self.roster, self.waits, self.timers)
-        self.notices = Notices(me, self.link, self.timers, self.roster)
+        self.notices = ReceiptQueue(me, self.link, self.timers, self.roster)
         self.ledger = Ledger(self.roster, self.notices, self.timers, settings.limits)
-        self.owed = Owed(me, self.link, self.outbox)
-        self.publishes = Publishes(self.link, self.outbox, self.ledger, self.owed)
+        self.owed = AbandonNotifier(me, self.link, self.outbox)
+        self.publishes = ConfirmHandler(self.link, self.outbox, self.ledger, self.owed)
 
-    def _lanes(self, kept: Kept) -> None:
+    def _lanes(self, kept: RestoredState) -> None:
         """What is delivered here, and what is sent from here."""
         me, settings = self.settings.me, self.settings
         self.depths = Depths(me)
-        self.guard = Guard(me, self.depths, self.ledger, self.roster, self.outbox.get)
-        self.lookups = LookUps(self.ledger, self.outbox)
+        self.guard = LoopGuard(me, self.depths, self.ledger, self.roster, self.outbox.get)
+        self.lookups = RowLoader(self.ledger, self.outbox)
         self.inbox = Inbox(
             self.ledger,
             self.roster,
@@ -163,8 +163,8 @@ class Parts:
             seq=kept.seq,
         )
         self.pings = Pings(me, self.link, self.roster, version=settings.version)
-        self.fates = Fates(me, self.link, self.roster, self.inbox, self.outbox, self.lookups, self.timers)
-        self.sends = Sends(
+        self.fates = Reconciler(me, self.link, self.roster, self.inbox, self.outbox, self.lookups, self.timers)
+        self.sends = Sender(
             me,
             self.roster,
             self.link,
@@ -194,7 +194,7 @@ class Parts:
         me, settings = self.settings.me, self.settings
         self.trust = Trust(settings.fleet, self.roster, self.inbox)
         self.epochs = Epochs(settings, self.roster)
-        self.presence = Presence(
+        self.presence = HeartbeatSender(
             me,
             self.roster,
             self.link,
@@ -203,24 +203,24 @@ class Parts:
             version=settings.version,
             trace_id=settings.trace_id,
         )
-        self.words = Words(
+        self.words = ReceiptHandler(
             me, self.outbox, self.lookups, self.pings, self.roster, self.trust.grants, self.presence.refused
         )
-        self.hearing = Hearing(
+        self.hearing = PeerTracker(
             me, self.roster, self.link, self.timers, self.fates, self.presence, trace_id=settings.trace_id
         )
         self.refusals = Refusals(me, self.link, self.roster, self.presence.stranger_asked)
 
-    def _requests(self, kept: Kept) -> None:
+    def _requests(self, kept: RestoredState) -> None:
         """What hosts ask of each other."""
         me, settings = self.settings.me, self.settings
-        self.controls = Controls(me, self.inbox, self.notices, self.lookups)
-        live = Live(me, self.roster, self.link, self.outbox, self.waits)
+        self.controls = ControlServer(me, self.inbox, self.notices, self.lookups)
+        live = ImmediateSender(me, self.roster, self.link, self.outbox, self.waits)
         self.rpc = Rpc(me, self.link, live, self.timers, self.controls)
         self.claims = Claims(me, self.roster, self.rpc, kept.claims)
         self.claim_gate = ClaimGate(me, self.roster, self.inbox, self.claims, self.rpc, self.timers)
-        self.dead_letters = DeadLetters(me, self.link)
-        self.orders = Orders(me, live, self.controls)
+        self.dead_letters = DeadLetterReporter(me, self.link)
+        self.orders = ControlClient(me, live, self.controls)
         self.asks = Asks(
             me,
             self.roster,
@@ -236,16 +236,16 @@ class Parts:
             self.sends.step,
             settings.body_limit,
         )
-        self.last_words = LastWords(
+        self.last_words = AutoReplier(
             me, self.roster, self.link, self.outbox, self.inbox, self.depths, settings.body_limit
         )
         dues = _dues(kept, nudges=False)
-        self.dues = Dues(me, self.roster, self.sends, self.link, self.inbox, self.lookups, self.timers, dues)
+        self.dues = Scheduler(me, self.roster, self.sends, self.link, self.inbox, self.lookups, self.timers, dues)
 
-    def _agents_here(self, kept: Kept) -> None:
+    def _agents_here(self, kept: RestoredState) -> None:
         """The agents of this host: made known, started, ended."""
         me, settings = self.settings.me, self.settings
-        self.agents = Agents(self.roster, self.inbox, self.presence, self.depths)
+        self.agents = AgentRegistry(self.roster, self.inbox, self.presence, self.depths)
         self.pauses = Pauses(me, self.roster, self.inbox, self.guard, self.controls, self.orders, settings.paused)
         self.spawns = Spawns(
             me,
@@ -263,12 +263,12 @@ class Parts:
         self.stops = Stops(
             me, self.roster, self.inbox, self.presence, self.controls, self.spawns, grants=self.trust.grants
         )
-        self.spawn_orders = SpawnOrders(me, self.roster, self.orders, self.outbox, self.sends)
+        self.spawn_orders = SpawnClient(me, self.roster, self.orders, self.outbox, self.sends)
 
     def _ways_in(self) -> None:
         """Which part takes what arrives, and what happens when the store fails."""
         me = self.settings.me
-        self.arrivals = Arrivals(
+        self.arrivals = Dispatcher(
             self.roster,
             self.inbox,
             self.fates,
@@ -281,14 +281,16 @@ class Parts:
             self.refusals,
         )
         self.traces = Traces(me, self.roster, self.link, self.timers)
-        self.store_fault = StoreFault(self.inbox, self.outbox, self.sends, self.lookups, self.roster, self.timers)
+        self.store_fault = StoreFailureHandler(
+            self.inbox, self.outbox, self.sends, self.lookups, self.roster, self.timers
+        )
 
-    def _people(self, kept: Kept) -> None:
+    def _people(self, kept: RestoredState) -> None:
         """What the person and the senders here are told of what was decided."""
         settings = self.settings
-        self.news = News(settings.me, self.roster, self.link, self.timers, settings.news)
+        self.news = OperatorAlerts(settings.me, self.roster, self.link, self.timers, settings.news)
         self.failures = Failures(self.outbox, kept.untold)
-        self.beside = Beside(settings.person_seen)
+        self.beside = OperatorActivity(settings.person_seen)
         self.nudges = Nudges(
             self.roster, self.ledger, self.inbox.gate, self.coordination, self.timers, _dues(kept, nudges=True)
         )
@@ -315,7 +317,7 @@ class Parts:
         self.notices.elsewhere[Kind.COORD] = self.coordination.notices
         self.sends.fork.links[Kind.COORD] = self.coordination.link
         # Words, questions and answers among neighbours; questions and answers that the broker lost.
-        self.notices.tell_neighbour = Neighbours(self.outbox, self.lookups).tell
+        self.notices.tell_neighbour = LocalReceipts(self.outbox, self.lookups).tell
         self.asks.questions.take_question, self.owed.tell_neighbour = asked.arrive, asked.abandoned_here
         self.words.absent |= dict.fromkeys(LIVE, turns.absent)
         # What agents here take, answer and are through with.
@@ -336,16 +338,16 @@ class Parts:
         self.store_fault.undo |= {
             RecordSpawn: self.spawns.undo,
             RecordClaim: self.claims.undo,
-            RecordDue: self._undo_due,
-            DropDue: self.dues.undo_drop,
+            RecordJob: self._undo_due,
+            DropJob: self.dues.undo_drop,
         }
 
     # --- for the parts
 
-    def _undo_due(self, action: RecordDue, now: Now) -> None:
+    def _undo_due(self, action: RecordJob, now: Now) -> None:
         (self.nudges.undo if action.row.what == NUDGE else self.dues.undo_record)(action, now)
 
 
-def _dues(kept: Kept, *, nudges: bool) -> list[Due]:
+def _dues(kept: RestoredState, *, nudges: bool) -> list[ScheduledJob]:
     """What the store has due later, of the one sort or the other."""
     return [due for due in kept.dues if (due.what == NUDGE) is nudges]

@@ -25,7 +25,7 @@ from typing import TypeVar
 import msgspec
 import trio
 
-from fleettrio.core.model.drift import Belief, Change, FileSeen, Relation, TreeSeen
+from fleettrio.core.model.drift import Change, FileSeen, Relation, TreeSeen, WorktreeSnapshot
 from fleettrio.git.files import NotJudged, read_file, top_of
 from fleettrio.ids import WallMs
 from fleettrio.wire.causal import MAX_BRANCH, MAX_CAUSAL, MOST_PATHS, Causal, is_branch, is_object_id, is_tree_path
@@ -123,7 +123,7 @@ async def trees_of(folders: Iterable[str]) -> dict[str, str]:
     return {}
 
 
-async def believe(cwd: str, paths: Sequence[str], mentions: Sequence[str] = ()) -> Belief | None:
+async def believe(cwd: str, paths: Sequence[str], mentions: Sequence[str] = ()) -> WorktreeSnapshot | None:
     """What a sender in `cwd` believes, about `paths` or, if there are none, about the tracked files among `mentions`.
 
     Paths and mentions may be absolute, relative to `cwd`, or relative to the top of the tree. Raises `NotJudged` for a
@@ -151,7 +151,7 @@ async def believe(cwd: str, paths: Sequence[str], mentions: Sequence[str] = ()) 
                 prints[name] = sha256
             elif paths:
                 raise NotJudged(f"{name} does not exist in {place.tree}")
-        return Belief(place.tree, place.repo, place.head, tuple(prints), tuple(prints.values()), place.branch)
+        return WorktreeSnapshot(place.tree, place.repo, place.head, tuple(prints), tuple(prints.values()), place.branch)
     return None
 
 

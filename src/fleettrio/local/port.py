@@ -4,12 +4,14 @@ from fleettrio.transports.base import (
     AgentState,
     Delivery,
     DeliveryOutcome,
-    Keeper,
     NotReady,
     Reserved,
     Text,
     Transport,
     Turn,
+)
+from fleettrio.transports.base import (
+    ManagedTransport as Keeper,
 )
 
 __all__ = ("AgentState", "Delivery", "DeliveryOutcome", "Keeper", "NotReady", "Reserved", "Text", "Transport", "Turn")

@@ -13,7 +13,7 @@ import trio
 from fleettrio.core.model.actions import Fail
 from fleettrio.errors import FleetTrioError
 
-__all__ = ("CallFailed", "Calls", "Group")
+__all__ = ("CallFailed", "Group", "PendingCalls")
 
 
 class CallFailed(FleetTrioError):
@@ -65,7 +65,7 @@ class Group:
         self._calls.pop(number, None)
 
 
-class Calls:
+class PendingCalls:
     """The local calls that wait for the core: numbered, resolved once."""
 
     def __init__(self) -> None:

@@ -25,9 +25,9 @@ import msgspec
 import trio
 
 from fleettrio.broker.port import CONTENT_TYPE, BrokerSession, RawPublish
-from fleettrio.clock import Clock, Pulse
+from fleettrio.clock import Clock, StallDetector
 from fleettrio.core.control.rpc import RpcAnswer
-from fleettrio.core.fleet.link import Link
+from fleettrio.core.fleet.link import BrokerLink
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model import actions as do
 from fleettrio.core.model.events import (
@@ -35,28 +35,28 @@ from fleettrio.core.model.events import (
     AgentFoundReady,
     AgentNotReady,
     Arrived,
+    DriftChecked,
     Event,
     FromCoordinator,
     Injected,
     LoadFailed,
-    PublishHanded,
-    PublishNotHanded,
+    PublishNotWritten,
+    PublishWritten,
     RefusedArrival,
     SpawnFailed,
     StoreFailed,
     TraceRead,
-    TreeLookedAt,
 )
-from fleettrio.core.model.requests import CallEnded, RpcAsked
+from fleettrio.core.model.requests import CallEnded, RpcRequested
 from fleettrio.core.model.rows import InboxState
 from fleettrio.core.notify.nudges import Nudged
 from fleettrio.errors import ProtocolMisuse, StoreError
 from fleettrio.ids import Gid, HostId, MsgId, Now, Seconds, TraceId, WallMs
 from fleettrio.observe import COUNTERS, FAILS, failpoint, get_logger
-from fleettrio.runtime.calls import Calls
+from fleettrio.runtime.calls import PendingCalls
 from fleettrio.store.crash_guard import Hand
 from fleettrio.store.store import Store
-from fleettrio.transports.agent_state import Sightings
+from fleettrio.transports.agent_state import AgentStateTracker
 from fleettrio.transports.nonces import Echoes, Nonces
 from fleettrio.transports.tools import ToolRegistry
 from fleettrio.wire.fleet import Fleet
@@ -66,14 +66,14 @@ from fleettrio.wire.signing import Refusal
 __all__ = (
     "COMMIT_LIMIT_S",
     "INTERNAL_ERROR",
+    "DeliveryWorker",
+    "Executor",
     "InboxRequest",
-    "Lane",
     "LaneWork",
-    "Performer",
     "Ports",
     "SessionPorts",
+    "Sink",
     "StoreRequest",
-    "Takes",
     "not_done",
 )
 
@@ -83,7 +83,7 @@ InboxRequest = do.OpenInbox | do.PauseInbox | do.CloseInbox
 LaneWork = do.Reserve | do.Inject | do.Nudge
 """What the delivery task of an agent does."""
 StoreRequest = do.Load | do.LoadTrace | do.ProbeStore
-_ToBroker = do.Publish | do.Relay | do.Ack | do.Reject | InboxRequest
+_ToBroker = do.Publish | do.Republish | do.Ack | do.Reject | InboxRequest
 _NO_TASK = "its delivery is only just starting"
 
 COMMIT_LIMIT_S = 30.0
@@ -92,13 +92,13 @@ INTERNAL_ERROR = "internal-error"
 log = get_logger("perform")
 
 
-class Takes(Protocol[T_contra]):
+class Sink(Protocol[T_contra]):
     """Where work is handed to, as a memory channel takes it: at once or not at all (`trio.WouldBlock`)."""
 
     def send_nowait(self, value: T_contra) -> None: ...
 
 
-class Lane(Takes[LaneWork], Protocol):
+class DeliveryWorker(Sink[LaneWork], Protocol):
     """Where the delivery task of one agent takes its work."""
 
     def glance(self) -> bool:
@@ -107,33 +107,33 @@ class Lane(Takes[LaneWork], Protocol):
 
 
 class SessionPorts(msgspec.Struct, frozen=True):
-    """What the current broker session takes from the performer."""
+    """What the current broker session takes from the executor."""
 
     broker: BrokerSession
-    publishes: Takes[do.Publish]
-    inboxes: Takes[InboxRequest]
+    publishes: Sink[do.Publish]
+    inboxes: Sink[InboxRequest]
     end: Callable[[str], None]
     reports_in_vain: bool = False
     """This host is granted `report`, and its login may not read the dead letters."""
 
 
 class Ports:
-    def __init__(self, gateway: Gateway, watches: Takes[do.WatchEntity], reads: Takes[StoreRequest]) -> None:
+    def __init__(self, gateway: Gateway, watches: Sink[do.WatchEntity], reads: Sink[StoreRequest]) -> None:
         self.gateway = gateway
-        self.calls = Calls()
+        self.calls = PendingCalls()
         self.session: SessionPorts | None = None
         self.coordinator: SessionPorts | None = None
         """The session at the coordinator's broker."""
-        self.lanes: dict[Gid, Lane] = {}
+        self.lanes: dict[Gid, DeliveryWorker] = {}
         """Where each agent's delivery task takes its work; a task registers itself."""
-        self.looks: trio.MemorySendChannel[do.LookAtTree] | None = None
+        self.looks: trio.MemorySendChannel[do.CheckDrift] | None = None
         """Where the task that looks at work trees takes its work; it registers itself."""
-        self.launches: Takes[do.Launch | do.EndAgent] | None = None
+        self.launches: Sink[do.Launch | do.EndAgent] | None = None
         """Where agents are started and ended; whoever does that registers here."""
-        self.notices: Takes[do.Notify] | None = None
+        self.notices: Sink[do.Notify] | None = None
         """Where the person is told; the task that does it registers itself."""
         self._reads = reads
-        to_broker = (do.Publish, do.Relay, do.Ack, do.Reject, do.OpenInbox, do.PauseInbox, do.CloseInbox)
+        to_broker = (do.Publish, do.Republish, do.Ack, do.Reject, do.OpenInbox, do.PauseInbox, do.CloseInbox)
         self._hands: dict[type[do.Action], Callable[[Any], Event | None]] = {
             **dict.fromkeys(to_broker, self._fleets),
             do.AtCoordinator: self._coordinators,
@@ -144,7 +144,7 @@ class Ports:
             **dict.fromkeys((do.Launch, do.EndAgent), self._launch),
             **dict.fromkeys((do.Load, do.LoadTrace, do.ProbeStore), self._read),
             do.Notify: self._notify,
-            do.LookAtTree: self._look,
+            do.CheckDrift: self._look,
             do.EndSession: self._end_sessions,
         }
         """What takes each action; asked for by its type, for a match looks at one class after the other."""
@@ -196,7 +196,7 @@ class Ports:
             return Injected(row.gid, row.msg_id, "nothing-written", "", _NO_TASK)
         return AgentNotReady(row.gid, row.msg_id, _NO_TASK, "idle", gone=False)
 
-    def _look(self, action: do.LookAtTree) -> Event | None:
+    def _look(self, action: do.CheckDrift) -> Event | None:
         """To the task that looks at work trees. Where nobody can look, the messages go without a note."""
         try:
             if self.looks is not None:
@@ -228,11 +228,11 @@ class Ports:
         return None
 
 
-def _to_broker(action: _ToBroker, session: SessionPorts | None, link: Link) -> Event | None:
+def _to_broker(action: _ToBroker, session: SessionPorts | None, link: BrokerLink) -> Event | None:
     """To `session`, whose publishes `link` knows."""
     if isinstance(action, do.Publish):
         return _publish(action, session, link)
-    if isinstance(action, do.Relay):
+    if isinstance(action, do.Republish):
         return _relay(action, session)
     if session is None:
         return None
@@ -245,24 +245,24 @@ def _to_broker(action: _ToBroker, session: SessionPorts | None, link: Link) -> E
     return None
 
 
-def _publish(action: do.Publish, session: SessionPorts | None, link: Link) -> Event | None:
+def _publish(action: do.Publish, session: SessionPorts | None, link: BrokerLink) -> Event | None:
     if session is None:
-        return PublishNotHanded(action.id, "broker-unreachable", "the session ended")
+        return PublishNotWritten(action.id, "broker-unreachable", "the session ended")
     if link.purpose(action.id) is None:
         return None  # its session ended while the list was recorded, and it was told so: it never goes out
     try:
         session.publishes.send_nowait(action)
     except trio.WouldBlock:
-        return PublishNotHanded(action.id, "busy", "too many messages wait for the broker")
+        return PublishNotWritten(action.id, "busy", "too many messages wait for the broker")
     except trio.BrokenResourceError:
-        return PublishNotHanded(action.id, "broker-unreachable", "the session ended")
+        return PublishNotWritten(action.id, "broker-unreachable", "the session ended")
     return None
 
 
-def _relay(action: do.Relay, session: SessionPorts | None) -> Event | None:
+def _relay(action: do.Republish, session: SessionPorts | None) -> Event | None:
     """Bytes that are signed already: nothing to record, nothing to wait for."""
     if session is None:
-        return PublishNotHanded(action.id, "broker-unreachable", "the session ended")
+        return PublishNotWritten(action.id, "broker-unreachable", "the session ended")
     raw = RawPublish(
         id=action.id,
         exchange=action.exchange,
@@ -275,7 +275,7 @@ def _relay(action: do.Relay, session: SessionPorts | None) -> Event | None:
         body=action.body,
     )
     session.broker.publish([raw])
-    return PublishHanded((action.id,))
+    return PublishWritten((action.id,))
 
 
 def not_done(action: do.Action, why: str) -> Event | None:
@@ -283,22 +283,22 @@ def not_done(action: do.Action, why: str) -> Event | None:
     match action:
         case do.Nudge(gid):
             return Nudged(gid, "nothing-written")
-        case do.Publish() | do.Relay():
-            return PublishNotHanded(action.id, "store", why)
-        case do.AtCoordinator(do.Publish(id=publish_id) | do.Relay(id=publish_id)):
-            return FromCoordinator(PublishNotHanded(publish_id, "store", why))
+        case do.Publish() | do.Republish():
+            return PublishNotWritten(action.id, "store", why)
+        case do.AtCoordinator(do.Publish(id=publish_id) | do.Republish(id=publish_id)):
+            return FromCoordinator(PublishNotWritten(publish_id, "store", why))
         case do.Load(ask):
             return LoadFailed(ask, why)
         case do.LoadTrace(ask):
             return TraceRead(ask)
         case do.Reserve(row):
             return AgentNotReady(row.gid, row.msg_id, why, "idle")
-        case do.LookAtTree(gid, rows):
-            return TreeLookedAt(gid, tuple((row.key, None) for row in rows))
+        case do.CheckDrift(gid, rows):
+            return DriftChecked(gid, tuple((row.key, None) for row in rows))
     return None
 
 
-class Performer(Ports):
+class Executor(Ports):
     """Feeds the gateway and performs what it decides. One for the life of the daemon."""
 
     def __init__(
@@ -306,19 +306,19 @@ class Performer(Ports):
         gateway: Gateway,
         store: Store,
         clock: Clock,
-        watches: Takes[do.WatchEntity],
-        reads: Takes[StoreRequest],
+        watches: Sink[do.WatchEntity],
+        reads: Sink[StoreRequest],
     ) -> None:
         super().__init__(gateway, watches, reads)
         self.store = store
         self.clock = clock
         self.nonces = Nonces()
         self.echoes = Echoes()
-        self.sightings = Sightings()
+        self.sightings = AgentStateTracker()
         self.tools = ToolRegistry()
         self.link_changed_at = WallMs(0)
         """When the link to the broker last changed its state, for showing."""
-        self.pulse: Pulse | None = None
+        self.pulse: StallDetector | None = None
         """Knows whether this process has just stood still; the daemon sets it."""
         self._msg_ids = MsgIds()
         self._entropy = _Entropy()
@@ -327,7 +327,7 @@ class Performer(Ports):
         self.sleeping_until: Seconds | None = None
 
     @property
-    def link(self) -> Link:
+    def link(self) -> BrokerLink:
         """The state of the link to the fleet's broker."""
         return self.gateway.link
 
@@ -412,7 +412,7 @@ class Performer(Ports):
         """
         call = self.calls.new()
         msg_id, trace_id = self.new_msg_id(), self.new_trace_id()
-        request = RpcAsked(
+        request = RpcRequested(
             call=call, host=host, name=name, args=args, msg_id=msg_id, trace_id=trace_id, limit_s=limit_s
         )
         try:
@@ -425,7 +425,7 @@ class Performer(Ports):
         assert isinstance(answer, RpcAnswer)
         return answer.value
 
-    async def confirms_settled(self, link: Link | None = None) -> None:
+    async def confirms_settled(self, link: BrokerLink | None = None) -> None:
         """Return when no publish (by `link`) waits for its verdict. Cancellation changes nothing."""
         while (link or self.link).open_count:
             await self._handled.wait()
@@ -435,7 +435,7 @@ class Performer(Ports):
         await self._deadline_changed.wait()
 
     async def _perform(self, listed: Sequence[do.Action], now: Now) -> None:
-        records, hand_overs = do.parted(listed)
+        records, hand_overs = do.split_actions(listed)
         self._wake_sweeper()
         if records:
             can_wait = do.may_wait(records)
@@ -462,7 +462,7 @@ class Performer(Ports):
     async def _not_recorded(self, listed: Sequence[do.Action], error: StoreError) -> None:
         log.error("not recorded", reason=str(error), actions=len(listed))
         COUNTERS.count("store-failed")
-        records, _ = do.parted(listed)
+        records, _ = do.split_actions(listed)
         calls = tuple(action.call for action in listed if isinstance(action, do.Resolve | do.Fail))
         failed = StoreFailed(str(error), tuple(reversed(records)), calls)
         await self.handle(failed, *(event for action in listed if (event := not_done(action, str(error)))))
@@ -497,18 +497,18 @@ _UNFORESEEN = (ArithmeticError, AssertionError, AttributeError, LookupError, Typ
 def _alarms(records: Sequence[do.Action]) -> None:
     """What a person must see is in the log, too. Refusals are logged where they are met, with more about them."""
     for note in records:
-        if type(note) is do.Note and note.alarm and note.what != "refused":
+        if type(note) is do.AppendJournal and note.alarm and note.what != "refused":
             log.error(note.what, reason=note.reason, detail=note.detail, peer=note.peer)
 
 
 def _failpoints(records: Sequence[do.Action]) -> None:
     """The windows after a commit in which `tests/faults` makes the daemon die."""
     for action in records:
-        if isinstance(action, do.Commit):
+        if isinstance(action, do.StoreMessage):
             failpoint("R2-committed")
         elif isinstance(action, do.RecordSpawn) and action.before is None:
             failpoint("P1-recorded")
-        elif isinstance(action, do.Record) and action.row.state is InboxState.READY and not action.row.notified:
+        elif isinstance(action, do.RecordInbox) and action.row.state is InboxState.READY and not action.row.notified:
             failpoint("P5-announced")
-        elif isinstance(action, do.Record) and action.row.state is InboxState.INJECTED and not action.row.notified:
+        elif isinstance(action, do.RecordInbox) and action.row.state is InboxState.INJECTED and not action.row.notified:
             failpoint("R7-recorded")

@@ -1,4 +1,4 @@
-"""What the tasks of one broker session see of the performer: of the own fleet's realm, or of the coordinator's.
+"""What the tasks of one broker session see of the executor: of the own fleet's realm, or of the coordinator's.
 
 A session, its supervisor and its tasks are the same code for both. Here the realms part on the way in: what happens in
 the coordinator's session reaches the core as `FromCoordinator`; on the way out the core says `AtCoordinator`.
@@ -9,13 +9,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Protocol
 
-from fleettrio.clock import Clock, Pulse
-from fleettrio.core.fleet.link import Link
+from fleettrio.clock import Clock, StallDetector
+from fleettrio.core.fleet.link import BrokerLink
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.events import Event, FromCoordinator, StoreFailed
 from fleettrio.ids import Gid
-from fleettrio.runtime.calls import Calls
-from fleettrio.runtime.executor import Performer, SessionPorts
+from fleettrio.runtime.calls import PendingCalls
+from fleettrio.runtime.executor import Executor, SessionPorts
 from fleettrio.store.crash_guard import Hand
 from fleettrio.store.store import Store
 from fleettrio.wire.fleet import Fleet
@@ -24,17 +24,17 @@ __all__ = ("CoordinatorRealm", "Realm")
 
 
 class Realm(Protocol):
-    """As the `Performer` itself is, for the own fleet."""
+    """As the `Executor` itself is, for the own fleet."""
 
     gateway: Gateway
     store: Store
     clock: Clock
-    calls: Calls
-    pulse: Pulse | None
+    calls: PendingCalls
+    pulse: StallDetector | None
     session: SessionPorts | None
 
     @property
-    def link(self) -> Link:
+    def link(self) -> BrokerLink:
         """The state of this realm's link to its broker."""
 
     @property
@@ -63,23 +63,23 @@ class Realm(Protocol):
 
 
 class CoordinatorRealm:
-    """The performer for a session at the coordinator's broker."""
+    """The executor for a session at the coordinator's broker."""
 
-    def __init__(self, performer: Performer) -> None:
-        self._performer = performer
-        self.gateway, self.store, self.clock = performer.gateway, performer.store, performer.clock
-        self.calls, self.pulse = performer.calls, performer.pulse
+    def __init__(self, executor: Executor) -> None:
+        self._executor = executor
+        self.gateway, self.store, self.clock = executor.gateway, executor.store, executor.clock
+        self.calls, self.pulse = executor.calls, executor.pulse
 
     @property
     def session(self) -> SessionPorts | None:
-        return self._performer.coordinator
+        return self._executor.coordinator
 
     @session.setter
     def session(self, ports: SessionPorts | None) -> None:
-        self._performer.coordinator = ports
+        self._executor.coordinator = ports
 
     @property
-    def link(self) -> Link:
+    def link(self) -> BrokerLink:
         return self.gateway.coordination.link
 
     @property
@@ -88,7 +88,7 @@ class CoordinatorRealm:
 
     @property
     def may_take(self) -> bool:
-        return self._performer.may_take
+        return self._executor.may_take
 
     @property
     def hands(self) -> Sequence[Hand]:
@@ -106,8 +106,8 @@ class CoordinatorRealm:
         return []
 
     async def handle(self, *events: Event) -> None:
-        """As `Performer.handle`. The store is one for both realms."""
-        await self._performer.handle(*(e if isinstance(e, StoreFailed) else FromCoordinator(e) for e in events))
+        """As `Executor.handle`. The store is one for both realms."""
+        await self._executor.handle(*(e if isinstance(e, StoreFailed) else FromCoordinator(e) for e in events))
 
     async def confirms_settled(self) -> None:
-        await self._performer.confirms_settled(self.link)
+        await self._executor.confirms_settled(self.link)

@@ -14,7 +14,6 @@ import trio
 
 from fleettrio.broker.port import (
     BrokerSession,
-    BrokerSettings,
     ConsumerCancelled,
     ConsumerLocked,
     LinkBlocked,
@@ -23,6 +22,7 @@ from fleettrio.broker.port import (
     PublishVerdict,
     RawDelivery,
 )
+from fleettrio.config.broker import BrokerSettings
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.topology import (
@@ -38,7 +38,7 @@ from fleettrio.core.model.topology import (
 from fleettrio.errors import SessionLost
 from fleettrio.ids import HostId
 from fleettrio.observe import get_logger
-from fleettrio.runtime.executor import Performer, SessionPorts
+from fleettrio.runtime.executor import Executor, SessionPorts
 from fleettrio.runtime.realm import CoordinatorRealm, Realm
 from fleettrio.runtime.tasks.consume import Consumer
 from fleettrio.runtime.tasks.dead_letters import run_deadletters
@@ -131,7 +131,7 @@ async def _live(session: Session, broker: BrokerSession, epoch: int) -> None:
             outbound.start_soon(_run_events, broker, realm, inboxes, ended)
             await outbound.start(run_publish, to_publish, broker, realm, session.signer)
             await outbound.start(run_verdicts, broker.verdicts, realm)
-            if isinstance(realm, Performer):
+            if isinstance(realm, Executor):
                 await outbound.start(run_heartbeat, realm, session.beat_s)
             async with trio.open_nursery() as intake:
                 for deliveries, owner_of, hand in (

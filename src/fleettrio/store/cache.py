@@ -12,20 +12,20 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Iterable, Sequence
 
-from fleettrio.core.model.actions import Commit, Record, StoreAction
+from fleettrio.core.model.actions import RecordInbox, StoreAction, StoreMessage
 from fleettrio.core.model.rows import Key
 from fleettrio.ids import MsgId
 from fleettrio.store.tables import StoredMessage
 
-__all__ = ("Fresh",)
+__all__ = ("WriteCache",)
 
 MOST_BODIES, MOST_BYTES = 8_192, 8 * 1024 * 1024
 MOST_IDS = 65_536
 
 
-class Fresh:
+class WriteCache:
     def __init__(self) -> None:
-        self._commits: OrderedDict[Key, Commit] = OrderedDict()
+        self._commits: OrderedDict[Key, StoreMessage] = OrderedDict()
         self._bytes = 0
         self._ids: OrderedDict[Key, None] = OrderedDict()
         self._bound = MsgId("")
@@ -41,10 +41,10 @@ class Fresh:
         """These are handed in."""
         ids = self._ids
         for action in actions:
-            if type(action) is Record:
+            if type(action) is RecordInbox:
                 if action.before is None:  # else it was handed in, or found, before
                     ids[action.row.msg_id, action.row.gid] = None
-            elif type(action) is Commit:
+            elif type(action) is StoreMessage:
                 key = action.row.msg_id, action.row.gid
                 ids[key] = None
                 if replaced := self._commits.pop(key, None):

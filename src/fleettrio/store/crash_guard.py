@@ -27,7 +27,7 @@ from fleettrio.errors import ConfigError, FleetTrioError, StoreError
 from fleettrio.identity.private_files import write_private
 from fleettrio.ids import WallMs
 
-__all__ = ("HANDS", "Hand", "InHand", "hold_in_hand", "name_of")
+__all__ = ("HANDS", "CrashGuard", "Hand", "hold_in_hand", "name_of")
 
 HANDS = 4
 """One for messages and one for control, of the fleet and of the coordinator."""
@@ -68,7 +68,7 @@ class Hand:
         os.pwrite(self._file, b"\0\0", self._offset)
 
 
-class InHand:
+class CrashGuard:
     """Made by `hold_in_hand`."""
 
     def __init__(self, file: int, path: Path, deaths: _Deaths) -> None:
@@ -119,7 +119,7 @@ class InHand:
 
 
 @contextlib.contextmanager
-def hold_in_hand(store: Path, now: WallMs, limit: int) -> Iterator[InHand]:
+def hold_in_hand(store: Path, now: WallMs, limit: int) -> Iterator[CrashGuard]:
     """What the last process on this store left, and room for what this one has in hand; `limit` as for `died`.
 
     Only for whoever holds the store. Leaving it, but for a bug's exception, is an end in order. Raises `StoreError`.
@@ -132,7 +132,7 @@ def hold_in_hand(store: Path, now: WallMs, limit: int) -> Iterator[InHand]:
         raise StoreError(f"{notes} cannot be opened: {error.strerror}", hint=hint) from error
     try:
         left = os.pread(file, len(_RUNS) + HANDS * _HAND_BYTES, 0)
-        in_hand = InHand(file, record, _read(record))
+        in_hand = CrashGuard(file, record, _read(record))
         if left[:1] == _RUNS:
             in_hand.died(_names(left), now, limit)
         os.pwrite(file, _RUNS + bytes(HANDS * _HAND_BYTES), 0)

@@ -3,6 +3,8 @@
 What people and agents are told when they come back: what happened meanwhile, and which briefs are open still.
 """
 
+# ruff: noqa: S608  (SQL is put together from constants of this package; values are always bound)
+
 from __future__ import annotations
 
 import json

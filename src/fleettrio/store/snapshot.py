@@ -3,6 +3,8 @@
 What would be lost with a store, for whoever is about to throw it away: read beside its daemon, or without one.
 """
 
+# ruff: noqa: S608  (SQL is put together from constants of this package; values are always bound)
+
 from __future__ import annotations
 
 import contextlib
@@ -12,7 +14,7 @@ from urllib.parse import quote
 
 import msgspec
 
-from fleettrio.core.model.rows import Claim, Due, Entity, InboxRow, Key, Peer, PeerEntity, SentRow, SpawnRow
+from fleettrio.core.model.rows import Claim, Entity, InboxRow, Key, Peer, PeerEntity, ScheduledJob, SentRow, SpawnRow
 from fleettrio.core.notify.failures import TOLD
 from fleettrio.core.state.clock_guard import BORN
 from fleettrio.ids import WallMs
@@ -45,7 +47,7 @@ class StoreContents(msgspec.Struct, frozen=True, kw_only=True):
     spawns: tuple[SpawnRow, ...]
     """Every agent that was ever started here: their ids are never used again."""
     claims: tuple[Claim, ...]
-    dues: tuple[Due, ...]
+    dues: tuple[ScheduledJob, ...]
     untold: tuple[SentRow, ...]
     """What failed within two days and its sender was not told of, oldest first."""
     owed: dict[Key, bytes]

@@ -20,17 +20,16 @@ from operator import itemgetter, ne
 from typing import Generic, NamedTuple, TypeVar, assert_never
 
 from fleettrio.core.model.actions import (
-    Commit,
+    AppendJournal,
     DropBody,
-    DropDue,
     DropEntity,
+    DropJob,
     ForgetPeer,
     KeepBody,
-    Note,
-    Record,
     RecordClaim,
-    RecordDue,
     RecordEntity,
+    RecordInbox,
+    RecordJob,
     RecordKey,
     RecordPeer,
     RecordPeerEntities,
@@ -38,6 +37,7 @@ from fleettrio.core.model.actions import (
     RecordSetting,
     RecordSpawn,
     StoreAction,
+    StoreMessage,
 )
 from fleettrio.core.model.rows import InboxRow, SentRow
 from fleettrio.core.notify.nudges import NUDGE
@@ -52,8 +52,8 @@ _RowAction = (
     | DropEntity
     | RecordSpawn
     | RecordClaim
-    | RecordDue
-    | DropDue
+    | RecordJob
+    | DropJob
     | RecordPeer
     | RecordPeerEntities
     | ForgetPeer
@@ -101,13 +101,13 @@ class Statements:
         for action in transaction.actions:  # by far the most are of messages: those are not matched one by one
             if type(action) is RecordSent:
                 self._sent.put(action.row, action.before, _sent_steps(action.row, action.before, at))
-            elif type(action) is Record:
+            elif type(action) is RecordInbox:
                 self._inbox.put(action.row, action.before, _inbox_steps(action.row, action.before, at))
-            elif type(action) is Commit:
+            elif type(action) is StoreMessage:
                 row = action.row
                 self._add("bus", _BUS, (row.msg_id, row.gid, action.header, action.sig, action.proof, action.body))
                 self._inbox.put(row, None, _inbox_steps(row, None, at))
-            elif type(action) is Note:
+            elif type(action) is AppendJournal:
                 subject = (action.msg_id, action.gid, action.trace_id)
                 self._add_journal(at, action.what, subject, action.peer, action.reason, action.detail)
             else:
@@ -150,12 +150,12 @@ class Statements:
                 self._add("claim", _CLAIM, CLAIM.values(claim))
                 what, who = "claimed" if claim.holder else "released", (None, claim.holder or None, None)
                 self._add_journal(at, what, who, claim.host, claim.key[:64], f"fence {claim.fence}")
-            case RecordDue(row=due):
+            case RecordJob(row=due):
                 self._add("due", _DUE, DUE.values(due))
                 of_agent = due.what == NUDGE
                 subject_due = (None if of_agent else due.id, due.sender if of_agent else None, None)
                 self._add_journal(at, f"due {due.what}", subject_due, detail=f"at {due.at}")
-            case DropDue(row=due):
+            case DropJob(row=due):
                 self._add("due", _DROP_DUE, (due.id,))
             case RecordPeer(peer=peer):
                 self._add("peer", _PEER, PEER.values(peer))
@@ -195,7 +195,7 @@ class _MessageRows(Generic[M]):
         self._changed: dict[_Key, tuple[M, M, str]] = {}
 
     def put(self, row: M, before: M | None, steps: str) -> None:
-        """`before`: what the row was, as in `Record`; without it, nobody knows."""
+        """`before`: what the row was, as in `RecordInbox`; without it, nobody knows."""
         key = (row.msg_id, row.gid)
         if whole := self._whole.get(key):
             self._whole[key] = self._table.over(whole[0], row), _joined(whole[1], steps)

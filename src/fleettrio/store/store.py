@@ -23,8 +23,8 @@ from fleettrio.errors import StoreError
 from fleettrio.identity.private_files import make_private_folder
 from fleettrio.ids import Gid, MsgId, TraceId, WallMs
 from fleettrio.store import journal, queries
-from fleettrio.store.cache import Fresh
-from fleettrio.store.crash_guard import InHand, hold_in_hand
+from fleettrio.store.cache import WriteCache
+from fleettrio.store.crash_guard import CrashGuard, hold_in_hand
 from fleettrio.store.errors import store_error
 from fleettrio.store.lock import hold_lock
 from fleettrio.store.queries import Meanwhile
@@ -62,14 +62,14 @@ class Store:
     Every coroutine raises `StoreError`. A cancelled write is carried out all the same.
     """
 
-    in_hand: InHand
+    in_hand: CrashGuard
     """What this process has in hand; there in an opened store."""
 
     def __init__(self, path: Path, writer: Writer, reader: Reader) -> None:
         self.path = path
         self._writer = writer
         self._reader = reader
-        self._fresh = Fresh()
+        self._fresh = WriteCache()
 
     # --- writing --------------------------------------------------------------------------------
 

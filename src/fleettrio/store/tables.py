@@ -18,7 +18,17 @@ from typing import Any, Generic, TypeVar
 
 import msgspec
 
-from fleettrio.core.model.rows import Claim, Due, Entity, InboxRow, JournalRow, Peer, PeerEntity, SentRow, SpawnRow
+from fleettrio.core.model.rows import (
+    Claim,
+    Entity,
+    InboxRow,
+    JournalRow,
+    Peer,
+    PeerEntity,
+    ScheduledJob,
+    SentRow,
+    SpawnRow,
+)
 
 __all__ = (
     "BUS",
@@ -173,7 +183,7 @@ OUTBOX = MessageTable(
 )
 ENTITY = Table("entity", Entity)
 CLAIM = Table("claim", Claim)
-DUE = Table("due", Due)
+DUE = Table("due", ScheduledJob)
 PEER = Table("peer", Peer)
 PEER_ENTITY = Table("peer_entity", PeerEntity)
 SPAWN = Table("spawn", SpawnRow)

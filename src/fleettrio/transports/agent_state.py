@@ -20,7 +20,7 @@ from fleettrio.ids import Gid, WallMs
 from fleettrio.transports.base import AgentState, NotReady
 from fleettrio.transports.session_files import Report, read_report
 
-__all__ = ("Sightings",)
+__all__ = ("AgentStateTracker",)
 
 QUIET_MS = 30_000
 SETTLED_MS = 3_000
@@ -50,7 +50,7 @@ class _Agent:
     """A hook that waits to wake it."""
 
 
-class Sightings:
+class AgentStateTracker:
     """One for the daemon, in memory: a hook or two after a restart everything is known again."""
 
     def __init__(self) -> None:

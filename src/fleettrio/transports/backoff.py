@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import trio
 
-__all__ = ("Pauses",)
+__all__ = ("Backoff",)
 
 FIRST_S = 0.001
 
 
-class Pauses:
+class Backoff:
     """The first takes `first_s`, each that follows twice as long, none longer than `most_s` (seconds)."""
 
     def __init__(self, most_s: float, first_s: float = FIRST_S) -> None:

@@ -12,7 +12,17 @@ from typing import Protocol, runtime_checkable
 
 import msgspec
 
-__all__ = ("AgentState", "Delivery", "DeliveryOutcome", "Keeper", "NotReady", "Reserved", "Text", "Transport", "Turn")
+__all__ = (
+    "AgentState",
+    "Delivery",
+    "DeliveryOutcome",
+    "ManagedTransport",
+    "NotReady",
+    "Reserved",
+    "Text",
+    "Transport",
+    "Turn",
+)
 
 
 class AgentState(enum.StrEnum):
@@ -120,7 +130,7 @@ class Turn(msgspec.Struct, frozen=True):
 
 
 @runtime_checkable
-class Keeper(Transport, Protocol):
+class ManagedTransport(Transport, Protocol):
     """A transport that keeps its agent running itself: it hears when a turn is over, and ends what it started."""
 
     def glance(self) -> Reserved | None:

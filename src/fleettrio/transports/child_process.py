@@ -29,7 +29,7 @@ from fleettrio.identity.private_files import make_private_folder
 from fleettrio.panes.processes import Process, end_process, process_of, scope_prefix
 from fleettrio.transports.process import open_output
 
-__all__ = ("Flood", "Resident")
+__all__ = ("ChildProcess", "Flood")
 
 LINE_MOST = 4 * 1024 * 1024
 """Bytes of one line of output; a longer one is nobody's word."""
@@ -47,7 +47,7 @@ class Flood(Exception):
     """It printed more in one turn than anybody will read."""
 
 
-class Resident:
+class ChildProcess:
     """The program `argv` (no shell) in `cwd` with exactly `env`; `folder` is its own and kept between daemons."""
 
     def __init__(self, argv: Sequence[str], *, env: Mapping[str, str], cwd: str, folder: Path) -> None:
@@ -174,7 +174,7 @@ class Resident:
 
     def forget(self) -> None:
         """Take its files away, unless it was started anew meanwhile, by another of these."""
-        if Resident(self._argv, env={}, cwd="", folder=self._folder).is_alive:
+        if ChildProcess(self._argv, env={}, cwd="", folder=self._folder).is_alive:
             return
         for file in (self._pipe, self._said, self._note, self._folder / "err"):
             file.unlink(missing_ok=True)

@@ -16,9 +16,9 @@ from fleettrio.environment import inheritable
 from fleettrio.errors import ConfigError
 from fleettrio.observe import get_logger
 from fleettrio.transports.base import AgentState, Delivery, NotReady, Reserved, Text, Transport
-from fleettrio.transports.child_process import Resident
+from fleettrio.transports.child_process import ChildProcess
 from fleettrio.transports.codex_queue import CodexQueue
-from fleettrio.transports.fallback import Ladder
+from fleettrio.transports.fallback import FallbackTransport
 from fleettrio.transports.harness import load_harness
 from fleettrio.transports.herdr import HerdrTransport
 from fleettrio.transports.http import HttpTransport
@@ -32,7 +32,7 @@ __all__ = (
     "BUILT_IN",
     "BY_NAME",
     "WITHOUT_TERMINAL",
-    "NoWay",
+    "NullTransport",
     "end_strays",
     "open_transport",
     "open_way",
@@ -50,7 +50,7 @@ WITHOUT_TERMINAL = ("pull", "process", "stream", *BY_NAME)
 log = get_logger("transports")
 
 
-class NoWay:
+class NullTransport:
     """Never ready, because of `why`. `name` is the way that would have been taken."""
 
     wakes = False
@@ -73,9 +73,9 @@ class NoWay:
         """Nothing is held."""
 
 
-def pull() -> NoWay:
+def pull() -> NullTransport:
     """Of a client that fetches its messages: what waits is offered when it does."""
-    return NoWay("pull", "it fetches its messages itself")
+    return NullTransport("pull", "it fetches its messages itself")
 
 
 def place_of(entity: Entity) -> tuple[object, ...]:
@@ -90,7 +90,7 @@ def open_way(entity: Entity, env: Mapping[str, str], token: str = "", *, echoes:
     try:
         return open_transport(entity, env, token, echoes=echoes)
     except ConfigError as error:
-        return NoWay(entity.transport, str(error))
+        return NullTransport(entity.transport, str(error))
 
 
 def open_transport(
@@ -102,7 +102,7 @@ def open_transport(
     Raises `ConfigError` for an unknown transport or harness and for a target that the transport cannot use.
     """
     ways = [*_own_api(entity, env, echoes), _place(entity, env, token, echoes)]
-    return ways[0] if len(ways) == 1 else Ladder(ways)
+    return ways[0] if len(ways) == 1 else FallbackTransport(ways)
 
 
 def ways_of(entity: Entity) -> tuple[str, ...]:
@@ -170,7 +170,7 @@ async def end_strays(entities: Iterable[Entity], env: Mapping[str, str]) -> None
     folders, kept = resolve_paths(env).state_dir / "streams", {_stream_folder(entity, env) for entity in entities}
     for folder in sorted(set(folders.glob("*")) - kept):
         log.warning("program of an agent that was let go", folder=folder.name)
-        stray = Resident((), env={}, cwd="", folder=folder)
+        stray = ChildProcess((), env={}, cwd="", folder=folder)
         await stray.end()
         stray.forget()
 

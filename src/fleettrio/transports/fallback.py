@@ -19,10 +19,10 @@ import msgspec
 
 from fleettrio.transports.base import AgentState, Delivery, NotReady, Reserved, Text, Transport
 
-__all__ = ("Ladder",)
+__all__ = ("FallbackTransport",)
 
 
-class Ladder:
+class FallbackTransport:
     """The ways into one agent. `ways` must not be empty; their names differ."""
 
     def __init__(self, ways: Sequence[Transport]) -> None:

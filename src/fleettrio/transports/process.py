@@ -26,7 +26,7 @@ import trio
 
 from fleettrio.environment import inheritable
 from fleettrio.errors import ConfigError
-from fleettrio.transports.backoff import Pauses
+from fleettrio.transports.backoff import Backoff
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text
 
 __all__ = ("ProcessTransport", "bound_output", "find_program", "open_output")
@@ -128,7 +128,7 @@ class ProcessTransport:
 
     async def _watch_reading(self, child: subprocess.Popen[bytes], source: int, size: int) -> Delivery:
         """The file's offset is shared with the child: it tells how far it has read."""
-        looks = Pauses(POLL_S)
+        looks = Backoff(POLL_S)
         with trio.move_on_after(self._read_bound_s):
             while True:
                 status = child.poll()

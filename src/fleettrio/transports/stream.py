@@ -34,9 +34,9 @@ import trio
 
 from fleettrio.errors import ConfigError
 from fleettrio.observe import get_logger
-from fleettrio.transports.backoff import Pauses
+from fleettrio.transports.backoff import Backoff
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text, Turn
-from fleettrio.transports.child_process import Flood, Resident
+from fleettrio.transports.child_process import ChildProcess, Flood
 from fleettrio.transports.process import find_program
 
 __all__ = ("LINES", "STREAM_JSON", "Began", "Dialect", "StreamTransport", "dialect_of")
@@ -142,7 +142,7 @@ class StreamTransport:
         if not argv:
             raise ConfigError(["no command was given for a stream agent"], hint="attach it with --command … --stream")
         self._program, self._cwd, self._path = argv[0], cwd, env.get("PATH")
-        self._resident = Resident(argv, env=env, cwd=cwd, folder=folder)
+        self._resident = ChildProcess(argv, env=env, cwd=cwd, folder=folder)
         self._dialect = dialect
         self._turn_s = turn_s
         self._over: list[Turn] = []
@@ -203,7 +203,7 @@ class StreamTransport:
         """Nothing is held; the program lives on."""
 
     async def _evidence(self) -> Delivery:
-        looks = Pauses(POLL_S)
+        looks = Backoff(POLL_S)
         while True:
             heard = len(self._over)
             await self._hear()

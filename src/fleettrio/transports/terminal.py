@@ -36,12 +36,12 @@ import trio
 from fleettrio.observe import failpoint
 from fleettrio.panes.foreground import MOST_OF_A_LINE, foreground, takes_lines
 from fleettrio.panes.terminal import EnterForm, Screen, TerminalError
-from fleettrio.transports.backoff import Pauses
+from fleettrio.transports.backoff import Backoff
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text
 from fleettrio.transports.harness import Harness, Reading, not_ready, read_screen
 from fleettrio.transports.nonces import Echoes
 
-__all__ = ("Look", "Terminal", "Typist", "look_at", "trouble")
+__all__ = ("Look", "Terminal", "TerminalTransport", "look_at", "trouble")
 
 FIRST_POLL_S, POLL_S = 0.005, 0.05
 """A look at a terminal costs as much as that."""
@@ -153,7 +153,7 @@ class Terminal(Protocol):
         """Press Enter; where it can, only while the word `shown` is on the screen. False: it was not pressed."""
 
 
-class Typist:
+class TerminalTransport:
     """Types into `terminal`, where `harness` runs. `name` is the transport's.
 
     `born`: the process that the terminal was opened with; None: whichever it has at the first look. `program`: the
@@ -330,7 +330,7 @@ class Typist:
 
     async def _until(self, bound_s: float, test: Callable[[Look], bool]) -> Look | None:
         """The first look that passes `test`, None after `bound_s`. Raises `TerminalError` for one that is no more."""
-        looks = Pauses(POLL_S, first_s=FIRST_POLL_S)
+        looks = Backoff(POLL_S, first_s=FIRST_POLL_S)
         with trio.move_on_after(bound_s):
             while True:
                 look = await self._look()

@@ -8,12 +8,12 @@ from fleettrio.panes.terminal import EnterForm, Screen
 from fleettrio.panes.tmux import Tmux, parse_target
 from fleettrio.transports.harness import Harness
 from fleettrio.transports.nonces import Echoes
-from fleettrio.transports.terminal import Typist
+from fleettrio.transports.terminal import TerminalTransport
 
 __all__ = ("TmuxTransport",)
 
 
-class TmuxTransport(Typist):
+class TmuxTransport(TerminalTransport):
     """Into the pane `target` (`%3`, `socket:%3`), which runs `harness`. Raises `ConfigError` for another target."""
 
     def __init__(
@@ -26,7 +26,7 @@ class TmuxTransport(Typist):
         program: int = 0,
         echoes: Echoes | None = None,
     ) -> None:
-        """`env` is added to our own for tmux; the rest is as in `Typist`."""
+        """`env` is added to our own for tmux; the rest is as in `TerminalTransport`."""
         super().__init__("tmux", _PaneTerminal(target, env), harness, born=born, program=program, echoes=echoes)
 
 

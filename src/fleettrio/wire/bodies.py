@@ -44,6 +44,7 @@ __all__ = (
     "GatewayPresence",
     "Injected",
     "Outcome",
+    "OutcomeEntry",
     "PauseBody",
     "PingBody",
     "PongBody",
@@ -133,7 +134,7 @@ class Failed(Body, frozen=True, kw_only=True):
     at: Annotated[WallMs, a_number]
 
 
-class Fate(Record, frozen=True, kw_only=True, omit_defaults=True):
+class OutcomeEntry(Record, frozen=True, kw_only=True, omit_defaults=True):
     """What a host knows of one message to one recipient. Many are told at once: its fields lie as they are written, in
     the order of canonical CBOR."""
 
@@ -149,7 +150,7 @@ class Fate(Record, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Outcome(Body, frozen=True, kw_only=True):
-    fates: Annotated[tuple[Fate, ...], list_of(MAX_FATES)]
+    fates: Annotated[tuple[OutcomeEntry, ...], list_of(MAX_FATES)]
 
     def to_map(self) -> dict[str, Any]:
         fields: dict[str, Any] = msgspec.to_builtins(self, builtin_types=(bytes,))
@@ -240,3 +241,7 @@ class RpcBody(OpenBody, frozen=True, kw_only=True):
         if [body.call is None, body.result is None, body.error is None, not body.cancel].count(False) != 1:
             raise MalformedEnvelope("body: must have exactly one of `call`, `result`, `error` and `cancel`")
         return body
+
+
+# Names from release 0.1.0.
+Fate = OutcomeEntry

@@ -6,8 +6,9 @@ import sys
 
 import trio
 
-from fleettrio.broker.amqp import open_border, open_session
-from fleettrio.broker.port import BrokerSettings, RawDelivery
+from fleettrio.broker.amqp import open_adapter, open_session
+from fleettrio.broker.port import RawDelivery
+from fleettrio.config.broker import BrokerSettings
 from fleettrio.core.model.topology import InboxQueue, inbox_queue
 from fleettrio.ids import Gid, HostId
 
@@ -15,7 +16,7 @@ from fleettrio.ids import Gid, HostId
 async def hold(uri: str, host: str, gid: str) -> None:
     queue, bindings = inbox_queue(HostId(host), InboxQueue(Gid(gid)))
     deliveries, _kept = trio.open_memory_channel[list[RawDelivery]](64)
-    async with open_border(), open_session(BrokerSettings(uris=(uri,)), 1) as session:
+    async with open_adapter(), open_session(BrokerSettings(uris=(uri,)), 1) as session:
         await session.declare((), (queue,), bindings)
         await session.consume(queue.name, prefetch=1, deliveries=deliveries)
         print("held", flush=True)

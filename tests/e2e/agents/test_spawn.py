@@ -18,8 +18,8 @@ from typing import Any
 import pytest
 import trio
 
-from fleettrio.broker.amqp import open_border, open_session
-from fleettrio.broker.port import BrokerSettings
+from fleettrio.broker.amqp import open_adapter, open_session
+from fleettrio.config.broker import BrokerSettings
 from fleettrio.core.model.topology import CONTROL, InboxQueue, Queue, inbox_queue
 from fleettrio.ids import Gid, HostId
 from fleettrio.launch.launcher import server_name
@@ -343,7 +343,7 @@ def _declare(fleet: Fleet, queue: Queue) -> None:
     )
 
     async def declare() -> None:
-        async with open_border(), open_session(settings, 1) as session:
+        async with open_adapter(), open_session(settings, 1) as session:
             await session.declare((), (queue,), ())
 
     trio.run(declare)

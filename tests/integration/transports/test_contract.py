@@ -11,7 +11,7 @@ from fleettrio.testing.herdr_bench import HerdrBench
 from fleettrio.testing.herdr_server import HerdrServer
 from fleettrio.testing.terminals import TmuxBench
 from fleettrio.testing.transport_contract import Case, cases
-from fleettrio.transports.fallback import Ladder
+from fleettrio.transports.fallback import FallbackTransport
 from tests.integration.transports.benches import HttpBench, ProcessBench, TalkerBench
 
 if TYPE_CHECKING:
@@ -63,7 +63,7 @@ async def test_herdr(case: Case) -> None:
 
 async def test_a_ladder_is_a_transport_like_any(room: TmuxRoom) -> None:
     (case,) = [case for case in cases(TmuxBench) if case.name == "a_message_is_one_turn"]
-    await case.run(TmuxBench(room, wrap=lambda via: Ladder([via])))
+    await case.run(TmuxBench(room, wrap=lambda via: FallbackTransport([via])))
 
 
 def test_what_types_into_a_terminal_is_tried_in_every_situation() -> None:

@@ -21,7 +21,7 @@ from fleettrio.testing.agents.room import SOURCE, until
 from fleettrio.testing.transport_case import framed as brief
 from fleettrio.transports import process
 from fleettrio.transports.base import AgentState, DeliveryOutcome, NotReady, Reserved, Text
-from fleettrio.transports.factory import NoWay, open_transport, pull
+from fleettrio.transports.factory import NullTransport, open_transport, pull
 from fleettrio.transports.process import ProcessTransport
 from fleettrio.transports.text.frame import unframe
 from fleettrio.transports.text.sanitise import clean
@@ -234,7 +234,7 @@ ENTITY = Entity(gid=Gid("00000000-0000-4000-8000-000000000001"), name="worker", 
 
 async def test_each_entity_gets_its_transport(tmp_path: Path) -> None:
     env = {"FLEETTRIO_HOME": str(tmp_path)}
-    assert isinstance(open_transport(ENTITY, env), NoWay)
+    assert isinstance(open_transport(ENTITY, env), NullTransport)
     tmux = open_transport(msgspec.structs.replace(ENTITY, transport="tmux", target="x:%3", harness="script"), env)
     assert isinstance(tmux, TmuxTransport)
     assert (tmux.name, tmux.wakes) == ("tmux", True)

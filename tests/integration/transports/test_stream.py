@@ -17,7 +17,7 @@ from fleettrio.errors import ConfigError
 from fleettrio.testing.agents.room import BOUND_S, SOURCE, StandIn, until
 from fleettrio.testing.transport_case import framed
 from fleettrio.transports import child_process, stream
-from fleettrio.transports.base import AgentState, DeliveryOutcome, Keeper, NotReady, Reserved, Turn
+from fleettrio.transports.base import AgentState, DeliveryOutcome, ManagedTransport, NotReady, Reserved, Turn
 from fleettrio.transports.stream import LINES, STREAM_JSON, Began, Dialect, StreamTransport
 
 TALKER = [sys.executable, "-m", "fleettrio.testing.agents.talker"]
@@ -90,7 +90,7 @@ async def test_a_message_is_a_turn_and_its_last_words_are_heard(
     desk: Desk, dialect: Dialect, options: tuple[str, ...]
 ) -> None:
     via = desk.open("--answer", "reviewed: 直した", *options, dialect=dialect)
-    assert isinstance(via, Keeper)
+    assert isinstance(via, ManagedTransport)
     for number in range(2):
         done = await via.deliver(await reserved_by(via), framed(f"brief {number}\nsecond line"))
         assert (done.outcome, done.saw_work) == (DeliveryOutcome.SUBMITTED, True)

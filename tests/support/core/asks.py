@@ -7,7 +7,7 @@ import msgspec
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
-from fleettrio.core.model.calls import Offered, WaitOver
+from fleettrio.core.model.calls import Offered, WaitResult
 from fleettrio.core.model.envelopes import control, message
 from fleettrio.ids import Gid, MsgId, TurnId, WallMs
 from fleettrio.wire.bodies import TurnNotice
@@ -23,7 +23,7 @@ def asking(
 ) -> MsgId:
     """The msgId of a question; what came of it is in `results` under the last call."""
     msg_id = host.new_id()
-    asked = ask.AskAsked(
+    asked = ask.AskRequested(
         call=host.call(), sender=host.gid(sender), to=to, body=body, msg_id=msg_id, trace_id=TRACE, turn_id=TURN
     )
     host.last = host.run(msgspec.structs.replace(asked, **fields))
@@ -33,7 +33,9 @@ def asking(
 def answering(host: Host, question: MsgId, sender: str = "lead", body: bytes = b"4711") -> tuple[MsgId, int]:
     """The msgId of an answer, and its call."""
     row = host.row(question, sender)
-    event = ask.AnswerAsked(call=host.call(), sender=host.gid(sender), question=row, body=body, msg_id=host.new_id())
+    event = ask.AnswerRequested(
+        call=host.call(), sender=host.gid(sender), question=row, body=body, msg_id=host.new_id()
+    )
     host.last = host.run(event)
     return event.msg_id, event.call
 
@@ -41,7 +43,7 @@ def answering(host: Host, question: MsgId, sender: str = "lead", body: bytes = b
 def listening(host: Host, name: str = "lead", session: str = "ear") -> int:
     """A pull that waits."""
     call = host.call()
-    host.last = host.run(ask.PullAsked(call, session, host.gid(name), 50, True, None))
+    host.last = host.run(ask.PullRequested(call, session, host.gid(name), 50, True, None))
     return call
 
 
@@ -49,7 +51,7 @@ def waiting(host: Host, question: MsgId, sender: str = "worker", session: str = 
     """The call in which whoever asked waits."""
     rows = tuple(row for row in host.outbox.values() if row.msg_id == question)
     call = host.call()
-    host.last = host.run(ask.WaitAsked(call, session, host.gid(sender), rows, "answer"))
+    host.last = host.run(ask.WaitRequested(call, session, host.gid(sender), rows, "answer"))
     return call
 
 
@@ -62,7 +64,7 @@ def heard(host: Host, call: int) -> list[MsgId]:
 def answers(host: Host, call: int) -> list[MsgId]:
     """What a waiting call was given as its result."""
     result = host.results.get(call)
-    return [msg_id for msg_id, _ in result.answers] if isinstance(result, WaitOver) else []
+    return [msg_id for msg_id, _ in result.answers] if isinstance(result, WaitResult) else []
 
 
 def again(host: Host, name: str, call: int, session: str) -> list[do.Action]:
@@ -74,14 +76,14 @@ def beating(world: World, seconds: int) -> None:
     """Time passes, and every host is heard meanwhile."""
     for _ in range(seconds // 5):
         for host in world.hosts:
-            host.run(ev.BeatDue())
+            host.run(ev.HeartbeatDue())
         world.settle()
         world.clock.advance(5)
         for host in world.hosts:
             host.expire()
         world.settle()
     for host in world.hosts:
-        host.run(ev.BeatDue())
+        host.run(ev.HeartbeatDue())
     world.settle()
 
 

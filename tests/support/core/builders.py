@@ -14,30 +14,30 @@ from collections.abc import Iterable, Mapping, Sequence
 import msgspec
 
 from fleettrio.core.dispatch import known_leaf
-from fleettrio.core.gateway import Gateway, Kept, Settings
+from fleettrio.core.gateway import Gateway, RestoredState, Settings
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
-from fleettrio.core.model.calls import Accepted, AttachedAs, Offered, PongHeard, WaitOver
+from fleettrio.core.model.calls import Accepted, AttachedAs, Offered, PongReceived, WaitResult
 from fleettrio.core.model.drift import Drift
-from fleettrio.core.model.envelopes import Identity, human_of
+from fleettrio.core.model.envelopes import GatewayIdentity, human_of
 from fleettrio.core.model.rows import (
     Claim,
-    Due,
     Entity,
     InboxRow,
     InboxState,
     JournalRow,
     Peer,
     PeerEntity,
+    ScheduledJob,
     SentRow,
     SentState,
     Spawnable,
     SpawnRow,
 )
-from fleettrio.core.model.settings import Coordinator
+from fleettrio.core.model.settings import CoordinatorSettings, InboxLimits
 from fleettrio.core.model.topology import ControlQueue, InboxQueue, QueueOwner, RosterQueue
-from fleettrio.core.state.ledger import Limits, queue_owner
+from fleettrio.core.state.ledger import queue_owner
 from fleettrio.ids import FleetId, Gid, HostId, MsgId, Now, Seconds, Tag, TraceId, WallMs
 from fleettrio.wire.bodies import Outcome
 from fleettrio.wire.envelope import Envelope, Kind, encode_envelope
@@ -124,7 +124,7 @@ class Host:
         fleet: Fleet,
         entities: Sequence[Entity] = (),
         *,
-        limits: Limits | None = None,
+        limits: InboxLimits | None = None,
         born: WallMs = BORN,
         standalone: bool = False,
         profiles: Sequence[Spawnable] = (),
@@ -133,8 +133,8 @@ class Host:
         self.name, self.clock, self.fleet = HostId(name), clock, fleet
         self.signer = Signer(FLEET, self.name, 1, seed_of(name))
         self.verifier = Verifier(fleet)
-        self.limits, self.born, self.standalone = limits or Limits(), born, standalone
-        self.coordinator: Coordinator | None = None
+        self.limits, self.born, self.standalone = limits or InboxLimits(), born, standalone
+        self.coordinator: CoordinatorSettings | None = None
         self.news, self.notified = tuple(news), list[do.Notify]()
         self.profiles, self.spawns = tuple(profiles), dict[Gid, SpawnRow]()
         self.entities: dict[Gid, Entity] = {e.gid: e for e in (person(name), *entities)}
@@ -145,15 +145,15 @@ class Host:
         self.others: dict[Gid, PeerEntity] = {}
         self.settings: dict[str, str] = {}
         self.claims: dict[str, Claim] = {}
-        self.dues: dict[str, Due] = {}
+        self.dues: dict[str, ScheduledJob] = {}
         self.owed: dict[Key, bytes] = {}
         self.keys: dict[tuple[Gid, str], tuple[MsgId, ...]] = {}
-        self.journal: list[do.Note] = []
+        self.journal: list[do.AppendJournal] = []
         self.out: list[do.Publish] = []
         self.abroad: list[do.Publish] = []
         """What is to be published at the coordinator's broker."""
         self.injected: list[Key] = []
-        self.looks: list[do.LookAtTree] = []
+        self.looks: list[do.CheckDrift] = []
         self.asked: list[do.Reserve | do.Inject] = []
         """What the agents' tasks have to do."""
         self.results: dict[int, object] = {}
@@ -169,7 +169,9 @@ class Host:
 
     def start(self) -> list[do.Action]:
         """A new process on the same store: what the core knew and did not record is gone."""
-        me = Identity(self.name, FLEET, derive_gid(FLEET, self.name, GATEWAY_SALT), human_of(FLEET, self.name), 1)
+        me = GatewayIdentity(
+            self.name, FLEET, derive_gid(FLEET, self.name, GATEWAY_SALT), human_of(FLEET, self.name), 1
+        )
         self.epoch = max(self.epoch + 1, self.clock.wall)
         settings = Settings(
             me=me,
@@ -188,7 +190,7 @@ class Host:
             person_seen=WallMs(int(self.settings.get("person-seen", "0"))),
         )
         rows = [r for r in self.ledger.values() if r.state.is_open or not r.notified or _is_unanswered(r)]
-        kept = Kept(
+        kept = RestoredState(
             entities=tuple(self.entities.values()),
             inbox=tuple(rows),
             landed=tuple(self._landed()),
@@ -259,7 +261,7 @@ class Host:
                     self.asked.append(action)
                     if isinstance(action, do.Inject):
                         self.injected.append((action.row.msg_id, action.row.gid))
-                case do.LookAtTree():
+                case do.CheckDrift():
                     self.looks.append(action)
                 case do.Resolve(call, result):
                     self.results[call] = result
@@ -295,9 +297,9 @@ class Host:
 
     def _record(self, action: do.Action) -> None:  # noqa: C901 - a table
         match action:
-            case do.Commit(row=row, body=body):
+            case do.StoreMessage(row=row, body=body):
                 self.ledger[row.msg_id, row.gid], self.bodies[row.msg_id, row.gid] = row, body
-            case do.Record(row=row):
+            case do.RecordInbox(row=row):
                 self.ledger[row.msg_id, row.gid] = row
             case do.RecordSent(row=sent):
                 self.outbox[sent.msg_id, sent.gid] = sent
@@ -315,9 +317,9 @@ class Host:
                 self.spawns[spawn.spawn_id] = spawn
             case do.RecordClaim(claim):
                 self.claims[claim.key] = claim
-            case do.RecordDue(due):
+            case do.RecordJob(due):
                 self.dues[due.id] = due
-            case do.DropDue(due):
+            case do.DropJob(due):
                 self.dues.pop(due.id, None)
             case do.RecordPeer(peer):
                 self.peers[peer.host] = peer
@@ -331,7 +333,7 @@ class Host:
             case do.RecordSetting(key, value):
                 self.settings[key] = value
                 self.epoch = int(self.settings.get("epoch", self.epoch))
-            case do.Note():
+            case do.AppendJournal():
                 self.journal.append(action)
 
     # --- what clients do
@@ -353,13 +355,15 @@ class Host:
         ids = tuple(self.new_id() for _ in to)
         if body is None:
             body = b"do it" if sender == "human" else f"do it {ids[0]}".encode()
-        asked = ask.SendAsked(call=self.call(), sender=self.gid(sender), to=to, body=body, msg_ids=ids, trace_id=TRACE)
+        asked = ask.SendRequested(
+            call=self.call(), sender=self.gid(sender), to=to, body=body, msg_ids=ids, trace_id=TRACE
+        )
         self.last = self.run(msgspec.structs.replace(asked, **fields))
         return ids[0]
 
     def broadcast(self, group: str = "all", *, body: bytes = b"hear", sender: str = "human", **fields: object) -> MsgId:
         """Ask to broadcast; its msgId. What came of it is in `results` and, member by member, in `outbox`."""
-        asked = ask.BroadcastAsked(
+        asked = ask.BroadcastRequested(
             call=self.call(),
             sender=self.gid(sender),
             group=group,
@@ -373,14 +377,16 @@ class Host:
 
     def reply(self, original: MsgId, sender: str, body: bytes = b"done", **fields: object) -> MsgId:
         row = self.row(original, sender)
-        asked = ask.ReplyAsked(call=self.call(), sender=self.gid(sender), original=row, body=body, msg_id=self.new_id())
+        asked = ask.ReplyRequested(
+            call=self.call(), sender=self.gid(sender), original=row, body=body, msg_id=self.new_id()
+        )
         self.last = self.run(msgspec.structs.replace(asked, **fields))
         return asked.msg_id
 
     def pull(self, name: str, session: str = "s", *, wait: bool = False, sender: Gid | None = None) -> object:
         """Pull; the result, None while the call is open."""
         call = self.last_call = self.call()
-        self.last = self.run(ask.PullAsked(call, session, self.gid(name), 50, wait, sender))
+        self.last = self.run(ask.PullRequested(call, session, self.gid(name), 50, wait, sender))
         return self.results.get(call)
 
     def confirm(self, cursor: int, session: str = "s") -> list[do.Action]:
@@ -396,11 +402,11 @@ class Host:
     def await_answer(self, msg_id: MsgId, sender: str = "human", until: str = "answer") -> int:
         rows = tuple(r for r in self.outbox.values() if r.msg_id == msg_id)
         call = self.call()
-        self.last = self.run(ask.WaitAsked(call, "s", self.gid(sender), rows, until))
+        self.last = self.run(ask.WaitRequested(call, "s", self.gid(sender), rows, until))
         return call
 
     def cancel(self, msg_id: MsgId) -> list[do.Action]:
-        return self.run(ask.CancelAsked(self.call(), self.sent(msg_id)))
+        return self.run(ask.CancelRequested(self.call(), self.sent(msg_id)))
 
     # --- what the agent does
 
@@ -411,7 +417,7 @@ class Host:
     def looked(self, drift: Drift | None = None) -> list[do.Action]:
         """The oldest look that was asked for is over; it found the same for all its messages."""
         look = self.looks.pop(0)
-        return self.run(ev.TreeLookedAt(look.gid, tuple(((row.msg_id, row.gid), drift) for row in look.rows)))
+        return self.run(ev.DriftChecked(look.gid, tuple(((row.msg_id, row.gid), drift) for row in look.rows)))
 
     def typed(self, msg_id: MsgId, name: str, outcome: str = "submitted", detail: str = "") -> list[do.Action]:
         return self.run(ev.Injected(self.gid(name), msg_id, outcome, "tmux", detail))
@@ -450,10 +456,10 @@ class Host:
             self._record(do.RecordSent(row))
         if publish.keyed:
             self._record(publish.keyed)
-        return self.run(ev.PublishHanded((publish.id,)))
+        return self.run(ev.PublishWritten((publish.id,)))
 
     def verdict(self, publish: do.Publish, verdict: str = "confirmed") -> list[do.Action]:
-        return self.run(ev.VerdictGiven(publish.id, verdict, ""))
+        return self.run(ev.PublishSettled(publish.id, verdict, ""))
 
     def signed(self, publish: do.Publish) -> Parsed:
         """The publish as its bytes are on the wire."""
@@ -520,15 +526,15 @@ def _not_done(action: do.Action) -> list[ev.Event]:
     """What the core is told of a hand-over behind a list that could not be recorded."""
     match action:
         case do.Publish():
-            return [ev.PublishNotHanded(action.id, "store", FULL)]
+            return [ev.PublishNotWritten(action.id, "store", FULL)]
         case do.AtCoordinator(do.Publish(id=publish_id)):
-            return [ev.FromCoordinator(ev.PublishNotHanded(publish_id, "store", FULL))]
+            return [ev.FromCoordinator(ev.PublishNotWritten(publish_id, "store", FULL))]
         case do.Load(ask):
             return [ev.LoadFailed(ask, FULL)]
         case do.Reserve(row):
             return [ev.AgentNotReady(row.gid, row.msg_id, FULL, "idle")]
-        case do.LookAtTree(gid, rows):
-            return [ev.TreeLookedAt(gid, tuple(((row.msg_id, row.gid), None) for row in rows))]
+        case do.CheckDrift(gid, rows):
+            return [ev.DriftChecked(gid, tuple(((row.msg_id, row.gid), None) for row in rows))]
     return []
 
 
@@ -550,7 +556,7 @@ class World:
             host.open()
         self.settle()
         for host in self.hosts:
-            host.run(ev.BeatDue())
+            host.run(ev.HeartbeatDue())
         self.settle()
         for host in self.hosts:
             host.wait(0)
@@ -601,9 +607,9 @@ def _state(row: InboxRow | SentRow) -> str:
 
 def _word(action: do.Action) -> str:  # noqa: C901 - a table
     match action:
-        case do.Commit(row=row):
+        case do.StoreMessage(row=row):
             return f"commit {_state(row)}" + (" repeat" if row.repeat else "")
-        case do.Record(row=row):
+        case do.RecordInbox(row=row):
             return f"record {_state(row)}" + (" repeat" if row.repeat else "") + ("" if row.notified else " owed")
         case do.RecordSent(row=sent):
             return (
@@ -629,7 +635,7 @@ def _word(action: do.Action) -> str:  # noqa: C901 - a table
             return f"forget {host}"
         case do.RecordSetting(key):
             return f"setting {key.partition('.')[0]}"
-        case do.Note():
+        case do.AppendJournal():
             return f"note {action.what} {action.reason}"
         case do.Ack() | do.Reject():
             return type(action).__name__.lower()
@@ -672,9 +678,9 @@ def _result_word(result: object) -> str:
             return " ".join(_state(row) for row in rows)
         case Offered(keys):
             return f"offered {len(keys)}"
-        case WaitOver(rows, answers):
+        case WaitResult(rows, answers):
             return f"over {' '.join(_state(row) for row in rows)} answers {len(answers)}"
-        case PongHeard():
+        case PongReceived():
             return "pong" + (f" refused {result.refused}" if result.refused else "")
         case AttachedAs(entity):
             return f"attached {entity.name} {entity.status}"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.calls import Offered
-from fleettrio.core.model.events import HandoutAsked, HandoutSeen
+from fleettrio.core.model.events import HookDeliveryObserved, HookDeliveryRequested
 from fleettrio.ids import MsgId
 from tests.support.core.builders import Host
 
@@ -34,7 +34,9 @@ class Hand:
         call, gid = self.host.call(), self.host.gid(self.name)
         self._hooks.append(call)
         self.last = self.host.run(
-            HandoutAsked(call=call, session=session, gid=gid, whens=whens, room=room, most=most, via=via, wait=wait)
+            HookDeliveryRequested(
+                call=call, session=session, gid=gid, whens=whens, room=room, most=most, via=via, wait=wait
+            )
         )
         return call
 
@@ -55,13 +57,13 @@ class Hand:
     def poll(self, session: str = "p", *, wait: bool = False) -> int:
         """The agent polls."""
         call = self.host.call()
-        self.last = self.host.run(ask.PullAsked(call, session, self.host.gid(self.name), 50, wait))
+        self.last = self.host.run(ask.PullRequested(call, session, self.host.gid(self.name), 50, wait))
         return call
 
     def seen(self, *ids: MsgId) -> list[do.Action]:
         """Its harness shows that these are in it; none named: all that its hooks took."""
         shown = ids or tuple(msg_id for call in self._hooks for msg_id in self.got(call) or ())
-        return self.host.run(HandoutSeen(self.host.gid(self.name), shown))
+        return self.host.run(HookDeliveryObserved(self.host.gid(self.name), shown))
 
     def ended(self, call: int | None, session: str = "p", *, gone: bool = False) -> list[do.Action]:
         """A call was broken off, or its client is gone."""

@@ -9,9 +9,9 @@ import msgspec
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
-from fleettrio.core.model.envelopes import Identity, gateway_of, human_of, message
+from fleettrio.core.model.envelopes import GatewayIdentity, gateway_of, human_of, message
 from fleettrio.core.model.rows import Entity
-from fleettrio.core.model.settings import Coordinator
+from fleettrio.core.model.settings import CoordinatorSettings
 from fleettrio.core.model.topology import ControlQueue, LeadQueue, QueueOwner, lead_key
 from fleettrio.ids import FleetId, Gid, HostId, MsgId, Tag, WallMs
 from fleettrio.wire.envelope import Envelope, Kind, encode_envelope
@@ -58,9 +58,9 @@ class Lead(Host):
 
     def start(self) -> list[do.Action]:
         host = self.name
-        me = Identity(host, LEADS, gateway_of(LEADS, host), human_of(LEADS, host), 1)
+        me = GatewayIdentity(host, LEADS, gateway_of(LEADS, host), human_of(LEADS, host), 1)
         coord_id = self._given.coord_id(host) or "nobody"
-        self.coordinator = Coordinator(me=me, coord_id=coord_id, lead="lead", fleet=self._given)
+        self.coordinator = CoordinatorSettings(me=me, coord_id=coord_id, lead="lead", fleet=self._given)
         self.abroad: list[do.Publish] = []
         return super().start()
 
@@ -80,7 +80,7 @@ class Lead(Host):
         return self.at_leads(ev.SessionOpened(1))
 
     def coord(self, coord_id: str, body: bytes = b"we take src/ui", sender: str = "lead", **fields: object) -> MsgId:
-        asked = ask.CoordAsked(
+        asked = ask.CoordRequested(
             call=self.call(),
             sender=self.gid(sender),
             coord_id=coord_id,
@@ -101,9 +101,9 @@ class Lead(Host):
             self._record(do.RecordSent(row))
         if publish.keyed:
             self._record(publish.keyed)
-        self.at_leads(ev.PublishHanded((publish.id,)))
+        self.at_leads(ev.PublishWritten((publish.id,)))
         if verdict:
-            self.at_leads(ev.VerdictGiven(publish.id, verdict, ""))
+            self.at_leads(ev.PublishSettled(publish.id, verdict, ""))
         envelope = publish.envelope
         if not envelope.msg_id:
             envelope = msgspec.structs.replace(envelope, msg_id=self.new_id())
@@ -140,7 +140,7 @@ class Lead(Host):
         lead = Entity(gid=derive_gid(LEADS, self.name, salt_of("lead")), name="lead", salt=salt_of("lead"))
         if kind not in (Kind.COORD, Kind.SEND, Kind.ASK, Kind.BROADCAST):
             lead = Entity(gid=gateway_of(LEADS, self.name), name="_gateway", salt=GATEWAY_SALT)
-        me = Identity(self.name, LEADS, gateway_of(LEADS, self.name), human_of(LEADS, self.name), 1)
+        me = GatewayIdentity(self.name, LEADS, gateway_of(LEADS, self.name), human_of(LEADS, self.name), 1)
         fields.setdefault("depth", 0)
         envelope = message(
             me,

@@ -7,7 +7,7 @@ import msgspec
 from fleettrio.core.model import actions as do
 from fleettrio.core.model.envelopes import control, message
 from fleettrio.ids import Gid, Leaf, MsgId, WallMs
-from fleettrio.wire.bodies import Failed, Fate, Injected, Outcome, Question, QuestionItem
+from fleettrio.wire.bodies import Failed, Injected, Outcome, OutcomeEntry, Question, QuestionItem
 from fleettrio.wire.envelope import Envelope, Kind
 from fleettrio.wire.signing import Parsed
 from tests.support.core.builders import TRACE, Host
@@ -50,7 +50,8 @@ def outcome(sender: Host, to: Host, *fates: tuple[MsgId, Gid, Leaf, str]) -> Par
     """OUTCOME, signed by `sender`."""
     body = Outcome(
         fates=tuple(
-            Fate(msg_id=m, gid=g, leaf=leaf, state=state, at=WallMs(sender.clock.wall)) for m, g, leaf, state in fates
+            OutcomeEntry(msg_id=m, gid=g, leaf=leaf, state=state, at=WallMs(sender.clock.wall))
+            for m, g, leaf, state in fates
         )
     )
     envelope = control(

@@ -43,7 +43,7 @@ def spawn(
     asked: dict[str, object] = {"brief": None, **fields}
     msg_id = host.new_id()
     host.last = host.run(
-        ask.SpawnAsked(
+        ask.SpawnRequested(
             call=host.call(),
             sender=host.gid(sender),
             host=to,  # type: ignore[arg-type]
@@ -61,7 +61,7 @@ def spawn(
 def stop(host: Host, gid: Gid, to: str = "beta", sender: str = "human") -> MsgId:
     msg_id = host.new_id()
     host.last = host.run(
-        ask.StopAsked(
+        ask.StopRequested(
             call=host.call(),
             sender=host.gid(sender),
             host=to,  # type: ignore[arg-type]

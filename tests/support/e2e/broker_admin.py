@@ -7,8 +7,9 @@ from typing import Protocol, TypeVar
 
 import trio
 
-from fleettrio.broker.amqp import open_border, open_session
-from fleettrio.broker.port import BrokerSession, BrokerSettings
+from fleettrio.broker.amqp import open_adapter, open_session
+from fleettrio.broker.port import BrokerSession
+from fleettrio.config.broker import BrokerSettings
 from fleettrio.core.model.topology import Binding, Queue
 from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.waiting import BOUND_S
@@ -33,7 +34,7 @@ def by_hand(place: Place, do: Callable[[BrokerSession], Awaitable[T]]) -> T:
     settings = BrokerSettings(uris=(place.broker.uri("guest", place.vhost, password="guest"),))
 
     async def run() -> T:
-        async with open_border(), open_session(settings, 1) as session:
+        async with open_adapter(), open_session(settings, 1) as session:
             return await do(session)
 
     return trio.run(run)

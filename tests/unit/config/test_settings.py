@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from fleettrio.broker.port import BrokerSettings
+from fleettrio.config.broker import BrokerSettings
 from fleettrio.config.env import override_keys
 from fleettrio.config.paths import SOCKET_PATH_LIMIT, make_run_dir, resolve_paths
 from fleettrio.config.settings import SECTIONS, Config, NotifySection, default_host_id, load_config

@@ -12,7 +12,7 @@ from fleettrio.core.model.envelopes import message
 from fleettrio.core.model.topology import ControlQueue
 from fleettrio.core.state.ledger import queue_owner
 from fleettrio.ids import Gid, Leaf, MsgId, Tag, WallMs
-from fleettrio.wire.bodies import Failed, Fate, Outcome
+from fleettrio.wire.bodies import Failed, Outcome, OutcomeEntry
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.signing import Parsed, VerifiedEnvelope
 from tests.support.core.builders import TRACE, Clock, agent, told
@@ -26,7 +26,7 @@ def failure(host: Lead) -> do.Fail:
 
 
 def outcome(sender: Lead, to: Lead, about: MsgId, gid: Gid, leaf: Leaf, state: str = "drained") -> Parsed:
-    fate = Fate(msg_id=about, gid=gid, leaf=leaf, state=state, at=WallMs(sender.clock.wall))
+    fate = OutcomeEntry(msg_id=about, gid=gid, leaf=leaf, state=state, at=WallMs(sender.clock.wall))
     return sender.by_hand(Kind.OUTCOME, to.name, Outcome(fates=(fate,)).to_bytes(), re=about, depth=None)
 
 
@@ -147,7 +147,7 @@ def test_what_failed_goes_out_again_as_the_same_bytes_by_the_same_way() -> None:
     alpha.at_leads(ev.SessionClosed(1, "gone"))
     msg_id = alpha.coord("lead-b", body=b"again")
     alpha.open_leads()
-    alpha.run(ask.RetryAsked(alpha.call(), alpha.sent(msg_id), b"again"))
+    alpha.run(ask.RetryRequested(alpha.call(), alpha.sent(msg_id), b"again"))
     assert alpha.out == []
     assert told(carry(alpha, beta))[0] == "commit waiting"
     carry(beta, alpha)
@@ -464,7 +464,7 @@ def test_a_full_disk_takes_nothing_back_and_ends_both_sessions() -> None:
     alpha, _, _ = two_leads()
     alpha.coord("lead-b")
     (publish,) = alpha.taken_abroad()
-    actions = alpha.at_leads(ev.PublishNotHanded(publish.id, "store", "disk full"))
+    actions = alpha.at_leads(ev.PublishNotWritten(publish.id, "store", "disk full"))
     assert [action.reason for action in actions if isinstance(action, do.EndSession)] == ["store: disk full"]
     assert [action.reason for action in actions if isinstance(action, do.Fail)] == ["store"]
     assert alpha.gateway.outbox.rows == {}

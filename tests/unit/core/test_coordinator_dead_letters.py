@@ -42,7 +42,7 @@ def report_of(letter: Parsed, reason: str = "maxlen") -> Report:
 
 
 def tell(reporter: Lead, report: Report) -> list[do.Action]:
-    return reporter.at_leads(ask.ReportAsked(reporter.call(), report))
+    return reporter.at_leads(ask.ReportRequested(reporter.call(), report))
 
 
 def by_hand(host: Lead, msg_id: MsgId, leaf: Leaf, reason: str = "overflow") -> Parsed:
@@ -78,10 +78,10 @@ def test_who_reports_may_be_the_sender_itself() -> None:
 
 def test_told_is_noted_once_the_broker_has_it_and_the_call_ends() -> None:
     _, _, gamma, letter = letter_of("gamma")
-    gamma.at_leads(ask.ReportAsked(7, report_of(letter)))
+    gamma.at_leads(ask.ReportRequested(7, report_of(letter)))
     (publish,) = gamma.taken_abroad()
-    gamma.at_leads(ev.PublishHanded((publish.id,)))
-    assert told(gamma.at_leads(ev.VerdictGiven(publish.id, "confirmed"))) == ["note dead-letter overflow", "resolve"]
+    gamma.at_leads(ev.PublishWritten((publish.id,)))
+    assert told(gamma.at_leads(ev.PublishSettled(publish.id, "confirmed"))) == ["note dead-letter overflow", "resolve"]
     assert gamma.results[7] == "confirmed"
 
 
@@ -176,16 +176,16 @@ def test_a_mailbox_that_nobody_is_paired_with_has_nobody_to_speak_of() -> None:
 
 def test_what_is_relayed_there_goes_to_the_coordinators_broker() -> None:
     _, _, gamma, _ = letter_of("gamma")
-    asked = ask.RelayAsked(3, "fleet.ops", "dlq.reported", True, 1_000, {"fleet": b"x", "sig": b"y"}, b"body")
+    asked = ask.RepublishRequested(3, "fleet.ops", "dlq.reported", True, 1_000, {"fleet": b"x", "sig": b"y"}, b"body")
     (action,) = gamma.at_leads(asked)
     assert isinstance(action, do.AtCoordinator)
-    assert isinstance(action.action, do.Relay)
-    gamma.at_leads(ev.VerdictGiven(action.action.id, "confirmed"))
+    assert isinstance(action.action, do.Republish)
+    gamma.at_leads(ev.PublishSettled(action.action.id, "confirmed"))
     assert gamma.results[3] == "confirmed"
 
 
 def test_without_that_link_nothing_is_relayed_and_the_call_ends() -> None:
     _, _, gamma, _ = letter_of("gamma")
     gamma.at_leads(ev.SessionClosed(1, "gone"))
-    asked = ask.RelayAsked(3, "fleet.ops", "dlq.reported", True, 1_000, {}, b"")
+    asked = ask.RepublishRequested(3, "fleet.ops", "dlq.reported", True, 1_000, {}, b"")
     assert told(gamma.at_leads(asked)) == ["resolve"]

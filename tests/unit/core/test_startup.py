@@ -70,7 +70,7 @@ def test_what_was_accepted_or_written_is_unknown_and_asked_for_at_the_first_beat
     beta.get(alpha.signed(publish))
     assert "sent outcome-unknown(gateway-restarted)" in told(alpha.start())
     alpha.open()
-    beta.run(ev.BeatDue())
+    beta.run(ev.HeartbeatDue())
     (beat,) = beta.taken()
     assert "publish QUERY beta" in told(alpha.get(beta.signed(beat)))
     world.settle()
@@ -86,11 +86,11 @@ def test_a_confirm_that_died_with_the_process_is_found_out_again() -> None:
     key = msg_id, beta.gid("worker")
     accepted = alpha.outbox[key]
     beta.get(alpha.signed(publish))
-    assert do.may_wait(do.parted(alpha.verdict(publish))[0])
+    assert do.may_wait(do.split_actions(alpha.verdict(publish))[0])
     alpha.outbox[key] = accepted  # the process died before the next commit
     assert "sent outcome-unknown(gateway-restarted)" in told(alpha.start())
     alpha.open()
-    beta.run(ev.BeatDue())
+    beta.run(ev.HeartbeatDue())
     world.settle()
     assert alpha.fate(msg_id) == "confirmed"
 
@@ -103,7 +103,7 @@ def test_a_confirm_that_puts_right_what_was_said_is_recorded_at_once() -> None:
     alpha.hand(publish)
     alpha.run(ev.SessionClosed(1, "reset by peer"))
     assert "outcome-unknown" in alpha.fate(msg_id)
-    assert not do.may_wait(do.parted(alpha.verdict(publish))[0])
+    assert not do.may_wait(do.split_actions(alpha.verdict(publish))[0])
 
 
 def test_what_is_called_back_is_called_back_again() -> None:
@@ -112,7 +112,7 @@ def test_what_is_called_back_is_called_back_again() -> None:
     alpha.cancel(msg_id)
     alpha.start()
     alpha.open()
-    beta.run(ev.BeatDue())
+    beta.run(ev.HeartbeatDue())
     (beat,) = beta.taken()
     assert "publish RECALL beta" in told(alpha.get(beta.signed(beat)))
     world.settle()

@@ -104,7 +104,7 @@ class Fleet(RuleBasedStateMachine):
         name = data.draw(st.sampled_from([name for name in self.hosts if self._failed(name)]))
         host, rows = self.hosts[name], self._failed(name)
         row = data.draw(st.sampled_from(rows))
-        host.run(ask.RetryAsked(host.call(), row, b"done" if row.kind == "REPLY" else b"do it"))
+        host.run(ask.RetryRequested(host.call(), row, b"done" if row.kind == "REPLY" else b"do it"))
 
     def _failed(self, name: str) -> list[SentRow]:
         rows = self.hosts[name].outbox.values()
@@ -171,7 +171,7 @@ class Fleet(RuleBasedStateMachine):
         publish = host.out.pop(0)
         if host.broken or fate == "not handed":
             reason = "store" if host.broken else "broker-blocked"
-            host.run(ev.PublishNotHanded(publish.id, reason, ""))
+            host.run(ev.PublishNotWritten(publish.id, reason, ""))
             return
         host.hand(publish)
         if fate in ("ok", "late"):
@@ -258,7 +258,7 @@ class Fleet(RuleBasedStateMachine):
         host, other = self.hosts[name], self.hosts["beta" if name == "alpha" else "alpha"]
         if not host.gateway.link.is_open or not other.gateway.link.is_open or host.broken:
             return
-        other.run(ev.BeatDue())
+        other.run(ev.HeartbeatDue())
         for publish in [p for p in other.out if p.envelope.to.endswith("_gateway")]:
             other.out.remove(publish)
             other.hand(publish)
@@ -302,7 +302,7 @@ class Fleet(RuleBasedStateMachine):
         """The machine under both sleeps: time goes by, and their monotonic clock stands still."""
         self.clock.turn(seconds)
         for name, host in self.hosts.items():
-            host.run(ev.StoodStill(seconds, seconds))
+            host.run(ev.ProcessStalled(seconds, seconds))
             self.lose(name)
         self.time(0)
 

@@ -71,7 +71,7 @@ def test_a_send_that_cannot_be_recorded_never_was() -> None:
     msg_id = alpha.send("worker@beta", key="k")
     (publish,) = alpha.taken()
     alpha.broken = True
-    assert told(alpha.run(ev.PublishNotHanded(publish.id, "store", "disk full"))) == ["endsession", "fail 3 store"]
+    assert told(alpha.run(ev.PublishNotWritten(publish.id, "store", "disk full"))) == ["endsession", "fail 3 store"]
     assert (alpha.outbox, alpha.gateway.outbox.rows) == ({}, {})
     alpha.send("worker@beta", key="k")
     assert told(alpha.last) == ["fail 3 store"]

@@ -12,8 +12,8 @@ import trio
 from fleettrio.broker.port import BrokerSession
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.calls import Accepted
-from fleettrio.core.model.envelopes import Identity, gateway_of, human_of
-from fleettrio.core.model.settings import Coordinator
+from fleettrio.core.model.envelopes import GatewayIdentity, gateway_of, human_of
+from fleettrio.core.model.settings import CoordinatorSettings
 from fleettrio.core.model.topology import CONTROL, DLX, OPS, REPORTED_LETTERS, Binding, Queue, lead_key
 from fleettrio.ids import HostId, MsgId
 from fleettrio.runtime.calls import CallFailed
@@ -33,10 +33,10 @@ PULLS = {"takes": "pull", "transport": "pull"}
 MAILBOX = "lead.lead-b.mailbox"
 
 
-def coordinator(name: str) -> Coordinator:
+def coordinator(name: str) -> CoordinatorSettings:
     host = HostId(name)
-    me = Identity(host, LEADS, gateway_of(LEADS, host), human_of(LEADS, host), 1)
-    return Coordinator(me=me, coord_id=PAIRS[name], lead="lead", fleet=FILE)
+    me = GatewayIdentity(host, LEADS, gateway_of(LEADS, host), human_of(LEADS, host), 1)
+    return CoordinatorSettings(me=me, coord_id=PAIRS[name], lead="lead", fleet=FILE)
 
 
 @contextlib.asynccontextmanager
@@ -46,7 +46,7 @@ async def leading(shell: Shell, leads: MemoryBroker) -> AsyncIterator[trio.Event
     session = Session(
         settings=SETTINGS,
         open_session=leads.open,
-        realm=CoordinatorRealm(shell.performer),
+        realm=CoordinatorRealm(shell.executor),
         signer=Signer(LEADS, shell.name, 1, seed_of(shell.name)),
         verifier=Verifier(FILE),
         body_limit=2**18,
@@ -75,11 +75,13 @@ async def two_leads(folder: Path, leads: MemoryBroker) -> AsyncIterator[tuple[Sh
 
 
 async def coord(shell: Shell, coord_id: str, body: bytes = b"we take src/ui") -> tuple[MsgId, Accepted]:
-    call, msg_id = shell.performer.calls.new(), shell.new_id()
-    await shell.performer.handle(
-        ask.CoordAsked(call=call, sender=shell.gid("lead"), coord_id=coord_id, body=body, msg_id=msg_id, trace_id=TRACE)
+    call, msg_id = shell.executor.calls.new(), shell.new_id()
+    await shell.executor.handle(
+        ask.CoordRequested(
+            call=call, sender=shell.gid("lead"), coord_id=coord_id, body=body, msg_id=msg_id, trace_id=TRACE
+        )
     )
-    result = await shell.performer.calls.result(call)
+    result = await shell.executor.calls.result(call)
     assert isinstance(result, Accepted)
     return msg_id, result
 

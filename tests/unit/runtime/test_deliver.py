@@ -1,4 +1,4 @@
-"""The delivery task and the performer: whatever breaks, a row says what may have been typed."""
+"""The delivery task and the executor: whatever breaks, a row says what may have been typed."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ async def brief(beta: Shell, body: bytes = b"do it") -> MsgId:
 @contextlib.asynccontextmanager
 async def delivering(beta: Shell, pane: Pane, entity: Entity = WORKER) -> AsyncIterator[trio.CancelScope]:
     async with trio.open_nursery() as nursery:
-        await nursery.start(run_deliver, entity, pane, beta.performer)
+        await nursery.start(run_deliver, entity, pane, beta.executor)
         yield nursery.cancel_scope
         nursery.cancel_scope.cancel()
 
@@ -172,7 +172,7 @@ async def test_a_disk_that_does_not_answer_ends_the_daemon(beta: Shell, monkeypa
     monkeypatch.setattr(executor, "COMMIT_LIMIT_S", 0.05)
     beta.store.stuck = True
     with pytest.raises(StoreError, match="did not answer"):
-        await beta.performer.handle(_arrival(beta))
+        await beta.executor.handle(_arrival(beta))
     beta.store.stuck = False
 
 
@@ -180,7 +180,7 @@ async def test_a_list_is_performed_though_its_caller_is_cancelled(beta: Shell) -
     event = _arrival(beta)
     with trio.CancelScope() as scope:
         scope.cancel()
-        await beta.performer.handle(event)
+        await beta.executor.handle(event)
     await until_stored(lambda: beta.is_state(event.message.envelope.msg_id, "worker", "waiting"))
 
 
@@ -188,9 +188,9 @@ async def test_the_sweeper_wakes_for_an_earlier_moment(beta: Shell) -> None:
     """It sleeps for the 8 hours of the first message when one of half a second comes."""
     first = await brief(beta)
     msg_id = beta.new_id()
-    call = beta.performer.calls.new()
-    await beta.performer.handle(
-        ask.SendAsked(
+    call = beta.executor.calls.new()
+    await beta.executor.handle(
+        ask.SendRequested(
             call=call,
             sender=beta.gid("human"),
             to=("worker",),
@@ -215,7 +215,7 @@ async def test_what_comes_for_a_program_at_rest_has_one_commit_and_no_look_of_it
     async with two(tmp_path, memory) as (alpha, beta):
         pane = beta.panes[beta.gid("worker")]
         pane.__class__ = Stays
-        await until(beta.performer.lanes[beta.gid("worker")].glance, "its delivery at rest")
+        await until(beta.executor.lanes[beta.gid("worker")].glance, "its delivery at rest")
         await alpha.send("worker@beta", b"at once", sender="lead")
         await until(lambda: pane.texts, "the text")
         assert not pane.looking.is_set()
@@ -230,7 +230,7 @@ async def test_what_comes_for_a_program_at_rest_has_one_commit_and_no_look_of_it
 async def test_a_glance_is_no_look_while_something_else_is_done_for_the_agent(beta: Shell) -> None:
     pane = Stays()
     async with delivering(beta, pane):
-        lane = beta.performer.lanes[beta.gid("worker")]
+        lane = beta.executor.lanes[beta.gid("worker")]
         await until(lane.glance, "its task at rest")
         pane.may_finish = trio.Event()
         await brief(beta)
@@ -254,7 +254,7 @@ async def test_turn_that_ended_unnoticed_does_not_answer_the_next_message(beta):
 
 
 def _arrival(beta: Shell) -> ev.Arrived:
-    me, now = beta.gateway.settings.me, beta.performer.clock.now()
+    me, now = beta.gateway.settings.me, beta.executor.clock.now()
     person = beta.gateway.roster.entities[beta.gid("human")]
     envelope = message(
         me,

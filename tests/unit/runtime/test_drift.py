@@ -12,7 +12,7 @@ import trio
 
 from fleettrio import schema
 from fleettrio.api.auth.callers import Caller
-from fleettrio.api.messages.inspect import Messages
+from fleettrio.api.messages.inspect import InspectMethods
 from fleettrio.api.server.listener import CallError, Connection
 from fleettrio.git import repository
 from fleettrio.runtime.tasks.drift import announce_place
@@ -37,11 +37,11 @@ class Stage:
     async def send(self, to: str, body: str = "do it", sender: str = "human", **options: object) -> schema.MessageView:
         params = schema.Send(to=[to], body=body.encode(), cwd=self.repo.cwd, **options)  # type: ignore[arg-type]
         caller = Caller(self.alpha.gid(sender), sender, sender == "human")
-        return (await Messages(self.alpha.performer).sending.send(params, caller, HERE)).messages[0]
+        return (await InspectMethods(self.alpha.executor).sending.send(params, caller, HERE)).messages[0]
 
     async def shown(self, view: schema.MessageView) -> schema.MessageView:
         caller = Caller(self.alpha.gid("human"), "human", True)
-        shown = await Messages(self.alpha.performer).show(schema.Show(view.msg_id), caller, HERE)
+        shown = await InspectMethods(self.alpha.executor).show(schema.Show(view.msg_id), caller, HERE)
         return next(view for view in shown.messages if view.direction == "out")
 
     @property
@@ -73,7 +73,7 @@ async def stage(tmp_path: Path) -> AsyncIterator[Stage]:
         running("alpha", tmp_path, broker, [lead]) as alpha,
         running("beta", tmp_path, broker, [worker, puller]) as beta,
     ):
-        await announce_place(beta.gid("puller"), beta.performer)
+        await announce_place(beta.gid("puller"), beta.executor)
         place = alpha.gateway.roster.place
         for name in ("worker", "puller"):
             await until(lambda name=name: place(beta.gid(name))[1] == theirs.head, f"where {name} is")  # type: ignore[misc]
@@ -120,7 +120,7 @@ async def test_a_client_that_fetches_reads_the_note_with_the_message(stage: Stag
     sent = await stage.send("puller@beta", paths=[HERDR])
     await stage.told(sent, "held")
     stage.theirs.commit(5, "w9", crates__src__herdr_rs="two\n")
-    messages, caller = Messages(stage.beta.performer), Caller(stage.beta.gid("puller"), "puller")
+    messages, caller = InspectMethods(stage.beta.executor), Caller(stage.beta.gid("puller"), "puller")
     pulled = await messages.waiting.pull(schema.Pull(), caller, HERE)
     assert [message.stale.partition(" (")[0] for message in pulled.messages] == [
         "herdr.rs changed once since this was written"
@@ -160,7 +160,7 @@ async def test_cancelled_while_the_tree_is_looked_at_the_message_waits_again(
         monkeypatch.setattr("fleettrio.runtime.tasks.drift.look", hang)
         params = schema.Send(to=["worker"], body=b"look", cwd=repo.cwd)
         caller = Caller(beta.gid("human"), "human", True)
-        sent = (await Messages(beta.performer).sending.send(params, caller, HERE)).messages[0]
+        sent = (await InspectMethods(beta.executor).sending.send(params, caller, HERE)).messages[0]
         await looking.wait()
     async with running("beta", tmp_path, MemoryBroker(), [worker], connected=False, deliver=False) as beta:
         assert await beta.is_state(sent.msg_id, "worker", "waiting")  # type: ignore[arg-type]
@@ -211,5 +211,5 @@ async def test_an_agent_that_left_its_repository_is_looked_at_no_more(stage: Sta
     sent = await stage.send("puller@beta", paths=[HERDR])
     await stage.told(sent, "held")
     stage.theirs.commit(5, "w9", crates__src__herdr_rs="two\n")
-    pulled = await Messages(stage.beta.performer).waiting.pull(schema.Pull(), Caller(gid, "puller"), HERE)
+    pulled = await InspectMethods(stage.beta.executor).waiting.pull(schema.Pull(), Caller(gid, "puller"), HERE)
     assert [message.stale for message in pulled.messages] == [""]

@@ -52,14 +52,14 @@ async def test_across_hosts_bytes_and_signature_stay_and_what_is_typed_is_harmle
             parsed = parse_delivery(headers, stored.body, body_limit=2**18)
             assert isinstance(parsed, Parsed), name
             owner = InboxQueue(worker, ())
-            (judged,) = beta.verifier.judge([parsed], [owner], [None], beta.performer.clock.now().wall)
+            (judged,) = beta.verifier.judge([parsed], [owner], [None], beta.executor.clock.now().wall)
             assert isinstance(judged, VerifiedEnvelope), name
 
 
 async def test_what_a_hook_hands_out_is_harmless_and_fits(tmp_path: Path) -> None:
     worker = agent("worker", "beta")
     async with running("beta", tmp_path, MemoryBroker(), [worker], connected=False, deliver=False) as beta:
-        handing, hook = Handing(beta.performer), Connection(pid=1, uid=1)
+        handing, hook = Handing(beta.executor), Connection(pid=1, uid=1)
         for name, body in READABLE.items():
             await beta.send("worker", body)
             with trio.fail_after(90):

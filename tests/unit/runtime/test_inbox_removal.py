@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from fleettrio.core.model import events as ev
+from fleettrio.core.model.settings import InboxLimits
 from fleettrio.core.model.topology import InboxQueue, inbox_queue
-from fleettrio.core.state.ledger import Limits
 from fleettrio.ids import HostId
 from fleettrio.testing.broker_model.session import MemoryBroker
 from tests.support.core.builders import agent
@@ -16,8 +16,8 @@ from tests.support.runtime_host import Shell, running, until, until_stored
 
 
 async def forget(host: Shell, name: str) -> None:
-    call = host.performer.calls.new()
-    await host.performer.handle(ev.Detached(call, host.gid(name), forget=True))
+    call = host.executor.calls.new()
+    await host.executor.handle(ev.Detached(call, host.gid(name), forget=True))
 
 
 @pytest.mark.parametrize("most", [2, 1000])
@@ -25,7 +25,7 @@ async def test_what_waits_here_and_at_the_broker_is_told_when_its_agent_goes(
     tmp_path: Path, memory: MemoryBroker, most: int
 ) -> None:
     """With a full lane the queue was not consumed any more; what lies in it is refused all the same."""
-    beta_side = running("beta", tmp_path, memory, [agent("worker", "beta")], limits=Limits(messages=most))
+    beta_side = running("beta", tmp_path, memory, [agent("worker", "beta")], limits=InboxLimits(messages=most))
     async with running("alpha", tmp_path, memory) as alpha, beta_side as beta:
         await until(lambda: beta.gid("worker") in alpha.gateway.roster.others, "alpha hearing of worker")
         gid = beta.gid("worker")

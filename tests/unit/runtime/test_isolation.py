@@ -32,7 +32,7 @@ async def test_delivery_resumes_after_an_unexpected_error(tmp_path, monkeypatch,
     monkeypatch.setattr(supervisor, "open_way", lambda *_, **__: pane)
     host = running("alpha", tmp_path, MemoryBroker(), [worker], deliver=False)
     async with host as shell, trio.open_nursery() as nursery:
-        task = supervisor.AgentTask(worker, shell.performer, Environments(Paths(*[tmp_path] * 3), {}), "")
+        task = supervisor.AgentTask(worker, shell.executor, Environments(Paths(*[tmp_path] * 3), {}), "")
         with monkeypatch.context() as patch:
             patch.setattr({"open_way": supervisor, "framed": deliver}.get(step, pane), step, fail)
             await nursery.start(task.run, None)

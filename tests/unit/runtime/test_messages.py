@@ -9,13 +9,13 @@ import trio
 
 from fleettrio import schema
 from fleettrio.api.auth.callers import Caller
-from fleettrio.api.messages.inspect import Messages
+from fleettrio.api.messages.inspect import InspectMethods
 from fleettrio.api.server.listener import Connection
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.calls import Accepted
+from fleettrio.core.model.settings import InboxLimits
 from fleettrio.core.model.topology import InboxQueue, inbox_queue
-from fleettrio.core.state.ledger import Limits
 from fleettrio.errors import StoreError
 from fleettrio.runtime.calls import CallFailed
 from fleettrio.runtime.tasks import publish
@@ -33,13 +33,15 @@ async def test_a_brief_is_typed_once_and_its_answer_comes_back(tmp_path: Path, m
         pane = beta.panes[beta.gid("worker")]
         await until(lambda: pane.texts, "the text in the pane")
         await until_stored(lambda: alpha.is_fate(msg_id, beta.gid("worker"), "injected"), "injected at alpha")
-        call = beta.performer.calls.new()
+        call = beta.executor.calls.new()
         (original,) = await beta.store.known([(msg_id, beta.gid("worker"))])
         assert original is not None
-        await beta.performer.handle(
-            ask.ReplyAsked(call=call, sender=beta.gid("worker"), original=original, body=b"done", msg_id=beta.new_id())
+        await beta.executor.handle(
+            ask.ReplyRequested(
+                call=call, sender=beta.gid("worker"), original=original, body=b"done", msg_id=beta.new_id()
+            )
         )
-        await beta.performer.calls.result(call)
+        await beta.executor.calls.result(call)
         await until(lambda: alpha.gateway.ledger.lane(alpha.gid("lead")).count == 1, "the answer")
 
         async def is_answered() -> bool:
@@ -167,7 +169,7 @@ async def test_a_blocked_broker_gets_no_message_that_was_not_handed_over(tmp_pat
 
 async def test_the_same_key_at_the_same_time_is_one_message(tmp_path: Path, memory: MemoryBroker) -> None:
     async with two(tmp_path, memory) as (alpha, beta):
-        messages = Messages(alpha.performer)
+        messages = InspectMethods(alpha.executor)
         caller = Caller(gid=alpha.gid("human"), name="human", is_person=True)
         results: list[schema.SendResult] = []
 
@@ -187,7 +189,7 @@ async def test_the_same_key_at_the_same_time_is_one_message(tmp_path: Path, memo
 
 async def test_a_key_that_the_store_has_with_another_message_is_refused(tmp_path: Path, memory: MemoryBroker) -> None:
     async with two(tmp_path, memory) as (alpha, beta):
-        messages = Messages(alpha.performer)
+        messages = InspectMethods(alpha.executor)
         caller = Caller(gid=alpha.gid("human"), name="human", is_person=True)
         connection = Connection(pid=1, uid=0)
         params = schema.Send(to=["worker@beta"], body=b"once", key="k")
@@ -231,7 +233,7 @@ async def test_a_full_inbox_leaves_the_backlog_at_the_broker_and_takes_it_later(
 ) -> None:
     lead = agent("lead", "alpha", takes="pull", transport="pull")
     async with (
-        running("alpha", tmp_path, memory, [lead], limits=Limits(messages=4)) as alpha,
+        running("alpha", tmp_path, memory, [lead], limits=InboxLimits(messages=4)) as alpha,
         running("beta", tmp_path, memory, [agent("worker", "beta")]) as beta,
     ):
         await until(lambda: alpha.gid("lead") in beta.gateway.roster.others, "the roster")
@@ -244,11 +246,11 @@ async def test_a_full_inbox_leaves_the_backlog_at_the_broker_and_takes_it_later(
             await beta.send("lead@alpha")
         assert len(queue.ready) == 3
         for _ in range(2):
-            call = alpha.performer.calls.new()
-            await alpha.performer.handle(ask.PullAsked(call, "s", alpha.gid("lead"), 50, False, None))
-            offered = await alpha.performer.calls.result(call)
-            done = alpha.performer.calls.new()
-            await alpha.performer.handle(ask.Confirmed(done, "s", offered.cursor))  # type: ignore[attr-defined]
+            call = alpha.executor.calls.new()
+            await alpha.executor.handle(ask.PullRequested(call, "s", alpha.gid("lead"), 50, False, None))
+            offered = await alpha.executor.calls.result(call)
+            done = alpha.executor.calls.new()
+            await alpha.executor.handle(ask.Confirmed(done, "s", offered.cursor))  # type: ignore[attr-defined]
             await until(lambda: not queue.ready, "the backlog")
 
 
@@ -257,9 +259,9 @@ async def test_opening_an_inbox_twice_consumes_it_once(tmp_path: Path, memory: M
         worker = beta.gateway.roster.entities[beta.gid("worker")]
         name = inbox_queue(beta.name, InboxQueue(worker.gid))[0].name
         for groups in (("review",), ("review", "build")):
-            call = beta.performer.calls.new()
-            await beta.performer.handle(ev.Attached(call, agent("worker", "beta", groups=groups, token_hash=b"t" * 32)))
-            await beta.performer.calls.result(call)
+            call = beta.executor.calls.new()
+            await beta.executor.handle(ev.Attached(call, agent("worker", "beta", groups=groups, token_hash=b"t" * 32)))
+            await beta.executor.calls.result(call)
         await until(lambda: (name, "fleet.msg", "broadcast.build") in memory.model.bindings, "the new binding")
         assert memory.consume_calls.count(name) == 1
         msg_id, _ = await alpha.send("worker@beta")

@@ -45,7 +45,7 @@ def reply(text: str = "worker@beta answered", **facts: Any) -> Notify:
 
 
 async def test_a_command_gets_the_sentence_as_an_argument_and_on_its_input(shell: Shell, tmp_path: Path) -> None:
-    notifier = Notifier(NotifySection(command=writing(tmp_path / "told")), shell.performer, dict(os.environ))
+    notifier = Notifier(NotifySection(command=writing(tmp_path / "told")), shell.executor, dict(os.environ))
     assert await notifier.tell(reply()) == {"command": ""}
     assert (tmp_path / "told").read_text().split("\n")[:4] == [
         "reply",
@@ -56,7 +56,7 @@ async def test_a_command_gets_the_sentence_as_an_argument_and_on_its_input(shell
 
 
 async def test_what_a_peer_wrote_is_cleaned_and_stays_one_argument(shell: Shell, tmp_path: Path) -> None:
-    notifier = Notifier(NotifySection(command=writing(tmp_path / "told")), shell.performer, dict(os.environ))
+    notifier = Notifier(NotifySection(command=writing(tmp_path / "told")), shell.executor, dict(os.environ))
     await notifier.tell(reply(f"{HOSTILE}'; touch {tmp_path}/owned; {{what}}"))
     told = (tmp_path / "told").read_bytes()
     assert not any(byte in told for byte in (b"\x1b", b"\x07", b"\r", "\u202e".encode(), b"<system-reminder>"))
@@ -66,7 +66,7 @@ async def test_what_a_peer_wrote_is_cleaned_and_stays_one_argument(shell: Shell,
 
 async def test_the_command_never_gets_an_identity(shell: Shell, tmp_path: Path) -> None:
     command = ("sh", "-c", f'echo "token=$FLEETTRIO_TOKEN" > {tmp_path}/told')
-    notifier = Notifier(NotifySection(command=command), shell.performer, {**os.environ, "FLEETTRIO_TOKEN": "secret"})
+    notifier = Notifier(NotifySection(command=command), shell.executor, {**os.environ, "FLEETTRIO_TOKEN": "secret"})
     await notifier.tell(reply())
     assert (tmp_path / "told").read_text() == "token=\n"
 
@@ -75,14 +75,14 @@ async def test_the_command_never_gets_an_identity(shell: Shell, tmp_path: Path) 
 async def test_bodies_are_told_only_where_the_person_asked_for_it(shell: Shell, tmp_path: Path, bodies: bool) -> None:
     msg_id, _ = await shell.send("human", b"the body: \x1b[31mred")
     section = NotifySection(command=writing(tmp_path / "told"), bodies=bodies)
-    notifier = Notifier(section, shell.performer, dict(os.environ))
+    notifier = Notifier(section, shell.executor, dict(os.environ))
     await notifier.tell(reply(about=(msg_id, shell.gid("human"))))
     assert ("the body: [31mred" in (tmp_path / "told").read_text()) is bodies
 
 
 async def test_a_command_that_fails_is_told_by_doctor_until_it_works_again(shell: Shell, tmp_path: Path) -> None:
     flag = tmp_path / "mended"
-    notifier = Notifier(NotifySection(command=("sh", "-c", f"test -e {flag}")), shell.performer, dict(os.environ))
+    notifier = Notifier(NotifySection(command=("sh", "-c", f"test -e {flag}")), shell.executor, dict(os.environ))
     before = COUNTERS.value("notify-failed", "command")
     await notifier.tell(reply())
     assert notifier.problems == {"command": "sh ended with 1"}
@@ -93,7 +93,7 @@ async def test_a_command_that_fails_is_told_by_doctor_until_it_works_again(shell
 
 
 async def test_a_command_that_does_not_exist_is_a_problem_and_no_more(shell: Shell) -> None:
-    notifier = Notifier(NotifySection(command=("/no/such/program",)), shell.performer, dict(os.environ))
+    notifier = Notifier(NotifySection(command=("/no/such/program",)), shell.executor, dict(os.environ))
     came_of = await notifier.tell(reply())
     assert came_of == {"command": "/no/such/program could not be started: No such file or directory"}
 
@@ -104,7 +104,7 @@ async def test_a_command_that_hangs_is_killed_with_what_it_started(
     monkeypatch.setattr(notify, "LIMIT_S", 6.0)
     pids = tmp_path / "pids"
     script = f"trap '' TERM HUP; sleep 1000 & echo $$ $! > {shlex.quote(str(pids))}; wait"
-    notifier = Notifier(NotifySection(command=("sh", "-c", script)), shell.performer, dict(os.environ))
+    notifier = Notifier(NotifySection(command=("sh", "-c", script)), shell.executor, dict(os.environ))
     with trio.fail_after(LIMIT_S):
         await notifier.tell(reply())
     assert "was killed" in notifier.problems["command"]
@@ -116,12 +116,12 @@ async def test_what_comes_while_a_command_hangs_waits_and_too_much_is_dropped_an
     shell: Shell, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(notify, "LIMIT_S", 5.0)
-    notifier = Notifier(NotifySection(command=("sleep", "1000")), shell.performer, dict(os.environ))
+    notifier = Notifier(NotifySection(command=("sleep", "1000")), shell.executor, dict(os.environ))
     before = COUNTERS.value("notify-dropped", "reply")
     async with trio.open_nursery() as nursery:
-        await nursery.start(run_notify, notifier, shell.performer)
+        await nursery.start(run_notify, notifier, shell.executor)
         for _ in range(1 + notify.WAITING + 3):
-            assert shell.performer.hand_over(reply()) is None
+            assert shell.executor.hand_over(reply()) is None
         assert COUNTERS.value("notify-dropped", "reply") == before + 3
         msg_id, _ = await shell.send("human", b"goes on all the same")
         assert await shell.is_state(msg_id, "human", "waiting")
@@ -130,15 +130,15 @@ async def test_what_comes_while_a_command_hangs_waits_and_too_much_is_dropped_an
 
 async def test_without_a_way_nothing_is_kept_for_the_person(shell: Shell) -> None:
     async with trio.open_nursery() as nursery:
-        await nursery.start(run_notify, Notifier(NotifySection(), shell.performer, {}), shell.performer)
-        assert shell.performer.notices is None
+        await nursery.start(run_notify, Notifier(NotifySection(), shell.executor, {}), shell.executor)
+        assert shell.executor.notices is None
         nursery.cancel_scope.cancel()
 
 
 async def test_the_bell_rings_where_the_persons_last_command_was_given(shell: Shell) -> None:
     ours, theirs = pty.openpty()
     try:
-        notifier = Notifier(NotifySection(bell=True), shell.performer, {})
+        notifier = Notifier(NotifySection(bell=True), shell.executor, {})
         await notifier.tell(reply())
         assert notifier.problems == {"bell": "no command was given at a terminal yet"}
         notifier.terminal = os.ttyname(theirs)
@@ -150,7 +150,7 @@ async def test_the_bell_rings_where_the_persons_last_command_was_given(shell: Sh
 
 
 async def test_a_terminal_that_is_gone_is_a_problem_and_no_more(shell: Shell, tmp_path: Path) -> None:
-    notifier = Notifier(NotifySection(bell=True), shell.performer, {})
+    notifier = Notifier(NotifySection(bell=True), shell.executor, {})
     notifier.terminal = str(tmp_path / "gone")
     assert (await notifier.tell(reply()))["bell"].endswith("No such file or directory")
 
@@ -184,8 +184,8 @@ def hook() -> Iterator[tuple[str, list[dict[str, str]]]]:
 
 async def test_the_hook_gets_json_and_no_redirection_is_followed(shell: Shell) -> None:
     with hook() as (url, posted):
-        assert await Notifier(NotifySection(url=f"{url}/200"), shell.performer, {}).tell(reply()) == {"url": ""}
-        notifier = Notifier(NotifySection(url=f"{url}/307"), shell.performer, {})
+        assert await Notifier(NotifySection(url=f"{url}/200"), shell.executor, {}).tell(reply()) == {"url": ""}
+        notifier = Notifier(NotifySection(url=f"{url}/307"), shell.executor, {})
         assert await notifier.tell(reply(HOSTILE)) == {"url": "the server answered 307"}
     assert posted[0] == {"what": "reply", "text": "worker@beta answered", "host": "alpha"}
     assert len(posted) == 2
@@ -195,7 +195,7 @@ async def test_the_hook_gets_json_and_no_redirection_is_followed(shell: Shell) -
 async def test_a_hook_that_is_not_reached_is_told_without_its_address(shell: Shell) -> None:
     with held_port() as nobody_listens:
         url = f"http://127.0.0.1:{nobody_listens.getsockname()[1]}/secret"
-        problem = (await Notifier(NotifySection(url=url), shell.performer, {}).tell(reply()))["url"]
+        problem = (await Notifier(NotifySection(url=url), shell.executor, {}).tell(reply()))["url"]
     assert problem == "not reached: Connection refused"
 
 

@@ -12,9 +12,9 @@ from tests.support.runtime_host import Shell, running, until, until_stored
 
 
 async def _send(alpha: Shell, msg_id: MsgId, supersedes: MsgId | None = None) -> None:
-    call = alpha.performer.calls.new()
-    await alpha.performer.handle(
-        ask.SendAsked(
+    call = alpha.executor.calls.new()
+    await alpha.executor.handle(
+        ask.SendRequested(
             call=call,
             sender=alpha.gid("human"),
             to=("worker@beta",),
@@ -24,7 +24,7 @@ async def _send(alpha: Shell, msg_id: MsgId, supersedes: MsgId | None = None) ->
             supersedes=supersedes,
         )
     )
-    await alpha.performer.calls.result(call)
+    await alpha.executor.calls.result(call)
 
 
 async def test_what_was_replaced_before_it_came_is_never_typed_and_its_sender_is_told(

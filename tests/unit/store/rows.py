@@ -6,7 +6,7 @@ from typing import Any
 
 import msgspec
 
-from fleettrio.core.model.actions import Commit
+from fleettrio.core.model.actions import StoreMessage
 from fleettrio.core.model.rows import Entity, InboxRow, InboxState, Peer, PeerEntity, SentRow, SentState
 from fleettrio.ids import Gid, HostId, Leaf, MsgId, TraceId, WallMs
 
@@ -43,8 +43,8 @@ def inbox_row(number: int, **changes: Any) -> InboxRow:
     return msgspec.structs.replace(row, **changes)
 
 
-def commit(number: int, **changes: Any) -> Commit:
-    return Commit(inbox_row(number, **changes), b"header %d" % number, b"body %d" % number, b"s" * 64, b"")
+def commit(number: int, **changes: Any) -> StoreMessage:
+    return StoreMessage(inbox_row(number, **changes), b"header %d" % number, b"body %d" % number, b"s" * 64, b"")
 
 
 def sent_row(number: int, **changes: Any) -> SentRow:

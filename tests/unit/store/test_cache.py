@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from fleettrio.core.model.actions import Record
+from fleettrio.core.model.actions import RecordInbox
 from fleettrio.core.model.rows import Key
 from fleettrio.store import Store, cache, open_store
-from fleettrio.store.cache import Fresh
+from fleettrio.store.cache import WriteCache
 from tests.unit.store.rows import NOW, WORKER, commit, inbox_row, msg_id
 
 
@@ -18,15 +18,15 @@ from tests.unit.store.rows import NOW, WORKER, commit, inbox_row, msg_id
 def test_an_id_is_said_to_be_new_only_where_no_row_has_it(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(cache, "MOST_IDS", 8)
     chance = random.Random(seed)
-    memory, written, answers = Fresh(), set[Key](), set[bool]()
+    memory, written, answers = WriteCache(), set[Key](), set[bool]()
     for _ in range(400):
         key = (msg_id(chance.randrange(60)), WORKER)
         match chance.choice(("write", "write", "ask", "ask", "ask", "restart")) if chance.random() < 0.9 else "find":
             case "write":
-                memory.took([Record(inbox_row(0, msg_id=key[0]))])
+                memory.took([RecordInbox(inbox_row(0, msg_id=key[0]))])
                 written.add(key)
             case "restart" if chance.random() < 0.2:
-                memory = Fresh()
+                memory = WriteCache()
             case "find":
                 memory.found(max((known for known, _ in written), default=msg_id(0)))
             case "ask":

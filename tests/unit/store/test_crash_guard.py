@@ -9,7 +9,7 @@ import trio
 
 from fleettrio.errors import StoreError
 from fleettrio.ids import WallMs
-from fleettrio.store.crash_guard import InHand, hold_in_hand, name_of
+from fleettrio.store.crash_guard import CrashGuard, hold_in_hand, name_of
 
 POISON, OTHER = name_of(b"poison"), name_of(b"other")
 
@@ -18,7 +18,7 @@ class Died(Exception):
     """A bug's exception, as seen from the file: nothing more is written."""
 
 
-def life(store: Path, *names: bytes, at: int = 0, limit: int = 3, ends: BaseException | None = None) -> InHand:
+def life(store: Path, *names: bytes, at: int = 0, limit: int = 3, ends: BaseException | None = None) -> CrashGuard:
     """One process: it takes these and dies, or ends with `ends`."""
     try:
         with hold_in_hand(store, WallMs(at), limit) as in_hand:
@@ -28,7 +28,7 @@ def life(store: Path, *names: bytes, at: int = 0, limit: int = 3, ends: BaseExce
         return in_hand
 
 
-def look(store: Path, at: int = 0, limit: int = 3) -> InHand:
+def look(store: Path, at: int = 0, limit: int = 3) -> CrashGuard:
     """One process that ends in order."""
     with hold_in_hand(store, WallMs(at), limit) as in_hand:
         return in_hand

@@ -11,17 +11,17 @@ import msgspec
 import pytest
 
 from fleettrio.core.model.actions import (
-    Commit,
+    AppendJournal,
     DropEntity,
     ForgetPeer,
-    Note,
-    Record,
     RecordEntity,
+    RecordInbox,
     RecordKey,
     RecordPeer,
     RecordPeerEntities,
     RecordSent,
     RecordSetting,
+    StoreMessage,
 )
 from fleettrio.core.model.rows import InboxState, SentState
 from fleettrio.errors import StoreError
@@ -60,7 +60,7 @@ async def test_commit_keeps_the_message_and_its_row(store: Store) -> None:
         repeat=True,
         notified=False,
     )
-    await store.submit([Commit(row, b"header", b"\x00body", b"sig", b"proof")], NOW).done()
+    await store.submit([StoreMessage(row, b"header", b"\x00body", b"sig", b"proof")], NOW).done()
     assert await store.known([(msg_id(1), LEAD), (row.msg_id, row.gid)]) == [None, row]
     assert await store.message(row.msg_id, row.gid) == StoredMessage(b"header", b"sig", b"proof", b"\x00body")
     assert await store.messages([(row.msg_id, LEAD), (row.msg_id, row.gid)]) == [
@@ -80,7 +80,7 @@ async def test_record_replaces_the_row_and_leaves_the_body(store: Store) -> None
         expires_at=WallMs(5),
         reason="r",
     )
-    await store.submit([Record(changed)], NOW).done()
+    await store.submit([RecordInbox(changed)], NOW).done()
     assert await store.known([(changed.msg_id, changed.gid)]) == [changed]
     message = await store.message(changed.msg_id, changed.gid)
     assert message is not None
@@ -88,7 +88,7 @@ async def test_record_replaces_the_row_and_leaves_the_body(store: Store) -> None
 
 
 async def test_record_alone_has_no_body(store: Store) -> None:
-    await store.submit([Record(inbox_row(1, state=InboxState.RECALLED))], NOW).done()
+    await store.submit([RecordInbox(inbox_row(1, state=InboxState.RECALLED))], NOW).done()
     assert await store.message(msg_id(1), WORKER) is None
     assert (await store.known([(msg_id(1), WORKER)])) == [inbox_row(1, state=InboxState.RECALLED)]
 
@@ -191,7 +191,7 @@ async def test_last_in_goes_by_the_moment_of_the_injection(store: Store) -> None
 
 
 async def test_a_reply_goes_to_the_newest_that_wants_one_and_never_to_an_answer(store: Store) -> None:
-    def came(number: int, at: int, kind: str, **changes: object) -> Commit:
+    def came(number: int, at: int, kind: str, **changes: object) -> StoreMessage:
         return commit(number, state=InboxState.DRAINED, at=WallMs(NOW + at), kind=kind, **changes)
 
     await store.submit([came(1, 10, "ANSWER"), came(2, 20, "ASK")], NOW).done()
@@ -255,9 +255,11 @@ async def test_the_journal_has_each_state_once(store: Store) -> None:
     later = WallMs(NOW + 3000)
     injected = inbox_row(1, state=InboxState.INJECTED, at=later, via="tmux", notified=False)
     await store.submit([commit(1)], NOW).done()
-    await store.submit([Record(injected)], later).done()
-    await store.submit([Record(msgspec.structs.replace(injected, notified=True))], later).done()
-    await store.submit([Note("refused", msg_id(8), WORKER, TRACE, "gamma", "expired", "since 14:02")], later).done()
+    await store.submit([RecordInbox(injected)], later).done()
+    await store.submit([RecordInbox(msgspec.structs.replace(injected, notified=True))], later).done()
+    await store.submit(
+        [AppendJournal("refused", msg_id(8), WORKER, TRACE, "gamma", "expired", "since 14:02")], later
+    ).done()
     await store.submit(
         [RecordSent(sent_row(5, trace_id=TraceId("cd" * 16))), RecordEntity(entity("w", status="working"))], later
     ).done()
@@ -285,9 +287,9 @@ async def test_what_befell_a_message_outlives_its_row(store: Store) -> None:
     arrived, told = WallMs(NOW - 3 * DAY), WallMs(NOW - 3 * DAY + 40)
     row = inbox_row(1, arrived_at=arrived, at=arrived, expires_at=WallMs(NOW - DAY))
     failed = msgspec.structs.replace(row, state=InboxState.FAILED, reason='no "tab"', detail="a\nb", notified=False)
-    await store.submit([Commit(row, b"header", b"body", b"", b"")], arrived).done()
-    await store.submit([Record(failed, row)], arrived).done()
-    await store.submit([Record(msgspec.structs.replace(failed, notified=True), failed)], told).done()
+    await store.submit([StoreMessage(row, b"header", b"body", b"", b"")], arrived).done()
+    await store.submit([RecordInbox(failed, row)], arrived).done()
+    await store.submit([RecordInbox(msgspec.structs.replace(failed, notified=True), failed)], told).done()
     lines = await store.journal([msg_id(1)])
     assert [(line.at, line.what, line.reason, line.detail, line.ms) for line in lines] == [
         (arrived, "waiting", "", "", 0),
@@ -324,10 +326,10 @@ async def test_a_change_of_a_row_that_was_forgotten_writes_it_whole(store: Store
 
 async def test_a_message_takes_the_place_of_a_tombstone_in_the_same_commit(store: Store) -> None:
     grave = inbox_row(1, leaf=Leaf(b""), state=InboxState.RECALLED, seq=7)
-    await store.submit([Record(grave)], NOW).done()
+    await store.submit([RecordInbox(grave)], NOW).done()
     noted = msgspec.structs.replace(grave, notified=False)
     row = inbox_row(1)
-    await store.submit([Record(noted, grave), commit(1), Record(row, noted)], NOW).done()
+    await store.submit([RecordInbox(noted, grave), commit(1), RecordInbox(row, noted)], NOW).done()
     assert await store.known([(msg_id(1), WORKER)]) == [row]
 
 
@@ -383,7 +385,7 @@ async def test_prune_keeps_to_its_bounds(store: Store) -> None:
 
 async def test_prune_of_the_journal(store: Store) -> None:
     def note(number: int, at: int) -> None:
-        store.submit([Note(f"n{number}", None, None, None, "", "")], WallMs(at))
+        store.submit([AppendJournal(f"n{number}", None, None, None, "", "")], WallMs(at))
 
     for number in range(600):
         note(number, NOW - 14 * DAY - 1)
@@ -397,7 +399,7 @@ async def test_prune_of_the_journal(store: Store) -> None:
 async def test_the_journal_is_capped(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
     # The cap is a word of the statement.
     monkeypatch.setattr(retention, "_DROP_JOURNAL", retention._DROP_JOURNAL.replace(str(retention.JOURNAL_LIMIT), "10"))
-    await store.submit([Note(f"n{number}", None, None, None, "", "") for number in range(25)], NOW).done()
+    await store.submit([AppendJournal(f"n{number}", None, None, None, "", "") for number in range(25)], NOW).done()
     assert (await store.prune(NOW)).journal == 15
     assert notes(store.path) == [f"n{number}" for number in range(15, 25)]
 

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from fleettrio.core.model.actions import Note, Record, RecordSetting, StoreAction
+from fleettrio.core.model.actions import AppendJournal, RecordInbox, RecordSetting, StoreAction
 from fleettrio.errors import StoreError
 from fleettrio.store import Store, open_store
 from fleettrio.store.schema import MIGRATIONS, migrate
@@ -106,10 +106,10 @@ async def test_a_group_is_bounded(writer: Writer) -> None:
 
 
 async def test_a_bad_transaction_takes_no_other_with_it(writer: Writer, tmp_path: Path) -> None:
-    note = Note("seen", None, None, None, "alpha", "a bad list is written in no part")
+    note = AppendJournal("seen", None, None, None, "alpha", "a bad list is written in no part")
     async with held(writer):
         before = writer.submit(Transaction([commit(1)], NOW))
-        bad = writer.submit(Transaction([note, Record(inbox_row(2, depth=2**70))], NOW))
+        bad = writer.submit(Transaction([note, RecordInbox(inbox_row(2, depth=2**70))], NOW))
         worse = writer.submit(Transaction([commit(3), RecordSetting("key", "\ud800")], NOW))
         after = writer.submit(Transaction([commit(4)], NOW))
     await before.done()
@@ -133,7 +133,7 @@ async def test_order_of_submit_is_order_of_commit(writer: Writer, tmp_path: Path
             number += 1
             actions: list[StoreAction] = [
                 RecordSetting("n", str(number)),
-                Note(f"n{number}", msg_id(1), None, None, "", ""),
+                AppendJournal(f"n{number}", msg_id(1), None, None, "", ""),
             ]
             ticket = writer.submit(Transaction(actions, NOW))
         assert ticket is not None

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from fleettrio.ids import Gid, WallMs
-from fleettrio.transports.agent_state import Sightings
+from fleettrio.transports.agent_state import AgentStateTracker
 from fleettrio.transports.base import AgentState
 
 if TYPE_CHECKING:
@@ -33,7 +33,7 @@ class Agent:
     """Sightings of one agent with a session file."""
 
     def __init__(self, folder: Path) -> None:
-        self.all = Sightings()
+        self.all = AgentStateTracker()
         self._file = folder / "77.json"
         self.all.follow(GID, "s1", self._file)
 
@@ -142,7 +142,7 @@ def test_a_session_file_that_cannot_be_read_says_nothing(agent: Agent, tmp_path:
 
 
 def test_stale_working_report_stops_blocking_delivery():
-    sightings = Sightings()
+    sightings = AgentStateTracker()
     sightings.told(GID, WORKING, at(1_000))
     sightings.judge(GID, IDLE, at(2_000))
     assert sightings.objection(GID, "idle")
@@ -163,7 +163,7 @@ def test_stale_working_report_stops_blocking_delivery():
     ],
 )
 def test_codex_rollout_ends_a_turn_that_ran_no_hook(tmp_path, payload, expected):
-    sightings, path = Sightings(), tmp_path / "rollout.jsonl"
+    sightings, path = AgentStateTracker(), tmp_path / "rollout.jsonl"
     line = {"timestamp": "1970-01-01T00:00:02.000Z", "type": "event_msg", "payload": payload | {"turn_id": "t1"}}
     path.write_text("{}\n" + json.dumps(line, separators=(",", ":")) + '\n{"half')
     sightings.told(GID, WORKING, at(1_000))
@@ -175,7 +175,7 @@ def test_codex_rollout_ends_a_turn_that_ran_no_hook(tmp_path, payload, expected)
 
 @pytest.mark.parametrize("listed_at", [3, None])
 def test_delivery_waits_for_the_tools_for_a_limited_time(listed_at):
-    sightings = Sightings()
+    sightings = AgentStateTracker()
     sightings.tools_wait_s = 10
     waited = [now for now in range(20) if sightings.awaits_tools(GID, now >= (listed_at or 99), now)]
     assert waited == list(range(4 if listed_at else 10))

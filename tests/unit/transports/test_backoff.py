@@ -5,11 +5,11 @@ from __future__ import annotations
 import trio
 import trio.testing
 
-from fleettrio.transports.backoff import Pauses
+from fleettrio.transports.backoff import Backoff
 
 
 async def test_pauses_begin_short_and_double_up_to_the_longest(autojump_clock: trio.testing.MockClock) -> None:
-    pauses, took = Pauses(0.02, first_s=0.001), list[float]()
+    pauses, took = Backoff(0.02, first_s=0.001), list[float]()
     for _ in range(7):
         began = trio.current_time()
         await pauses.pause()
@@ -18,6 +18,6 @@ async def test_pauses_begin_short_and_double_up_to_the_longest(autojump_clock: t
 
 
 async def test_the_first_pause_is_no_longer_than_the_longest(autojump_clock: trio.testing.MockClock) -> None:
-    pauses, began = Pauses(0.001, first_s=0.005), trio.current_time()
+    pauses, began = Backoff(0.001, first_s=0.005), trio.current_time()
     await pauses.pause()
     assert trio.current_time() - began < 0.0011

@@ -7,7 +7,7 @@ import dataclasses
 import pytest
 
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text
-from fleettrio.transports.fallback import Ladder
+from fleettrio.transports.fallback import FallbackTransport
 
 TEXT = Text("a framed text", "a notice", "9c41d2aa", "5f1c77e2")
 IDLE = Reserved("1", AgentState.IDLE)
@@ -41,7 +41,7 @@ class Way:
 
 async def test_the_first_way_delivers_and_the_outcome_names_it() -> None:
     http, tmux = Way("http", Reserved("session:7", AgentState.IDLE)), Way("tmux")
-    ladder = Ladder([http, tmux])
+    ladder = FallbackTransport([http, tmux])
     reserved = await ladder.reserve("idle")
     assert isinstance(reserved, Reserved)
     done = await ladder.deliver(reserved, TEXT)
@@ -51,7 +51,7 @@ async def test_the_first_way_delivers_and_the_outcome_names_it() -> None:
 
 async def test_a_way_that_is_not_there_is_skipped() -> None:
     http, tmux = Way("http", ABSENT), Way("tmux", Reserved("%3/7", AgentState.IDLE))
-    ladder = Ladder([http, tmux])
+    ladder = FallbackTransport([http, tmux])
     reserved = await ladder.reserve("idle")
     assert isinstance(reserved, Reserved)
     assert (await ladder.deliver(reserved, TEXT)).via == "tmux"
@@ -63,12 +63,12 @@ async def test_a_way_that_is_not_there_is_skipped() -> None:
 async def test_who_is_not_ready_on_one_way_is_not_ready_on_all(place: int, state: AgentState) -> None:
     ways = [Way("http"), Way("tmux")]
     ways[place].says = no = NotReady(state, "a draft, a dialog or a turn")
-    assert await Ladder(ways).reserve("idle") == no
+    assert await FallbackTransport(ways).reserve("idle") == no
 
 
 async def test_a_dialog_that_one_way_sees_blocks_the_agent() -> None:
     ways = [Way("http"), Way("tmux", NotReady(AgentState.BLOCKED, "a dialog"))]
-    assert await Ladder(ways).state() is AgentState.BLOCKED
+    assert await FallbackTransport(ways).state() is AgentState.BLOCKED
 
 
 @pytest.mark.parametrize(
@@ -85,17 +85,17 @@ async def test_its_state_is_what_the_first_way_sees_that_sees_anything(
     states: tuple[AgentState, AgentState], seen: AgentState
 ) -> None:
     ways = [Way(name, NotReady(state, "why")) for name, state in zip(("http", "tmux"), states, strict=True)]
-    assert await Ladder(ways).state() is seen
+    assert await FallbackTransport(ways).state() is seen
 
 
 async def test_an_agent_is_gone_when_no_way_is_left() -> None:
-    answer = await Ladder([Way("http", ABSENT), Way("tmux", ABSENT)]).reserve("idle")
+    answer = await FallbackTransport([Way("http", ABSENT), Way("tmux", ABSENT)]).reserve("idle")
     assert answer == ABSENT
 
 
 async def test_what_one_way_did_not_write_goes_by_no_other_way() -> None:
     http, tmux = Way("http", outcome=DeliveryOutcome.NOTHING_WRITTEN), Way("tmux")
-    ladder = Ladder([http, tmux])
+    ladder = FallbackTransport([http, tmux])
     reserved = await ladder.reserve("idle")
     assert isinstance(reserved, Reserved)
     assert (await ladder.deliver(reserved, TEXT)).outcome is DeliveryOutcome.NOTHING_WRITTEN
@@ -103,14 +103,14 @@ async def test_what_one_way_did_not_write_goes_by_no_other_way() -> None:
 
 
 async def test_a_reservation_of_a_way_that_is_no_more_writes_nothing() -> None:
-    done = await Ladder([Way("tmux")]).deliver(Reserved("http:7", AgentState.IDLE), TEXT)
+    done = await FallbackTransport([Way("tmux")]).deliver(Reserved("http:7", AgentState.IDLE), TEXT)
     assert done.outcome is DeliveryOutcome.NOTHING_WRITTEN
 
 
 async def test_the_ladder_wakes_when_one_of_its_ways_does_and_lets_go_of_all() -> None:
     ways = [Way("http", wakes=False), Way("tmux")]
-    ladder = Ladder(ways)
+    ladder = FallbackTransport(ways)
     assert (ladder.name, ladder.wakes) == ("http, tmux", True)
-    assert not Ladder(ways[:1]).wakes
+    assert not FallbackTransport(ways[:1]).wakes
     await ladder.close()
     assert [way.closed for way in ways] == [True, True]

@@ -13,10 +13,10 @@ from fleettrio.ids import Leaf
 from fleettrio.wire.bodies import (
     EntityPresence,
     Failed,
-    Fate,
     GatewayPresence,
     Injected,
     Outcome,
+    OutcomeEntry,
     PauseBody,
     PingBody,
     PongBody,
@@ -45,7 +45,7 @@ ENTITY = EntityPresence(
     full=True,
     rev=3,
 )
-FATE = Fate(msg_id=reply_id(), gid=WORKER, leaf=LEAF, state="failed", reason="unroutable", at=NOW)
+FATE = OutcomeEntry(msg_id=reply_id(), gid=WORKER, leaf=LEAF, state="failed", reason="unroutable", at=NOW)
 BODIES: list[Any] = [
     GatewayPresence(epoch=2, seq=7, roster_rev=1, trust_rev=3, entities=0, kinds=("SEND",), version="0.1.0", clock=NOW),
     ENTITY,
@@ -141,7 +141,10 @@ def test_refused_bodies(data: bytes, text: str) -> None:
         (Injected(gid=WORKER, leaf=Leaf(b""), state="confirmed", at=NOW), "`leaf` must be 32 bytes"),
         (StopBody(gid="worker"), "`gid` must be a gid"),  # type: ignore[arg-type]
         (Outcome(fates=(FATE,) * 257), "`fates` must be a list of at most 256"),
-        (Outcome(fates=(Fate(msg_id="x", gid=WORKER, leaf=LEAF, state="absent", at=NOW),)), "`msgId` must be a msgId"),  # type: ignore[arg-type]
+        (
+            Outcome(fates=(OutcomeEntry(msg_id="x", gid=WORKER, leaf=LEAF, state="absent", at=NOW),)),
+            "`msgId` must be a msgId",
+        ),  # type: ignore[arg-type]
         (msgspec.structs.replace(ENTITY, name="\x1b[2J"), "`name` must be an agent's name"),
         (msgspec.structs.replace(ENTITY, status="idle\n"), "`status` must be at most 64 printable characters"),
         (RpcBody(), "exactly one of"),

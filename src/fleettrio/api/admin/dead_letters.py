@@ -18,11 +18,11 @@ from fleettrio.broker.port import BrokerSession, ConsumerLocked, RawDelivery
 from fleettrio.core.fleet.link import TRANSIENT
 from fleettrio.core.inbound.control_summary import order_words
 from fleettrio.core.model.envelopes import exchange_for
-from fleettrio.core.model.requests import RelayAsked
+from fleettrio.core.model.requests import RepublishRequested
 from fleettrio.core.model.topology import DEAD_LETTERS, REPORTED_LETTERS
 from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, USAGE, SessionLost
 from fleettrio.ids import short_id
-from fleettrio.runtime.executor import Performer
+from fleettrio.runtime.executor import Executor
 from fleettrio.runtime.realm import CoordinatorRealm, Realm
 from fleettrio.runtime.tasks.dead_letters import forwarded
 from fleettrio.runtime.tasks.publish import EXPIRY_SLACK_MS
@@ -33,18 +33,18 @@ from fleettrio.transports.text.sanitise import clean, one_line
 from fleettrio.wire.envelope import Envelope
 from fleettrio.wire.signing import Parsed, parse_delivery
 
-__all__ = ("DeadLetters",)
+__all__ = ("DeadLetterMethods",)
 
 MOST_LOOKED_AT = 10_000
 NO_LIMIT = 2**31
 CONFIRMED = "confirmed"
 
 
-class DeadLetters:
-    def __init__(self, performer: Performer) -> None:
-        self._performer = performer
-        self._leads = CoordinatorRealm(performer)
-        self._gateway = performer.gateway
+class DeadLetterMethods:
+    def __init__(self, executor: Executor) -> None:
+        self._executor = executor
+        self._leads = CoordinatorRealm(executor)
+        self._gateway = executor.gateway
         self._looking = trio.Lock()
 
     def methods(self) -> dict[str, Handler]:
@@ -80,16 +80,18 @@ class DeadLetters:
             if parsed is None:
                 text = f"{params.id} cannot be read as a message: nobody would take it"
                 raise CallError(FAILED, "malformed", text, _command("drop", realm))
-            envelope, now = parsed.envelope, self._performer.clock.now().wall
+            envelope, now = parsed.envelope, self._executor.clock.now().wall
             if envelope.expires_at <= now:
                 sender = self._sender(envelope, realm)
                 text = f"{short_id(envelope.msg_id)} has expired: nobody may deliver it any more"
                 raise CallError(EXPIRED, "expired", text, f"ask {sender} to send it again")
-            call = self._performer.calls.new()
+            call = self._executor.calls.new()
             exchange, persistent = exchange_for(envelope.kind), envelope.kind not in TRANSIENT
             left = envelope.expires_at - now + EXPIRY_SLACK_MS
-            await realm.handle(RelayAsked(call, exchange, envelope.to, persistent, left, forwarded(raw), raw.body))
-            verdict = await self._performer.calls.result(call)
+            await realm.handle(
+                RepublishRequested(call, exchange, envelope.to, persistent, left, forwarded(raw), raw.body)
+            )
+            verdict = await self._executor.calls.result(call)
             if verdict != CONFIRMED:
                 text = f"{short_id(envelope.msg_id)} was not taken by the broker: {verdict}"
                 raise CallError(FAILED, str(verdict), text, "it stays among the dead letters")
@@ -115,7 +117,7 @@ class DeadLetters:
         leads = self._gateway.coordination
         if coordinator and not leads.is_there:
             raise CallError(USAGE, "no-coordinator", leads.why_not, "`fleettrio config show`: [coordinator]")
-        return self._leads if coordinator else self._performer
+        return self._leads if coordinator else self._executor
 
     @contextlib.asynccontextmanager
     async def _session(self, realm: Realm) -> AsyncIterator[BrokerSession]:
@@ -184,7 +186,7 @@ class DeadLetters:
         why = _WHY.get(letter.reason, _not_trusted)(letter)
         if not letter.msg_id:
             return why
-        is_over = letter.expires_at <= self._performer.clock.now().wall
+        is_over = letter.expires_at <= self._executor.clock.now().wall
         command = _command(f"retry {letter.short}", realm)
         again = f"ask {letter.sender} to send it again" if is_over else f"`{command}` sends it"
         return f"{why}; {again}"

@@ -14,17 +14,17 @@ from fleettrio.api.views.reasons import REVOKED
 from fleettrio.api.views.status_text import paused_words
 from fleettrio.api.views.times import ago
 from fleettrio.config.settings import Config, written_settings
-from fleettrio.core.fleet.link import Link, LinkState
+from fleettrio.core.fleet.link import BrokerLink, LinkState
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.inbound.loop_guard import LOOP
 from fleettrio.core.model.rows import Entity, InboxRow, Peer
 from fleettrio.core.model.topology import control_queue
 from fleettrio.ids import HostId, WallMs
-from fleettrio.runtime.executor import Performer
+from fleettrio.runtime.executor import Executor
 from fleettrio.runtime.tasks.notify import Notifier
 from fleettrio.schema import CLOCK_WARN_MS, KEPT_OFF, Check
 
-__all__ = ("Problems", "agent_checks", "broker_word", "may_not_read")
+__all__ = ("Diagnostics", "agent_checks", "broker_word", "may_not_read")
 
 DISK_LOW = 200 * 1024 * 1024
 STUCK_MS = 60_000
@@ -50,7 +50,7 @@ _NAMED = 4
 _HOOKED = frozenset({"claude", "codex", "opencode"})
 
 
-def broker_word(link: Link, *, is_kept_off: bool = False) -> str:
+def broker_word(link: BrokerLink, *, is_kept_off: bool = False) -> str:
     """The state of the link in the word of `schema.Status`. `is_kept_off`: nobody tries to connect."""
     if link.state is LinkState.DOWN and is_kept_off:
         return KEPT_OFF
@@ -66,10 +66,10 @@ def may_not_read(gateway: Gateway, of_leads: bool) -> tuple[str, str]:
     return text, f"fleettrio broker permissions {gateway.settings.me.host}{option} --reporter"
 
 
-class Problems:
-    def __init__(self, performer: Performer, config: Config, trust: Trust, notifier: Notifier) -> None:
-        self._performer = performer
-        self._gateway = performer.gateway
+class Diagnostics:
+    def __init__(self, executor: Executor, config: Config, trust: Trust, notifier: Notifier) -> None:
+        self._executor = executor
+        self._gateway = executor.gateway
         self._config = config
         self._trust = trust
         self._notifier = notifier
@@ -81,8 +81,8 @@ class Problems:
         checks = []
         if gateway.link.state in (LinkState.UP, LinkState.STANDALONE):
             checks.append(Check("broker", True, broker_word(gateway.link)))
-        if self._performer.session:
-            lane, why = self._performer.session.broker.lane
+        if self._executor.session:
+            lane, why = self._executor.session.broker.lane
             checks.append(Check("lane", True, f"{lane}: {why}" if why else lane))
         leads = gateway.coordination
         if leads.is_there and not self._coordinator_problems():
@@ -90,7 +90,7 @@ class Problems:
             detail = f"the lead here is {leads.coord_id}; what dies in a mailbox is told by {reporters}"
             checks.append(Check("coordinator", True, f"{broker_word(leads.link)}; {detail}"))
         if not gateway.store_fault.trouble:
-            checks.append(Check("store", True, f"{self._performer.store.size_bytes() // 1024} KiB"))
+            checks.append(Check("store", True, f"{self._executor.store.size_bytes() // 1024} KiB"))
         return checks
 
     def found(self) -> list[Check]:
@@ -222,7 +222,7 @@ class Problems:
 
     def _reporter_problems(self) -> list[Check]:
         """Dead letters that nobody is told of, unless another host is granted `report`, too."""
-        sessions = (self._performer.session, False), (self._performer.coordinator, True)
+        sessions = (self._executor.session, False), (self._executor.coordinator, True)
         found = [
             may_not_read(self._gateway, of_leads) for ports, of_leads in sessions if ports and ports.reports_in_vain
         ]
@@ -230,7 +230,7 @@ class Problems:
 
     def _store_problems(self) -> list[Check]:
         problems = []
-        mark, now = self._gateway.mark, self._performer.clock.now()
+        mark, now = self._gateway.mark, self._executor.clock.now()
         if mark.is_ahead(now):
             detail = (
                 f"the clock is {(mark.highest - now.wall) // 1000} s behind what it was: nothing is put into agents"
@@ -267,7 +267,7 @@ class Problems:
 
     def _held_problems(self) -> list[Check]:
         """What a person holds, and what waits for a person's word."""
-        gateway, now = self._gateway, self._performer.clock.now().wall
+        gateway, now = self._gateway, self._executor.clock.now().wall
         problems = []
         for pause in gateway.pauses:
             what, target = paused_words(pause.target, gateway)
@@ -293,9 +293,9 @@ class Problems:
             if entity is not None and trouble != "open":
                 fix = "find the other gateway that uses this host's name, and end it"
                 problems.append(Check(f"inbox {entity.name}", False, f"its broker queue is {trouble}", fix))
-        now = self._performer.clock.now().wall
+        now = self._executor.clock.now().wall
         for entity in self._gateway.roster.entities.values():
-            if problem := self._performer.sightings.screen_problems.get(entity.gid):
+            if problem := self._executor.sightings.screen_problems.get(entity.gid):
                 problems.append(Check(f"screen {entity.name}", False, f"{entity.name}: {problem}", SCREEN_FIX))
             problems += self._lane_problems(entity, now)
         if self._gateway.refusals.by_reason["conflict"]:
@@ -328,7 +328,7 @@ class Problems:
 
     def _is_all_closed(self) -> bool:
         """Nothing is put into any agent now, which is a problem of its own."""
-        return bool(self._gateway.inbox.forward.closed) or self._gateway.mark.is_ahead(self._performer.clock.now())
+        return bool(self._gateway.inbox.forward.closed) or self._gateway.mark.is_ahead(self._executor.clock.now())
 
 
 def agent_checks(gateway: Gateway, config: Config, seen: Mapping[str, WallMs], now: WallMs) -> list[Check]:

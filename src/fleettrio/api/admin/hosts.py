@@ -15,16 +15,16 @@ from fleettrio.core.model.events import FromCoordinator, TrustChanged
 from fleettrio.errors import FAILED
 from fleettrio.identity.host import Identity, load_fleet, load_identity
 from fleettrio.ids import HostId
-from fleettrio.runtime.executor import Performer
+from fleettrio.runtime.executor import Executor
 from fleettrio.wire.fleet import Fleet
 from fleettrio.wire.signing import Verifier
 
-__all__ = ("Hosts", "Trust")
+__all__ = ("HostMethods", "Trust")
 
 
-class Hosts:
-    def __init__(self, performer: Performer) -> None:
-        self._performer = performer
+class HostMethods:
+    def __init__(self, executor: Executor) -> None:
+        self._executor = executor
 
     def methods(self) -> dict[str, Handler]:
         return {
@@ -36,33 +36,33 @@ class Hosts:
 
     async def accept_clock(self, _params: schema.Empty, caller: Caller, _connection: Connection) -> schema.Done:
         _require_person(caller, "says that a clock is right")
-        await self._performer.handle(ev.ClockAccepted())
+        await self._executor.handle(ev.ClockAccepted())
         return schema.Done("the clock is taken as it is; deliveries go on")
 
     async def copy_ended(self, _params: schema.Empty, caller: Caller, _connection: Connection) -> schema.Done:
         _require_person(caller, "says that no other machine uses this host's key")
-        if not self._performer.gateway.epochs.copy:
+        if not self._executor.gateway.epochs.copy:
             return schema.Done("no other machine was seen with this host's key: nothing to do")
-        await self._ask(ask.CopyEnded(call := self._performer.calls.new()), call)
+        await self._ask(ask.CloneCleared(call := self._executor.calls.new()), call)
         return schema.Done("this host connects to the broker again")
 
     async def leave_safe(self, _params: schema.Empty, caller: Caller, _connection: Connection) -> schema.Done:
         _require_person(caller, "says that this host is well again")
-        if not self._performer.gateway.safe:
+        if not self._executor.gateway.safe:
             return schema.Done("this host does not run in safe mode: nothing to do")
-        self._performer.store.in_hand.leave_safe()
-        self._performer.gateway.keep_safe("")
+        self._executor.store.in_hand.leave_safe()
+        self._executor.gateway.keep_safe("")
         return schema.Done("this host connects to the broker again")
 
     async def forget_host(self, params: schema.ForgetHost, caller: Caller, _connection: Connection) -> schema.Done:
         _require_person(caller, "makes this host forget another one")
         host = HostId(params.host)
-        await self._ask(ask.ForgetAsked(call := self._performer.calls.new(), host), call)
+        await self._ask(ask.ForgetRequested(call := self._executor.calls.new(), host), call)
         return schema.Done(f"{host} and its agents are forgotten here; it is known again when it is heard")
 
     async def _ask(self, request: ask.Request, call: int) -> None:
-        await self._performer.handle(request)
-        await self._performer.calls.result(call)
+        await self._executor.handle(request)
+        await self._executor.calls.result(call)
 
 
 def _require_person(caller: Caller, what: str) -> None:
@@ -71,12 +71,12 @@ def _require_person(caller: Caller, what: str) -> None:
 
 
 class Trust:
-    def __init__(self, config: Config, identity: Identity, verifier: Verifier, performer: Performer) -> None:
+    def __init__(self, config: Config, identity: Identity, verifier: Verifier, executor: Executor) -> None:
         self.problem = identity.problem
         """Why other hosts will refuse us, empty when our own fleet file trusts our key."""
         self._config = config
         self._verifier = verifier
-        self._performer = performer
+        self._executor = executor
         self.coordinator: Verifier | None = None
         """Judges what comes from the coordinator's broker."""
 
@@ -91,6 +91,6 @@ class Trust:
         self._verifier.set_fleet(identity.fleet)
         if self.coordinator and leads:
             self.coordinator.set_fleet(leads)
-            await self._performer.handle(FromCoordinator(TrustChanged(leads)))
-        await self._performer.handle(TrustChanged(identity.fleet))
+            await self._executor.handle(FromCoordinator(TrustChanged(leads)))
+        await self._executor.handle(TrustChanged(identity.fleet))
         return identity.fleet

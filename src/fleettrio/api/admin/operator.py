@@ -8,16 +8,16 @@ from fleettrio.api.server.listener import CallError, Connection, Handler
 from fleettrio.api.views.lookup import Lookup
 from fleettrio.api.views.messages import Viewer
 from fleettrio.core.model.actions import Notify
-from fleettrio.core.notify.operator import PersonActed
+from fleettrio.core.notify.operator import OperatorActed
 from fleettrio.errors import FAILED
 from fleettrio.ids import Gid, WallMs
-from fleettrio.runtime.executor import Performer
+from fleettrio.runtime.executor import Executor
 from fleettrio.runtime.tasks.notify import Notifier
 from fleettrio.schema import operator
 from fleettrio.store.queries import Meanwhile
 from fleettrio.wire.envelope import Kind
 
-__all__ = ("People",)
+__all__ = ("OperatorMethods",)
 
 AWAY_MS = 15 * 60_000
 NOTED_EVERY_MS = 10_000
@@ -26,12 +26,12 @@ _ORDER = ("answered", "delivered", "failed", "expired", "unconfirmed", "unknown"
 _HOSTS = {"silent": "{} fell silent", "left": "{} was ended", "back": "{} is back"}
 
 
-class People:
-    def __init__(self, performer: Performer, notifier: Notifier) -> None:
-        self._performer = performer
-        self._gateway = performer.gateway
+class OperatorMethods:
+    def __init__(self, executor: Executor, notifier: Notifier) -> None:
+        self._executor = executor
+        self._gateway = executor.gateway
         self._notifier = notifier
-        self._viewer = Viewer(performer, Lookup(performer))
+        self._viewer = Viewer(executor, Lookup(executor))
 
     def methods(self) -> dict[str, Handler]:
         return {"beside": self.beside, "notify": self.notify}
@@ -43,23 +43,23 @@ class People:
             return
         self._notifier.terminal = terminal
         if self._now() >= self._gateway.beside.seen_at + NOTED_EVERY_MS:
-            await self._performer.handle(PersonActed())
+            await self._executor.handle(OperatorActed())
 
     async def beside(self, _params: schema.Empty, caller: Caller, connection: Connection) -> operator.Beside:
         """What the caller finds on coming back. It counts as being there, once it is told."""
         found = operator.Beside()
         if caller.gid and not caller.problem:
             gid = Gid(caller.gid)
-            rows = await self._performer.store.inbox_rows(gid, open_only=True, limit=200)
+            rows = await self._executor.store.inbox_rows(gid, open_only=True, limit=200)
             first = sorted(rows, key=lambda row: row.kind != Kind.ASK)[:MOST_MAIL]
             found.mail = await self._viewer.received(first)
-            found.waiting = await self._performer.store.count_inbox(gid, open_only=True)
+            found.waiting = await self._executor.store.count_inbox(gid, open_only=True)
         seen_at = self._gateway.beside.seen_at
         if caller.is_person and connection.ancestors and connection.ancestors[0].tty:
             if 0 < seen_at < self._now() - AWAY_MS:
                 person = self._gateway.settings.me.human
                 found.away_since = seen_at
-                found.meanwhile = _lines(await self._performer.store.since(seen_at, person))
+                found.meanwhile = _lines(await self._executor.store.since(seen_at, person))
             await self.called("", caller, connection)
         return found
 
@@ -80,7 +80,7 @@ class People:
         return operator.Notified(list(section.on) if ways else [], ways)
 
     def _now(self) -> WallMs:
-        return self._performer.clock.now().wall
+        return self._executor.clock.now().wall
 
 
 def _lines(meanwhile: Meanwhile) -> list[str]:

@@ -16,27 +16,27 @@ from fleettrio.api.views.reasons import NOT_GRANTED, refusal_of, why_refused
 from fleettrio.core.control.pause import ALL
 from fleettrio.core.fleet.roster import Target
 from fleettrio.core.model.calls import Accepted
-from fleettrio.core.model.requests import PauseAsked, WaitAsked
+from fleettrio.core.model.requests import PauseRequested, WaitRequested
 from fleettrio.core.model.rows import SentRow, SentState
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.ids import Gid, HostId, TraceId, short_id
 from fleettrio.runtime.calls import CallFailed
-from fleettrio.runtime.executor import Performer
+from fleettrio.runtime.executor import Executor
 from fleettrio.schema import pauses as schema
 from fleettrio.wire.gids import is_trace_id
 
-__all__ = ("Pauses",)
+__all__ = ("PauseMethods",)
 
 WORD_LIMIT_S = 4.0
 """For the word of another host: it may sleep, and does it when it wakes."""
 
 
-class Pauses:
-    def __init__(self, performer: Performer) -> None:
-        self._performer = performer
-        self._gateway = performer.gateway
-        self._me = performer.gateway.settings.me.host
-        self._lookup = Lookup(performer)
+class PauseMethods:
+    def __init__(self, executor: Executor) -> None:
+        self._executor = executor
+        self._gateway = executor.gateway
+        self._me = executor.gateway.settings.me.host
+        self._lookup = Lookup(executor)
 
     def methods(self) -> dict[str, Handler]:
         return {"pause": self.pause, "resume": self.resume}
@@ -59,7 +59,7 @@ class Pauses:
         if not caller.is_person and (not on or is_whole):
             text = "only a person resumes" if not on else "only a person pauses a host or everything"
             raise CallError(FAILED, "not-a-person", text, "ask the person at this host")
-        trace_id = self._performer.new_trace_id()
+        trace_id = self._executor.new_trace_id()
         whose = "" if target == ALL or is_trace_id(target) else words.removeprefix("host ")
         told = [
             await self._at(
@@ -88,7 +88,7 @@ class Pauses:
     async def _trace(self, name: str, gid: Gid) -> str:
         if is_trace_id(name):
             return name
-        inbox, sent = await self._performer.store.by_trace(name)
+        inbox, sent = await self._executor.store.by_trace(name)
         traces = {row.trace_id for row in inbox} | {row.trace_id for row in sent}
         if len(traces) == 1:
             return traces.pop()
@@ -108,14 +108,14 @@ class Pauses:
         self, host: HostId, target: str, sender: Gid, trace_id: TraceId, connection: Connection, *, on: bool, whose: str
     ) -> schema.PausedAt:
         """Tell `host`. `whose`: who it is that lives on another host; empty for one of `host`, or for all."""
-        performer = self._performer
-        msg_id = performer.new_msg_id()
-        call = performer.calls.new()
-        await performer.handle(
-            PauseAsked(call=call, sender=sender, host=host, target=target, on=on, msg_id=msg_id, trace_id=trace_id)
+        executor = self._executor
+        msg_id = executor.new_msg_id()
+        call = executor.calls.new()
+        await executor.handle(
+            PauseRequested(call=call, sender=sender, host=host, target=target, on=on, msg_id=msg_id, trace_id=trace_id)
         )
         try:
-            result = await performer.calls.result(call)
+            result = await executor.calls.result(call)
         except CallFailed as problem:
             if host == self._me:
                 raise
@@ -130,11 +130,11 @@ class Pauses:
 
     async def _word(self, row: SentRow, sender: Gid, connection: Connection) -> SentRow:
         """The row with the word of its host, or as it is when that does not come in time."""
-        performer = self._performer
-        call = performer.calls.new()
-        await performer.handle(WaitAsked(call, connection.session, sender, (row,), "delivered"))
+        executor = self._executor
+        call = executor.calls.new()
+        await executor.handle(WaitRequested(call, connection.session, sender, (row,), "delivered"))
         with trio.move_on_after(WORD_LIMIT_S):
-            await performer.calls.result(call)
+            await executor.calls.result(call)
         return await self._lookup.fresh(row)
 
     def _said(self, row: SentRow, host: HostId, done: str, *, is_everywhere: bool) -> schema.PausedAt:

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 import trio
 
 from fleettrio import _accel, schema
-from fleettrio.api.admin.doctor import Problems, agent_checks, broker_word
+from fleettrio.api.admin.doctor import Diagnostics, agent_checks, broker_word
 from fleettrio.api.admin.hosts import Trust
 from fleettrio.api.auth.callers import Caller
 from fleettrio.api.server.listener import CallError, Connection, Handler
@@ -28,20 +28,20 @@ from fleettrio.core.model.rows import Entity, Peer, PeerEntity
 from fleettrio.errors import FAILED, NO_BROKER
 from fleettrio.ids import HostId, WallMs
 from fleettrio.launch.launcher import attach_command
-from fleettrio.runtime.executor import Performer
+from fleettrio.runtime.executor import Executor
 from fleettrio.runtime.tasks.notify import Notifier
 from fleettrio.transports.factory import ways_of
 
-__all__ = ("FleetView", "Health")
+__all__ = ("FleetView", "StatusMethods")
 
 PING_S = 5.0
 _AT_A_TERMINAL = "run it at a terminal"
 
 
 class FleetView:
-    def __init__(self, performer: Performer, config: Config, trust: Trust, problems: Problems) -> None:
-        self._performer = performer
-        self._gateway = performer.gateway
+    def __init__(self, executor: Executor, config: Config, trust: Trust, problems: Diagnostics) -> None:
+        self._executor = executor
+        self._gateway = executor.gateway
         self._config = config
         self._trust = trust
         self._problems = problems
@@ -76,7 +76,7 @@ class FleetView:
             host=gateway.settings.me.host,
             is_self=True,
             status="revoked" if self._problems.own_key_is_revoked else "up",
-            heard_at=self._performer.clock.now().wall,
+            heard_at=self._executor.clock.now().wall,
             offset_ms=0,
             version=gateway.settings.version,
             trusted=not self._trust.problem,
@@ -92,7 +92,7 @@ class FleetView:
         peer = gateway.roster.peers.get(host, Peer(host=host))
         keys = gateway.trust.fleet.hosts[host].keys if host in gateway.trust.fleet.hosts else ()
         revoked = is_revoked(gateway.trust.fleet, host)
-        silent = gateway.roster.is_silent(host, self._performer.clock.now().wall)
+        silent = gateway.roster.is_silent(host, self._executor.clock.now().wall)
         status = "left" if peer.has_left else "unknown" if silent else "up"
         status = "revoked" if revoked else status if peer.heard_at else "never-heard"
         return schema.HostView(
@@ -110,7 +110,7 @@ class FleetView:
         )
 
     def _agent(self, entity: Entity) -> schema.AgentView:
-        gateway, host, sightings = self._gateway, self._gateway.settings.me.host, self._performer.sightings
+        gateway, host, sightings = self._gateway, self._gateway.settings.me.host, self._executor.sightings
         spawn = gateway.spawns.started(entity.gid)
         inbox = gateway.inbox_state.get(entity.gid, "opening")
         if not gateway.link.is_open:
@@ -142,7 +142,7 @@ class FleetView:
 
     def _other(self, other: PeerEntity) -> schema.AgentView:
         peer = self._gateway.roster.peers.get(other.host)
-        silent = self._gateway.roster.is_silent(other.host, self._performer.clock.now().wall)
+        silent = self._gateway.roster.is_silent(other.host, self._executor.clock.now().wall)
         return schema.AgentView(
             gid=other.gid,
             name=other.name,
@@ -161,10 +161,10 @@ class FleetView:
         )
 
 
-class Health:
+class StatusMethods:
     def __init__(
         self,
-        performer: Performer,
+        executor: Executor,
         config: Config,
         started_at: WallMs,
         trust: Trust,
@@ -172,10 +172,10 @@ class Health:
         notifier: Notifier,
         hooks_seen: Mapping[str, WallMs],
     ) -> None:
-        self._performer = performer
-        self._gateway = performer.gateway
-        self._problems = Problems(performer, config, trust, notifier)
-        self._view = FleetView(performer, config, trust, self._problems)
+        self._executor = executor
+        self._gateway = executor.gateway
+        self._problems = Diagnostics(executor, config, trust, notifier)
+        self._view = FleetView(executor, config, trust, self._problems)
         self._config = config
         self._started_at = started_at
         self._trust = trust
@@ -221,8 +221,8 @@ class Health:
             implementation=_accel.IMPLEMENTATION,
             broker=broker_word(gateway.link, is_kept_off=bool(gateway.why_no_session)),
             broker_detail=link.detail,
-            broker_since=self._performer.link_changed_at or self._started_at,
-            lane=self._performer.session.broker.lane[0] if self._performer.session else "",
+            broker_since=self._executor.link_changed_at or self._started_at,
+            lane=self._executor.session.broker.lane[0] if self._executor.session else "",
             waiting=sum(gateway.ledger.lane(gid).count for gid in gateway.roster.entities),
             outstanding=sum(1 for _ in gateway.outbox.open_rows()),
             refused=dict(gateway.refusals.by_reason + gateway.coordination.refusals.by_reason),
@@ -251,17 +251,17 @@ class Health:
         if host == me.host:
             return schema.Pong(host, 0.0, gateway.settings.version, 0, True, name, status)
         self._unless_in_vain(host)
-        call = self._performer.calls.new()
-        msg_id = self._performer.new_msg_id()
-        await self._performer.handle(ask.PingAsked(call, host, msg_id))
+        call = self._executor.calls.new()
+        msg_id = self._executor.new_msg_id()
+        await self._executor.handle(ask.PingRequested(call, host, msg_id))
         with trio.move_on_after(PING_S):
             try:
-                heard = await self._performer.calls.result(call)
+                heard = await self._executor.calls.result(call)
             except trio.Cancelled:
                 with trio.CancelScope(shield=True, deadline=trio.current_time() + 1):
-                    await self._performer.handle(ask.CallEnded(call, connection.session, gone=False))
+                    await self._executor.handle(ask.CallEnded(call, connection.session, gone=False))
                 raise
-            assert isinstance(heard, calls.PongHeard)
+            assert isinstance(heard, calls.PongReceived)
             if heard.refused:
                 raise _refused(host, heard.refused)
             return schema.Pong(host, heard.rtt_ms, heard.version, heard.offset_ms, True, name, status)
@@ -287,7 +287,7 @@ class Health:
             raise CallError(NO_BROKER, why[0], why[1], self._problems.link_fix())
 
     async def doctor(self, _params: schema.Empty, _caller: Caller, _connection: Connection) -> schema.DoctorReport:
-        agents = agent_checks(self._gateway, self._config, self._hooks_seen, self._performer.clock.now().wall)
+        agents = agent_checks(self._gateway, self._config, self._hooks_seen, self._executor.clock.now().wall)
         return schema.DoctorReport([*self._problems.well(), *agents, *self._problems.found()])
 
     async def reload(self, _params: schema.Empty, caller: Caller, _connection: Connection) -> schema.Reloaded:

@@ -27,7 +27,7 @@ from fleettrio.core.model.topology import EVERYBODY
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.ids import Gid
 from fleettrio.panes.processes import Process, process_of
-from fleettrio.runtime.executor import Performer
+from fleettrio.runtime.executor import Executor
 from fleettrio.runtime.tasks.drift import announce_place
 from fleettrio.transports.base import NotReady
 from fleettrio.transports.environments import Environments
@@ -36,17 +36,17 @@ from fleettrio.transports.harness import load_harness
 from fleettrio.transports.process import find_program
 from fleettrio.wire.gids import RESERVED_NAMES, derive_gid, is_name
 
-__all__ = ("Agents",)
+__all__ = ("AttachMethods",)
 
 _MOST_ROLE = 64
 
 
-class Agents:
-    def __init__(self, performer: Performer, uses: TokenUse, environments: Environments) -> None:
+class AttachMethods:
+    def __init__(self, executor: Executor, uses: TokenUse, environments: Environments) -> None:
         self._environments = environments
-        self._performer = performer
-        self._gateway = performer.gateway
-        self._names = Names(performer.gateway, uses)
+        self._executor = executor
+        self._gateway = executor.gateway
+        self._names = Names(executor.gateway, uses)
         self._naming = trio.Lock()
 
     def methods(self) -> dict[str, Handler]:
@@ -85,11 +85,11 @@ class Agents:
         token = secrets.token_hex(32)
         entity = self._entity(name, known, params, place, token)
         self._environments.save(entity.gid, params.env or b"")
-        call = self._performer.calls.new()
-        await self._performer.handle(ev.Attached(call, entity))
-        attached = await self._performer.calls.result(call)
+        call = self._executor.calls.new()
+        await self._executor.handle(ev.Attached(call, entity))
+        attached = await self._executor.calls.result(call)
         assert isinstance(attached, calls.AttachedAs)
-        await announce_place(entity.gid, self._performer)
+        await announce_place(entity.gid, self._executor)
         return schema.Attached(entity.gid, name, self._gateway.settings.me.host, token, known is None, place.found)
 
     async def detach(self, params: schema.Detach, caller: Caller, connection: Connection) -> schema.Done:
@@ -104,9 +104,9 @@ class Agents:
             text = f"{entity.name} was started by this host: it is ended, not let go"
             raise CallError(FAILED, "spawned", text, f"fleettrio stop {entity.name}")
         waiting = self._gateway.ledger.lane(entity.gid).count
-        call = self._performer.calls.new()
-        await self._performer.handle(ev.Detached(call, entity.gid, params.forget))
-        await self._performer.calls.result(call)
+        call = self._executor.calls.new()
+        await self._executor.handle(ev.Detached(call, entity.gid, params.forget))
+        await self._executor.calls.result(call)
         self._environments.save(entity.gid, b"")
         if params.forget:
             return schema.Done(f"{entity.name} is gone; {waiting} waiting messages ended, their senders are told")
@@ -119,9 +119,9 @@ class Agents:
         if known is None:
             return await self.attach(schema.Attach(name=params.name), caller, connection)
         token = secrets.token_hex(32)
-        call = self._performer.calls.new()
-        await self._performer.handle(ev.Attached(call, msgspec.structs.replace(known, token_hash=hash_token(token))))
-        await self._performer.calls.result(call)
+        call = self._executor.calls.new()
+        await self._executor.handle(ev.Attached(call, msgspec.structs.replace(known, token_hash=hash_token(token))))
+        await self._executor.calls.result(call)
         return schema.Attached(known.gid, known.name, self._gateway.settings.me.host, token, False)
 
     # --- inside
@@ -167,7 +167,7 @@ class Agents:
             groups=(known.groups if known else ()) if params.groups is None else tuple(params.groups),
             harness=params.harness,
             status="idle",
-            since=self._performer.clock.now().wall,
+            since=self._executor.clock.now().wall,
             transport=place.transport if takes == "push" else "pull",
             target=place.target if is_reached else "",
             tty=place.tty,

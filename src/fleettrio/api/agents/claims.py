@@ -11,20 +11,20 @@ from fleettrio.core.control.claims import key_problem, no_such_arbiter, split_ke
 from fleettrio.core.model.rows import Entity
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.ids import Gid, HostId
-from fleettrio.runtime.executor import Performer
+from fleettrio.runtime.executor import Executor
 from fleettrio.schema import base
 from fleettrio.schema import claims as schema
 
-__all__ = ("Claims", "check_key")
+__all__ = ("ClaimMethods", "check_key")
 
 LIMIT_S = 10.0
 """For an arbiter elsewhere: a person waits."""
 
 
-class Claims:
-    def __init__(self, performer: Performer) -> None:
-        self._performer = performer
-        self._gateway = performer.gateway
+class ClaimMethods:
+    def __init__(self, executor: Executor) -> None:
+        self._executor = executor
+        self._gateway = executor.gateway
 
     def methods(self) -> dict[str, Handler]:
         return {"claim": self.claim, "release": self.release, "claims": self.claims}
@@ -33,17 +33,17 @@ class Claims:
         host, key = self._arbiter(params.key)
         check_key(key)
         args = {**self._who(caller, key), "lapsed": params.lapsed}
-        return _claimed(await self._performer.call_gateway(host, "claim", args, LIMIT_S), host)
+        return _claimed(await self._executor.call_gateway(host, "claim", args, LIMIT_S), host)
 
     async def release(self, params: schema.Release, caller: Caller, connection: Connection) -> base.Done:
         host, key = self._arbiter(params.key)
         args = {**self._who(caller, key), **({} if params.fence is None else {"fence": params.fence})}
-        await self._performer.call_gateway(host, "release", args, LIMIT_S)
+        await self._executor.call_gateway(host, "release", args, LIMIT_S)
         return base.Done(f"{key!r} is free again at {host}")
 
     async def claims(self, params: schema.ListClaims, caller: Caller, connection: Connection) -> schema.Claims:
         host = self._known_host(params.host) if params.host else self._gateway.settings.me.host
-        said = await self._performer.call_gateway(host, "claims", {}, LIMIT_S)
+        said = await self._executor.call_gateway(host, "claims", {}, LIMIT_S)
         listed = said.get("claims") if isinstance(said, dict) else None
         if not isinstance(listed, list | tuple):
             raise _not_understood(host)

@@ -17,18 +17,18 @@ from fleettrio.core.model.topology import InboxQueue, inbox_queue
 from fleettrio.errors import FAILED, FleetTrioError
 from fleettrio.ids import Gid
 from fleettrio.launch.launcher import Launcher
-from fleettrio.runtime.executor import Performer, SessionPorts
+from fleettrio.runtime.executor import Executor, SessionPorts
 
-__all__ = ("Orphans",)
+__all__ = ("PruneMethods",)
 
 REAP_S = 15.0
 LOOK_AGAIN_S = 0.1
 
 
-class Orphans:
-    def __init__(self, performer: Performer, launcher: Launcher) -> None:
-        self._performer = performer
-        self._gateway = performer.gateway
+class PruneMethods:
+    def __init__(self, executor: Executor, launcher: Launcher) -> None:
+        self._executor = executor
+        self._gateway = executor.gateway
         self._launcher = launcher
 
     def methods(self) -> dict[str, Handler]:
@@ -38,7 +38,7 @@ class Orphans:
         if not caller.is_person:
             raise CallError(FAILED, "not-a-person", "only a person takes away what is left", "run it at a terminal")
         orphans = [*await self._panes(params.take), *await self._worktrees(params.take)]
-        if session := self._performer.session:
+        if session := self._executor.session:
             orphans += await self._inboxes(session, params.take)
         return schema.Pruned(orphans)
 
@@ -70,7 +70,7 @@ class Orphans:
     async def _inboxes(self, session: SessionPorts, take: bool) -> list[schema.Orphan]:
         """Queues of agents that this host once had. What lies in them is refused and told, as when an agent goes."""
         host, entities = self._gateway.settings.me.host, self._gateway.roster.entities
-        gone = {*await self._performer.store.gone_agents(), *self._gateway.spawns.rows}
+        gone = {*await self._executor.store.gone_agents(), *self._gateway.spawns.rows}
         found = []
         for gid in sorted(gone - entities.keys() - self._gateway.roster.starting.keys()):
             owner = InboxQueue(Gid(gid), broadcast=True)

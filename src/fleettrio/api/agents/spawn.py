@@ -16,18 +16,18 @@ from fleettrio.core.model import calls
 from fleettrio.core.model import requests as ask
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.ids import Gid, HostId, MsgId, TraceId
-from fleettrio.runtime.executor import Performer
+from fleettrio.runtime.executor import Executor
 from fleettrio.wire.envelope import Kind, decode_envelope
 from fleettrio.wire.gids import derive_gid, is_gid, is_name
 
-__all__ = ("Spawns",)
+__all__ = ("SpawnMethods",)
 
 
-class Spawns:
-    def __init__(self, performer: Performer) -> None:
-        self._performer = performer
-        self._gateway = performer.gateway
-        self._lookup = Lookup(performer)
+class SpawnMethods:
+    def __init__(self, executor: Executor) -> None:
+        self._executor = executor
+        self._gateway = executor.gateway
+        self._lookup = Lookup(executor)
 
     def methods(self) -> dict[str, Handler]:
         return {"spawn": self.spawn, "stop": self.stop}
@@ -41,8 +41,8 @@ class Spawns:
         if params.cwd and not PurePath(params.cwd).is_absolute():
             raise CallError(USAGE, "usage", f"{params.cwd!r} is a relative path", f"give the whole path, as on {host}")
         salt, brief_id = secrets.token_bytes(16), self._new_id()
-        asked = ask.SpawnAsked(
-            call=self._performer.calls.new(),
+        asked = ask.SpawnRequested(
+            call=self._executor.calls.new(),
             sender=sender,
             host=host,
             profile=params.profile,
@@ -64,8 +64,8 @@ class Spawns:
     async def stop(self, params: schema.Stop, caller: Caller, connection: Connection) -> schema.Ordered:
         sender = _identity(caller)
         gid, host = await self._target(params.target, sender)
-        asked = ask.StopAsked(
-            call=self._performer.calls.new(),
+        asked = ask.StopRequested(
+            call=self._executor.calls.new(),
             sender=sender,
             host=host,
             gid=gid,
@@ -75,12 +75,12 @@ class Spawns:
         )
         return await self._order(asked, gid)
 
-    async def _order(self, asked: ask.SpawnAsked | ask.StopAsked, gid: Gid) -> schema.Ordered:
-        await self._performer.handle(asked)
-        accepted = await self._performer.calls.result(asked.call)
+    async def _order(self, asked: ask.SpawnRequested | ask.StopRequested, gid: Gid) -> schema.Ordered:
+        await self._executor.handle(asked)
+        accepted = await self._executor.calls.result(asked.call)
         assert isinstance(accepted, calls.Accepted)
         row = await self._lookup.fresh(accepted.rows[0])
-        view = sent_view(row, self._gateway, self._performer.clock.now().wall)
+        view = sent_view(row, self._gateway, self._executor.clock.now().wall)
         return schema.Ordered(view, gid, asked.host)
 
     async def _target(self, target: str, sender: Gid) -> tuple[Gid, HostId]:
@@ -114,7 +114,7 @@ class Spawns:
         raise CallError(FAILED, "no-such-host", f"no host {host!r} is known here", hint)
 
     def _new_id(self) -> MsgId:
-        return self._performer.new_msg_id()
+        return self._executor.new_msg_id()
 
 
 def _identity(caller: Caller) -> Gid:

@@ -6,25 +6,25 @@ from typing import Literal, get_args
 
 import msgspec
 
-from fleettrio.api.hooks.events import Fields, Told, What
+from fleettrio.api.hooks.events import EventType, Fields, HookEvent
 
 __all__ = ("Claude",)
 
 _WHAT = {
-    "SessionStart": What.SESSION_BEGAN,
-    "UserPromptSubmit": What.PROMPT,
-    "PreToolUse": What.AT_WORK,
-    "PostToolUse": What.AT_WORK,
-    "PostToolUseFailure": What.AT_WORK,
-    "PermissionRequest": What.ASKS,
-    "Stop": What.TURN_OVER,
-    "StopFailure": What.FAILED,
-    "SessionEnd": What.SESSION_OVER,
+    "SessionStart": EventType.SESSION_BEGAN,
+    "UserPromptSubmit": EventType.PROMPT,
+    "PreToolUse": EventType.AT_WORK,
+    "PostToolUse": EventType.AT_WORK,
+    "PostToolUseFailure": EventType.AT_WORK,
+    "PermissionRequest": EventType.ASKS,
+    "Stop": EventType.TURN_OVER,
+    "StopFailure": EventType.FAILED,
+    "SessionEnd": EventType.SESSION_OVER,
 }
 _NOTICES = {
-    "permission_prompt": What.ASKS,
-    "elicitation_dialog": What.ASKS,
-    "idle_prompt": What.AT_REST,
+    "permission_prompt": EventType.ASKS,
+    "elicitation_dialog": EventType.ASKS,
+    "idle_prompt": EventType.AT_REST,
 }
 
 Event = Literal["SessionStart", "UserPromptSubmit", "PreToolUse", "PostToolUse", "Stop"]
@@ -47,15 +47,15 @@ class Claude:
     queues = True
     begins_idle = True
 
-    def read(self, data: bytes) -> Told:
+    def read(self, data: bytes) -> HookEvent:
         fields = Fields.parse(data)
         event = fields.text("hook_event_name")
-        what = _WHAT.get(event, What.OTHER)
+        what = _WHAT.get(event, EventType.OTHER)
         if event == "Notification":
-            what = _NOTICES.get(fields.text("notification_type"), What.OTHER)
+            what = _NOTICES.get(fields.text("notification_type"), EventType.OTHER)
         if event == "SessionStart" and fields.text("source") == "compact":
-            what = What.OTHER  # in the middle of a session that goes on
-        return Told(
+            what = EventType.OTHER  # in the middle of a session that goes on
+        return HookEvent(
             what=what,
             event=event,
             session=fields.text("session_id"),
@@ -67,11 +67,11 @@ class Claude:
             is_within=bool(fields.text("agent_id")),
         )
 
-    def takes_context(self, told: Told) -> bool:
+    def takes_context(self, told: HookEvent) -> bool:
         return told.event in _TAKING
 
-    def alters(self, told: Told, text: str) -> bool:
+    def alters(self, told: HookEvent, text: str) -> bool:
         return False
 
-    def context(self, told: Told, text: str) -> bytes:
+    def context(self, told: HookEvent, text: str) -> bytes:
         return msgspec.json.encode(_Output(_Specific(_TAKING[told.event], text)))

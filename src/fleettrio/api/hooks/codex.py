@@ -6,20 +6,20 @@ from typing import Literal, get_args
 
 import msgspec
 
-from fleettrio.api.hooks.events import Fields, Told, What
+from fleettrio.api.hooks.events import EventType, Fields, HookEvent
 
 __all__ = ("Codex",)
 
 _WHAT = {
-    "SessionStart": What.SESSION_BEGAN,
-    "UserPromptSubmit": What.PROMPT,
-    "PreToolUse": What.AT_WORK,
-    "PostToolUse": What.AT_WORK,
-    "PermissionRequest": What.ASKS,
-    "Stop": What.TURN_OVER,
-    "Interrupt": What.INTERRUPTED,
-    "StopFailure": What.FAILED,
-    "SessionEnd": What.SESSION_OVER,
+    "SessionStart": EventType.SESSION_BEGAN,
+    "UserPromptSubmit": EventType.PROMPT,
+    "PreToolUse": EventType.AT_WORK,
+    "PostToolUse": EventType.AT_WORK,
+    "PermissionRequest": EventType.ASKS,
+    "Stop": EventType.TURN_OVER,
+    "Interrupt": EventType.INTERRUPTED,
+    "StopFailure": EventType.FAILED,
+    "SessionEnd": EventType.SESSION_OVER,
 }
 
 Event = Literal["SessionStart", "UserPromptSubmit", "PreToolUse", "PostToolUse"]
@@ -47,11 +47,11 @@ class Codex:
     queues = False
     begins_idle = False
 
-    def read(self, data: bytes) -> Told:
+    def read(self, data: bytes) -> HookEvent:
         fields = Fields.parse(data)
         event = fields.text("hook_event_name")
-        return Told(
-            what=_WHAT.get(event, What.OTHER),
+        return HookEvent(
+            what=_WHAT.get(event, EventType.OTHER),
             event=event,
             session=fields.text("session_id"),
             turn=fields.text("turn_id"),
@@ -61,14 +61,14 @@ class Codex:
             is_within=bool(fields.text("agent_id")),
         )
 
-    def takes_context(self, told: Told) -> bool:
+    def takes_context(self, told: HookEvent) -> bool:
         return told.event in _TAKING or told.event == "Stop"
 
-    def alters(self, told: Told, text: str) -> bool:
+    def alters(self, told: HookEvent, text: str) -> bool:
         """Codex XML-escapes the reason of a Stop hook."""
         return told.event == "Stop" and any(character in text for character in "<>&")
 
-    def context(self, told: Told, text: str) -> bytes:
+    def context(self, told: HookEvent, text: str) -> bytes:
         if told.event == "Stop":
             return msgspec.json.encode(_GoOn(text))
         return msgspec.json.encode(_Output(_Specific(_TAKING[told.event], text)))

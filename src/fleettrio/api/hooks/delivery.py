@@ -15,12 +15,12 @@ from fleettrio.api.server.listener import Connection
 from fleettrio.api.server.results import or_given_up, result_within
 from fleettrio.core.inbound.selection import FRAME_ROOM
 from fleettrio.core.model.calls import Offered, Unanswered
-from fleettrio.core.model.events import HandoutAsked, HandoutSeen, NagAsked
+from fleettrio.core.model.events import HookDeliveryObserved, HookDeliveryRequested, ReplyReminderRequested
 from fleettrio.core.model.rows import InboxRow, Key
 from fleettrio.errors import StoreError
 from fleettrio.ids import Gid, MsgId, short_id
 from fleettrio.observe import get_logger
-from fleettrio.runtime.executor import Performer
+from fleettrio.runtime.executor import Executor
 from fleettrio.runtime.tasks.framing import framed, interface_of
 from fleettrio.runtime.tasks.turn_end import turn_ended
 from fleettrio.transports.base import Text
@@ -47,8 +47,8 @@ class Handed(msgspec.Struct, frozen=True):
 
 
 class Handing:
-    def __init__(self, performer: Performer) -> None:
-        self._performer = performer
+    def __init__(self, executor: Executor) -> None:
+        self._executor = executor
 
     async def take(
         self,
@@ -68,9 +68,9 @@ class Handing:
         Each is committed `injecting` before this returns; what is not shown after all is `unconfirmed` (`seen`).
         Cancelled before that nothing was taken; cancelled later, what was taken is `unconfirmed` at once.
         """
-        performer = self._performer
-        call, wait = performer.calls.new(), patience is not None
-        asked = HandoutAsked(
+        executor = self._executor
+        call, wait = executor.calls.new(), patience is not None
+        asked = HookDeliveryRequested(
             call=call,
             session=connection.session,
             gid=gid,
@@ -81,46 +81,46 @@ class Handing:
             wait=wait,
             takes_task=takes_task,
         )
-        await performer.handle(asked)
-        offered = await result_within(performer, call, connection, patience or trio.move_on_after(LOOK_S))
+        await executor.handle(asked)
+        offered = await result_within(executor, call, connection, patience or trio.move_on_after(LOOK_S))
         if offered is None:
             return []
         assert isinstance(offered, Offered)
-        async with or_given_up(performer, (call,), connection):
+        async with or_given_up(executor, (call,), connection):
             return await self._framed(offered.keys, room)
 
     async def seen(self, gid: Gid, *, nonces: Iterable[str], turn: str = "") -> None:
         """The agent shows that it has what was delivered with these nonces. Evidence that comes late counts, too."""
-        if ids := self._performer.nonces.delivered(nonces, gid):
-            await self._performer.handle(HandoutSeen(gid, ids, turn))
+        if ids := self._executor.nonces.delivered(nonces, gid):
+            await self._executor.handle(HookDeliveryObserved(gid, ids, turn))
 
     async def turn_ended(self, gid: Gid, words: bytes | None, how: str, turn: str = "") -> None:
         """The turn of this agent is over: `words` and `how` as in `core.model.events.TurnEnded`. First of all that its last
         hook says: what it took by calls is known to be in it by then, and what it takes next belongs to the next turn.
         """
-        await self._performer.handle(turn_ended(gid, words, how, self._performer, turn))
+        await self._executor.handle(turn_ended(gid, words, how, self._executor, turn))
 
     async def nag(self, gid: Gid) -> str:
         """What to say to an agent whose turn is about to end without an answer that it owes; empty: let it end."""
-        performer = self._performer
-        call = performer.calls.new()
-        await performer.handle(NagAsked(call, gid))
-        unanswered = await performer.calls.result(call)
+        executor = self._executor
+        call = executor.calls.new()
+        await executor.handle(ReplyReminderRequested(call, gid))
+        unanswered = await executor.calls.result(call)
         assert isinstance(unanswered, Unanswered)
         return "\n".join(self._reminder(row) for row in unanswered.rows)
 
     def _reminder(self, row: InboxRow) -> str:
-        short, sender = short_id(row.msg_id), self._performer.gateway.coordination.correspondent(row)
-        nonce = self._performer.nonces.draw(row.msg_id, row.gid)
-        return reminder(short, sender, nonce, interface_of(row.gid, self._performer))
+        short, sender = short_id(row.msg_id), self._executor.gateway.coordination.correspondent(row)
+        nonce = self._executor.nonces.draw(row.msg_id, row.gid)
+        return reminder(short, sender, nonce, interface_of(row.gid, self._executor))
 
     async def _framed(self, keys: Sequence[Key], room: int) -> list[Handed]:
         """All of them, each cut to what those before it left."""
         handed: list[Handed] = []
-        rows = [row for row in await self._performer.store.known(keys) if row is not None]
+        rows = [row for row in await self._executor.store.known(keys) if row is not None]
         for number, row in enumerate(rows, 1):
             try:
-                text = await framed(row, self._performer, max(0, room - FRAME_ROOM * (len(rows) - number)))
+                text = await framed(row, self._executor, max(0, room - FRAME_ROOM * (len(rows) - number)))
             except StoreError as error:  # it stays marked: nobody sees it, and it is told as unconfirmed
                 log.error("not handed out", msg_id=row.msg_id, reason=str(error))
                 continue

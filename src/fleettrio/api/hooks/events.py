@@ -13,10 +13,10 @@ from typing import Any, Protocol
 
 import msgspec
 
-__all__ = ("Dialect", "Fields", "Told", "Unreadable", "What")
+__all__ = ("Dialect", "EventType", "Fields", "HookEvent", "Unreadable")
 
 
-class What(enum.StrEnum):
+class EventType(enum.StrEnum):
     """What happened."""
 
     SESSION_BEGAN = "session-began"
@@ -38,8 +38,8 @@ class Unreadable(Exception):
     """What the hook was given is no object in JSON."""
 
 
-class Told(msgspec.Struct, frozen=True, kw_only=True):
-    what: What
+class HookEvent(msgspec.Struct, frozen=True, kw_only=True):
+    what: EventType
     event: str
     """The harness's own name for it."""
     session: str = ""
@@ -92,14 +92,14 @@ class Dialect(Protocol):
     begins_idle: bool
     """A session begins before its first prompt; False: with it."""
 
-    def read(self, data: bytes) -> Told:
+    def read(self, data: bytes) -> HookEvent:
         """What the hook was given. Raises `Unreadable`."""
 
-    def takes_context(self, told: Told) -> bool:
+    def takes_context(self, told: HookEvent) -> bool:
         """Whether something can be put in at this event."""
 
-    def alters(self, told: Told, text: str) -> bool:
+    def alters(self, told: HookEvent, text: str) -> bool:
         """Whether the harness would change `text` on its way to the model."""
 
-    def context(self, told: Told, text: str) -> bytes:
+    def context(self, told: HookEvent, text: str) -> bytes:
         """What the hook prints so that the agent gets `text`; at a turn's end it goes on with it."""

@@ -29,11 +29,11 @@ from fleettrio.api.auth.callers import Caller, below_server
 from fleettrio.api.hooks.claude import Claude
 from fleettrio.api.hooks.codex import Codex
 from fleettrio.api.hooks.delivery import Handed
-from fleettrio.api.hooks.events import Dialect, Told, Unreadable, What
+from fleettrio.api.hooks.events import Dialect, EventType, HookEvent, Unreadable
 from fleettrio.api.hooks.opencode import OpenCode
 from fleettrio.api.hooks.spool import Spool
 from fleettrio.api.hooks.transcript import Evidence
-from fleettrio.api.hooks.turn_tracker import ENDS, Live, Step, is_typed
+from fleettrio.api.hooks.turn_tracker import ENDS, Step, TurnTracker, is_typed
 from fleettrio.api.server.listener import Connection, Handler
 from fleettrio.api.server.sessions import Sessions
 from fleettrio.api.views.digest import Digests
@@ -44,7 +44,7 @@ from fleettrio.core.model.rows import Entity
 from fleettrio.errors import FleetTrioError
 from fleettrio.ids import Gid, MsgId, WallMs, short_id
 from fleettrio.observe import COUNTERS, get_logger
-from fleettrio.runtime.executor import Performer
+from fleettrio.runtime.executor import Executor
 from fleettrio.runtime.tasks.client_transport import awaits_tools
 from fleettrio.runtime.tasks.isolation import isolated
 from fleettrio.transports.base import AgentState
@@ -68,20 +68,20 @@ TOOLS_POLL_S, SCREEN_POLL_S = 0.1, 1.0
 DIALECTS: dict[str, Dialect] = {"claude": Claude(), "codex": Codex(), "opencode": OpenCode()}
 
 _WHENS = {
-    What.PROMPT: ALL_WHENS,
-    What.AT_WORK: frozenset({"now"}),
-    What.TURN_OVER: frozenset({"turn", "now"}),
+    EventType.PROMPT: ALL_WHENS,
+    EventType.AT_WORK: frozenset({"now"}),
+    EventType.TURN_OVER: frozenset({"turn", "now"}),
 }
 _STATES = {
-    What.SESSION_BEGAN: AgentState.IDLE,
-    What.PROMPT: AgentState.WORKING,
-    What.AT_WORK: AgentState.WORKING,
-    What.ASKS: AgentState.BLOCKED,
-    What.AT_REST: AgentState.IDLE,
-    What.TURN_OVER: AgentState.IDLE,
-    What.INTERRUPTED: AgentState.IDLE,
-    What.FAILED: AgentState.IDLE,
-    What.SESSION_OVER: AgentState.GONE,
+    EventType.SESSION_BEGAN: AgentState.IDLE,
+    EventType.PROMPT: AgentState.WORKING,
+    EventType.AT_WORK: AgentState.WORKING,
+    EventType.ASKS: AgentState.BLOCKED,
+    EventType.AT_REST: AgentState.IDLE,
+    EventType.TURN_OVER: AgentState.IDLE,
+    EventType.INTERRUPTED: AgentState.IDLE,
+    EventType.FAILED: AgentState.IDLE,
+    EventType.SESSION_OVER: AgentState.GONE,
 }
 _NOTHING = schema.HookAnswer()
 _SAVED = Connection(pid=0, uid=-1)
@@ -109,7 +109,7 @@ class Once:
 
 @dataclasses.dataclass(slots=True)
 class _Agent:
-    live: Live
+    live: TurnTracker
     introduced: str
     """The session that has had the start-up digest."""
     lock: trio.Lock = dataclasses.field(default_factory=trio.Lock)
@@ -122,7 +122,7 @@ class _Agent:
 @dataclasses.dataclass(frozen=True, slots=True)
 class _Call:
     entity: Entity
-    told: Told
+    told: HookEvent
     dialect: Dialect
     connection: Connection
     program: int
@@ -136,9 +136,9 @@ class _Call:
 
 class Hooks:
     def __init__(
-        self, performer: Performer, sessions: Sessions, evidence: Evidence, digests: Digests, spool: Spool | None = None
+        self, executor: Executor, sessions: Sessions, evidence: Evidence, digests: Digests, spool: Spool | None = None
     ) -> None:
-        self._performer = performer
+        self._executor = executor
         self._sessions = sessions
         self._handing = evidence.handing
         self._evidence = evidence
@@ -173,7 +173,7 @@ class Hooks:
         call = self._identify(params, caller, connection)
         if call is None or call.told.is_within:
             return _NOTHING
-        gid, sightings = call.entity.gid, self._performer.sightings
+        gid, sightings = call.entity.gid, self._executor.sightings
         sightings.called(gid)
         if before := self._waiting.get(gid):
             before.cancel()
@@ -186,7 +186,7 @@ class Hooks:
                 self._waiting[gid] = patience = trio.move_on_after(SCREEN_POLL_S) if is_fallback else trio.CancelScope()
                 if is_fallback and gid not in sightings.screen_problems:
                     await trio.sleep(SCREEN_POLL_S)
-                elif awaits_tools(gid, self._performer, lead_s=3 * TOOLS_POLL_S):  # ahead of typing
+                elif awaits_tools(gid, self._executor, lead_s=3 * TOOLS_POLL_S):  # ahead of typing
                     await trio.sleep(TOOLS_POLL_S)
                 else:
                     handed = await self._handing.take(
@@ -205,7 +205,7 @@ class Hooks:
 
     def _watch_sessions(self) -> None:
         if self._spool:
-            entities = self._performer.gateway.roster.entities.values()
+            entities = self._executor.gateway.roster.entities.values()
             self._spool.watch({entity.session for entity in entities if entity.session and not entity.is_let_go})
 
     def _identify(self, params: schema.Hook, caller: Caller, connection: Connection) -> _Call | None:
@@ -236,8 +236,8 @@ class Hooks:
             return _NOTHING
         entity, dialect = call.entity, call.dialect
         if entity.gid not in self._agents:
-            turn = self._performer.gateway.asks.briefs.turn_of(entity.gid)
-            self._agents[entity.gid] = _Agent(Live(entity.gid, entity.session, turn), entity.session)
+            turn = self._executor.gateway.asks.briefs.turn_of(entity.gid)
+            self._agents[entity.gid] = _Agent(TurnTracker(entity.gid, entity.session, turn), entity.session)
         agent = self._agents[entity.gid]
         async with agent.lock:
             if self._once.is_repeat(entity.gid, params.input, call.at):
@@ -245,7 +245,7 @@ class Hooks:
                 if connection is _SAVED:
                     agent.live.output_lost()
                 return _NOTHING
-            self.last_seen[dialect.name] = self._performer.clock.now().wall
+            self.last_seen[dialect.name] = self._executor.clock.now().wall
             text = ""
             # The event counts as applied from here on, even if the hook hangs up.
             with trio.CancelScope(shield=True, deadline=trio.current_time() + APPLY_LIMIT_S):
@@ -262,61 +262,61 @@ class Hooks:
         """Report the event to the core and return the text for the agent, if any."""
         gid, told = call.entity.gid, call.told
         if told.is_within:
-            if told.what is What.ASKS:  # a subagent's dialog blocks the whole agent
-                await self._report(call, What.ASKS)
+            if told.what is EventType.ASKS:  # a subagent's dialog blocks the whole agent
+                await self._report(call, EventType.ASKS)
             return ""
         ids = self._messages_in(told.prompt, gid)
         step = agent.live.observe(told, call.at, ids, queues=call.dialect.queues, mid_turn=self._is_mid_turn(call, ids))
         if step.is_late:
-            await self._performer.handle(*step.events)
-            self._performer.echoes.heard(told.prompt)
+            await self._executor.handle(*step.events)
+            self._executor.echoes.heard(told.prompt)
             await self._end_turn(gid, step)
             return ""
-        if told.what in (What.PROMPT, What.AT_WORK, What.ASKS) and not step.is_queued:
+        if told.what in (EventType.PROMPT, EventType.AT_WORK, EventType.ASKS) and not step.is_queued:
             await self._report(call, told.what)  # first, so that the evidence releases no further message
-        await self._performer.handle(*step.events)
-        self._performer.echoes.heard(told.prompt)
+        await self._executor.handle(*step.events)
+        self._executor.echoes.heard(told.prompt)
         await self._follow(call, agent)
-        if told.what in (What.AT_WORK, What.TURN_OVER):
+        if told.what in (EventType.AT_WORK, EventType.TURN_OVER):
             await self._sessions.confirm_tool_results(gid)
         return await self._respond(call, agent, step)
 
     async def _respond(self, call: _Call, agent: _Agent, step: Step) -> str:
         gid, told = call.entity.gid, call.told
         match told.what:
-            case What.SESSION_BEGAN:
+            case EventType.SESSION_BEGAN:
                 if call.dialect.begins_idle:
                     await self._report(call, told.what)
                 agent.introduced = ""
                 return await self._digest(call, agent)
-            case What.PROMPT if not step.is_queued and call.takes_context:
+            case EventType.PROMPT if not step.is_queued and call.takes_context:
                 agent.went_on = 0
                 notes = await self._digest(call, agent) or await self._digests.framed_failures(gid)
                 return await self._context(call, agent, step, notes[: ROOM // 2])
-            case What.AT_WORK if call.takes_context:
+            case EventType.AT_WORK if call.takes_context:
                 return await self._context(call, agent, step)
-            case What.TURN_OVER | What.INTERRUPTED | What.FAILED:
+            case EventType.TURN_OVER | EventType.INTERRUPTED | EventType.FAILED:
                 return await self._turn_over(call, agent, step)
-            case What.AT_REST:
+            case EventType.AT_REST:
                 await self._report(call, told.what)
             # Codex and opencode also end sessions while they keep running; their terminal shows when they exit.
-            case What.SESSION_OVER if not told.is_clear and (call.dialect.begins_idle or not call.entity.pid):
+            case EventType.SESSION_OVER if not told.is_clear and (call.dialect.begins_idle or not call.entity.pid):
                 await self._report(call, told.what)
         return ""
 
     def _messages_in(self, prompt: str, gid: Gid) -> tuple[MsgId, ...]:
         """Identify the messages in a prompt. Nonces do not survive a restart; the ids of open tasks do."""
-        shorts, unbound = short_ids_in(prompt), self._performer.gateway.asks.briefs.unbound(gid)
-        drawn = self._performer.nonces.delivered(nonces_in(prompt) | shorts, gid)
+        shorts, unbound = short_ids_in(prompt), self._executor.gateway.asks.briefs.unbound(gid)
+        drawn = self._executor.nonces.delivered(nonces_in(prompt) | shorts, gid)
         return tuple(sorted({*drawn, *(row.msg_id for row in unbound if short_id(row.msg_id) in shorts)}))
 
     def _is_mid_turn(self, call: _Call, ids: tuple[MsgId, ...]) -> bool:
         """Judge by the agent's state where the turn id cannot tell: there is none, or the turn's start was missed."""
-        gid, performer = call.entity.gid, self._performer
+        gid, executor = call.entity.gid, self._executor
         if not call.told.turn:
-            return performer.sightings.of_harness(gid) is AgentState.WORKING
-        row = performer.gateway.inbox.forward.being_written(gid)
-        is_working = call.entity.status == "working" and performer.sightings.of_harness(gid) is None
+            return executor.sightings.of_harness(gid) is AgentState.WORKING
+        row = executor.gateway.inbox.forward.being_written(gid)
+        is_working = call.entity.status == "working" and executor.sightings.of_harness(gid) is None
         return is_working and row is not None and row.when == "now" and row.msg_id in ids
 
     async def _follow(self, call: _Call, agent: _Agent) -> None:
@@ -327,18 +327,18 @@ class Hooks:
         self._watch_sessions()
         if call.dialect.name == "codex":
             file = Path(told.transcript) if told.transcript else None
-        elif told.transcript != agent.transcript or agent.status_file is None or told.what is What.SESSION_BEGAN:
+        elif told.transcript != agent.transcript or agent.status_file is None or told.what is EventType.SESSION_BEGAN:
             pids = (entity.process, *(process.pid for process in call.connection.ancestors))
             file = await trio.to_thread.run_sync(find_status_file, told.transcript, call.program, pids)
             agent.transcript, agent.status_file = told.transcript, file
         else:
             return
-        self._performer.sightings.follow(entity.gid, told.session, file)
+        self._executor.sightings.follow(entity.gid, told.session, file)
 
     async def _digest(self, call: _Call, agent: _Agent) -> str:
         """Return the start-up digest at the first event of a session that can carry it."""
         was_missed = call.entity.harness and agent.introduced != call.told.session
-        if not (call.told.what is What.SESSION_BEGAN or was_missed) or not call.takes_context:
+        if not (call.told.what is EventType.SESSION_BEGAN or was_missed) or not call.takes_context:
             return ""
         agent.introduced = call.told.session
         return await self._digests.digest_of(call.entity.gid)
@@ -353,8 +353,8 @@ class Hooks:
             text = await self._context(call, agent, step) if may_go_on else ""
         if text:
             agent.went_on += 1
-            await self._performer.handle(TurnSeen(gid, step.turn))
-        await self._report(call, What.AT_WORK if text or agent.live.has_queued else call.told.what)
+            await self._executor.handle(TurnSeen(gid, step.turn))
+        await self._report(call, EventType.AT_WORK if text or agent.live.has_queued else call.told.what)
         return text
 
     async def _end_turn(self, gid: Gid, step: Step) -> None:
@@ -371,24 +371,24 @@ class Hooks:
             most=MOST,
             via="hook",
             connection=call.connection,
-            takes_task=told.what is not What.PROMPT or is_typed(told.prompt),
+            takes_task=told.what is not EventType.PROMPT or is_typed(told.prompt),
         )
         if handed and told.transcript:
             self._evidence.look_for(gid, told.transcript, [one.nonce for one in handed], step.turn)
-        if agent.status_file is None or told.what is not What.PROMPT:
+        if agent.status_file is None or told.what is not EventType.PROMPT:
             agent.live.returned(one.msg_id for one in handed)
         texts = [
             one.text.tagged_notice if call.dialect.alters(told, one.text.framed) else one.text.framed for one in handed
         ]
         return "\n\n".join(filter(None, (notes, *texts)))
 
-    async def _report(self, call: _Call, what: What) -> None:
+    async def _report(self, call: _Call, what: EventType) -> None:
         """Record the agent's state, for the core and for the transports."""
         gid, state = call.entity.gid, _STATES[what]
         age_ms = round((time.monotonic() - call.at) * 1000) if call.connection is _SAVED else 0
-        self._performer.sightings.told(gid, state, WallMs(self._performer.clock.now().wall - age_ms))
+        self._executor.sightings.told(gid, state, WallMs(self._executor.clock.now().wall - age_ms))
         status = "away" if state is AgentState.GONE else str(state)
-        await self._performer.handle(AgentSeen(gid, status, looked=True))
+        await self._executor.handle(AgentSeen(gid, status, looked=True))
 
 
 def _joined(handed: list[Handed]) -> str:

@@ -4,21 +4,21 @@ from __future__ import annotations
 
 import msgspec
 
-from fleettrio.api.hooks.events import Fields, Told, What
+from fleettrio.api.hooks.events import EventType, Fields, HookEvent
 
 __all__ = ("OpenCode",)
 
 _WHAT = {
-    "plugin.started": What.OTHER,
-    "session.created": What.SESSION_BEGAN,
-    "chat.message": What.PROMPT,
-    "tool.execute.after": What.AT_WORK,
-    "permission.asked": What.ASKS,
-    "permission.replied": What.AT_WORK,
-    "session.idle": What.TURN_OVER,
-    "session.interrupted": What.INTERRUPTED,
-    "session.error": What.FAILED,
-    "session.deleted": What.SESSION_OVER,
+    "plugin.started": EventType.OTHER,
+    "session.created": EventType.SESSION_BEGAN,
+    "chat.message": EventType.PROMPT,
+    "tool.execute.after": EventType.AT_WORK,
+    "permission.asked": EventType.ASKS,
+    "permission.replied": EventType.AT_WORK,
+    "session.idle": EventType.TURN_OVER,
+    "session.interrupted": EventType.INTERRUPTED,
+    "session.error": EventType.FAILED,
+    "session.deleted": EventType.SESSION_OVER,
 }
 _NO_SERVER = "http://localhost:4096/"
 """The address that opencode gives plugins when it runs no server. Another process may be listening there."""
@@ -33,11 +33,11 @@ class OpenCode:
     queues = False
     begins_idle = False
 
-    def read(self, data: bytes) -> Told:
+    def read(self, data: bytes) -> HookEvent:
         fields = Fields.parse(data)
         event = fields.text("event")
-        return Told(
-            what=_WHAT.get(event, What.OTHER),
+        return HookEvent(
+            what=_WHAT.get(event, EventType.OTHER),
             event=event,
             session=fields.text("session"),
             turn=fields.text("message"),
@@ -47,11 +47,11 @@ class OpenCode:
             is_within=bool(fields.text("parent")),
         )
 
-    def takes_context(self, told: Told) -> bool:
-        return told.what is What.PROMPT
+    def takes_context(self, told: HookEvent) -> bool:
+        return told.what is EventType.PROMPT
 
-    def alters(self, told: Told, text: str) -> bool:
+    def alters(self, told: HookEvent, text: str) -> bool:
         return False
 
-    def context(self, told: Told, text: str) -> bytes:
+    def context(self, told: HookEvent, text: str) -> bytes:
         return msgspec.json.encode(_Output(text))

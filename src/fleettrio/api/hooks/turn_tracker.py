@@ -17,17 +17,17 @@ import dataclasses
 from collections import deque
 from collections.abc import Iterable
 
-from fleettrio.api.hooks.events import Told, What
-from fleettrio.core.model.events import HandoutSeen, PromptTyped, TurnSeen
+from fleettrio.api.hooks.events import EventType, HookEvent
+from fleettrio.core.model.events import HookDeliveryObserved, PromptTyped, TurnSeen
 from fleettrio.core.model.handlers import Event
 from fleettrio.ids import Gid, MsgId
 from fleettrio.transports.nonces import carries_frame
 
-__all__ = ("ENDS", "Live", "Step", "is_typed")
+__all__ = ("ENDS", "Step", "TurnTracker", "is_typed")
 
-ENDS = {What.TURN_OVER: "done", What.INTERRUPTED: "interrupt", What.FAILED: "error"}
+ENDS = {EventType.TURN_OVER: "done", EventType.INTERRUPTED: "interrupt", EventType.FAILED: "error"}
 """Events that end a turn, with their `TurnEnded.how`."""
-_OF_A_TURN = {What.PROMPT, What.AT_WORK, What.ASKS, *ENDS}
+_OF_A_TURN = {EventType.PROMPT, EventType.AT_WORK, EventType.ASKS, *ENDS}
 _HISTORY = 32
 
 
@@ -38,7 +38,7 @@ class Step:
     turn: str
     is_late: bool
     events: list[Event] = dataclasses.field(default_factory=list)
-    end: Told | None = None
+    end: HookEvent | None = None
     """The end of `turn`, to be applied after `events`."""
     is_queued: bool = False
 
@@ -48,12 +48,12 @@ class _Turn:
     began_at: float
     prompted_at: float = 0.0
     is_typed: bool = False
-    end: Told | None = None
+    end: HookEvent | None = None
     returned: list[MsgId] = dataclasses.field(default_factory=list)
     """Messages that its hooks returned, until a later hook confirms them."""
 
 
-class Live:
+class TurnTracker:
     """The hook history of one agent. `session` and `turn` are what the store knows at start-up."""
 
     def __init__(self, gid: Gid, session: str = "", turn: str = "") -> None:
@@ -81,14 +81,14 @@ class Live:
             turn.returned.clear()
 
     def observe(
-        self, told: Told, at: float, ids: tuple[MsgId, ...] = (), *, queues: bool = False, mid_turn: bool = False
+        self, told: HookEvent, at: float, ids: tuple[MsgId, ...] = (), *, queues: bool = False, mid_turn: bool = False
     ) -> Step:
         """Interpret an event whose hook started at the monotonic time `at`.
 
         `ids` are the messages in its prompt. `queues` enables rule 4. `mid_turn` says that the agent is known to have
         been working when the prompt was submitted.
         """
-        is_prompt = told.what is What.PROMPT
+        is_prompt = told.what is EventType.PROMPT
         name = told.turn or (self._turn if mid_turn or not is_prompt else "") or f"@{at}"
         step = Step(name, self._is_late(told, name, at))
         if not step.is_late:
@@ -113,20 +113,20 @@ class Live:
             self._progress(step, turn, told, at, is_new=is_new)
         return step
 
-    def _is_late(self, told: Told, turn: str, at: float) -> bool:
+    def _is_late(self, told: HookEvent, turn: str, at: float) -> bool:
         if at < self._newest:
             return True
         is_elsewhere = bool(self.session) and told.session not in ("", self.session)
-        if is_elsewhere and told.what not in (What.SESSION_BEGAN, What.PROMPT):
-            return told.what is What.SESSION_OVER or told.session in self._old_sessions
+        if is_elsewhere and told.what not in (EventType.SESSION_BEGAN, EventType.PROMPT):
+            return told.what is EventType.SESSION_OVER or told.session in self._old_sessions
         return told.what in _OF_A_TURN and turn != self._turn and turn in self._turns
 
-    def _prompt(self, step: Step, turn: _Turn, told: Told, at: float, ids: tuple[MsgId, ...]) -> None:
+    def _prompt(self, step: Step, turn: _Turn, told: HookEvent, at: float, ids: tuple[MsgId, ...]) -> None:
         if is_typed(told.prompt):
             turn.is_typed = True
             step.events.append(PromptTyped(self._gid, step.turn, step.is_queued and not step.is_late))
         if ids:
-            step.events.append(HandoutSeen(self._gid, ids, "" if step.is_queued else step.turn))
+            step.events.append(HookDeliveryObserved(self._gid, ids, "" if step.is_queued else step.turn))
         if step.is_late:
             step.end = turn.end if ids and not (step.is_queued or turn.prompted_at or turn.is_typed) else None
         elif step.is_queued:
@@ -136,16 +136,16 @@ class Live:
             turn.prompted_at = at
             self._queued, self._queued_typed = [], False
 
-    def _progress(self, step: Step, turn: _Turn, told: Told, at: float, *, is_new: bool) -> None:
+    def _progress(self, step: Step, turn: _Turn, told: HookEvent, at: float, *, is_new: bool) -> None:
         received: list[MsgId] = []
-        if not step.is_late and (is_new or told.what is What.AT_WORK):
+        if not step.is_late and (is_new or told.what is EventType.AT_WORK):
             if self._queued_typed:
                 step.events.append(PromptTyped(self._gid, step.turn))
             received, self._queued, self._queued_typed = self._queued, [], False
-        if not step.is_late and told.what not in (What.INTERRUPTED, What.FAILED):
+        if not step.is_late and told.what not in (EventType.INTERRUPTED, EventType.FAILED):
             received, turn.returned = [*received, *turn.returned], []
         if received:
-            step.events.append(HandoutSeen(self._gid, tuple(received), step.turn))
+            step.events.append(HookDeliveryObserved(self._gid, tuple(received), step.turn))
         if told.what in ENDS and at >= turn.prompted_at:
             step.end, turn.end = told, turn.end or told
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from fleettrio.api.mcp import arguments as args
-from fleettrio.api.mcp.context import Call, Refusal, Said
+from fleettrio.api.mcp.context import Call, Refusal, ToolResult
 from fleettrio.api.mcp.formatting import failed, report, sent_facts
 from fleettrio.api.mcp.message_tools import wait_for
 from fleettrio.schema import AgentView, Fleet, HostView, MessageView, Ordered, Traced
@@ -17,7 +17,7 @@ __all__ = ("claim", "list_fleet", "spawn", "stop", "trace")
 MOST_TRACED = 50
 
 
-async def list_fleet(call: Call, _said: args.ListArgs) -> Said:
+async def list_fleet(call: Call, _said: args.ListArgs) -> ToolResult:
     fleet: Fleet = await call.ask("list")
     agents = [_agent(view) for view in fleet.agents]
     hosts = [_host(view) for view in fleet.hosts]
@@ -25,7 +25,7 @@ async def list_fleet(call: Call, _said: args.ListArgs) -> Said:
     if fleet.coordination is not None:
         facts["leads"] = fleet.coordination.others
     lines = [f"you are {facts['you']}", *(_line(fact) for fact in agents), *(_line(fact) for fact in hosts)]
-    return Said(facts, "\n".join(lines))
+    return ToolResult(facts, "\n".join(lines))
 
 
 def _agent(view: AgentView) -> dict[str, Any]:
@@ -44,7 +44,7 @@ def _line(fact: dict[str, Any]) -> str:
     return f"{first}: {' · '.join(words)}"
 
 
-async def trace(call: Call, said: args.TraceArgs) -> Said:
+async def trace(call: Call, said: args.TraceArgs) -> ToolResult:
     traced: Traced = await call.ask("trace", id=said.id, local=False)
     messages = [_step(call, view) for view in _each_once(traced.messages)][:MOST_TRACED]
     facts: dict[str, Any] = {"trace": traced.trace_id, "messages": messages}
@@ -53,7 +53,7 @@ async def trace(call: Call, said: args.TraceArgs) -> Said:
     if traced.silent:
         facts["no_word_from"] = traced.silent
     lines = [f"{m['id']} {m['kind']} {m['from']} to {m['to']}: {m['says']}" for m in messages]
-    return Said(facts, "\n".join(lines) or "No messages found.")
+    return ToolResult(facts, "\n".join(lines) or "No messages found.")
 
 
 def _each_once(views: list[MessageView]) -> list[MessageView]:
@@ -71,7 +71,7 @@ def _step(call: Call, view: MessageView) -> dict[str, Any]:
     return {"id": view.short, "kind": view.kind.lower(), "from": view.sender, **sent}
 
 
-async def spawn(call: Call, said: args.SpawnArgs) -> Said:
+async def spawn(call: Call, said: args.SpawnArgs) -> ToolResult:
     ordered: Ordered = await call.ask(
         "spawn",
         profile=said.profile,
@@ -85,32 +85,32 @@ async def spawn(call: Call, said: args.SpawnArgs) -> Said:
     result = await _followed(call, ordered, said.wait_s)
     if not ordered.brief or result.is_error:
         return result
-    return Said(
+    return ToolResult(
         {**result.facts, "brief": ordered.brief[-8:]}, f"{result.text}\nIts first message has id={ordered.brief[-8:]}"
     )
 
 
-async def stop(call: Call, said: args.StopArgs) -> Said:
+async def stop(call: Call, said: args.StopArgs) -> ToolResult:
     ordered: Ordered = await call.ask("stop", target=said.target, reason=said.reason)
     return await _followed(call, ordered, said.wait_s)
 
 
-async def _followed(call: Call, ordered: Ordered, wait_s: float) -> Said:
+async def _followed(call: Call, ordered: Ordered, wait_s: float) -> ToolResult:
     """What came of it; whoever ends itself is nobody afterwards, and waits for nothing."""
     if not wait_s or failed([ordered.message]) or ordered.gid == ordered.message.sender_gid:
         return report(call, [ordered.message])
     return await wait_for(call, [ordered.message.msg_id], "delivered", wait_s)
 
 
-async def claim(call: Call, said: args.ClaimArgs) -> Said:
+async def claim(call: Call, said: args.ClaimArgs) -> ToolResult:
     if said.release and said.lapsed:
         raise Refusal("usage", "release and lapsed cannot be combined", "claim first, release when you are done")
     if said.release:
         done = await call.ask("release", key=said.key)
-        return Said({"key": said.key, "released": True}, one_line(done.detail, 400))
+        return ToolResult({"key": said.key, "released": True}, one_line(done.detail, 400))
     held: Claimed = await call.ask("claim", key=said.key, lapsed=said.lapsed)
     facts = {"key": held.key, "yours": held.granted, "holder": held.holder, "fence": held.fence, "host": held.arbiter}
     if held.granted:
-        return Said(facts, f"{held.key} is yours (fence {held.fence}, decided by {held.arbiter})")
+        return ToolResult(facts, f"{held.key} is yours (fence {held.fence}, decided by {held.arbiter})")
     more = ", who has been offline for 10 minutes: lapsed=true takes it over" if held.lapsed else ""
-    return Said({**facts, "lapsed": held.lapsed}, f"{held.key} is held by {held.holder}{more}", is_error=True)
+    return ToolResult({**facts, "lapsed": held.lapsed}, f"{held.key} is held by {held.holder}{more}", is_error=True)

@@ -8,7 +8,7 @@ import msgspec
 from msgspec import Meta
 
 from fleettrio.api.mcp.arguments import ExpiresS, Limit, Text, When
-from fleettrio.api.mcp.context import Call, Refusal, Said
+from fleettrio.api.mcp.context import Call, Refusal, ToolResult
 from fleettrio.api.mcp.formatting import report
 from fleettrio.api.mcp.message_tools import take
 from fleettrio.schema import InboxRows
@@ -51,7 +51,7 @@ class SessionWakeArgs(msgspec.Struct, forbid_unknown_fields=True):
     pass
 
 
-async def msg_send(call: Call, said: MsgSendArgs) -> Said:
+async def msg_send(call: Call, said: MsgSendArgs) -> ToolResult:
     if said.kind == "ack":
         raise Refusal("usage", "acknowledgements are not sent: they would wake the other agent", "use inbox_ack")
     if said.kind == "reply":
@@ -70,19 +70,19 @@ async def msg_send(call: Call, said: MsgSendArgs) -> Said:
     return report(call, result.messages)
 
 
-async def inbox_read(call: Call, said: InboxReadArgs) -> Said:
+async def inbox_read(call: Call, said: InboxReadArgs) -> ToolResult:
     return await take(call, sender="", limit=said.limit, wait_s=said.wait_s)
 
 
-async def inbox_ack(_call: Call, _said: InboxAckArgs) -> Said:
+async def inbox_ack(_call: Call, _said: InboxAckArgs) -> ToolResult:
     """What it confirms was confirmed before it ran, as for every call."""
-    return Said({"acked": True}, "Marked as read.")
+    return ToolResult({"acked": True}, "Marked as read.")
 
 
-async def session_wake(call: Call, _said: SessionWakeArgs) -> Said:
+async def session_wake(call: Call, _said: SessionWakeArgs) -> ToolResult:
     rows: InboxRows = await call.ask("inbox", limit=_FIRST)
     first = [
         {"id": view.short, "from": view.sender, "begins": one_line(view.preview, 80)} for view in rows.messages[:_FIRST]
     ]
     lines = [f"{rows.total} unread", *(f"{fact['id']} from {fact['from']}: {fact['begins']}" for fact in first)]
-    return Said({"unread": rows.total, "first": first}, "\n".join(lines))
+    return ToolResult({"unread": rows.total, "first": first}, "\n".join(lines))

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Any
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Any
 
 import msgspec
 
@@ -11,15 +11,15 @@ from fleettrio.api.auth.callers import Caller
 from fleettrio.api.mcp.hints import in_tools
 from fleettrio.api.mcp.leases import Lease
 from fleettrio.api.server import jsonrpc
+from fleettrio.api.server.service import Connection, Handler
+from fleettrio.api.server.sessions import Sessions
 from fleettrio.config.decoding import complaint
 from fleettrio.errors import FleetTrioError, ProtocolMisuse
+from fleettrio.runtime.executor import Executor
 from fleettrio.schema import METHODS
 from fleettrio.transports.tools import Interface
 
-if TYPE_CHECKING:
-    from fleettrio.api.mcp.endpoint import House
-
-__all__ = ("Call", "Refusal", "Said")
+__all__ = ("Call", "McpContext", "Refusal", "ToolResult")
 
 PROGRESS_S = 5.0
 """So often a client that wants to know is told that the call still waits."""
@@ -29,7 +29,17 @@ Checkpoint = Callable[[dict[str, Any], str], Awaitable[None]]
 """Takes the `fleet_poll` arguments that continue a wait after a daemon restart, and what to wait for."""
 
 
-class Said(msgspec.Struct, frozen=True):
+class McpContext(msgspec.Struct, frozen=True):
+    """What every client's tools work with."""
+
+    methods: Mapping[str, Handler]
+    executor: Executor
+    sessions: Sessions
+    gone: Callable[[Connection], Awaitable[None]]
+    """A session of the core ended without a word."""
+
+
+class ToolResult(msgspec.Struct, frozen=True):
     """What a tool says: facts for programs, and the same as text."""
 
     facts: dict[str, Any]
@@ -44,10 +54,10 @@ class Refusal(FleetTrioError):
         super().__init__(message, hint=hint)
         self.reason = reason
 
-    def said(self, interface: Interface) -> Said:
+    def said(self, interface: Interface) -> ToolResult:
         error, hint = interface.qualify(str(self)), interface.qualify(self.hint)
         facts = {"error": error, "reason": self.reason, **({"hint": hint} if hint else {})}
-        return Said(facts, f"{error}\n{hint}" if hint else error, is_error=True)
+        return ToolResult(facts, f"{error}\n{hint}" if hint else error, is_error=True)
 
 
 class Call:
@@ -55,7 +65,7 @@ class Call:
 
     def __init__(
         self,
-        house: House,
+        house: McpContext,
         caller: Caller,
         lease: Lease,
         interface: Interface,

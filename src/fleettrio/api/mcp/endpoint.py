@@ -2,37 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
 from typing import TYPE_CHECKING
 
-import msgspec
 import trio
 
 from fleettrio.api.auth.callers import Caller
+from fleettrio.api.mcp.context import McpContext
 from fleettrio.api.server.listener import Connection, Handler, Lines
 from fleettrio.schema import Attach, Mcp
 from fleettrio.transports.tools import MCP_HARNESSES
 
 if TYPE_CHECKING:  # the SDK is behind it
     from fleettrio.api.mcp.server import Server
-    from fleettrio.api.server.sessions import Sessions
-    from fleettrio.runtime.executor import Performer
 
-__all__ = ("Door", "House")
+__all__ = ("McpEndpoint",)
 
 
-class House(msgspec.Struct, frozen=True):
-    """What every client's tools work with."""
-
-    methods: Mapping[str, Handler]
-    performer: Performer
-    sessions: Sessions
-    gone: Callable[[Connection], Awaitable[None]]
-    """A session of the core ended without a word."""
-
-
-class Door:
-    def __init__(self, house: House) -> None:
+class McpEndpoint:
+    def __init__(self, house: McpContext) -> None:
         self._house = house
         self._server: Server | None = None
 
@@ -56,7 +43,7 @@ class Door:
         return self._server
 
 
-def _load(house: House) -> Server:
+def _load(house: McpContext) -> Server:
     """In a thread: the first import takes about a second."""
     from fleettrio.api.mcp.server import Server
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from fleettrio.api.mcp.context import Call, Said
+from fleettrio.api.mcp.context import Call, ToolResult
 from fleettrio.api.mcp.hints import in_tools
 from fleettrio.core.model.rows import InboxRow
 from fleettrio.ids import Gid, MsgId, short_id
@@ -63,12 +63,14 @@ def page(
     call: Call, row: InboxRow, body: bytes | str, nonce: str, room: int, offset: int = 0, *, escaped: bool = False
 ) -> str:
     """Frame as much of a message as fits in `room`, starting at `offset`."""
-    performer = call.house.performer
-    facts = msgspec.structs.replace(frame_facts(row, performer, performer.clock.now(), nonce), interface=call.interface)
+    executor = call.house.executor
+    facts = msgspec.structs.replace(frame_facts(row, executor, executor.clock.now(), nonce), interface=call.interface)
     return frame(facts, body, room, offset=offset, escaped=escaped, size=lambda text: _size(call, text)).framed
 
 
-async def given(call: Call, messages: Sequence[InboxMessage], cursor: int, more: dict[str, Any] | None = None) -> Said:
+async def given(
+    call: Call, messages: Sequence[InboxMessage], cursor: int, more: dict[str, Any] | None = None
+) -> ToolResult:
     """Messages handed to the caller, which its next call confirms."""
     call.offered(cursor)
     listed = await _listed(call, messages, room_for(call) - _size(call, more))
@@ -76,13 +78,13 @@ async def given(call: Call, messages: Sequence[InboxMessage], cursor: int, more:
     asked = [message.short for message in messages if message.kind == Kind.ASK]
     if asked:
         facts["next"] = call.interface.qualify(f'Answer the question first: fleet_answer(id="{asked[0]}", text=...)')
-    return Said(facts, "\n\n".join([*_vain(facts), *(m["text"] for m in listed), *_lines(facts)]))
+    return ToolResult(facts, "\n\n".join([*_vain(facts), *(m["text"] for m in listed), *_lines(facts)]))
 
 
 async def _listed(call: Call, messages: Sequence[InboxMessage], room: int) -> list[dict[str, Any]]:
     """Each with its frame, cut where all of them together are too much for one result."""
-    performer = call.house.performer
-    rows = await performer.store.known([(MsgId(message.msg_id), Gid(message.gid)) for message in messages])
+    executor = call.house.executor
+    rows = await executor.store.known([(MsgId(message.msg_id), Gid(message.gid)) for message in messages])
     listed = []
     for number, (message, row) in enumerate(zip(messages, rows, strict=True), 1):
         assert row is not None, "what was handed out is in the store"
@@ -91,7 +93,7 @@ async def _listed(call: Call, messages: Sequence[InboxMessage], room: int) -> li
             facts["re"] = short_id(MsgId(message.re))
         if message.repeat:
             facts["repeat"] = True
-        nonce = performer.nonces.draw(row.msg_id, row.gid)
+        nonce = executor.nonces.draw(row.msg_id, row.gid)
         room -= _size(call, facts)
         text = page(call, row, message.body, nonce, max(LEAST, room - LEAST * (len(messages) - number)))
         room -= _size(call, text)
@@ -99,15 +101,15 @@ async def _listed(call: Call, messages: Sequence[InboxMessage], room: int) -> li
     return listed
 
 
-def nothing_yet(more: dict[str, Any], how: str) -> Said:
+def nothing_yet(more: dict[str, Any], how: str) -> ToolResult:
     """The end of a wait without a result."""
     facts = {**more, "next": how}
-    return Said(facts, "\n".join([*_vain(facts), *_lines(facts)]))
+    return ToolResult(facts, "\n".join([*_vain(facts), *_lines(facts)]))
 
 
 def wakes(call: Call) -> bool:
     """Return whether new messages start a turn for the caller, so that it need not poll."""
-    entity = call.house.performer.gateway.roster.entities.get(Gid(call.caller.gid))
+    entity = call.house.executor.gateway.roster.entities.get(Gid(call.caller.gid))
     return entity is not None and entity.takes == "push" and entity.wakes
 
 
@@ -124,7 +126,7 @@ def sent_facts(call: Call, views: Iterable[MessageView]) -> list[dict[str, Any]]
     ]
 
 
-def report(call: Call, views: Sequence[MessageView]) -> Said:
+def report(call: Call, views: Sequence[MessageView]) -> ToolResult:
     """Report a send; the result is an error if every message failed."""
     facts: dict[str, Any] = {"sent": sent_facts(call, views)}
     for view, fact in zip(views, facts["sent"], strict=True):
@@ -134,7 +136,7 @@ def report(call: Call, views: Sequence[MessageView]) -> Said:
             fact["says"] = f"{view.kind.capitalize()} sent."
         elif view.kind == Kind.SEND and view.state in ("waiting", "held"):
             fact["says"] = f"Sent; {fact['says']}"
-    return Said(facts, "\n".join(_lines(facts)), is_error=failed(views))
+    return ToolResult(facts, "\n".join(_lines(facts)), is_error=failed(views))
 
 
 def failed(views: Sequence[MessageView]) -> bool:

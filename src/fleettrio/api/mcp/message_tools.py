@@ -6,7 +6,7 @@ import json
 from typing import Any
 
 from fleettrio.api.mcp import arguments as args
-from fleettrio.api.mcp.context import Call, Refusal, Said
+from fleettrio.api.mcp.context import Call, Refusal, ToolResult
 from fleettrio.api.mcp.formatting import (
     AGAIN,
     NOT_DELIVERED,
@@ -31,7 +31,7 @@ from fleettrio.wire.envelope import Kind
 __all__ = ("answer", "ask", "broadcast", "names", "poll", "read", "reply", "send", "take", "wait_for")
 
 
-async def send(call: Call, said: args.SendArgs) -> Said:
+async def send(call: Call, said: args.SendArgs) -> ToolResult:
     body, expires_s = said.text.encode(), said.expires_s or None
     if said.coord:
         result = await call.ask("coord", coord_id=said.coord, body=body, expires_s=expires_s)
@@ -61,7 +61,7 @@ def names(to: str | list[str]) -> list[str]:
     return [name for part in to.strip("[] ").split(",") if (name := part.strip("\"' "))]
 
 
-async def wait_for(call: Call, ids: list[str], until: str, wait_s: float) -> Said:
+async def wait_for(call: Call, ids: list[str], until: str, wait_s: float) -> ToolResult:
     """Stay for the answers to, or the receipts of, messages of the caller."""
     waited = Waited(False, [], [], 0)
 
@@ -75,7 +75,7 @@ async def wait_for(call: Call, ids: list[str], until: str, wait_s: float) -> Sai
     return await waited_said(call, waited, until)
 
 
-async def waited_said(call: Call, waited: Waited, until: str = "answer") -> Said:
+async def waited_said(call: Call, waited: Waited, until: str = "answer") -> ToolResult:
     """What a wait brought: answers, or questions that go before, or nothing yet."""
     sent: dict[str, Any] = {"sent": sent_facts(call, waited.messages)}
     is_open = [view.short for view in waited.messages if not (view.answered_by or view.exit_code or view.is_head)]
@@ -93,13 +93,13 @@ async def waited_said(call: Call, waited: Waited, until: str = "answer") -> Said
     return report(call, waited.messages) if waited.done else nothing_yet(sent, f"Sent. Do not resend. {how}")
 
 
-async def poll(call: Call, said: args.PollArgs) -> Said:
+async def poll(call: Call, said: args.PollArgs) -> ToolResult:
     if said.re:
         return await wait_for(call, said.re, call.until, said.wait_s)
     return await take(call, sender=said.sender, limit=said.limit, wait_s=said.wait_s)
 
 
-async def take(call: Call, *, sender: str, limit: int, wait_s: float) -> Said:
+async def take(call: Call, *, sender: str, limit: int, wait_s: float) -> ToolResult:
     """What waits for the caller, else what comes within `wait_s`."""
     pulled, failed_before = Pulled([], 0), list[str]()
 
@@ -119,25 +119,25 @@ async def take(call: Call, *, sender: str, limit: int, wait_s: float) -> Said:
     return await given(call, pulled.messages, pulled.cursor, more)
 
 
-async def read(call: Call, said: args.ReadArgs) -> Said:
+async def read(call: Call, said: args.ReadArgs) -> ToolResult:
     """Return one page of a received message. This is a look-up, so its nonce confirms no delivery."""
     found: Body = await call.ask("body", id=said.id)
-    row = await Lookup(call.house.performer).to_read(found.msg_id, Gid(call.caller.gid))
+    row = await Lookup(call.house.executor).to_read(found.msg_id, Gid(call.caller.gid))
     body = row.about.encode() or found.body
     short, length = short_id(row.msg_id), len(escape(body) if said.escaped else found.text)
     if said.offset and said.offset >= length:
         text = f"offset {said.offset} is past the end of message {short} ({length} characters)"
         raise Refusal("usage", text, "use the offset from the 'cut' line, or 0 to start again")
     text = page(call, row, body, fresh(), room_for(call), said.offset, escaped=said.escaped)
-    return Said({"id": short, "text": text}, text)
+    return ToolResult({"id": short, "text": text}, text)
 
 
-async def reply(call: Call, said: args.ReplyArgs) -> Said:
+async def reply(call: Call, said: args.ReplyArgs) -> ToolResult:
     result = await call.ask("reply", re=said.id, body=said.text.encode())
     return report(call, result.messages)
 
 
-async def ask(call: Call, said: args.AskArgs) -> Said:
+async def ask(call: Call, said: args.AskArgs) -> ToolResult:
     """The question goes out and is waited for; the rest of the waiting is fleet_poll's."""
     waited: Waited = await call.ask("ask", to=said.to, body=said.text.encode(), timeout_s=said.timeout_s, limit_s=0.0)
     if waited.done or failed(waited.messages):
@@ -145,12 +145,12 @@ async def ask(call: Call, said: args.AskArgs) -> Said:
     return await wait_for(call, [waited.messages[0].msg_id], "answer", said.wait_s)
 
 
-async def answer(call: Call, said: args.AnswerArgs) -> Said:
+async def answer(call: Call, said: args.AnswerArgs) -> ToolResult:
     result = await call.ask("answer", id=said.id, body=said.text.encode())
     return report(call, result.messages)
 
 
-async def broadcast(call: Call, said: args.BroadcastArgs) -> Said:
+async def broadcast(call: Call, said: args.BroadcastArgs) -> ToolResult:
     result = await call.ask(
         "broadcast",
         group=said.group,

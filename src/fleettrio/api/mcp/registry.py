@@ -12,7 +12,7 @@ import msgspec
 
 from fleettrio.api.mcp import agent_tools, compat_tools, message_tools
 from fleettrio.api.mcp import arguments as args
-from fleettrio.api.mcp.context import Call, Refusal, Said
+from fleettrio.api.mcp.context import Call, Refusal, ToolResult
 from fleettrio.config.decoding import complaint
 from fleettrio.core.agents.spawn_client import WORKER
 from fleettrio.transports.text.sanitise import one_line
@@ -25,7 +25,7 @@ class Tool:
     name: str
     description: str
     takes: type[msgspec.Struct]
-    run: Callable[[Call, Any], Awaitable[Said]]
+    run: Callable[[Call, Any], Awaitable[ToolResult]]
     reads_only: bool = False
     for_leads: bool = False
     """Listed for agents with a role that may use it; whoever else calls it is told by the core whether it may."""

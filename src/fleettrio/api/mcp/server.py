@@ -13,8 +13,7 @@ from mcp.server.lowlevel import Server as SdkServer
 
 from fleettrio import __version__
 from fleettrio.api.auth.callers import Caller
-from fleettrio.api.mcp.context import Call, Refusal, Said
-from fleettrio.api.mcp.endpoint import House
+from fleettrio.api.mcp.context import Call, McpContext, Refusal, ToolResult
 from fleettrio.api.mcp.leases import Lease, Leases
 from fleettrio.api.mcp.registry import Tool, find_tool, tools_for
 from fleettrio.api.mcp.streams import Inward, Outward, Request
@@ -40,7 +39,7 @@ _Context = ServerRequestContext[dict[str, Any], Any]
 class Server:
     """Serves clients one by one, each on a connection of its own."""
 
-    def __init__(self, house: House) -> None:
+    def __init__(self, house: McpContext) -> None:
         self._house = house
 
     async def serve(self, params: Mcp, lines: Lines) -> None:
@@ -56,7 +55,7 @@ class Server:
         sdk.middleware.clear()  # spans for a tracing that is not there
         outward = Outward(lines)
         try:
-            with self._house.performer.tools.connected(client.registered):
+            with self._house.executor.tools.connected(client.registered):
                 await sdk.run(Inward(lines, outward), outward, sdk.create_initialization_options())
         finally:
             await client.leases.close()
@@ -65,7 +64,7 @@ class Server:
 class _Client:
     """One client: what it may see, and its calls."""
 
-    def __init__(self, house: House, params: Mcp, lines: Lines) -> None:
+    def __init__(self, house: McpContext, params: Mcp, lines: Lines) -> None:
         self._house = house
         self._params = params
         self._lines = lines
@@ -74,7 +73,7 @@ class _Client:
         self.registered = ToolClient(Interface())
 
     async def list_tools(self, ctx: _Context, params: types.PaginatedRequestParams | None) -> types.ListToolsResult:
-        roster = self._house.performer.gateway.roster
+        roster = self._house.executor.gateway.roster
         entity = roster.entities.get(Gid(self._register(ctx).gid))
         self.registered.identify = lambda: self._agent_gid(self._caller(ctx))
         tools = tools_for(entity.role if entity else "", self._params.names)
@@ -93,7 +92,7 @@ class _Client:
             return _result(refusal.said(self.registered.interface))
         return _result(said)
 
-    async def _run(self, ctx: _Context, tool: Tool, arguments: Any, caller: Caller) -> Said:
+    async def _run(self, ctx: _Context, tool: Tool, arguments: Any, caller: Caller) -> ToolResult:
         request = ctx.request
         assert isinstance(request, Request)
         async with self.leases.session(caller.gid, tool.confirms(arguments)) as lease:
@@ -142,7 +141,7 @@ class _Client:
 
     def _cwd_of(self, caller: Caller) -> str:
         """Where the caller stands; a server that several sessions share stands in one of their folders."""
-        entity = self._house.performer.gateway.roster.entities.get(Gid(caller.gid))
+        entity = self._house.executor.gateway.roster.entities.get(Gid(caller.gid))
         return entity.cwd if entity and caller.rule == "session" else self._params.cwd
 
     async def _confirm(self, lease: Lease, cursor: int) -> None:
@@ -171,7 +170,7 @@ def described(tool: Tool, interface: Interface = SHELL) -> types.Tool:
     )
 
 
-def _result(said: Said) -> types.CallToolResult:
+def _result(said: ToolResult) -> types.CallToolResult:
     """For models that are shown the text, and for those that are shown the facts: each is the whole of it."""
     return types.CallToolResult(
         content=[types.TextContent(type="text", text=clean(said.text))],

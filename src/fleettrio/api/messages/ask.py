@@ -5,32 +5,32 @@ from __future__ import annotations
 import os
 
 from fleettrio.api.auth.callers import Caller
-from fleettrio.api.messages.inspect import Messages
+from fleettrio.api.messages.inspect import InspectMethods
 from fleettrio.api.messages.send import lifetime_ms
 from fleettrio.api.server.listener import CallError, Connection, Handler
 from fleettrio.api.server.permissions import identity_of
 from fleettrio.api.server.results import result_of
 from fleettrio.api.views.lookup import Lookup
-from fleettrio.core.model.requests import AnswerAsked, AskAsked
+from fleettrio.core.model.requests import AnswerRequested, AskRequested
 from fleettrio.core.model.rows import SentState
 from fleettrio.errors import FAILED
 from fleettrio.ids import MsgId, TurnId
-from fleettrio.runtime.executor import Performer
+from fleettrio.runtime.executor import Executor
 from fleettrio.schema.asks import Answer, Ask
 from fleettrio.schema.messages import Wait, Waited
 from fleettrio.schema.sends import SendResult
 from fleettrio.wire.kinds import Kind
 
-__all__ = ("Asks",)
+__all__ = ("AskMethods",)
 
 _OVER = frozenset({SentState.FAILED, SentState.EXPIRED})
 
 
-class Asks:
-    def __init__(self, performer: Performer, messages: Messages) -> None:
-        self._performer = performer
+class AskMethods:
+    def __init__(self, executor: Executor, messages: InspectMethods) -> None:
+        self._executor = executor
         self._messages = messages
-        self._lookup = Lookup(performer)
+        self._lookup = Lookup(executor)
 
     def methods(self) -> dict[str, Handler]:
         return {"ask": self.ask, "answer": self.answer}
@@ -38,21 +38,21 @@ class Asks:
     async def ask(self, params: Ask, caller: Caller, connection: Connection) -> Waited:
         sender = identity_of(caller)
         lives_ms = lifetime_ms(params.timeout_s, Kind.ASK)
-        call = self._performer.calls.new()
-        asked = AskAsked(
+        call = self._executor.calls.new()
+        asked = AskRequested(
             call=call,
             session=connection.session,
             sender=sender,
             to=params.to,
             body=params.body,
             msg_id=self._new_id(),
-            trace_id=self._performer.new_trace_id(),
+            trace_id=self._executor.new_trace_id(),
             turn_id=TurnId(os.urandom(16).hex()),
             expires_in_ms=lives_ms,
             has_call=params.wait,
         )
-        await self._performer.handle(asked)
-        result = await self._messages.sending.accepted(await result_of(self._performer, call, connection))
+        await self._executor.handle(asked)
+        result = await self._messages.sending.accepted(await result_of(self._executor, call, connection))
         is_over = not params.wait or any(view.state in _OVER for view in result.messages)
         if is_over or not params.limit_s:
             return Waited(is_over, result.messages, [], 0)
@@ -63,12 +63,12 @@ class Asks:
         sender = identity_of(caller)
         question = await self._lookup.received(params.id, sender)
         if question.gid != sender:
-            name = self._performer.gateway.roster.address(question.gid, self._performer.gateway.settings.me.host)
+            name = self._executor.gateway.roster.address(question.gid, self._executor.gateway.settings.me.host)
             raise CallError(FAILED, "not-yours", f"it was asked of {name}, and only {name} can answer it", "")
-        call = self._performer.calls.new()
-        asked = AnswerAsked(call=call, sender=sender, question=question, body=params.body, msg_id=self._new_id())
-        await self._performer.handle(asked)
-        return await self._messages.sending.accepted(await result_of(self._performer, call, connection))
+        call = self._executor.calls.new()
+        asked = AnswerRequested(call=call, sender=sender, question=question, body=params.body, msg_id=self._new_id())
+        await self._executor.handle(asked)
+        return await self._messages.sending.accepted(await result_of(self._executor, call, connection))
 
     def _new_id(self) -> MsgId:
-        return self._performer.new_msg_id()
+        return self._executor.new_msg_id()

@@ -11,23 +11,23 @@ import trio
 from fleettrio import schema
 from fleettrio.api.auth.callers import Caller
 from fleettrio.api.server.listener import CallError
-from fleettrio.core.model.drift import Belief
+from fleettrio.core.model.drift import WorktreeSnapshot
 from fleettrio.core.model.events import TreeMoved
 from fleettrio.errors import USAGE
 from fleettrio.git.files import NotJudged
 from fleettrio.git.repository import LIMIT_S, believe, mentioned, trees_of
 from fleettrio.ids import Gid
-from fleettrio.runtime.executor import Performer
+from fleettrio.runtime.executor import Executor
 
-__all__ = ("Beliefs",)
+__all__ = ("WorktreeSnapshots",)
 
 
-class Beliefs:
-    def __init__(self, performer: Performer) -> None:
-        self._performer = performer
-        self._roster = performer.gateway.roster
+class WorktreeSnapshots:
+    def __init__(self, executor: Executor) -> None:
+        self._executor = executor
+        self._roster = executor.gateway.roster
 
-    async def of(self, params: schema.Send, caller: Caller) -> tuple[Belief | None, frozenset[Gid]]:
+    async def of(self, params: schema.Send, caller: Caller) -> tuple[WorktreeSnapshot | None, frozenset[Gid]]:
         """What the sender sees, and which entities here work in the same tree; None where there is nothing to say.
 
         Without `paths`, the tracked files that the body names are what the message is about. Raises `CallError` when
@@ -39,7 +39,7 @@ class Beliefs:
             return await self._look(params, caller)
         return self._nothing(params, f"the disk with {params.cwd} did not answer within a second")
 
-    async def _look(self, params: schema.Send, caller: Caller) -> tuple[Belief | None, frozenset[Gid]]:
+    async def _look(self, params: schema.Send, caller: Caller) -> tuple[WorktreeSnapshot | None, frozenset[Gid]]:
         trees = await trees_of([params.cwd, *(e.cwd for e in self._roster.entities.values() if e.cwd)])
         own = self._roster.entities.get(Gid(caller.gid))
         is_own_tree = own is not None and params.cwd in trees and trees.get(own.cwd) == trees[params.cwd]
@@ -54,7 +54,7 @@ class Beliefs:
         if belief is None:
             return self._nothing(params, _why_not(params, caller, trees))
         if own is not None and is_own_tree:
-            await self._performer.handle(TreeMoved(own.gid, belief.repo, belief.head))
+            await self._executor.handle(TreeMoved(own.gid, belief.repo, belief.head))
         shared = (e.gid for e in self._roster.entities.values() if trees.get(e.cwd) == belief.tree)
         return belief, frozenset(shared)
 

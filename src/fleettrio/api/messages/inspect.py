@@ -6,41 +6,41 @@ import trio
 
 from fleettrio import schema
 from fleettrio.api.auth.callers import Caller
-from fleettrio.api.messages.scheduled import Later
-from fleettrio.api.messages.send import Sending
-from fleettrio.api.messages.wait import Waiting
+from fleettrio.api.messages.scheduled import ScheduledSends
+from fleettrio.api.messages.send import SendMethods
+from fleettrio.api.messages.wait import WaitMethods
 from fleettrio.api.server.listener import CallError, Connection, Handler
 from fleettrio.api.server.permissions import identity_of
 from fleettrio.api.server.results import result_of
 from fleettrio.api.views.lookup import Lookup
 from fleettrio.api.views.messages import Viewer
 from fleettrio.core.model import requests as ask
-from fleettrio.core.model.rows import Due, InboxRow
+from fleettrio.core.model.rows import InboxRow, ScheduledJob
 from fleettrio.core.state.outbox import CALLED_BACK
 from fleettrio.errors import FAILED
 from fleettrio.ids import Gid, MsgId, WallMs, short_id
-from fleettrio.runtime.executor import Performer
+from fleettrio.runtime.executor import Executor
 from fleettrio.runtime.tasks.framing import framed_to_read
 from fleettrio.transports.text.sanitise import clean
 from fleettrio.wire.envelope import Kind
 
-__all__ = ("Messages",)
+__all__ = ("InspectMethods",)
 
 CANCEL_WAIT_S = 4.0
 _UNDONE_BY: dict[str, str] = {Kind.SPAWN: "fleettrio stop {id}", Kind.PAUSE: "fleettrio resume, with what was paused"}
 """What ends that which an order brought about."""
 
 
-class Messages:
-    def __init__(self, performer: Performer) -> None:
-        self._performer = performer
-        self._gateway = performer.gateway
-        self._store = performer.store
-        self._lookup = Lookup(performer)
-        self._later = Later(performer)
-        self._viewer = Viewer(performer, self._lookup)
-        self.waiting = Waiting(performer, self._lookup, self._viewer)
-        self.sending = Sending(performer, self._lookup, self._later, self._viewer)
+class InspectMethods:
+    def __init__(self, executor: Executor) -> None:
+        self._executor = executor
+        self._gateway = executor.gateway
+        self._store = executor.store
+        self._lookup = Lookup(executor)
+        self._later = ScheduledSends(executor)
+        self._viewer = Viewer(executor, self._lookup)
+        self.waiting = WaitMethods(executor, self._lookup, self._viewer)
+        self.sending = SendMethods(executor, self._lookup, self._later, self._viewer)
 
     def methods(self) -> dict[str, Handler]:
         return {
@@ -64,15 +64,15 @@ class Messages:
             hint = _UNDONE_BY.get(rows[0].kind, "fleettrio show {id}").format(id=short_id(rows[0].msg_id))
             raise CallError(FAILED, "not-called-back", text, hint)
         for row in rows:
-            call = self._performer.calls.new()
-            await self._performer.handle(ask.CancelAsked(call, row))
-            await result_of(self._performer, call, connection)
+            call = self._executor.calls.new()
+            await self._executor.handle(ask.CancelRequested(call, row))
+            await result_of(self._executor, call, connection)
         rows = [await self._lookup.fresh(row) for row in rows]
         if any(row.recalling for row in rows):
-            waiting, sender = self._performer.calls.new(), rows[0].sender
-            await self._performer.handle(ask.WaitAsked(waiting, connection.session, sender, tuple(rows), "final"))
+            waiting, sender = self._executor.calls.new(), rows[0].sender
+            await self._executor.handle(ask.WaitRequested(waiting, connection.session, sender, tuple(rows), "final"))
             with trio.move_on_after(CANCEL_WAIT_S):
-                await result_of(self._performer, waiting, connection)
+                await result_of(self._executor, waiting, connection)
             rows = [await self._lookup.fresh(row) for row in rows]
         return schema.Shown(await self._viewer.sent(rows), await self._viewer.journal([rows[0].msg_id]))
 
@@ -110,11 +110,11 @@ class Messages:
 
     async def framed(self, params: schema.BodyOf, caller: Caller, connection: Connection) -> schema.Framed:
         row, body = await self._received(params.id, caller)
-        return schema.Framed(row.msg_id, framed_to_read(row, body, self._performer).framed)
+        return schema.Framed(row.msg_id, framed_to_read(row, body, self._executor).framed)
 
     # --- inside
 
-    async def _due_later(self, message_id: str, gid: Gid, *, or_came: bool) -> Due | None:
+    async def _due_later(self, message_id: str, gid: Gid, *, or_came: bool) -> ScheduledJob | None:
         """What is due later, when `message_id` names it. `@last` does while nothing was sent since it was asked for;
         `or_came`: and nothing came."""
         if message_id != "@last":
@@ -136,7 +136,7 @@ class Messages:
         return row, stored.body
 
     def _now(self) -> WallMs:
-        return self._performer.clock.now().wall
+        return self._executor.clock.now().wall
 
 
 def _is_open_question(row: InboxRow) -> bool:

@@ -16,10 +16,10 @@ from fleettrio import schema
 from fleettrio._accel import leaf_of
 from fleettrio.api.agents.claims import check_key
 from fleettrio.api.auth.callers import Caller
-from fleettrio.api.messages.causal import Beliefs
-from fleettrio.api.messages.scheduled import Later
+from fleettrio.api.messages.causal import WorktreeSnapshots
+from fleettrio.api.messages.scheduled import ScheduledSends
 from fleettrio.api.server.jsonrpc import failure
-from fleettrio.api.server.listener import Asked, CallError, Connection, Handler, Together
+from fleettrio.api.server.listener import BatchHandler, BatchItem, CallError, Connection, Handler
 from fleettrio.api.server.permissions import identity_of
 from fleettrio.api.server.results import or_given_up, result_of
 from fleettrio.api.views.lookup import Lookup
@@ -28,14 +28,14 @@ from fleettrio.core.fleet.roster import Target
 from fleettrio.core.model import calls
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.actions import Fail
-from fleettrio.core.model.rows import Due, SentRow
+from fleettrio.core.model.rows import ScheduledJob, SentRow
 from fleettrio.errors import USAGE, FleetTrioError
 from fleettrio.ids import Gid, TraceId, WallMs, short_id
 from fleettrio.runtime.calls import CallFailed
-from fleettrio.runtime.executor import Performer
+from fleettrio.runtime.executor import Executor
 from fleettrio.wire.kinds import Kind, longest_lifetime_ms, span_text
 
-__all__ = ("Sending", "later_ms", "lifetime_ms")
+__all__ = ("SendMethods", "later_ms", "lifetime_ms")
 
 _LIVES = {
     Kind.SEND: ("a message with when={when}", "--expires 10m"),
@@ -48,7 +48,7 @@ _SAID_IN_UNITS = (1000, 10**12)
 
 _NO_ROWS: tuple[SentRow, ...] = ()
 _NOBODY = frozenset[Gid]()
-_Event = ask.SendAsked | ask.LaterAsked
+_Event = ask.SendRequested | ask.ScheduleRequested
 _Word = Callable[[_Event, object, WallMs], schema.SendResult | schema.Sent]
 
 
@@ -74,14 +74,14 @@ def _checked(seconds: float, what: str, most_ms: int, example: str) -> int:
     raise CallError(USAGE, "lifetime", text, f"for example {example}")
 
 
-class Sending:
-    def __init__(self, performer: Performer, lookup: Lookup, later: Later, viewer: Viewer) -> None:
-        self._performer = performer
-        self._gateway = performer.gateway
+class SendMethods:
+    def __init__(self, executor: Executor, lookup: Lookup, later: ScheduledSends, viewer: Viewer) -> None:
+        self._executor = executor
+        self._gateway = executor.gateway
         self._lookup = lookup
         self._later = later
         self._viewer = viewer
-        self._beliefs = Beliefs(performer)
+        self._beliefs = WorktreeSnapshots(executor)
 
     def methods(self) -> dict[str, Handler]:
         return {
@@ -93,15 +93,15 @@ class Sending:
             "retry": self.retry,
         }
 
-    def together(self) -> dict[str, Together]:
+    def together(self) -> dict[str, BatchHandler]:
         """What begins together when it was read together: a send that has to look nothing up first."""
-        return {"send": Together(_is_plain, self._send_together)}
+        return {"send": BatchHandler(_is_plain, self._send_together)}
 
     # --- one, or many
 
     async def send(self, params: schema.Send, caller: Caller, connection: Connection) -> schema.SendResult:
         found: list[schema.SendResult | FleetTrioError] = []
-        await self._send_together([Asked(params, found.append)], caller, connection)
+        await self._send_together([BatchItem(params, found.append)], caller, connection)
         (result,) = found
         if isinstance(result, FleetTrioError):
             raise result
@@ -114,21 +114,21 @@ class Sending:
         def keep(number: int, result: schema.Sent | FleetTrioError) -> None:
             sent[number] = not_sent(result) if isinstance(result, FleetTrioError) else result
 
-        asked = [Asked(each, partial(keep, number)) for number, each in enumerate(params.messages)]
+        asked = [BatchItem(each, partial(keep, number)) for number, each in enumerate(params.messages)]
         await self._ask(asked, caller, connection, self._brief)
         return schema.SentMany(sent)
 
-    async def _send_together(self, asked: Sequence[Asked], caller: Caller, connection: Connection) -> None:
+    async def _send_together(self, asked: Sequence[BatchItem], caller: Caller, connection: Connection) -> None:
         await self._ask(asked, caller, connection, self._whole)
 
-    async def _ask(self, asked: Sequence[Asked], caller: Caller, connection: Connection, word: _Word) -> None:
+    async def _ask(self, asked: Sequence[BatchItem], caller: Caller, connection: Connection, word: _Word) -> None:
         """Ask the core for all of them together, and give each the word for its result when it has it."""
         sender, wall = identity_of(caller), self._now()
         known = await self._known([one.params.key for one in asked], sender)
-        group, answers = self._performer.calls.group(), dict[int, Callable[[Any], None]]()
+        group, answers = self._executor.calls.group(), dict[int, Callable[[Any], None]]()
         events: dict[int, _Event] = {}
         for one in asked:
-            call = self._performer.calls.new(group)
+            call = self._executor.calls.new(group)
             try:
                 rows = known.get(one.params.key, _NO_ROWS)
                 events[call] = await self._asked(one.params, caller, sender, call, rows, wall)
@@ -137,9 +137,9 @@ class Sending:
                 one.answer(problem)
             else:
                 answers[call] = one.answer
-        async with or_given_up(self._performer, group.open, connection):
-            glances = self._performer.glances(self._neighbours(events.values()))
-            await self._performer.handle(*glances, *events.values())
+        async with or_given_up(self._executor, group.open, connection):
+            glances = self._executor.glances(self._neighbours(events.values()))
+            await self._executor.handle(*glances, *events.values())
             while came := await group.some():
                 now = self._now()
                 for call, result in came:
@@ -147,12 +147,12 @@ class Sending:
 
     def _neighbours(self, events: Iterable[_Event]) -> Iterator[Gid]:
         """Those of this host who are written to and get it put in."""
-        if not self._performer.lanes:
+        if not self._executor.lanes:
             return
         for event in events:
-            for address in event.to if isinstance(event, ask.SendAsked) else ():
+            for address in event.to if isinstance(event, ask.SendRequested) else ():
                 target = self._gateway.roster.resolve(address)
-                if isinstance(target, Target) and target.gid in self._performer.lanes:
+                if isinstance(target, Target) and target.gid in self._executor.lanes:
                     yield target.gid
 
     async def _asked(
@@ -171,13 +171,13 @@ class Sending:
         to = self._each_once(self._all_of_role(params) if params.claim else params.to)
         supersedes = await self._lookup.replaced(params.supersedes, sender, to) if params.supersedes else None
         belief, shared = (None, _NOBODY) if _is_plain(params) else await self._beliefs.of(params, caller)
-        asked = ask.SendAsked(
+        asked = ask.SendRequested(
             call=call,
             sender=sender,
             to=to,
             body=params.body,
-            msg_ids=self._performer.new_msg_ids(len(to), wall),
-            trace_id=self._performer.new_trace_id(),
+            msg_ids=self._executor.new_msg_ids(len(to), wall),
+            trace_id=self._executor.new_trace_id(),
             when=params.when,
             intent=params.intent,
             priority=params.priority,
@@ -193,7 +193,7 @@ class Sending:
             key=params.key,
             known=known,
         )
-        return ask.LaterAsked(call, asked, after_ms) if after_ms else asked
+        return ask.ScheduleRequested(call, asked, after_ms) if after_ms else asked
 
     # --- others
 
@@ -201,15 +201,15 @@ class Sending:
         sender = identity_of(caller)
         lives_ms = None if params.expires_s is None else lifetime_ms(params.expires_s, Kind.BROADCAST)
         known = await self._keyed(params.key, sender)
-        call = self._performer.calls.new()
-        await self._performer.handle(
-            ask.BroadcastAsked(
+        call = self._executor.calls.new()
+        await self._executor.handle(
+            ask.BroadcastRequested(
                 call=call,
                 sender=sender,
                 group=params.group,
                 body=params.body,
-                msg_id=self._performer.new_msg_id(),
-                trace_id=self._performer.new_trace_id(),
+                msg_id=self._executor.new_msg_id(),
+                trace_id=self._executor.new_trace_id(),
                 when=params.when,
                 intent=params.intent,
                 priority=params.priority,
@@ -219,55 +219,55 @@ class Sending:
                 known=known,
             )
         )
-        return await self.accepted(await result_of(self._performer, call, connection))
+        return await self.accepted(await result_of(self._executor, call, connection))
 
     async def coord(self, params: schema.Coord, caller: Caller, connection: Connection) -> schema.SendResult:
         sender = identity_of(caller)
         lives_ms = None if params.expires_s is None else lifetime_ms(params.expires_s, Kind.COORD)
         known = await self._keyed(params.key, sender)
-        call = self._performer.calls.new()
-        await self._performer.handle(
-            ask.CoordAsked(
+        call = self._executor.calls.new()
+        await self._executor.handle(
+            ask.CoordRequested(
                 call=call,
                 sender=sender,
                 coord_id=params.coord_id,
                 body=params.body,
-                msg_id=self._performer.new_msg_id(),
-                trace_id=self._performer.new_trace_id(),
+                msg_id=self._executor.new_msg_id(),
+                trace_id=self._executor.new_trace_id(),
                 expires_in_ms=lives_ms,
                 key=params.key,
                 known=known,
             )
         )
-        return await self.accepted(await result_of(self._performer, call, connection))
+        return await self.accepted(await result_of(self._executor, call, connection))
 
     async def reply(self, params: schema.Reply, caller: Caller, connection: Connection) -> schema.SendResult:
         sender = identity_of(caller)
         known = await self._keyed(params.key, sender)
         original = await self._lookup.to_reply(params.re, sender)
-        call = self._performer.calls.new()
-        await self._performer.handle(
-            ask.ReplyAsked(
+        call = self._executor.calls.new()
+        await self._executor.handle(
+            ask.ReplyRequested(
                 call=call,
                 sender=sender,
                 original=original,
                 body=params.body,
-                msg_id=self._performer.new_msg_id(),
+                msg_id=self._executor.new_msg_id(),
                 key=params.key,
                 known=known,
             )
         )
-        return await self.accepted(await result_of(self._performer, call, connection))
+        return await self.accepted(await result_of(self._executor, call, connection))
 
     async def retry(self, params: schema.Retry, caller: Caller, connection: Connection) -> schema.SendResult:
         row, *members = await self._lookup.all_sent(params.id, identity_of(caller))
         if leaf_of(row.header, params.body) != row.leaf:
             text = f"this is not the body of {short_id(row.msg_id)}: a retry is the same bytes"
             raise CallError(USAGE, "other-body", text, "give the very body again, or send a new message")
-        call = self._performer.calls.new()
-        again = ask.BroadcastAgainAsked(call, (row, *members), params.body)
-        await self._performer.handle(again if row.is_head else ask.RetryAsked(call, row, params.body))
-        return await self.accepted(await result_of(self._performer, call, connection))
+        call = self._executor.calls.new()
+        again = ask.BroadcastRetryRequested(call, (row, *members), params.body)
+        await self._executor.handle(again if row.is_head else ask.RetryRequested(call, row, params.body))
+        return await self.accepted(await result_of(self._executor, call, connection))
 
     # --- inside
 
@@ -292,7 +292,7 @@ class Sending:
     async def _known(self, keys: Iterable[str], sender: Gid) -> Mapping[str, tuple[SentRow, ...]]:
         """What the store has under each of the sender's idempotency keys."""
         given = {key for key in keys if key}
-        return await self._performer.store.keyed(given, sender) if given else {}
+        return await self._executor.store.keyed(given, sender) if given else {}
 
     async def _keyed(self, key: str, sender: Gid) -> tuple[SentRow, ...]:
         return (await self._known([key], sender)).get(key, _NO_ROWS)
@@ -304,14 +304,14 @@ class Sending:
 
     def _whole(self, event: _Event, result: object, now: WallMs) -> schema.SendResult:
         """The same of a send, which goes to nobody but its recipients, now or later."""
-        if isinstance(event, ask.LaterAsked):
-            assert isinstance(result, Due)
+        if isinstance(event, ask.ScheduleRequested):
+            assert isinstance(result, ScheduledJob)
             return schema.SendResult(event.send.trace_id, self._later.views([result]))
         rows = self._rows(result)
         return schema.SendResult(_trace_of(rows), [sent_view(row, self._gateway, now) for row in rows])
 
     def _brief(self, _: _Event, result: object, now: WallMs) -> schema.Sent:
-        if isinstance(result, Due):
+        if isinstance(result, ScheduledJob):
             return schema.Sent([schema.SentWord(v.msg_id, v.gid, v.state) for v in self._later.views([result])])
         return schema.Sent([sent_word(row) for row in self._rows(result)])
 
@@ -320,7 +320,7 @@ class Sending:
         return [self._gateway.outbox.get((row.msg_id, row.gid)) or row for row in result.rows]
 
     def _now(self) -> WallMs:
-        return self._performer.clock.now().wall
+        return self._executor.clock.now().wall
 
 
 def _is_plain(params: schema.Send) -> bool:

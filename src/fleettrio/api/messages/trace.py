@@ -35,16 +35,16 @@ from fleettrio.api.views.lookup import Lookup
 from fleettrio.api.views.messages import Viewer, inbox_view, sent_view
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model import requests as ask
-from fleettrio.core.model.calls import TraceHeard
+from fleettrio.core.model.calls import TraceCollected
 from fleettrio.core.model.envelopes import gateway_of
 from fleettrio.core.model.rows import InboxRow, InboxState, SentRow, SentState
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.ids import Gid, HostId, Leaf, MsgId, TraceId, WallMs
-from fleettrio.runtime.executor import Performer
+from fleettrio.runtime.executor import Executor
 from fleettrio.schema import JournalLine, MessageView
 from fleettrio.wire.gids import is_gid, is_msg_id, is_name, is_trace_id
 
-__all__ = ("Traces", "ordered_lines", "ordered_messages", "read_told", "set_right")
+__all__ = ("TraceMethods", "ordered_lines", "ordered_messages", "read_told", "set_right")
 
 K = TypeVar("K", bound=Hashable)
 
@@ -250,13 +250,13 @@ class _Flow:
         return len(all_ids - ids)
 
 
-class Traces:
-    def __init__(self, performer: Performer) -> None:
-        self._performer = performer
-        self._gateway = performer.gateway
-        self._store = performer.store
-        self._lookup = Lookup(performer)
-        self._viewer = Viewer(performer, self._lookup)
+class TraceMethods:
+    def __init__(self, executor: Executor) -> None:
+        self._executor = executor
+        self._gateway = executor.gateway
+        self._store = executor.store
+        self._lookup = Lookup(executor)
+        self._viewer = Viewer(executor, self._lookup)
 
     def methods(self) -> dict[str, Handler]:
         return {"trace": self.trace}
@@ -297,12 +297,12 @@ class Traces:
 
     async def _elsewhere(self, trace_id: TraceId, connection: Connection, flow: _Flow) -> None:
         """Add what the other hosts know; whoever did not answer in time is named."""
-        call = self._performer.calls.new()
-        await self._performer.handle(ask.TraceAsked(call, trace_id))
-        heard = await result_of(self._performer, call, connection)
-        assert isinstance(heard, TraceHeard)
+        call = self._executor.calls.new()
+        await self._executor.handle(ask.TraceRequested(call, trace_id))
+        heard = await result_of(self._executor, call, connection)
+        assert isinstance(heard, TraceCollected)
         flow.silent = [*heard.silent]
-        now = self._performer.clock.now().wall
+        now = self._executor.clock.now().wall
         peers = self._gateway.roster.peers
         offsets = {host: peers[host].offset_ms for host in heard.answers if host in peers}
         for host, (rows, is_cut) in sorted(heard.answers.items()):

@@ -23,24 +23,24 @@ from fleettrio.core.model import requests as ask
 from fleettrio.core.model.rows import Key
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.ids import Gid, short_id
-from fleettrio.runtime.executor import Performer
+from fleettrio.runtime.executor import Executor
 from fleettrio.runtime.tasks.drift import announce_place
 from fleettrio.runtime.tasks.framing import framed_to_read
 from fleettrio.wire.gids import is_gid
 
-__all__ = ("MOST_WAIT_S", "Waiting")
+__all__ = ("MOST_WAIT_S", "WaitMethods")
 
 MOST_WAIT_S = 50.0
 
 
-class Waiting:
-    def __init__(self, performer: Performer, lookup: Lookup, viewer: Viewer) -> None:
-        self._performer = performer
-        self._gateway = performer.gateway
-        self._store = performer.store
+class WaitMethods:
+    def __init__(self, executor: Executor, lookup: Lookup, viewer: Viewer) -> None:
+        self._executor = executor
+        self._gateway = executor.gateway
+        self._store = executor.store
         self._lookup = lookup
         self._viewer = viewer
-        self._digests = Digests(performer)
+        self._digests = Digests(executor)
 
     def methods(self) -> dict[str, Handler]:
         return {"wait": self.wait, "pull": self.pull, "confirm": self.confirm}
@@ -51,49 +51,49 @@ class Waiting:
             raise CallError(USAGE, "usage", f"cannot wait until {params.until!r}", "answer or delivered")
         rows = [row for message_id in params.ids for row in await self._lookup.all_sent(message_id, gid)]
         waited_for = tuple(row for row in rows if not row.is_head)
-        call = self._performer.calls.new()
-        await self._performer.handle(ask.WaitAsked(call, connection.session, gid, waited_for, params.until))
+        call = self._executor.calls.new()
+        await self._executor.handle(ask.WaitRequested(call, connection.session, gid, waited_for, params.until))
         limit_s = min(params.limit_s, MOST_WAIT_S)
-        if (result := await result_within(self._performer, call, connection, trio.move_on_after(limit_s))) is not None:
-            assert isinstance(result, calls.WaitOver)
+        if (result := await result_within(self._executor, call, connection, trio.move_on_after(limit_s))) is not None:
+            assert isinstance(result, calls.WaitResult)
             is_framed = params.framed and not caller.is_person
-            async with or_given_up(self._performer, (call,), connection):
+            async with or_given_up(self._executor, (call,), connection):
                 views = await self._viewer.sent([*(row for row in rows if row.is_head), *result.rows])
                 answers, questions = [
                     await self.handed(keys, is_framed=is_framed) for keys in (result.answers, result.questions)
                 ]
             return schema.Waited(not questions, views, answers, result.cursor, questions)
-        await self._performer.handle(ask.CallAgain(connection.session, gid))
+        await self._executor.handle(ask.CallAgain(connection.session, gid))
         return schema.Waited(False, await self._viewer.sent([await self._lookup.fresh(row) for row in rows]), [], 0)
 
     async def pull(self, params: schema.Pull, caller: Caller, connection: Connection) -> schema.Pulled:
         gid = identity_of(caller)
         sender = self._sender_gid(params.sender) if params.sender else None
         limit = max(1, min(params.limit, 200))
-        await announce_place(gid, self._performer)
-        call = self._performer.calls.new()
+        await announce_place(gid, self._executor)
+        call = self._executor.calls.new()
         wait = params.wait_s > 0 and not self._gateway.failures.of(gid)  # what failed is told at once
-        await self._performer.handle(ask.PullAsked(call, connection.session, gid, limit, wait, sender))
+        await self._executor.handle(ask.PullRequested(call, connection.session, gid, limit, wait, sender))
         limit_s = min(params.wait_s, MOST_WAIT_S) if wait else MOST_WAIT_S
-        if (result := await result_within(self._performer, call, connection, trio.move_on_after(limit_s))) is not None:
+        if (result := await result_within(self._executor, call, connection, trio.move_on_after(limit_s))) is not None:
             assert isinstance(result, calls.Offered)
-            async with or_given_up(self._performer, (call,), connection):
+            async with or_given_up(self._executor, (call,), connection):
                 failed = await self._digests.take_failures(gid)
                 return schema.Pulled(await self.handed(result.keys), result.cursor, failed)
         if wait:
-            await self._performer.handle(ask.CallAgain(connection.session, gid))
+            await self._executor.handle(ask.CallAgain(connection.session, gid))
         return schema.Pulled([], 0, await self._digests.take_failures(gid))
 
     async def confirm(self, params: schema.Confirm, caller: Caller, connection: Connection) -> schema.Done:
         identity_of(caller)
-        call = self._performer.calls.new()
-        await self._performer.handle(ask.Confirmed(call, connection.session, params.cursor))
-        await result_of(self._performer, call, connection)
+        call = self._executor.calls.new()
+        await self._executor.handle(ask.Confirmed(call, connection.session, params.cursor))
+        await result_of(self._executor, call, connection)
         return schema.Done()
 
     async def gone(self, connection: Connection) -> None:
         """A client's connection ended: what it was offered and did not confirm waits again."""
-        await self._performer.handle(ask.CallEnded(None, connection.session, gone=True))
+        await self._executor.handle(ask.CallEnded(None, connection.session, gone=True))
 
     # --- inside
 
@@ -119,7 +119,7 @@ class Waiting:
                 wants_reply=row.wants_reply,
                 stale=row.stale,
                 body=message.body,
-                framed=framed_to_read(row, message.body, self._performer).framed if is_framed else "",
+                framed=framed_to_read(row, message.body, self._executor).framed if is_framed else "",
                 sender_gid=row.sender,
             )
             for row, message in zip(rows, stored, strict=True)

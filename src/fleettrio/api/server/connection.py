@@ -19,12 +19,12 @@ import trio
 from fleettrio.api.auth.callers import Caller
 from fleettrio.api.server import jsonrpc
 from fleettrio.api.server.jsonrpc import BadRequest, CallError, Request
-from fleettrio.api.server.service import Asked, Connection, Service
+from fleettrio.api.server.service import BatchItem, Connection, Service
 from fleettrio.errors import USAGE, FleetTrioError, ProtocolMisuse
 from fleettrio.observe import COUNTERS, get_logger
 from fleettrio.schema import Done, Hello
 
-__all__ = ("Incoming", "Outgoing", "Talk", "survived")
+__all__ = ("ConnectionHandler", "Incoming", "Outgoing", "survived")
 
 CHUNK = 64 * 1024
 
@@ -117,7 +117,7 @@ class Outgoing:
         return lines
 
 
-class Talk:
+class ConnectionHandler:
     """One connection's two loops: one reads and starts requests, one writes what is ready."""
 
     def __init__(self, service: Service, stream: trio.SocketStream, connection: Connection) -> None:
@@ -270,7 +270,7 @@ class Talk:
             found = jsonrpc.failure(result) if isinstance(result, FleetTrioError) else result
             self._out.put(jsonrpc.encode(request.id, found))
 
-        asked = [Asked(params, functools.partial(answer, number)) for number, (_, params) in enumerate(group)]
+        asked = [BatchItem(params, functools.partial(answer, number)) for number, (_, params) in enumerate(group)]
         failed: Any = jsonrpc.internal_error(method)
         with survived(method):
             try:

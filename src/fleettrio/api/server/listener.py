@@ -37,20 +37,30 @@ import trio
 
 from fleettrio.api.auth.callers import CallerRules
 from fleettrio.api.server import jsonrpc
-from fleettrio.api.server.connection import Talk, survived
+from fleettrio.api.server.connection import ConnectionHandler, survived
 from fleettrio.api.server.jsonrpc import CallError
-from fleettrio.api.server.service import Asked, Connection, Handler, Limits, Lines, OnCall, Service, Stream, Together
+from fleettrio.api.server.service import (
+    BatchHandler,
+    BatchItem,
+    Connection,
+    Handler,
+    Limits,
+    Lines,
+    OnCall,
+    Service,
+    Stream,
+)
 from fleettrio.errors import FleetTrioError
 
 __all__ = (
-    "Asked",
+    "BatchHandler",
+    "BatchItem",
     "CallError",
     "Connection",
     "Handler",
     "Limits",
     "Lines",
     "Stream",
-    "Together",
     "accept",
     "listen",
     "peer_of",
@@ -71,7 +81,7 @@ async def serve(
     methods: Mapping[str, Handler],
     callers: CallerRules,
     *,
-    together: Mapping[str, Together] | None = None,
+    together: Mapping[str, BatchHandler] | None = None,
     streams: Mapping[str, Stream] | None = None,
     on_close: OnClose | None = None,
     on_call: OnCall | None = None,
@@ -133,7 +143,7 @@ class _Server:
         # In a thread: reading a stuck process's environment blocks.
         lineage = self._service.callers.lineage
         connection.ancestors = await trio.to_thread.run_sync(lineage, connection.pid, abandon_on_cancel=True)
-        talk = Talk(self._service, stream, connection)
+        talk = ConnectionHandler(self._service, stream, connection)
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(talk.write, nursery.cancel_scope)

@@ -14,7 +14,7 @@ import msgspec
 
 from fleettrio.api.auth.callers import Caller, CallerRules, Process
 
-__all__ = ("Asked", "Connection", "Handler", "Limits", "Lines", "OnCall", "Service", "Stream", "Together")
+__all__ = ("BatchHandler", "BatchItem", "Connection", "Handler", "Limits", "Lines", "OnCall", "Service", "Stream")
 
 
 class Limits(msgspec.Struct, frozen=True, kw_only=True):
@@ -51,7 +51,7 @@ Cancelled when the client goes.
 """
 
 
-class Asked(msgspec.Struct, frozen=True):
+class BatchItem(msgspec.Struct, frozen=True):
     """One of several requests that begin together."""
 
     params: Any
@@ -59,12 +59,12 @@ class Asked(msgspec.Struct, frozen=True):
     """Called once, with its result or with the `FleetTrioError` that it fails with."""
 
 
-class Together(NamedTuple):
+class BatchHandler(NamedTuple):
     """How requests of one method that were read together are carried out without a task for each."""
 
     takes: Callable[[Any], bool]
     """Whether one with these parameters can be; else the method's handler has it."""
-    begin: Callable[[Sequence[Asked], Caller, Connection], Awaitable[None]]
+    begin: Callable[[Sequence[BatchItem], Caller, Connection], Awaitable[None]]
     """Returns when all of them have their answers. Cancelled when the client goes."""
 
 
@@ -96,7 +96,7 @@ class Service(msgspec.Struct, frozen=True):
     """What is served to every client."""
 
     methods: Mapping[str, Handler]
-    together: Mapping[str, Together]
+    together: Mapping[str, BatchHandler]
     streams: Mapping[str, Stream]
     callers: CallerRules
     on_call: OnCall | None

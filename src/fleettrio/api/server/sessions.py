@@ -23,15 +23,15 @@ from fleettrio.api.server.listener import Connection
 from fleettrio.core.model.events import SessionSeen
 from fleettrio.core.model.rows import Entity
 from fleettrio.ids import Gid
-from fleettrio.runtime.executor import Performer
+from fleettrio.runtime.executor import Executor
 
 __all__ = ("Sessions",)
 
 
 class Sessions:
-    def __init__(self, performer: Performer) -> None:
-        self._performer = performer
-        self._roster = performer.gateway.roster
+    def __init__(self, executor: Executor) -> None:
+        self._executor = executor
+        self._roster = executor.gateway.roster
         self.leases = weakref.WeakSet[Leases]()
         """Those of each MCP connection."""
 
@@ -54,13 +54,13 @@ class Sessions:
 
     def recipient_of(self, prompt: str, harness: str) -> Entity | None:
         """Identify a session by the frame in its prompt, which was typed into exactly one agent's pane."""
-        gid = self._performer.nonces.recipient(self._performer.echoes.awaited(prompt))
+        gid = self._executor.nonces.recipient(self._executor.echoes.awaited(prompt))
         entity = self._roster.entities.get(gid) if gid else None
         return entity if entity and entity.harness == harness and not entity.is_let_go else None
 
     async def note(self, gid: Gid, *, session: str = "", api: str = "") -> None:
         """Keep what an agent's harness calls its session now, and where it is asked; empty for what is not known."""
-        await self._performer.handle(SessionSeen(gid, session, api))
+        await self._executor.handle(SessionSeen(gid, session, api))
 
 
 def _is_nested(entity: Entity, program: int, connection: Connection) -> bool:

@@ -10,7 +10,7 @@ from fleettrio.core.fleet.roster import Target
 from fleettrio.core.model.rows import InboxRow, SentRow
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.ids import Gid, MsgId, short_id
-from fleettrio.runtime.executor import Performer
+from fleettrio.runtime.executor import Executor
 from fleettrio.store.queries import SHORTEST_PART
 
 __all__ = ("Lookup",)
@@ -19,10 +19,10 @@ __all__ = ("Lookup",)
 class Lookup:
     """An agent finds its own messages; the person at this host finds all of them."""
 
-    def __init__(self, performer: Performer) -> None:
-        self._gateway = performer.gateway
-        self._store = performer.store
-        self._human = performer.gateway.settings.me.human
+    def __init__(self, executor: Executor) -> None:
+        self._gateway = executor.gateway
+        self._store = executor.store
+        self._human = executor.gateway.settings.me.human
 
     async def both(self, message_id: str, gid: Gid, *, or_older: bool = False) -> tuple[list[InboxRow], list[SentRow]]:
         """What `message_id` names; `or_older` as in the store."""

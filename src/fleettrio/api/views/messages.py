@@ -15,7 +15,7 @@ from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.rows import AUTO, ENDED, InboxRow, InboxState, JournalRow, SentRow, SentState
 from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, UNKNOWN
 from fleettrio.ids import HostId, MsgId, WallMs, short_id
-from fleettrio.runtime.executor import Performer
+from fleettrio.runtime.executor import Executor
 from fleettrio.schema import JournalLine, MessageView, SentWord
 from fleettrio.transports.text.sanitise import one_line
 from fleettrio.wire.envelope import Kind
@@ -166,10 +166,10 @@ def _at_time(row: JournalRow) -> str:
 
 
 class Viewer:
-    def __init__(self, performer: Performer, lookup: Lookup) -> None:
-        self._performer = performer
-        self._gateway = performer.gateway
-        self._store = performer.store
+    def __init__(self, executor: Executor, lookup: Lookup) -> None:
+        self._executor = executor
+        self._gateway = executor.gateway
+        self._store = executor.store
         self._lookup = lookup
 
     async def sent(self, rows: Sequence[SentRow]) -> list[MessageView]:
@@ -206,4 +206,4 @@ class Viewer:
         ]
 
     def _now(self) -> WallMs:
-        return self._performer.clock.now().wall
+        return self._executor.clock.now().wall

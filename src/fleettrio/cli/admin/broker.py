@@ -50,7 +50,7 @@ from fleettrio.ids import Gid, HostId
 from fleettrio.wire.gids import NAME_RULE, is_name
 
 if TYPE_CHECKING:
-    from fleettrio.broker.port import BrokerSettings
+    from fleettrio.config.broker import BrokerSettings
 
 __all__ = (
     "CheckView",
@@ -102,11 +102,11 @@ def own_inboxes(host: HostId) -> list[Queue] | None:
 
 def make_shared(settings: BrokerSettings, exchanges: Sequence[Exchange]) -> None:
     """Make what the fleet shares. Raises `BrokerUnavailable`."""
-    from fleettrio.broker.amqp import open_border, open_setup
+    from fleettrio.broker.amqp import open_adapter, open_setup
 
     async def declare() -> None:
         queues, bindings = shared_queues()
-        async with open_border(), open_setup(settings) as setup:
+        async with open_adapter(), open_setup(settings) as setup:
             await setup.declare(exchanges, queues, bindings)
 
     _run(declare)
@@ -114,7 +114,7 @@ def make_shared(settings: BrokerSettings, exchanges: Sequence[Exchange]) -> None
 
 def compare(settings: BrokerSettings, host: HostId, inboxes: list[Queue]) -> list[LookView]:
     """What is there against the plan: what is shared, and what is `host`'s. Raises `BrokerUnavailable`."""
-    from fleettrio.broker.amqp import open_border, open_setup
+    from fleettrio.broker.amqp import open_adapter, open_setup
 
     shared, _ = shared_queues()
     control, _ = control_queue(host)
@@ -122,7 +122,7 @@ def compare(settings: BrokerSettings, host: HostId, inboxes: list[Queue]) -> lis
     found: list[LookView] = []
 
     async def look() -> None:
-        async with open_border(), open_setup(settings) as setup:
+        async with open_adapter(), open_setup(settings) as setup:
             for thing in things:
                 seen = await setup.look(thing)
                 what = "exchange" if isinstance(thing, Exchange) else "queue"

@@ -14,7 +14,7 @@ from collections.abc import Callable
 
 import msgspec
 
-from fleettrio.core.fleet.presence import Presence
+from fleettrio.core.fleet.presence import HeartbeatSender
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.model.actions import (
@@ -30,18 +30,18 @@ from fleettrio.core.model.actions import (
 from fleettrio.core.model.calls import AttachedAs
 from fleettrio.core.model.depth import Depths
 from fleettrio.core.model.events import AgentNotReady, AgentSeen, Attached, Detached, SessionSeen, TreeMoved
-from fleettrio.core.model.handlers import Rules
+from fleettrio.core.model.handlers import Handlers
 from fleettrio.core.model.requests import CallId
 from fleettrio.core.model.rows import Entity
 from fleettrio.core.state.ledger import queue_owner
 from fleettrio.errors import FAILED, ProtocolMisuse
 from fleettrio.ids import Gid, Now
 
-__all__ = ("Agents",)
+__all__ = ("AgentRegistry",)
 
 
-class Agents:
-    def __init__(self, roster: Roster, inbox: Inbox, presence: Presence, depths: Depths) -> None:
+class AgentRegistry:
+    def __init__(self, roster: Roster, inbox: Inbox, presence: HeartbeatSender, depths: Depths) -> None:
         self._roster = roster
         self._inbox = inbox
         self._presence = presence
@@ -50,7 +50,7 @@ class Agents:
         self._depths = depths
         self.watchers: list[Callable[[Entity, AgentSeen, Now], list[Action]]] = []
         """Parts that want to know what an agent was, and what it is seen to be now."""
-        self.rules: Rules = {
+        self.rules: Handlers = {
             Attached: self.attached,
             Detached: self.detached,
             AgentSeen: self.seen,

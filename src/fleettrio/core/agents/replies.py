@@ -31,26 +31,26 @@ from collections.abc import Callable, Iterable, Mapping
 
 import msgspec
 
-from fleettrio.core.fleet.link import Link
+from fleettrio.core.fleet.link import BrokerLink
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.inbox import Inbox
-from fleettrio.core.model.actions import Action, DropBody, KeepBody, Record, RecordSent, Resolve
+from fleettrio.core.model.actions import Action, DropBody, KeepBody, RecordInbox, RecordSent, Resolve
 from fleettrio.core.model.calls import NO_VERDICT_YET, Unanswered
 from fleettrio.core.model.depth import Depths
-from fleettrio.core.model.envelopes import Identity, message, sent_row
-from fleettrio.core.model.events import AgentSeen, NagAsked, PromptTyped, TurnEnded, TurnSeen
-from fleettrio.core.model.handlers import Rules, TimerRules
+from fleettrio.core.model.envelopes import GatewayIdentity, message, sent_row
+from fleettrio.core.model.events import AgentSeen, PromptTyped, ReplyReminderRequested, TurnEnded, TurnSeen
+from fleettrio.core.model.handlers import Handlers, TimerHandlers
 from fleettrio.core.model.rows import ANSWERED, AUTO, ENDED, Entity, InboxRow, InboxState, Key, SentRow, SentState
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.state.outbox import Outbox
-from fleettrio.core.state.receipt_queue import Notices
+from fleettrio.core.state.receipt_queue import ReceiptQueue
 from fleettrio.core.state.recent import Recent
 from fleettrio.ids import Gid, MsgId, Now, Seconds
 from fleettrio.wire.envelope import Kind, decode_envelope, default_lifetime_ms, encode_envelope
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("GRACE_S", "SHARED", "WORDS", "Briefs", "LastWords")
+__all__ = ("GRACE_S", "SHARED", "WORDS", "AutoReplier", "ReplyTracker")
 
 SETTLED_S = 2.0
 """A screen can look idle for a moment between two steps of a turn."""
@@ -99,8 +99,8 @@ class _Agent(msgspec.Struct):
     is_working: bool = False
 
 
-class Briefs:
-    def __init__(self, ledger: Ledger, notices: Notices, timers: Timers) -> None:
+class ReplyTracker:
+    def __init__(self, ledger: Ledger, notices: ReceiptQueue, timers: Timers) -> None:
         self._ledger = ledger
         self._notices = notices
         self._timers = timers
@@ -113,8 +113,14 @@ class Briefs:
         """Confirm the messages that the agent polled in a turn that completed (`handouts`)."""
         self.say: Say | None = None
         """None disables automatic replies."""
-        self.rules: Rules = {TurnSeen: self._turn_seen, TurnEnded: self._turn_ended, NagAsked: self._nag}
-        self.timer_rules: TimerRules = {"turn-over": lambda name, now: self._lapse(Gid(name[0]), MsgId(name[1]), now)}
+        self.rules: Handlers = {
+            TurnSeen: self._turn_seen,
+            TurnEnded: self._turn_ended,
+            ReplyReminderRequested: self._nag,
+        }
+        self.timer_handlers: TimerHandlers = {
+            "turn-over": lambda name, now: self._lapse(Gid(name[0]), MsgId(name[1]), now)
+        }
 
     def start(self, rows: Iterable[InboxRow], entities: Iterable[Entity]) -> None:
         """Restore the open tasks. Their turns may still be running."""
@@ -180,7 +186,7 @@ class Briefs:
         self._ledger.recent.put(row.key, task.row)
         if not row.notified:
             self._notices.remember(task.row)
-        return [Record(task.row, row)]
+        return [RecordInbox(task.row, row)]
 
     # --- turns
 
@@ -234,7 +240,7 @@ class Briefs:
             tasks = tasks[len(event.ids) :]
         return [*actions, *self._end(tasks, how, now)]
 
-    def _nag(self, event: NagAsked, now: Now) -> list[Action]:
+    def _nag(self, event: ReplyReminderRequested, now: Now) -> list[Action]:
         agent = self._agents[event.gid]
         actions = self.turn_over(event.gid, agent.turn, now)
         is_wanted = agent.turn not in agent.typed and self.mode_of(event.gid) == NAG
@@ -293,15 +299,22 @@ class Briefs:
         )
         self._ledger.recent.put(row.key, marked)
         if needs_receipt:
-            return [Record(marked, row), *self._notices.owe(marked, now)]
+            return [RecordInbox(marked, row), *self._notices.owe(marked, now)]
         if not marked.notified:
             self._notices.remember(marked)
-        return [Record(marked, row, may_wait=True)]  # committed with the reply, which follows it
+        return [RecordInbox(marked, row, may_wait=True)]  # committed with the reply, which follows it
 
 
-class LastWords:
+class AutoReplier:
     def __init__(
-        self, me: Identity, roster: Roster, link: Link, outbox: Outbox, inbox: Inbox, depths: Depths, body_limit: int
+        self,
+        me: GatewayIdentity,
+        roster: Roster,
+        link: BrokerLink,
+        outbox: Outbox,
+        inbox: Inbox,
+        depths: Depths,
+        body_limit: int,
     ) -> None:
         self._me = me
         self._roster = roster

@@ -29,15 +29,14 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 
 import msgspec
 
-from fleettrio.core.control.server import Controls
-from fleettrio.core.fleet.presence import Presence
+from fleettrio.core.control.server import ControlServer
+from fleettrio.core.fleet.presence import HeartbeatSender
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Action, DropEntity, Launch, OpenInbox, RecordEntity, RecordSpawn, WatchEntity
-from fleettrio.core.model.envelopes import Identity
+from fleettrio.core.model.envelopes import GatewayIdentity
 from fleettrio.core.model.events import Adopted, AgentSeen, Launched, SpawnFailed, SpawnReady
-from fleettrio.core.model.handlers import Rules
+from fleettrio.core.model.handlers import Handlers, Refused
 from fleettrio.core.model.rows import AUTO, Entity, InboxRow, InboxState, Spawnable, SpawnRow, SpawnState
-from fleettrio.core.receipts.refusals import Refused
 from fleettrio.core.state.ledger import Ledger, queue_owner
 from fleettrio.ids import Gid, HostId, Now
 from fleettrio.wire.bodies import SpawnBody
@@ -57,7 +56,7 @@ _FAILED = "spawn: "
 class Admission:
     def __init__(
         self,
-        me: Identity,
+        me: GatewayIdentity,
         roster: Roster,
         profiles: Mapping[str, Spawnable],
         rows: Mapping[Gid, SpawnRow],
@@ -119,11 +118,11 @@ def no_profile(host: HostId, wanted: str, there: Collection[str]) -> str:
 class Spawns:
     def __init__(
         self,
-        me: Identity,
+        me: GatewayIdentity,
         roster: Roster,
         ledger: Ledger,
-        presence: Presence,
-        controls: Controls,
+        presence: HeartbeatSender,
+        controls: ControlServer,
         *,
         standalone: bool,
         grants: Callable[[HostId], frozenset[str]],
@@ -146,7 +145,7 @@ class Spawns:
         self._unannounced: set[Gid] = set()
         """Ready, and its inbox is not known to be open at the broker yet."""
         controls.add(Kind.SPAWN, self._asked, self._again)
-        self.rules: Rules = {
+        self.rules: Handlers = {
             Launched: self._launched,
             SpawnReady: self._ready,
             SpawnFailed: self._failed,

@@ -10,14 +10,14 @@ from __future__ import annotations
 import msgspec
 
 from fleettrio.core.agents.spawn import no_profile
-from fleettrio.core.control.client import Order, Orders
+from fleettrio.core.control.client import ControlClient, ControlRequest
 from fleettrio.core.fleet.roster import Roster, Target
 from fleettrio.core.model.actions import Action, Fail, RecordSent
-from fleettrio.core.model.envelopes import Identity, gateway_of, human_of
-from fleettrio.core.model.handlers import Rules
-from fleettrio.core.model.requests import SpawnAsked, StopAsked
+from fleettrio.core.model.envelopes import GatewayIdentity, gateway_of, human_of
+from fleettrio.core.model.handlers import Handlers
+from fleettrio.core.model.requests import SpawnRequested, StopRequested
 from fleettrio.core.model.rows import Entity, Key, SentRow, SentState
-from fleettrio.core.outbound.send import Sends
+from fleettrio.core.outbound.send import Sender
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.errors import FAILED
 from fleettrio.ids import Gid, Now, SpawnId
@@ -25,7 +25,7 @@ from fleettrio.wire.bodies import SpawnBody, StopBody
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.gids import derive_gid
 
-__all__ = ("SpawnOrders",)
+__all__ = ("SpawnClient",)
 
 WORKER = "worker"
 
@@ -36,22 +36,24 @@ class _Brief(msgspec.Struct, frozen=True):
     row: SentRow
 
 
-class SpawnOrders:
-    def __init__(self, me: Identity, roster: Roster, orders: Orders, outbox: Outbox, sends: Sends) -> None:
+class SpawnClient:
+    def __init__(
+        self, me: GatewayIdentity, roster: Roster, orders: ControlClient, outbox: Outbox, sends: Sender
+    ) -> None:
         self._me = me
         self._roster = roster
         self._orders = orders
         self._outbox = outbox
         self._sends = sends
         self._briefs: dict[Key, _Brief] = {}
-        self.rules: Rules = {SpawnAsked: self._spawn, StopAsked: self._stop}
+        self.rules: Handlers = {SpawnRequested: self._spawn, StopRequested: self._stop}
 
     def start(self, now: Now) -> list[Action]:
         """What the last process promised: its bodies ended with it."""
         promised = [row for row in self._outbox.open_rows() if row.is_promised]
         return [action for row in promised for action in self._outbox.fail(row.key, "spawn-interrupted", "", now)]
 
-    def _spawn(self, event: SpawnAsked, now: Now) -> list[Action]:
+    def _spawn(self, event: SpawnRequested, now: Now) -> list[Action]:
         sender = self._sender(event.call, event.sender, Kind.SPAWN)
         if isinstance(sender, Fail):
             return [sender]
@@ -69,7 +71,7 @@ class SpawnOrders:
             worktree=event.worktree,
             salt=event.salt,
         )
-        order = Order(
+        order = ControlRequest(
             kind=Kind.SPAWN,
             host=event.host,
             sender=sender,
@@ -91,13 +93,13 @@ class SpawnOrders:
             return given
         return [RecordSent(row), *given]
 
-    def _stop(self, event: StopAsked, now: Now) -> list[Action]:
+    def _stop(self, event: StopRequested, now: Now) -> list[Action]:
         sender = self._sender(event.call, event.sender, Kind.STOP)
         if isinstance(sender, Fail):
             return [sender]
         if no_agent := self._no_agent(event):
             return [no_agent]
-        order = Order(
+        order = ControlRequest(
             kind=Kind.STOP,
             host=event.host,
             sender=sender,
@@ -118,7 +120,7 @@ class SpawnOrders:
             return Fail(call, FAILED, "not-allowed", text, "ask the lead, or a person")
         return sender
 
-    def _no_such_profile(self, event: SpawnAsked) -> Fail | None:
+    def _no_such_profile(self, event: SpawnRequested) -> Fail | None:
         """What that host said of itself is enough to spare it the question."""
         peer = self._roster.peers.get(event.host)
         if event.host == self._me.host or peer is None or not peer.heard_at or event.profile in peer.profiles:
@@ -126,7 +128,7 @@ class SpawnOrders:
         text = no_profile(event.host, event.profile, peer.profiles)
         return Fail(event.call, FAILED, "no-such-profile", text, "`fleettrio list` shows them")
 
-    def _no_agent(self, event: StopAsked) -> Fail | None:
+    def _no_agent(self, event: StopRequested) -> Fail | None:
         """Every host has these two, and refuses to end them."""
         fleet_id, host = self._me.fleet_id, event.host
         who = {human_of(fleet_id, host): f"the person at {host}", gateway_of(fleet_id, host): f"the daemon of {host}"}

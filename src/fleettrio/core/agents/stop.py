@@ -17,16 +17,15 @@ from collections.abc import Callable
 import msgspec
 
 from fleettrio.core.agents.spawn import Spawns
-from fleettrio.core.control.server import Controls
-from fleettrio.core.fleet.presence import Presence
+from fleettrio.core.control.server import ControlServer
+from fleettrio.core.fleet.presence import HeartbeatSender
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.model.actions import Action, CloseInbox, DropEntity, EndAgent, RecordEntity, WatchEntity
-from fleettrio.core.model.envelopes import Identity
+from fleettrio.core.model.envelopes import GatewayIdentity
 from fleettrio.core.model.events import AgentEnded
-from fleettrio.core.model.handlers import Rules
+from fleettrio.core.model.handlers import Handlers, Refused
 from fleettrio.core.model.rows import Entity, InboxRow, InboxState, SpawnState
-from fleettrio.core.receipts.refusals import Refused
 from fleettrio.core.state.ledger import queue_owner
 from fleettrio.ids import Gid, HostId, Now
 from fleettrio.wire.bodies import StopBody
@@ -49,11 +48,11 @@ _NO_PROGRAM = {
 class Stops:
     def __init__(
         self,
-        me: Identity,
+        me: GatewayIdentity,
         roster: Roster,
         inbox: Inbox,
-        presence: Presence,
-        controls: Controls,
+        presence: HeartbeatSender,
+        controls: ControlServer,
         spawns: Spawns,
         *,
         grants: Callable[[HostId], frozenset[str]],
@@ -66,7 +65,7 @@ class Stops:
         self._spawns = spawns
         self._grants = grants
         controls.add(Kind.STOP, self._asked, self._again)
-        self.rules: Rules = {AgentEnded: self._ended}
+        self.rules: Handlers = {AgentEnded: self._ended}
 
     def start(self, now: Now) -> list[Action]:
         """Go on with what the last process was ending."""

@@ -30,20 +30,20 @@ from collections.abc import Callable, Iterable
 
 import msgspec
 
-from fleettrio.core.control.client import Live
+from fleettrio.core.control.client import ImmediateSender
 from fleettrio.core.fleet.roster import Roster, UnknownRecipient
-from fleettrio.core.inbound.gate import End, Verdict
+from fleettrio.core.inbound.gate import Decision, End
 from fleettrio.core.inbound.inbox import Inbox
-from fleettrio.core.model.actions import Action, Commit, Fail, RecordSent, Resolve
-from fleettrio.core.model.calls import Accepted, WaitCall, Waits
+from fleettrio.core.model.actions import Action, Fail, RecordSent, Resolve, StoreMessage
+from fleettrio.core.model.calls import Accepted, CallRegistry, WaitCall
 from fleettrio.core.model.depth import Step
-from fleettrio.core.model.envelopes import Identity, message, sent_row, unfit
+from fleettrio.core.model.envelopes import GatewayIdentity, message, sent_row, unfit
 from fleettrio.core.model.events import AgentSeen
-from fleettrio.core.model.requests import AskAsked, CallAgain, CallEnded, CancelAsked
+from fleettrio.core.model.handlers import Refused
+from fleettrio.core.model.requests import AskRequested, CallAgain, CallEnded, CancelRequested
 from fleettrio.core.model.rows import ANSWERED, CALL, Entity, InboxRow, InboxState, Key, SentRow, SentState
 from fleettrio.core.model.timers import Timers, at_wall
-from fleettrio.core.receipts.abandoned import Owed
-from fleettrio.core.receipts.refusals import Refused
+from fleettrio.core.receipts.abandoned import AbandonNotifier
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.core.state.outcomes import is_open
@@ -54,7 +54,7 @@ from fleettrio.wire.envelope import Kind, default_lifetime_ms, encode_envelope, 
 from fleettrio.wire.kinds import span_text
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("ABANDONED", "LOST", "Questions", "Turns")
+__all__ = ("ABANDONED", "LOST", "Asker", "Questions")
 
 ABANDONED = "abandoned"
 LOST = "lost-with-broker"
@@ -78,16 +78,16 @@ class _Turn(msgspec.Struct):
     answer: Key | None = None
 
 
-class Turns:
+class Asker:
     def __init__(
         self,
-        me: Identity,
+        me: GatewayIdentity,
         roster: Roster,
         outbox: Outbox,
         inbox: Inbox,
-        waits: Waits,
+        waits: CallRegistry,
         timers: Timers,
-        owed: Owed,
+        owed: AbandonNotifier,
     ) -> None:
         self._me = me
         self._roster = roster
@@ -103,7 +103,7 @@ class Turns:
 
     # --- the calls of whoever asked
 
-    def begin(self, key: Key, event: AskAsked, expires_at: WallMs, now: Now) -> None:
+    def begin(self, key: Key, event: AskRequested, expires_at: WallMs, now: Now) -> None:
         """A question goes out: from now on its turn waits."""
         turn = _Turn(key, event.sender, expires_at, event.has_call)
         turn.session = event.session if event.has_call else ""
@@ -158,7 +158,7 @@ class Turns:
             raise Refused("not-party", "nothing was asked of the one who answers")
         turn = self._turns.get(asked.key)
         row = self._inbox.intake.control_row(message, gid, now)
-        commit = Commit(row, message.header, message.body, message.sig, message.proof)
+        commit = StoreMessage(row, message.header, message.body, message.sig, message.proof)
         if turn is None or turn.answer or not is_open(asked):
             detail = ANSWERED if asked.answered_by or (turn and turn.answer) else ""
             return [commit, *self._ledger.finish(row, now, InboxState.FAILED, reason=TOO_LATE, detail=detail)]
@@ -185,7 +185,7 @@ class Turns:
         pull = self._waits.pull_for(row.gid, row.sender)
         return self._inbox.offers.pull(pull, now) if pull else []
 
-    def judge(self, row: InboxRow, now: Now) -> Verdict | None:
+    def judge(self, row: InboxRow, now: Now) -> Decision | None:
         """A judge of `gate`: an answer lands only while its turn waits."""
         if row.kind != Kind.ANSWER or (row.re or MsgId(""), row.sender) in self._turns:
             return None
@@ -230,7 +230,7 @@ class Turns:
         turns = [turn for turn in self._turns.values() if is_over and turn.gid == before.gid and not turn.has_call]
         return [action for turn in turns for action in self._end(turn, ABANDONED, "its turn is over", now)]
 
-    def cancel(self, event: CancelAsked, now: Now) -> list[Action]:
+    def cancel(self, event: CancelRequested, now: Now) -> list[Action]:
         """Whoever asked wants no answer any more."""
         key = event.row.key
         turn = self._turns.get(key)
@@ -277,11 +277,11 @@ class Turns:
 class Questions:
     def __init__(
         self,
-        me: Identity,
+        me: GatewayIdentity,
         roster: Roster,
-        live: Live,
+        live: ImmediateSender,
         ledger: Ledger,
-        turns: Turns,
+        turns: Asker,
         step: Callable[[Entity], Step],
         body_limit: int,
     ) -> None:
@@ -295,7 +295,7 @@ class Questions:
         self.take_question: Callable[[VerifiedEnvelope, Gid, Now], list[Action]]
         """A question to a neighbour (`asked`)."""
 
-    def ask(self, event: AskAsked, now: Now) -> list[Action]:
+    def ask(self, event: AskRequested, now: Now) -> list[Action]:
         sender = self._roster.entities.get(event.sender)
         if sender is None:
             return [Fail(event.call, FAILED, "no-identity", "you are not attached any more", "fleettrio attach")]
@@ -337,7 +337,7 @@ class Questions:
             now,
         )
 
-    def _why_not(self, event: AskAsked) -> Action | None:
+    def _why_not(self, event: AskRequested) -> Action | None:
         most = longest_lifetime_ms(Kind.ASK)
         if event.expires_in_ms is not None and not 0 < event.expires_in_ms <= most:
             text = f"a question may wait for at most {span_text(most)}"

@@ -11,22 +11,24 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from fleettrio.core.asks.asker import Turns
-from fleettrio.core.asks.responder import Asked
+from fleettrio.core.asks.asker import Asker
+from fleettrio.core.asks.responder import Responder
 from fleettrio.core.fleet.ping import Pings
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.model.actions import Action, Resolve
-from fleettrio.core.model.calls import PullCall, WaitCall, Waits
-from fleettrio.core.model.handlers import Rules
-from fleettrio.core.model.requests import CallAgain, CallEnded, CallTimedOut, Confirmed, PullAsked, WaitAsked
+from fleettrio.core.model.calls import CallRegistry, PullCall, WaitCall
+from fleettrio.core.model.handlers import Handlers
+from fleettrio.core.model.requests import CallAgain, CallEnded, CallTimedOut, Confirmed, PullRequested, WaitRequested
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.ids import Now
 
-__all__ = ("Waiting",)
+__all__ = ("LongPolls",)
 
 
-class Waiting:
-    def __init__(self, waits: Waits, outbox: Outbox, inbox: Inbox, pings: Pings, turns: Turns, asked: Asked) -> None:
+class LongPolls:
+    def __init__(
+        self, waits: CallRegistry, outbox: Outbox, inbox: Inbox, pings: Pings, turns: Asker, asked: Responder
+    ) -> None:
         self._waits = waits
         self._outbox = outbox
         self._inbox = inbox
@@ -35,16 +37,16 @@ class Waiting:
         self._asked = asked
         self.ended_too: list[Callable[[CallEnded, Now], list[Action]]] = []
         """Other parts in which a call may wait for something: it was given up."""
-        self.rules: Rules = {
-            WaitAsked: self.wait,
-            PullAsked: self.pull,
+        self.rules: Handlers = {
+            WaitRequested: self.wait,
+            PullRequested: self.pull,
             Confirmed: self.confirmed,
             CallEnded: self.ended,
             CallTimedOut: self.timed_out,
             CallAgain: self.again,
         }
 
-    def wait(self, event: WaitAsked, now: Now) -> list[Action]:
+    def wait(self, event: WaitRequested, now: Now) -> list[Action]:
         rows = {r.key: self._outbox.get(r.key) or r for r in event.rows}
         wait = WaitCall(event.call, rows, event.session, event.gid, event.until)
         self._waits.add_wait(wait)
@@ -60,7 +62,7 @@ class Waiting:
             self._turns.poll_over(wait, now)
         return actions
 
-    def pull(self, event: PullAsked, now: Now) -> list[Action]:
+    def pull(self, event: PullRequested, now: Now) -> list[Action]:
         pull = PullCall(event.call, event.session, event.gid, event.limit, event.sender, event.wait)
         self._waits.add_pull(pull)
         if pull.wait:

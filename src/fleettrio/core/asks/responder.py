@@ -22,28 +22,28 @@ from collections.abc import Iterable, Sequence
 
 import msgspec
 
-from fleettrio.core.asks.asker import ABANDONED, Turns
-from fleettrio.core.control.client import Live
+from fleettrio.core.asks.asker import ABANDONED, Asker
+from fleettrio.core.control.client import ImmediateSender
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.gate import Hold
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.inbound.loop_guard import LOOP
 from fleettrio.core.inbound.tombstones import of_abandoned
-from fleettrio.core.model.actions import Ack, Action, Commit, Fail, Note, Record, Reject
-from fleettrio.core.model.calls import PullCall, WaitCall, Waits
-from fleettrio.core.model.envelopes import Identity, message, unfit
-from fleettrio.core.model.requests import AnswerAsked, CallAgain
+from fleettrio.core.model.actions import Ack, Action, AppendJournal, Fail, RecordInbox, Reject, StoreMessage
+from fleettrio.core.model.calls import CallRegistry, PullCall, WaitCall
+from fleettrio.core.model.envelopes import GatewayIdentity, message, unfit
+from fleettrio.core.model.requests import AnswerRequested, CallAgain
 from fleettrio.core.model.rows import CALL, InboxRow, InboxState, SentRow
 from fleettrio.core.model.timers import Timers, at_wall
-from fleettrio.core.state.loader import LookUps
-from fleettrio.core.state.receipt_queue import BACKLOG, NO_WAITER, TOO_LATE, Notices
+from fleettrio.core.state.loader import RowLoader
+from fleettrio.core.state.receipt_queue import BACKLOG, NO_WAITER, TOO_LATE, ReceiptQueue
 from fleettrio.errors import EXPIRED, FAILED, USAGE
 from fleettrio.ids import Gid, MsgId, Now, Seconds, Tag, TurnId
 from fleettrio.wire.bodies import TurnNotice
 from fleettrio.wire.envelope import Kind, default_lifetime_ms
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("Asked",)
+__all__ = ("Responder",)
 
 AGAIN_S = 90.0
 """So long a client that was told to call again may take."""
@@ -54,18 +54,18 @@ PAUSED = "paused"
 """Why a question is not put to an agent that listens."""
 
 
-class Asked:
+class Responder:
     def __init__(
         self,
-        me: Identity,
+        me: GatewayIdentity,
         roster: Roster,
-        live: Live,
+        live: ImmediateSender,
         inbox: Inbox,
-        notices: Notices,
-        lookups: LookUps,
-        waits: Waits,
+        notices: ReceiptQueue,
+        lookups: RowLoader,
+        waits: CallRegistry,
         timers: Timers,
-        turns: Turns,
+        turns: Asker,
         body_limit: int,
     ) -> None:
         self._me = me
@@ -106,7 +106,7 @@ class Asked:
             when=CALL,
             notified=not self._notices.is_owed(message.envelope.host),
         )
-        commit = Commit(row, message.header, message.body, message.sig, message.proof)
+        commit = StoreMessage(row, message.header, message.body, message.sig, message.proof)
         if self._ledger.is_full(gid) or sum(1 for _ in self.open_of(gid)) >= MOST_OPEN:
             return [commit, *self._no_waiter(row, BACKLOG, now)]
         if said := self._inbox.guard.too_deep(row):
@@ -161,7 +161,7 @@ class Asked:
 
     # --- answering
 
-    def answer(self, event: AnswerAsked, now: Now) -> list[Action]:
+    def answer(self, event: AnswerRequested, now: Now) -> list[Action]:
         key = event.question.key
         asked = self._ledger.get(key) or event.question
         if refused := self._why_not(event, asked, now):
@@ -174,7 +174,7 @@ class Asked:
 
         return self._lookups.look_up((), (key,), then, now)
 
-    def _answer(self, event: AnswerAsked, asked: InboxRow, sent: SentRow | None, now: Now) -> list[Action]:
+    def _answer(self, event: AnswerRequested, asked: InboxRow, sent: SentRow | None, now: Now) -> list[Action]:
         envelope = message(
             self._me,
             Kind.ANSWER,
@@ -199,7 +199,7 @@ class Asked:
         )
         return [*self._end(asked, InboxState.DRAINED, "", now, via="answer"), *given]
 
-    def _why_not(self, event: AnswerAsked, asked: InboxRow, now: Now) -> Fail | None:
+    def _why_not(self, event: AnswerRequested, asked: InboxRow, now: Now) -> Fail | None:
         call = event.call
         if asked.kind != Kind.ASK:
             return Fail(call, USAGE, "not-a-question", "that is not a question", "fleettrio reply ID 'TEXT'")
@@ -229,9 +229,9 @@ class Asked:
             if row is None and key[1] in self._roster.entities:
                 grave = of_abandoned(key, envelope, ABANDONED, now)
                 self._ledger.recent.put(key, grave)
-                return [Record(grave), Ack(tag)]
+                return [RecordInbox(grave), Ack(tag)]
             if row is None or row.from_host != envelope.host or row.turn_id != envelope.turn_id:
-                note = Note("not-party", key[0], key[1], envelope.trace_id, envelope.host, ABANDONED)
+                note = AppendJournal("not-party", key[0], key[1], envelope.trace_id, envelope.host, ABANDONED)
                 return [note, Reject(tag)]
             return [*self._end(row, InboxState.RECALLED, ABANDONED, now), Ack(tag)]
 

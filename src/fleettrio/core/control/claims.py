@@ -39,12 +39,12 @@ import msgspec
 
 from fleettrio.core.control.rpc import Answer, Failure, Rpc
 from fleettrio.core.fleet.roster import Roster
-from fleettrio.core.inbound.gate import End, Hold, Verdict
+from fleettrio.core.inbound.gate import Decision, End, Hold
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.inbound.push import CLOSED
 from fleettrio.core.model.actions import Action, RecordClaim
-from fleettrio.core.model.envelopes import Identity
-from fleettrio.core.model.handlers import TimerRules
+from fleettrio.core.model.envelopes import GatewayIdentity
+from fleettrio.core.model.handlers import TimerHandlers
 from fleettrio.core.model.rows import Claim, InboxRow, InboxState, Key
 from fleettrio.core.model.timers import Timers
 from fleettrio.ids import Gid, HostId, MsgId, Now, Seconds, WallMs
@@ -83,7 +83,7 @@ def key_problem(key: str) -> str:
 
 
 class Claims:
-    def __init__(self, me: Identity, roster: Roster, rpc: Rpc, kept: Iterable[Claim]) -> None:
+    def __init__(self, me: GatewayIdentity, roster: Roster, rpc: Rpc, kept: Iterable[Claim]) -> None:
         self._me = me
         self._roster = roster
         self.rows: dict[str, Claim] = {claim.key: claim for claim in kept}
@@ -224,21 +224,23 @@ def _lease(now: Now) -> WallMs:
 
 
 class ClaimGate:
-    def __init__(self, me: Identity, roster: Roster, inbox: Inbox, claims: Claims, rpc: Rpc, timers: Timers) -> None:
+    def __init__(
+        self, me: GatewayIdentity, roster: Roster, inbox: Inbox, claims: Claims, rpc: Rpc, timers: Timers
+    ) -> None:
         self._me = me
         self._roster = roster
         self._inbox = inbox
         self._claims = claims
         self._rpc = rpc
         self._timers = timers
-        self._said: dict[Key, Verdict | None] = {}
+        self._said: dict[Key, Decision | None] = {}
         """What a remote arbiter said of a message; None: it has its key. While it is asked, why it waits."""
         self._silent: set[Key] = set()
         """Messages whose arbiter did not answer when it was last asked (rule 3)."""
         self._asked = 0
-        self.timer_rules: TimerRules = {"claim": self._ask_again}
+        self.timer_handlers: TimerHandlers = {"claim": self._ask_again}
 
-    def judge(self, row: InboxRow, _now: Now) -> Verdict | None:
+    def judge(self, row: InboxRow, _now: Now) -> Decision | None:
         """While its arbiter is asked it stays; once another has its key, or nobody ever can, it ends."""
         if not row.claim:
             return None
@@ -247,7 +249,7 @@ class ClaimGate:
             return End(InboxState.FAILED, CLAIM_UNDECIDED, f"no host {arbiter!r} is in the fleet")
         return self._said.get(row.key)
 
-    def take(self, row: InboxRow, now: Now) -> tuple[Verdict | None, list[Action]]:
+    def take(self, row: InboxRow, now: Now) -> tuple[Decision | None, list[Action]]:
         if not row.claim:
             return None, []
         arbiter, key = _arbiter_of(row)
@@ -268,7 +270,7 @@ class ClaimGate:
         self._said.pop(at, None)
         self._silent.discard(at)
 
-    def _decide(self, row: InboxRow, key: str, now: Now) -> tuple[Verdict | None, list[Action]]:
+    def _decide(self, row: InboxRow, key: str, now: Now) -> tuple[Decision | None, list[Action]]:
         try:
             claim, actions = self._claims.claim(key, row.gid, self._me.host, now)
         except Failure as failure:

@@ -15,30 +15,32 @@ from collections.abc import Callable
 
 import msgspec
 
-from fleettrio.core.control.server import Controls
-from fleettrio.core.fleet.link import Link
+from fleettrio.core.control.server import ControlServer
+from fleettrio.core.fleet.link import BrokerLink
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.control_summary import order_words
 from fleettrio.core.model.actions import Action, Fail, RecordSent
-from fleettrio.core.model.calls import SendCall, Waits
-from fleettrio.core.model.envelopes import Identity, gateway_of, message, sent_row
+from fleettrio.core.model.calls import CallRegistry, SendCall
+from fleettrio.core.model.envelopes import GatewayIdentity, gateway_of, message, sent_row
+from fleettrio.core.model.handlers import Refused
 from fleettrio.core.model.rows import Entity, SentState
-from fleettrio.core.receipts.refusals import Refused
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.errors import FAILED, NO_BROKER, MalformedEnvelope
 from fleettrio.ids import Gid, HostId, MsgId, Now, TraceId
 from fleettrio.wire.envelope import Envelope, default_lifetime_ms, encode_envelope
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("Live", "Order", "Orders")
+__all__ = ("ControlClient", "ControlRequest", "ImmediateSender")
 
 
 TakeHere = Callable[[VerifiedEnvelope, Now], list[Action]]
 """What this host does with it as its recipient. Raises `Refused`, `MalformedEnvelope` before anything is recorded."""
 
 
-class Live:
-    def __init__(self, me: Identity, roster: Roster, link: Link, outbox: Outbox, waits: Waits) -> None:
+class ImmediateSender:
+    def __init__(
+        self, me: GatewayIdentity, roster: Roster, link: BrokerLink, outbox: Outbox, waits: CallRegistry
+    ) -> None:
         self._me = me
         self._roster = roster
         self._link = link
@@ -85,7 +87,7 @@ class Live:
         return [RecordSent(row), *acted]
 
 
-class Order(msgspec.Struct, frozen=True, kw_only=True):
+class ControlRequest(msgspec.Struct, frozen=True, kw_only=True):
     """What is asked: `kind` of `host`, for `sender`. `fields`: further ones of the envelope (`spawn_id`)."""
 
     kind: str
@@ -99,13 +101,13 @@ class Order(msgspec.Struct, frozen=True, kw_only=True):
     """False: it waits at the broker for a host that sleeps."""
 
 
-class Orders:
-    def __init__(self, me: Identity, live: Live, controls: Controls) -> None:
+class ControlClient:
+    def __init__(self, me: GatewayIdentity, live: ImmediateSender, controls: ControlServer) -> None:
         self._me = me
         self._live = live
         self._controls = controls
 
-    def give(self, call: int, order: Order, now: Now) -> list[Action]:
+    def give(self, call: int, order: ControlRequest, now: Now) -> list[Action]:
         """Send it; `call` ends with the verdict (`Accepted`), as a send does. Its word comes to the outbox."""
         if refused := self._live.refuse(call, order.kind, order.host, now, is_live=order.is_live):
             return [refused]

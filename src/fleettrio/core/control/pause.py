@@ -19,20 +19,19 @@ from collections.abc import Iterator
 
 import msgspec
 
-from fleettrio.core.control.client import Order, Orders
-from fleettrio.core.control.server import Controls
+from fleettrio.core.control.client import ControlClient, ControlRequest
+from fleettrio.core.control.server import ControlServer
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.control_summary import ALL
 from fleettrio.core.inbound.gate import Hold
 from fleettrio.core.inbound.inbox import Inbox
-from fleettrio.core.inbound.loop_guard import Guard
+from fleettrio.core.inbound.loop_guard import LoopGuard
 from fleettrio.core.inbound.push import SCREEN
-from fleettrio.core.model.actions import Action, Note, RecordSetting
-from fleettrio.core.model.envelopes import Identity
-from fleettrio.core.model.handlers import Rules
-from fleettrio.core.model.requests import PauseAsked
+from fleettrio.core.model.actions import Action, AppendJournal, RecordSetting
+from fleettrio.core.model.envelopes import GatewayIdentity
+from fleettrio.core.model.handlers import Handlers, Refused
+from fleettrio.core.model.requests import PauseRequested
 from fleettrio.core.model.rows import InboxRow, InboxState
-from fleettrio.core.receipts.refusals import Refused
 from fleettrio.ids import Gid, HostId, Now, WallMs
 from fleettrio.wire.bodies import PauseBody
 from fleettrio.wire.envelope import Kind
@@ -58,12 +57,12 @@ class Pause(msgspec.Struct, frozen=True):
 class Pauses:
     def __init__(
         self,
-        me: Identity,
+        me: GatewayIdentity,
         roster: Roster,
         inbox: Inbox,
-        guard: Guard,
-        controls: Controls,
-        orders: Orders,
+        guard: LoopGuard,
+        controls: ControlServer,
+        orders: ControlClient,
         kept: str,
     ) -> None:
         self._me = me
@@ -74,7 +73,7 @@ class Pauses:
         self._orders = orders
         self._pauses = {target: Pause(target, by, WallMs(at)) for target, by, at in json.loads(kept or "[]")}
         controls.add(Kind.PAUSE, self._asked, lambda row, now: controls.finish(row, now, InboxState.DONE))
-        self.rules: Rules = {PauseAsked: self._order}
+        self.rules: Handlers = {PauseRequested: self._order}
 
     def __iter__(self) -> Iterator[Pause]:
         return iter(self._pauses.values())
@@ -104,9 +103,9 @@ class Pauses:
         pause = self.of(row)
         return Hold(f"paused by {pause.by}", passes=True) if pause else None
 
-    def _order(self, event: PauseAsked, now: Now) -> list[Action]:
+    def _order(self, event: PauseRequested, now: Now) -> list[Action]:
         """Of this host or of another one: a PAUSE like any other."""
-        order = Order(
+        order = ControlRequest(
             kind=Kind.PAUSE,
             host=event.host,
             sender=self._roster.entities[event.sender],
@@ -136,7 +135,9 @@ class Pauses:
             goes_on = "1 message goes on" if count == 1 else f"{count} messages go on"
             detail = goes_on if is_held else "nothing of it was paused or held"
         word = "pause" if body.on else "resume"
-        note = Note(word, row.msg_id, row.gid, row.trace_id, row.from_host, body.target[:64], f"by {by}", alarm=True)
+        note = AppendJournal(
+            word, row.msg_id, row.gid, row.trace_id, row.from_host, body.target[:64], f"by {by}", alarm=True
+        )
         return [note, *acted, *self._controls.finish(row, now, InboxState.DONE, detail=detail)]
 
     def _pause(self, pause: Pause) -> list[Action]:

@@ -23,13 +23,13 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from fleettrio.core.control.client import Live
-from fleettrio.core.control.server import Controls
-from fleettrio.core.fleet.link import ForControl, Link
+from fleettrio.core.control.client import ImmediateSender
+from fleettrio.core.control.server import ControlServer
+from fleettrio.core.fleet.link import BrokerLink, ForControl
 from fleettrio.core.model.actions import Action, Fail, Resolve
-from fleettrio.core.model.envelopes import Identity, control
-from fleettrio.core.model.handlers import Rules, TimerRules
-from fleettrio.core.model.requests import CallEnded, RpcAsked
+from fleettrio.core.model.envelopes import GatewayIdentity, control
+from fleettrio.core.model.handlers import Handlers, TimerHandlers
+from fleettrio.core.model.requests import CallEnded, RpcRequested
 from fleettrio.core.model.rows import InboxRow, InboxState
 from fleettrio.core.model.timers import Timers
 from fleettrio.errors import FAILED, NO_BROKER
@@ -86,7 +86,9 @@ class _Done(msgspec.Struct, frozen=True):
 
 
 class Rpc:
-    def __init__(self, me: Identity, link: Link, live: Live, timers: Timers, controls: Controls) -> None:
+    def __init__(
+        self, me: GatewayIdentity, link: BrokerLink, live: ImmediateSender, timers: Timers, controls: ControlServer
+    ) -> None:
         self._me = me
         self._link = link
         self._live = live
@@ -101,8 +103,8 @@ class Rpc:
         self.counts: Counter[str] = Counter()
         """`late`: answers that nobody waited for any more."""
         controls.add(Kind.RPC, self._act, self._cut_off, self._repeat)
-        self.rules: Rules = {RpcAsked: self._asked}
-        self.timer_rules: TimerRules = {"rpc": self._too_late}
+        self.rules: Handlers = {RpcRequested: self._asked}
+        self.timer_handlers: TimerHandlers = {"rpc": self._too_late}
 
     # --- calling
 
@@ -139,7 +141,7 @@ class Rpc:
         gone = [msg_id for msg_id, entry in self._open.items() if entry.call is not None and entry.call == event.call]
         return [action for msg_id in gone for action in self._cancel(msg_id, now)]
 
-    def _asked(self, event: RpcAsked, now: Now) -> list[Action]:
+    def _asked(self, event: RpcRequested, now: Now) -> list[Action]:
         def then(answer: Answer, _: Now) -> list[Action]:
             if answer.error:
                 code, reason = (FAILED, "refused") if answer.reached else (NO_BROKER, "host-silent")

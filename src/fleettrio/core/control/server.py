@@ -19,21 +19,21 @@ import msgspec
 
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.inbound.intake import LEDGER_LOST
-from fleettrio.core.model.actions import Action, Commit
-from fleettrio.core.model.envelopes import Identity
+from fleettrio.core.model.actions import Action, StoreMessage
+from fleettrio.core.model.envelopes import GatewayIdentity
+from fleettrio.core.model.handlers import Refused
 from fleettrio.core.model.rows import InboxRow, InboxState, Key, SentRow
-from fleettrio.core.receipts.refusals import Refused
 from fleettrio.core.state.ledger import Ledger
-from fleettrio.core.state.loader import LookUps
-from fleettrio.core.state.receipt_queue import Notices
+from fleettrio.core.state.loader import RowLoader
+from fleettrio.core.state.receipt_queue import ReceiptQueue
 from fleettrio.errors import MalformedEnvelope
 from fleettrio.ids import Now
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("Controls",)
+__all__ = ("ControlServer",)
 
 Act = Callable[[VerifiedEnvelope, InboxRow, Now], list[Action]]
-"""Do it, or begin to. Raises `Refused` before anything is recorded; calls `Controls.finish` when it is over."""
+"""Do it, or begin to. Raises `Refused` before anything is recorded; calls `ControlServer.finish` when it is over."""
 OnRow = Callable[[InboxRow, Now], list[Action]]
 
 
@@ -43,8 +43,8 @@ class _Acts(msgspec.Struct, frozen=True):
     repeat: OnRow
 
 
-class Controls:
-    def __init__(self, me: Identity, inbox: Inbox, notices: Notices, lookups: LookUps) -> None:
+class ControlServer:
+    def __init__(self, me: GatewayIdentity, inbox: Inbox, notices: ReceiptQueue, lookups: RowLoader) -> None:
         self._me = me
         self._inbox = inbox
         self._ledger: Ledger = inbox.ledger
@@ -81,7 +81,7 @@ class Controls:
         if known is not None:
             raise Refused("conflict", f"{envelope.msg_id} is known with another content")
         row = self._inbox.intake.control_row(message, self._me.gid, now)
-        commit = Commit(row, message.header, message.body, message.sig, message.proof)
+        commit = StoreMessage(row, message.header, message.body, message.sig, message.proof)
         if row.repeat:  # older than this store: it may have been done already
             return [commit, *self._ledger.finish(row, now, InboxState.UNCONFIRMED, reason=LEDGER_LOST)]
         self._ledger.rows[key] = row

@@ -18,14 +18,14 @@ from typing import Any
 
 import msgspec
 
-from fleettrio.core.fleet.link import ForControl, Link
+from fleettrio.core.fleet.link import BrokerLink, ForControl
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Action, LoadTrace, Resolve
-from fleettrio.core.model.calls import TraceHeard
-from fleettrio.core.model.envelopes import Identity, control
+from fleettrio.core.model.calls import TraceCollected
+from fleettrio.core.model.envelopes import GatewayIdentity, control
 from fleettrio.core.model.events import TraceRead
-from fleettrio.core.model.handlers import Rules, TimerRules
-from fleettrio.core.model.requests import CallEnded, TraceAsked
+from fleettrio.core.model.handlers import Handlers, TimerHandlers
+from fleettrio.core.model.requests import CallEnded, TraceRequested
 from fleettrio.core.model.rows import InboxRow, JournalRow, SentRow
 from fleettrio.core.model.timers import Timers
 from fleettrio.errors import MalformedEnvelope
@@ -55,7 +55,7 @@ class _Call(msgspec.Struct):
 
 
 class Traces:
-    def __init__(self, me: Identity, roster: Roster, link: Link, timers: Timers) -> None:
+    def __init__(self, me: GatewayIdentity, roster: Roster, link: BrokerLink, timers: Timers) -> None:
         self._me = me
         self._roster = roster
         self._link = link
@@ -63,8 +63,8 @@ class Traces:
         self._calls: dict[int, _Call] = {}
         self._reads: dict[int, tuple[HostId, MsgId, TraceId]] = {}
         self._next_read = 1
-        self.rules: Rules = {TraceAsked: self._asked, TraceRead: self._read}
-        self.timer_rules: TimerRules = {"trace": lambda name, _: self._over(int(name[0]))}
+        self.rules: Handlers = {TraceRequested: self._asked, TraceRead: self._read}
+        self.timer_handlers: TimerHandlers = {"trace": lambda name, _: self._over(int(name[0]))}
 
     def call_ended(self, event: CallEnded, _: Now) -> list[Action]:
         """Nobody waits for the answers any more."""
@@ -74,7 +74,7 @@ class Traces:
 
     # --- asking
 
-    def _asked(self, event: TraceAsked, now: Now) -> list[Action]:
+    def _asked(self, event: TraceRequested, now: Now) -> list[Action]:
         others = sorted(self._roster.fleet_hosts - {self._me.host})
         asked = [host for host in others if self._link.is_open and self._can_answer(host, now)]
         call = _Call(event.trace_id, set(asked), [host for host in others if host not in asked])
@@ -110,7 +110,7 @@ class Traces:
             return []
         self._end(number)
         silent = tuple(sorted({*call.silent, *call.waits_for}))
-        return [Resolve(number, TraceHeard(call.answers, silent))]
+        return [Resolve(number, TraceCollected(call.answers, silent))]
 
     # --- being asked
 

@@ -12,15 +12,16 @@ Rules:
 from __future__ import annotations
 
 from fleettrio.core.fleet.roster import MOST_AHEAD_MS, Roster
-from fleettrio.core.model.actions import Action, Note, RecordSetting
+from fleettrio.core.model.actions import Action, AppendJournal, RecordSetting
 from fleettrio.core.model.settings import Settings
 from fleettrio.ids import HostId, Now, WallMs
 
-__all__ = ("GOODBYE_S", "SETTING", "Epochs", "number_text", "read_number")
+__all__ = ("GOODBYE_S", "SETTING", "STALE_EPOCH", "Epochs", "number_text", "read_number")
 
 SETTING = "epoch"
 GOODBYE_S = 1.0
 """From the last beat to the end of the session, when another machine uses our key."""
+STALE_EPOCH = "stale-epoch"
 
 
 class Epochs:
@@ -82,8 +83,8 @@ class Epochs:
         self._roster.begin(max(epoch, self._roster.rev), now.wall)
         return [RecordSetting(SETTING, str(epoch))]
 
-    def _note(self, host: HostId, reason: str, text: str) -> Note:
-        return Note("epoch", None, None, self._settings.trace_id, host, reason, text, alarm=True)
+    def _note(self, host: HostId, reason: str, text: str) -> AppendJournal:
+        return AppendJournal("epoch", None, None, self._settings.trace_id, host, reason, text, alarm=True)
 
 
 def number_text(epoch: int, seq: int) -> str:

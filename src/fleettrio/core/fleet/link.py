@@ -17,10 +17,10 @@ from typing import TypeVar
 import msgspec
 
 from fleettrio.core.fleet.roster import BEAT_S
-from fleettrio.core.model.actions import Action, AtCoordinator, Note, Publish, RecordKey, Relay
+from fleettrio.core.model.actions import Action, AppendJournal, AtCoordinator, Publish, RecordKey, Republish
 from fleettrio.core.model.envelopes import exchange_for
-from fleettrio.core.model.events import LinkBlocked, LinkHeard
-from fleettrio.core.model.handlers import Rules
+from fleettrio.core.model.events import LinkActive, LinkBlocked
+from fleettrio.core.model.handlers import Handlers
 from fleettrio.core.model.rows import InboxRow, Key, SentRow
 from fleettrio.core.model.timers import Timers
 from fleettrio.ids import HostId, Now, Seconds
@@ -29,18 +29,18 @@ from fleettrio.wire.envelope import Envelope, Kind
 __all__ = (
     "CONFIRM_LIMIT_S",
     "TRANSIENT",
-    "ForBeat",
+    "BrokerLink",
+    "ForAbandon",
     "ForCall",
     "ForControl",
-    "ForNotice",
-    "ForOwed",
+    "ForHeartbeat",
+    "ForReceipt",
     "ForSent",
-    "Link",
     "LinkState",
     "Purpose",
 )
 
-P = TypeVar("P", Publish, Relay)
+P = TypeVar("P", Publish, Republish)
 
 CONFIRM_LIMIT_S = 4.0
 SETTLING_S = 2 * BEAT_S
@@ -61,14 +61,14 @@ class ForSent(msgspec.Struct, frozen=True, gc=False):
     keys: tuple[Key, ...]
 
 
-class ForNotice(msgspec.Struct, frozen=True, gc=False):
+class ForReceipt(msgspec.Struct, frozen=True, gc=False):
     """The publish tells `host` about these rows."""
 
     host: HostId
     rows: tuple[InboxRow, ...]
 
 
-class ForOwed(msgspec.Struct, frozen=True):
+class ForAbandon(msgspec.Struct, frozen=True):
     """The publish tells the host of this message of ours what it is owed about it."""
 
     key: Key
@@ -82,14 +82,14 @@ class ForCall(msgspec.Struct, frozen=True):
     """A call waits for the verdict; `told` is noted once the broker has it."""
 
     call: int
-    told: Note | None = None
+    told: AppendJournal | None = None
 
 
-class ForBeat(msgspec.Struct, frozen=True):
+class ForHeartbeat(msgspec.Struct, frozen=True):
     pass
 
 
-Purpose = ForSent | ForNotice | ForOwed | ForControl | ForCall | ForBeat
+Purpose = ForSent | ForReceipt | ForAbandon | ForControl | ForCall | ForHeartbeat
 
 
 class _Open(msgspec.Struct, gc=False):
@@ -100,7 +100,7 @@ class _Open(msgspec.Struct, gc=False):
     """Its session has ended."""
 
 
-class Link:
+class BrokerLink:
     def __init__(self, timers: Timers, *, standalone: bool, is_coordinator: bool = False) -> None:
         """`is_coordinator`: to the coordinator's broker (`coordination`), else to the fleet's."""
         self.state = LinkState.STANDALONE if standalone else LinkState.DOWN
@@ -115,7 +115,7 @@ class Link:
         self._open: dict[int, _Open] = {}
         self._next_id = 1
         self._heard_at = Seconds(float("-inf"))
-        self.rules: Rules = {LinkBlocked: self.blocked, LinkHeard: self._bytes_came}
+        self.rules: Handlers = {LinkBlocked: self.blocked, LinkActive: self._bytes_came}
 
     @property
     def is_open(self) -> bool:
@@ -175,7 +175,7 @@ class Link:
         if self.state is LinkState.BLOCKED:
             self.state, self.detail = LinkState.UP, ""
 
-    def _bytes_came(self, event: LinkHeard, _: Now) -> list[Action]:
+    def _bytes_came(self, event: LinkActive, _: Now) -> list[Action]:
         self.heard(event.at)
         return []
 

@@ -14,18 +14,17 @@ from __future__ import annotations
 
 import hashlib
 
-from fleettrio.core.fleet.epochs import number_text
-from fleettrio.core.fleet.link import ForControl, Link
-from fleettrio.core.fleet.presence import Presence
+from fleettrio.core.fleet.epochs import STALE_EPOCH, number_text
+from fleettrio.core.fleet.link import BrokerLink, ForControl
+from fleettrio.core.fleet.presence import HeartbeatSender
 from fleettrio.core.fleet.roster import MOST_AHEAD_MS, Roster
 from fleettrio.core.model.actions import Ack, Action, Fail, ForgetPeer, RecordPeer, RecordPeerEntities, Resolve
-from fleettrio.core.model.envelopes import Identity, control
-from fleettrio.core.model.handlers import Rules, TimerRules
-from fleettrio.core.model.requests import ForgetAsked
+from fleettrio.core.model.envelopes import GatewayIdentity, control
+from fleettrio.core.model.handlers import Handlers, Refused, TimerHandlers
+from fleettrio.core.model.requests import ForgetRequested
 from fleettrio.core.model.rows import Peer, PeerEntity
 from fleettrio.core.model.timers import Timers, at_wall
-from fleettrio.core.receipts.reconcile import Fates
-from fleettrio.core.receipts.refusals import STALE_EPOCH, Refused
+from fleettrio.core.receipts.reconcile import Reconciler
 from fleettrio.errors import FAILED
 from fleettrio.ids import Gid, HostId, Now, Seconds, Tag, TraceId, WallMs
 from fleettrio.wire.bodies import EntityPresence, GatewayPresence, RosterPart
@@ -33,7 +32,7 @@ from fleettrio.wire.envelope import Kind
 from fleettrio.wire.gids import HUMAN_SALT, is_name
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("Hearing",)
+__all__ = ("PeerTracker",)
 
 ASK_SPREAD_S = 3.0
 ASK_AGAIN_S = 6.0
@@ -41,15 +40,15 @@ FORGET_AFTER_S = 31 * 24 * 60 * 60.0
 FUTURE_EPOCH = "future-epoch"
 
 
-class Hearing:
+class PeerTracker:
     def __init__(
         self,
-        me: Identity,
+        me: GatewayIdentity,
         roster: Roster,
-        link: Link,
+        link: BrokerLink,
         timers: Timers,
-        fates: Fates,
-        presence: Presence,
+        fates: Reconciler,
+        presence: HeartbeatSender,
         *,
         trace_id: TraceId,
     ) -> None:
@@ -62,8 +61,8 @@ class Hearing:
         self._trace_id = trace_id
         self._parts: dict[HostId, tuple[int, int]] = {}
         """Revision and number of the roster part that comes next."""
-        self.rules: Rules = {ForgetAsked: self._forget_asked}
-        self.timer_rules: TimerRules = {
+        self.rules: Handlers = {ForgetRequested: self._forget_asked}
+        self.timer_handlers: TimerHandlers = {
             "forget": lambda _, now: self._forget_old(now),
             "roster": lambda name, now: self.ask_roster(HostId(name[0]), now),
             "roster-again": lambda name, now: self._roster_still_missing(HostId(name[0]), now),
@@ -156,7 +155,7 @@ class Hearing:
             self._timers.set(("forget",), Seconds(at_wall(min(rest), now) + FORGET_AFTER_S))
         return [action for host in old for action in self._forget(host)]
 
-    def _forget_asked(self, event: ForgetAsked, now: Now) -> list[Action]:
+    def _forget_asked(self, event: ForgetRequested, now: Now) -> list[Action]:
         if event.host in self._roster.peers:
             return [*self._forget(event.host), Resolve(event.call, None)]
         text = f"nothing is known of a host {event.host!r}"

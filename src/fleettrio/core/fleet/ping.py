@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import msgspec
 
-from fleettrio.core.fleet.link import ForControl, Link
+from fleettrio.core.fleet.link import BrokerLink, ForControl
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Action, Fail, RecordPeer, Resolve
-from fleettrio.core.model.calls import PongHeard
-from fleettrio.core.model.envelopes import Identity, control
-from fleettrio.core.model.handlers import Rules
-from fleettrio.core.model.requests import PingAsked
+from fleettrio.core.model.calls import PongReceived
+from fleettrio.core.model.envelopes import GatewayIdentity, control
+from fleettrio.core.model.handlers import Handlers
+from fleettrio.core.model.requests import PingRequested
 from fleettrio.errors import NO_BROKER
 from fleettrio.ids import HostId, Now, Seconds, TraceId, WallMs
 from fleettrio.wire.bodies import PingBody, PongBody
@@ -27,15 +27,15 @@ class _Ping(msgspec.Struct, frozen=True):
 
 
 class Pings:
-    def __init__(self, me: Identity, link: Link, roster: Roster, *, version: str) -> None:
+    def __init__(self, me: GatewayIdentity, link: BrokerLink, roster: Roster, *, version: str) -> None:
         self._me = me
         self._link = link
         self._roster = roster
         self._version = version
         self._pings: dict[int, _Ping] = {}
-        self.rules: Rules = {PingAsked: self._asked}
+        self.rules: Handlers = {PingRequested: self._asked}
 
-    def _asked(self, event: PingAsked, now: Now) -> list[Action]:
+    def _asked(self, event: PingRequested, now: Now) -> list[Action]:
         if why := self._link.why_not():
             return [Fail(event.call, NO_BROKER, why[0], why[1])]
         at = max([now.wall - 1, *self._pings]) + 1
@@ -64,7 +64,7 @@ class Pings:
         del self._pings[body.at]
         rtt_ms = (now.mono - ping.sent_at) * 1000
         offset_ms = message.envelope.ts - now.wall + round(rtt_ms / 2)
-        return [*self.taken_by(ping.host), Resolve(ping.call, PongHeard(ping.host, rtt_ms, body.version, offset_ms))]
+        return [*self.taken_by(ping.host), Resolve(ping.call, PongReceived(ping.host, rtt_ms, body.version, offset_ms))]
 
     def taken_by(self, host: HostId) -> list[Action]:
         """`host` took something of ours: whatever it once refused us for is mended."""
@@ -77,7 +77,7 @@ class Pings:
         for at in [at for at, ping in self._pings.items() if ping.host == host]:
             ping = self._pings.pop(at)
             rtt_ms = (now.mono - ping.sent_at) * 1000
-            actions.append(Resolve(ping.call, PongHeard(host, rtt_ms, "", 0, refused=reason)))
+            actions.append(Resolve(ping.call, PongReceived(host, rtt_ms, "", 0, refused=reason)))
         return actions
 
     def end(self, call: int) -> None:

@@ -10,13 +10,13 @@ from __future__ import annotations
 import msgspec
 
 from fleettrio.core.fleet.epochs import GOODBYE_S, Epochs
-from fleettrio.core.fleet.link import ForBeat, ForControl, Link, LinkState
+from fleettrio.core.fleet.link import BrokerLink, ForControl, ForHeartbeat, LinkState
 from fleettrio.core.fleet.roster import BEAT_S, Roster
-from fleettrio.core.model.actions import Action, EndSession, Note, Resolve
-from fleettrio.core.model.envelopes import Identity, control, presence
-from fleettrio.core.model.events import BeatDue, ControlLocked, Leaving, StoodStill
-from fleettrio.core.model.handlers import Rules, TimerRules
-from fleettrio.core.model.requests import CopyEnded
+from fleettrio.core.model.actions import Action, AppendJournal, EndSession, Resolve
+from fleettrio.core.model.envelopes import GatewayIdentity, control, presence
+from fleettrio.core.model.events import ControlLocked, HeartbeatDue, Leaving, ProcessStalled
+from fleettrio.core.model.handlers import Handlers, TimerHandlers
+from fleettrio.core.model.requests import CloneCleared
 from fleettrio.core.model.rows import Entity
 from fleettrio.core.model.timers import Timers
 from fleettrio.errors import MalformedEnvelope
@@ -25,7 +25,7 @@ from fleettrio.wire.bodies import EntityPresence, GatewayPresence, RosterPart
 from fleettrio.wire.envelope import Envelope, Kind
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("Presence",)
+__all__ = ("HeartbeatSender",)
 
 DEBOUNCE_S = 1.0
 SAY_ALL_EVERY_S = 60.0
@@ -33,12 +33,12 @@ PART_ENTITIES = 64
 CANARY_S = 3 * BEAT_S
 
 
-class Presence:
+class HeartbeatSender:
     def __init__(
         self,
-        me: Identity,
+        me: GatewayIdentity,
         roster: Roster,
-        link: Link,
+        link: BrokerLink,
         timers: Timers,
         epochs: Epochs,
         *,
@@ -59,14 +59,14 @@ class Presence:
         self._own_heard_at = Seconds(0)
         self._all_said_at = Seconds(-SAY_ALL_EVERY_S)
         self._is_leaving = False
-        self.rules: Rules = {
-            BeatDue: lambda _, now: self.beat(now),
+        self.rules: Handlers = {
+            HeartbeatDue: lambda _, now: self.beat(now),
             ControlLocked: lambda _, now: self._knock(now),
             Leaving: lambda _, now: self._leave(now),
-            StoodStill: self._stood_still,
-            CopyEnded: self._copy_ended,
+            ProcessStalled: self._stood_still,
+            CloneCleared: self._copy_ended,
         }
-        self.timer_rules: TimerRules = {
+        self.timer_handlers: TimerHandlers = {
             "announce": lambda name, now: self.announce(Gid(name[0]), now),
             "goodbye": lambda _, __: self.goodbye(),
         }
@@ -98,10 +98,10 @@ class Presence:
         recorded = self._epochs.refused(host, known, now)
         return [*recorded, *self.beat(now)] if recorded else []
 
-    def _copy_ended(self, event: CopyEnded, now: Now) -> list[Action]:
+    def _copy_ended(self, event: CloneCleared, now: Now) -> list[Action]:
         return [*self._epochs.accept(now), Resolve(event.call, None)]
 
-    def _stood_still(self, event: StoodStill, _: Now) -> list[Action]:
+    def _stood_still(self, event: ProcessStalled, _: Now) -> list[Action]:
         """Timers are late by what the machine slept. The broker may have given our queues to another meanwhile: what
         is in hand is not committed (`runtime.tasks.consume`), and a new session shows what is still ours."""
         self._timers.bring_forward(event.slept)
@@ -178,8 +178,8 @@ class Presence:
         except MalformedEnvelope as error:
             gid = Gid(body.gid) if isinstance(body, EntityPresence) else None
             detail = str(error)[:200]
-            return [Note("unsaid", None, gid, self._trace_id, self._me.host, "malformed", detail, alarm=True)]
-        return [self._link.publish(ForBeat(), envelope, data)]
+            return [AppendJournal("unsaid", None, gid, self._trace_id, self._me.host, "malformed", detail, alarm=True)]
+        return [self._link.publish(ForHeartbeat(), envelope, data)]
 
     def on_roster_ask(self, message: VerifiedEnvelope, now: Now) -> list[Action]:
         entities = [entry for e in self._roster.entities.values() if _is_sayable(entry := entry_of(e))]

@@ -24,7 +24,7 @@ from typing import Generic, TypeVar
 
 import msgspec
 
-from fleettrio.core.model.envelopes import Identity, gateway_of
+from fleettrio.core.model.envelopes import GatewayIdentity, gateway_of
 from fleettrio.core.model.rows import Entity, Peer, PeerEntity
 from fleettrio.core.model.topology import inbox_of
 from fleettrio.ids import Gid, HostId, WallMs
@@ -34,8 +34,8 @@ __all__ = (
     "MOST_AHEAD_MS",
     "SILENT_MS",
     "Directory",
-    "Named",
-    "Others",
+    "NameIndex",
+    "RemoteIndex",
     "Roster",
     "Target",
     "UnknownRecipient",
@@ -54,7 +54,7 @@ MOST_AHEAD_MS = 24 * 60 * 60 * 1000
 """An epoch further ahead of the wall clock than this was taken from a clock that was wrong."""
 
 
-class Named(dict[Gid, E], Generic[E]):
+class NameIndex(dict[Gid, E], Generic[E]):
     """Changed by `d[gid] = entity`, `d.pop(gid)` and `d.clear()` alone; `changes` counts them."""
 
     def __init__(self, entities: Iterable[E] = ()) -> None:
@@ -95,7 +95,7 @@ class Named(dict[Gid, E], Generic[E]):
             del self._by_name[entity.name]
 
 
-class Others(Named[PeerEntity]):
+class RemoteIndex(NameIndex[PeerEntity]):
     """Those of other hosts, found by their host, too: each of many hosts has a few."""
 
     def __init__(self, entities: Iterable[PeerEntity] = ()) -> None:
@@ -144,7 +144,7 @@ class UnknownRecipient(msgspec.Struct, frozen=True):
 class Directory:
     def __init__(
         self,
-        me: Identity,
+        me: GatewayIdentity,
         entities: Iterable[Entity],
         peers: Iterable[Peer],
         others: Iterable[PeerEntity],
@@ -156,13 +156,13 @@ class Directory:
         self.trust_rev = 0
         """The revision of that file."""
         here = {e.gid: e for e in entities}
-        self.entities: Named[Entity] = Named(e for e in here.values() if e.status != "starting")
+        self.entities: NameIndex[Entity] = NameIndex(e for e in here.values() if e.status != "starting")
         self.starting: dict[Gid, Entity] = {gid: e for gid, e in here.items() if e.status == "starting"}
         """Agents that are being started: they hold their names already, and nobody can send to them."""
         self.seen_starting: set[Gid] = set()
         """Those of them that reported a state themselves."""
         self.peers: dict[HostId, Peer] = {p.host: p for p in peers}
-        self.others = Others(others)
+        self.others = RemoteIndex(others)
         self._resolved: dict[str, Target] = {}
         self._resolved_at = (0, 0)
         """What addresses mean, as of so many changes here and elsewhere: most messages go where others went."""
@@ -348,7 +348,7 @@ def _there(other: PeerEntity) -> Target:
 class Roster(Directory):
     def __init__(
         self,
-        me: Identity,
+        me: GatewayIdentity,
         entities: Iterable[Entity],
         peers: Iterable[Peer],
         others: Iterable[PeerEntity],

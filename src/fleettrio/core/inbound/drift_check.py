@@ -15,14 +15,14 @@ import contextlib
 from collections.abc import Iterator, Sequence
 
 from fleettrio.core.fleet.roster import Roster
-from fleettrio.core.inbound.gate import End, Look, Verdict
-from fleettrio.core.model.actions import Action, LookAtTree
+from fleettrio.core.inbound.gate import Decision, End, NeedsDriftCheck
+from fleettrio.core.model.actions import Action, CheckDrift
 from fleettrio.core.model.drift import Drift
-from fleettrio.core.model.events import TreeLookedAt
+from fleettrio.core.model.events import DriftChecked
 from fleettrio.core.model.rows import InboxRow, InboxState, Key
 from fleettrio.ids import Gid, Now
 
-__all__ = ("STALE_DROPPED", "Looks", "dropped")
+__all__ = ("STALE_DROPPED", "DriftChecks", "dropped")
 
 STALE_DROPPED = "stale-dropped"
 
@@ -34,32 +34,32 @@ def dropped(row: InboxRow, drift: Drift | None) -> End | None:
     return End(InboxState.FAILED, STALE_DROPPED, drift.note)
 
 
-class Looks:
+class DriftChecks:
     def __init__(self, roster: Roster) -> None:
         self._roster = roster
         self._under_way: set[Gid] = set()
         self._found: dict[Key, Drift | None] = {}
 
-    def judge(self, row: InboxRow, now: Now) -> Verdict | None:
+    def judge(self, row: InboxRow, now: Now) -> Decision | None:
         """A judge of `gate`."""
         key = row.key
         if key in self._found:
             return dropped(row, self._found[key])
         entity = self._roster.entities.get(row.gid)
-        return Look() if row.has_causal and entity is not None and entity.cwd else None
+        return NeedsDriftCheck() if row.has_causal and entity is not None and entity.cwd else None
 
     def ask(self, gid: Gid, rows: Sequence[InboxRow]) -> list[Action]:
         """Look for these messages, unless a look is under way."""
         if gid in self._under_way:
             return []
         self._under_way.add(gid)
-        return [LookAtTree(gid, tuple(rows))]
+        return [CheckDrift(gid, tuple(rows))]
 
     def is_under_way(self, gid: Gid) -> bool:
         return gid in self._under_way
 
     @contextlib.contextmanager
-    def using(self, event: TreeLookedAt) -> Iterator[None]:
+    def using(self, event: DriftChecked) -> Iterator[None]:
         """While this lasts, what was found is known."""
         self._under_way.discard(event.gid)
         self._found = dict(event.found)

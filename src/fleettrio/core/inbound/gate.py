@@ -15,7 +15,7 @@ from fleettrio.core.model.actions import Action
 from fleettrio.core.model.rows import InboxRow, InboxState
 from fleettrio.ids import Now, WallMs
 
-__all__ = ("End", "Gate", "Hold", "Judge", "Look", "Taker", "Verdict")
+__all__ = ("Decision", "End", "Gate", "Hold", "NeedsDriftCheck", "Policy", "Taker")
 
 
 class Hold(msgspec.Struct, frozen=True):
@@ -38,33 +38,33 @@ class End(msgspec.Struct, frozen=True):
     detail: str = ""
 
 
-class Look(msgspec.Struct, frozen=True):
+class NeedsDriftCheck(msgspec.Struct, frozen=True):
     """The work tree is to be looked at first: for a pull entity the look comes before the offer."""
 
 
-Verdict = Hold | End | Look
-Judge = Callable[[InboxRow, Now], Verdict | None]
-Taker = Callable[[InboxRow, Now], tuple[Verdict | None, list[Action]]]
+Decision = Hold | End | NeedsDriftCheck
+Policy = Callable[[InboxRow, Now], Decision | None]
+Taker = Callable[[InboxRow, Now], tuple[Decision | None, list[Action]]]
 """A judge that is asked last, at the moment at which the message would land, and may take something for it."""
 
 
-def over(row: InboxRow, now: Now) -> Verdict | None:
+def over(row: InboxRow, now: Now) -> Decision | None:
     """Nothing is delivered after `expiresAt`, by this host's clock."""
     return End(InboxState.EXPIRED) if row.expires_at <= now.wall else None
 
 
 class Gate:
     def __init__(self) -> None:
-        self.judges: list[Judge] = [over]
+        self.judges: list[Policy] = [over]
         self.takers: list[Taker] = []
 
-    def take(self, row: InboxRow, now: Now, *, is_looked_at: bool = False) -> tuple[Verdict | None, list[Action]]:
+    def take(self, row: InboxRow, now: Now, *, is_looked_at: bool = False) -> tuple[Decision | None, list[Action]]:
         """The last question, when its agent is ready for it: may ask for what only one can have.
 
         `is_looked_at`: the work tree has been looked at for it already.
         """
         verdict = self.judge(row, now)
-        if verdict is not None and not (is_looked_at and isinstance(verdict, Look)):
+        if verdict is not None and not (is_looked_at and isinstance(verdict, NeedsDriftCheck)):
             return verdict, []
         asked: list[Action] = []
         for taker in self.takers:
@@ -74,14 +74,14 @@ class Gate:
                 return verdict, asked
         return None, asked
 
-    def judge(self, row: InboxRow, now: Now) -> Verdict | None:
+    def judge(self, row: InboxRow, now: Now) -> Decision | None:
         """Why `row` does not land now; None: it may."""
-        look: Look | None = None
+        look: NeedsDriftCheck | None = None
         for judge in self.judges:
             verdict = judge(row, now)
             if verdict is None:
                 continue
-            if not isinstance(verdict, Look):
+            if not isinstance(verdict, NeedsDriftCheck):
                 return verdict
             look = verdict
         return look

@@ -28,22 +28,22 @@ from itertools import islice
 import msgspec
 
 from fleettrio.core.fleet.roster import Roster
-from fleettrio.core.inbound.drift_check import Looks
-from fleettrio.core.inbound.gate import End, Gate, Hold, Look
+from fleettrio.core.inbound.drift_check import DriftChecks
+from fleettrio.core.inbound.gate import End, Gate, Hold, NeedsDriftCheck
 from fleettrio.core.inbound.pull import LEASE_S
-from fleettrio.core.inbound.push import ForwardLane
-from fleettrio.core.inbound.selection import Picks
-from fleettrio.core.model.actions import Action, Record, Resolve
-from fleettrio.core.model.calls import HandoutCall, Offered, Waits
-from fleettrio.core.model.events import HandoutAsked, HandoutSeen
-from fleettrio.core.model.handlers import Rules, TimerRules
+from fleettrio.core.inbound.push import PushDelivery
+from fleettrio.core.inbound.selection import Selector
+from fleettrio.core.model.actions import Action, RecordInbox, Resolve
+from fleettrio.core.model.calls import CallRegistry, HookDeliveryCall, Offered
+from fleettrio.core.model.events import HookDeliveryObserved, HookDeliveryRequested
+from fleettrio.core.model.handlers import Handlers, TimerHandlers
 from fleettrio.core.model.requests import CallEnded
 from fleettrio.core.model.rows import InboxRow, InboxState, Key
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.ids import Gid, Now, Seconds
 
-__all__ = ("EVIDENCE_S", "POLL", "REWAKE", "Handouts")
+__all__ = ("EVIDENCE_S", "POLL", "REWAKE", "HookDelivery")
 
 EVIDENCE_S = 10.0
 MOST_LATE = 256
@@ -64,17 +64,17 @@ class _Batch(msgspec.Struct):
     """The turn that was running then."""
 
 
-class Handouts:
+class HookDelivery:
     def __init__(
         self,
         ledger: Ledger,
         gate: Gate,
         roster: Roster,
-        looks: Looks,
-        waits: Waits,
+        looks: DriftChecks,
+        waits: CallRegistry,
         timers: Timers,
-        picks: Picks,
-        forward: ForwardLane,
+        picks: Selector,
+        forward: PushDelivery,
         landed: Callable[..., None],
         next_cursor: Callable[[], int],
     ) -> None:
@@ -97,13 +97,13 @@ class Handouts:
         self.over: Callable[[Gid, Now], list[Action]] = lambda _gid, _now: []
         """Nothing of an agent is on its way any more: what waited for that (`stops`)."""
         forward.to_calls, forward.is_handed_out = self.give_all, self.is_on_its_way
-        self.rules: Rules = {HandoutAsked: self._asked, HandoutSeen: self._seen}
-        self.timer_rules: TimerRules = {"handout": lambda name, now: self._in_vain(int(name[0]), now)}
+        self.rules: Handlers = {HookDeliveryRequested: self._asked, HookDeliveryObserved: self._seen}
+        self.timer_handlers: TimerHandlers = {"handout": lambda name, now: self._in_vain(int(name[0]), now)}
 
     # --- a call takes
 
-    def _asked(self, event: HandoutAsked, now: Now) -> list[Action]:
-        call = HandoutCall(
+    def _asked(self, event: HookDeliveryRequested, now: Now) -> list[Action]:
+        call = HookDeliveryCall(
             event.call,
             event.session,
             event.gid,
@@ -116,7 +116,7 @@ class Handouts:
         )
         return self.begin(call, now)
 
-    def begin(self, call: HandoutCall, now: Now) -> list[Action]:
+    def begin(self, call: HookDeliveryCall, now: Now) -> list[Action]:
         """A call begins to wait: it takes what is there for it."""
         self._waits.add_handout(call)
         return [*self._give(call, now), *self._picks.not_waiting(call)]
@@ -134,7 +134,7 @@ class Handouts:
         """True while it is not known whether the agent has what its hook was just given."""
         return any(batch.gid == gid and batch.via != POLL for batch in self._batches.values())
 
-    def _give(self, call: HandoutCall, now: Now) -> list[Action]:
+    def _give(self, call: HookDeliveryCall, now: Now) -> list[Action]:
         if not self._may(call, now):
             return []
         if not self._looks.is_at_hand and (unseen := self._to_look_at(call, now)):
@@ -150,7 +150,7 @@ class Handouts:
             actions += self._looks.ask(call.gid, picked.unseen)
         return [*actions, *(self._ledger.check_full(call.gid, now) if actions else [])]
 
-    def _may(self, call: HandoutCall, now: Now) -> bool:
+    def _may(self, call: HookDeliveryCall, now: Now) -> bool:
         entity = self._roster.entities.get(call.gid)
         if entity is None or entity.takes != "push" or entity.status in _ENDING:
             return False
@@ -159,18 +159,18 @@ class Handouts:
         is_at_rest = entity.status == "idle" and self._forward.being_written(call.gid) is None
         return call.via != REWAKE or (is_at_rest and not self.is_on_its_way(call.gid))
 
-    def _in_order(self, call: HandoutCall) -> Iterable[InboxRow]:
+    def _in_order(self, call: HookDeliveryCall) -> Iterable[InboxRow]:
         lane, first = self._ledger.lane(call.gid).in_order(call.sender), self._forward.being_written(call.gid)
         behind = (first.sender, first.when) if first else None
         return (row for row in lane if row.when in call.whens and (row.sender, row.when) != behind)
 
-    def _to_look_at(self, call: HandoutCall, now: Now) -> list[InboxRow]:
+    def _to_look_at(self, call: HookDeliveryCall, now: Now) -> list[InboxRow]:
         """Among those that it would take, those for which the work tree is to be looked at first."""
         judged = ((row, self._gate.judge(row, now)) for row in self._in_order(call))
         free = ((row, verdict) for row, verdict in judged if not isinstance(verdict, End | Hold))
-        return [row for row, verdict in islice(free, call.most) if isinstance(verdict, Look)]
+        return [row for row, verdict in islice(free, call.most) if isinstance(verdict, NeedsDriftCheck)]
 
-    def _hand_out(self, call: HandoutCall, rows: list[InboxRow], now: Now) -> list[Action]:
+    def _hand_out(self, call: HookDeliveryCall, rows: list[InboxRow], now: Now) -> list[Action]:
         is_working = self._roster.entities[call.gid].status == "working"
         self._landed(*rows)
         taken = [self._ledger.take_out(row, now, InboxState.INJECTING, self._looks.note(row)) for row in rows]
@@ -179,12 +179,12 @@ class Handouts:
         self._batches[cursor] = _Batch(call.gid, call.call, call.session, call.via, unseen, self.turn_of(call.gid))
         limit = LEASE_S if call.via == POLL else EVIDENCE_S
         self._timers.set(("handout", str(cursor)), Seconds(now.mono + limit))
-        records = [Record(after, row) for after, row in zip(taken, rows, strict=True)]
+        records = [RecordInbox(after, row) for after, row in zip(taken, rows, strict=True)]
         return [*records, Resolve(call.call, Offered(tuple(unseen), cursor))]
 
     # --- what came of it
 
-    def _seen(self, event: HandoutSeen, now: Now) -> list[Action]:
+    def _seen(self, event: HookDeliveryObserved, now: Now) -> list[Action]:
         keys = [(msg_id, event.gid) for msg_id in event.ids]
         actions = self._all_arrived(keys, now, event.turn)
         for row in filter(None, map(self._ledger.get, keys)):  # those that a transport delivered, or is delivering

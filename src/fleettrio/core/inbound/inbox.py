@@ -13,24 +13,24 @@ from collections.abc import Iterable
 import msgspec
 
 from fleettrio.core.fleet.roster import Roster
-from fleettrio.core.inbound.drift_check import Looks
+from fleettrio.core.inbound.drift_check import DriftChecks
 from fleettrio.core.inbound.gate import Gate
-from fleettrio.core.inbound.hook_delivery import POLL, Handouts
+from fleettrio.core.inbound.hook_delivery import POLL, HookDelivery
 from fleettrio.core.inbound.intake import Intake
-from fleettrio.core.inbound.loop_guard import Guard
-from fleettrio.core.inbound.pull import Offers
-from fleettrio.core.inbound.push import ForwardLane
-from fleettrio.core.inbound.selection import Picks
+from fleettrio.core.inbound.loop_guard import LoopGuard
+from fleettrio.core.inbound.pull import PullDelivery
+from fleettrio.core.inbound.push import PushDelivery
+from fleettrio.core.inbound.selection import Selector
 from fleettrio.core.model.actions import Action
-from fleettrio.core.model.calls import HandoutCall, PullCall, Waits
-from fleettrio.core.model.events import TreeLookedAt
+from fleettrio.core.model.calls import CallRegistry, HookDeliveryCall, PullCall
+from fleettrio.core.model.events import DriftChecked
 from fleettrio.core.model.rows import InboxRow, InboxState, Key
 from fleettrio.core.model.timers import Timers, at_wall
-from fleettrio.core.state.clock_guard import WallMark
+from fleettrio.core.state.clock_guard import ClockGuard
 from fleettrio.core.state.ledger import Ledger
-from fleettrio.core.state.loader import LookUps
+from fleettrio.core.state.loader import RowLoader
 from fleettrio.core.state.outbox import Outbox
-from fleettrio.core.state.receipt_queue import Notices
+from fleettrio.core.state.receipt_queue import ReceiptQueue
 from fleettrio.ids import Gid, HostId, Now
 from fleettrio.wire.envelope import CONTROL_KINDS, Kind
 
@@ -46,23 +46,23 @@ class Inbox:
         self,
         ledger: Ledger,
         roster: Roster,
-        notices: Notices,
-        waits: Waits,
+        notices: ReceiptQueue,
+        waits: CallRegistry,
         timers: Timers,
-        mark: WallMark,
-        guard: Guard,
-        lookups: LookUps,
+        mark: ClockGuard,
+        guard: LoopGuard,
+        lookups: RowLoader,
         outbox: Outbox,
         *,
         seq: int,
     ) -> None:
         self.ledger = ledger
         self.gate = Gate()
-        self.looks = looks = Looks(roster)
-        self.forward = ForwardLane(ledger, self.gate, roster, timers, mark, guard.landed)
-        self.picks = picks = Picks(ledger, self.gate, looks, waits)
-        self.offers = Offers(ledger, self.gate, looks, waits, timers, picks, guard.landed)
-        self.handouts = Handouts(
+        self.looks = looks = DriftChecks(roster)
+        self.forward = PushDelivery(ledger, self.gate, roster, timers, mark, guard.landed)
+        self.picks = picks = Selector(ledger, self.gate, looks, waits)
+        self.offers = PullDelivery(ledger, self.gate, looks, waits, timers, picks, guard.landed)
+        self.handouts = HookDelivery(
             ledger, self.gate, roster, looks, waits, timers, picks, self.forward, guard.landed, self.offers.next_cursor
         )
         self.guard = guard
@@ -116,7 +116,7 @@ class Inbox:
         call.only_questions = entity is not None and entity.takes == "push"
         actions = self.offers.pull(call, now)
         if call.only_questions and self._waits.is_pulling(call.call):
-            handout = HandoutCall(
+            handout = HookDeliveryCall(
                 call.call, call.session, call.gid, ALL_WHENS, POLL_ROOM, call.limit, POLL, call.sender, call.wait
             )
             actions += self.handouts.begin(handout, now)
@@ -127,7 +127,7 @@ class Inbox:
         pulled = self.offers.answered(row, now)
         return [*pulled, *self.handouts.answered(row, now), *self.forward.seen_answered(row, now)]
 
-    def looked(self, event: TreeLookedAt, now: Now) -> list[Action]:
+    def looked(self, event: DriftChecked, now: Now) -> list[Action]:
         """The calls that waited for a look at the work tree go on."""
         with self.looks.using(event):
             actions = [*self.handouts.looked(event.gid, now), *self.offers.looked(event.gid, now)]

@@ -15,19 +15,19 @@ import msgspec
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.control_summary import order_words
 from fleettrio.core.inbound.gate import End, Gate, Hold
-from fleettrio.core.inbound.loop_guard import Guard
-from fleettrio.core.inbound.pull import FETCHING_S, Offers
-from fleettrio.core.inbound.push import ForwardLane
+from fleettrio.core.inbound.loop_guard import LoopGuard
+from fleettrio.core.inbound.pull import FETCHING_S, PullDelivery
+from fleettrio.core.inbound.push import PushDelivery
 from fleettrio.core.inbound.tombstones import Supersedes
-from fleettrio.core.model.actions import Action, Commit, Note, Record
-from fleettrio.core.model.calls import Waits
+from fleettrio.core.model.actions import Action, AppendJournal, RecordInbox, StoreMessage
+from fleettrio.core.model.calls import CallRegistry
 from fleettrio.core.model.rows import AUTO, InboxRow, InboxState, Key, SentRow
 from fleettrio.core.model.timers import Timers
-from fleettrio.core.state.clock_guard import WallMark
+from fleettrio.core.state.clock_guard import ClockGuard
 from fleettrio.core.state.ledger import Ledger
-from fleettrio.core.state.loader import LookUps
+from fleettrio.core.state.loader import RowLoader
 from fleettrio.core.state.outbox import Outbox
-from fleettrio.core.state.receipt_queue import Notices
+from fleettrio.core.state.receipt_queue import ReceiptQueue
 from fleettrio.ids import Gid, HostId, Leaf, Now, Seconds
 from fleettrio.wire.causal import read_causal
 from fleettrio.wire.envelope import Kind
@@ -46,14 +46,14 @@ class Intake:
         ledger: Ledger,
         gate: Gate,
         roster: Roster,
-        notices: Notices,
-        waits: Waits,
+        notices: ReceiptQueue,
+        waits: CallRegistry,
         timers: Timers,
-        mark: WallMark,
-        guard: Guard,
-        forward: ForwardLane,
-        offers: Offers,
-        lookups: LookUps,
+        mark: ClockGuard,
+        guard: LoopGuard,
+        forward: PushDelivery,
+        offers: PullDelivery,
+        lookups: RowLoader,
         outbox: Outbox,
         *,
         seq: int,
@@ -86,14 +86,14 @@ class Intake:
         row, said = self._guard.arrived(
             self._row_for(message, gid, now, is_told=is_push, sender=sender), message.body, now
         )
-        commit = Commit(row, message.header, message.body, message.sig, message.proof)
+        commit = StoreMessage(row, message.header, message.body, message.sig, message.proof)
         if is_push and row.repeat:
             lost = self._ledger.finish(row, now, InboxState.UNCONFIRMED, reason=LEDGER_LOST)
             return [commit, *said, *lost, *self._mark_answered(row, now)]
         actions: list[Action] = [commit, *said]
         if message.envelope.causal is not None and not row.has_causal:
             what = "its `causal` cannot be read: delivered without a look at the work tree"
-            actions.append(Note("causal", row.msg_id, gid, row.trace_id, row.from_host, "malformed", what))
+            actions.append(AppendJournal("causal", row.msg_id, gid, row.trace_id, row.from_host, "malformed", what))
         if row.supersedes is not None:
             actions += self._supersedes.replaces(row.supersedes, row, now)
         self._ledger.wait(row, now)
@@ -187,7 +187,7 @@ class Intake:
         row = self._row_for(message, gid, now, is_told=True)
         row = msgspec.structs.replace(row, state=InboxState.FAILED, reason=reason)
         self._ledger.recent.put((row.msg_id, gid), row)
-        return [Record(row)]
+        return [RecordInbox(row)]
 
     def replaced(self, message: VerifiedEnvelope, gid: Gid, grave: InboxRow, now: Now) -> list[Action] | None:
         """A message whose tombstone is here has come. None: it is not meant by it."""

@@ -28,15 +28,15 @@ from fleettrio._accel import leaf_of
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.gate import Hold
 from fleettrio.core.inbound.rate_limit import PER_PAIR, PER_RECIPIENT, Buckets
-from fleettrio.core.model.actions import Action, Note
+from fleettrio.core.model.actions import Action, AppendJournal
 from fleettrio.core.model.depth import Depths
-from fleettrio.core.model.envelopes import Identity
+from fleettrio.core.model.envelopes import GatewayIdentity
 from fleettrio.core.model.rows import InboxRow, InboxState, Key, SentRow
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.ids import Gid, HostId, MsgId, Now, TraceId, WallMs
 from fleettrio.wire.envelope import Kind
 
-__all__ = ("LOOP", "Guard")
+__all__ = ("LOOP", "LoopGuard")
 
 LOOP = "loop"
 MOST_TURNS = 8
@@ -69,10 +69,10 @@ class _Memory:
         self.bodies: OrderedDict[tuple[Pair, bytes], tuple[MsgId, WallMs]] = OrderedDict()
 
 
-class Guard:
+class LoopGuard:
     def __init__(
         self,
-        me: Identity,
+        me: GatewayIdentity,
         depths: Depths,
         ledger: Ledger,
         roster: Roster,
@@ -136,7 +136,7 @@ class Guard:
         sender = self._roster.address(row.sender, row.from_host)
         recipient = self._roster.address(row.gid, self._me.host)
         text = f"{sender} and {recipient} go round in circles: {why}"
-        note = Note(LOOP, row.msg_id, row.gid, row.trace_id, row.from_host, "held", text, alarm=True)
+        note = AppendJournal(LOOP, row.msg_id, row.gid, row.trace_id, row.from_host, "held", text, alarm=True)
         return self._hold(row, flow, why), [*actions, note]
 
     def too_deep(self, question: InboxRow) -> list[Action]:
@@ -147,7 +147,7 @@ class Guard:
         recipient = self._roster.address(question.gid, self._me.host)
         text = f"{sender} asks {recipient} in circles: {_why(question, 0, is_repeated=False)}"
         about = (question.msg_id, question.gid, question.trace_id, question.from_host)
-        return [Note(LOOP, *about, "not put", text, alarm=True)]
+        return [AppendJournal(LOOP, *about, "not put", text, alarm=True)]
 
     def landed(self, *rows: InboxRow) -> None:
         """These were put into their agent, or handed to their client, together."""

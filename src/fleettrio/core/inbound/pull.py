@@ -21,18 +21,18 @@ from collections.abc import Callable, Iterable, Iterator
 
 import msgspec
 
-from fleettrio.core.inbound.drift_check import Looks
+from fleettrio.core.inbound.drift_check import DriftChecks
 from fleettrio.core.inbound.gate import Gate, Hold
-from fleettrio.core.inbound.selection import Picked, Picks
-from fleettrio.core.model.actions import Action, Record, Resolve
-from fleettrio.core.model.calls import Offered, PullCall, WaitCall, WaitOver, Waits
+from fleettrio.core.inbound.selection import Selection, Selector
+from fleettrio.core.model.actions import Action, RecordInbox, Resolve
+from fleettrio.core.model.calls import CallRegistry, Offered, PullCall, WaitCall, WaitResult
 from fleettrio.core.model.rows import CALL, InboxRow, InboxState, Key
 from fleettrio.core.model.timers import Timers, at_wall
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.ids import Gid, Now, Seconds
 from fleettrio.wire.envelope import Kind
 
-__all__ = ("LEASE_S", "Offers")
+__all__ = ("LEASE_S", "PullDelivery")
 
 LEASE_S = 120.0
 FETCHING_S = 0.25
@@ -46,15 +46,15 @@ class _Offer(msgspec.Struct, frozen=True):
     call: int | None
 
 
-class Offers:
+class PullDelivery:
     def __init__(
         self,
         ledger: Ledger,
         gate: Gate,
-        looks: Looks,
-        waits: Waits,
+        looks: DriftChecks,
+        waits: CallRegistry,
         timers: Timers,
-        picks: Picks,
+        picks: Selector,
         landed: Callable[..., None],
     ) -> None:
         self._offers: dict[int, _Offer] = {}
@@ -108,14 +108,14 @@ class Offers:
         self._waits.end(wait.call)
         cursor, records = self._offer(wait.session, wait.call, rows, now)
         keys = tuple(row.key for row in rows)
-        return [*actions, *records, Resolve(wait.call, WaitOver(tuple(wait.rows.values()), (), cursor, keys))]
+        return [*actions, *records, Resolve(wait.call, WaitResult(tuple(wait.rows.values()), (), cursor, keys))]
 
     def looked(self, gid: Gid, now: Now) -> list[Action]:
         """The pulls that waited for the look go on."""
         pulls = self._waits.pulls_of(gid)
         return [action for pull in pulls for action in (*self.pull(pull, now), *self._picks.not_waiting(pull))]
 
-    def _pick(self, gid: Gid, waiting: Iterable[InboxRow], now: Now, most: int | None = None) -> Picked:
+    def _pick(self, gid: Gid, waiting: Iterable[InboxRow], now: Now, most: int | None = None) -> Selection:
         """Which may be offered; what is held till some moment is judged again then."""
 
         def held(row: InboxRow, hold: Hold) -> None:
@@ -135,7 +135,7 @@ class Offers:
         sent = tuple(
             msgspec.structs.replace(row, answered_by=by.get(key, row.answered_by)) for key, row in wait.rows.items()
         )
-        return [*records, Resolve(wait.call, WaitOver(sent, keys, cursor))]
+        return [*records, Resolve(wait.call, WaitResult(sent, keys, cursor))]
 
     def answers_here(self, wait: WaitCall, now: Now) -> list[Action]:
         """What a call waits for may have come before it began to, or may land only now."""
@@ -238,7 +238,7 @@ class Offers:
         self._landed(*rows)
         self._fetched |= {row.gid: now.mono for row in rows}
         taken = [self._ledger.take_out(row, now, InboxState.OFFERED, self._looks.note(row)) for row in rows]
-        return self._cursor, [Record(after, row) for after, row in zip(taken, rows, strict=True)]
+        return self._cursor, [RecordInbox(after, row) for after, row in zip(taken, rows, strict=True)]
 
     def next_cursor(self) -> int:
         """The number of the next offer."""

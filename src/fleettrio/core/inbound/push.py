@@ -23,15 +23,15 @@ import msgspec
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.drift_check import dropped
 from fleettrio.core.inbound.gate import End, Gate, Hold
-from fleettrio.core.model.actions import Action, Inject, Record, Reserve
+from fleettrio.core.model.actions import Action, Inject, RecordInbox, Reserve
 from fleettrio.core.model.events import AgentFoundReady, AgentReserved, Injected
 from fleettrio.core.model.rows import Entity, InboxRow, InboxState, Key
 from fleettrio.core.model.timers import Timers, at_wall
-from fleettrio.core.state.clock_guard import WallMark
-from fleettrio.core.state.ledger import Lane, Ledger, urgency
+from fleettrio.core.state.clock_guard import ClockGuard
+from fleettrio.core.state.ledger import Ledger, RecipientQueue, urgency
 from fleettrio.ids import Gid, Now, Seconds, WallMs
 
-__all__ = ("SCREEN", "ForwardLane")
+__all__ = ("SCREEN", "PushDelivery")
 
 SCREEN = "screen"
 RETRY_FIRST_S, RETRY_MOST_S = 0.1, 2.0
@@ -51,14 +51,14 @@ class _Agent(msgspec.Struct):
     may_have_screen_holds: bool = True
 
 
-class ForwardLane:
+class PushDelivery:
     def __init__(
         self,
         ledger: Ledger,
         gate: Gate,
         roster: Roster,
         timers: Timers,
-        mark: WallMark,
+        mark: ClockGuard,
         landed: Callable[[InboxRow], None],
     ) -> None:
         self.closed = ""
@@ -118,7 +118,7 @@ class ForwardLane:
             return f"{entity.name} is {entity.status}"
         return "what it just took is on its way" if self.is_handed_out(entity.gid) else ""
 
-    def _next_free(self, lane: Lane, now: Now) -> tuple[InboxRow | None, list[Action]]:
+    def _next_free(self, lane: RecipientQueue, now: Now) -> tuple[InboxRow | None, list[Action]]:
         """The most urgent message that may land; those that are over end on the way, those that are held stay."""
         actions: list[Action] = []
         free: list[InboxRow] = []
@@ -164,7 +164,7 @@ class ForwardLane:
         stale = event.drift.note if event.drift else ""
         agent.written = (row.msg_id, gid)
         marked = self._ledger.take_out(row, now, InboxState.INJECTING, stale)
-        return [*taken, Record(marked, row), Inject(marked)]
+        return [*taken, RecordInbox(marked, row), Inject(marked)]
 
     def not_ready(self, gid: Gid, why: str, now: Now) -> None:
         """Not now: look again later, a little less often each time."""

@@ -13,21 +13,21 @@ from collections.abc import Callable, Iterable
 
 import msgspec
 
-from fleettrio.core.inbound.drift_check import Looks
-from fleettrio.core.inbound.gate import End, Gate, Hold, Look
+from fleettrio.core.inbound.drift_check import DriftChecks
+from fleettrio.core.inbound.gate import End, Gate, Hold, NeedsDriftCheck
 from fleettrio.core.model.actions import Action
-from fleettrio.core.model.calls import HandoutCall, PullCall, Waits
+from fleettrio.core.model.calls import CallRegistry, HookDeliveryCall, PullCall
 from fleettrio.core.model.rows import InboxRow
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.ids import Gid, Now
 
-__all__ = ("FRAME_ROOM", "Picked", "Picks")
+__all__ = ("FRAME_ROOM", "Selection", "Selector")
 
 FRAME_ROOM = 700
 """Characters that the frame around a message takes, about."""
 
 
-class Picked(msgspec.Struct):
+class Selection(msgspec.Struct):
     """What may be taken, what is to be looked at first, and the ends on the way."""
 
     rows: list[InboxRow]
@@ -35,8 +35,8 @@ class Picked(msgspec.Struct):
     actions: list[Action]
 
 
-class Picks:
-    def __init__(self, ledger: Ledger, gate: Gate, looks: Looks, waits: Waits) -> None:
+class Selector:
+    def __init__(self, ledger: Ledger, gate: Gate, looks: DriftChecks, waits: CallRegistry) -> None:
         self._ledger = ledger
         self._gate = gate
         self._looks = looks
@@ -51,12 +51,12 @@ class Picks:
         most: int | None = None,
         room: int | None = None,
         tasks: int | None = None,
-    ) -> Picked:
+    ) -> Selection:
         """At most `most` of `waiting`, in about `room` characters, but for the first. `held` is told what holds one.
 
         `tasks` limits the messages that want a reply and can wait for a later turn. Only `now` goes past it.
         """
-        picked, behind = Picked([], [], []), set[tuple[Gid, str]]()
+        picked, behind = Selection([], [], []), set[tuple[Gid, str]]()
         for row in waiting:
             if len(picked.rows) + len(picked.unseen) == most:
                 break
@@ -75,7 +75,7 @@ class Picks:
                     held(row, hold)
                     if not hold.passes:
                         behind.add((row.sender, row.when))
-                case Look():
+                case NeedsDriftCheck():
                     picked.unseen.append(row)
                     if self._looks.is_at_hand:
                         behind.add((row.sender, row.when))
@@ -84,7 +84,7 @@ class Picks:
                     room = None if room is None else room - row.size - FRAME_ROOM
         return picked
 
-    def not_waiting(self, call: PullCall | HandoutCall) -> list[Action]:
+    def not_waiting(self, call: PullCall | HookDeliveryCall) -> list[Action]:
         """End a call that does not wait and has nothing, once nothing is being looked at for it."""
         is_over = not call.wait and self._waits.is_open(call.call) and not self._looks.is_under_way(call.gid)
         return self._waits.nothing_there(call.call) if is_over else []

@@ -34,13 +34,13 @@ from collections.abc import Sequence
 
 import msgspec
 
-from fleettrio.core.inbound.pull import Offers
+from fleettrio.core.inbound.pull import PullDelivery
 from fleettrio.core.inbound.rate_limit import Pace
-from fleettrio.core.model.actions import Action, Record
+from fleettrio.core.model.actions import Action, RecordInbox
 from fleettrio.core.model.rows import InboxRow, InboxState, Key, SentRow
 from fleettrio.core.state.ledger import Ledger
-from fleettrio.core.state.loader import LookUps
-from fleettrio.core.state.receipt_queue import Notices
+from fleettrio.core.state.loader import RowLoader
+from fleettrio.core.state.receipt_queue import ReceiptQueue
 from fleettrio.ids import Gid, HostId, Leaf, MsgId, Now, TraceId, WallMs, short_id
 from fleettrio.wire.envelope import Envelope, Kind, longest_lifetime_ms
 from fleettrio.wire.gids import msg_id_wall_ms
@@ -175,7 +175,7 @@ def _named(row: InboxRow) -> dict[HostId, Leaf]:
 
 
 class Supersedes:
-    def __init__(self, ledger: Ledger, offers: Offers, notices: Notices, lookups: LookUps) -> None:
+    def __init__(self, ledger: Ledger, offers: PullDelivery, notices: ReceiptQueue, lookups: RowLoader) -> None:
         self._ledger = ledger
         self._offers = offers
         self._notices = notices
@@ -208,7 +208,7 @@ class Supersedes:
         if grave is None:
             return []
         self._ledger.recent.put(grave.key, grave)
-        return [Record(grave)]
+        return [RecordInbox(grave)]
 
     def came(self, row: InboxRow, grave: InboxRow, now: Now) -> list[Action] | None:
         """What a tombstone was for has come: it ends, and its sender is told. None: it is another sender's.
@@ -226,7 +226,7 @@ class Supersedes:
             notified=is_abandoned or not self._notices.is_owed(row.from_host),
         )
         self._ledger.recent.put(row.key, row)
-        return [Record(row, grave), *([] if is_abandoned else self._notices.owe(row, now))]
+        return [RecordInbox(row, grave), *([] if is_abandoned else self._notices.owe(row, now))]
 
 
 def _by(row: InboxRow) -> str:

@@ -6,7 +6,7 @@ from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.model.actions import Action, RecordPeer
 from fleettrio.core.model.events import TrustChanged
-from fleettrio.core.model.handlers import Rules
+from fleettrio.core.model.handlers import Handlers
 from fleettrio.ids import HostId, Now
 from fleettrio.wire.fleet import Fleet
 
@@ -19,7 +19,7 @@ class Trust:
         self._roster = roster
         self._inbox = inbox
         roster.trust_rev = fleet.rev
-        self.rules: Rules = {TrustChanged: self.changed}
+        self.rules: Handlers = {TrustChanged: self.changed}
 
     def grants(self, host: HostId) -> frozenset[str]:
         return self.fleet.grants(host)

@@ -14,7 +14,7 @@ from typing import cast, final
 
 import msgspec
 
-from fleettrio.core.model.rows import Claim, Due, Entity, InboxRow, Peer, PeerEntity, SentRow, SpawnRow
+from fleettrio.core.model.rows import Claim, Entity, InboxRow, Peer, PeerEntity, ScheduledJob, SentRow, SpawnRow
 from fleettrio.core.model.topology import InboxQueue
 from fleettrio.ids import Gid, HostId, MsgId, Tag, TraceId
 from fleettrio.wire.envelope import Envelope
@@ -23,12 +23,13 @@ __all__ = (
     "RECORDED",
     "Ack",
     "Action",
+    "AppendJournal",
     "AtCoordinator",
+    "CheckDrift",
     "CloseInbox",
-    "Commit",
     "DropBody",
-    "DropDue",
     "DropEntity",
+    "DropJob",
     "EndAgent",
     "EndSession",
     "Fail",
@@ -38,18 +39,16 @@ __all__ = (
     "Launch",
     "Load",
     "LoadTrace",
-    "LookAtTree",
-    "Note",
     "Notify",
     "Nudge",
     "OpenInbox",
     "PauseInbox",
     "ProbeStore",
     "Publish",
-    "Record",
     "RecordClaim",
-    "RecordDue",
     "RecordEntity",
+    "RecordInbox",
+    "RecordJob",
     "RecordKey",
     "RecordPeer",
     "RecordPeerEntities",
@@ -57,18 +56,19 @@ __all__ = (
     "RecordSetting",
     "RecordSpawn",
     "Reject",
-    "Relay",
+    "Republish",
     "Reserve",
     "Resolve",
     "StoreAction",
+    "StoreMessage",
     "WatchEntity",
     "may_wait",
-    "parted",
+    "split_actions",
 )
 
 
 @final
-class Commit(msgspec.Struct, frozen=True, gc=False):
+class StoreMessage(msgspec.Struct, frozen=True, gc=False):
     """Write the message into the bus and its row into the ledger, in one transaction."""
 
     row: InboxRow
@@ -79,7 +79,7 @@ class Commit(msgspec.Struct, frozen=True, gc=False):
 
 
 @final
-class Record(msgspec.Struct, frozen=True, gc=False):
+class RecordInbox(msgspec.Struct, frozen=True, gc=False):
     """Write the row as it is now (insert or replace); the body, if any, stays.
 
     `before` is what the row was: the core goes back to it when the store cannot record the change. `may_wait`: it needs
@@ -93,7 +93,7 @@ class Record(msgspec.Struct, frozen=True, gc=False):
 
 @final
 class RecordSent(msgspec.Struct, frozen=True, gc=False):
-    """Write the sender's row as it is now. `before` and `may_wait` as in `Record`."""
+    """Write the sender's row as it is now. `before` and `may_wait` as in `RecordInbox`."""
 
     row: SentRow
     before: SentRow | None = None
@@ -132,7 +132,7 @@ class DropEntity(msgspec.Struct, frozen=True):
 
 
 class RecordSpawn(msgspec.Struct, frozen=True):
-    """Write the row of an agent that this host starts. `before` as in `Record`."""
+    """Write the row of an agent that this host starts. `before` as in `RecordInbox`."""
 
     row: SpawnRow
     before: SpawnRow | None = None
@@ -143,14 +143,14 @@ class RecordClaim(msgspec.Struct, frozen=True):
     before: Claim | None = None
 
 
-class RecordDue(msgspec.Struct, frozen=True):
-    row: Due
+class RecordJob(msgspec.Struct, frozen=True):
+    row: ScheduledJob
 
 
-class DropDue(msgspec.Struct, frozen=True):
+class DropJob(msgspec.Struct, frozen=True):
     """It is done, or called off."""
 
-    row: Due
+    row: ScheduledJob
 
 
 class RecordPeer(msgspec.Struct, frozen=True):
@@ -175,7 +175,7 @@ class RecordSetting(msgspec.Struct, frozen=True):
 
 
 @final
-class Note(msgspec.Struct, frozen=True):
+class AppendJournal(msgspec.Struct, frozen=True):
     """A journal row about something that has no row of its own: a refusal, a contradiction."""
 
     what: str
@@ -189,8 +189,8 @@ class Note(msgspec.Struct, frozen=True):
 
 
 StoreAction = (
-    Commit
-    | Record
+    StoreMessage
+    | RecordInbox
     | RecordSent
     | KeepBody
     | DropBody
@@ -199,13 +199,13 @@ StoreAction = (
     | DropEntity
     | RecordSpawn
     | RecordClaim
-    | RecordDue
-    | DropDue
+    | RecordJob
+    | DropJob
     | RecordPeer
     | RecordPeerEntities
     | ForgetPeer
     | RecordSetting
-    | Note
+    | AppendJournal
 )
 RECORDED = frozenset(StoreAction.__args__)
 """The types of the store actions."""
@@ -213,7 +213,7 @@ RECORDED = frozenset(StoreAction.__args__)
 
 def may_wait(actions: Iterable[StoreAction]) -> bool:
     """True when none of these needs a commit of its own."""
-    return all((type(action) is RecordSent or type(action) is Record) and action.may_wait for action in actions)
+    return all((type(action) is RecordSent or type(action) is RecordInbox) and action.may_wait for action in actions)
 
 
 # --- broker -------------------------------------------------------------------------------------
@@ -247,7 +247,7 @@ class Publish(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     keyed: RecordKey | None = None
 
 
-class Relay(msgspec.Struct, frozen=True):
+class Republish(msgspec.Struct, frozen=True):
     """Publish bytes that another host signed, unchanged. Its verdict comes as any publish's."""
 
     id: int
@@ -286,7 +286,7 @@ class EndSession(msgspec.Struct, frozen=True):
 class AtCoordinator(msgspec.Struct, frozen=True):
     """Do this in the session at the coordinator's broker, not in the one at the fleet's."""
 
-    action: Ack | Reject | Publish | Relay | OpenInbox | PauseInbox
+    action: Ack | Reject | Publish | Republish | OpenInbox | PauseInbox
 
 
 # --- this host ----------------------------------------------------------------------------------
@@ -320,7 +320,7 @@ class Reserve(msgspec.Struct, frozen=True):
     row: InboxRow
 
 
-class LookAtTree(msgspec.Struct, frozen=True):
+class CheckDrift(msgspec.Struct, frozen=True):
     """Look at the work tree of an entity for these messages, within a second in all; come back with `TreeLookedAt`."""
 
     gid: Gid
@@ -392,7 +392,7 @@ Action = (
     | Ack
     | Reject
     | Publish
-    | Relay
+    | Republish
     | OpenInbox
     | PauseInbox
     | CloseInbox
@@ -401,7 +401,7 @@ Action = (
     | Launch
     | EndAgent
     | Reserve
-    | LookAtTree
+    | CheckDrift
     | Inject
     | Resolve
     | Fail
@@ -414,7 +414,7 @@ Action = (
 )
 
 
-def parted(actions: Iterable[Action]) -> tuple[list[StoreAction], list[Action]]:
+def split_actions(actions: Iterable[Action]) -> tuple[list[StoreAction], list[Action]]:
     """The store actions, and the hand-overs, each in the order in which they were decided."""
     records: list[StoreAction] = []
     hand_overs: list[Action] = []

@@ -26,16 +26,16 @@ __all__ = (
     "NO_VERDICT_YET",
     "Accepted",
     "AttachedAs",
-    "HandoutCall",
+    "CallRegistry",
+    "HookDeliveryCall",
     "Offered",
-    "PongHeard",
+    "PongReceived",
     "PullCall",
     "SendCall",
-    "TraceHeard",
+    "TraceCollected",
     "Unanswered",
     "WaitCall",
-    "WaitOver",
-    "Waits",
+    "WaitResult",
 )
 
 NOBODY = 0
@@ -58,7 +58,7 @@ class Offered(msgspec.Struct, frozen=True):
     cursor: int
 
 
-class WaitOver(msgspec.Struct, frozen=True):
+class WaitResult(msgspec.Struct, frozen=True):
     """Result of a wait: how the messages stand, and the answers offered with `cursor`.
 
     `questions` were asked of the waiting one meanwhile: they are shown to it, and it goes on waiting.
@@ -70,7 +70,7 @@ class WaitOver(msgspec.Struct, frozen=True):
     questions: tuple[Key, ...] = ()
 
 
-class PongHeard(msgspec.Struct, frozen=True):
+class PongReceived(msgspec.Struct, frozen=True):
     host: HostId
     rtt_ms: float
     version: str
@@ -78,7 +78,7 @@ class PongHeard(msgspec.Struct, frozen=True):
     refused: str = ""
 
 
-class TraceHeard(msgspec.Struct, frozen=True):
+class TraceCollected(msgspec.Struct, frozen=True):
     """What each host that answered told of a trace, and whether it has more; then those that did not answer."""
 
     answers: Mapping[HostId, tuple[tuple[Mapping[str, Any], ...], bool]]
@@ -105,10 +105,10 @@ class PullCall:
     wait: bool = True
     """False: over at once when nothing is there."""
     only_questions: bool = False
-    """Of an agent that messages are pushed into: the rest it takes by a `HandoutCall` of the same number."""
+    """Of an agent that messages are pushed into: the rest it takes by a `HookDeliveryCall` of the same number."""
 
 
-class HandoutCall(msgspec.Struct, frozen=True):
+class HookDeliveryCall(msgspec.Struct, frozen=True):
     """A call of an agent that takes what may land in it (`handouts`)."""
 
     call: int
@@ -149,7 +149,7 @@ class SendCall:
         else:
             self.pending.discard(key)
 
-    def result(self) -> Accepted | WaitOver:
+    def result(self) -> Accepted | WaitResult:
         return Accepted(tuple(self.rows.values()))
 
 
@@ -168,8 +168,8 @@ class WaitCall(SendCall):
             return row.recalling
         return row.answered_by is None and row.answer != ENDED and row.state not in NO_ANSWER_COMES
 
-    def result(self) -> Accepted | WaitOver:
-        return WaitOver(tuple(self.rows.values()), (), 0)
+    def result(self) -> Accepted | WaitResult:
+        return WaitResult(tuple(self.rows.values()), (), 0)
 
 
 class _HasOwner(Protocol):
@@ -214,13 +214,13 @@ class _Open(Generic[C]):
         return [call for call in self._calls.values() if call.session == session]
 
 
-class Waits:
+class CallRegistry:
     """The waiting calls of this host's clients."""
 
     def __init__(self) -> None:
         self._waits: _Open[WaitCall] = _Open()
         self._pulls: _Open[PullCall] = _Open()
-        self._handouts: _Open[HandoutCall] = _Open()
+        self._handouts: _Open[HookDeliveryCall] = _Open()
         self._sends: dict[int, SendCall] = {}
         self._new: list[SendCall] = []
         """Sends that were asked for just now: those that wait for nothing end with how their messages lie then."""
@@ -256,7 +256,7 @@ class Waits:
     def add_pull(self, pull: PullCall) -> None:
         self._pulls.add(pull)
 
-    def add_handout(self, handout: HandoutCall) -> None:
+    def add_handout(self, handout: HookDeliveryCall) -> None:
         self._handouts.add(handout)
 
     def end(self, call: int) -> None:
@@ -283,7 +283,7 @@ class Waits:
         """The open pulls of `gid`, the one that waits longest first."""
         return self._pulls.of(gid)
 
-    def handouts_of(self, gid: Gid) -> list[HandoutCall]:
+    def handouts_of(self, gid: Gid) -> list[HookDeliveryCall]:
         """The open calls by which the agent `gid` takes messages, the one that waits longest first."""
         return self._handouts.of(gid)
 

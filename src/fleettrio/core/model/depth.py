@@ -18,7 +18,7 @@ from collections.abc import Iterable
 
 import msgspec
 
-from fleettrio.core.model.envelopes import Identity, human_of
+from fleettrio.core.model.envelopes import GatewayIdentity, human_of
 from fleettrio.core.model.rows import InboxRow
 from fleettrio.ids import Gid, HostId, TraceId
 
@@ -51,7 +51,7 @@ class _Turns(msgspec.Struct):
 
 
 class Depths:
-    def __init__(self, me: Identity) -> None:
+    def __init__(self, me: GatewayIdentity) -> None:
         self._me = me
         self._turns: dict[Gid, _Turns] = {}
 

@@ -22,7 +22,7 @@ import msgspec
 from fleettrio.ids import WallMs
 from fleettrio.wire.causal import Causal, is_object_id
 
-__all__ = ("Belief", "Change", "Drift", "FileSeen", "Relation", "TreeSeen", "drift")
+__all__ = ("Change", "Drift", "FileSeen", "Relation", "TreeSeen", "WorktreeSnapshot", "drift")
 
 NOTE_MOST = 400
 """Characters of a note."""
@@ -32,7 +32,7 @@ _SLACK_MS = 2_000
 """A file is fingerprinted a moment before its message gets its time."""
 
 
-class Belief(msgspec.Struct, frozen=True):
+class WorktreeSnapshot(msgspec.Struct, frozen=True):
     """What a sender sees in its own work tree. `tree` is the top of it, a path of this host: it never travels."""
 
     tree: str

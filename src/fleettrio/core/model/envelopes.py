@@ -22,7 +22,7 @@ from fleettrio.wire.gids import GATEWAY_SALT, HUMAN_SALT, derive_gid
 from fleettrio.wire.kinds import MESSAGE_KINDS
 
 __all__ = (
-    "Identity",
+    "GatewayIdentity",
     "begins",
     "control",
     "exchange_for",
@@ -43,7 +43,7 @@ _EXCHANGES: dict[str, str] = {
 }
 
 
-class Identity(msgspec.Struct, frozen=True):
+class GatewayIdentity(msgspec.Struct, frozen=True):
     """Who this gateway is on the wire."""
 
     host: HostId
@@ -54,7 +54,7 @@ class Identity(msgspec.Struct, frozen=True):
 
 
 def message(
-    me: Identity,
+    me: GatewayIdentity,
     kind: str,
     sender: Entity,
     to: str,
@@ -111,13 +111,13 @@ def begins(body: bytes) -> str:
 
 
 def control(
-    me: Identity, kind: Kind, to_host: HostId, *, trace_id: TraceId, now: Now, re: MsgId | None = None
+    me: GatewayIdentity, kind: Kind, to_host: HostId, *, trace_id: TraceId, now: Now, re: MsgId | None = None
 ) -> Envelope:
     """A control kind or a notice, gateway to gateway."""
     return _of_gateway(me, kind, to_host, trace_id, now, re)
 
 
-def presence(me: Identity, entity: Gid | None, *, trace_id: TraceId, now: Now) -> Envelope:
+def presence(me: GatewayIdentity, entity: Gid | None, *, trace_id: TraceId, now: Now) -> Envelope:
     """A presence entry: the gateway's own beat, or one of its entities."""
     return _of_gateway(me, Kind.PRESENCE, f"roster.{me.host}.{entity or '_gateway'}", trace_id, now, None)
 
@@ -138,7 +138,7 @@ def exchange_for(kind: str) -> str:
     return _EXCHANGES.get(kind, topology.CONTROL)
 
 
-def _of_gateway(me: Identity, kind: Kind, to: str, trace_id: TraceId, now: Now, re: MsgId | None) -> Envelope:
+def _of_gateway(me: GatewayIdentity, kind: Kind, to: str, trace_id: TraceId, now: Now, re: MsgId | None) -> Envelope:
     return Envelope(
         kind=kind,
         msg_id=_NO_MSG_ID,

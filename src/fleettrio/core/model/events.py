@@ -30,45 +30,45 @@ __all__ = (
     "AgentSeen",
     "Arrived",
     "Attached",
-    "BeatDue",
     "ClockAccepted",
     "ControlLocked",
     "Detached",
+    "DriftChecked",
     "DuplicateArrived",
     "Event",
     "FromCoordinator",
-    "HandoutAsked",
-    "HandoutSeen",
+    "HeartbeatDue",
+    "HookDeliveryObserved",
+    "HookDeliveryRequested",
     "InboxBound",
-    "InboxTrouble",
+    "InboxFailed",
     "Injected",
     "Launched",
     "Leaving",
+    "LinkActive",
     "LinkBlocked",
-    "LinkHeard",
     "LinkUnblocked",
     "LoadFailed",
     "Loaded",
-    "NagAsked",
+    "ProcessStalled",
     "PromptTyped",
-    "PublishHanded",
-    "PublishNotHanded",
+    "PublishNotWritten",
+    "PublishSettled",
+    "PublishWritten",
     "RefusedArrival",
+    "ReplyReminderRequested",
     "SessionClosed",
     "SessionOpened",
     "SessionSeen",
     "SpawnFailed",
     "SpawnReady",
-    "StoodStill",
     "StoreFailed",
     "StoreRecovered",
     "TraceRead",
-    "TreeLookedAt",
     "TreeMoved",
     "TrustChanged",
     "TurnEnded",
     "TurnSeen",
-    "VerdictGiven",
 )
 
 # --- the broker ---------------------------------------------------------------------------------
@@ -93,7 +93,7 @@ class LinkUnblocked(Event, frozen=True):
     pass
 
 
-class LinkHeard(Event, frozen=True):
+class LinkActive(Event, frozen=True):
     """The last moment bytes came from the broker; given before time is judged."""
 
     at: Seconds
@@ -106,7 +106,7 @@ class InboxBound(Event, frozen=True):
     unbound: tuple[str, ...] = ()
 
 
-class InboxTrouble(Event, frozen=True):
+class InboxFailed(Event, frozen=True):
     """The broker queue of an entity is locked by another gateway, or cannot be used as it is."""
 
     gid: Gid
@@ -136,13 +136,13 @@ class RefusedArrival(Event, frozen=True):
     refusal: Refusal
 
 
-class PublishHanded(Event, frozen=True):
+class PublishWritten(Event, frozen=True):
     """The publish was written to the socket's buffer: from now on it may arrive."""
 
     ids: tuple[int, ...]
 
 
-class PublishNotHanded(Event, frozen=True):
+class PublishNotWritten(Event, frozen=True):
     """Not a byte of it went out."""
 
     id: int
@@ -150,7 +150,7 @@ class PublishNotHanded(Event, frozen=True):
     detail: str = ""
 
 
-class VerdictGiven(Event, frozen=True):
+class PublishSettled(Event, frozen=True):
     id: int
     verdict: str
     detail: str = ""
@@ -173,14 +173,14 @@ class ClockAccepted(Event, frozen=True):
     """A person says that the wall clock is right as it is, though it was ahead once."""
 
 
-class StoodStill(Event, frozen=True):
+class ProcessStalled(Event, frozen=True):
     """This process did not run for `seconds`; for `slept` of them its machine slept, and its monotonic clock stood."""
 
     seconds: float
     slept: float
 
 
-class BeatDue(Event, frozen=True):
+class HeartbeatDue(Event, frozen=True):
     """It is time to say that this host is alive."""
 
 
@@ -264,7 +264,7 @@ class AgentNotReady(Event, frozen=True):
     """Its screen is not recognised. That does not pass by itself, so the senders are sent `why`."""
 
 
-class TreeLookedAt(Event, frozen=True):
+class DriftChecked(Event, frozen=True):
     """What had moved for each message of `actions.LookAtTree`; None: nothing, or it could not be found out."""
 
     gid: Gid
@@ -375,7 +375,7 @@ class StoreRecovered(Event, frozen=True):
     pass
 
 
-class HandoutAsked(Request, frozen=True, kw_only=True):
+class HookDeliveryRequested(Request, frozen=True, kw_only=True):
     """A call of an agent takes what may land in it now: at most `most` messages in about `room` characters.
 
     `via` is `hook`, `rewake` or `poll`; `whens` are those that may land at this moment of its turn. `wait` leaves the
@@ -394,7 +394,7 @@ class HandoutAsked(Request, frozen=True, kw_only=True):
     """False if the turn already has a message to answer."""
 
 
-class HandoutSeen(Event, frozen=True):
+class HookDeliveryObserved(Event, frozen=True):
     """The harness showed that the agent has these messages; `turn` received them, if that is known."""
 
     gid: Gid
@@ -417,7 +417,7 @@ class PromptTyped(Event, frozen=True):
     is_queued: bool = False
 
 
-class NagAsked(Request, frozen=True):
+class ReplyReminderRequested(Request, frozen=True):
     """A turn is about to end: which messages it took shall its agent be reminded of? Result: `calls.Unanswered`."""
 
     needs_store: ClassVar[bool] = False

@@ -14,7 +14,16 @@ import msgspec
 from fleettrio.core.model.actions import Action
 from fleettrio.ids import Now
 
-__all__ = ("Event", "Rule", "Rules", "TimerRule", "TimerRules", "join")
+__all__ = ("Event", "Handler", "Handlers", "Refused", "TimerHandler", "TimerHandlers", "merge_tables")
+
+
+class Refused(Exception):
+    """A verified delivery that this gateway does not take. Never leaves the core: it becomes a refusal."""
+
+    def __init__(self, reason: str, detail: str) -> None:
+        super().__init__(detail or reason)
+        self.reason = reason
+        self.detail = detail
 
 
 class Event(msgspec.Struct, frozen=True, gc=False):
@@ -24,15 +33,15 @@ class Event(msgspec.Struct, frozen=True, gc=False):
 K = TypeVar("K")
 V = TypeVar("V")
 
-Rule = Callable[[Any, Now], list[Action]]
+Handler = Callable[[Any, Now], list[Action]]
 """What is to be done about an event of one type."""
-Rules = Mapping[type[Event], Rule]
-TimerRule = Callable[[tuple[str, ...], Now], list[Action]]
+Handlers = Mapping[type[Event], Handler]
+TimerHandler = Callable[[tuple[str, ...], Now], list[Action]]
 """What is to be done when a timer is due; it gets the timer's name without its first word."""
-TimerRules = Mapping[str, TimerRule]
+TimerHandlers = Mapping[str, TimerHandler]
 
 
-def join(*tables: Mapping[K, V]) -> dict[K, V]:
+def merge_tables(*tables: Mapping[K, V]) -> dict[K, V]:
     """One table of all; raises `ValueError` when two have the same entry."""
     joined: dict[K, V] = {}
     for table in tables:

@@ -9,39 +9,39 @@ from collections.abc import Mapping
 from typing import Any, ClassVar
 
 from fleettrio.core.model.depth import Step
-from fleettrio.core.model.drift import Belief
+from fleettrio.core.model.drift import WorktreeSnapshot
 from fleettrio.core.model.handlers import Event
 from fleettrio.core.model.rows import InboxRow, Report, SentRow
 from fleettrio.ids import Gid, HostId, MsgId, TraceId, TurnId
 
 __all__ = (
-    "AnswerAsked",
-    "AskAsked",
-    "BroadcastAgainAsked",
-    "BroadcastAsked",
+    "AnswerRequested",
+    "AskRequested",
+    "BroadcastRequested",
+    "BroadcastRetryRequested",
     "CallAgain",
     "CallEnded",
     "CallId",
     "CallTimedOut",
-    "CancelAsked",
+    "CancelRequested",
     "Confirmed",
-    "CoordAsked",
-    "DueCancelled",
-    "LaterAsked",
-    "PauseAsked",
-    "PingAsked",
-    "PullAsked",
-    "RelayAsked",
-    "ReplyAsked",
-    "ReportAsked",
+    "CoordRequested",
+    "PauseRequested",
+    "PingRequested",
+    "PullRequested",
+    "ReplyRequested",
+    "ReportRequested",
+    "RepublishRequested",
     "Request",
-    "RetryAsked",
-    "RpcAsked",
-    "SendAsked",
-    "SpawnAsked",
-    "StopAsked",
-    "TraceAsked",
-    "WaitAsked",
+    "RetryRequested",
+    "RpcRequested",
+    "ScheduleCancelled",
+    "ScheduleRequested",
+    "SendRequested",
+    "SpawnRequested",
+    "StopRequested",
+    "TraceRequested",
+    "WaitRequested",
 )
 
 CallId = int
@@ -55,7 +55,7 @@ class Request(Event, frozen=True):
     """Refused while the store takes no writes."""
 
 
-class SendAsked(Request, frozen=True, kw_only=True):
+class SendRequested(Request, frozen=True, kw_only=True):
     sender: Gid
     to: tuple[str, ...]
     body: bytes
@@ -70,7 +70,7 @@ class SendAsked(Request, frozen=True, kw_only=True):
     live: bool = False
     supersedes: MsgId | None = None
     on_stale: str | None = None
-    belief: Belief | None = None
+    belief: WorktreeSnapshot | None = None
     """What the sender sees in its work tree; None: the message says nothing about it."""
     shared: frozenset[Gid] = frozenset()
     """Entities here that work in that very tree."""
@@ -84,8 +84,8 @@ class SendAsked(Request, frozen=True, kw_only=True):
     known: tuple[SentRow, ...] = ()
 
 
-class BroadcastAsked(Request, frozen=True, kw_only=True):
-    """`group` is a name, or `all`. `key` and `known` as in `SendAsked`."""
+class BroadcastRequested(Request, frozen=True, kw_only=True):
+    """`group` is a name, or `all`. `key` and `known` as in `SendRequested`."""
 
     sender: Gid
     group: str
@@ -101,27 +101,27 @@ class BroadcastAsked(Request, frozen=True, kw_only=True):
     known: tuple[SentRow, ...] = ()
 
 
-class BroadcastAgainAsked(Request, frozen=True):
+class BroadcastRetryRequested(Request, frozen=True):
     """The same header and body to the same group; `rows` are all that the broadcast has, its head among them."""
 
     rows: tuple[SentRow, ...]
     body: bytes
 
 
-class LaterAsked(Request, frozen=True):
+class ScheduleRequested(Request, frozen=True):
     """Send this, but not before `after_ms` from now."""
 
-    send: SendAsked
+    send: SendRequested
     after_ms: int
 
 
-class DueCancelled(Request, frozen=True):
+class ScheduleCancelled(Request, frozen=True):
     """What is due later is not to happen; the result is what was called off, None when it is over."""
 
     id: MsgId
 
 
-class ReplyAsked(Request, frozen=True, kw_only=True):
+class ReplyRequested(Request, frozen=True, kw_only=True):
     sender: Gid
     original: InboxRow
     body: bytes
@@ -130,7 +130,7 @@ class ReplyAsked(Request, frozen=True, kw_only=True):
     known: tuple[SentRow, ...] = ()
 
 
-class AskAsked(Request, frozen=True, kw_only=True):
+class AskRequested(Request, frozen=True, kw_only=True):
     """A question, live only. `has_call`: a call of its client waits for the answer; else it is put into the asker."""
 
     sender: Gid
@@ -144,15 +144,15 @@ class AskAsked(Request, frozen=True, kw_only=True):
     has_call: bool = True
 
 
-class AnswerAsked(Request, frozen=True, kw_only=True):
+class AnswerRequested(Request, frozen=True, kw_only=True):
     sender: Gid
     question: InboxRow
     body: bytes
     msg_id: MsgId
 
 
-class CoordAsked(Request, frozen=True, kw_only=True):
-    """Coordination for the lead with this coordId. `key` and `known` as in `SendAsked`."""
+class CoordRequested(Request, frozen=True, kw_only=True):
+    """Coordination for the lead with this coordId. `key` and `known` as in `SendRequested`."""
 
     sender: Gid
     coord_id: str
@@ -164,14 +164,14 @@ class CoordAsked(Request, frozen=True, kw_only=True):
     known: tuple[SentRow, ...] = ()
 
 
-class RetryAsked(Request, frozen=True):
+class RetryRequested(Request, frozen=True):
     """The same header and body once more; the shell has checked the body's leaf."""
 
     row: SentRow
     body: bytes
 
 
-class WaitAsked(Request, frozen=True):
+class WaitRequested(Request, frozen=True):
     """A client waits for the answer to its messages (`until="answer"`), for their receipts (`"delivered"`), or until
     nothing is called back any more (`"final"`)."""
 
@@ -182,7 +182,7 @@ class WaitAsked(Request, frozen=True):
     until: str
 
 
-class PullAsked(Request, frozen=True):
+class PullRequested(Request, frozen=True):
     """A client takes what waits for `gid`; `wait` leaves the call open until something is there."""
 
     needs_store: ClassVar[bool] = False
@@ -223,11 +223,11 @@ class CallAgain(Event, frozen=True):
     gid: Gid
 
 
-class CancelAsked(Request, frozen=True):
+class CancelRequested(Request, frozen=True):
     row: SentRow
 
 
-class SpawnAsked(Request, frozen=True, kw_only=True):
+class SpawnRequested(Request, frozen=True, kw_only=True):
     """Start an agent by a profile of `host`. `brief` (if any) is sent to it under `brief_id` once it is ready."""
 
     sender: Gid
@@ -244,7 +244,7 @@ class SpawnAsked(Request, frozen=True, kw_only=True):
     brief: bytes | None = None
 
 
-class StopAsked(Request, frozen=True, kw_only=True):
+class StopRequested(Request, frozen=True, kw_only=True):
     """End the agent `gid` of `host`."""
 
     sender: Gid
@@ -255,7 +255,7 @@ class StopAsked(Request, frozen=True, kw_only=True):
     reason: str = ""
 
 
-class RpcAsked(Request, frozen=True, kw_only=True):
+class RpcRequested(Request, frozen=True, kw_only=True):
     """Have the gateway of `host` do something by name; `args` are plain values."""
 
     host: HostId
@@ -266,17 +266,17 @@ class RpcAsked(Request, frozen=True, kw_only=True):
     limit_s: float = 30.0
 
 
-class CopyEnded(Request, frozen=True):
+class CloneCleared(Request, frozen=True):
     """A person says that no other machine uses this host's key any more."""
 
 
-class ForgetAsked(Request, frozen=True):
+class ForgetRequested(Request, frozen=True):
     """A person does not want to see another host any more."""
 
     host: HostId
 
 
-class PauseAsked(Request, frozen=True, kw_only=True):
+class PauseRequested(Request, frozen=True, kw_only=True):
     """Hold what would land (`on`), or let it go on: here, or at `host`. `target`: a gid, a host, a trace, `all`."""
 
     sender: Gid
@@ -287,26 +287,26 @@ class PauseAsked(Request, frozen=True, kw_only=True):
     trace_id: TraceId
 
 
-class PingAsked(Request, frozen=True):
+class PingRequested(Request, frozen=True):
     needs_store: ClassVar[bool] = False
     host: HostId
     msg_id: MsgId
 
 
-class TraceAsked(Request, frozen=True):
+class TraceRequested(Request, frozen=True):
     """What do the other hosts know of this trace?"""
 
     needs_store: ClassVar[bool] = False
     trace_id: TraceId
 
 
-class ReportAsked(Request, frozen=True):
+class ReportRequested(Request, frozen=True):
     """A dead letter was found whose sender's host is to be told; the call ends with the verdict of that."""
 
     report: Report
 
 
-class RelayAsked(Request, frozen=True):
+class RepublishRequested(Request, frozen=True):
     """Bytes that another host signed go to another place, unchanged; the call ends with the verdict."""
 
     exchange: str

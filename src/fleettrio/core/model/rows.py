@@ -25,7 +25,6 @@ __all__ = (
     "ENDED",
     "PROMISED",
     "Claim",
-    "Due",
     "Entity",
     "InboxRow",
     "InboxState",
@@ -34,6 +33,7 @@ __all__ = (
     "Peer",
     "PeerEntity",
     "Report",
+    "ScheduledJob",
     "SentRow",
     "SentState",
     "SpawnRow",
@@ -237,7 +237,7 @@ class SentRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         return self.state is SentState.ACCEPTED and self.reason == PROMISED
 
 
-class Due(msgspec.Struct, frozen=True, kw_only=True):
+class ScheduledJob(msgspec.Struct, frozen=True, kw_only=True):
     """What this host does at a time of its own (`core.outbound.scheduler`)."""
 
     id: MsgId

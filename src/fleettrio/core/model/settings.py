@@ -6,19 +6,36 @@ from collections.abc import Mapping
 
 import msgspec
 
-from fleettrio.core.model.envelopes import Identity
-from fleettrio.core.model.rows import Claim, Due, Entity, InboxRow, Key, Peer, PeerEntity, SentRow, Spawnable, SpawnRow
-from fleettrio.core.state.ledger import Limits
+from fleettrio.core.model.envelopes import GatewayIdentity
+from fleettrio.core.model.rows import (
+    Claim,
+    Entity,
+    InboxRow,
+    Key,
+    Peer,
+    PeerEntity,
+    ScheduledJob,
+    SentRow,
+    Spawnable,
+    SpawnRow,
+)
 from fleettrio.ids import TraceId, WallMs
 from fleettrio.wire.fleet import Fleet
 
-__all__ = ("Coordinator", "Kept", "Settings")
+__all__ = ("CoordinatorSettings", "InboxLimits", "RestoredState", "Settings")
 
 
-class Coordinator(msgspec.Struct, frozen=True, kw_only=True):
+class InboxLimits(msgspec.Struct, frozen=True):
+    """Caps of one inbox; over them its broker queue is not consumed until it is under 80 %."""
+
+    messages: int = 1_000
+    bytes: int = 64 * 1024 * 1024
+
+
+class CoordinatorSettings(msgspec.Struct, frozen=True, kw_only=True):
     """Who this host is among leads (`coordination`)."""
 
-    me: Identity
+    me: GatewayIdentity
     """Of the same host, under the coordinator's fleet id."""
     coord_id: str
     lead: str
@@ -30,7 +47,7 @@ class Coordinator(msgspec.Struct, frozen=True, kw_only=True):
 class Settings(msgspec.Struct, frozen=True, kw_only=True):
     """What a gateway is told once, at its start."""
 
-    me: Identity
+    me: GatewayIdentity
     fleet: Fleet
     version: str
     standalone: bool
@@ -44,7 +61,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     """The highest wall time that the last processes saw (`wallmark`)."""
     paused: str = ""
     """What was paused when the last process ended (`pauses`)."""
-    limits: Limits = Limits()
+    limits: InboxLimits = InboxLimits()
     body_limit: int = 256 * 1024
     profiles: tuple[Spawnable, ...] = ()
     """What may be started here."""
@@ -52,12 +69,12 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     """When the person was last at this host (`beside`)."""
     news: tuple[str, ...] = ()
     """What the person wants to be told of (`news`)."""
-    coordinator: Coordinator | None = None
+    coordinator: CoordinatorSettings | None = None
     no_coordinator: str = ""
     """Why there is none, though one is configured."""
 
 
-class Kept(msgspec.Struct, frozen=True, kw_only=True):
+class RestoredState(msgspec.Struct, frozen=True, kw_only=True):
     """What the store held when the daemon started."""
 
     entities: tuple[Entity, ...] = ()
@@ -69,7 +86,7 @@ class Kept(msgspec.Struct, frozen=True, kw_only=True):
     others: tuple[PeerEntity, ...] = ()
     spawns: tuple[SpawnRow, ...] = ()
     claims: tuple[Claim, ...] = ()
-    dues: tuple[Due, ...] = ()
+    dues: tuple[ScheduledJob, ...] = ()
     untold: tuple[SentRow, ...] = ()
     """What failed and its sender was not told of (`failures`)."""
     owed: Mapping[Key, bytes] = msgspec.field(default_factory=dict)

@@ -14,20 +14,20 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from fleettrio.core.model.actions import Action, RecordSent, RecordSetting, StoreAction
-from fleettrio.core.model.handlers import Event, Rules
+from fleettrio.core.model.handlers import Event, Handlers
 from fleettrio.core.model.rows import Key, SentRow, SentState
 from fleettrio.core.notify.operator import has_failed, told_fates
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.ids import Gid, Now, WallMs
 
-__all__ = ("TOLD", "Failures", "FailuresTold")
+__all__ = ("TOLD", "Failures", "FailuresReported")
 
 TOLD = "failures-told."
 """The beginning of its key in the store's `setting`, before the agent's gid."""
 MOST = 32
 
 
-class FailuresTold(Event, frozen=True):
+class FailuresReported(Event, frozen=True):
     """An agent was shown what failed of its messages."""
 
     gid: Gid
@@ -41,7 +41,7 @@ class Failures:
         """When the newest failed that was told, of senders of which others are kept."""
         for row in sorted(kept, key=lambda row: row.at):
             self._keep(row)
-        self.rules: Rules = {FailuresTold: self._told}
+        self.rules: Handlers = {FailuresReported: self._told}
 
     def of(self, sender: Gid) -> list[SentRow]:
         """What failed and its sender does not know, oldest first."""
@@ -77,7 +77,7 @@ class Failures:
         if len(rows) > MOST:
             del rows[next(iter(rows))]
 
-    def _told(self, event: FailuresTold, _: Now) -> list[Action]:
+    def _told(self, event: FailuresReported, _: Now) -> list[Action]:
         return self._tell([*self._rows.get(event.gid, {}).values()])
 
 

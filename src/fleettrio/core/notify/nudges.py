@@ -26,17 +26,17 @@ from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.gate import Gate, Hold
 from fleettrio.core.model.actions import (
     Action,
-    Commit,
-    DropDue,
     DropEntity,
+    DropJob,
     Nudge,
-    Record,
-    RecordDue,
     RecordEntity,
+    RecordInbox,
+    RecordJob,
     StoreAction,
+    StoreMessage,
 )
-from fleettrio.core.model.handlers import Event, Rules, TimerRules
-from fleettrio.core.model.rows import CALL, Due, Entity, InboxRow, InboxState
+from fleettrio.core.model.handlers import Event, Handlers, TimerHandlers
+from fleettrio.core.model.rows import CALL, Entity, InboxRow, InboxState, ScheduledJob
 from fleettrio.core.model.timers import Timers, at_wall
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.ids import Gid, MsgId, Now, Seconds, WallMs
@@ -44,7 +44,7 @@ from fleettrio.ids import Gid, MsgId, Now, Seconds, WallMs
 __all__ = ("NUDGE", "Nudged", "Nudges")
 
 NUDGE = "nudge"
-"""`Due.what` of these; their id is the agent's gid."""
+"""`ScheduledJob.what` of these; their id is the agent's gid."""
 GATHER_MS = 1_000
 """What comes together is counted together."""
 AGAIN_MS = (30_000, 60_000, 120_000, 240_000, 480_000)
@@ -59,10 +59,10 @@ class Nudged(Event, frozen=True):
 
 
 class _Cycle(msgspec.Struct):
-    due: Due
+    due: ScheduledJob
     step: int
     """Lines typed so far."""
-    in_hand: Due | None = None
+    in_hand: ScheduledJob | None = None
     """What was due when the line was handed over, while nobody knows what came of it."""
 
     @property
@@ -78,7 +78,7 @@ class Nudges:
         gate: Gate,
         coordination: Coordination,
         timers: Timers,
-        kept: Iterable[Due],
+        kept: Iterable[ScheduledJob],
     ) -> None:
         self._roster = roster
         self._ledger = ledger
@@ -86,8 +86,8 @@ class Nudges:
         self._coordination = coordination
         self._timers = timers
         self._cycles = {Gid(due.id): _Cycle(due, _step_of(due)) for due in kept}
-        self.rules: Rules = {Nudged: self._nudged}
-        self.timer_rules: TimerRules = {NUDGE: lambda name, now: self._due(Gid(name[0]), now)}
+        self.rules: Handlers = {Nudged: self._nudged}
+        self.timer_handlers: TimerHandlers = {NUDGE: lambda name, now: self._due(Gid(name[0]), now)}
 
     def start(self, now: Now) -> list[Action]:
         """What was due goes on; what waits and was never nudged for begins."""
@@ -100,7 +100,7 @@ class Nudges:
         """What was decided may begin or end that something waits for a client."""
         touched: dict[Gid, bool] = {}
         for action in records:
-            if type(action) is Commit or type(action) is Record:
+            if type(action) is StoreMessage or type(action) is RecordInbox:
                 row = action.row
                 touched[row.gid] = touched.get(row.gid, False) or row.state is InboxState.OFFERED
             elif isinstance(action, RecordEntity):
@@ -109,7 +109,7 @@ class Nudges:
                 touched.setdefault(action.gid, False)
         return [found for gid, fetched in touched.items() for found in self._review(gid, now, fetched=fetched)]
 
-    def undo(self, action: RecordDue, now: Now) -> None:
+    def undo(self, action: RecordJob, now: Now) -> None:
         """It could not be recorded, so the line was not handed over either."""
         cycle = self._cycles.get(Gid(action.row.id))
         if cycle is not None and cycle.in_hand is not None:
@@ -140,10 +140,10 @@ class Nudges:
 
     def _set(self, gid: Gid, at: WallMs, step: int, now: Now) -> Action:
         before = self._cycles.get(gid)
-        due = Due(id=MsgId(gid), what=NUDGE, at=at, sender=gid, made_at=now.wall, request=str(step).encode())
+        due = ScheduledJob(id=MsgId(gid), what=NUDGE, at=at, sender=gid, made_at=now.wall, request=str(step).encode())
         self._cycles[gid] = _Cycle(due, step, before.in_hand if before else None)
         self._arm(gid, now)
-        return RecordDue(due)
+        return RecordJob(due)
 
     def _arm(self, gid: Gid, now: Now) -> None:
         cycle = self._cycles[gid]
@@ -155,7 +155,7 @@ class Nudges:
     def _end(self, gid: Gid) -> list[Action]:
         self._timers.cancel((NUDGE, gid))
         cycle = self._cycles.pop(gid, None)
-        return [DropDue(cycle.due)] if cycle else []
+        return [DropJob(cycle.due)] if cycle else []
 
     def _due(self, gid: Gid, now: Now) -> list[Action]:
         cycle, entity = self._cycles.get(gid), self._roster.entities.get(gid)
@@ -182,7 +182,7 @@ class Nudges:
             self._arm(event.gid, now)
             return []
         self._back(event.gid, cycle, now)
-        return [RecordDue(self._cycles[event.gid].due)]
+        return [RecordJob(self._cycles[event.gid].due)]
 
     def _back(self, gid: Gid, cycle: _Cycle, now: Now) -> None:
         """Not a byte of it was written: the same line is due, in a moment."""
@@ -196,5 +196,5 @@ def _is_nudged(entity: Entity) -> bool:
     return entity.takes == "pull" and bool(entity.target) and entity.status not in ("stopping", "gone")
 
 
-def _step_of(due: Due) -> int:
+def _step_of(due: ScheduledJob) -> int:
     return int(due.request) if due.request.isdigit() else 0

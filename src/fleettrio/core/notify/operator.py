@@ -20,13 +20,12 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Iterable, Iterator, Sequence
 
-from fleettrio.core.fleet.link import SETTLING_S, Link
+from fleettrio.core.fleet.link import SETTLING_S, BrokerLink
 from fleettrio.core.fleet.roster import SILENT_MS, Roster
 from fleettrio.core.inbound.loop_guard import LOOP
 from fleettrio.core.model.actions import (
     Action,
-    Commit,
-    Note,
+    AppendJournal,
     Notify,
     RecordEntity,
     RecordPeer,
@@ -34,25 +33,26 @@ from fleettrio.core.model.actions import (
     RecordSetting,
     Resolve,
     StoreAction,
+    StoreMessage,
 )
-from fleettrio.core.model.calls import NOBODY, Accepted, Offered, WaitOver
-from fleettrio.core.model.envelopes import Identity
-from fleettrio.core.model.handlers import Event, Rules, TimerRules
+from fleettrio.core.model.calls import NOBODY, Accepted, Offered, WaitResult
+from fleettrio.core.model.envelopes import GatewayIdentity
+from fleettrio.core.model.handlers import Event, Handlers, TimerHandlers
 from fleettrio.core.model.rows import Entity, InboxRow, Key, Peer, SentRow, SentState
 from fleettrio.core.model.timers import Timers, at_wall
 from fleettrio.ids import Gid, HostId, Now, Seconds, WallMs, short_id
 from fleettrio.wire.envelope import Kind
 
-__all__ = ("HOST", "NEWS", "SETTING", "Beside", "News", "PersonActed", "has_failed", "told_fates")
+__all__ = ("HOST", "NEWS", "SETTING", "OperatorActed", "OperatorActivity", "OperatorAlerts", "has_failed", "told_fates")
 
 NEWS = ("blocked", "loop", "failed", "reply", "host")
 """The kinds of news, as a person asks for them."""
 HOST = "host"
-"""`Note.what` of what became of another host; its reason says what."""
+"""`AppendJournal.what` of what became of another host; its reason says what."""
 ONCE_IN_S = 600.0
 SUBJECTS = 1_024
 _FAILED = frozenset({SentState.FAILED, SentState.EXPIRED})
-_SUBJECTS = frozenset({RecordEntity, Note, RecordPeer})
+_SUBJECTS = frozenset({RecordEntity, AppendJournal, RecordPeer})
 _WORDS = {Kind.REPLY: "answered", Kind.ASK: "asks", Kind.ANSWER: "answered", Kind.BROADCAST: "announced something"}
 
 SETTING = "person-seen"
@@ -69,7 +69,7 @@ def told_fates(actions: Iterable[Action]) -> set[Key]:
     keys: set[Key] = set()
     for action in actions:
         match action:
-            case Resolve(call, Accepted(rows) | WaitOver(rows)) if call != NOBODY:
+            case Resolve(call, Accepted(rows) | WaitResult(rows)) if call != NOBODY:
                 keys.update(row.key for row in rows)
     return keys
 
@@ -79,15 +79,17 @@ def _handed(actions: Iterable[Action]) -> set[Key]:
     keys: set[Key] = set()
     for action in actions:
         match action:
-            case Resolve(result=WaitOver() as over):
+            case Resolve(result=WaitResult() as over):
                 keys.update((*over.answers, *over.questions))
             case Resolve(result=Offered(offered)):
                 keys.update(offered)
     return keys
 
 
-class News:
-    def __init__(self, me: Identity, roster: Roster, link: Link, timers: Timers, wanted: Iterable[str]) -> None:
+class OperatorAlerts:
+    def __init__(
+        self, me: GatewayIdentity, roster: Roster, link: BrokerLink, timers: Timers, wanted: Iterable[str]
+    ) -> None:
         self._me = me
         self._roster = roster
         self._link = link
@@ -96,7 +98,7 @@ class News:
         self._told: OrderedDict[tuple[str, str], Seconds] = OrderedDict()
         self._blocked = {e.gid for e in roster.entities.values() if e.status == "blocked"}
         self._gone = {p.host for p in roster.peers.values() if p.has_left}
-        self.timer_rules: TimerRules = {"silent": lambda name, now: self._silent(HostId(name[0]), now)}
+        self.timer_handlers: TimerHandlers = {"silent": lambda name, now: self._silent(HostId(name[0]), now)}
 
     def start(self, now: Now) -> list[Action]:
         """Hosts that were there when the last process ended may be gone."""
@@ -116,7 +118,7 @@ class News:
     def _may_be_news(self, action: StoreAction) -> bool:
         if type(action) is RecordSent:
             return has_failed(action)
-        if type(action) is Commit:
+        if type(action) is StoreMessage:
             return action.row.gid == self._me.human
         return type(action) in _SUBJECTS
 
@@ -124,11 +126,11 @@ class News:
         match action:
             case RecordEntity(entity):
                 yield from self._agent(entity, now)
-            case Note(what="loop", reason="held") as note:
+            case AppendJournal(what="loop", reason="held") as note:
                 yield from self._tell(LOOP, note.trace_id or "", f"{note.detail}; held until you resume it", now)
             case RecordSent(row=row) if row.key not in told:
                 yield from self._tell("failed", row.gid, self._failure(row), now)
-            case Commit(row=mail) if mail.key not in handed:
+            case StoreMessage(row=mail) if mail.key not in handed:
                 yield from self._tell("reply", mail.sender, self._mail(mail), now, about=mail.key)
             case RecordPeer(peer):
                 yield from self._peer(peer, now)
@@ -164,7 +166,7 @@ class News:
             return
         if peer.host in self._gone:
             self._gone.discard(peer.host)
-            yield Note(HOST, None, None, None, peer.host, "back")
+            yield AppendJournal(HOST, None, None, None, peer.host, "back")
         self._expect(peer.host, peer.heard_at, now)
 
     def _expect(self, host: HostId, heard_at: WallMs, now: Now) -> None:
@@ -184,7 +186,7 @@ class News:
 
     def _host_gone(self, host: HostId, how: str, text: str, now: Now) -> Iterator[Action]:
         self._gone.add(host)
-        yield Note(HOST, None, None, None, host, how)
+        yield AppendJournal(HOST, None, None, None, host, how)
         yield from self._tell(HOST, host, text, now)
 
     # --- once in 10 minutes
@@ -200,18 +202,18 @@ class News:
         yield Notify(what=what, text=text, about=about)
 
 
-class PersonActed(Event, frozen=True):
+class OperatorActed(Event, frozen=True):
     """The person at this host gave a command at a terminal."""
 
 
-class Beside:
+class OperatorActivity:
     def __init__(self, seen_at: WallMs) -> None:
         self.seen_at = seen_at
         """When the person was last there; 0: never, as far as is known."""
         self._recorded = seen_at
-        self.rules: Rules = {PersonActed: self._acted}
+        self.rules: Handlers = {OperatorActed: self._acted}
 
-    def _acted(self, _: PersonActed, now: Now) -> list[Action]:
+    def _acted(self, _: OperatorActed, now: Now) -> list[Action]:
         """Recorded once a minute at most: a minute more or less does not matter."""
         self.seen_at = now.wall
         if abs(now.wall - self._recorded) < RECORD_EVERY_MS:

@@ -21,17 +21,17 @@ from __future__ import annotations
 import msgspec
 
 from fleettrio._accel import leaf_of
-from fleettrio.core.fleet.link import Link, LinkState
+from fleettrio.core.fleet.link import BrokerLink, LinkState
 from fleettrio.core.fleet.roster import Roster, Target
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.model.actions import Action, Fail, RecordSent
-from fleettrio.core.model.calls import NO_VERDICT_YET, SendCall, Waits
-from fleettrio.core.model.envelopes import Identity, begins, message
-from fleettrio.core.model.handlers import Rules
-from fleettrio.core.model.requests import BroadcastAgainAsked, BroadcastAsked
+from fleettrio.core.model.calls import NO_VERDICT_YET, CallRegistry, SendCall
+from fleettrio.core.model.envelopes import GatewayIdentity, begins, message
+from fleettrio.core.model.handlers import Handlers
+from fleettrio.core.model.requests import BroadcastRequested, BroadcastRetryRequested
 from fleettrio.core.model.rows import Entity, Key, SentRow, SentState
 from fleettrio.core.model.topology import EVERYBODY, broadcast_key
-from fleettrio.core.outbound.send import Sends
+from fleettrio.core.outbound.send import Sender
 from fleettrio.core.state.outbox import PARTLY, Outbox
 from fleettrio.errors import EXPIRED, FAILED, USAGE
 from fleettrio.ids import HostId, Leaf, Now
@@ -55,7 +55,14 @@ _SENT_AGAIN = NO_VERDICT_YET | {SentState.OUTCOME_UNKNOWN, SentState.UNKNOWN}
 
 class Broadcasts:
     def __init__(
-        self, me: Identity, roster: Roster, link: Link, inbox: Inbox, outbox: Outbox, sends: Sends, waits: Waits
+        self,
+        me: GatewayIdentity,
+        roster: Roster,
+        link: BrokerLink,
+        inbox: Inbox,
+        outbox: Outbox,
+        sends: Sender,
+        waits: CallRegistry,
     ) -> None:
         self._me = me
         self._roster = roster
@@ -64,9 +71,9 @@ class Broadcasts:
         self._outbox = outbox
         self._sends = sends
         self._waits = waits
-        self.rules: Rules = {BroadcastAsked: self.send, BroadcastAgainAsked: self.retry}
+        self.rules: Handlers = {BroadcastRequested: self.send, BroadcastRetryRequested: self.retry}
 
-    def send(self, event: BroadcastAsked, now: Now) -> list[Action]:
+    def send(self, event: BroadcastRequested, now: Now) -> list[Action]:
         to = broadcast_key(event.group)
         sender = self._roster.entities.get(event.sender)
         if refused := self._why_not(event, sender):
@@ -106,7 +113,7 @@ class Broadcasts:
         self._waits.add_send(SendCall(event.call, rows))
         return actions
 
-    def retry(self, event: BroadcastAgainAsked, now: Now) -> list[Action]:
+    def retry(self, event: BroadcastRetryRequested, now: Now) -> list[Action]:
         """The same bytes to the same key: whoever has it already takes no notice."""
         rows = {r.key: self._outbox.get(r.key) or r for r in event.rows}
         head = next(row for row in rows.values() if row.is_head)
@@ -132,7 +139,7 @@ class Broadcasts:
 
     # --- inside
 
-    def _why_not(self, event: BroadcastAsked, sender: Entity | None) -> Fail | None:
+    def _why_not(self, event: BroadcastRequested, sender: Entity | None) -> Fail | None:
         if sender is None:
             return Fail(event.call, FAILED, "no-identity", "you are not attached any more", "fleettrio attach")
         if event.group != EVERYBODY and not is_name(event.group):

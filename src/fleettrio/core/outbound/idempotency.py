@@ -12,32 +12,34 @@ from collections.abc import Collection, Iterable, Sequence
 from fleettrio._accel import leaf_of
 from fleettrio.core.fleet.roster import Roster, Target
 from fleettrio.core.model.actions import Action, Fail, RecordKey
-from fleettrio.core.model.calls import SendCall, Waits
-from fleettrio.core.model.requests import BroadcastAsked, CoordAsked, ReplyAsked, SendAsked
+from fleettrio.core.model.calls import CallRegistry, SendCall
+from fleettrio.core.model.requests import BroadcastRequested, CoordRequested, ReplyRequested, SendRequested
 from fleettrio.core.model.rows import Key, SentRow
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.errors import USAGE
 from fleettrio.ids import Gid, MsgId, short_id
 
-__all__ = ("Keys",)
+__all__ = ("IdempotencyKeys",)
 
 _REMEMBERED = 1_024
 """Far more than can be under way; the store knows the older ones."""
 
 
-class Keys:
-    def __init__(self, roster: Roster, outbox: Outbox, waits: Waits) -> None:
+class IdempotencyKeys:
+    def __init__(self, roster: Roster, outbox: Outbox, waits: CallRegistry) -> None:
         self._roster = roster
         self._outbox = outbox
         self._waits = waits
         self._keyed: OrderedDict[tuple[Gid, str], dict[Key, SentRow]] = OrderedDict()
 
-    def again(self, event: SendAsked | ReplyAsked, to: Sequence[str], re: MsgId | None = None) -> list[Action] | None:
+    def again(
+        self, event: SendRequested | ReplyRequested, to: Sequence[str], re: MsgId | None = None
+    ) -> list[Action] | None:
         """The answer when its key stands for messages already; None when it is new (or none was given)."""
         rows = self._rows(event.sender, event.key, event.known)
         return self._answer(event.call, rows, self._other(event, rows.values(), to, re)) if rows else None
 
-    def again_to(self, event: BroadcastAsked | CoordAsked, to: str) -> list[Action] | None:
+    def again_to(self, event: BroadcastRequested | CoordRequested, to: str) -> list[Action] | None:
         """The same; what was sent to a group may have other members by now."""
         rows = self._rows(event.sender, event.key, event.known)
         same = all(row.to == to and leaf_of(row.header, event.body) == row.leaf for row in rows.values())
@@ -80,7 +82,7 @@ class Keys:
         return []
 
     def _other(
-        self, event: SendAsked | ReplyAsked, rows: Collection[SentRow], to: Iterable[str], re: MsgId | None
+        self, event: SendRequested | ReplyRequested, rows: Collection[SentRow], to: Iterable[str], re: MsgId | None
     ) -> Fail | None:
         """What the caller is told when the messages that the key stands for are not what it asks for now.
 
@@ -96,6 +98,6 @@ class Keys:
         return _conflict(event, f"{'other recipients' if same_text else 'another message'} ({ids})")
 
 
-def _conflict(event: SendAsked | ReplyAsked | BroadcastAsked | CoordAsked, what: str) -> Fail:
+def _conflict(event: SendRequested | ReplyRequested | BroadcastRequested | CoordRequested, what: str) -> Fail:
     text = f"key {event.key[:64]} was used for {what}"
     return Fail(event.call, USAGE, "key-conflict", text, "give every new message a new key")

@@ -11,34 +11,34 @@ from __future__ import annotations
 
 import msgspec
 
-from fleettrio.core.fleet.link import Link
+from fleettrio.core.fleet.link import BrokerLink
 from fleettrio.core.fleet.roster import Roster, Target
 from fleettrio.core.inbound.inbox import Inbox
-from fleettrio.core.inbound.loop_guard import Guard
+from fleettrio.core.inbound.loop_guard import LoopGuard
 from fleettrio.core.model.actions import Action, Publish, RecordKey, RecordSent
-from fleettrio.core.model.calls import SendCall, Waits
-from fleettrio.core.model.envelopes import Identity, sent_row
+from fleettrio.core.model.calls import CallRegistry, SendCall
+from fleettrio.core.model.envelopes import GatewayIdentity, sent_row
 from fleettrio.core.model.rows import Key, SentRow, SentState
-from fleettrio.core.outbound.idempotency import Keys
+from fleettrio.core.outbound.idempotency import IdempotencyKeys
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.ids import Now
 from fleettrio.wire.envelope import Envelope, encode_envelope
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("Fork",)
+__all__ = ("Router",)
 
 
-class Fork:
+class Router:
     def __init__(
         self,
-        me: Identity,
+        me: GatewayIdentity,
         roster: Roster,
-        link: Link,
+        link: BrokerLink,
         inbox: Inbox,
         outbox: Outbox,
-        waits: Waits,
-        guard: Guard,
-        keys: Keys,
+        waits: CallRegistry,
+        guard: LoopGuard,
+        keys: IdempotencyKeys,
     ) -> None:
         self._me = me
         self._roster = roster
@@ -48,10 +48,10 @@ class Fork:
         self._waits = waits
         self._guard = guard
         self._keys = keys
-        self.links: dict[str, Link] = {}
+        self.links: dict[str, BrokerLink] = {}
         """Kinds that go by another broker than the fleet's."""
 
-    def link_of(self, kind: str) -> Link:
+    def link_of(self, kind: str) -> BrokerLink:
         """The link to the broker that `kind` goes by."""
         return self.links.get(kind, self._link)
 

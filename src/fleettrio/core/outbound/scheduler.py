@@ -18,19 +18,19 @@ import hashlib
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
-from fleettrio.core.fleet.link import Link
+from fleettrio.core.fleet.link import BrokerLink
 from fleettrio.core.fleet.roster import Roster, Target
 from fleettrio.core.inbound.inbox import Inbox
-from fleettrio.core.model.actions import Action, DropDue, Fail, Publish, RecordDue, RecordSent, Resolve
+from fleettrio.core.model.actions import Action, DropJob, Fail, Publish, RecordJob, RecordSent, Resolve
 from fleettrio.core.model.calls import NO_ANSWER_COMES, NOBODY
 from fleettrio.core.model.depth import Step
-from fleettrio.core.model.envelopes import Identity, message
-from fleettrio.core.model.handlers import Rules, TimerRules
-from fleettrio.core.model.requests import DueCancelled, LaterAsked, SendAsked
-from fleettrio.core.model.rows import Due, Entity, InboxRow, SentRow
+from fleettrio.core.model.envelopes import GatewayIdentity, message
+from fleettrio.core.model.handlers import Handlers, TimerHandlers
+from fleettrio.core.model.requests import ScheduleCancelled, ScheduleRequested, SendRequested
+from fleettrio.core.model.rows import Entity, InboxRow, ScheduledJob, SentRow
 from fleettrio.core.model.timers import Timers, at_wall
-from fleettrio.core.outbound.send import Sends
-from fleettrio.core.state.loader import LookUps
+from fleettrio.core.outbound.send import Sender
+from fleettrio.core.state.loader import RowLoader
 from fleettrio.errors import FAILED, MalformedEnvelope
 from fleettrio.ids import Gid, MsgId, Now, Seconds, TraceId, WallMs, short_id
 from fleettrio.wire.envelope import Kind, default_lifetime_ms, encode_envelope
@@ -38,7 +38,7 @@ from fleettrio.wire.gids import GATEWAY_SALT, new_msg_id
 from fleettrio.wire.plain import dump_plain, load_plain
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("REMIND", "SEND", "Dues")
+__all__ = ("REMIND", "SEND", "Scheduler")
 
 SEND, REMIND = "send", "remind"
 MOST = 1_000
@@ -48,17 +48,17 @@ FIRST_SESSION_S = 10.0
 _KEPT = ("when", "intent", "priority", "expires_in_ms", "wants_reply", "live", "supersedes", "on_stale", "claim")
 
 
-class Dues:
+class Scheduler:
     def __init__(
         self,
-        me: Identity,
+        me: GatewayIdentity,
         roster: Roster,
-        sends: Sends,
-        link: Link,
+        sends: Sender,
+        link: BrokerLink,
         inbox: Inbox,
-        lookups: LookUps,
+        lookups: RowLoader,
         timers: Timers,
-        kept: Iterable[Due],
+        kept: Iterable[ScheduledJob],
     ) -> None:
         self._me = me
         self._roster = roster
@@ -69,14 +69,18 @@ class Dues:
         self._lookups = lookups
         self._timers = timers
         self._rows = {row.id: row for row in kept}
-        self.rules: Rules = {SendAsked: self.send, LaterAsked: self._later, DueCancelled: self._cancelled}
-        self.timer_rules: TimerRules = {"due": self._due}
+        self.rules: Handlers = {
+            SendRequested: self.send,
+            ScheduleRequested: self._later,
+            ScheduleCancelled: self._cancelled,
+        }
+        self.timer_handlers: TimerHandlers = {"due": self._due}
 
-    def __iter__(self) -> Iterator[Due]:
+    def __iter__(self) -> Iterator[ScheduledJob]:
         return iter(self._rows.values())
 
     @staticmethod
-    def recipients(row: Due) -> list[tuple[MsgId, str]]:
+    def recipients(row: ScheduledJob) -> list[tuple[MsgId, str]]:
         """To whom a message that is due later goes, each with the id of its own."""
         try:
             request = load_plain(row.request, what="what is due", limit=MOST_BYTES, depth=4)
@@ -94,7 +98,7 @@ class Dues:
             self._arm(row, now)
         return []
 
-    def send(self, event: SendAsked, now: Now) -> list[Action]:
+    def send(self, event: SendRequested, now: Now) -> list[Action]:
         """A send, with its reminder when one is wanted."""
         actions = self._sends.send(event, now)
         if event.remind_ms is None or event.known:
@@ -111,11 +115,11 @@ class Dues:
         request = {"keys": keys, "depth": step.depth, "trace": step.trace_id or event.trace_id}
         return [*actions, *self._record(event.sender, REMIND, event.msg_ids[0], event.remind_ms, request, now)]
 
-    def undo_record(self, action: RecordDue, _: Now) -> None:
+    def undo_record(self, action: RecordJob, _: Now) -> None:
         self._rows.pop(action.row.id, None)
         self._timers.cancel(("due", action.row.id))
 
-    def undo_drop(self, action: DropDue, now: Now) -> None:
+    def undo_drop(self, action: DropJob, now: Now) -> None:
         if action.row.what not in (SEND, REMIND):
             return
         self._rows[action.row.id] = action.row
@@ -123,7 +127,7 @@ class Dues:
 
     # --- inside
 
-    def _later(self, event: LaterAsked, now: Now) -> list[Action]:
+    def _later(self, event: ScheduleRequested, now: Now) -> list[Action]:
         send = event.send
         found = self._sends.recipients.of(send)
         refused = found if isinstance(found, Fail) else None
@@ -146,27 +150,27 @@ class Dues:
         recorded = self._record(send.sender, SEND, send.msg_ids[0], event.after_ms, request, now)
         return [*recorded, Resolve(send.call, self._rows[send.msg_ids[0]])]
 
-    def _cancelled(self, event: DueCancelled, now: Now) -> list[Action]:
+    def _cancelled(self, event: ScheduleCancelled, now: Now) -> list[Action]:
         row = self._rows.get(event.id)
         return [*(self._drop(row) if row else []), Resolve(event.call, row)]
 
     def _record(
         self, sender: Gid, what: str, due_id: MsgId, after_ms: int, request: dict[str, Any], now: Now
     ) -> list[Action]:
-        row = Due(
+        row = ScheduledJob(
             id=due_id, what=what, at=WallMs(now.wall + after_ms), sender=sender, made_at=now.wall,
             request=dump_plain(request),
         )  # fmt: skip
         self._rows[row.id] = row
         self._arm(row, now)
-        return [RecordDue(row)]
+        return [RecordJob(row)]
 
-    def _drop(self, row: Due) -> list[Action]:
+    def _drop(self, row: ScheduledJob) -> list[Action]:
         del self._rows[row.id]
         self._timers.cancel(("due", row.id))
-        return [DropDue(row)]
+        return [DropJob(row)]
 
-    def _arm(self, row: Due, now: Now) -> None:
+    def _arm(self, row: ScheduledJob, now: Now) -> None:
         self._timers.set(("due", row.id), at_wall(row.at, now))
 
     def _due(self, name: tuple[str, ...], now: Now) -> list[Action]:
@@ -188,7 +192,7 @@ class Dues:
             return dropped
         return [*dropped, *(self._send_now if row.what == SEND else self._remind)(row, request, now)]
 
-    def _waits_for_session(self, row: Due, now: Now) -> bool:
+    def _waits_for_session(self, row: ScheduledJob, now: Now) -> bool:
         """Whether the broker is still to be reached for the first time since the start, and is needed."""
         if row.what != SEND or self._link.is_standalone or self._link.opened_at is not None:
             return False
@@ -196,8 +200,8 @@ class Dues:
         is_remote = any(isinstance(target, Target) and target.host != self._me.host for target in targets)
         return is_remote and now.mono < self._first_session_by
 
-    def _send_now(self, row: Due, request: dict[str, Any], now: Now) -> list[Action]:
-        event = SendAsked(
+    def _send_now(self, row: ScheduledJob, request: dict[str, Any], now: Now) -> list[Action]:
+        event = SendRequested(
             call=NOBODY,
             sender=row.sender,
             to=tuple(request["to"]),
@@ -219,7 +223,7 @@ class Dues:
                 actions.append(action)
         return actions
 
-    def _remind(self, row: Due, request: dict[str, Any], now: Now) -> list[Action]:
+    def _remind(self, row: ScheduledJob, request: dict[str, Any], now: Now) -> list[Action]:
         keys = [(MsgId(msg_id), Gid(gid)) for msg_id, gid in request["keys"]]
         step = Step(request["depth"], TraceId(request["trace"]))
 
@@ -234,7 +238,7 @@ class Dues:
 
         return self._lookups.look_up((), keys, then, now)
 
-    def _line(self, row: Due, text: str, step: Step, now: Now) -> list[Action]:
+    def _line(self, row: ScheduledJob, text: str, step: Step, now: Now) -> list[Action]:
         """One line to the sender, from this host's gateway."""
         if row.sender not in self._roster.entities:
             return []

@@ -14,23 +14,23 @@ from collections.abc import Callable, Iterable
 import msgspec
 
 from fleettrio.core.control.claims import no_such_arbiter, split_key
-from fleettrio.core.fleet.link import Link
+from fleettrio.core.fleet.link import BrokerLink
 from fleettrio.core.fleet.roster import Roster, Target, UnknownRecipient
 from fleettrio.core.inbound.inbox import Inbox
-from fleettrio.core.inbound.loop_guard import Guard
+from fleettrio.core.inbound.loop_guard import LoopGuard
 from fleettrio.core.model import envelopes
 from fleettrio.core.model.actions import Action, Fail, RecordKey, Resolve
-from fleettrio.core.model.calls import NO_VERDICT_YET, NOBODY, Accepted, SendCall, Waits
+from fleettrio.core.model.calls import NO_VERDICT_YET, NOBODY, Accepted, CallRegistry, SendCall
 from fleettrio.core.model.depth import Depths, Step
-from fleettrio.core.model.drift import Belief
-from fleettrio.core.model.envelopes import Identity, message, sent_row
-from fleettrio.core.model.requests import CancelAsked, ReplyAsked, RetryAsked, SendAsked
+from fleettrio.core.model.drift import WorktreeSnapshot
+from fleettrio.core.model.envelopes import GatewayIdentity, message, sent_row
+from fleettrio.core.model.requests import CancelRequested, ReplyRequested, RetryRequested, SendRequested
 from fleettrio.core.model.rows import PROMISED, Entity, InboxRow, Key, SentRow, SentState
-from fleettrio.core.outbound.idempotency import Keys
-from fleettrio.core.outbound.router import Fork
-from fleettrio.core.receipts.reconcile import Fates
+from fleettrio.core.outbound.idempotency import IdempotencyKeys
+from fleettrio.core.outbound.router import Router
+from fleettrio.core.receipts.reconcile import Reconciler
 from fleettrio.core.state.outbox import Outbox
-from fleettrio.core.state.outcomes import REFUSED, Word
+from fleettrio.core.state.outcomes import REFUSED, Receipt
 from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, USAGE
 from fleettrio.ids import Gid, MsgId, Now, TraceId, WallMs
 from fleettrio.wire.envelope import (
@@ -43,7 +43,7 @@ from fleettrio.wire.envelope import (
 )
 from fleettrio.wire.kinds import span_text
 
-__all__ = ("Recipients", "Sends", "nobody")
+__all__ = ("Recipients", "Sender", "nobody")
 
 _UNDER_WAY = NO_VERDICT_YET | {SentState.CONFIRMED, SentState.HELD, SentState.INJECTED}
 
@@ -54,12 +54,12 @@ def nobody(call: int) -> Fail:
 
 
 class Recipients:
-    def __init__(self, roster: Roster, link: Link, body_limit: int) -> None:
+    def __init__(self, roster: Roster, link: BrokerLink, body_limit: int) -> None:
         self._roster = roster
         self._link = link
         self._body_limit = body_limit
 
-    def of(self, event: SendAsked) -> list[Target] | Fail:
+    def of(self, event: SendRequested) -> list[Target] | Fail:
         """As far as that can be known before its time."""
         if event.sender not in self._roster.entities:
             return nobody(event.call)
@@ -88,14 +88,14 @@ class Recipients:
     def unfit(self, call: int, body: bytes) -> Fail | None:
         return envelopes.unfit(call, body, self._body_limit)
 
-    def _no_arbiter(self, event: SendAsked) -> Fail | None:
+    def _no_arbiter(self, event: SendRequested) -> Fail | None:
         arbiter = split_key(event.claim)[0] if event.claim else None
         if arbiter is None or self._roster.is_of_fleet(arbiter):
             return None
         hint = "name a host of `fleettrio host list`, or leave the colon away: then this host decides"
         return Fail(event.call, USAGE, "no-such-host", no_such_arbiter(arbiter), hint)
 
-    def _lives_too_long(self, event: SendAsked, targets: list[Target]) -> Fail | None:
+    def _lives_too_long(self, event: SendRequested, targets: list[Target]) -> Fail | None:
         if event.expires_in_ms is None:
             return None
         most = longest_lifetime_ms(event.kind, event.when)
@@ -105,18 +105,18 @@ class Recipients:
         return Fail(event.call, USAGE, "lifetime", text, "give a shorter --expires")
 
 
-class Sends:
+class Sender:
     def __init__(
         self,
-        me: Identity,
+        me: GatewayIdentity,
         roster: Roster,
-        link: Link,
+        link: BrokerLink,
         inbox: Inbox,
         outbox: Outbox,
-        fates: Fates,
-        waits: Waits,
+        fates: Reconciler,
+        waits: CallRegistry,
         depths: Depths,
-        guard: Guard,
+        guard: LoopGuard,
         body_limit: int,
     ) -> None:
         self._me = me
@@ -130,12 +130,12 @@ class Sends:
         self.recipients = Recipients(roster, link, body_limit)
         self.replied: Callable[[InboxRow, Now], list[Action]] = lambda _row, _now: []
         """An agent answers what was put into it (`briefs`)."""
-        self.keys = Keys(roster, outbox, waits)
-        self.fork = Fork(me, roster, link, inbox, outbox, waits, guard, self.keys)
+        self.keys = IdempotencyKeys(roster, outbox, waits)
+        self.fork = Router(me, roster, link, inbox, outbox, waits, guard, self.keys)
 
     # --- what clients ask
 
-    def send(self, event: SendAsked, now: Now) -> list[Action]:
+    def send(self, event: SendRequested, now: Now) -> list[Action]:
         if (event.key or event.known) and (again := self.keys.again(event, event.to)) is not None:
             return again
         targets = self.recipients.of(event)
@@ -153,7 +153,7 @@ class Sends:
         return self.fork.go_out(event.call, out, event.body, keyed, now)
 
     def _envelope(
-        self, event: SendAsked, msg_id: MsgId, sender: Entity, target: Target, step: Step, now: Now
+        self, event: SendRequested, msg_id: MsgId, sender: Entity, target: Target, step: Step, now: Now
     ) -> Envelope:
         lifetime_ms = event.expires_in_ms or default_lifetime_ms(event.kind, event.when, target.takes)
         envelope = Envelope(
@@ -177,7 +177,7 @@ class Sends:
         )
         return self._believing(envelope, event.belief, event) if event.belief else envelope
 
-    def _believing(self, envelope: Envelope, belief: Belief, event: SendAsked) -> Envelope:
+    def _believing(self, envelope: Envelope, belief: WorktreeSnapshot, event: SendRequested) -> Envelope:
         """What the message says of its recipient's work tree: the commit that tree was last announced to be at."""
         to = Gid(envelope.to)
         causal = belief.about(*self._roster.place(to), is_shared=to in event.shared)
@@ -185,7 +185,7 @@ class Sends:
             return envelope
         return msgspec.structs.replace(envelope, causal=causal.to_bytes(), on_stale=event.on_stale)
 
-    def reply(self, event: ReplyAsked, now: Now) -> list[Action]:
+    def reply(self, event: ReplyRequested, now: Now) -> list[Action]:
         original = event.original
         if (again := self.keys.again(event, (original.sender,), original.msg_id)) is not None:
             return again
@@ -216,7 +216,7 @@ class Sends:
         answered = self.replied(original, now) if is_out else []
         return [*answered, *self._inbox.seen_answered(original, now), *out]
 
-    def retry(self, event: RetryAsked, now: Now) -> list[Action]:
+    def retry(self, event: RetryRequested, now: Now) -> list[Action]:
         """The same header and body once more, before it expires; the leaf was checked by the shell."""
         envelope = decode_envelope(event.row.header)
         key = event.row.key
@@ -244,14 +244,14 @@ class Sends:
         self._waits.add_send(SendCall(event.call, {key: again}))
         return [publish]
 
-    def cancel(self, event: CancelAsked, now: Now) -> list[Action]:
+    def cancel(self, event: CancelRequested, now: Now) -> list[Action]:
         """Call a message back. On this host that is decided at once; elsewhere by its host, when it is heard."""
         key = event.row.key
         row = self._outbox.get(key) or event.row
         if not self._outbox.wants_recall(row):
             return [Resolve(event.call, Accepted((row,)))]
         if row.is_promised:
-            word = Word(*key, row.leaf, SentState.RECALLED, "", "", "", now.wall)
+            word = Receipt(*key, row.leaf, SentState.RECALLED, "", "", "", now.wall)
             actions = self._outbox.word(row, word, "own", now)
             return [*actions, Resolve(event.call, Accepted((self._outbox.get(key) or row,)))]
         if row.to_host == self._me.host:
@@ -260,7 +260,7 @@ class Sends:
                 return [Resolve(event.call, Accepted((row,)))]
             recalled, actions = self._inbox.recall(here, now)
             if not recalled.state.is_open:
-                word = Word(*key, row.leaf, str(recalled.state), recalled.reason, "", "", now.wall)
+                word = Receipt(*key, row.leaf, str(recalled.state), recalled.reason, "", "", now.wall)
                 actions += self._outbox.word(row, word, "peer", now)
             return [*actions, Resolve(event.call, Accepted((self._outbox.get(key) or row,)))]
         actions = self._outbox.recall(row, now)

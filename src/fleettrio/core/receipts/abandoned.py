@@ -12,20 +12,20 @@ from collections.abc import Callable
 
 import msgspec
 
-from fleettrio.core.fleet.link import ForOwed, Link
+from fleettrio.core.fleet.link import BrokerLink, ForAbandon
 from fleettrio.core.model.actions import Action
-from fleettrio.core.model.envelopes import Identity, control
+from fleettrio.core.model.envelopes import GatewayIdentity, control
 from fleettrio.core.model.rows import Key, SentRow
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.ids import Now, TurnId
 from fleettrio.wire.bodies import TurnNotice
 from fleettrio.wire.envelope import Kind
 
-__all__ = ("Owed",)
+__all__ = ("AbandonNotifier",)
 
 
-class Owed:
-    def __init__(self, me: Identity, link: Link, outbox: Outbox) -> None:
+class AbandonNotifier:
+    def __init__(self, me: GatewayIdentity, link: BrokerLink, outbox: Outbox) -> None:
         self._me = me
         self._link = link
         self._outbox = outbox
@@ -43,7 +43,7 @@ class Owed:
     def session_opened(self, now: Now) -> list[Action]:
         return [action for row in list(self._rows.values()) for action in self._tell(row, now)]
 
-    def verdict(self, purpose: ForOwed, verdict: str, now: Now) -> list[Action]:
+    def verdict(self, purpose: ForAbandon, verdict: str, now: Now) -> list[Action]:
         """The notice was confirmed, or is told again in the next session."""
         row = self._rows.pop(purpose.key, None) if verdict == "confirmed" else None
         return self._outbox.paid(row, now) if row else []
@@ -58,4 +58,4 @@ class Owed:
         envelope = control(self._me, Kind.ABANDONED, row.to_host, trace_id=row.trace_id, now=now, re=row.msg_id)
         told = TurnNotice(gid=row.gid, reason=row.reason, at=row.at)
         envelope = msgspec.structs.replace(envelope, turn_id=TurnId(row.turn_id))
-        return [self._link.publish(ForOwed(key), envelope, told.to_bytes())]
+        return [self._link.publish(ForAbandon(key), envelope, told.to_bytes())]

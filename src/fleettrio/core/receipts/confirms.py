@@ -7,16 +7,16 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from fleettrio.core.fleet.link import CONFIRM_LIMIT_S, ForCall, ForNotice, ForOwed, ForSent, Link, Purpose
+from fleettrio.core.fleet.link import CONFIRM_LIMIT_S, BrokerLink, ForAbandon, ForCall, ForReceipt, ForSent, Purpose
 from fleettrio.core.model.actions import Action, Resolve
-from fleettrio.core.model.events import PublishHanded, PublishNotHanded, SessionClosed, VerdictGiven
+from fleettrio.core.model.events import PublishNotWritten, PublishSettled, PublishWritten, SessionClosed
 from fleettrio.core.model.rows import Key
-from fleettrio.core.receipts.abandoned import Owed
+from fleettrio.core.receipts.abandoned import AbandonNotifier
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.ids import Now
 
-__all__ = ("Publishes",)
+__all__ = ("ConfirmHandler",)
 
 UNKNOWN = "outcome-unknown"
 HEARD = ("confirmed", "unroutable")
@@ -25,8 +25,8 @@ STORE = "store"
 """Why a publish was not handed over when its row could not be recorded."""
 
 
-class Publishes:
-    def __init__(self, link: Link, outbox: Outbox, ledger: Ledger, owed: Owed) -> None:
+class ConfirmHandler:
+    def __init__(self, link: BrokerLink, outbox: Outbox, ledger: Ledger, owed: AbandonNotifier) -> None:
         self._link = link
         self._owed = owed
         self.confirmed: Callable[[Iterable[Key], Now], list[Action]] = lambda _keys, _now: []
@@ -36,13 +36,13 @@ class Publishes:
         self.unrecorded: Callable[[Iterable[Key], str, Now], list[Action]]
         """The store does not take the rows of these messages (`storefault`)."""
 
-    def handed(self, event: PublishHanded, now: Now) -> list[Action]:
+    def handed(self, event: PublishWritten, now: Now) -> list[Action]:
         for purpose in self._link.handed(event.ids, now):
             if isinstance(purpose, ForSent):
                 self._outbox.written(purpose.keys)
         return []
 
-    def not_handed(self, event: PublishNotHanded, now: Now) -> list[Action]:
+    def not_handed(self, event: PublishNotWritten, now: Now) -> list[Action]:
         purpose = self._link.over(event.id)
         if event.reason == STORE:
             keys = purpose.keys if isinstance(purpose, ForSent) else ()
@@ -52,7 +52,7 @@ class Publishes:
             return self._failed(purpose, event.reason, event.detail, now)
         return self.came_to(purpose, event.reason, "", now)
 
-    def verdict(self, event: VerdictGiven, now: Now) -> list[Action]:
+    def verdict(self, event: PublishSettled, now: Now) -> list[Action]:
         purpose = self._link.over(event.id)
         if event.verdict != UNKNOWN:
             self._link.heard(now.mono)
@@ -81,9 +81,9 @@ class Publishes:
             actions = [action for key in keys for action in self._outbox.verdict(key, verdict, detail, now)]
             return [*actions, *self.confirmed(keys, now)] if verdict == "confirmed" else actions
         match purpose:
-            case ForNotice():
+            case ForReceipt():
                 return self._ledger.notice_verdict(purpose, verdict, now)
-            case ForOwed():
+            case ForAbandon():
                 return self._owed.verdict(purpose, verdict, now)
             case ForCall(call, told):
                 return [*([told] if told and verdict in HEARD else []), Resolve(call, verdict)]

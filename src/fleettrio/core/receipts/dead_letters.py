@@ -18,11 +18,11 @@ Rules:
 
 from __future__ import annotations
 
-from fleettrio.core.fleet.link import ForCall, Link
-from fleettrio.core.model.actions import Action, Note, Relay, Resolve
-from fleettrio.core.model.envelopes import Identity, control, gateway_of
-from fleettrio.core.model.handlers import Rules
-from fleettrio.core.model.requests import RelayAsked, ReportAsked
+from fleettrio.core.fleet.link import BrokerLink, ForCall
+from fleettrio.core.model.actions import Action, AppendJournal, Republish, Resolve
+from fleettrio.core.model.envelopes import GatewayIdentity, control, gateway_of
+from fleettrio.core.model.handlers import Handlers
+from fleettrio.core.model.requests import ReportRequested, RepublishRequested
 from fleettrio.core.model.rows import Report
 from fleettrio.core.model.topology import lead_key
 from fleettrio.ids import Gid, HostId, Now
@@ -33,7 +33,7 @@ from fleettrio.wire.fleet import Fleet
 from fleettrio.wire.gids import is_gid
 from fleettrio.wire.signing import Parsed
 
-__all__ = ("DEATHS", "REPORTED", "TOLD_KINDS", "DeadLetters", "report_on")
+__all__ = ("DEATHS", "REPORTED", "TOLD_KINDS", "DeadLetterReporter", "report_on")
 
 REPORTED = "dead-letter"
 """What the journal calls it."""
@@ -80,25 +80,27 @@ def _recipient(queue: str, to: str, fleet: Fleet) -> Gid | None:
     return None
 
 
-class DeadLetters:
-    def __init__(self, me: Identity, link: Link) -> None:
+class DeadLetterReporter:
+    def __init__(self, me: GatewayIdentity, link: BrokerLink) -> None:
         self._me = me
         self._link = link
-        self.rules: Rules = {ReportAsked: self._report, RelayAsked: self._relay}
+        self.rules: Handlers = {ReportRequested: self._report, RepublishRequested: self._relay}
 
-    def _report(self, event: ReportAsked, now: Now) -> list[Action]:
+    def _report(self, event: ReportRequested, now: Now) -> list[Action]:
         """Tell it; the call ends with the verdict. Once the broker has it, the journal knows: once is enough."""
         report = event.report
-        told = Note(REPORTED, report.msg_id, report.gid, report.trace_id, report.host, report.reason, report.detail)
+        told = AppendJournal(
+            REPORTED, report.msg_id, report.gid, report.trace_id, report.host, report.reason, report.detail
+        )
         body = Failed(gid=report.gid, leaf=report.leaf, reason=report.reason, detail=report.detail, at=now.wall)
         notice = control(self._me, Kind.FAILED, report.host, trace_id=report.trace_id, now=now, re=report.msg_id)
         return [self._link.publish(ForCall(event.call, told), notice, body.to_bytes())]
 
-    def _relay(self, event: RelayAsked, now: Now) -> list[Action]:
+    def _relay(self, event: RepublishRequested, now: Now) -> list[Action]:
         """Publish bytes that another host signed, as they are."""
         if not self._link.is_open:
             return [Resolve(event.call, "outcome-unknown")]
-        relay = Relay(
+        relay = Republish(
             id=self._link.register(ForCall(event.call)),
             exchange=event.exchange,
             routing_key=event.routing_key,

@@ -23,20 +23,20 @@ import msgspec
 
 from fleettrio.core.fleet.ping import Pings
 from fleettrio.core.fleet.roster import Roster
-from fleettrio.core.model.actions import Ack, Action, Note, RecordPeer, Reject
-from fleettrio.core.model.envelopes import Identity
+from fleettrio.core.model.actions import Ack, Action, AppendJournal, RecordPeer, Reject
+from fleettrio.core.model.envelopes import GatewayIdentity
 from fleettrio.core.model.rows import ENDED, InboxRow, Key, SentRow, SentState
 from fleettrio.core.receipts.dead_letters import DEATHS
-from fleettrio.core.state.loader import LookUps
+from fleettrio.core.state.loader import RowLoader
 from fleettrio.core.state.outbox import Outbox
-from fleettrio.core.state.outcomes import REFUSED, Word
+from fleettrio.core.state.outcomes import REFUSED, Receipt
 from fleettrio.core.state.receipt_queue import NO_WAITER, TOO_LATE, is_ended, reason_of
 from fleettrio.ids import Gid, HostId, Leaf, MsgId, Now, Tag, WallMs
 from fleettrio.wire.bodies import Failed, Injected, Outcome, TurnNotice
 from fleettrio.wire.envelope import Envelope, Kind
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("REPORT", "TRUST_REASONS", "Neighbours", "Words", "party", "words_of")
+__all__ = ("REPORT", "TRUST_REASONS", "LocalReceipts", "ReceiptHandler", "party", "words_of")
 
 REPORT = "report"
 """The grant of a reporter, and whose word its words are."""
@@ -45,12 +45,12 @@ _REASON: dict[str, str] = {Kind.NO_WAITER: NO_WAITER, Kind.TOO_LATE: TOO_LATE}
 _ABOUT = {NO_WAITER: Kind.ASK, TOO_LATE: Kind.ANSWER}
 
 
-class Words:
+class ReceiptHandler:
     def __init__(
         self,
-        me: Identity,
+        me: GatewayIdentity,
         outbox: Outbox,
-        lookups: LookUps,
+        lookups: RowLoader,
         pings: Pings,
         roster: Roster,
         grants: Callable[[HostId], frozenset[str]],
@@ -96,7 +96,7 @@ class Words:
                 said_by = party(word, row, message.envelope, grants) if row and is_ours else ""
                 if row is None or not said_by:
                     about = (word.msg_id, word.gid, trace_id, host)
-                    actions.append(Note("not-party", *about, word.state[:64], word.reason))
+                    actions.append(AppendJournal("not-party", *about, word.state[:64], word.reason))
                     continue
                 is_party = True
                 actions += self._apply(word, row, said_by, now)
@@ -104,7 +104,7 @@ class Words:
 
         return [*pings, *self._lookups.look_up((), [w.key for w in words], then, now)]
 
-    def _late(self, word: Word, heads: Mapping[Key, SentRow | None], host: HostId, now: Now) -> SentRow | None:
+    def _late(self, word: Receipt, heads: Mapping[Key, SentRow | None], host: HostId, now: Now) -> SentRow | None:
         """The new row of a member that was not known when the broadcast went out, and that the roster knows by now."""
         head = heads.get((word.msg_id, self._me.gid))
         member = self._roster.others.get(word.gid)
@@ -116,7 +116,7 @@ class Words:
         self._outbox.accept(row, now)
         return row
 
-    def _apply(self, word: Word, row: SentRow, said_by: str, now: Now) -> list[Action]:
+    def _apply(self, word: Receipt, row: SentRow, said_by: str, now: Now) -> list[Action]:
         actions: list[Action] = []
         host = row.to_host
         if said_by == REPORT:
@@ -136,7 +136,7 @@ class Words:
         ]
 
 
-def party(word: Word, row: SentRow, notice: Envelope, grants: frozenset[str]) -> str:
+def party(word: Receipt, row: SentRow, notice: Envelope, grants: frozenset[str]) -> str:
     """As what the host of `notice`, with these grants, may say `word` of `row`; empty when it may not."""
     may_report = notice.kind == Kind.FAILED and REPORT in grants
     if row.to_host == notice.host and not (may_report and word.reason in DEATHS):
@@ -144,43 +144,45 @@ def party(word: Word, row: SentRow, notice: Envelope, grants: frozenset[str]) ->
     return REPORT if may_report else ""
 
 
-def _is_about(word: Word, row: SentRow) -> bool:
+def _is_about(word: Receipt, row: SentRow) -> bool:
     if word.turn_id:
         return (row.turn_id, row.kind) == (word.turn_id, _ABOUT[word.reason])
     return row.leaf == word.leaf
 
 
-def _refusal(word: Word) -> str:
+def _refusal(word: Receipt) -> str:
     return word.reason.removeprefix(REFUSED).partition(" at ")[0]
 
 
-def words_of(message: VerifiedEnvelope) -> list[Word]:
+def words_of(message: VerifiedEnvelope) -> list[Receipt]:
     """The notice's words; raises `MalformedEnvelope` for a body that is not one."""
     re, body = message.envelope.re or MsgId(""), message.body
     match message.envelope.kind:
         case Kind.INJECTED:
             told = Injected.from_bytes(body)
             state = "injected" if told.state == "confirmed" else "unconfirmed"
-            return [Word(re, Gid(told.gid), Leaf(told.leaf), state, "", "", told.via, WallMs(told.at), told.stale)]
+            return [Receipt(re, Gid(told.gid), Leaf(told.leaf), state, "", "", told.via, WallMs(told.at), told.stale)]
         case Kind.FAILED:
             failed = Failed.from_bytes(body)
             reason, at = failed.reason, WallMs(failed.at)
             state = "expired" if reason.removeprefix(REFUSED).partition(" at ")[0] == "expired" else "failed"
-            return [Word(re, Gid(failed.gid), Leaf(failed.leaf), state, reason, failed.detail, "", at)]
+            return [Receipt(re, Gid(failed.gid), Leaf(failed.leaf), state, reason, failed.detail, "", at)]
         case Kind.NO_WAITER | Kind.TOO_LATE as kind:
             said = TurnNotice.from_bytes(body)
             at, turn_id = WallMs(said.at), message.envelope.turn_id or ""
-            return [Word(re, Gid(said.gid), Leaf(b""), "failed", _REASON[kind], said.reason, "", at, turn_id=turn_id)]
+            return [
+                Receipt(re, Gid(said.gid), Leaf(b""), "failed", _REASON[kind], said.reason, "", at, turn_id=turn_id)
+            ]
         case _:
             told_once = {(f.msg_id, f.gid): f for f in reversed(Outcome.from_bytes(body).fates)}
             return [
-                Word(f.msg_id, f.gid, f.leaf, f.state, f.reason, f.detail, f.via, f.at, f.stale)
+                Receipt(f.msg_id, f.gid, f.leaf, f.state, f.reason, f.detail, f.via, f.at, f.stale)
                 for f in reversed(told_once.values())
             ]
 
 
-class Neighbours:
-    def __init__(self, outbox: Outbox, lookups: LookUps) -> None:
+class LocalReceipts:
+    def __init__(self, outbox: Outbox, lookups: RowLoader) -> None:
         self._outbox = outbox
         self._lookups = lookups
 
@@ -192,7 +194,7 @@ class Neighbours:
             known = sent[0]
             if known is None:
                 return []
-            word = Word(*row.key, row.leaf, state, reason_of(row), row.detail, row.via, row.at, row.stale)
+            word = Receipt(*row.key, row.leaf, state, reason_of(row), row.detail, row.via, row.at, row.stale)
             return self._outbox.word(known, word, "peer", now)
 
         return self._lookups.look_up((), (row.key,), then, now)

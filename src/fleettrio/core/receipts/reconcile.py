@@ -11,42 +11,42 @@ from collections.abc import Callable, Sequence
 
 import msgspec
 
-from fleettrio.core.fleet.link import ForControl, Link
+from fleettrio.core.fleet.link import BrokerLink, ForControl
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.inbound.intake import LEDGER_LOST
 from fleettrio.core.inbound.rate_limit import Buckets
 from fleettrio.core.inbound.tombstones import PER_HOST, RECALL_LIMIT, as_told, is_trace, leaf_for, trace
-from fleettrio.core.model.actions import Action, Note, Record
-from fleettrio.core.model.envelopes import Identity, control
-from fleettrio.core.model.handlers import TimerRules
+from fleettrio.core.model.actions import Action, AppendJournal, RecordInbox
+from fleettrio.core.model.envelopes import GatewayIdentity, control
+from fleettrio.core.model.handlers import TimerHandlers
 from fleettrio.core.model.rows import InboxRow, InboxState, SentRow
 from fleettrio.core.model.timers import Timers
-from fleettrio.core.state.loader import LookUps
+from fleettrio.core.state.loader import RowLoader
 from fleettrio.core.state.outbox import PARTLY, Outbox
 from fleettrio.core.state.receipt_queue import MOST_IN_ONE, fate_of
 from fleettrio.ids import Gid, HostId, Leaf, MsgId, Now, Seconds, TraceId, WallMs
-from fleettrio.wire.bodies import Fate, Outcome, Question, QuestionItem
+from fleettrio.wire.bodies import Outcome, OutcomeEntry, Question, QuestionItem
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.gids import msg_id_wall_ms
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("LIVE", "Fates")
+__all__ = ("LIVE", "Reconciler")
 
 RECALL_FIRST_S, LIVE_FIRST_S, MOST_S = 60.0, 5.0, 3_600.0
 LIVE = frozenset({Kind.ASK, Kind.ANSWER})
 """What somebody waits for in a call."""
 
 
-class Fates:
+class Reconciler:
     def __init__(
         self,
-        me: Identity,
-        link: Link,
+        me: GatewayIdentity,
+        link: BrokerLink,
         roster: Roster,
         inbox: Inbox,
         outbox: Outbox,
-        lookups: LookUps,
+        lookups: RowLoader,
         timers: Timers,
     ) -> None:
         self._timers = timers
@@ -61,7 +61,7 @@ class Fates:
         self._traces = Buckets(PER_HOST)
         self.held: Callable[[InboxRow], str] = lambda row: row.held
         """Why a message waits although its agent could take it."""
-        self.timer_rules: TimerRules = {
+        self.timer_handlers: TimerHandlers = {
             "bound": self._bound_passed,
             "look": self._look,
             "partly": self._partly_passed,
@@ -158,7 +158,7 @@ class Fates:
                     key, leaf = (MsgId(a.msg_id), Gid(a.gid)), Leaf(a.leaf)
                     row = trace(found, *key, leaf, host, WallMs(a.expires_at), trace_id, now)
                     self._inbox.ledger.recent.put(key, row)
-                    actions.append(Record(row))
+                    actions.append(RecordInbox(row))
                     row = as_told(row, host)
                 elif row is not None:
                     row, more = self._inbox.recall(row, now)
@@ -166,7 +166,7 @@ class Fates:
                 fates.append(self._fate(a, row, host, now))
             if over := sum(fate.reason == RECALL_LIMIT for fate in fates):
                 text = f"it calls back more than can be kept: {over} may still be delivered"
-                actions.append(Note("recall", None, None, trace_id, host, RECALL_LIMIT, text, alarm=True))
+                actions.append(AppendJournal("recall", None, None, trace_id, host, RECALL_LIMIT, text, alarm=True))
             return [*actions, *self._answer(host, trace_id, fates, now)]
 
         return self._lookups.look_up([(MsgId(a.msg_id), Gid(a.gid)) for a in asked], (), then, now)
@@ -182,12 +182,14 @@ class Fates:
     def _is_before_birth(self, asked: QuestionItem, host: HostId) -> bool:
         return self._inbox.intake.is_before_birth(msg_id_wall_ms(MsgId(asked.msg_id)), host)
 
-    def _fate(self, asked: QuestionItem, row: InboxRow | None, host: HostId, now: Now, why_absent: str = "") -> Fate:
+    def _fate(
+        self, asked: QuestionItem, row: InboxRow | None, host: HostId, now: Now, why_absent: str = ""
+    ) -> OutcomeEntry:
         if row is not None:
             row = msgspec.structs.replace(row, held=self.held(row))
             return fate_of(row, takes=self._roster.takes(row.gid))
         lost = self._is_before_birth(asked, host)
-        return Fate(
+        return OutcomeEntry(
             msg_id=asked.msg_id,
             gid=asked.gid,
             leaf=asked.leaf,
@@ -198,7 +200,7 @@ class Fates:
             at=now.wall,
         )
 
-    def _answer(self, host: HostId, trace_id: TraceId, fates: list[Fate], now: Now) -> list[Action]:
+    def _answer(self, host: HostId, trace_id: TraceId, fates: list[OutcomeEntry], now: Now) -> list[Action]:
         if not fates:
             return []
         envelope = control(self._me, Kind.OUTCOME, host, trace_id=trace_id, now=now, re=MsgId(fates[0].msg_id))

@@ -18,10 +18,11 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable
 
-from fleettrio.core.fleet.link import ForControl, Link
+from fleettrio.core.fleet.epochs import STALE_EPOCH
+from fleettrio.core.fleet.link import BrokerLink, ForControl
 from fleettrio.core.fleet.roster import Roster
-from fleettrio.core.model.actions import Ack, Action, Note, RecordPeer, Reject
-from fleettrio.core.model.envelopes import Identity, control
+from fleettrio.core.model.actions import Ack, Action, AppendJournal, RecordPeer, Reject
+from fleettrio.core.model.envelopes import GatewayIdentity, control
 from fleettrio.core.model.events import RefusedArrival
 from fleettrio.core.model.topology import InboxQueue, QueueOwner, RosterQueue
 from fleettrio.core.receipts.incoming import TRUST_REASONS
@@ -31,27 +32,17 @@ from fleettrio.wire.bodies import Failed
 from fleettrio.wire.envelope import NOTICE_KINDS, Envelope, Kind
 from fleettrio.wire.signing import Refusal
 
-__all__ = ("STALE_EPOCH", "Refusals", "Refused")
+__all__ = ("Refusals",)
 
 _NEVER_TOLD = NOTICE_KINDS | {Kind.PRESENCE, Kind.PONG, Kind.TRACED, Kind.ROSTER, Kind.ROSTER_ASK}
-STALE_EPOCH = "stale-epoch"
 UNTRUSTED_EVERY_S = 1.0
 STRANGERS_REMEMBERED = 64
 """Hosts of which nothing is known but that they were refused. Anybody with a login can make up names."""
 
 
-class Refused(Exception):
-    """A verified delivery that this gateway does not take. Never leaves the core: it becomes a refusal."""
-
-    def __init__(self, reason: str, detail: str) -> None:
-        super().__init__(detail or reason)
-        self.reason = reason
-        self.detail = detail
-
-
 class Refusals:
     def __init__(
-        self, me: Identity, link: Link, roster: Roster | None, stranger_asked: Callable[[Now], None] | None
+        self, me: GatewayIdentity, link: BrokerLink, roster: Roster | None, stranger_asked: Callable[[Now], None] | None
     ) -> None:
         """`stranger_asked`: called for each question for our roster that was refused for want of trust. Without a
         roster nothing is remembered of the hosts that are refused."""
@@ -68,7 +59,7 @@ class Refusals:
     def refuse(self, tag: Tag, owner: QueueOwner, refusal: Refusal, now: Now) -> list[Action]:
         self.by_reason[refusal.reason] += 1
         envelope = refusal.envelope
-        note = Note(
+        note = AppendJournal(
             "refused",
             envelope.msg_id if envelope else None,
             owner.gid if isinstance(owner, InboxQueue) else None,

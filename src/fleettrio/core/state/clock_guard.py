@@ -11,7 +11,7 @@ from fleettrio.core.model.actions import Action, RecordSetting
 from fleettrio.core.model.timers import at_wall
 from fleettrio.ids import Now, Seconds, WallMs
 
-__all__ = ("BORN", "SETTING", "WallMark")
+__all__ = ("BORN", "SETTING", "ClockGuard")
 
 SETTING = "highest-wall"
 BORN = "born"
@@ -20,7 +20,7 @@ SLACK_MS = 30_000
 RECORD_EVERY_MS = 60_000
 
 
-class WallMark:
+class ClockGuard:
     def __init__(self, highest: WallMs, born: WallMs) -> None:
         self.highest = highest
         self.born = born

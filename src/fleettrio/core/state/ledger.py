@@ -20,18 +20,19 @@ from collections.abc import Iterator
 
 import msgspec
 
-from fleettrio.core.fleet.link import ForNotice
+from fleettrio.core.fleet.link import ForReceipt
 from fleettrio.core.fleet.roster import Roster
-from fleettrio.core.model.actions import Action, OpenInbox, PauseInbox, Record
+from fleettrio.core.model.actions import Action, OpenInbox, PauseInbox, RecordInbox
 from fleettrio.core.model.rows import CALL, Entity, InboxRow, InboxState, Key
+from fleettrio.core.model.settings import InboxLimits
 from fleettrio.core.model.timers import EPOCH, Timers, at_wall
 from fleettrio.core.model.topology import InboxQueue, inbox_of
-from fleettrio.core.state.receipt_queue import Notices
+from fleettrio.core.state.receipt_queue import ReceiptQueue
 from fleettrio.core.state.recent import Recent
 from fleettrio.ids import Gid, Now, Seconds
 from fleettrio.wire.kinds import Kind
 
-__all__ = ("Lane", "Ledger", "Limits", "queue_owner", "urgency")
+__all__ = ("Ledger", "RecipientQueue", "queue_owner", "urgency")
 
 FEW = 256
 """Rows of a queue that are looked up at once; hardly anybody goes on behind them."""
@@ -48,7 +49,7 @@ def urgency(row: InboxRow) -> tuple[int, int]:
     return -row.priority, row.seq
 
 
-class Lane:
+class RecipientQueue:
     def __init__(self) -> None:
         self._queues: dict[tuple[Gid, str], _Queue] = {}
         self._unsorted: set[tuple[Gid, str]] = set()
@@ -118,32 +119,25 @@ def _rows(queue: _Queue) -> Iterator[InboxRow]:
         yield from (row for key in [*queue] if key not in seen and (row := queue.get(key)))
 
 
-class Limits(msgspec.Struct, frozen=True):
-    """Caps of one inbox; over them its broker queue is not consumed until it is under 80 %."""
-
-    messages: int = 1_000
-    bytes: int = 64 * 1024 * 1024
-
-
 def queue_owner(entity: Entity) -> InboxQueue:
     """The broker queue of an entity."""
     return inbox_of(entity.gid, entity.takes, entity.groups, entity.left)
 
 
 class Ledger:
-    def __init__(self, roster: Roster, notices: Notices, timers: Timers, limits: Limits) -> None:
+    def __init__(self, roster: Roster, notices: ReceiptQueue, timers: Timers, limits: InboxLimits) -> None:
         self.rows: dict[Key, InboxRow] = {}
         self.recent: Recent[InboxRow] = Recent()
-        self._lanes: dict[Gid, Lane] = {}
+        self._lanes: dict[Gid, RecipientQueue] = {}
         self._full: set[Gid] = set()
         self._roster = roster
         self._notices = notices
         self._timers = timers
         self._limits = limits
 
-    def lane(self, gid: Gid) -> Lane:
+    def lane(self, gid: Gid) -> RecipientQueue:
         if (lane := self._lanes.get(gid)) is None:
-            lane = self._lanes[gid] = Lane()
+            lane = self._lanes[gid] = RecipientQueue()
         return lane
 
     def waiting(self) -> Iterator[InboxRow]:
@@ -173,7 +167,7 @@ class Ledger:
         changed = msgspec.structs.replace(row, **changes)
         self.rows[row.key] = changed
         self.lane(row.gid).add(changed)
-        return [Record(changed, row)]
+        return [RecordInbox(changed, row)]
 
     def change_told(self, row: InboxRow, now: Now, **changes: object) -> list[Action]:
         """The same, and the sender is told how it waits now."""
@@ -184,7 +178,7 @@ class Ledger:
     def back_to_waiting(self, row: InboxRow, now: Now, *, repeat: bool) -> list[Action]:
         waiting = msgspec.structs.replace(row, state=InboxState.WAITING, repeat=repeat, at=now.wall)
         self.wait(waiting, now)
-        return [Record(waiting, row), *([] if waiting.notified else self._notices.owe(waiting, now))]
+        return [RecordInbox(waiting, row), *([] if waiting.notified else self._notices.owe(waiting, now))]
 
     def take_out(self, row: InboxRow, now: Now, state: InboxState, stale: str = "") -> InboxRow:
         """The row leaves its lane for somebody's hands (`injecting`, `offered`), with a note of what has moved since it
@@ -217,26 +211,26 @@ class Ledger:
         self.recent.put(key, done)
         if not tell:
             self._notices.settle(row)
-        return [Record(done, row), *(self._notices.owe(done, now) if tell else [])]
+        return [RecordInbox(done, row), *(self._notices.owe(done, now) if tell else [])]
 
-    def notice_verdict(self, purpose: ForNotice, verdict: str, now: Now) -> list[Action]:
+    def notice_verdict(self, purpose: ForReceipt, verdict: str, now: Now) -> list[Action]:
         """A notice was confirmed, or not: the rows that it told are owed nothing any more."""
         told, next_ones = self._notices.verdict(purpose, verdict, now)
         return [*(self._told(row) for row in told), *next_ones]
 
-    def _told(self, row: InboxRow) -> Record:
+    def _told(self, row: InboxRow) -> RecordInbox:
         """Should the process die before that is on the disk, it is told once more."""
         key = row.key
         current = self.rows.get(key)
         if current is None:  # its last word
             done = msgspec.structs.replace(row, notified=True)
             self.recent.put(key, done)
-            return Record(done, row, may_wait=True)
+            return RecordInbox(done, row, may_wait=True)
         marked = msgspec.structs.replace(current, notified=True)
         self.rows[key] = marked
         if marked.state is InboxState.WAITING:
             self.lane(row.gid).add(marked)
-        return Record(marked, current, may_wait=True)
+        return RecordInbox(marked, current, may_wait=True)
 
     def finish_undelivered(
         self, row: InboxRow, now: Now, state: InboxState, reason: str = "", detail: str = ""
@@ -293,7 +287,7 @@ class Ledger:
             self._announce_full(entity, gid in self._full, now)
         return []
 
-    def _is_at_cap(self, lane: Lane) -> bool:
+    def _is_at_cap(self, lane: RecipientQueue) -> bool:
         return lane.count >= self._limits.messages or lane.bytes >= self._limits.bytes
 
     def _announce_full(self, entity: Entity, full: bool, now: Now) -> None:

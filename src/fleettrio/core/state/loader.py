@@ -11,13 +11,13 @@ import msgspec
 
 from fleettrio.core.model.actions import Action, Load
 from fleettrio.core.model.events import Loaded
-from fleettrio.core.model.handlers import Rules
+from fleettrio.core.model.handlers import Handlers
 from fleettrio.core.model.rows import InboxRow, Key, SentRow
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.ids import Now
 
-__all__ = ("LookUps",)
+__all__ = ("RowLoader",)
 
 Then = Callable[[Sequence[InboxRow | None], Sequence[SentRow | None], Now], list[Action]]
 
@@ -30,13 +30,13 @@ class _Ask(msgspec.Struct, frozen=True):
     then: Then
 
 
-class LookUps:
+class RowLoader:
     def __init__(self, ledger: Ledger, outbox: Outbox) -> None:
         self._ledger = ledger
         self._outbox = outbox
         self._asks: dict[int, _Ask] = {}
         self._next_ask = 1
-        self.rules: Rules = {Loaded: self.loaded}
+        self.rules: Handlers = {Loaded: self.loaded}
 
     def look_up(self, inbox: Sequence[Key], sent: Sequence[Key], then: Then, now: Now) -> list[Action]:
         """Go on with `then(inbox rows, sent rows)`: at once when the core holds them all, else after a `Load`."""

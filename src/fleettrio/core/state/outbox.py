@@ -23,8 +23,8 @@ from typing import Any
 import msgspec
 
 from fleettrio.core.fleet.roster import Roster
-from fleettrio.core.model.actions import Action, Note, RecordSent
-from fleettrio.core.model.calls import NO_VERDICT_YET, Waits
+from fleettrio.core.model.actions import Action, AppendJournal, RecordSent
+from fleettrio.core.model.calls import NO_VERDICT_YET, CallRegistry
 from fleettrio.core.model.rows import AUTO, Key, SentRow, SentState
 from fleettrio.core.model.timers import EPOCH, Timers, at_wall
 from fleettrio.core.state.outcomes import (
@@ -32,7 +32,7 @@ from fleettrio.core.state.outcomes import (
     TURN,
     VIEW_WORDS,
     WAITING_STATES,
-    Word,
+    Receipt,
     contradiction,
     is_open,
     is_refusal,
@@ -65,7 +65,7 @@ _TOLD = _ASKED_FOR | {Kind.COORD}
 
 
 class OpenRows:
-    def __init__(self, rows: Iterable[SentRow], waits: Waits, timers: Timers) -> None:
+    def __init__(self, rows: Iterable[SentRow], waits: CallRegistry, timers: Timers) -> None:
         self.rows: dict[Key, SentRow] = {r.key: r for r in rows if is_open(r)}
         self._recent: Recent[SentRow] = Recent()
         self._waits = waits
@@ -148,7 +148,7 @@ def bound_of(row: SentRow, now: Now) -> Seconds:
 
 
 class Outbox(OpenRows):
-    def __init__(self, rows: Iterable[SentRow], roster: Roster, waits: Waits, timers: Timers) -> None:
+    def __init__(self, rows: Iterable[SentRow], roster: Roster, waits: CallRegistry, timers: Timers) -> None:
         super().__init__(rows, waits, timers)
         self._roster = roster
 
@@ -225,7 +225,7 @@ class Outbox(OpenRows):
 
     # --- words about it
 
-    def word(self, row: SentRow, word: Word, said_by: str, now: Now) -> list[Action]:
+    def word(self, row: SentRow, word: Receipt, said_by: str, now: Now) -> list[Action]:
         """The recipient's host (`peer`), the dead-letter reporter (`report`) or we (`own`) say what became of `row`."""
         if row.said_by == TURN:
             return []
@@ -234,7 +234,7 @@ class Outbox(OpenRows):
         if row.kind == Kind.ASK and word.state == SentState.DRAINED:  # its answer is what counts
             return self._view_word(row, "offered", word.reason or "offered", now)
         made = made_of(row, word, said_by)
-        if isinstance(made, Note):
+        if isinstance(made, AppendJournal):
             return [made]
         return self._change(row, now, **made) if made else []
 

@@ -15,7 +15,7 @@ from typing import Any
 
 import msgspec
 
-from fleettrio.core.model.actions import Note
+from fleettrio.core.model.actions import AppendJournal
 from fleettrio.core.model.calls import NO_VERDICT_YET
 from fleettrio.core.model.rows import ENDED, Key, SentRow, SentState
 from fleettrio.ids import Gid, Leaf, MsgId, WallMs
@@ -31,7 +31,7 @@ __all__ = (
     "VIEW_WORDS",
     "WAITING_STATES",
     "WORDS",
-    "Word",
+    "Receipt",
     "contradiction",
     "is_open",
     "is_refusal",
@@ -70,7 +70,7 @@ READ = frozenset({SentState.HELD, SentState.UNCONFIRMED, SentState.INJECTED, Sen
 _READ_BY_AGENT = frozenset({SentState.HELD, SentState.UNCONFIRMED, SentState.INJECTED})
 
 
-class Word(msgspec.Struct, frozen=True, gc=False):
+class Receipt(msgspec.Struct, frozen=True, gc=False):
     """What is said of one message. `state` is as it came: of `WORDS` or `VIEW_WORDS`, `ended`, or unheard of."""
 
     msg_id: MsgId
@@ -101,17 +101,17 @@ def is_refusal(row: SentRow) -> bool:
     return row.state is SentState.FAILED and row.reason.startswith(REFUSED) and row.kind != Kind.ASK
 
 
-def contradiction(row: SentRow, then: str) -> Note:
+def contradiction(row: SentRow, then: str) -> AppendJournal:
     """Two words about one message that cannot both be true."""
     return note("contradiction", row, f"{row.state} then {then}")
 
 
-def note(what: str, row: SentRow, reason: str) -> Note:
+def note(what: str, row: SentRow, reason: str) -> AppendJournal:
     """An alarm about a message of ours."""
-    return Note(what, row.msg_id, row.gid, row.trace_id, row.to_host, reason[:64], alarm=True)
+    return AppendJournal(what, row.msg_id, row.gid, row.trace_id, row.to_host, reason[:64], alarm=True)
 
 
-def made_of(row: SentRow, word: Word, said_by: str) -> dict[str, Any] | Note:
+def made_of(row: SentRow, word: Receipt, said_by: str) -> dict[str, Any] | AppendJournal:
     """What `word` changes of `row`; nothing where it has no say. A word that cannot be is a note."""
     if word.state == ENDED:
         return _ended(row, word, said_by)
@@ -126,7 +126,7 @@ def made_of(row: SentRow, word: Word, said_by: str) -> dict[str, Any] | Note:
     return _said(row, new, word, said_by)
 
 
-def _after_a_word(row: SentRow, new: SentState, word: Word) -> dict[str, Any] | Note:
+def _after_a_word(row: SentRow, new: SentState, word: Receipt) -> dict[str, Any] | AppendJournal:
     """The recipient's host said something of it before."""
     if new is row.state:
         if word.stale and not row.stale:
@@ -146,7 +146,7 @@ def _after_a_word(row: SentRow, new: SentState, word: Word) -> dict[str, Any] | 
     return _said(row, new, word, "peer")
 
 
-def _said(row: SentRow, new: SentState, word: Word, said_by: str) -> dict[str, Any]:
+def _said(row: SentRow, new: SentState, word: Receipt, said_by: str) -> dict[str, Any]:
     return {
         "state": new,
         "reason": word.reason,
@@ -159,7 +159,7 @@ def _said(row: SentRow, new: SentState, word: Word, said_by: str) -> dict[str, A
     }
 
 
-def _ended(row: SentRow, word: Word, said_by: str) -> dict[str, Any]:
+def _ended(row: SentRow, word: Receipt, said_by: str) -> dict[str, Any]:
     """The turn that took it is over, without an answer. One that comes later still counts."""
     is_settled = row.said_by == "peer" and row.state not in _READ_BY_AGENT
     if said_by != "peer" or row.answered_by or row.answer == ENDED or is_settled:

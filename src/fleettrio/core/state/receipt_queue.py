@@ -18,17 +18,17 @@ from collections.abc import Callable
 
 import msgspec
 
-from fleettrio.core.fleet.link import ForNotice, Link
+from fleettrio.core.fleet.link import BrokerLink, ForReceipt
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Action, AtCoordinator, Publish
-from fleettrio.core.model.envelopes import Identity, control
+from fleettrio.core.model.envelopes import GatewayIdentity, control
 from fleettrio.core.model.rows import ENDED, InboxRow, InboxState, Key
 from fleettrio.core.model.timers import Timers
 from fleettrio.ids import HostId, Now, Seconds, TurnId
-from fleettrio.wire.bodies import Failed, Fate, Injected, Outcome, TurnNotice
+from fleettrio.wire.bodies import Failed, Injected, Outcome, OutcomeEntry, TurnNotice
 from fleettrio.wire.envelope import Kind
 
-__all__ = ("BACKLOG", "MOST_IN_ONE", "NO_WAITER", "TOO_LATE", "Notices", "fate_of", "is_ended", "reason_of")
+__all__ = ("BACKLOG", "MOST_IN_ONE", "NO_WAITER", "TOO_LATE", "ReceiptQueue", "fate_of", "is_ended", "reason_of")
 
 NO_WAITER, TOO_LATE = "no-waiter", "too-late"
 """Reasons: nobody listens to a question; nobody waits for an answer any more."""
@@ -50,12 +50,12 @@ def reason_of(row: InboxRow) -> str:
     return row.reason or (row.held if row.state is InboxState.WAITING else "")
 
 
-def fate_of(row: InboxRow, *, takes: str) -> Fate:
+def fate_of(row: InboxRow, *, takes: str) -> OutcomeEntry:
     """A row in the words of an OUTCOME: `held` is the word for what waits for a pull client."""
     state = str(row.state)
     if takes == "pull" and row.state in (InboxState.WAITING, InboxState.OFFERED):
         state = "held"
-    return Fate(
+    return OutcomeEntry(
         msg_id=row.msg_id,
         gid=row.gid,
         leaf=row.leaf,
@@ -68,7 +68,7 @@ def fate_of(row: InboxRow, *, takes: str) -> Fate:
     )
 
 
-def _word_of(row: InboxRow) -> Fate:
+def _word_of(row: InboxRow) -> OutcomeEntry:
     """What a notice says of it."""
     return fate_of(row, takes="pull")
 
@@ -81,17 +81,17 @@ def _turn_notice(row: InboxRow) -> Kind | None:
 _TURN_NOTICES = {NO_WAITER: Kind.NO_WAITER, TOO_LATE: Kind.TOO_LATE}
 
 
-class Notices:
+class ReceiptQueue:
     timer = "notice"
 
-    def __init__(self, me: Identity, link: Link, timers: Timers, roster: Roster) -> None:
+    def __init__(self, me: GatewayIdentity, link: BrokerLink, timers: Timers, roster: Roster) -> None:
         self._me = me
         self._link = link
         self._timers = timers
         self._roster = roster
         self.tell_neighbour: Callable[[InboxRow, Now], list[Action]] = lambda _row, _now: []
         """Its sender lives here (`neighbours`)."""
-        self.elsewhere: dict[str, Notices] = {}
+        self.elsewhere: dict[str, ReceiptQueue] = {}
         """Kinds that are told by way of another broker."""
         self._owed: dict[HostId, dict[Key, InboxRow]] = {}
         """By what is told first: what has a notice of its own is in front."""
@@ -146,7 +146,7 @@ class Notices:
         self._due[host] = None
         return []
 
-    def verdict(self, purpose: ForNotice, verdict: str, now: Now) -> tuple[list[InboxRow], list[Action]]:
+    def verdict(self, purpose: ForReceipt, verdict: str, now: Now) -> tuple[list[InboxRow], list[Action]]:
         """The notice was confirmed, or not: the rows whose newest word is told by it, and what is told next."""
         if other := self.elsewhere.get(purpose.rows[0].kind):
             return other.verdict(purpose, verdict, now)
@@ -181,7 +181,7 @@ class Notices:
         return [self._notice(host, rows, now)]
 
     def _notice(self, host: HostId, rows: tuple[InboxRow, ...], now: Now) -> Publish | AtCoordinator:
-        purpose = ForNotice(host, rows)
+        purpose = ForReceipt(host, rows)
         first = self.as_sent(rows[0])
         if kind := _turn_notice(first):
             said = TurnNotice(gid=first.gid, reason=first.detail[:64], at=first.at)

@@ -8,13 +8,13 @@ import trio
 
 from fleettrio.core.model.actions import WatchEntity
 from fleettrio.core.model.rows import Entity
-from fleettrio.runtime.executor import Performer
+from fleettrio.runtime.executor import Executor
 from fleettrio.runtime.tasks.client_transport import ClientTransport, is_client
 from fleettrio.runtime.tasks.deliver import run_deliver
 from fleettrio.runtime.tasks.isolation import isolated
-from fleettrio.transports.base import Keeper, Transport
+from fleettrio.transports.base import ManagedTransport, Transport
 from fleettrio.transports.environments import Environments
-from fleettrio.transports.factory import NoWay, open_way, place_of
+from fleettrio.transports.factory import NullTransport, open_way, place_of
 
 __all__ = ("AgentTask",)
 
@@ -22,9 +22,9 @@ FIRST_RETRY_S, MAX_RETRY_S = 1.0, 30.0
 
 
 class AgentTask:
-    def __init__(self, entity: Entity, performer: Performer, environments: Environments, token: str) -> None:
+    def __init__(self, entity: Entity, executor: Executor, environments: Environments, token: str) -> None:
         self._entity = entity
-        self._performer = performer
+        self._executor = executor
         self._environments = environments
         self._token = token
         self._env: Mapping[str, str] | None = None
@@ -66,24 +66,24 @@ class AgentTask:
 
     async def end_program(self) -> None:
         with trio.CancelScope(shield=True), isolated("ending a program", self._entity.name):
-            if isinstance(self._transport, Keeper):
+            if isinstance(self._transport, ManagedTransport):
                 await self._transport.end()
 
     async def _supervise(self) -> None:
-        entity, performer, wait_s = self._entity, self._performer, FIRST_RETRY_S
+        entity, executor, wait_s = self._entity, self._executor, FIRST_RETRY_S
         while True:
             began = trio.current_time()
             with isolated("delivery", entity.name) as outcome:
                 self._env = self._environments.load(entity)
-                self._transport = open_way(entity, self._env, self._token, echoes=performer.echoes)
+                self._transport = open_way(entity, self._env, self._token, echoes=executor.echoes)
                 if is_client(entity):
-                    self._transport = ClientTransport(entity, self._transport, self._env, performer)
-                await run_deliver(entity, self._transport, performer)
+                    self._transport = ClientTransport(entity, self._transport, self._env, executor)
+                await run_deliver(entity, self._transport, executor)
             await trio.lowlevel.checkpoint()
             if trio.current_time() - began > MAX_RETRY_S:
                 wait_s = FIRST_RETRY_S
             with trio.move_on_after(wait_s):
                 with isolated("delivery", entity.name):  # meanwhile, senders learn why their messages wait
-                    await run_deliver(entity, NoWay(entity.transport, outcome.error), performer)
+                    await run_deliver(entity, NullTransport(entity.transport, outcome.error), executor)
                 await trio.sleep_forever()
             wait_s = min(2 * wait_s, MAX_RETRY_S)

@@ -17,7 +17,7 @@ from fleettrio.core.model.rows import Entity
 from fleettrio.ids import Gid
 from fleettrio.observe import get_logger
 from fleettrio.panes.processes import Process
-from fleettrio.runtime.executor import Performer
+from fleettrio.runtime.executor import Executor
 from fleettrio.runtime.tasks.isolation import isolated
 from fleettrio.runtime.tasks.turn_end import turn_ended
 
@@ -32,7 +32,7 @@ LOOK_S = 0.5
 
 
 async def run_program(
-    entity: Entity, performer: Performer, *, task_status: trio.TaskStatus[bool] = trio.TASK_STATUS_IGNORED
+    entity: Entity, executor: Executor, *, task_status: trio.TaskStatus[bool] = trio.TASK_STATUS_IGNORED
 ) -> None:
     """Wait for the end of `entity`'s own process, and tell it. `started()` says whether it lives.
 
@@ -45,12 +45,12 @@ async def run_program(
     with isolated("process watcher", entity.name):
         if is_alive:
             await until_ended(program)
-        now = performer.gateway.roster.entities.get(entity.gid)
+        now = executor.gateway.roster.entities.get(entity.gid)
         if now is not None and (now.program, now.started) == (program.pid, program.started):
             log.info("its program has ended", agent=entity.name, pid=program.pid)
-            call = performer.calls.new()
-            await performer.handle(Detached(call, entity.gid, forget=False))
-            await performer.calls.result(call)
+            call = executor.calls.new()
+            await executor.handle(Detached(call, entity.gid, forget=False))
+            await executor.calls.result(call)
     if not is_alive:
         task_status.started(False)
 
@@ -73,30 +73,30 @@ async def until_ended(process: Process) -> None:
         await trio.sleep(POLL_S)
 
 
-async def run_sightings(performer: Performer, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+async def run_sightings(executor: Executor, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
     """Watch until cancelled; sleeps while no agent with a session file is in a turn. Cancelled, nothing is lost."""
     task_status.started()
     while True:
-        gids = performer.sightings.in_turns()
+        gids = executor.sightings.in_turns()
         if not gids:
-            await performer.sightings.told_something()
+            await executor.sightings.told_something()
             continue
         for gid in gids:
             with isolated("session file check", gid):
-                await _look(gid, performer)
+                await _look(gid, executor)
         await trio.sleep(LOOK_S)
 
 
-async def _look(gid: Gid, performer: Performer) -> None:
-    sightings, entities = performer.sightings, performer.gateway.roster.entities
+async def _look(gid: Gid, executor: Executor) -> None:
+    sightings, entities = executor.sightings, executor.gateway.roster.entities
     if gid not in entities:
         sightings.forget(gid)
         return
     await sightings.look_at_file(gid)
     state = sightings.of_harness(gid)
-    if end := sightings.ended_silently(gid, performer.clock.now().wall):
-        turn = end.turn or performer.gateway.asks.briefs.turn_of(gid)
-        ended = [turn_ended(gid, end.words.encode() if end.words else None, end.how, performer, turn)] if turn else []
-        await performer.handle(*ended, AgentSeen(gid, "idle", looked=True))
+    if end := sightings.ended_silently(gid, executor.clock.now().wall):
+        turn = end.turn or executor.gateway.asks.briefs.turn_of(gid)
+        ended = [turn_ended(gid, end.words.encode() if end.words else None, end.how, executor, turn)] if turn else []
+        await executor.handle(*ended, AgentSeen(gid, "idle", looked=True))
     elif sightings.objection(gid, "idle") and gid in entities and entities[gid].status != state:
-        await performer.handle(AgentSeen(gid, str(state), looked=True))
+        await executor.handle(AgentSeen(gid, str(state), looked=True))

@@ -18,7 +18,7 @@ from fleettrio.core.agents.replies import GRACE_S
 from fleettrio.core.model.rows import Entity
 from fleettrio.errors import ConfigError
 from fleettrio.ids import Gid
-from fleettrio.runtime.executor import Performer
+from fleettrio.runtime.executor import Executor
 from fleettrio.transports.base import AgentState, Delivery, NotReady, Reserved, Text, Transport
 from fleettrio.transports.client_program import client_environment, client_version
 from fleettrio.transports.codex_queue import CodexQueue
@@ -35,9 +35,9 @@ def is_client(entity: Entity) -> bool:
     return entity.harness in MCP_HARNESSES and entity.transport not in WITHOUT_TERMINAL
 
 
-def awaits_tools(gid: Gid, performer: Performer, lead_s: float = 0.0) -> bool:
+def awaits_tools(gid: Gid, executor: Executor, lead_s: float = 0.0) -> bool:
     """Return whether delivery should still wait for the client to list its tools. `lead_s` shortens the wait."""
-    return performer.sightings.awaits_tools(gid, performer.tools.has_listed(gid), performer.clock.now().mono, lead_s)
+    return executor.sightings.awaits_tools(gid, executor.tools.has_listed(gid), executor.clock.now().mono, lead_s)
 
 
 class ClientTransport:
@@ -45,13 +45,13 @@ class ClientTransport:
 
     wakes = True
 
-    def __init__(self, entity: Entity, terminal: Transport, env: Mapping[str, str], performer: Performer) -> None:
+    def __init__(self, entity: Entity, terminal: Transport, env: Mapping[str, str], executor: Executor) -> None:
         self.name = terminal.name
         self._entity = entity
         self._env = env
         self._terminal = self._chosen = terminal
-        self._performer = performer
-        self._sightings = performer.sightings
+        self._executor = executor
+        self._sightings = executor.sightings
         self._no_composer_since: float | None = None
 
     @property
@@ -62,7 +62,7 @@ class ClientTransport:
     async def state(self) -> AgentState:
         found = await self._look("idle")
         if isinstance(found, Reserved):
-            awaits_tools(self._entity.gid, self._performer)  # starts the waiting time
+            awaits_tools(self._entity.gid, self._executor)  # starts the waiting time
         return await self._terminal.state() if found.state is AgentState.UNKNOWN else found.state
 
     async def reserve(self, when: str) -> Reserved | NotReady:
@@ -72,7 +72,7 @@ class ClientTransport:
             found = await self._reserve_queue() or NotReady(found.state, problem)
         if isinstance(found, NotReady):
             return found
-        if awaits_tools(gid, self._performer):
+        if awaits_tools(gid, self._executor):
             return NotReady(found.state, "its client is still loading the fleet tools")
         if when != "now" and self._awaits_prompt_hook():
             return NotReady(found.state, "the previous message is starting its turn")
@@ -100,11 +100,11 @@ class ClientTransport:
         return found
 
     async def _reserve_queue(self) -> Reserved | None:
-        entity = self._performer.gateway.roster.entities.get(self._entity.gid)
+        entity = self._executor.gateway.roster.entities.get(self._entity.gid)
         if entity is None or entity.harness != "codex":
             return None
         try:
-            queue = CodexQueue(entity.session, env=client_environment(entity, self._env), echoes=self._performer.echoes)
+            queue = CodexQueue(entity.session, env=client_environment(entity, self._env), echoes=self._executor.echoes)
         except ConfigError:  # no hook has named its thread yet
             return None
         if self._sightings.objection(entity.gid, "idle") or isinstance(found := await queue.reserve("idle"), NotReady):
@@ -113,7 +113,7 @@ class ClientTransport:
         return found
 
     def _awaits_prompt_hook(self) -> bool:
-        gid, performer = self._entity.gid, self._performer
-        since = performer.clock.now().wall - GRACE_S * 1000
-        has_hooks = self._sightings.has_hooks(gid) or performer.tools.has_listed(gid)
-        return has_hooks and any(row.at > since for row in performer.gateway.asks.briefs.unbound(gid))
+        gid, executor = self._entity.gid, self._executor
+        since = executor.clock.now().wall - GRACE_S * 1000
+        has_hooks = self._sightings.has_hooks(gid) or executor.tools.has_listed(gid)
+        return has_hooks and any(row.at > since for row in executor.gateway.asks.briefs.unbound(gid))

@@ -14,7 +14,7 @@ import msgspec
 import trio
 
 from fleettrio.broker.port import BrokerSession, ConsumerLocked, RawDelivery
-from fleettrio.core.model.requests import RelayAsked, ReportAsked
+from fleettrio.core.model.requests import ReportRequested, RepublishRequested
 from fleettrio.core.model.rows import Report
 from fleettrio.core.model.topology import DEAD_LETTERS, OPS, REPORTED_KEY
 from fleettrio.core.receipts.dead_letters import REPORTED, TOLD_KINDS, report_on
@@ -89,7 +89,7 @@ async def _take(letter: RawDelivery, broker: BrokerSession, realm: Realm, verifi
     COUNTERS.count("dead", distrust or (death.reason if death else "unknown"))
     if report is not None and death is not None and not await _is_known(report, death, realm):
         call = realm.calls.new()
-        await realm.handle(ReportAsked(call, report))
+        await realm.handle(ReportRequested(call, report))
         verdict = await realm.calls.result(call)
         if verdict in (CONFIRMED, UNROUTABLE):
             log.info("dead letter told", msg_id=report.msg_id, host=report.host, reason=report.reason)
@@ -101,7 +101,7 @@ async def _take(letter: RawDelivery, broker: BrokerSession, realm: Realm, verifi
     why = f"{distrust or (death.reason if death else 'unknown')} {death.queue if death else '-'}"
     headers = _set_aside(letter, {"dead": f"{why} {realm.clock.now().wall} {realm.gateway.settings.me.host}"})
     call = realm.calls.new()
-    await realm.handle(RelayAsked(call, OPS, REPORTED_KEY, True, KEEP_MS, headers, letter.body))
+    await realm.handle(RepublishRequested(call, OPS, REPORTED_KEY, True, KEEP_MS, headers, letter.body))
     if await realm.calls.result(call) != CONFIRMED:
         return False
     broker.ack(letter.tag)

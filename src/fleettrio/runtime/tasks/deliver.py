@@ -21,13 +21,22 @@ from fleettrio.core.notify.nudges import Nudged
 from fleettrio.errors import StoreError, first_of
 from fleettrio.ids import Gid
 from fleettrio.observe import failpoint, get_logger
-from fleettrio.runtime.executor import LaneWork, Performer
+from fleettrio.runtime.executor import Executor, LaneWork
 from fleettrio.runtime.tasks.client_transport import ClientTransport
 from fleettrio.runtime.tasks.drift import announce_place, drift_of
 from fleettrio.runtime.tasks.framing import framed, interface_of
 from fleettrio.runtime.tasks.isolation import isolated
 from fleettrio.runtime.tasks.turn_end import turn_ended
-from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, Keeper, NotReady, Reserved, Text, Transport
+from fleettrio.transports.base import (
+    AgentState,
+    Delivery,
+    DeliveryOutcome,
+    ManagedTransport,
+    NotReady,
+    Reserved,
+    Text,
+    Transport,
+)
 from fleettrio.transports.text.digest import counted_by_sender
 from fleettrio.transports.text.sanitise import one_line
 from fleettrio.transports.tools import SHELL, Interface
@@ -49,17 +58,17 @@ _ENDED = "its delivery task ended"
 log = get_logger("deliver")
 
 
-async def nudge(request: Nudge, transport: Transport, performer: Performer) -> None:
+async def nudge(request: Nudge, transport: Transport, executor: Executor) -> None:
     """Type the line if the agent would take one now, and report what came of it, though cancelled meanwhile."""
     delivery = Delivery(DeliveryOutcome.UNCONFIRMED)
     try:
         with trio.CancelScope(shield=True, deadline=trio.current_time() + NUDGE_WRITE_LIMIT_S):
-            delivery = await _typed(nudge_text(request, interface_of(request.gid, performer)), transport)
+            delivery = await _typed(nudge_text(request, interface_of(request.gid, executor)), transport)
     finally:
         with trio.CancelScope(shield=True, deadline=trio.current_time() + NUDGE_WRITE_LIMIT_S):
             if delivery.outcome is DeliveryOutcome.SUBMITTED:
-                await performer.handle(AgentSeen(request.gid, "working", looked=delivery.saw_work))
-            await performer.handle(Nudged(request.gid, str(delivery.outcome)))
+                await executor.handle(AgentSeen(request.gid, "working", looked=delivery.saw_work))
+            await executor.handle(Nudged(request.gid, str(delivery.outcome)))
 
 
 async def _typed(text: Text, transport: Transport) -> Delivery:
@@ -81,30 +90,30 @@ def nudge_text(request: Nudge, interface: Interface = SHELL) -> Text:
 async def run_deliver(
     entity: Entity,
     transport: Transport,
-    performer: Performer,
+    executor: Executor,
     *,
     task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
 ) -> None:
     """Deliver to `entity` until cancelled. A write that began is finished and reported first."""
-    lane = performer.lanes[entity.gid] = _Lane(entity.gid, transport, performer)
+    lane = executor.lanes[entity.gid] = _Lane(entity.gid, transport, executor)
     task_status.started()
     try:
-        await _deliver(entity, lane, transport, performer)
+        await _deliver(entity, lane, transport, executor)
     finally:
-        if performer.lanes.get(entity.gid) is lane:
-            del performer.lanes[entity.gid]
+        if executor.lanes.get(entity.gid) is lane:
+            del executor.lanes[entity.gid]
         with trio.CancelScope(shield=True, deadline=trio.current_time() + 5):
-            await _give_back(lane.work, performer)
+            await _give_back(lane.work, executor)
             await transport.close()
 
 
 class _Lane:
     """See `ports.Lane`."""
 
-    def __init__(self, gid: Gid, transport: Transport, performer: Performer) -> None:
+    def __init__(self, gid: Gid, transport: Transport, executor: Executor) -> None:
         self._gid = gid
         self._transport = transport
-        self._sightings = performer.sightings
+        self._sightings = executor.sightings
         self._send, self.work = trio.open_memory_channel[LaneWork](4)
         self._is_at_rest = False
         self.reserved: Reserved | None = None
@@ -126,7 +135,7 @@ class _Lane:
 
     def glance(self) -> bool:
         """Only a transport that knows without waiting is asked, and only while nothing else is done for its agent."""
-        if not self._is_at_rest or not isinstance(self._transport, Keeper):
+        if not self._is_at_rest or not isinstance(self._transport, ManagedTransport):
             return False
         if self._sightings.is_told_by_file(self._gid) or self._sightings.objection(self._gid, "idle"):
             return False
@@ -139,68 +148,68 @@ async def _deliver(
     entity: Entity,
     lane: _Lane,
     transport: Transport,
-    performer: Performer,
+    executor: Executor,
 ) -> None:
-    await _see(entity.gid, transport, performer)
-    await announce_place(entity.gid, performer)
-    keeper = transport if isinstance(transport, Keeper) else None
+    await _see(entity.gid, transport, executor)
+    await announce_place(entity.gid, executor)
+    keeper = transport if isinstance(transport, ManagedTransport) else None
     while True:
-        current = performer.gateway.roster.entities.get(entity.gid, entity)
+        current = executor.gateway.roster.entities.get(entity.gid, entity)
         idle_s = transport.look_s if isinstance(transport, ClientTransport) else LOOK_IDLE_S
-        request = await lane.next(_pause_s(current, performer, idle_s))
+        request = await lane.next(_pause_s(current, executor, idle_s))
         if request is None:
-            await _see(entity.gid, transport, performer)
+            await _see(entity.gid, transport, executor)
         elif isinstance(request, Nudge):
-            await nudge(request, transport, performer)
+            await nudge(request, transport, executor)
         elif isinstance(request, Reserve):
-            lane.reserved = await reserve(request.row, transport, performer)
+            lane.reserved = await reserve(request.row, transport, executor)
         elif lane.reserved is None:  # another task of this agent looked, and ended
-            await performer.handle(_undone(request))
+            await executor.handle(_undone(request))
         else:
             if keeper:  # the look may have seen the previous turn end, which must not answer this message
                 with trio.CancelScope(shield=True, deadline=trio.current_time() + WRITE_LIMIT_S):
-                    await _tell_turns(entity.gid, keeper, performer)
-            await write(request.row, lane.reserved, transport, performer)
+                    await _tell_turns(entity.gid, keeper, executor)
+            await write(request.row, lane.reserved, transport, executor)
 
 
-async def _see(gid: Gid, transport: Transport, performer: Performer) -> None:
+async def _see(gid: Gid, transport: Transport, executor: Executor) -> None:
     """Look at the agent. When it begins or ends something, its work tree may be elsewhere than others were told."""
-    sightings = performer.sightings
+    sightings = executor.sightings
     seen = await transport.state()
     await sightings.look_at_file(gid)
-    state = sightings.judge(gid, seen, performer.clock.now().wall)
-    if isinstance(transport, Keeper):
-        await _tell_turns(gid, transport, performer)
+    state = sightings.judge(gid, seen, executor.clock.now().wall)
+    if isinstance(transport, ManagedTransport):
+        await _tell_turns(gid, transport, executor)
     status = _status(state)
-    known = performer.gateway.roster.entities.get(gid)
-    await performer.handle(AgentSeen(gid, status, looked=state is not AgentState.UNKNOWN))
+    known = executor.gateway.roster.entities.get(gid)
+    await executor.handle(AgentSeen(gid, status, looked=state is not AgentState.UNKNOWN))
     if known is not None and known.status != status:
-        await announce_place(gid, performer)
+        await announce_place(gid, executor)
 
 
-async def _tell_turns(gid: Gid, transport: Keeper, performer: Performer) -> None:
+async def _tell_turns(gid: Gid, transport: ManagedTransport, executor: Executor) -> None:
     """The turns that are over by the program's own word, with its last words."""
     for turn in transport.turns_over():
-        await performer.handle(turn_ended(gid, turn.words, turn.how, performer))
+        await executor.handle(turn_ended(gid, turn.words, turn.how, executor))
 
 
-def _pause_s(entity: Entity, performer: Performer, idle_s: float) -> float:
+def _pause_s(entity: Entity, executor: Executor, idle_s: float) -> float:
     """How long nothing needs to be looked at, unless there is something to deliver."""
-    if entity.status in ("working", "blocked") or performer.gateway.asks.briefs.is_ending(entity.gid):
+    if entity.status in ("working", "blocked") or executor.gateway.asks.briefs.is_ending(entity.gid):
         return LOOK_AGAIN_S
     if entity.status == "away":
-        away_s = (performer.clock.now().wall - entity.since) / 1000
+        away_s = (executor.clock.now().wall - entity.since) / 1000
         return min(max(away_s, LOOK_AWAY_S), LOOK_IDLE_S)
     return idle_s
 
 
-async def _give_back(work: trio.MemoryReceiveChannel[LaneWork], performer: Performer) -> None:
+async def _give_back(work: trio.MemoryReceiveChannel[LaneWork], executor: Executor) -> None:
     while True:
         try:
             request = work.receive_nowait()
         except (trio.WouldBlock, trio.EndOfChannel):
             return
-        await performer.handle(_undone(request))
+        await executor.handle(_undone(request))
 
 
 def _undone(request: LaneWork) -> AgentNotReady | Injected | Nudged:
@@ -213,51 +222,51 @@ def _undone(request: LaneWork) -> AgentNotReady | Injected | Nudged:
     return AgentNotReady(row.gid, row.msg_id, _ENDED, "idle")
 
 
-async def reserve(row: InboxRow, transport: Transport, performer: Performer) -> Reserved | None:
+async def reserve(row: InboxRow, transport: Transport, executor: Executor) -> Reserved | None:
     """Look at the agent and tell the core; what was seen, when it would take the message now."""
     found: Reserved | NotReady | None = None
     drift: Drift | None = None
     is_known = False
     try:
-        found = await _look(row, transport, performer)
-        drift = await drift_of(row, performer) if isinstance(found, Reserved) else None
+        found = await _look(row, transport, executor)
+        drift = await drift_of(row, executor) if isinstance(found, Reserved) else None
         is_known = True
     finally:
         # Not `except trio.Cancelled`: out of a transport that starts programs, cancellation comes as a group.
         if not is_known:
             with trio.CancelScope(shield=True, deadline=trio.current_time() + 5):
-                await performer.handle(_undone(Reserve(row)))
+                await executor.handle(_undone(Reserve(row)))
     if isinstance(found, NotReady):
-        unrecognised = row.gid in performer.sightings.screen_problems
-        await performer.handle(
+        unrecognised = row.gid in executor.sightings.screen_problems
+        await executor.handle(
             AgentNotReady(row.gid, row.msg_id, found.why, _status(found.state), found.gone, unrecognised)
         )
         return None
     failpoint("R3-before-injecting")
-    await performer.handle(AgentReserved(row.gid, row.msg_id, drift))
+    await executor.handle(AgentReserved(row.gid, row.msg_id, drift))
     return found
 
 
-async def _look(row: InboxRow, transport: Transport, performer: Performer) -> Reserved | NotReady:
+async def _look(row: InboxRow, transport: Transport, executor: Executor) -> Reserved | NotReady:
     """All checks; what the harness says of itself may forbid what its screen would allow."""
     found = await transport.reserve(row.when)
     if isinstance(found, NotReady):
         return found
-    await performer.sightings.look_at_file(row.gid)
-    return performer.sightings.objection(row.gid, row.when) or found
+    await executor.sightings.look_at_file(row.gid)
+    return executor.sightings.objection(row.gid, row.when) or found
 
 
-async def write(row: InboxRow, reserved: Reserved, transport: Transport, performer: Performer) -> None:
+async def write(row: InboxRow, reserved: Reserved, transport: Transport, executor: Executor) -> None:
     """Put the message in and report what came of it, though cancelled meanwhile."""
     with trio.CancelScope(shield=True, deadline=trio.current_time() + WRITE_LIMIT_S):
         try:
             with isolated("framing", row.gid) as outcome:
-                text = await framed(row, performer)
+                text = await framed(row, executor)
             why = outcome.error
         except* StoreError as errors:
             why = f"the body cannot be read: {first_of(errors)}"
         if why:
-            await performer.handle(
+            await executor.handle(
                 Injected(row.gid, row.msg_id, str(DeliveryOutcome.NOTHING_WRITTEN), transport.name, why)
             )
             return
@@ -269,16 +278,16 @@ async def write(row: InboxRow, reserved: Reserved, transport: Transport, perform
             failpoint("R6-written")
     finally:
         with trio.CancelScope(shield=True, deadline=trio.current_time() + WRITE_LIMIT_S):
-            await _tell(row, delivery, transport, performer)
+            await _tell(row, delivery, transport, executor)
 
 
-async def _tell(row: InboxRow, delivery: Delivery, transport: Transport, performer: Performer) -> None:
+async def _tell(row: InboxRow, delivery: Delivery, transport: Transport, executor: Executor) -> None:
     via = delivery.via or transport.name
     injected = Injected(row.gid, row.msg_id, str(delivery.outcome), via, delivery.detail)
     if delivery.outcome is DeliveryOutcome.SUBMITTED:
-        await performer.handle(AgentSeen(row.gid, "working", looked=delivery.saw_work), injected)
+        await executor.handle(AgentSeen(row.gid, "working", looked=delivery.saw_work), injected)
     else:
-        await performer.handle(injected)
+        await executor.handle(injected)
 
 
 def _status(state: AgentState) -> str:

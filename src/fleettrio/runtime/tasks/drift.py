@@ -7,15 +7,15 @@ from __future__ import annotations
 
 import trio
 
-from fleettrio.core.model.actions import LookAtTree
+from fleettrio.core.model.actions import CheckDrift
 from fleettrio.core.model.drift import Drift, drift
-from fleettrio.core.model.events import TreeLookedAt, TreeMoved
+from fleettrio.core.model.events import DriftChecked, TreeMoved
 from fleettrio.core.model.rows import InboxRow
 from fleettrio.errors import StoreError
 from fleettrio.git.repository import LIMIT_S, look, place_of
 from fleettrio.ids import Gid, WallMs
 from fleettrio.observe import get_logger
-from fleettrio.runtime.executor import Performer
+from fleettrio.runtime.executor import Executor
 from fleettrio.runtime.tasks.isolation import isolated
 from fleettrio.wire.causal import Causal, read_causal
 from fleettrio.wire.envelope import decode_envelope
@@ -28,63 +28,63 @@ CAPACITY = 256
 log = get_logger("look")
 
 
-async def run_looks(performer: Performer, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+async def run_looks(executor: Executor, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
     """Look for what is to be offered to clients, one entity after the other, until cancelled."""
-    send, receive = trio.open_memory_channel[LookAtTree](CAPACITY)
-    performer.looks = send
+    send, receive = trio.open_memory_channel[CheckDrift](CAPACITY)
+    executor.looks = send
     task_status.started()
     try:
         async for request in receive:
-            await performer.handle(await _look(request, performer))
+            await executor.handle(await _look(request, executor))
     finally:
-        performer.looks = None
+        executor.looks = None
 
 
-async def _look(request: LookAtTree, performer: Performer) -> TreeLookedAt:
+async def _look(request: CheckDrift, executor: Executor) -> DriftChecked:
     """All of a request within one bound; what there was no time for goes without a note."""
     found: dict[tuple[str, str], Drift | None] = {}
     with trio.move_on_after(LIMIT_S):
         for row in request.rows:
             with isolated("drift check", row.gid):
-                found[row.key] = await drift_of(row, performer)
-    return TreeLookedAt(request.gid, tuple((row.key, found.get(row.key)) for row in request.rows))
+                found[row.key] = await drift_of(row, executor)
+    return DriftChecked(request.gid, tuple((row.key, found.get(row.key)) for row in request.rows))
 
 
-async def drift_of(row: InboxRow, performer: Performer) -> Drift | None:
+async def drift_of(row: InboxRow, executor: Executor) -> Drift | None:
     """What has moved since a message was written; None: nothing, or it is not known. Cancelled, nothing has changed."""
-    entity = performer.gateway.roster.entities.get(row.gid)
+    entity = executor.gateway.roster.entities.get(row.gid)
     if entity is None or not entity.cwd or not row.has_causal:
         return None
-    causal = await _causal_of(row, performer)
+    causal = await _causal_of(row, executor)
     seen = await look(entity.cwd, causal, entity.repo) if causal else None
     if causal is None or seen is None:
         return None
-    await performer.handle(TreeMoved(row.gid, seen.repo, seen.head))
-    found = drift(causal, seen, _written(row, performer))
+    await executor.handle(TreeMoved(row.gid, seen.repo, seen.head))
+    found = drift(causal, seen, _written(row, executor))
     if found:
         log.info("drift", msg_id=row.msg_id, agent=entity.name, note=found.note, stale=found.is_stale)
     return found
 
 
-async def announce_place(gid: Gid, performer: Performer) -> None:
+async def announce_place(gid: Gid, executor: Executor) -> None:
     """Look where the work tree of an entity is, and tell it when it has moved. Cancelled, nothing has changed."""
-    entity = performer.gateway.roster.entities.get(gid)
+    entity = executor.gateway.roster.entities.get(gid)
     if entity is None or not entity.cwd:
         return
     if place := await place_of(entity.cwd, entity.repo):
-        await performer.handle(TreeMoved(gid, place.repo, place.head))
+        await executor.handle(TreeMoved(gid, place.repo, place.head))
 
 
-async def _causal_of(row: InboxRow, performer: Performer) -> Causal | None:
+async def _causal_of(row: InboxRow, executor: Executor) -> Causal | None:
     try:
-        stored = await performer.store.message(row.msg_id, row.gid)
+        stored = await executor.store.message(row.msg_id, row.gid)
     except StoreError as error:
         log.error("not looked at", msg_id=row.msg_id, reason=str(error))
         return None
     return read_causal(decode_envelope(stored.header).causal) if stored else None
 
 
-def _written(row: InboxRow, performer: Performer) -> WallMs:
+def _written(row: InboxRow, executor: Executor) -> WallMs:
     """When it was written, by this host's clock."""
-    peer = performer.gateway.roster.peers.get(row.from_host)
+    peer = executor.gateway.roster.peers.get(row.from_host)
     return WallMs(row.ts - (peer.offset_ms if peer else 0))

@@ -6,7 +6,7 @@ from fleettrio.core.model.envelopes import human_of
 from fleettrio.core.model.rows import InboxRow
 from fleettrio.errors import StoreError
 from fleettrio.ids import Gid, Now, short_id
-from fleettrio.runtime.executor import Performer
+from fleettrio.runtime.executor import Executor
 from fleettrio.transports.base import Text
 from fleettrio.transports.nonces import fresh
 from fleettrio.transports.text.frame import FrameFacts, frame
@@ -15,30 +15,30 @@ from fleettrio.transports.tools import Interface
 __all__ = ("frame_facts", "framed", "framed_to_read", "interface_of")
 
 
-def interface_of(gid: Gid, performer: Performer) -> Interface:
+def interface_of(gid: Gid, executor: Executor) -> Interface:
     """Return whether, and under which names, instructions for this agent refer to MCP tools."""
-    entity = performer.gateway.roster.entities.get(gid)
-    return performer.tools.interface(gid, entity.harness if entity else "")
+    entity = executor.gateway.roster.entities.get(gid)
+    return executor.tools.interface(gid, entity.harness if entity else "")
 
 
-async def framed(row: InboxRow, performer: Performer, room: int | None = None) -> Text:
+async def framed(row: InboxRow, executor: Executor, room: int | None = None) -> Text:
     """Read the body and frame it for delivery, in at most `room` bytes. Raise `StoreError` if it is missing."""
-    stored = await performer.store.message(row.msg_id, row.gid)
+    stored = await executor.store.message(row.msg_id, row.gid)
     if stored is None:
         raise StoreError("it is not in the store", reason="refused")
-    nonce = performer.nonces.draw(row.msg_id, row.gid)
-    facts = frame_facts(row, performer, performer.clock.now(), nonce)
+    nonce = executor.nonces.draw(row.msg_id, row.gid)
+    facts = frame_facts(row, executor, executor.clock.now(), nonce)
     return frame(facts, stored.body, room)
 
 
-def framed_to_read(row: InboxRow, body: bytes, performer: Performer) -> Text:
+def framed_to_read(row: InboxRow, body: bytes, executor: Executor) -> Text:
     """All of a message for whoever looks it up. That is no delivery: its nonce is evidence of none."""
-    return frame(frame_facts(row, performer, performer.clock.now(), fresh()), row.about or body)
+    return frame(frame_facts(row, executor, executor.clock.now(), fresh()), row.about or body)
 
 
-def frame_facts(row: InboxRow, performer: Performer, now: Now, nonce: str) -> FrameFacts:
+def frame_facts(row: InboxRow, executor: Executor, now: Now, nonce: str) -> FrameFacts:
     """What the daemon knows of a message at the moment it lands."""
-    gateway = performer.gateway
+    gateway = executor.gateway
     return FrameFacts(
         sender=gateway.coordination.correspondent(row),
         is_person=row.sender == human_of(gateway.settings.me.fleet_id, row.from_host),
@@ -53,5 +53,5 @@ def frame_facts(row: InboxRow, performer: Performer, now: Now, nonce: str) -> Fr
         repeat=row.repeat,
         stale=row.stale,
         when=row.when,
-        interface=interface_of(row.gid, performer),
+        interface=interface_of(row.gid, executor),
     )

@@ -6,8 +6,8 @@ import random
 
 import trio
 
-from fleettrio.core.model.events import BeatDue
-from fleettrio.runtime.executor import Performer
+from fleettrio.core.model.events import HeartbeatDue
+from fleettrio.runtime.executor import Executor
 
 __all__ = ("run_heartbeat",)
 
@@ -15,10 +15,10 @@ JITTER = 0.1
 
 
 async def run_heartbeat(
-    performer: Performer, beat_s: float, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
+    executor: Executor, beat_s: float, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
 ) -> None:
     """Beat until cancelled; a beat under way is finished."""
     task_status.started()
     while True:
         await trio.sleep(beat_s * random.uniform(1 - JITTER, 1 + JITTER))  # noqa: S311 - not for secrets
-        await performer.handle(BeatDue())
+        await executor.handle(HeartbeatDue())

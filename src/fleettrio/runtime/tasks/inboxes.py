@@ -18,7 +18,7 @@ import trio
 
 from fleettrio.broker.port import BrokerSession, ConsumerLocked, QueueMismatch, RawDelivery
 from fleettrio.core.model.actions import CloseInbox, OpenInbox, PauseInbox
-from fleettrio.core.model.events import InboxBound, InboxTrouble
+from fleettrio.core.model.events import InboxBound, InboxFailed
 from fleettrio.core.model.topology import InboxQueue, LeadQueue, inbox_queue, left_bindings
 from fleettrio.ids import Gid, HostId
 from fleettrio.observe import get_logger
@@ -130,16 +130,16 @@ async def run_inboxes(
             if now - first > give_up_s:
                 locked.pop(owner.gid, None)
                 log.error("inbox owned elsewhere", queue=queue.name, detail=str(error))
-                await realm.handle(InboxTrouble(owner.gid, "owned-elsewhere", str(error)))
+                await realm.handle(InboxFailed(owner.gid, "owned-elsewhere", str(error)))
                 return
             entry = locked.setdefault(owner.gid, _Locked(owner, first, now))
             entry.retry_at = now + entry.wait_s * random.uniform(0.8, 1.2)  # noqa: S311 - not for secrets
             entry.wait_s = min(entry.wait_s * 2, MOST_RETRY_S)
-            await realm.handle(InboxTrouble(owner.gid, "waiting-for-lock", str(error)))
+            await realm.handle(InboxFailed(owner.gid, "waiting-for-lock", str(error)))
         except QueueMismatch as error:
             locked.pop(owner.gid, None)
             log.error("inbox cannot be used", queue=queue.name, detail=str(error))
-            await realm.handle(InboxTrouble(owner.gid, "mismatch", str(error)))
+            await realm.handle(InboxFailed(owner.gid, "mismatch", str(error)))
         else:
             locked.pop(owner.gid, None)
             await realm.handle(InboxBound(owner.gid, owner.left))

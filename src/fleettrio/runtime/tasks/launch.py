@@ -22,7 +22,7 @@ from fleettrio.ids import Gid
 from fleettrio.launch.errors import LaunchError
 from fleettrio.launch.launcher import Launched, Launcher, Order
 from fleettrio.observe import failpoint, get_logger
-from fleettrio.runtime.executor import Performer
+from fleettrio.runtime.executor import Executor
 from fleettrio.runtime.tasks.isolation import isolated
 from fleettrio.transports.base import AgentState
 from fleettrio.transports.factory import open_transport
@@ -44,13 +44,13 @@ class Launches:
         self,
         launcher: Launcher,
         profiles: Mapping[str, Profile],
-        performer: Performer,
+        executor: Executor,
         env: Mapping[str, str],
         operator_token: str,
     ) -> None:
         self._launcher = launcher
         self._profiles = profiles
-        self._performer = performer
+        self._executor = executor
         self._env = env
         self._operator_token = operator_token
         self._under_way: dict[Gid, tuple[trio.CancelScope, trio.Event]] = {}
@@ -77,13 +77,13 @@ class Launches:
 
     async def _launch(self, action: Launch) -> None:
         row, gid = action.row, action.row.spawn_id
-        if self._performer.gateway.spawns.rows[gid].state is not row.state:
+        if self._executor.gateway.spawns.rows[gid].state is not row.state:
             return  # stopped meanwhile, and its end may be over already
         failpoint("P2-acked")
         try:
             if row.state is SpawnState.READY:
                 alive = await self._launcher.adopt(_as_left(row, action.entity))
-                await self._performer.handle(Adopted(gid, alive))
+                await self._executor.handle(Adopted(gid, alive))
                 return
             profile = self._profile(row)
             entity = await (
@@ -94,7 +94,7 @@ class Launches:
             await self._give_up(row, error)
             return
         log.info("agent started", agent=entity.name, profile=row.profile, asked_by=row.host)
-        await self._performer.handle(SpawnReady(gid))
+        await self._executor.handle(SpawnReady(gid))
         failpoint("P4-ready")
 
     async def _start(self, row: SpawnRow, entity: Entity, profile: Profile) -> Entity:
@@ -109,7 +109,7 @@ class Launches:
             )
         )
         failpoint("P3-launched")
-        await self._performer.handle(
+        await self._executor.handle(
             LaunchedEvent(
                 spawn_id=row.spawn_id,
                 target=launched.target,
@@ -133,7 +133,7 @@ class Launches:
             transport = open_transport(entity, self._env)
         except ConfigError as error:
             raise LaunchError("runtime", str(error)) from error
-        seen = self._performer.gateway.roster.seen_starting
+        seen = self._executor.gateway.roster.seen_starting
 
         async def has_state() -> bool:
             state = await transport.state()
@@ -154,7 +154,7 @@ class Launches:
     async def _give_up(self, row: SpawnRow, error: LaunchError) -> None:
         note = await self._end_quietly(row)
         log.warning("agent not started", profile=row.profile, asked_by=row.host, reason=error.reason, detail=str(error))
-        await self._performer.handle(SpawnFailed(row.spawn_id, error.reason, detail_of(error, note)))
+        await self._executor.handle(SpawnFailed(row.spawn_id, error.reason, detail_of(error, note)))
 
     # --- ending
 
@@ -165,7 +165,7 @@ class Launches:
             await over.wait()
         note = await self._end_quietly(row)
         log.info("agent ended", profile=row.profile, spawn_id=row.spawn_id, note=note)
-        await self._performer.handle(AgentEnded(row.spawn_id, note))
+        await self._executor.handle(AgentEnded(row.spawn_id, note))
 
     async def _end_quietly(self, row: SpawnRow) -> str:
         """What is to be said of its end; also that it could not be ended, which is no reason to lose the rest."""

@@ -31,7 +31,7 @@ from fleettrio.core.model.actions import Notify
 from fleettrio.environment import inheritable
 from fleettrio.errors import StoreError
 from fleettrio.observe import COUNTERS, get_logger
-from fleettrio.runtime.executor import Performer
+from fleettrio.runtime.executor import Executor
 from fleettrio.runtime.tasks.isolation import isolated
 from fleettrio.transports.text.sanitise import clean, one_line
 
@@ -49,13 +49,13 @@ log = get_logger("notify")
 class Notifier:
     """The ways to the person at this host. `problems` has what did not work the last time, by way."""
 
-    def __init__(self, section: NotifySection, performer: Performer, env: Mapping[str, str]) -> None:
+    def __init__(self, section: NotifySection, executor: Executor, env: Mapping[str, str]) -> None:
         self.section = section
         self.problems: dict[str, str] = {}
         self.terminal = ""
         """The terminal of the person's last command."""
-        self._performer = performer
-        self._host = performer.gateway.settings.me.host
+        self._executor = executor
+        self._host = executor.gateway.settings.me.host
         self._env = inheritable(env)
 
     async def tell(self, notice: Notify) -> dict[str, str]:
@@ -86,7 +86,7 @@ class Notifier:
         if notice.about is None:
             return ""
         try:
-            stored = await self._performer.store.message(*notice.about)
+            stored = await self._executor.store.message(*notice.about)
         except StoreError:
             return ""
         return clean(stored.body[: 4 * BODY_LIMIT])[:BODY_LIMIT] if stored else ""
@@ -148,12 +148,12 @@ class Notifier:
 
 
 async def run_notify(
-    notifier: Notifier, performer: Performer, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
+    notifier: Notifier, executor: Executor, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
 ) -> None:
     """Tell the person what comes, until cancelled. Cancelled, what waits is dropped."""
     send, receive = trio.open_memory_channel[Notify](WAITING)
     if notifier.section.is_on:
-        performer.notices = send
+        executor.notices = send
     task_status.started()
     async for notice in receive:
         with isolated("notification"):

@@ -13,9 +13,9 @@ import trio
 
 from fleettrio._accel import leaf_of
 from fleettrio.broker.port import CONTENT_TYPE, BrokerSession, PublishVerdict, RawPublish
-from fleettrio.core.fleet.link import ForNotice, ForSent, LinkState
+from fleettrio.core.fleet.link import ForReceipt, ForSent, LinkState
 from fleettrio.core.model.actions import Publish, RecordSent, StoreAction
-from fleettrio.core.model.events import PublishHanded, PublishNotHanded, VerdictGiven
+from fleettrio.core.model.events import PublishNotWritten, PublishSettled, PublishWritten
 from fleettrio.errors import StoreError
 from fleettrio.ids import Now
 from fleettrio.observe import FAILS, failpoint, get_logger
@@ -89,7 +89,7 @@ async def run_publish(
                 raise StoreError(f"the disk did not answer for {COMMIT_LIMIT_S:.0f} s", hint="look at dmesg")
     finally:
         with trio.CancelScope(shield=True, deadline=trio.current_time() + 5):
-            lost = [PublishNotHanded(p.id, "broker-unreachable", "the session ended") for p in requests.close()]
+            lost = [PublishNotWritten(p.id, "broker-unreachable", "the session ended") for p in requests.close()]
             if lost:
                 await realm.handle(*lost)
 
@@ -98,7 +98,7 @@ async def publish_batch(batch: list[Publish], broker: BrokerSession, realm: Real
     """Sign, record, hand over. Shielded by its caller: a batch that began is finished."""
     if realm.link.state is LinkState.BLOCKED:
         detail = realm.link.detail
-        lost = [PublishNotHanded(p.id, "broker-blocked", detail) for p in batch if p.sent]  # control may go on
+        lost = [PublishNotWritten(p.id, "broker-blocked", detail) for p in batch if p.sent]  # control may go on
         batch = [p for p in batch if not p.sent]
         await realm.handle(*lost)
         if not batch:
@@ -117,7 +117,7 @@ async def publish_batch(batch: list[Publish], broker: BrokerSession, realm: Real
         try:
             await realm.store.submit(records, now.wall).done()
         except StoreError as error:
-            await realm.handle(*(PublishNotHanded(p.id, "store", str(error)) for p in batch))
+            await realm.handle(*(PublishNotWritten(p.id, "store", str(error)) for p in batch))
             return
         failpoint("S1-recorded")
     broker.publish(
@@ -126,7 +126,7 @@ async def publish_batch(batch: list[Publish], broker: BrokerSession, realm: Real
             for publish, header, (sig, proof) in zip(batch, headers, signed, strict=True)
         ]
     )
-    await realm.handle(PublishHanded(tuple(publish.id for publish in batch)))
+    await realm.handle(PublishWritten(tuple(publish.id for publish in batch)))
 
 
 def _with_msg_id(publish: Publish, now: Now) -> Publish:
@@ -184,7 +184,7 @@ async def tell_verdicts(
     if batch:
         if FAILS:
             _failpoints(batch, realm)
-        await realm.handle(*(VerdictGiven(v.id, str(v.verdict), v.detail) for v in batch))
+        await realm.handle(*(PublishSettled(v.id, str(v.verdict), v.detail) for v in batch))
 
 
 def _failpoints(batch: list[PublishVerdict], realm: Realm) -> None:
@@ -192,5 +192,5 @@ def _failpoints(batch: list[PublishVerdict], realm: Realm) -> None:
         purpose = realm.link.purpose(verdict.id)
         if isinstance(purpose, ForSent):
             failpoint("S2-written")
-        elif isinstance(purpose, ForNotice):
+        elif isinstance(purpose, ForReceipt):
             failpoint("R8-published")

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import trio
 
-from fleettrio.clock import Pulse
-from fleettrio.core.model.events import StoodStill
+from fleettrio.clock import StallDetector
+from fleettrio.core.model.events import ProcessStalled
 from fleettrio.observe import get_logger
-from fleettrio.runtime.executor import Performer
+from fleettrio.runtime.executor import Executor
 
 __all__ = ("run_pulse",)
 
@@ -15,12 +15,12 @@ log = get_logger("pulse")
 
 
 async def run_pulse(
-    pulse: Pulse, performer: Performer, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
+    pulse: StallDetector, executor: Executor, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
 ) -> None:
     """Tick until cancelled; cancellation loses nothing."""
     task_status.started()
     while True:
-        await trio.sleep(Pulse.EVERY_S)
+        await trio.sleep(StallDetector.EVERY_S)
         if found := pulse.tick():
             log.warning("stood still", seconds=round(found.seconds, 1), slept=round(found.slept, 1))
-            await performer.handle(StoodStill(found.seconds, found.slept))
+            await executor.handle(ProcessStalled(found.seconds, found.slept))

@@ -8,7 +8,7 @@ from fleettrio.core.model.actions import Load, LoadTrace
 from fleettrio.core.model.events import Loaded, LoadFailed, StoreRecovered, TraceRead
 from fleettrio.errors import StoreError
 from fleettrio.observe import get_logger
-from fleettrio.runtime.executor import Performer, StoreRequest
+from fleettrio.runtime.executor import Executor, StoreRequest
 
 __all__ = ("read", "run_reads")
 
@@ -19,7 +19,7 @@ log = get_logger("store")
 
 async def run_reads(
     requests: trio.MemoryReceiveChannel[StoreRequest],
-    performer: Performer,
+    executor: Executor,
     *,
     task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
 ) -> None:
@@ -29,44 +29,44 @@ async def run_reads(
     """
     task_status.started()
     async for request in requests:
-        await read(request, performer)
+        await read(request, executor)
 
 
-async def read(request: StoreRequest, performer: Performer) -> None:
+async def read(request: StoreRequest, executor: Executor) -> None:
     """Answer one request. Cancelled, it is not answered."""
     if isinstance(request, Load):
-        await _load(request, performer)
+        await _load(request, executor)
         return
     if isinstance(request, LoadTrace):
-        await _load_trace(request, performer)
+        await _load_trace(request, executor)
         return
     try:
-        await performer.store.probe()
+        await executor.store.probe()
     except StoreError as error:
         log.error("the store still takes no writes", reason=str(error))
     else:
         log.warning("the store takes writes again")
-        await performer.handle(StoreRecovered())
+        await executor.handle(StoreRecovered())
 
 
-async def _load(request: Load, performer: Performer) -> None:
+async def _load(request: Load, executor: Executor) -> None:
     try:
-        inbox = await performer.store.known(request.inbox) if request.inbox else []
-        sent = await performer.store.sent_known(request.sent) if request.sent else []
+        inbox = await executor.store.known(request.inbox) if request.inbox else []
+        sent = await executor.store.sent_known(request.sent) if request.sent else []
     except StoreError as error:
         log.error("not read", reason=str(error))
-        await performer.handle(LoadFailed(request.ask, str(error)))
+        await executor.handle(LoadFailed(request.ask, str(error)))
     else:
-        await performer.handle(Loaded(request.ask, tuple(inbox), tuple(sent)))
+        await executor.handle(Loaded(request.ask, tuple(inbox), tuple(sent)))
 
 
-async def _load_trace(request: LoadTrace, performer: Performer) -> None:
-    store = performer.store
+async def _load_trace(request: LoadTrace, executor: Executor) -> None:
+    store = executor.store
     try:
         inbox, sent = await store.by_trace(request.trace_id)
         steps = await store.journal(trace_id=request.trace_id, limit=MOST_STEPS)
     except StoreError as error:
         log.error("trace not read", reason=str(error))
-        await performer.handle(TraceRead(request.ask))
+        await executor.handle(TraceRead(request.ask))
     else:
-        await performer.handle(TraceRead(request.ask, tuple(inbox), tuple(sent), tuple(steps)))
+        await executor.handle(TraceRead(request.ask, tuple(inbox), tuple(sent), tuple(steps)))

@@ -4,23 +4,23 @@ from __future__ import annotations
 
 import trio
 
-from fleettrio.core.model.events import FromCoordinator, LinkHeard
-from fleettrio.runtime.executor import Performer
+from fleettrio.core.model.events import FromCoordinator, LinkActive
+from fleettrio.runtime.executor import Executor
 
 __all__ = ("run_sweep",)
 
 
-async def run_sweep(performer: Performer, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+async def run_sweep(executor: Executor, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
     """Run until cancelled. Cancelled, no deadline is lost: the core holds them."""
     task_status.started()
     while True:
-        deadline = performer.gateway.next_deadline()
-        performer.sleeping_until = deadline
+        deadline = executor.gateway.next_deadline()
+        executor.sleeping_until = deadline
         with trio.CancelScope(deadline=float("inf") if deadline is None else deadline):
-            await performer.deadline_changed()
+            await executor.deadline_changed()
             continue
-        if performer.session is not None:
-            await performer.handle(LinkHeard(performer.session.broker.last_heard))
-        if performer.coordinator is not None:
-            await performer.handle(FromCoordinator(LinkHeard(performer.coordinator.broker.last_heard)))
-        await performer.expire()
+        if executor.session is not None:
+            await executor.handle(LinkActive(executor.session.broker.last_heard))
+        if executor.coordinator is not None:
+            await executor.handle(FromCoordinator(LinkActive(executor.coordinator.broker.last_heard)))
+        await executor.expire()

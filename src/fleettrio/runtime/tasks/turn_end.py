@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from fleettrio.core.model.events import TurnEnded
 from fleettrio.ids import Gid
-from fleettrio.runtime.executor import Performer
+from fleettrio.runtime.executor import Executor
 
 __all__ = ("turn_ended",)
 
 
-def turn_ended(gid: Gid, words: bytes | None, how: str, performer: Performer, turn: str = "") -> TurnEnded:
+def turn_ended(gid: Gid, words: bytes | None, how: str, executor: Executor, turn: str = "") -> TurnEnded:
     """`words`, `how` and `turn` as in `core.model.events.TurnEnded`."""
-    count = performer.gateway.asks.briefs.count(gid)
-    return TurnEnded(gid, words, how, tuple(performer.new_msg_id() for _ in range(count)), turn)
+    count = executor.gateway.asks.briefs.count(gid)
+    return TurnEnded(gid, words, how, tuple(executor.new_msg_id() for _ in range(count)), turn)

@@ -1,6 +1,6 @@
 """The model broker behind the port, for tests under Trio: the shipped session over connections that are objects.
 
-`MemoryBroker().open` is an `OpenSession`. `TwoLinks` and `Setup` are the real ones; only the two connections beneath
+`MemoryBroker().open` is an `OpenSession`. `AmqpSession` and `Setup` are the real ones; only the two connections beneath
 are the model's. What the broker says is heard at once, unless a link is told to hold it back. Time passes at each call.
 
 A channel of the model broker behind the port (`memory`): calls, deliveries, publishes and what came of them.
@@ -18,7 +18,6 @@ import trio
 
 from fleettrio.broker.connection import AmqpChannel, Decided, Deliver
 from fleettrio.broker.port import (
-    BrokerSettings,
     LinkBlocked,
     LinkUnblocked,
     PublishVerdict,
@@ -27,7 +26,8 @@ from fleettrio.broker.port import (
     SessionEvent,
     Verdict,
 )
-from fleettrio.broker.session import TwoLinks
+from fleettrio.broker.session import AmqpSession
+from fleettrio.config.broker import BrokerSettings
 from fleettrio.errors import SessionLost
 from fleettrio.ids import Seconds, Tag
 from fleettrio.testing.broker_model.broker import ModelBroker, ModelChannel, Unanswered
@@ -263,7 +263,7 @@ class MemoryBroker:
             session.give_up()
 
 
-class MemorySession(TwoLinks):
+class MemorySession(AmqpSession):
     """A session over two connections to the model, and how to be unkind to it."""
 
     def __init__(self, broker: MemoryBroker, settings: BrokerSettings, epoch: int) -> None:

@@ -8,8 +8,9 @@ from collections.abc import AsyncIterator, Iterator
 
 import pytest
 
-from fleettrio.broker.amqp import open_border, open_session
-from fleettrio.broker.port import BrokerSession, BrokerSettings
+from fleettrio.broker.amqp import open_adapter, open_session
+from fleettrio.broker.port import BrokerSession
+from fleettrio.config.broker import BrokerSettings
 from fleettrio.core.model.topology import EXCHANGES, shared_queues
 from fleettrio.testing.broker_node import BrokerNode
 from tests.integration.broker.amqp.inbox import INBOX, INBOX_BINDINGS
@@ -45,7 +46,7 @@ def settings(request: pytest.FixtureRequest, broker: BrokerNode, vhost: str) -> 
 
 @pytest.fixture
 async def border() -> AsyncIterator[None]:
-    async with open_border():
+    async with open_adapter():
         yield
 
 

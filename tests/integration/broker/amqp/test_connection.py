@@ -12,7 +12,6 @@ import trio
 from fleettrio.broker.amqp import open_session
 from fleettrio.broker.port import (
     BrokerSession,
-    BrokerSettings,
     LinkBlocked,
     LinkUnblocked,
     PublishVerdict,
@@ -20,6 +19,7 @@ from fleettrio.broker.port import (
     RawPublish,
     Verdict,
 )
+from fleettrio.config.broker import BrokerSettings
 from fleettrio.errors import SessionLost
 from fleettrio.ids import Tag
 from fleettrio.testing.broker_node import BrokerNode

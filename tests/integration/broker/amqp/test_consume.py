@@ -8,13 +8,13 @@ import trio
 from fleettrio.broker.amqp import open_session
 from fleettrio.broker.port import (
     BrokerSession,
-    BrokerSettings,
     ConsumerCancelled,
     ConsumerLocked,
     QueueMismatch,
     RawDelivery,
     SessionEvent,
 )
+from fleettrio.config.broker import BrokerSettings
 from fleettrio.core.model.topology import MSG, Binding, InboxQueue, Queue, inbox_queue, roster_queue
 from fleettrio.errors import ProtocolMisuse
 from fleettrio.ids import Gid, HostId, Tag

@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from fleettrio.broker.amqp import open_session
-from fleettrio.broker.port import BrokerSession, BrokerSettings, ConsumerLocked, Verdict
+from fleettrio.broker.port import BrokerSession, ConsumerLocked, Verdict
+from fleettrio.config.broker import BrokerSettings
 from fleettrio.core.model.topology import (
     EXCHANGES,
     InboxQueue,

@@ -18,7 +18,7 @@ from pamqp.commands import Basic
 from pamqp.header import ContentHeader
 from pamqp.heartbeat import Heartbeat
 
-from fleettrio.broker.fast_path import HEARTBEAT, Consumer, Lane, Publisher
+from fleettrio.broker.fast_path import HEARTBEAT, Consumer, FastPath, Publisher
 from fleettrio.broker.port import PublishVerdict, RawDelivery, RawPublish, Verdict
 from fleettrio.ids import Tag
 from tests.integration.broker.amqp.inbox import message
@@ -37,7 +37,7 @@ class Desk:
         self.broken: list[str] = []
         self.verdicts: list[list[PublishVerdict]] = []
         self.deliveries: list[list[RawDelivery]] = []
-        self.lane = Lane(self.written.append, self.ask, self.broken.append)
+        self.lane = FastPath(self.written.append, self.ask, self.broken.append)
         self.lane.begin(FRAME_MAX)
         self.publisher: Publisher = self.lane.publisher(PUBLISHING, self.verdicts.append)
         self.consumer: Consumer = self.lane.consumer(CONSUMING, 7, 40)
@@ -431,7 +431,7 @@ def test_the_library_is_given_a_heartbeat_where_the_lane_took_everything() -> No
 
 
 def test_the_library_hears_whoever_speaks_another_protocol() -> None:
-    lane = Lane(lambda _: None, lambda: None, pytest.fail)
+    lane = FastPath(lambda _: None, lambda: None, pytest.fail)
     assert lane.hear(b"AMQP\0\0\x09\1", 0.0) == b"AMQP\0\0\x09\1"
     assert lane.hear(b"more", 0.0) == b"more"
 

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from fleettrio.broker.amqp import open_border, open_session
-from fleettrio.broker.port import BrokerSettings
+from fleettrio.broker.amqp import open_adapter, open_session
+from fleettrio.config.broker import BrokerSettings
 from fleettrio.errors import ConfigError, LoginRefused, PortRefused, ProtocolMisuse, SessionLost
 from fleettrio.identity.private_files import write_private
 from fleettrio.testing.broker_node import BrokerNode
@@ -160,7 +160,7 @@ async def test_a_session_needs_the_border_open() -> None:
 
 async def test_the_border_can_be_opened_again(broker: BrokerNode, vhost: str) -> None:
     for _ in range(2):
-        async with open_border():
+        async with open_adapter():
             await enter(BrokerSettings(uris=(broker.uri(vhost=vhost),)))
 
 

@@ -12,9 +12,10 @@ import trio
 from aiormq.connection import Connection
 
 from fleettrio.broker import library_compat
-from fleettrio.broker.amqp import open_border, open_session
+from fleettrio.broker.amqp import open_adapter, open_session
 from fleettrio.broker.library_compat import doubt_of, why_stock
-from fleettrio.broker.port import BrokerSettings, Verdict
+from fleettrio.broker.port import Verdict
+from fleettrio.config.broker import BrokerSettings
 from fleettrio.core.model.topology import EXCHANGES, shared_queues
 from fleettrio.errors import ConfigError
 from fleettrio.testing.broker_node import BrokerNode
@@ -48,7 +49,7 @@ async def test_another_version_has_the_stock_lane_and_works(
 ) -> None:
     version = {"aiormq": "7.99.0", "pamqp": "4.99"}[package]
     altered(package, version)
-    async with open_border(), open_session(BrokerSettings(uris=(broker.uri(vhost=vhost),)), 1) as session:
+    async with open_adapter(), open_session(BrokerSettings(uris=(broker.uri(vhost=vhost),)), 1) as session:
         lane, why = session.lane
         assert lane == "stock"
         assert why.startswith(f"{package} {version} is installed, the fast lane knows ")
@@ -62,7 +63,7 @@ async def test_another_version_has_the_stock_lane_and_works(
 async def test_another_major_version_has_no_border_at_all(altered: Any) -> None:
     altered("aiormq", "8.0.0")
     with pytest.raises(ConfigError, match=r"aiormq 8\.0\.0 is installed"):
-        async with open_border():
+        async with open_adapter():
             await trio.lowlevel.checkpoint()
 
 

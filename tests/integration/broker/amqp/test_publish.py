@@ -6,7 +6,8 @@ import pytest
 import trio
 
 from fleettrio.broker.amqp import open_session
-from fleettrio.broker.port import BrokerSession, BrokerSettings, Verdict
+from fleettrio.broker.port import BrokerSession, Verdict
+from fleettrio.config.broker import BrokerSettings
 from fleettrio.core.model.topology import MSG, Binding, Queue
 from fleettrio.errors import ProtocolMisuse, SessionLost
 from fleettrio.wire.headers import MAX_TABLE

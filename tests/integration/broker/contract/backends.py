@@ -10,8 +10,9 @@ import msgspec
 import trio
 import trio.testing
 
-from fleettrio.broker.amqp import open_border, open_session
-from fleettrio.broker.port import BrokerSession, BrokerSettings
+from fleettrio.broker.amqp import open_adapter, open_session
+from fleettrio.broker.port import BrokerSession
+from fleettrio.config.broker import BrokerSettings
 from fleettrio.testing.broker_model.broker import ModelBroker, ModelChannel, ModelConnection
 from fleettrio.testing.broker_model.frames import ChannelClosed, Confirmed, Returned
 from fleettrio.testing.broker_model.message import Message, Value, encode_table
@@ -49,7 +50,7 @@ class RabbitLane:
         return trio.run(self._play, scenario)
 
     async def _play(self, scenario: Scenario) -> list[Line]:
-        async with open_border():
+        async with open_adapter():
             return await Stage(_Rabbit(self._broker, self._vhost, self.name)).play(scenario)
 
 

@@ -12,17 +12,17 @@ import trio
 
 from fleettrio import schema
 from fleettrio.api.admin.hosts import Trust
-from fleettrio.api.admin.status import Health
+from fleettrio.api.admin.status import StatusMethods
 from fleettrio.api.auth.callers import Caller
 from fleettrio.api.server.listener import CallError, Connection
 from fleettrio.api.views.messages import inbox_view, sent_view
 from fleettrio.api.views.reasons import REVOKED
 from fleettrio.config.settings import Config, load_config
 from fleettrio.core.model import events as ev
-from fleettrio.core.state.ledger import Limits
+from fleettrio.core.model.settings import InboxLimits
 from fleettrio.identity.host import load_identity
 from fleettrio.ids import Now, WallMs
-from fleettrio.runtime.executor import Performer
+from fleettrio.runtime.executor import Executor
 from fleettrio.runtime.tasks.notify import Notifier
 from fleettrio.store.store import open_store
 from fleettrio.transports.base import AgentState
@@ -47,12 +47,12 @@ class _Clock:
 class Desk:
     """What a person at one host is shown of it."""
 
-    def __init__(self, host: Host, config: Config, performer: Performer) -> None:
+    def __init__(self, host: Host, config: Config, executor: Executor) -> None:
         identity = load_identity(config.paths, config)
-        self.host, self.sightings = host, performer.sightings
-        self.trust = Trust(config, identity, host.verifier, performer)
-        notifier = Notifier(config.notify, performer, {})
-        self._health = Health(performer, config, WallMs(host.clock.wall), self.trust, lambda: None, notifier, {})
+        self.host, self.sightings = host, executor.sightings
+        self.trust = Trust(config, identity, host.verifier, executor)
+        notifier = Notifier(config.notify, executor, {})
+        self._health = StatusMethods(executor, config, WallMs(host.clock.wall), self.trust, lambda: None, notifier, {})
         self._connection = Connection(pid=1, uid=0)
 
     async def status(self) -> schema.Status:
@@ -78,8 +78,8 @@ async def desk_at(host: Host, home: Path, env: dict[str, str] | None = None) -> 
     async with open_store(config.paths.store) as store:
         watches, watched = trio.open_memory_channel[object](16)
         with watches, watched:
-            performer = Performer(host.gateway, store, _Clock(host.clock), watches, watches)
-            yield Desk(host, config, performer)
+            executor = Executor(host.gateway, store, _Clock(host.clock), watches, watches)
+            yield Desk(host, config, executor)
 
 
 def _revoking(*names: str, of: tuple[str, ...] = ("alpha", "beta")) -> Fleet:
@@ -240,7 +240,7 @@ async def test_a_message_that_came_just_now_is_not_late_for_an_older_ones_reason
 
 
 async def test_a_full_inbox_is_a_problem(tmp_path: Path) -> None:
-    _, alpha, beta = pair(limits=Limits(messages=2))
+    _, alpha, beta = pair(limits=InboxLimits(messages=2))
     for _ in range(2):
         brief(beta, alpha, "lead@alpha")
     async with desk_at(alpha, tmp_path) as desk:

@@ -12,8 +12,8 @@ import pytest
 
 from fleettrio import schema
 from fleettrio.api.admin.hosts import Trust
-from fleettrio.api.admin.status import Health
-from fleettrio.api.agents.attach import Agents
+from fleettrio.api.admin.status import StatusMethods
+from fleettrio.api.agents.attach import AttachMethods
 from fleettrio.api.auth.callers import Caller, CallerRules, Process, TokenUse, lineage
 from fleettrio.api.auth.processes import read_process
 from fleettrio.api.server.listener import CallError, Connection
@@ -44,7 +44,7 @@ class Desk:
         self.shell = shell
         self.seconds = 1_000.0
         uses = TokenUse(lambda: self.seconds)
-        self.agents = Agents(shell.performer, uses, Environments(Paths(folder, folder, folder), os.environ))
+        self.agents = AttachMethods(shell.executor, uses, Environments(Paths(folder, folder, folder), os.environ))
         roster = shell.gateway.roster
         human = shell.gateway.settings.me.human
         self.rules = CallerRules(
@@ -210,9 +210,9 @@ async def test_a_person_takes_a_live_name_on_purpose(desk: Desks) -> None:
 async def test_only_a_person_has_the_fleet_file_read_again(tmp_path: Path, name: str) -> None:
     config = load_config({"FLEETTRIO_HOME": str(tmp_path / "home")})
     async with running("alpha", tmp_path, MemoryBroker(), connected=False) as shell:
-        trust = Trust(config, load_identity(config.paths, config), shell.verifier, shell.performer)
-        notifier = Notifier(config.notify, shell.performer, {})
-        health = Health(shell.performer, config, WallMs(0), trust, lambda: None, notifier, {})
+        trust = Trust(config, load_identity(config.paths, config), shell.verifier, shell.executor)
+        notifier = Notifier(config.notify, shell.executor, {})
+        health = StatusMethods(shell.executor, config, WallMs(0), trust, lambda: None, notifier, {})
         connection = Connection(pid=1, uid=os.getuid())
         with pytest.raises(CallError, match="only a person changes whom this host trusts"):
             await health.reload(schema.Empty(), Caller(gid=name, name=name), connection)

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from fleettrio import schema
-from fleettrio.api.admin.pause import Pauses
-from fleettrio.api.agents.attach import Agents
-from fleettrio.api.agents.spawn import Spawns
+from fleettrio.api.admin.pause import PauseMethods
+from fleettrio.api.agents.attach import AttachMethods
+from fleettrio.api.agents.spawn import SpawnMethods
 from fleettrio.api.auth.callers import Caller, TokenUse
 from fleettrio.api.server.listener import CallError, Connection, Handler
 from fleettrio.config.paths import Paths
@@ -32,10 +32,10 @@ async def test_nobody_elsewhere_is_ended_or_held_by_a_bare_name(tmp_path: Path, 
         person = Caller(shell.gid("human"), "human", True)
         environments = Environments(Paths(tmp_path, tmp_path, tmp_path), {})
         orders: dict[str, tuple[Handler, object]] = {
-            "stop": (Spawns(shell.performer).stop, schema.Stop("twin")),
-            "pause": (Pauses(shell.performer).pause, Pause(target="twin")),
-            "resume": (Pauses(shell.performer).resume, Pause(target="twin")),
-            "detach": (Agents(shell.performer, TokenUse(), environments).detach, schema.Detach("twin", True)),
+            "stop": (SpawnMethods(shell.executor).stop, schema.Stop("twin")),
+            "pause": (PauseMethods(shell.executor).pause, Pause(target="twin")),
+            "resume": (PauseMethods(shell.executor).resume, Pause(target="twin")),
+            "detach": (AttachMethods(shell.executor, TokenUse(), environments).detach, schema.Detach("twin", True)),
         }
         method, params = orders[command]
         with pytest.raises(CallError) as refused:

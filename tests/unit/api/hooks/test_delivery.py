@@ -11,7 +11,7 @@ import trio.testing
 
 from fleettrio.api.auth.callers import Caller
 from fleettrio.api.hooks.delivery import Handed, Handing
-from fleettrio.api.messages.wait import Waiting
+from fleettrio.api.messages.wait import WaitMethods
 from fleettrio.api.server.listener import Connection
 from fleettrio.api.views.lookup import Lookup
 from fleettrio.api.views.messages import Viewer
@@ -36,7 +36,7 @@ async def beta(tmp_path: Path) -> AsyncIterator[Shell]:
 
 
 async def take(beta: Shell, *, room: int = 9_000, via: str = "hook", wait_s: float = 0) -> list[Handed]:
-    return await Handing(beta.performer).take(
+    return await Handing(beta.executor).take(
         beta.gid("worker"),
         whens=ALL,
         room=room,
@@ -64,7 +64,7 @@ async def test_a_hook_gets_the_framed_text_of_what_is_marked_on_disk(beta: Shell
 async def test_its_nonce_in_the_prompt_is_evidence_and_nobody_elses_is(beta: Shell) -> None:
     msg_id = await brief(beta)
     (handed,) = await take(beta)
-    handing = Handing(beta.performer)
+    handing = Handing(beta.executor)
     await handing.seen(beta.gid("worker"), nonces=["00000000"])
     await handing.seen(beta.gid("human"), nonces=[handed.nonce])
     assert await beta.is_state(msg_id, "worker", "injecting")
@@ -131,8 +131,8 @@ async def test_a_call_whose_client_dies_before_it_has_the_text_leaves_it_unconfi
 
 
 async def test_a_poll_of_the_agent_answers_as_a_pull_does_and_is_confirmed_so(beta: Shell) -> None:
-    lookup = Lookup(beta.performer)
-    waiting = Waiting(beta.performer, lookup, Viewer(beta.performer, lookup))
+    lookup = Lookup(beta.executor)
+    waiting = WaitMethods(beta.executor, lookup, Viewer(beta.executor, lookup))
     worker = Caller(beta.gid("worker"), "worker")
     msg_id = await brief(beta)
     pulled = await waiting.pull(Pull(), worker, HOOK)
@@ -143,8 +143,8 @@ async def test_a_poll_of_the_agent_answers_as_a_pull_does_and_is_confirmed_so(be
 
 
 async def test_a_poll_whose_client_dies_before_it_confirms_is_unconfirmed_and_not_given_again(beta: Shell) -> None:
-    lookup = Lookup(beta.performer)
-    waiting = Waiting(beta.performer, lookup, Viewer(beta.performer, lookup))
+    lookup = Lookup(beta.executor)
+    waiting = WaitMethods(beta.executor, lookup, Viewer(beta.executor, lookup))
     worker = Caller(beta.gid("worker"), "worker")
     msg_id = await brief(beta)
     await waiting.pull(Pull(), worker, HOOK)
@@ -154,7 +154,7 @@ async def test_a_poll_whose_client_dies_before_it_confirms_is_unconfirmed_and_no
 
 
 async def test_the_end_of_a_turn_answers_each_of_its_messages_with_its_last_words(beta: Shell) -> None:
-    handing, gid = Handing(beta.performer), beta.gid("worker")
+    handing, gid = Handing(beta.executor), beta.gid("worker")
     ids = [await brief(beta, when="now") for _ in range(3)]
     await handing.seen(gid, nonces=[one.nonce for one in await take(beta)])
     await handing.turn_ended(gid, b"all is well", "done")
@@ -163,8 +163,8 @@ async def test_the_end_of_a_turn_answers_each_of_its_messages_with_its_last_word
 
 
 async def test_an_agent_is_reminded_of_what_it_did_not_answer_by_its_id(beta: Shell) -> None:
-    handing, gid = Handing(beta.performer), beta.gid("worker")
-    await beta.performer.handle(ev.Attached(beta.performer.calls.new(), agent("worker", "beta", reply="nag")))
+    handing, gid = Handing(beta.executor), beta.gid("worker")
+    await beta.executor.handle(ev.Attached(beta.executor.calls.new(), agent("worker", "beta", reply="nag")))
     await brief(beta)
     (handed,) = await take(beta)
     await handing.seen(gid, nonces=[handed.nonce])

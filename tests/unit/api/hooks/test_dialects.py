@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from fleettrio.api.hooks.claude import Claude
 from fleettrio.api.hooks.codex import Codex
-from fleettrio.api.hooks.events import Dialect, Told, Unreadable, What
+from fleettrio.api.hooks.events import Dialect, EventType, HookEvent, Unreadable
 from fleettrio.api.hooks.handler import DIALECTS, Once
 from fleettrio.api.hooks.opencode import OpenCode
 from fleettrio.ids import Gid
@@ -21,7 +21,7 @@ EVENTS = ("SessionStart", "UserPromptSubmit", "PreToolUse", "PostToolUse", "Stop
 CONTEXT_EVENTS = EVENTS[:4]
 
 
-def told(dialect: Dialect, event: str, **fields: Any) -> Told:
+def told(dialect: Dialect, event: str, **fields: Any) -> HookEvent:
     name = "event" if dialect.name == "opencode" else "hook_event_name"
     return dialect.read(json.dumps({name: event, **fields}).encode())
 
@@ -49,21 +49,26 @@ def test_nothing_is_said_at_an_event_that_takes_nothing(dialect: Dialect) -> Non
 def test_every_event_that_is_asked_for_is_understood() -> None:
     notices = {"Notification": {"notification_type": "permission_prompt"}}
     for event in claude.EVENTS:
-        assert told(Claude(), event, **notices.get(event, {})).what is not What.OTHER
+        assert told(Claude(), event, **notices.get(event, {})).what is not EventType.OTHER
     for event in codex.EVENTS:
-        assert told(Codex(), event).what is not What.OTHER
+        assert told(Codex(), event).what is not EventType.OTHER
 
 
 @pytest.mark.parametrize(
     ("kind", "what"),
-    [("permission_prompt", What.ASKS), ("idle_prompt", What.AT_REST), ("auth_success", What.OTHER), ("", What.OTHER)],
+    [
+        ("permission_prompt", EventType.ASKS),
+        ("idle_prompt", EventType.AT_REST),
+        ("auth_success", EventType.OTHER),
+        ("", EventType.OTHER),
+    ],
 )
-def test_notifications_are_what_they_say(kind: str, what: What) -> None:
+def test_notifications_are_what_they_say(kind: str, what: EventType) -> None:
     assert told(Claude(), "Notification", notification_type=kind).what is what
 
 
 def test_a_session_that_is_compacted_or_cleared_goes_on() -> None:
-    assert told(Claude(), "SessionStart", source="compact").what is What.OTHER
+    assert told(Claude(), "SessionStart", source="compact").what is EventType.OTHER
     assert told(Claude(), "SessionEnd", reason="clear").is_clear
     assert not told(Claude(), "SessionEnd", reason="prompt_input_exit").is_clear
 

@@ -30,14 +30,14 @@ SHARED_SERVER = Connection(pid=1, uid=1, ancestors=(Process(5, 4), Process(4, 1,
 class Client:
     def __init__(self, shell, harness, folder):
         self.shell, self.harness, self.gid, self.folder = shell, harness, shell.gid("worker"), folder
-        self.handing, self.sessions = Handing(shell.performer), Sessions(shell.performer)
-        digests = Digests(shell.performer)
-        self.hooks = Hooks(shell.performer, self.sessions, Evidence(self.handing), digests, Spool(folder))
+        self.handing, self.sessions = Handing(shell.executor), Sessions(shell.executor)
+        digests = Digests(shell.executor)
+        self.hooks = Hooks(shell.executor, self.sessions, Evidence(self.handing), digests, Spool(folder))
         self.caller, self.connection = Caller(self.gid, "worker"), PIPE
 
     @property
     def entity(self):
-        return self.shell.performer.gateway.roster.entities[self.gid]
+        return self.shell.executor.gateway.roster.entities[self.gid]
 
     def input(self, event, turn="", session="session-1", said=None, **fields):
         fields |= {"hook_event_name": event, "prompt_id": turn, "turn_id": turn, "session_id": session}
@@ -57,7 +57,7 @@ class Client:
         return handed.text.framed
 
     async def replies(self):
-        rows = self.shell.performer.gateway.ledger.lane(self.shell.gid("human"))
+        rows = self.shell.executor.gateway.ledger.lane(self.shell.gid("human"))
         return [(await self.shell.store.message(*row.key)).body for row in rows]
 
 
@@ -133,7 +133,7 @@ async def test_queued_task_is_answered_by_the_following_turn(client):
 async def test_nonce_binds_one_thread_of_the_shared_server(client):
     client.caller, client.connection = Caller(), SHARED_SERVER
     frame = await client.task()
-    client.shell.performer.echoes.expect(*nonces_in(frame))
+    client.shell.executor.echoes.expect(*nonces_in(frame))
     assert b"worker@beta" in await client.hook("UserPromptSubmit", "t1", prompt=frame)
     await client.hook("UserPromptSubmit", "t2", session="pasted-elsewhere", prompt=frame)
     assert client.entity.session == "session-1"

@@ -30,8 +30,8 @@ class Waking:
     """The calls of one agent, and what each came to."""
 
     def __init__(self, shell: Shell) -> None:
-        performer = shell.performer
-        self.hooks = Hooks(performer, Sessions(performer), Evidence(Handing(performer)), Digests(performer))
+        executor = shell.executor
+        self.hooks = Hooks(executor, Sessions(executor), Evidence(Handing(executor)), Digests(executor))
         self.caller = Caller(shell.gid("worker"), "worker")
         self.said: dict[int, HookAnswer] = {}
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from fleettrio import schema
-from fleettrio.api.messages.inspect import Messages
+from fleettrio.api.messages.inspect import InspectMethods
 from fleettrio.runtime.calls import CallFailed
 from fleettrio.testing.broker_model.session import MemoryBroker
 from tests.support.core.builders import agent
@@ -19,14 +19,14 @@ AGENTS = [agent("worker", "alpha", takes="pull", transport="pull", groups=("all"
 
 async def test_what_did_not_leave_this_host_is_sent_again_with_the_same_bytes_and_only_those(tmp_path: Path) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
-        messages = Messages(shell.performer)
+        messages = InspectMethods(shell.executor)
         sent = await messages.sending.broadcast(schema.Broadcast(body=b"hear"), who(shell, "human"), HERE)
         head, *members = sent.messages
         assert (head.is_head, head.state, head.exit_code, head.recipient) == (True, "failed", 8, "everybody")
         assert "did not leave this host" in head.sentence
         assert {member.recipient for member in members} == {"worker@alpha"}
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=True) as shell:
-        messages, person = Messages(shell.performer), who(shell, "human")
+        messages, person = InspectMethods(shell.executor), who(shell, "human")
         with pytest.raises(Exception, match="not the body"):
             await messages.sending.retry(schema.Retry(head.short, b"other"), person, HERE)
         again = await messages.sending.retry(schema.Retry(head.short, b"hear"), person, HERE)
@@ -38,7 +38,7 @@ async def test_what_did_not_leave_this_host_is_sent_again_with_the_same_bytes_an
 
 async def test_a_broadcast_is_taken_back_from_everybody_who_has_not_got_it(tmp_path: Path) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
-        messages, person = Messages(shell.performer), who(shell, "human")
+        messages, person = InspectMethods(shell.executor), who(shell, "human")
         sent = await messages.sending.broadcast(schema.Broadcast(body=b"hear"), person, HERE)
         shown = await messages.cancel(schema.Cancel(sent.messages[0].short), person, HERE)
         head, *members = shown.messages

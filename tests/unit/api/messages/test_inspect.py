@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from fleettrio import schema
-from fleettrio.api.agents.spawn import Spawns
+from fleettrio.api.agents.spawn import SpawnMethods
 from fleettrio.api.auth.callers import Caller
-from fleettrio.api.messages.inspect import Messages
-from fleettrio.api.messages.trace import Traces
+from fleettrio.api.messages.inspect import InspectMethods
+from fleettrio.api.messages.trace import TraceMethods
 from fleettrio.api.server.listener import CallError, Connection
 from fleettrio.api.views.lookup import Lookup
 from fleettrio.core.model import events as ev
@@ -39,14 +39,16 @@ def who(shell: Shell, name: str) -> Caller:
 async def test_the_same_recipient_by_name_address_and_gid_gets_one_message(tmp_path: Path) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
         to = ["worker", "worker@alpha", shell.gid("worker"), "lead", "worker"]
-        sent = await Messages(shell.performer).sending.send(schema.Send(to=to, body=b"once"), who(shell, "human"), HERE)
+        sent = await InspectMethods(shell.executor).sending.send(
+            schema.Send(to=to, body=b"once"), who(shell, "human"), HERE
+        )
         assert [view.recipient for view in sent.messages] == ["worker@alpha", "lead@alpha"]
         assert shell.gateway.ledger.lane(shell.gid("worker")).count == 1
 
 
 async def test_the_last_message_to_reply_to_is_no_answer_and_one_that_waits_is_said_to_wait(tmp_path: Path) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
-        messages, lead = Messages(shell.performer), who(shell, "lead")
+        messages, lead = InspectMethods(shell.executor), who(shell, "lead")
         reply = schema.Reply(re="@last", body=b"done")
         with pytest.raises(CallError, match="no such message came to you yet"):
             await messages.sending.reply(reply, lead, HERE)
@@ -59,18 +61,18 @@ async def test_the_last_message_to_reply_to_is_no_answer_and_one_that_waits_is_s
 async def test_what_goes_out_on_another_day_is_said_with_its_date(tmp_path: Path) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
         asked = schema.Send(to=["worker"], body=b"x", after_s=3 * 86_400)
-        (due,) = (await Messages(shell.performer).sending.send(asked, who(shell, "lead"), HERE)).messages
+        (due,) = (await InspectMethods(shell.executor).sending.send(asked, who(shell, "lead"), HERE)).messages
         assert re.search(r"goes out to worker@alpha at \d{4}-\d\d-\d\d \d\d:\d\d;", due.sentence), due.sentence
 
 
 async def test_the_last_one_is_what_was_asked_for_last_also_when_it_goes_out_later(tmp_path: Path) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
-        messages, lead, human = Messages(shell.performer), who(shell, "lead"), who(shell, "human")
+        messages, lead, human = InspectMethods(shell.executor), who(shell, "lead"), who(shell, "human")
         last = schema.Cancel("@last")
 
         async def send(caller: Caller, after_s: float = 0.0) -> str:
-            then = shell.performer.clock.now().wall
-            await until(lambda: shell.performer.clock.now().wall > then, "the next millisecond")
+            then = shell.executor.clock.now().wall
+            await until(lambda: shell.executor.clock.now().wall > then, "the next millisecond")
             asked = schema.Send(to=["worker"], body=b"x", after_s=after_s)
             return (await messages.sending.send(asked, caller, HERE)).messages[0].msg_id
 
@@ -92,9 +94,9 @@ async def test_the_last_one_is_what_was_asked_for_last_also_when_it_goes_out_lat
 
 async def test_a_neighbour_at_rest_that_is_seen_without_waiting_is_fed_without_a_look(tmp_path: Path) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), [agent("worker", "alpha")], connected=False) as shell:
-        pane, sending = shell.panes[shell.gid("worker")], Messages(shell.performer).sending
+        pane, sending = shell.panes[shell.gid("worker")], InspectMethods(shell.executor).sending
         pane.__class__ = Stays
-        await until(shell.performer.lanes[shell.gid("worker")].glance, "its delivery at rest")
+        await until(shell.executor.lanes[shell.gid("worker")].glance, "its delivery at rest")
         (sent,) = (await sending.send(schema.Send(to=["worker"], body=b"x"), who(shell, "human"), HERE)).messages
         await until_stored(lambda: shell.is_state(MsgId(sent.msg_id), "worker", "injected"))
         assert (len(pane.texts), pane.looking.is_set()) == (1, False)
@@ -119,7 +121,7 @@ async def test_a_reply_to_what_was_put_in_last_needs_no_look_at_the_store(
             return await find(ending, or_older=or_older)
 
         monkeypatch.setattr(shell.store, "find", found)
-        lookup, worker = Lookup(shell.performer), shell.gid("worker")
+        lookup, worker = Lookup(shell.executor), shell.gid("worker")
         for name in (short_id(latest), latest, older):
             assert (await lookup.to_reply(name, worker)).msg_id in (latest, older)
         assert looked == []
@@ -131,7 +133,7 @@ async def test_a_reply_to_what_was_put_in_last_needs_no_look_at_the_store(
 
 async def test_the_last_message_is_the_same_one_whatever_is_asked_of_it(tmp_path: Path) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
-        messages, lead, worker = Messages(shell.performer), who(shell, "lead"), who(shell, "worker")
+        messages, lead, worker = InspectMethods(shell.executor), who(shell, "lead"), who(shell, "worker")
         await messages.sending.send(schema.Send(to=["worker"], body=b"do it"), lead, HERE)
         with pytest.raises(CallError, match="is one that you sent: its text is not kept"):
             await messages.body(schema.BodyOf("@last"), lead, HERE)
@@ -140,7 +142,7 @@ async def test_the_last_message_is_the_same_one_whatever_is_asked_of_it(tmp_path
         shown = (await messages.show(schema.Show("@last"), lead, HERE)).messages[0]
         read = await messages.body(schema.BodyOf("@last"), lead, HERE)
         assert (read.msg_id, read.body) == (shown.msg_id, b"which one?")
-        await until(lambda: shell.performer.clock.now().wall > shown.at, "the next millisecond")
+        await until(lambda: shell.executor.clock.now().wall > shown.at, "the next millisecond")
         sent = await messages.sending.send(schema.Send(to=["worker"], body=b"the blue one"), lead, HERE)
         assert (await messages.show(schema.Show("@last"), lead, HERE)).messages[0].msg_id == sent.messages[0].msg_id
         with pytest.raises(CallError, match=f"the last that came to you is {shown.short}") as refused:
@@ -150,7 +152,7 @@ async def test_the_last_message_is_the_same_one_whatever_is_asked_of_it(tmp_path
 
 async def test_whoever_replaces_a_broadcast_is_told_whom_it_reached_and_no_id_of_nobody(tmp_path: Path) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
-        messages, lead = Messages(shell.performer), who(shell, "lead")
+        messages, lead = InspectMethods(shell.executor), who(shell, "lead")
         await messages.sending.broadcast(schema.Broadcast(group="all", body=b"one"), lead, HERE)
         with pytest.raises(CallError, match="was broadcast, and reached nobody") as refused:
             await messages.sending.send(schema.Send(to=["worker"], body=b"two", supersedes="@last"), lead, HERE)
@@ -162,7 +164,7 @@ async def test_a_message_that_is_over_before_it_begins_is_refused(tmp_path: Path
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
         request = schema.Send(to=["worker"], body=b"x", expires_s=seconds)
         with pytest.raises(CallError, match="too short for a message") as refused:
-            await Messages(shell.performer).sending.send(request, who(shell, "human"), HERE)
+            await InspectMethods(shell.executor).sending.send(request, who(shell, "human"), HERE)
         assert (refused.value.exit_code, "10m" in refused.value.hint) == (2, True)
 
 
@@ -171,23 +173,23 @@ async def test_a_key_with_another_body_is_a_conflict_also_after_a_restart(tmp_pa
         async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
             request = schema.Send(to=["worker"], body=body, key="k")
             if body == b"first":
-                await Messages(shell.performer).sending.send(request, who(shell, "lead"), HERE)
+                await InspectMethods(shell.executor).sending.send(request, who(shell, "lead"), HERE)
             else:
                 with pytest.raises(CallFailed) as refused:
-                    await Messages(shell.performer).sending.send(request, who(shell, "lead"), HERE)
+                    await InspectMethods(shell.executor).sending.send(request, who(shell, "lead"), HERE)
                 assert (refused.value.reason, refused.value.exit_code) == ("key-conflict", 2)
             assert shell.gateway.ledger.lane(shell.gid("worker")).count == 1
 
 
 async def test_an_agent_sees_of_a_trace_what_it_is_party_to_and_how_much_more_there_is(tmp_path: Path) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
-        messages = Messages(shell.performer)
+        messages = InspectMethods(shell.executor)
         to_two = schema.Send(to=["worker", "human"], body=b"secret plan")
         sent = await messages.sending.send(to_two, who(shell, "lead"), HERE)
         trace = schema.Trace(sent.trace_id)
 
         seen_by = {
-            name: await Traces(shell.performer).trace(trace, who(shell, name), HERE) for name in (*NAMES, "human")
+            name: await TraceMethods(shell.executor).trace(trace, who(shell, name), HERE) for name in (*NAMES, "human")
         }
         ids = {view.recipient: view.msg_id for view in sent.messages}
         assert {view.msg_id for view in seen_by["worker"].messages} == {ids["worker@alpha"]}
@@ -203,7 +205,7 @@ async def test_an_agent_sees_of_a_trace_what_it_is_party_to_and_how_much_more_th
 
 async def test_what_replaces_a_message_goes_to_the_same_agent(tmp_path: Path) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
-        messages, lead = Messages(shell.performer), who(shell, "lead")
+        messages, lead = InspectMethods(shell.executor), who(shell, "lead")
         first = (await messages.sending.send(schema.Send(to=["worker"], body=b"one"), lead, HERE)).messages[0]
         with pytest.raises(CallError, match="went to worker@alpha") as refused:
             await messages.sending.send(schema.Send(to=["stranger"], body=b"two", supersedes=first.msg_id), lead, HERE)
@@ -217,17 +219,17 @@ async def test_what_replaces_a_message_goes_to_the_same_agent(tmp_path: Path) ->
 async def test_a_start_is_not_called_back_and_what_ends_it_is_said(tmp_path: Path) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
         asked = schema.Spawn(profile="nothing")
-        order = await Spawns(shell.performer).spawn(asked, who(shell, "human"), HERE)
+        order = await SpawnMethods(shell.executor).spawn(asked, who(shell, "human"), HERE)
         assert order.message.recipient == "alpha"  # by the name that this host has for others
         with pytest.raises(CallError, match="not called back") as refused:
-            await Messages(shell.performer).cancel(schema.Cancel(order.message.msg_id), who(shell, "human"), HERE)
+            await InspectMethods(shell.executor).cancel(schema.Cancel(order.message.msg_id), who(shell, "human"), HERE)
         assert (refused.value.exit_code, refused.value.hint) == (3, f"fleettrio stop {order.message.short}")
 
 
 async def test_what_a_start_asks_for_is_shown_in_words_and_never_its_raw_bytes(tmp_path: Path) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
-        messages, me = Messages(shell.performer), who(shell, "human")
-        order = await Spawns(shell.performer).spawn(schema.Spawn(profile="coder", name="w3"), me, HERE)
+        messages, me = InspectMethods(shell.executor), who(shell, "human")
+        order = await SpawnMethods(shell.executor).spawn(schema.Spawn(profile="coder", name="w3"), me, HERE)
         shown = await messages.show(schema.Show(order.message.msg_id), me, HERE)
         assert [view.preview for view in shown.messages] == ["spawn coder as w3"] * 2
         assert (await messages.body(schema.BodyOf(order.message.msg_id), me, HERE)).text == "spawn coder as w3"
@@ -236,7 +238,7 @@ async def test_what_a_start_asks_for_is_shown_in_words_and_never_its_raw_bytes(t
 async def test_a_message_is_read_in_its_frame_whole_and_clean_with_a_nonce_of_its_own(tmp_path: Path) -> None:
     body = b"\n".join(hostile[:600] for hostile in HOSTILE.values())
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
-        messages, worker = Messages(shell.performer), who(shell, "worker")
+        messages, worker = InspectMethods(shell.executor), who(shell, "worker")
         sent = (await messages.sending.send(schema.Send(to=["worker"], body=body), who(shell, "lead"), HERE)).messages[
             0
         ]
@@ -256,7 +258,7 @@ async def test_a_message_is_read_in_its_frame_whole_and_clean_with_a_nonce_of_it
 async def test_an_agent_that_waits_gets_its_answer_framed_and_the_person_the_bytes_alone(tmp_path: Path) -> None:
     body = b"\n".join(hostile[:600] for hostile in HOSTILE.values())
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
-        messages = Messages(shell.performer)
+        messages = InspectMethods(shell.executor)
         for name in ("lead", "human"):
             me = who(shell, name)
             sent = (await messages.sending.send(schema.Send(to=["worker"], body=name.encode()), me, HERE)).messages[0]
@@ -274,32 +276,32 @@ async def test_an_agent_that_waits_gets_its_answer_framed_and_the_person_the_byt
 
 async def test_that_a_message_was_looked_up_is_no_evidence_that_it_was_delivered(tmp_path: Path) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
-        messages, worker = Messages(shell.performer), who(shell, "worker")
+        messages, worker = InspectMethods(shell.executor), who(shell, "worker")
         sent = (await messages.sending.send(schema.Send(to=["worker"], body=b"hi"), who(shell, "lead"), HERE)).messages[
             0
         ]
         text = (await messages.framed(schema.BodyOf(sent.msg_id), worker, HERE)).text
         assert nonces_in(text)
-        assert shell.performer.nonces.delivered(nonces_in(text), shell.gid("worker")) == ()
+        assert shell.executor.nonces.delivered(nonces_in(text), shell.gid("worker")) == ()
 
 
 async def test_an_order_is_framed_in_words_and_never_as_its_raw_bytes(tmp_path: Path) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
         me = who(shell, "human")
-        order = await Spawns(shell.performer).spawn(schema.Spawn(profile="coder", name="w3"), me, HERE)
-        framed = await Messages(shell.performer).framed(schema.BodyOf(order.message.msg_id), me, HERE)
+        order = await SpawnMethods(shell.executor).spawn(schema.Spawn(profile="coder", name="w3"), me, HERE)
+        framed = await InspectMethods(shell.executor).framed(schema.BodyOf(order.message.msg_id), me, HERE)
         assert unframe(framed.text) == "spawn coder as w3"
 
 
 async def test_what_an_agent_sent_before_it_was_let_go_for_good_still_says_its_name(tmp_path: Path) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
-        messages, worker = Messages(shell.performer), who(shell, "worker")
+        messages, worker = InspectMethods(shell.executor), who(shell, "worker")
         sent = (await messages.sending.send(schema.Send(to=["worker"], body=b"hi"), who(shell, "lead"), HERE)).messages[
             0
         ]
-        call = shell.performer.calls.new()
-        await shell.performer.handle(ev.Detached(call, shell.gid("lead"), forget=True))
-        await shell.performer.calls.result(call)
+        call = shell.executor.calls.new()
+        await shell.executor.handle(ev.Detached(call, shell.gid("lead"), forget=True))
+        await shell.executor.calls.result(call)
 
         framed = await messages.framed(schema.BodyOf(sent.msg_id), worker, HERE)
         assert f"message {sent.short} from lead@alpha (same host)" in framed.text.split("\n")[0]

@@ -10,9 +10,9 @@ import pytest
 
 from fleettrio import schema
 from fleettrio.api.auth.callers import Caller
-from fleettrio.api.messages.inspect import Messages
+from fleettrio.api.messages.inspect import InspectMethods
 from fleettrio.api.server import jsonrpc
-from fleettrio.api.server.listener import Asked, CallError, Connection
+from fleettrio.api.server.listener import BatchItem, CallError, Connection
 from fleettrio.errors import FleetTrioError
 from fleettrio.ids import Gid, MsgId
 from fleettrio.testing.broker_model.session import MemoryBroker
@@ -30,7 +30,7 @@ def who(shell: Shell, name: str) -> Caller:
 
 async def many(shell: Shell, *sends: schema.Send, sender: str = "human") -> list[schema.Sent]:
     asked = schema.SendMany(list(sends))
-    return (await Messages(shell.performer).sending.send_many(asked, who(shell, sender), HERE)).results
+    return (await InspectMethods(shell.executor).sending.send_many(asked, who(shell, sender), HERE)).results
 
 
 def states(sent: list[schema.Sent]) -> list[str]:
@@ -47,7 +47,9 @@ async def test_many_messages_in_one_call_reach_another_host_in_their_order(tmp_p
         assert set(states(sent)) <= {"waiting", "injected"}
         ids = [word.msg_id for each in sent for word in each.messages]
         assert ids == sorted(set(ids))
-        listed = await Messages(alpha.performer).inbox(schema.Inbox(sent=True, limit=100), who(alpha, "human"), HERE)
+        listed = await InspectMethods(alpha.executor).inbox(
+            schema.Inbox(sent=True, limit=100), who(alpha, "human"), HERE
+        )
         assert [view.msg_id for view in listed.messages] == ids[::-1]
         pane = beta.panes[beta.gid("worker")]
         await until(lambda: len(pane.texts) == 100, "all texts")
@@ -68,7 +70,7 @@ async def test_what_one_sent_is_listed_with_how_it_begins(tmp_path: Path) -> Non
     }
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as alpha:
         await many(alpha, *[schema.Send(to=["worker"], body=body) for body in bodies])
-        listed = await Messages(alpha.performer).inbox(schema.Inbox(sent=True), who(alpha, "human"), HERE)
+        listed = await InspectMethods(alpha.executor).inbox(schema.Inbox(sent=True), who(alpha, "human"), HERE)
         previews = [view.preview for view in listed.messages[::-1]]
         assert previews == [*bodies.values()]
 
@@ -140,7 +142,7 @@ async def test_nobody_without_a_name_sends_many(tmp_path: Path) -> None:
         nobody = Caller(problem="nobody says who is calling", hint="attach")
         request = schema.SendMany([schema.Send(to=["worker"], body=b"x")])
         with pytest.raises(CallError, match="nobody says"):
-            await Messages(shell.performer).sending.send_many(request, nobody, HERE)
+            await InspectMethods(shell.executor).sending.send_many(request, nobody, HERE)
 
 
 @pytest.mark.parametrize("count", [0, 257])
@@ -154,10 +156,10 @@ def test_a_call_with_none_or_too_many_is_refused(count: int) -> None:
 
 async def test_sends_that_were_read_together_each_have_their_answer(tmp_path: Path) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
-        (together,) = Messages(shell.performer).sending.together().values()
+        (together,) = InspectMethods(shell.executor).sending.together().values()
         answers: dict[str, schema.SendResult | FleetTrioError] = {}
         names = ("worker", "wroker", "lead")
-        asked = [Asked(schema.Send(to=[name], body=b"x"), partial(answers.__setitem__, name)) for name in names]
+        asked = [BatchItem(schema.Send(to=[name], body=b"x"), partial(answers.__setitem__, name)) for name in names]
         assert all(together.takes(one.params) for one in asked)
         await together.begin(asked, who(shell, "human"), HERE)
         assert isinstance(answers["wroker"], FleetTrioError)
@@ -171,7 +173,7 @@ async def test_sends_that_were_read_together_each_have_their_answer(tmp_path: Pa
 @pytest.mark.parametrize("more", [{"key": "k"}, {"supersedes": "@last"}, {"cwd": "/"}, {"paths": ["a"]}])
 async def test_a_send_that_has_to_look_first_keeps_no_other_waiting(tmp_path: Path, more: dict[str, object]) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
-        (together,) = Messages(shell.performer).sending.together().values()
+        (together,) = InspectMethods(shell.executor).sending.together().values()
         plain = {"to": ["worker"], "body": ""}
         assert together.takes(msgspec.convert(plain, schema.Send))
         assert not together.takes(msgspec.convert({**plain, **more}, schema.Send))

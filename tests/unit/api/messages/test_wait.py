@@ -12,7 +12,7 @@ import trio
 
 from fleettrio.api.auth.callers import Caller
 from fleettrio.api.hooks.delivery import Handing
-from fleettrio.api.messages.wait import Waiting
+from fleettrio.api.messages.wait import WaitMethods
 from fleettrio.api.server.listener import Connection
 from fleettrio.api.views.lookup import Lookup
 from fleettrio.api.views.messages import Viewer
@@ -42,9 +42,9 @@ async def beta(tmp_path: Path) -> AsyncIterator[Shell]:
 
 
 @pytest.fixture
-def waiting(beta: Shell) -> Waiting:
-    lookup = Lookup(beta.performer)
-    return Waiting(beta.performer, lookup, Viewer(beta.performer, lookup))
+def waiting(beta: Shell) -> WaitMethods:
+    lookup = Lookup(beta.executor)
+    return WaitMethods(beta.executor, lookup, Viewer(beta.executor, lookup))
 
 
 def caller(beta: Shell, name: str) -> Caller:
@@ -105,19 +105,19 @@ async def brief(beta: Shell, to: str = "worker") -> MsgId:
 
 
 async def test_an_answer_that_comes_at_the_end_of_a_wait_is_its_result(
-    beta: Shell, waiting: Waiting, monkeypatch: pytest.MonkeyPatch
+    beta: Shell, waiting: WaitMethods, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     sent = await brief(beta)
-    handing = Handing(beta.performer)
+    handing = Handing(beta.executor)
     handed = await handing.take(beta.gid("worker"), whens=ALL, room=9_000, most=20, via="hook", connection=HOOK)
     await handing.seen(beta.gid("worker"), nonces=[handed[0].nonce])
 
     async def reply() -> None:
-        call = beta.performer.calls.new()
-        replied = ask.ReplyAsked(
+        call = beta.executor.calls.new()
+        replied = ask.ReplyRequested(
             call=call, sender=beta.gid("worker"), original=handed[0].row, body=b"done", msg_id=beta.new_id()
         )
-        await beta.performer.handle(replied)
+        await beta.executor.handle(replied)
 
     waited = await in_its_last_moment(
         beta, monkeypatch, lambda: waiting.wait(Wait([sent], "answer", MOMENT_S), caller(beta, "human"), CLIENT), reply
@@ -127,7 +127,7 @@ async def test_an_answer_that_comes_at_the_end_of_a_wait_is_its_result(
 
 
 async def test_a_message_that_comes_at_the_end_of_a_pull_is_its_result(
-    beta: Shell, waiting: Waiting, monkeypatch: pytest.MonkeyPatch
+    beta: Shell, waiting: WaitMethods, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     pulled = await in_its_last_moment(
         beta,
@@ -142,7 +142,7 @@ async def test_a_message_that_comes_at_the_end_of_a_pull_is_its_result(
 async def test_a_brief_that_comes_at_the_end_of_a_call_that_wakes_is_handed_out_by_it(
     beta: Shell, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    handing = Handing(beta.performer)
+    handing = Handing(beta.executor)
     handed = await in_its_last_moment(
         beta,
         monkeypatch,
@@ -161,7 +161,9 @@ async def test_a_brief_that_comes_at_the_end_of_a_call_that_wakes_is_handed_out_
     assert await beta.is_state(handed[0].msg_id, "worker", "injecting")
 
 
-async def test_a_call_to_which_nothing_came_is_over_and_what_comes_later_waits(beta: Shell, waiting: Waiting) -> None:
+async def test_a_call_to_which_nothing_came_is_over_and_what_comes_later_waits(
+    beta: Shell, waiting: WaitMethods
+) -> None:
     lead = caller(beta, "lead")
     assert (await waiting.pull(Pull(wait_s=MOMENT_S), lead, CLIENT)).messages == []
     msg_id = await brief(beta, "lead")

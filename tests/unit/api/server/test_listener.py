@@ -520,7 +520,7 @@ async def test_a_folder_that_is_a_link_is_refused(path: pathlib.Path) -> None:
     [
         ("server.listener.peer_of", OSError),
         ("auth.callers.CallerRules.lineage", ValueError),
-        ("server.connection.Talk.read", KeyError),
+        ("server.connection.ConnectionHandler.read", KeyError),
     ],
 )
 async def test_a_failure_outside_a_request_closes_only_that_connection(path, monkeypatch, step, error):

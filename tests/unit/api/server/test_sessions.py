@@ -24,7 +24,7 @@ class Hooks:
 
     def __init__(self, shell: Shell) -> None:
         self.shell = shell
-        self.sessions = Sessions(shell.performer)
+        self.sessions = Sessions(shell.executor)
         roster, human = shell.gateway.roster, shell.gateway.settings.me.human
         self.rules = CallerRules(uid=os.getuid(), human=human, entities=roster.entities.values, read=read_process)
 
@@ -32,7 +32,7 @@ class Hooks:
         me, salt = self.shell.gateway.settings.me, name.encode().ljust(16)
         gid, hashed = derive_gid(me.fleet_id, me.host, salt), hash_token(token) if token else b""
         entity = Entity(gid=gid, name=name, salt=salt, pid=pid, program=program, token_hash=hashed, **facts)  # type: ignore[arg-type]
-        await self.shell.performer.handle(ev.Attached(self.shell.performer.calls.new(), entity))
+        await self.shell.executor.handle(ev.Attached(self.shell.executor.calls.new(), entity))
         return entity
 
     def name(self, *chain: Process, token: str = "", session: str = "", harness: str = "", program: int = 0) -> str:

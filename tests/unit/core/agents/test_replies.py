@@ -6,7 +6,7 @@ import pytest
 
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
-from fleettrio.core.model.calls import WaitOver
+from fleettrio.core.model.calls import WaitResult
 from fleettrio.ids import MsgId
 from fleettrio.wire.envelope import Kind
 from tests.support.core.builders import Host, World, agent, pair, told
@@ -45,7 +45,7 @@ def test_a_turn_that_ends_without_an_answer_is_told_and_ends_the_wait() -> None:
     assert beta.row(brief, "worker").notified
     assert (alpha.fate(brief), alpha.sent(brief).answer) == ("injected", "ended")
     result = alpha.results[call]
-    assert isinstance(result, WaitOver)
+    assert isinstance(result, WaitResult)
     assert result.rows[0].answer == "ended"
 
 
@@ -237,7 +237,7 @@ def test_a_neighbour_is_told_without_a_broker() -> None:
     seen(alpha, "working")
     call = alpha.await_answer(brief, "lead")
     turn_over(alpha)
-    assert isinstance(alpha.results[call], WaitOver)
+    assert isinstance(alpha.results[call], WaitResult)
     assert alpha.sent(brief).answer == "ended"
 
 
@@ -264,7 +264,7 @@ def test_last_words_are_the_answer_that_was_not_given_and_are_marked_so() -> Non
     ended(beta)
     world.settle()
     result = alpha.results[call]
-    assert isinstance(result, WaitOver)
+    assert isinstance(result, WaitResult)
     ((reply, _),) = result.answers
     assert alpha.row(reply, "lead").auto
     assert alpha.bodies[reply, alpha.gid("lead")] == b"all is well"
@@ -349,7 +349,7 @@ def test_last_words_to_a_neighbour_need_no_broker() -> None:
     call = alpha.await_answer(brief, "lead")
     ended(alpha)
     result = alpha.results[call]
-    assert isinstance(result, WaitOver)
+    assert isinstance(result, WaitResult)
     assert len(result.answers) == 1
     assert alpha.sent(brief).answer == "auto"
 

@@ -26,7 +26,7 @@ from tests.support.core.spawning import (
 
 
 def refusal(actions: list[do.Action]) -> str:
-    notes = [action.reason for action in actions if isinstance(action, do.Note)]
+    notes = [action.reason for action in actions if isinstance(action, do.AppendJournal)]
     return notes[0] if notes else ""
 
 

@@ -7,7 +7,7 @@ import pytest
 from fleettrio.core.agents.replies import SHARED
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.calls import Unanswered
-from fleettrio.core.model.events import HandoutSeen, NagAsked, PromptTyped, TurnSeen
+from fleettrio.core.model.events import HookDeliveryObserved, PromptTyped, ReplyReminderRequested, TurnSeen
 from fleettrio.core.model.rows import Spawnable
 from fleettrio.ids import MsgId
 from tests.support.core.builders import Host, agent, pair, told
@@ -28,7 +28,7 @@ def turn_ended(host: Host, how: str = "done", words: bytes | None = b"all is wel
 
 def nagged(host: Host) -> list[MsgId]:
     call = host.call()
-    host.last = host.run(NagAsked(call, host.gid("worker")))
+    host.last = host.run(ReplyReminderRequested(call, host.gid("worker")))
     result = host.results[call]
     assert isinstance(result, Unanswered)
     return [row.msg_id for row in result.rows]
@@ -92,7 +92,7 @@ def test_silently_interrupted_operator_turn_does_not_affect_the_next_task() -> N
     gid = beta.gid("worker")
     beta.run(TurnSeen(gid, "t1"), PromptTyped(gid, "t1"))
     brief = at_work(world, alpha, beta)
-    beta.run(TurnSeen(gid, "t2"), HandoutSeen(gid, (brief,), "t2"))
+    beta.run(TurnSeen(gid, "t2"), HookDeliveryObserved(gid, (brief,), "t2"))
     beta.run(ev.TurnEnded(gid, b"answer", "done", (beta.new_id(),), "t2"))
     world.settle()
     assert alpha.sent(brief).answer == "auto"

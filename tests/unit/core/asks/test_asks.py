@@ -7,8 +7,8 @@ import pytest
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
-from fleettrio.core.model.calls import Accepted, WaitOver
-from fleettrio.core.state.ledger import Limits
+from fleettrio.core.model.calls import Accepted, WaitResult
+from fleettrio.core.model.settings import InboxLimits
 from fleettrio.ids import MsgId
 from fleettrio.wire.envelope import Kind
 from tests.support.core.asks import again, answering, answers, asking, beating, heard, listening, notice, waiting
@@ -66,7 +66,7 @@ def test_a_question_is_shown_to_a_pull_that_waits_and_its_answer_is_the_result_o
     assert beta.sent(question).answered_by == reply
     assert not beta.injected
     result = beta.results[call]
-    assert isinstance(result, WaitOver)
+    assert isinstance(result, WaitResult)
     beta.confirm(result.cursor, "asker")
     world.settle()
     assert (beta.state(reply, "worker"), alpha.fate(reply)) == ("drained", "drained")
@@ -82,7 +82,7 @@ def test_a_waiting_send_is_shown_the_question_and_goes_on_waiting() -> None:
     question = asking(beta)
     world.settle()
     result = alpha.results[call]
-    assert isinstance(result, WaitOver)
+    assert isinstance(result, WaitResult)
     assert ([key[0] for key in result.questions], result.answers) == ([question], ())
     alpha.confirm(result.cursor)
     again_call = alpha.await_answer(brief, "lead")
@@ -103,7 +103,7 @@ def test_between_two_calls_of_a_waiting_send_a_question_waits_for_the_next_one()
     assert alpha.state(question, "lead") == "waiting"
     call = alpha.await_answer(brief, "lead")
     result = alpha.results[call]
-    assert isinstance(result, WaitOver)
+    assert isinstance(result, WaitResult)
     assert [key[0] for key in result.questions] == [question]
 
 
@@ -157,7 +157,7 @@ def test_questions_come_first_in_a_pull_and_past_a_message_that_is_ahead() -> No
 
 
 def test_a_full_inbox_ends_a_question_at_the_askers_own_gateway() -> None:
-    world, alpha, beta = pair(limits=Limits(messages=2))
+    world, alpha, beta = pair(limits=InboxLimits(messages=2))
     for _ in range(2):
         beta.send("lead@alpha", sender="worker")
     world.settle()
@@ -169,7 +169,7 @@ def test_a_full_inbox_ends_a_question_at_the_askers_own_gateway() -> None:
 
 
 def test_a_question_that_meets_a_full_inbox_nobody_told_of_ends_the_same_way() -> None:
-    world, _alpha, beta = pair(limits=Limits(messages=2))
+    world, _alpha, beta = pair(limits=InboxLimits(messages=2))
     for _ in range(2):
         beta.send("lead@alpha", sender="worker")
     world.settle()
@@ -264,7 +264,7 @@ def test_the_one_who_asks_may_take_the_question_back() -> None:
     world, alpha, beta = pair()
     call, question = asked(world, alpha, beta)
     beta.cancel(question)
-    assert isinstance(beta.results[call], WaitOver)
+    assert isinstance(beta.results[call], WaitResult)
     world.settle()
     assert alpha.state(question, "lead") == "recalled(abandoned)"
     _, answer_call = answering(alpha, question)
@@ -283,7 +283,7 @@ def test_a_question_expires_at_both_hosts_by_their_own_clocks() -> None:
     beta.expire()
     assert heard(alpha, ear) == [question]
     assert (beta.fate(question), alpha.state(question, "lead")) == ("expired", "expired")
-    assert isinstance(beta.results[call], WaitOver)
+    assert isinstance(beta.results[call], WaitResult)
     assert not [publish for publish in beta.out if publish.envelope.kind == Kind.ABANDONED]
 
 
@@ -324,7 +324,7 @@ def test_a_question_that_was_lost_with_the_broker_ends_loudly() -> None:
         host.run(ev.SessionClosed(1, "the broker went"))
     world.open()
     assert beta.fate(question) == "failed(lost-with-broker)"
-    assert isinstance(beta.results[call], WaitOver)
+    assert isinstance(beta.results[call], WaitResult)
     assert alpha.ledger[question, alpha.gid("lead")].reason == "abandoned", (
         "if it comes all the same, nobody is shown it"
     )

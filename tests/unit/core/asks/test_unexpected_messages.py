@@ -212,7 +212,7 @@ def test_only_the_one_who_was_asked_answers() -> None:
     world.settle()
     call = alpha.call()
     row = alpha.row(question, "lead")
-    alpha.run(ask.AnswerAsked(call=call, sender=alpha.gid("human"), question=row, body=b"I", msg_id=alpha.new_id()))
+    alpha.run(ask.AnswerRequested(call=call, sender=alpha.gid("human"), question=row, body=b"I", msg_id=alpha.new_id()))
     failed = alpha.results[call]
     assert isinstance(failed, do.Fail)
     assert failed.reason == "not-yours"
@@ -252,7 +252,7 @@ def test_what_is_live_is_not_retried() -> None:
     world, _alpha, beta, _ = three()
     question = asking(beta)
     world.settle()
-    told_words = told(beta.run(ask.RetryAsked(beta.call(), beta.sent(question), b"which port?")))
+    told_words = told(beta.run(ask.RetryRequested(beta.call(), beta.sent(question), b"which port?")))
     assert told_words == ["fail 2 not-retryable"]
 
 

@@ -13,7 +13,7 @@ from fleettrio.core.control.rpc import RpcAnswer
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
-from fleettrio.core.model.drift import Belief
+from fleettrio.core.model.drift import WorktreeSnapshot
 from fleettrio.ids import HostId, Tag
 from fleettrio.wire.bodies import RpcBody, RpcCall
 from fleettrio.wire.envelope import Kind
@@ -27,7 +27,7 @@ def call(at: Host, to: str, name: str, who: str, **args: object) -> int:
     """A client of `at` has the gateway of `to` do it; the number of its call."""
     number = at.call()
     given = {"key": "issue-149", "gid": str(at.gid(who)), "salt": salt_of(who), **args}
-    asked = ask.RpcAsked(call=number, host=HostId(to), name=name, args=given, msg_id=at.new_id(), trace_id=TRACE)
+    asked = ask.RpcRequested(call=number, host=HostId(to), name=name, args=given, msg_id=at.new_id(), trace_id=TRACE)
     at.last = at.run(asked)
     return number
 
@@ -216,7 +216,7 @@ def test_a_holder_on_another_host_that_is_gone_for_good_frees_it_too() -> None:
     assert not answer(beta, call(beta, "beta", "claim", "worker"))["granted"], "it may only not be announced yet"
     for _ in range(4):
         world.clock.advance(5)
-        alpha.run(ev.BeatDue())
+        alpha.run(ev.HeartbeatDue())
         world.settle()
     assert answer(beta, call(beta, "beta", "claim", "worker"))["granted"]
 
@@ -252,7 +252,7 @@ def test_of_two_who_get_the_same_work_one_does_it_and_for_the_other_it_ends_clai
     world, alpha, beta = pair()
     for name in ("one", "two"):
         beta.run(ev.Attached(beta.call(), agent(name, "beta", role="worker")))
-    beta.run(ev.BeatDue())
+    beta.run(ev.HeartbeatDue())
     beta.wait(2)
     world.settle()
     for name in ("one", "two"):
@@ -287,7 +287,7 @@ def test_an_arbiter_that_is_silent_keeps_the_message_waiting_and_is_asked_again(
         assert beta.state(sent, "worker") == "waiting"
         beta.wait(5)
         for host in (alpha, beta):
-            host.run(ev.BeatDue())
+            host.run(ev.HeartbeatDue())
         world.settle()
     told(beta.ready(sent, "worker"))
     world.settle()
@@ -318,7 +318,7 @@ def with_reader() -> tuple[World, Host, Host]:
     """As `pair`, and beta has an agent that pulls."""
     world, alpha, beta = pair()
     beta.run(ev.Attached(beta.call(), agent("reader", "beta", takes="pull", transport="pull")))
-    beta.run(ev.BeatDue())
+    beta.run(ev.HeartbeatDue())
     beta.wait(2)
     world.settle()
     return world, alpha, beta
@@ -355,7 +355,7 @@ def test_what_comes_after_a_message_whose_arbiter_is_silent_passes_it_in_a_pane_
     for _ in range(4):
         world.clock.advance(5)
         for host in (alpha, beta):
-            host.run(ev.BeatDue())
+            host.run(ev.HeartbeatDue())
         world.settle()
     for name in ("worker", "reader"):
         claimed = alpha.send(f"{name}@beta", claim="gamma:issue-1")
@@ -388,7 +388,7 @@ def test_what_comes_after_it_waits_while_the_arbiter_is_asked_and_passes_once_it
         beta.taken()  # every question is lost on the way
         world.clock.advance(5)
         beta.expire()
-        alpha.run(ev.BeatDue())
+        alpha.run(ev.HeartbeatDue())
         world.settle()
         if beta.asked and beta.asked[-1].row.msg_id == claimed:
             beta.ready(claimed, "worker")
@@ -399,7 +399,7 @@ def test_a_claim_is_asked_for_also_where_the_work_tree_is_looked_at() -> None:
     world, alpha, beta = pair()
     worker = beta.gateway.roster.entities[beta.gid("worker")]
     beta.gateway.roster.put(msgspec.structs.replace(worker, cwd="/work/worker"))
-    belief = Belief("/work/lead", "a" * 40, "b" * 40, ("src/herdr.rs",), (b"\1" * 32,))
+    belief = WorktreeSnapshot("/work/lead", "a" * 40, "b" * 40, ("src/herdr.rs",), (b"\1" * 32,))
     call(alpha, "alpha", "claim", "lead")
     sent = alpha.send("worker@beta", claim="issue-149", belief=belief)
     world.settle()

@@ -9,7 +9,7 @@ from fleettrio.api.views.status_text import sent_sentence
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.envelopes import control
-from fleettrio.core.model.requests import PauseAsked
+from fleettrio.core.model.requests import PauseRequested
 from fleettrio.core.model.rows import SentState
 from fleettrio.ids import HostId, MsgId, TraceId
 from fleettrio.wire.bodies import PauseBody
@@ -23,7 +23,7 @@ def press(
     host: Host, target: str, at: str = "", *, on: bool = True, sender: str = "human"
 ) -> tuple[MsgId, list[do.Action]]:
     """Pause or resume `target`, here or `at` another host."""
-    asked = PauseAsked(
+    asked = PauseRequested(
         call=host.call(),
         sender=host.gid(sender),
         host=HostId(at or host.name),
@@ -257,7 +257,7 @@ def test_a_host_whose_clock_is_behind_learns_what_became_of_its_pause(grants: li
 def test_the_clock_is_why_a_host_is_not_heard() -> None:
     world, alpha, beta = pair()
     late_by(world, alpha, 120)
-    beta.run(ev.BeatDue())
+    beta.run(ev.HeartbeatDue())
     world.settle()
     alpha.clock.advance(300)
     msg_id = alpha.send("worker@beta")

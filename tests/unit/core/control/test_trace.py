@@ -6,7 +6,7 @@ import msgspec
 
 from fleettrio.core.control.trace import MOST_ROWS
 from fleettrio.core.model import requests as ask
-from fleettrio.core.model.calls import TraceHeard
+from fleettrio.core.model.calls import TraceCollected
 from fleettrio.core.model.envelopes import control
 from fleettrio.ids import TraceId
 from fleettrio.wire.bodies import TracedBody
@@ -24,13 +24,13 @@ def three() -> tuple[World, Host, Host, Host]:
 
 def asked(host: Host, trace_id: TraceId = TRACE) -> int:
     call = host.call()
-    host.last = host.run(ask.TraceAsked(call, trace_id))
+    host.last = host.run(ask.TraceRequested(call, trace_id))
     return call
 
 
-def heard(host: Host, call: int) -> TraceHeard:
+def heard(host: Host, call: int) -> TraceCollected:
     result = host.results[call]
-    assert isinstance(result, TraceHeard)
+    assert isinstance(result, TraceCollected)
     return result
 
 
@@ -97,7 +97,7 @@ def test_without_a_broker_only_this_host_knows_and_says_so() -> None:
     world = World("alpha", "beta")
     alpha = world.hosts[0]
     call = asked(alpha)
-    assert heard(alpha, call) == TraceHeard({}, (world.hosts[1].name,))
+    assert heard(alpha, call) == TraceCollected({}, (world.hosts[1].name,))
 
 
 def test_an_answer_that_nobody_asked_for_is_acknowledged_and_changes_nothing() -> None:

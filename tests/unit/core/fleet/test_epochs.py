@@ -20,13 +20,13 @@ DAY_MS = 86_400_000
 
 def beat(host: Host) -> Parsed:
     """The next beat of a host, as it is on the wire."""
-    host.run(ev.BeatDue())
+    host.run(ev.HeartbeatDue())
     return host.signed([p for p in host.taken() if p.envelope.to.endswith("_gateway")][-1])
 
 
 def beat_of(host: Host, **changes: object) -> Parsed:
     """A beat under the key of `host` that says something else than the host would."""
-    host.run(ev.BeatDue())
+    host.run(ev.HeartbeatDue())
     publish = [p for p in host.taken() if p.envelope.to.endswith("_gateway")][-1]
     body = msgspec.structs.replace(GatewayPresence.from_bytes(publish.body), **changes)
     envelope = presence(host.gateway.settings.me, None, trace_id=TRACE, now=host.clock.now)
@@ -129,7 +129,7 @@ def test_a_running_host_whose_clock_was_set_back_by_days_begins_anew() -> None:
     alpha.start(), beta.start()
     world.open()
     world.clock.turn(-5 * 86_400)
-    assert told(beta.run(ev.BeatDue())) == ["setting epoch", "note epoch clock", "publish PRESENCE gateway"]
+    assert told(beta.run(ev.HeartbeatDue())) == ["setting epoch", "note epoch clock", "publish PRESENCE gateway"]
     world.settle()
     assert alpha.gateway.roster.peers[beta.name].epoch == beta.clock.wall
 
@@ -142,7 +142,7 @@ def test_a_beat_under_our_key_that_is_not_ours_ends_the_session_after_we_were_he
     other = beat_of(alpha, epoch=alpha.clock.wall + 77)
     assert told(alpha.get(other)) == ["note epoch clone", "publish PRESENCE gateway", "ack"]
     assert told(alpha.get(other)) == ["ack"]
-    assert told(alpha.run(ev.BeatDue())) == []
+    assert told(alpha.run(ev.HeartbeatDue())) == []
     assert told(alpha.wait(1.1)) == ["endsession"]
     assert "another machine" in alpha.gateway.why_no_session
 
@@ -189,7 +189,7 @@ def test_of_two_copies_both_stop_and_a_person_lets_one_go_on() -> None:
     assert copy.gateway.why_no_session
     assert told(copy.open()) == ["endsession"]
     seen = alpha.gateway.epochs.epoch
-    assert told(alpha.run(ask.CopyEnded(alpha.call()))) == ["setting epoch", "resolve"]
+    assert told(alpha.run(ask.CloneCleared(alpha.call()))) == ["setting epoch", "resolve"]
     assert alpha.gateway.epochs.epoch > seen
     assert not alpha.gateway.why_no_session
     assert "publish PRESENCE gateway" in told(alpha.open())
@@ -223,7 +223,7 @@ def test_after_a_sleep_the_session_is_made_anew_and_what_expired_meanwhile_is_to
     world.settle()
     beta.clock.turn(3600)  # its monotonic clock stood still
     assert told(beta.expire()) == []
-    assert told(beta.run(ev.StoodStill(3600.0, 3600.0))) == ["endsession"]
+    assert told(beta.run(ev.ProcessStalled(3600.0, 3600.0))) == ["endsession"]
     beta.run(ev.SessionClosed(1, "asleep"))
     beta.open()
     assert "record expired owed" in told(beta.expire())
@@ -234,7 +234,7 @@ def test_after_a_sleep_the_session_is_made_anew_and_what_expired_meanwhile_is_to
 def test_a_freeze_ends_the_session_and_leaves_the_timers_alone() -> None:
     _, _, beta = pair()
     due = beta.gateway.next_deadline()
-    assert told(beta.run(ev.StoodStill(40.0, 0.0))) == ["endsession"]
+    assert told(beta.run(ev.ProcessStalled(40.0, 0.0))) == ["endsession"]
     assert beta.gateway.next_deadline() == due
 
 
@@ -247,7 +247,7 @@ def test_who_leaves_is_silent_at_once_and_back_with_its_next_beat() -> None:
     world.settle()
     assert alpha.gateway.roster.is_silent(beta.name, alpha.clock.now.wall)
     assert alpha.peers[beta.name].has_left
-    assert told(beta.run(ev.BeatDue())) == [], "nothing follows the last beat"
+    assert told(beta.run(ev.HeartbeatDue())) == [], "nothing follows the last beat"
     beta.clock.advance(1)
     beta.start()
     beta.open()
@@ -275,9 +275,9 @@ def test_a_host_that_fell_silent_while_no_daemon_ran_is_forgotten_at_the_start()
 
 def test_a_person_forgets_a_host_and_its_next_beat_makes_it_known_again() -> None:
     world, alpha, beta = pair()
-    assert told(alpha.run(ask.ForgetAsked(alpha.call(), beta.name))) == ["forget beta", "resolve"]
+    assert told(alpha.run(ask.ForgetRequested(alpha.call(), beta.name))) == ["forget beta", "resolve"]
     call = alpha.call()
-    alpha.run(ask.ForgetAsked(call, beta.name))
+    alpha.run(ask.ForgetRequested(call, beta.name))
     failed = alpha.results[call]
     assert isinstance(failed, do.Fail)
     assert failed.reason == "no-such-host"

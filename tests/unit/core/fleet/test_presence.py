@@ -19,7 +19,7 @@ from tests.support.core.builders import FLEET, TRACE, Host, World, agent, fleet_
 
 
 def beat(host: Host) -> Parsed:
-    host.run(ev.BeatDue())
+    host.run(ev.HeartbeatDue())
     return host.signed([p for p in host.taken() if p.envelope.to.endswith("_gateway")][-1])
 
 
@@ -200,16 +200,16 @@ def test_a_host_not_heard_for_three_beats_is_unknown_and_keeps_its_agents() -> N
 def test_the_own_beat_that_does_not_come_back_ends_the_session() -> None:
     _, alpha, _ = pair()
     alpha.clock.advance(16)
-    assert told(alpha.run(ev.BeatDue())) == ["endsession"]
+    assert told(alpha.run(ev.HeartbeatDue())) == ["endsession"]
 
 
 def test_a_blocked_broker_is_no_lost_session_and_gets_three_beats_afterwards() -> None:
     _, alpha, _ = pair()
     alpha.run(ev.LinkBlocked("memory"))
     alpha.clock.advance(60)
-    assert told(alpha.run(ev.BeatDue())) == ["publish PRESENCE gateway"]
+    assert told(alpha.run(ev.HeartbeatDue())) == ["publish PRESENCE gateway"]
     alpha.run(ev.LinkUnblocked())
-    assert told(alpha.run(ev.BeatDue())) == ["publish PRESENCE gateway"]
+    assert told(alpha.run(ev.HeartbeatDue())) == ["publish PRESENCE gateway"]
 
 
 def test_a_large_roster_is_whole_only_with_its_last_part() -> None:

@@ -6,7 +6,7 @@ import pytest
 
 from fleettrio.core.inbound.control_summary import order_words
 from fleettrio.core.model.envelopes import gateway_of
-from fleettrio.core.model.requests import PauseAsked
+from fleettrio.core.model.requests import PauseRequested
 from fleettrio.ids import MsgId
 from fleettrio.wire.envelope import Kind
 from tests.support.core.builders import FLEET, TRACE, Host
@@ -37,7 +37,7 @@ def test_a_pause_names_what_is_held(target: str, on: bool, words: str) -> None:
     world, alpha, beta = hosts("pause")
     msg_id = alpha.new_id()
     alpha.run(
-        PauseAsked(
+        PauseRequested(
             call=alpha.call(),
             sender=alpha.gid("human"),
             host=beta.name,

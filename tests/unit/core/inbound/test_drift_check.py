@@ -8,14 +8,14 @@ import pytest
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
-from fleettrio.core.model.calls import Offered, WaitOver
-from fleettrio.core.model.drift import Belief, Drift
+from fleettrio.core.model.calls import Offered, WaitResult
+from fleettrio.core.model.drift import Drift, WorktreeSnapshot
 from fleettrio.wire.causal import Causal, read_causal
 from tests.support.core.builders import FULL, Host, World, pair, told
 from tests.support.core.messages import brief, by_hand
 
 REPO, HEAD, MOVED = "a" * 40, "b" * 40, "c" * 40
-BELIEF = Belief("/work/lead", REPO, "d" * 40, ("src/herdr.rs",), (b"\1" * 32,))
+BELIEF = WorktreeSnapshot("/work/lead", REPO, "d" * 40, ("src/herdr.rs",), (b"\1" * 32,))
 NOTE = "herdr.rs changed twice since this was written, by w9 · HEAD bbbbbbb → ccccccc, 3 commits"
 STALE, SAID = Drift(NOTE, is_stale=True), Drift("written against another branch", is_stale=False)
 
@@ -254,7 +254,7 @@ def test_an_answer_that_a_call_waits_for_is_given_to_it_at_once() -> None:
     envelope = msgspec.structs.replace(publish.envelope, causal=BELIEF.causal(HEAD).to_bytes())
     alpha.get(beta.sign(envelope, publish.body))
     over = alpha.results[call]
-    assert isinstance(over, WaitOver)
+    assert isinstance(over, WaitResult)
     assert len(over.answers) == 1
 
 

@@ -7,7 +7,7 @@ import pytest
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.calls import Offered
-from fleettrio.core.model.events import NagAsked
+from fleettrio.core.model.events import ReplyReminderRequested
 from tests.support.core.asks import asking
 from tests.support.core.builders import Host, World, pair, told
 from tests.support.core.hook_delivery import Hand
@@ -278,7 +278,7 @@ def test_what_was_polled_in_a_turn_has_its_last_words(fleet: Fleet) -> None:
     world, alpha, beta, hand = fleet
     msg_id, _ = brief(alpha, beta, sender="lead")
     hand.poll()
-    beta.run(NagAsked(beta.call(), beta.gid("worker")))
+    beta.run(ReplyReminderRequested(beta.call(), beta.gid("worker")))
     beta.run(ev.TurnEnded(beta.gid("worker"), b"all is well", "done", (beta.new_id(),)))
     world.settle()
     assert (alpha.fate(msg_id), alpha.sent(msg_id).answer) == ("injected", "auto")

@@ -340,7 +340,7 @@ def test_agents_that_ask_each_other_for_ever_are_told_so_and_a_person_with_them(
     for _ in range(40):
         world.clock.advance(3)  # slower than what may land in a minute
         for host in world.hosts:
-            host.run(ev.BeatDue())
+            host.run(ev.HeartbeatDue())
         world.settle()
         ear = listening(alpha)
         question = asking(beta)

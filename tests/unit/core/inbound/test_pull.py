@@ -6,8 +6,8 @@ from fleettrio.core.inbound.pull import FETCHING_S
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
-from fleettrio.core.model.calls import Offered, WaitOver
-from fleettrio.core.state.ledger import Limits
+from fleettrio.core.model.calls import Offered, WaitResult
+from fleettrio.core.model.settings import InboxLimits
 from fleettrio.ids import MsgId
 from tests.support.core.builders import Host, World, agent, pair, told
 from tests.support.core.messages import brief
@@ -97,7 +97,7 @@ def test_an_answer_that_came_as_its_call_was_given_up_waits_in_the_inbox() -> No
     call = alpha.await_answer(sent, "lead")
     reply = beta.reply(sent, "worker")
     world.settle()
-    assert isinstance(alpha.results[call], WaitOver)
+    assert isinstance(alpha.results[call], WaitResult)
     alpha.run(ask.CallEnded(call, "s", gone=False))
     assert alpha.take("lead") == [reply]
 
@@ -201,7 +201,7 @@ def test_the_answer_is_the_result_of_the_very_call_that_waits_for_it() -> None:
     reply = beta.reply(sent, "worker")
     world.settle()
     over = alpha.results[call]
-    assert isinstance(over, WaitOver)
+    assert isinstance(over, WaitResult)
     assert [msg_id for msg_id, _ in over.answers] == [reply]
     assert [row.answered_by for row in over.rows] == [reply]
     alpha.confirm(over.cursor)
@@ -213,7 +213,7 @@ def test_an_answer_that_is_here_already_ends_the_wait_at_once() -> None:
     world, alpha, beta = pair()
     sent, reply = reply_waiting(world, alpha, beta)
     over = alpha.results[alpha.await_answer(sent, "lead")]
-    assert isinstance(over, WaitOver)
+    assert isinstance(over, WaitResult)
     assert [msg_id for msg_id, _ in over.answers] == [reply]
 
 
@@ -228,7 +228,7 @@ def test_a_push_agent_that_waits_gets_its_answer_in_the_call_and_not_in_its_pane
     call = alpha.await_answer(sent, "boss")
     reply = beta.reply(sent, "worker")
     world.settle()
-    assert isinstance(alpha.results[call], WaitOver)
+    assert isinstance(alpha.results[call], WaitResult)
     assert alpha.state(reply, "boss") == "offered"
     alpha.run(ask.CallEnded(None, "s", gone=True))
     assert alpha.gateway.inbox.forward._agents[alpha.gid("boss")].in_hand == (reply, alpha.gid("boss"))
@@ -242,7 +242,9 @@ def test_a_reply_of_somebody_else_with_that_re_is_no_answer() -> None:
     call = alpha.await_answer(sent, "lead")
     forged = beta.row(sent, "worker")
     beta.run(
-        ask.ReplyAsked(call=beta.call(), sender=beta.gid("human"), original=forged, body=b"mine", msg_id=beta.new_id())
+        ask.ReplyRequested(
+            call=beta.call(), sender=beta.gid("human"), original=forged, body=b"mine", msg_id=beta.new_id()
+        )
     )
     world.settle()
     assert call not in alpha.results
@@ -258,7 +260,7 @@ def test_a_wait_for_the_receipt_ends_with_the_recipients_word() -> None:
     beta.put_in(sent, "worker")
     world.settle()
     over = alpha.results[call]
-    assert isinstance(over, WaitOver)
+    assert isinstance(over, WaitResult)
     assert [str(row.state) for row in over.rows] == ["injected"]
 
 
@@ -286,12 +288,12 @@ def test_a_wait_that_timed_out_ends_without_a_result_and_one_that_has_its_answer
     world.settle()
     assert alpha.run(ask.CallTimedOut(late, "s")) == []
     over = alpha.results[late]
-    assert isinstance(over, WaitOver)
+    assert isinstance(over, WaitResult)
     assert [msg_id for msg_id, _ in over.answers] == [reply]
 
 
 def test_a_full_inbox_stops_consuming_and_goes_on_under_four_fifths() -> None:
-    world, alpha, beta = pair(limits=Limits(messages=5))
+    world, alpha, beta = pair(limits=InboxLimits(messages=5))
     actions: list[do.Action] = []
     for _ in range(5):
         _, actions = brief(beta, alpha, "lead@alpha", sender="worker")
@@ -305,7 +307,7 @@ def test_a_full_inbox_stops_consuming_and_goes_on_under_four_fifths() -> None:
 
 
 def test_a_full_inbox_goes_on_when_what_was_offered_is_called_back_and_its_client_dies() -> None:
-    world, alpha, beta = pair(limits=Limits(messages=2))
+    world, alpha, beta = pair(limits=InboxLimits(messages=2))
     ids = [brief(beta, alpha, "lead@alpha", sender="worker")[0] for _ in range(2)]
     alpha.pull("lead", session="dead")
     for msg_id in ids:
@@ -316,7 +318,7 @@ def test_a_full_inbox_goes_on_when_what_was_offered_is_called_back_and_its_clien
 
 
 def test_an_inbox_that_was_full_is_still_full_after_a_restart() -> None:
-    _, alpha, beta = pair(limits=Limits(messages=2))
+    _, alpha, beta = pair(limits=InboxLimits(messages=2))
     for _ in range(2):
         brief(beta, alpha, "lead@alpha", sender="worker")
     alpha.start()
@@ -324,12 +326,12 @@ def test_an_inbox_that_was_full_is_still_full_after_a_restart() -> None:
 
 
 def test_a_neighbours_send_to_a_full_inbox_fails_and_may_be_retried() -> None:
-    _, alpha, _ = pair(limits=Limits(messages=1))
+    _, alpha, _ = pair(limits=InboxLimits(messages=1))
     first = alpha.send("lead", sender="human")
     second = alpha.send("lead", sender="human", body=b"more")
     assert told(alpha.last) == ["sent failed(inbox-full)", "resolve failed(inbox-full)"]
     assert alpha.take("lead") == [first]
-    actions = alpha.run(ask.RetryAsked(alpha.call(), alpha.sent(second), b"more"))
+    actions = alpha.run(ask.RetryRequested(alpha.call(), alpha.sent(second), b"more"))
     assert told(actions) == ["sent confirmed", "commit waiting", "sent held", "resolve held", "pause inbox"]
     assert alpha.take("lead") == [second]
 
@@ -343,7 +345,7 @@ def test_neighbours_talk_without_a_broker() -> None:
     assert alpha.fate(sent) == "drained"
     call = alpha.await_answer(sent)
     alpha.reply(sent, "lead")
-    assert isinstance(alpha.results[call], WaitOver)
+    assert isinstance(alpha.results[call], WaitResult)
     assert alpha.sent(sent).answered_by
     assert alpha.out == []
 
@@ -366,7 +368,7 @@ def test_forgetting_an_agent_ends_what_waits_and_what_is_offered() -> None:
 
 
 def test_an_inbox_that_empties_because_its_mail_is_over_is_consumed_again() -> None:
-    world, alpha, beta = pair(limits=Limits(messages=2))
+    world, alpha, beta = pair(limits=InboxLimits(messages=2))
     beta.run(ev.AgentSeen(beta.gid("worker"), "away"))
     for _ in range(2):
         for sender, to in ((beta, alpha), (alpha, beta)):
@@ -382,7 +384,7 @@ def test_an_inbox_that_empties_because_its_mail_is_over_is_consumed_again() -> N
 
 def test_what_comes_together_is_offered_together_to_the_call_that_waits_and_told_in_one_notice() -> None:
     world, alpha, beta = pair()
-    alpha.run(ask.PullAsked(alpha.call(), "s", alpha.gid("lead"), 2, True, None))
+    alpha.run(ask.PullRequested(alpha.call(), "s", alpha.gid("lead"), 2, True, None))
     sent, actions = several(alpha, beta, 4)
     assert told(actions)[-5:] == ["ack"] * 4 + ["resolve offered 2"]
     (offered,) = alpha.results.values()

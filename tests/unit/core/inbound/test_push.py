@@ -47,7 +47,7 @@ def test_that_a_word_was_told_needs_no_commit_of_its_own_and_lost_it_is_told_onc
     beta.hand(notice)
     key = msg_id, beta.gid("worker")
     owed = beta.ledger[key]
-    assert do.may_wait(do.parted(beta.verdict(notice))[0])
+    assert do.may_wait(do.split_actions(beta.verdict(notice))[0])
     alpha.get(beta.signed(notice))
     beta.ledger[key] = owed  # the process died before the next commit
     beta.start()
@@ -64,7 +64,7 @@ def test_the_mark_of_an_answer_waits_for_no_commit_but_that_of_the_answer() -> N
     beta.taken()
     beta.reply(msg_id, "worker")
     assert told(beta.last) == ["record injected owed", "publish REPLY"]
-    assert do.may_wait(do.parted(beta.last)[0])
+    assert do.may_wait(do.split_actions(beta.last)[0])
 
 
 def test_bytes_that_nobody_saw_land_are_unconfirmed_and_never_repeated() -> None:

@@ -87,7 +87,7 @@ def test_nothing_is_put_into_an_agent_whose_session_is_over() -> None:
 def test_a_neighbours_message_goes_the_same_way_and_its_sender_is_told() -> None:
     _, _, beta = pair()
     msg_id, call = beta.new_id(), beta.call()
-    sent = ask.SendAsked(
+    sent = ask.SendRequested(
         call=call, sender=beta.gid("human"), to=("worker",), body=b"x", msg_ids=(msg_id,), trace_id=TRACE
     )
     decided = told(beta.run(ev.AgentFoundReady(beta.gid("worker")), sent))

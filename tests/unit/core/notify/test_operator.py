@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from fleettrio.core.model import events as ev
-from fleettrio.core.notify.failures import FailuresTold
-from fleettrio.core.notify.operator import NEWS, PersonActed
+from fleettrio.core.notify.failures import FailuresReported
+from fleettrio.core.notify.operator import NEWS, OperatorActed
 from fleettrio.ids import MsgId
 from tests.support.core.builders import Host, World, agent, pair
 
@@ -194,7 +194,7 @@ def test_what_failed_is_kept_for_its_sender_until_it_was_told() -> None:
     brief = gone_for_good(world, alpha, beta)
     assert failed(alpha, "lead") == [brief]
     assert failed(alpha, "human") == []
-    alpha.run(FailuresTold(alpha.gid("lead")))
+    alpha.run(FailuresReported(alpha.gid("lead")))
     assert failed(alpha, "lead") == []
 
 
@@ -203,7 +203,7 @@ def test_what_failed_is_told_once_over_a_restart_too() -> None:
     brief = gone_for_good(world, alpha, beta)
     alpha.start()
     assert failed(alpha, "lead") == [brief]
-    alpha.run(FailuresTold(alpha.gid("lead")))
+    alpha.run(FailuresReported(alpha.gid("lead")))
     alpha.start()
     assert failed(alpha, "lead") == []
 
@@ -233,7 +233,7 @@ def test_what_a_call_said_while_others_are_kept_is_told_once_over_a_restart() ->
     alpha.wait(1)
     alpha.send("human@beta", sender="lead")  # fails at once: its call says so
     assert failed(alpha, "lead") == [kept]
-    alpha.run(FailuresTold(alpha.gid("lead")))
+    alpha.run(FailuresReported(alpha.gid("lead")))
     alpha.start()
     assert failed(alpha, "lead") == []
 
@@ -252,10 +252,10 @@ def test_a_failure_that_an_answer_disproved_is_not_told() -> None:
 
 def test_when_the_person_was_last_there_is_kept_over_a_restart() -> None:
     _, alpha, _ = pair()
-    alpha.run(PersonActed())
+    alpha.run(OperatorActed())
     at = alpha.gateway.beside.seen_at
     alpha.wait(3_600)
     alpha.start()
     assert alpha.gateway.beside.seen_at == at
-    alpha.run(PersonActed())
+    alpha.run(OperatorActed())
     assert alpha.gateway.beside.seen_at == alpha.clock.wall

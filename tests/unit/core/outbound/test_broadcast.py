@@ -10,9 +10,10 @@ import pytest
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
-from fleettrio.core.model.calls import Accepted, WaitOver
+from fleettrio.core.model.calls import Accepted, WaitResult
 from fleettrio.core.model.rows import Entity
-from fleettrio.core.state.ledger import Limits, queue_owner
+from fleettrio.core.model.settings import InboxLimits
+from fleettrio.core.state.ledger import queue_owner
 from fleettrio.ids import MsgId
 from tests.support.core.builders import Host, World, agent, fleet_of, gid_of, told
 
@@ -164,7 +165,7 @@ def test_a_retry_sends_the_same_bytes_once_more_to_those_who_may_lack_it() -> No
     header = next(row.header for key, row in alpha.outbox.items() if key[0] == msg_id)
     alpha.open()
     rows = tuple(row for key, row in alpha.outbox.items() if key[0] == msg_id)
-    alpha.run(ask.BroadcastAgainAsked(alpha.call(), rows, b"hear"))
+    alpha.run(ask.BroadcastRetryRequested(alpha.call(), rows, b"hear"))
     (publish,) = [p for p in alpha.out if p.envelope.kind == "BROADCAST"]
     assert alpha.signed(publish).header == header
     world.settle()
@@ -180,7 +181,7 @@ def test_a_retry_sends_the_same_bytes_once_more_to_those_who_may_lack_it() -> No
     final = tuple(
         msgspec.structs.replace(row, state=row.state) for key, row in alpha.outbox.items() if key[0] == msg_id
     )
-    alpha.run(ask.BroadcastAgainAsked(refused, final, b"hear"))
+    alpha.run(ask.BroadcastRetryRequested(refused, final, b"hear"))
     assert isinstance(alpha.results[refused], do.Fail)
 
 
@@ -192,16 +193,16 @@ def test_a_lost_link_leaves_it_unknown_and_the_hosts_are_asked_when_they_are_hea
     alpha.run(ev.SessionClosed(1, "cut"))
     assert set(fates(alpha, msg_id).values()) == {"outcome-unknown(the link was lost: cut)", "confirmed"}
     alpha.open()
-    beta.run(ev.BeatDue())
+    beta.run(ev.HeartbeatDue())
     world.settle()
     alpha.wait(60 * 62)
-    beta.run(ev.BeatDue())
+    beta.run(ev.HeartbeatDue())
     world.settle()
     assert {fate for name, fate in fates(alpha, msg_id).items() if "beta" in name} == {"recalled"}
 
 
 def test_a_full_inbox_here_fails_alone_and_its_copy_from_the_broker_ends_there_too() -> None:
-    world, alpha, _ = crowd(limits=Limits(messages=1))
+    world, alpha, _ = crowd(limits=InboxLimits(messages=1))
     alpha.send("near")
     msg_id = alpha.broadcast()
     world.settle()
@@ -211,7 +212,7 @@ def test_a_full_inbox_here_fails_alone_and_its_copy_from_the_broker_ends_there_t
 
 
 def test_a_full_inbox_elsewhere_waits_at_the_broker_and_hinders_nobody() -> None:
-    world, alpha, beta = crowd(limits=Limits(messages=1))
+    world, alpha, beta = crowd(limits=InboxLimits(messages=1))
     alpha.send("worker@beta")
     world.settle()
     msg_id = alpha.broadcast()
@@ -332,7 +333,7 @@ def test_a_wait_for_receipts_is_over_when_every_member_has_its_word() -> None:
     beta.wait(0)
     world.settle()
     over = alpha.results[call]
-    assert isinstance(over, WaitOver)
+    assert isinstance(over, WaitResult)
     states = sorted(str(row.state) for row in over.rows if not row.is_head)
     assert states == ["expired", "injected", "injected"]
 

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from fleettrio.core.model import events as ev
-from fleettrio.core.model.requests import DueCancelled, LaterAsked, SendAsked
-from fleettrio.core.model.rows import Due
+from fleettrio.core.model.requests import ScheduleCancelled, ScheduleRequested, SendRequested
+from fleettrio.core.model.rows import ScheduledJob
 from fleettrio.ids import MsgId
 from tests.support.core.builders import TRACE, Host, pair, told
 from tests.unit.core.inbound.test_loop_guard import deep, land
 
 
 def later(host: Host, to: str, after_s: float, sender: str = "human", **fields: object) -> MsgId:
-    asked = SendAsked(
+    asked = SendRequested(
         call=host.call(),
         sender=host.gid(sender),
         to=(to,),
@@ -20,7 +20,7 @@ def later(host: Host, to: str, after_s: float, sender: str = "human", **fields: 
         trace_id=TRACE,
         **fields,  # type: ignore[arg-type]
     )
-    host.last = host.run(LaterAsked(asked.call, asked, int(after_s * 1000)))
+    host.last = host.run(ScheduleRequested(asked.call, asked, int(after_s * 1000)))
     return asked.msg_ids[0]
 
 
@@ -110,13 +110,13 @@ def test_it_can_be_called_off() -> None:
     world, alpha, beta = pair()
     msg_id = later(alpha, "worker@beta", 600)
     call = alpha.call()
-    alpha.run(DueCancelled(call, msg_id))
-    assert isinstance(alpha.results[call], Due)
+    alpha.run(ScheduleCancelled(call, msg_id))
+    assert isinstance(alpha.results[call], ScheduledJob)
     alpha.wait(700)
     world.settle()
     assert not beta.ledger
     call = alpha.call()
-    alpha.run(DueCancelled(call, msg_id))
+    alpha.run(ScheduleCancelled(call, msg_id))
     assert alpha.results[call] is None
 
 

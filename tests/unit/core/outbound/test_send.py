@@ -41,7 +41,7 @@ def test_what_the_broker_refuses_is_failed(verdict: str) -> None:
 def test_what_was_not_handed_over_is_failed() -> None:
     _, alpha, _ = pair()
     _, publish = sending(alpha)
-    actions = alpha.run(ev.PublishNotHanded(publish.id, "broker-blocked", "memory"))
+    actions = alpha.run(ev.PublishNotWritten(publish.id, "broker-blocked", "memory"))
     assert told(actions) == ["sent failed(broker-blocked)", "resolve failed(broker-blocked)"]
 
 
@@ -90,7 +90,7 @@ def test_a_broker_that_is_heard_but_slow_is_not_suspect() -> None:
     _, publish = sending(alpha)
     alpha.hand(publish)
     alpha.wait(3)
-    alpha.run(ev.LinkHeard(alpha.clock.now.mono))
+    alpha.run(ev.LinkActive(alpha.clock.now.mono))
     alpha.wait(1.1)
     alpha.send("worker@beta")
     assert told(alpha.last) == ["publish SEND"]
@@ -127,7 +127,7 @@ def test_the_end_of_a_session_gives_every_open_publish_its_verdict() -> None:
         "resolve outcome-unknown(the link was lost: reset)",
         "resolve failed(broker-unreachable)",
     ]
-    assert told(alpha.run(ev.VerdictGiven(other.id, "outcome-unknown", ""))) == []
+    assert told(alpha.run(ev.PublishSettled(other.id, "outcome-unknown", ""))) == []
     assert alpha.fate(waiting) == "failed(broker-unreachable)"
     alpha.verdict(publish)  # it had arrived before the link was lost
     assert alpha.fate(handed) == "confirmed"
@@ -151,13 +151,13 @@ def test_an_unknown_outcome_is_asked_for_at_the_next_beat_of_that_host() -> None
     alpha.run(ev.SessionClosed(1, "reset"))
     alpha.open()
     alpha.taken()
-    beta.run(ev.BeatDue())
+    beta.run(ev.HeartbeatDue())
     (beat,) = beta.taken()
     assert "publish QUERY beta" in told(alpha.get(beta.signed(beat)))
     world.settle()
     assert alpha.fate(msg_id) == "confirmed"
     assert alpha.gateway.outbox.view_note((msg_id, beta.gid("worker"))) == "waiting"
-    beta.run(ev.BeatDue())
+    beta.run(ev.HeartbeatDue())
     (beat,) = beta.taken()
     assert "publish QUERY beta" not in told(alpha.get(beta.signed(beat)))
 
@@ -171,7 +171,7 @@ def test_sixty_seconds_without_a_word_from_an_idle_agent_is_unknown_and_asked_fo
     for _ in range(13):
         seen += told(alpha.wait(5))
         for host in (alpha, beta):
-            host.run(ev.BeatDue())
+            host.run(ev.HeartbeatDue())
         world.settle()
     assert [word for word in seen if "QUERY" in word or "unknown" in word] == [
         "sent unknown(no word from beta)",
@@ -190,7 +190,7 @@ def test_what_waits_for_a_busy_neighbour_is_never_in_doubt() -> None:
     alpha.verdict(publish)
     for _ in range(40):
         alpha.wait(5)
-        alpha.run(ev.BeatDue())
+        alpha.run(ev.HeartbeatDue())
         world.settle()
     assert alpha.fate(near) == "confirmed"
     alpha.start()
@@ -211,7 +211,7 @@ def test_each_message_is_asked_for_sixty_seconds_after_its_own_confirm_and_those
         if asked := [word for word in words if "QUERY" in word or "unknown" in word]:
             seen[second + 5] = asked
         for host in (alpha, beta):
-            host.run(ev.BeatDue())
+            host.run(ev.HeartbeatDue())
         world.settle()
     unknown, query = "sent unknown(no word from beta)", "publish QUERY beta"
     assert seen == {60: [unknown, query], 90: [unknown, unknown, query]}
@@ -250,7 +250,7 @@ def test_a_recall_goes_out_again_whenever_the_host_is_heard_again() -> None:
     alpha.taken()  # lost on the way
     alpha.run(ev.SessionClosed(1, "reset"))
     alpha.open()
-    beta.run(ev.BeatDue())
+    beta.run(ev.HeartbeatDue())
     (beat,) = beta.taken()
     assert "publish RECALL beta" in told(alpha.get(beta.signed(beat)))
 
@@ -297,7 +297,7 @@ def test_cancel_on_this_host_is_decided_at_once() -> None:
 
 
 def retry(host: Host, msg_id: MsgId, body: bytes = b"do it") -> list[str]:
-    return told(host.run(ask.RetryAsked(host.call(), host.sent(msg_id), body)))
+    return told(host.run(ask.RetryRequested(host.call(), host.sent(msg_id), body)))
 
 
 def test_a_retry_is_the_same_header_and_opens_the_row_again() -> None:
@@ -346,8 +346,8 @@ def test_two_retries_at_once_publish_once() -> None:
     alpha.hand(publish)
     alpha.verdict(publish, "nacked")
     stale = alpha.sent(msg_id)
-    first = told(alpha.run(ask.RetryAsked(alpha.call(), stale, b"do it")))
-    second = told(alpha.run(ask.RetryAsked(alpha.call(), stale, b"do it")))
+    first = told(alpha.run(ask.RetryRequested(alpha.call(), stale, b"do it")))
+    second = told(alpha.run(ask.RetryRequested(alpha.call(), stale, b"do it")))
     assert (first, second) == (["publish SEND"], ["fail 2 not-retryable"])
 
 
@@ -356,7 +356,7 @@ def test_a_late_verdict_of_the_first_attempt_does_not_fail_the_second() -> None:
     msg_id, first = sending(alpha)
     alpha.hand(first)
     alpha.wait(4.1)
-    alpha.run(ev.LinkHeard(alpha.clock.now.mono))
+    alpha.run(ev.LinkActive(alpha.clock.now.mono))
     assert retry(alpha, msg_id) == ["publish SEND"]
     (second,) = alpha.taken()
     alpha.hand(second)
@@ -370,7 +370,7 @@ def test_a_confirm_of_the_second_attempt_counts_after_the_first_one_failed() -> 
     msg_id, first = sending(alpha)
     alpha.hand(first)
     alpha.wait(4.1)
-    alpha.run(ev.LinkHeard(alpha.clock.now.mono))
+    alpha.run(ev.LinkActive(alpha.clock.now.mono))
     retry(alpha, msg_id)
     (second,) = alpha.taken()
     alpha.hand(second)
@@ -576,7 +576,7 @@ def test_a_revoked_host_has_nothing_delivered_that_still_waits() -> None:
 def test_a_ping_is_answered_with_version_and_offset() -> None:
     world, alpha, beta = pair()
     call = alpha.call()
-    assert told(alpha.run(ask.PingAsked(call, beta.name, alpha.new_id()))) == ["publish PING beta"]
+    assert told(alpha.run(ask.PingRequested(call, beta.name, alpha.new_id()))) == ["publish PING beta"]
     world.settle()
     assert told([do.Resolve(call, alpha.results[call])]) == ["resolve pong"]
 
@@ -587,7 +587,7 @@ def test_a_refusal_ends_the_ping_that_it_answers() -> None:
     beta.trust(fleet_of(("beta",)))
     world.open()
     call = alpha.call()
-    alpha.run(ask.PingAsked(call, beta.name, alpha.new_id()))
+    alpha.run(ask.PingRequested(call, beta.name, alpha.new_id()))
     world.clock.advance(2)
     world.settle()
     assert told([do.Resolve(call, alpha.results[call])]) == ["resolve pong refused unknown-host"]

@@ -75,7 +75,7 @@ def test_a_request_that_died_in_an_inbox_is_told_to_nobody() -> None:
 
 def test_a_presence_that_died_is_nobodys_business() -> None:
     _, alpha, _ = pair()
-    alpha.run(ev.BeatDue())
+    alpha.run(ev.HeartbeatDue())
     beat = next(p for p in alpha.taken() if p.envelope.kind == "PRESENCE")
     assert report_on(alpha.signed(beat), death("roster.beta.1"), FLEET_FILE) is None
 
@@ -96,7 +96,7 @@ def reporters(*, granted: bool = True) -> tuple[World, Host, Host, Report]:
 
 def test_the_call_ends_with_the_verdict_and_the_journal_knows_what_was_told() -> None:
     _, _, gamma, report = reporters()
-    assert told(gamma.run(ask.ReportAsked(7, report))) == ["publish FAILED alpha"]
+    assert told(gamma.run(ask.ReportRequested(7, report))) == ["publish FAILED alpha"]
     (notice,) = gamma.taken()
     gamma.hand(notice)
     assert told(gamma.verdict(notice)) == ["note dead-letter expired", "resolve"]
@@ -105,26 +105,26 @@ def test_the_call_ends_with_the_verdict_and_the_journal_knows_what_was_told() ->
 
 def test_a_report_that_the_broker_did_not_take_is_not_in_the_journal() -> None:
     _, _, gamma, report = reporters()
-    gamma.run(ask.ReportAsked(7, report))
+    gamma.run(ask.ReportRequested(7, report))
     (notice,) = gamma.taken()
-    assert told(gamma.run(ev.PublishNotHanded(notice.id, "broker-unreachable"))) == ["resolve"]
+    assert told(gamma.run(ev.PublishNotWritten(notice.id, "broker-unreachable"))) == ["resolve"]
     assert gamma.results[7] == "broker-unreachable"
 
 
 def test_the_sender_believes_a_reporter_until_the_recipients_host_speaks() -> None:
     world, alpha, gamma, report = reporters()
-    gamma.run(ask.ReportAsked(7, report))
+    gamma.run(ask.ReportRequested(7, report))
     world.settle()
     assert alpha.fate(report.msg_id) == "expired(expired)"
     assert alpha.sent(report.msg_id).said_by == "report"
-    gamma.run(ask.ReportAsked(8, report))
+    gamma.run(ask.ReportRequested(8, report))
     world.settle()
     assert alpha.fate(report.msg_id) == "expired(expired)"
 
 
 def test_a_host_without_the_grant_is_not_believed() -> None:
     world, alpha, gamma, report = reporters(granted=False)
-    gamma.run(ask.ReportAsked(7, report))
+    gamma.run(ask.ReportRequested(7, report))
     world.settle()
     assert alpha.fate(report.msg_id) == "written"
     assert any(note.what == "not-party" for note in alpha.journal)
@@ -132,7 +132,7 @@ def test_a_host_without_the_grant_is_not_believed() -> None:
 
 def test_a_report_about_other_bytes_is_not_believed() -> None:
     world, alpha, gamma, report = reporters()
-    gamma.run(ask.ReportAsked(7, msgspec.structs.replace(report, leaf=Leaf(b"\0" * 32))))
+    gamma.run(ask.ReportRequested(7, msgspec.structs.replace(report, leaf=Leaf(b"\0" * 32))))
     world.settle()
     assert alpha.fate(report.msg_id) == "written"
 
@@ -148,7 +148,7 @@ def test_a_reporter_that_is_its_recipients_host_has_no_last_word_by_a_death() ->
     alpha.hand(publish)
     report = report_on(letter, death(f"agent.{beta.gid('worker')}.inbox.v2.beta", "maxlen"), FLEET_FILE)
     assert report is not None
-    beta.run(ask.ReportAsked(7, report))
+    beta.run(ask.ReportRequested(7, report))
     world.settle()
     assert (alpha.fate(msg_id), alpha.sent(msg_id).said_by) == ("failed(overflow)", "report")
     beta.get(letter)
@@ -159,16 +159,16 @@ def test_a_reporter_that_is_its_recipients_host_has_no_last_word_by_a_death() ->
 
 def test_relayed_bytes_are_published_as_they_are_and_their_call_hears_of_it() -> None:
     _, _, beta = pair()
-    asked = ask.RelayAsked(3, "fleet.ops", "dlq.reported", True, 1_000, {"fleet": b"x", "sig": b"y"}, b"body")
+    asked = ask.RepublishRequested(3, "fleet.ops", "dlq.reported", True, 1_000, {"fleet": b"x", "sig": b"y"}, b"body")
     (relay,) = beta.run(asked)
-    assert isinstance(relay, do.Relay)
+    assert isinstance(relay, do.Republish)
     assert (relay.headers, relay.body) == ({"fleet": b"x", "sig": b"y"}, b"body")
-    beta.run(ev.PublishHanded((relay.id,)))
-    beta.run(ev.VerdictGiven(relay.id, "confirmed"))
+    beta.run(ev.PublishWritten((relay.id,)))
+    beta.run(ev.PublishSettled(relay.id, "confirmed"))
     assert beta.results[3] == "confirmed"
 
 
 def test_without_a_link_nothing_is_relayed_and_the_call_ends() -> None:
     _, _, beta = pair()
     beta.run(ev.SessionClosed(1, "gone"))
-    assert told(beta.run(ask.RelayAsked(3, "fleet.ops", "dlq.reported", True, 1_000, {}, b""))) == ["resolve"]
+    assert told(beta.run(ask.RepublishRequested(3, "fleet.ops", "dlq.reported", True, 1_000, {}, b""))) == ["resolve"]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from fleettrio.core.model import actions as do
-from fleettrio.core.model.requests import PingAsked
+from fleettrio.core.model.requests import PingRequested
 from fleettrio.ids import Gid, Leaf, MsgId
 from tests.support.core.builders import Host, World, told
 from tests.support.core.messages import brief, failed, injected, outcome
@@ -183,7 +183,7 @@ def test_a_refusal_for_want_of_trust_is_kept_with_the_peer_until_it_takes_us_aga
 def test_a_refusal_for_want_of_trust_is_over_when_a_ping_is_answered() -> None:
     world, alpha, beta, _, about = three()
     alpha.get(failed(beta, alpha, *about, reason="refused: unknown-host at beta"))
-    alpha.run(PingAsked(alpha.call(), beta.name, alpha.new_id()))
+    alpha.run(PingRequested(alpha.call(), beta.name, alpha.new_id()))
     world.settle()
     assert alpha.peers[beta.name].refuses_us == ""
 

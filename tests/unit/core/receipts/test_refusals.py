@@ -74,7 +74,7 @@ def test_a_trusted_host_is_told_every_time() -> None:
 def test_notices_and_presence_are_refused_in_silence() -> None:
     world, alpha, beta = pair()
     beta.trust(fleet_of(("beta",), rev=2))
-    alpha.run(ev.BeatDue())
+    alpha.run(ev.HeartbeatDue())
     (beat,) = alpha.taken()
     assert told(beta.get(alpha.signed(beat))) == ["note refused unknown-host", "peer alpha", "ack"]
     notice = injected(alpha, beta, alpha.new_id(), beta.gid("worker"), Leaf(b"x" * 32))
@@ -118,7 +118,7 @@ def test_made_up_names_do_not_fill_the_roster() -> None:
 
 def test_a_clock_that_is_off_is_seen_though_the_beat_is_refused() -> None:
     _, alpha, beta = pair()
-    alpha.run(ev.BeatDue())
+    alpha.run(ev.HeartbeatDue())
     (beat,) = alpha.taken()
     parsed = alpha.signed(beat)
     beta.clock.turn(-120)

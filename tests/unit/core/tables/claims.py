@@ -46,7 +46,7 @@ def _way(*steps: Callable[[_Case], object]) -> Callable[[], _Case]:
 def _call(name: str, who: str, case: _Case, **args: object) -> None:
     host = case.host
     given = {"key": KEY, "gid": str(host.gid(who)), "salt": salt_of(who), **args}
-    asked = ask.RpcAsked(
+    asked = ask.RpcRequested(
         call=host.call(), host=HostId("alpha"), name=name, args=given, msg_id=host.new_id(), trace_id=TRACE
     )
     host.run(asked)

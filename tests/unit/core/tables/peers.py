@@ -45,7 +45,7 @@ def _way(*steps: Callable[[_Case], object]) -> Callable[[], _Case]:
     def reach() -> _Case:
         _, alpha, beta = pair()
         beta.clock.advance(BEAT_S)
-        older = _said(beta, ev.BeatDue())
+        older = _said(beta, ev.HeartbeatDue())
         alpha.get(older)
         case = _Case(alpha, beta, older)
         for step in steps:
@@ -61,7 +61,7 @@ def _beats(case: _Case) -> None:
     case.beta.start()
     case.beta.run(ev.SessionOpened(1))
     case.beta.taken()
-    case.alpha.get(_said(case.beta, ev.BeatDue()))
+    case.alpha.get(_said(case.beta, ev.HeartbeatDue()))
 
 
 def _replayed(case: _Case) -> None:
@@ -82,7 +82,7 @@ def _month(case: _Case) -> None:
 
 
 def _forgotten(case: _Case) -> None:
-    case.alpha.run(ask.ForgetAsked(case.alpha.call(), case.beta.name))
+    case.alpha.run(ask.ForgetRequested(case.alpha.call(), case.beta.name))
 
 
 def _restarted(case: _Case) -> None:

@@ -87,7 +87,7 @@ def _handed(case: _Case) -> None:
 
 
 def _not_handed(case: _Case) -> None:
-    case.alpha.run(ev.PublishNotHanded(case.publish.id, "broker-blocked", ""))
+    case.alpha.run(ev.PublishNotWritten(case.publish.id, "broker-blocked", ""))
 
 
 def _verdict(verdict: str, case: _Case) -> None:
@@ -99,7 +99,7 @@ def _link_lost(case: _Case) -> None:
 
 
 def _again(case: _Case) -> None:
-    case.alpha.run(ask.RetryAsked(case.alpha.call(), case.row, BODY))
+    case.alpha.run(ask.RetryRequested(case.alpha.call(), case.row, BODY))
 
 
 # --- words
