@@ -6,8 +6,10 @@ import gc
 import itertools
 import os
 import signal
+import tempfile
 import time
 from collections.abc import Iterator
+from pathlib import Path
 
 import hypothesis
 import pytest
@@ -46,6 +48,13 @@ def _log_as_it_was() -> Iterator[None]:
     """A test that sets up the log must not leave its stream, closed by then, to the tests after it."""
     yield
     structlog.reset_defaults()
+
+
+@pytest.fixture
+def home() -> Iterator[Path]:
+    """An empty directory whose path is short enough for a Unix socket."""
+    with tempfile.TemporaryDirectory(prefix="ft-", dir="/tmp") as folder:
+        yield Path(folder)
 
 
 @pytest.fixture(scope="session")

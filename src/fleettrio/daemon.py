@@ -276,7 +276,7 @@ async def _run_sessions(
 
 async def _start_hooks(nursery: trio.Nursery, config: Config, executor: Executor) -> tuple[Sessions, Hooks]:
     """Start the tasks behind the hook methods, and apply the events that were saved while no daemon ran."""
-    executor.sightings.tools_wait_s = config.clients.tools_wait_s
+    executor.agent_states.tools_wait_s = config.clients.tools_wait_s
     sessions, evidence = Sessions(executor), Evidence(Handing(executor))
     hooks = Hooks(executor, sessions, evidence, Digests(executor), Spool(config.paths.socket.with_name("hooks")))
     await nursery.start(run_evidence, evidence)

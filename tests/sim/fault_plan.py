@@ -84,7 +84,7 @@ async def _stale_beat(host: Host) -> None:
     async def off() -> None:
         if host.process is not None:
             host.is_off = True
-            epoch = host.process.executor.gateway.epochs.epoch
+            epoch = host.process.executor.gateway.components.epochs.epoch
             host.process.die()
             heard = [viewer for viewer in others if viewer.knows_epoch(host.name, epoch)]
             world.after(19.0, lambda: play(heard))

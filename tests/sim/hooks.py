@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING
 from fleettrio.core.inbound.hook_delivery import POLL, REWAKE
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.calls import Offered
-from fleettrio.core.model.events import HookDeliveryObserved, HookDeliveryRequested
+from fleettrio.core.model.events import HookDeliveryObserved
+from fleettrio.core.model.requests import HookDeliveryRequested
 from fleettrio.ids import MsgId
 from fleettrio.transports.base import AgentState
 from tests.sim.agent import Agent

@@ -89,7 +89,7 @@ class Host:
     @property
     def has_stopped(self) -> bool:
         """Whether it says that another machine uses its key."""
-        return self.process is not None and bool(self.process.executor.gateway.epochs.copy)
+        return self.process is not None and bool(self.process.executor.gateway.clone_error)
 
     async def start(self) -> None:
         """A new process on the same disk, unless one runs, or nobody is to."""

@@ -103,7 +103,7 @@ class Simulation:
             self.struck["restart"] += 1
             self.host.start()
             self.host.open()
-            self.live = TurnTracker(self.gid, self.live.session, self.host.gateway.asks.briefs.turn_of(self.gid))
+            self.live = TurnTracker(self.gid, self.live.session, self.host.gateway.current_turn(self.gid))
 
     def observe(self, told, at, ids):
         self.struck["reordered-hook"] += at < self.newest

@@ -154,7 +154,7 @@ class Shell:
         watch_send, self.watches = trio.open_memory_channel[do.WatchEntity](4096)
         read_send, self.reads = trio.open_memory_channel[StoreRequest](4096)
         self.executor = Executor(gateway, store, clock, watch_send, read_send)
-        self.verifier = Verifier(gateway.trust.fleet)
+        self.verifier = Verifier(gateway.fleet)
         self.signer = Signer(FLEET, self.name, 1, seed_of(name))
         self.panes: dict[Gid, Pane] = {}
         self.stopping = trio.Event()

@@ -13,7 +13,7 @@ from fleettrio.testing.hosts import clean_environment
 
 __all__ = ("UNBATCHED", "patched")
 
-UNBATCHED = "from fleettrio.tasks import publish\nassert publish.MAX_BATCH == 256\npublish.MAX_BATCH = 1\n"
+UNBATCHED = "from fleettrio.runtime.tasks import publish\nassert publish.MAX_BATCH == 256\npublish.MAX_BATCH = 1\n"
 """Each message is a batch of its own: signed, committed and published alone."""
 
 

@@ -30,6 +30,7 @@ import msgspec
 
 from fleettrio.core.fleet.link import BrokerLink
 from fleettrio.core.fleet.roster import Roster
+from fleettrio.core.inbound.deduplication import is_duplicate
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.inbound.trust import lost_trust
 from fleettrio.core.model.actions import Ack, Action, AppendJournal, AtCoordinator, Fail, OpenInbox, PauseInbox, Reject
@@ -56,10 +57,8 @@ from fleettrio.core.model.handlers import Handlers, Refused, TimerHandlers
 from fleettrio.core.model.requests import CancelRequested, CoordRequested, ReplyRequested
 from fleettrio.core.model.rows import Entity, InboxRow, SentRow
 from fleettrio.core.model.settings import Settings
-from fleettrio.core.model.timers import Timers
 from fleettrio.core.model.topology import ControlQueue, LeadQueue, lead_key
 from fleettrio.core.outbound.send import Sender
-from fleettrio.core.receipts.abandoned import AbandonNotifier
 from fleettrio.core.receipts.confirms import ConfirmHandler
 from fleettrio.core.receipts.dead_letters import DeadLetterReporter
 from fleettrio.core.receipts.incoming import REPORT, party, words_of
@@ -71,6 +70,7 @@ from fleettrio.core.state.receipt_queue import ReceiptQueue
 from fleettrio.errors import FAILED, USAGE, MalformedEnvelope
 from fleettrio.ids import Gid, HostId, Now, Tag
 from fleettrio.wire.envelope import Kind, default_lifetime_ms, encode_envelope, longest_lifetime_ms
+from fleettrio.wire.fleet import Fleet
 from fleettrio.wire.gids import derive_gid
 from fleettrio.wire.signing import Refusal, VerifiedEnvelope
 
@@ -92,6 +92,11 @@ class LeadDirectory:
         self.lead_name = given.lead if given else ""
         self.why_not = settings.no_coordinator or "this host's configuration has no [coordinator]"
         self._roster = roster
+
+    def set_fleet(self, fleet: Fleet) -> list[HostId]:
+        """Replace the coordinator's fleet file and return the hosts that are no longer trusted."""
+        before, self.fleet = self.fleet, fleet
+        return lost_trust(before, fleet)
 
     def lead(self) -> Entity | None:
         """The agent here that is the lead, whatever it does."""
@@ -189,54 +194,55 @@ class Mailbox:
         return actions
 
 
-class Coordination(LeadDirectory):
+class Coordination:
     """Always there; without a coordinator its link is standalone, and nothing comes from there."""
 
     def __init__(
         self,
-        settings: Settings,
+        leads: LeadDirectory,
+        link: BrokerLink,
+        receipts: ReceiptQueue,
+        confirms: ConfirmHandler,
         roster: Roster,
         inbox: Inbox,
         outbox: Outbox,
-        owed: AbandonNotifier,
-        lookups: RowLoader,
-        sends: Sender,
-        waits: CallRegistry,
-        timers: Timers,
+        loader: RowLoader,
+        outbound: Sender,
+        calls: CallRegistry,
     ) -> None:
-        super().__init__(settings, roster)
-        self.link = BrokerLink(timers, standalone=not self.is_there, is_coordinator=True)
+        self._leads = leads
+        self.link = link
         self._inbox = inbox
         self._ledger: Ledger = inbox.ledger
         self._outbox = outbox
-        self._lookups = lookups
-        self._sends = sends
-        self._waits = waits
-        self.mailbox = Mailbox(self, self.link, self._ledger, roster)
-        self.publishes = ConfirmHandler(self.link, outbox, self._ledger, owed)
-        self.refusals = Refusals(self.me, self.link, None, None)
-        self.notices = CoordinatorReceiptQueue(self.me, self.link, timers, roster)
-        self.rules: Handlers = {CoordRequested: self._send, FromCoordinator: self._from_coordinator}
+        self._loader = loader
+        self._outbound = outbound
+        self._calls = calls
+        self.mailbox = Mailbox(leads, self.link, self._ledger, roster)
+        self.confirms = confirms
+        self.refusals = Refusals(self._leads.me, self.link, None, None)
+        self.receipts = receipts
+        self.handlers: Handlers = {CoordRequested: self._send, FromCoordinator: self._from_coordinator}
         self.timer_handlers: TimerHandlers = {
-            "coordinator-link": lambda _, now: self.publishes.late(now),
-            self.notices.timer: lambda name, now: self.notices.retry(HostId(name[0]), now),
+            "coordinator-link": lambda _, now: self.confirms.late(now),
+            self.receipts.timer: lambda name, now: self.receipts.retry(HostId(name[0]), now),
         }
         self._from_there: Handlers = {
             Arrived: self._arrived,
             DuplicateArrived: lambda event, _: [AtCoordinator(Ack(event.tag))],
             RefusedArrival: lambda event, now: self._refuse(event.tag, event.refusal, now),
-            PublishWritten: self.publishes.handed,
-            PublishNotWritten: self.publishes.not_handed,
-            PublishSettled: self.publishes.verdict,
+            PublishWritten: self.confirms.handed,
+            PublishNotWritten: self.confirms.not_handed,
+            PublishSettled: self.confirms.verdict,
             SessionOpened: self._opened,
             SessionClosed: self._closed,
             LinkBlocked: self.link.blocked,
             LinkUnblocked: self._unblocked,
-            LinkActive: self.link.rules[LinkActive],
+            LinkActive: self.link.handlers[LinkActive],
             InboxBound: self.mailbox.bound,
             InboxFailed: self.mailbox.troubled,
             TrustChanged: self._trust_changed,
-            **DeadLetterReporter(self.me, self.link).rules,
+            **DeadLetterReporter(self._leads.me, self.link).handlers,
         }
 
     def _from_coordinator(self, event: FromCoordinator, now: Now) -> list[Action]:
@@ -248,18 +254,18 @@ class Coordination(LeadDirectory):
 
     def _send(self, event: CoordRequested, now: Now) -> list[Action]:
         to = lead_key(event.coord_id)
-        if (again := self._sends.keys.again_to(event, to)) is not None:
+        if (again := self._outbound.keys.again_to(event, to)) is not None:
             return again
-        lead, host = self.lead(), self.fleet.host_of_lead(event.coord_id)
+        lead, host = self._leads.lead(), self._leads.fleet.host_of_lead(event.coord_id)
         if refused := self._not_sent(event, lead):
             return [refused]
         if lead is None or host is None:
-            return [self.unknown_lead(event)]
-        step = self._sends.step(lead)
+            return [self._leads.unknown_lead(event)]
+        step = self._outbound.step(lead)
         envelope = message(
-            self.me,
+            self._leads.me,
             Kind.COORD,
-            msgspec.structs.replace(lead, gid=derive_gid(self.me.fleet_id, self.me.host, lead.salt)),
+            msgspec.structs.replace(lead, gid=derive_gid(self._leads.me.fleet_id, self._leads.me.host, lead.salt)),
             to,
             msg_id=event.msg_id,
             trace_id=step.trace_id or event.trace_id,
@@ -268,35 +274,37 @@ class Coordination(LeadDirectory):
             depth=step.depth,
         )
         header = encode_envelope(envelope)
-        row = sent_row(envelope, header, event.body, gateway_of(self.me.fleet_id, host), host)
+        row = sent_row(envelope, header, event.body, gateway_of(self._leads.me.fleet_id, host), host)
         row = msgspec.structs.replace(row, sender=lead.gid)  # on this host it is known by its own gid
         key = row.key
-        keyed = self._sends.keys.keyed(event.key, event.sender, {key: row})
-        row, actions = self._sends.fork.to_broker(row, envelope, event.body, keyed, now)
+        keyed = self._outbound.keys.keyed(event.key, event.sender, {key: row})
+        row, actions = self._outbound.router.to_broker(row, envelope, event.body, keyed, now)
         if keyed and not self._outbox.rows.get(key):
             actions.insert(0, keyed)  # it failed at once: the key stands for it all the same
-        self._waits.add_send(SendCall(event.call, {key: self._outbox.get(key) or row}))
+        self._calls.add_send(SendCall(event.call, {key: self._outbox.get(key) or row}))
         return actions
 
     def _not_sent(self, event: CoordRequested, lead: Entity | None) -> Fail | None:
         """Why this caller may not say this to any lead."""
-        if not self.is_there:
-            return Fail(event.call, USAGE, "no-coordinator", self.why_not, "`fleettrio config show`: [coordinator]")
+        if not self._leads.is_there:
+            return Fail(
+                event.call, USAGE, "no-coordinator", self._leads.why_not, "`fleettrio config show`: [coordinator]"
+            )
         if lead is None or event.sender != lead.gid:
-            text = f"only the lead of this host ({self.lead_name!r}) speaks to other leads"
+            text = f"only the lead of this host ({self._leads.lead_name!r}) speaks to other leads"
             return Fail(event.call, FAILED, "not-the-lead", text, "coordinator.lead in the configuration names it")
-        if event.coord_id == self.coord_id:
+        if event.coord_id == self._leads.coord_id:
             text = f"{event.coord_id!r} is the coordId of this very lead"
-            return Fail(event.call, USAGE, "own-coord-id", text, self.others_in_words())
+            return Fail(event.call, USAGE, "own-coord-id", text, self._leads.others_in_words())
         most = longest_lifetime_ms(Kind.COORD)
         if event.expires_in_ms is not None and not 0 < event.expires_in_ms <= most:
             text = f"coordination may live at most {most // 1000} s"
             return Fail(event.call, USAGE, "lifetime", text, "give a shorter --expires")
-        return self._sends.recipients.unfit(event.call, event.body)
+        return self._outbound.recipients.unfit(event.call, event.body)
 
     def no_reply(self, event: ReplyRequested) -> Fail:
         """A COORD has no reply: its sender's turn does not wait for one."""
-        name = self.correspondent(event.original).removeprefix(lead_key(""))
+        name = self._leads.correspondent(event.original).removeprefix(lead_key(""))
         text = "coordination is not replied to: leads send to each other"
         return Fail(event.call, USAGE, "not-repliable", text, f"fleettrio send --coord {name} 'text'")
 
@@ -326,24 +334,22 @@ class Coordination(LeadDirectory):
         envelope = taken.envelope
         if envelope.kind != Kind.COORD:
             raise Refused("unknown-kind", f"{envelope.kind}: a lead's mailbox takes coordination only")
-        if not self.fleet.coord_id(envelope.host):
+        if not self._leads.fleet.coord_id(envelope.host):
             raise Refused("not-authorised", f"{envelope.host} has no lead in the coordinator's fleet file")
         if envelope.claim is not None or envelope.causal is not None:
             raise Refused("not-authorised", "coordination carries no claim and says nothing of a work tree")
-        lead = self.lead()
+        lead = self._leads.lead()
         if lead is None or lead.gid != owner.gid:
             raise Refused("recipient-gone", "the lead is not here any more")
         known = self._ledger.get((envelope.msg_id, owner.gid))
-        if known is not None and known.leaf != taken.leaf:
-            raise Refused("conflict", f"{envelope.msg_id} is known with another content")
-        if known is not None:
+        if known is not None and is_duplicate(taken, known.leaf):
             return []
-        sender = gateway_of(self.me.fleet_id, envelope.host)
+        sender = gateway_of(self._leads.me.fleet_id, envelope.host)
         return self._inbox.intake.arrive(taken, owner.gid, now, sender=sender)
 
     def _words(self, tag: Tag, notice: VerifiedEnvelope, now: Now) -> list[Action]:
         """What became of coordination of ours. Recorded first, acknowledged then; it counts by rule 3."""
-        words, host, grants = words_of(notice), notice.envelope.host, self.fleet.grants(notice.envelope.host)
+        words, host, grants = words_of(notice), notice.envelope.host, self._leads.fleet.grants(notice.envelope.host)
 
         def then(_: Sequence[InboxRow | None], rows: Sequence[SentRow | None], now: Now) -> list[Action]:
             actions: list[Action] = []
@@ -362,12 +368,12 @@ class Coordination(LeadDirectory):
                 actions += self._outbox.word(row, word, said_by, now)
             return [*actions, AtCoordinator(Ack(tag) if is_party else Reject(tag))]
 
-        return self._lookups.look_up((), [w.key for w in words], then, now)
+        return self._loader.look_up((), [w.key for w in words], then, now)
 
     def _refuse(self, tag: Tag, refusal: Refusal, now: Now) -> list[Action]:
         """Told and counted as any refusal; about the mailbox, whose gid is this gateway's there."""
         self.link.heard(now.mono)
-        refused = self.refusals.refuse(tag, ControlQueue(self.me.host), refusal, now)
+        refused = self.refusals.refuse(tag, ControlQueue(self._leads.me.host), refusal, now)
         return [AtCoordinator(action) if isinstance(action, Ack | Reject) else action for action in refused]
 
     # --- its session
@@ -375,19 +381,18 @@ class Coordination(LeadDirectory):
     def _opened(self, _: SessionOpened, now: Now) -> list[Action]:
         self.link.opened(now)
         self.mailbox.session_opened()
-        return self.notices.session_opened(now)
+        return self.receipts.session_opened(now)
 
     def _closed(self, event: SessionClosed, now: Now) -> list[Action]:
         self.mailbox.session_closed()
-        return self.publishes.session_closed(event, now)
+        return self.confirms.session_closed(event, now)
 
     def _unblocked(self, _: LinkUnblocked, now: Now) -> list[Action]:
         self.link.unblocked()
         return []
 
     def _trust_changed(self, event: TrustChanged, now: Now) -> list[Action]:
-        before, self.fleet = self.fleet, event.fleet
-        gone = lost_trust(before, self.fleet)
+        gone = self._leads.set_fleet(event.fleet)
         return [action for host in gone for action in self._inbox.revoke(host, now, is_coordinator=True)]
 
 

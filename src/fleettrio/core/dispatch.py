@@ -7,30 +7,26 @@ kind by `wire.envelope`, and to the queue by its owner). A body that is not what
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 from fleettrio.core.control.server import ControlServer
-from fleettrio.core.fleet.peers import PeerTracker
-from fleettrio.core.fleet.ping import Pings
-from fleettrio.core.fleet.presence import HeartbeatSender
 from fleettrio.core.fleet.roster import Roster
+from fleettrio.core.inbound.deduplication import find_existing
 from fleettrio.core.inbound.inbox import Inbox
-from fleettrio.core.inbound.tombstones import is_tombstone, leaf_for
+from fleettrio.core.inbound.tombstones import is_tombstone
 from fleettrio.core.model.actions import Ack, Action
 from fleettrio.core.model.events import Arrived, DuplicateArrived
 from fleettrio.core.model.handlers import Refused
 from fleettrio.core.model.rows import InboxRow, SentRow
 from fleettrio.core.model.topology import InboxQueue
-from fleettrio.core.receipts.incoming import ReceiptHandler
-from fleettrio.core.receipts.reconcile import Reconciler
 from fleettrio.core.receipts.refusals import Refusals
 from fleettrio.core.state.loader import RowLoader
 from fleettrio.errors import MalformedEnvelope
-from fleettrio.ids import Gid, HostId, Leaf, MsgId, Now, Tag
+from fleettrio.ids import Gid, MsgId, Now, Tag
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.signing import Refusal, VerifiedEnvelope
 
-__all__ = ("Dispatcher", "known_leaf")
+__all__ = ("SUPPORTED_KINDS", "Dispatcher")
 
 TakeMessage = Callable[[VerifiedEnvelope, Gid, Now], list[Action]]
 """A message for the entity with this gid, which lives here and does not have it yet. Acknowledged afterwards."""
@@ -42,64 +38,47 @@ TakeTagged = Callable[[Tag, VerifiedEnvelope, Now], list[Action]]
 """What acknowledges or rejects by itself: presence and notices."""
 
 
-def known_leaf(row: InboxRow, host: HostId) -> Leaf | None:
-    """The leaf under which a message of `host` is known. None for what stands in nobody's way: another host's RECALL,
-    and the tombstone of a message that ended before it came, which is judged when it is here."""
-    return None if is_tombstone(row) else leaf_for(row, host)
+SUPPORTED_KINDS = tuple(str(kind) for kind in Kind if kind is not Kind.COORD)
+"""The kinds announced in this host's heartbeat. COORD uses the coordinator's broker (`core.coordinator`)."""
 
 
 class Dispatcher:
-    """What each kind is taken by. The tables have further kinds once all parts are made (`parts`)."""
+    """Routes each verified message to the handler for its kind."""
 
     def __init__(
         self,
         roster: Roster,
         inbox: Inbox,
-        fates: Reconciler,
-        lookups: RowLoader,
-        pings: Pings,
-        presence: HeartbeatSender,
-        hearing: PeerTracker,
-        words: ReceiptHandler,
-        controls: ControlServer,
+        loader: RowLoader,
+        control_server: ControlServer,
         refusals: Refusals,
+        *,
+        messages: Mapping[str, TakeMessage],
+        about_ours: Mapping[str, TakeLooked],
+        control: Mapping[str, TakeControl],
+        tagged: Mapping[str, TakeTagged],
     ) -> None:
         self._roster = roster
         self._inbox = inbox
-        self._lookups = lookups
-        self._controls = controls
+        self._loader = loader
+        self._control_server = control_server
         self._refusals = refusals
         self.messages: dict[str, TakeMessage] = {
             Kind.SEND: self.into_inbox,
             Kind.REPLY: self.into_inbox,
             Kind.BROADCAST: self._broadcast,
+            **messages,
         }
-        self.about_ours: dict[str, TakeLooked] = {}
-        self.control: dict[str, TakeControl] = {
-            Kind.QUERY: fates.on_query,
-            Kind.RECALL: fates.on_recall,
-            Kind.PING: pings.on_ping,
-            Kind.PONG: pings.on_pong,
-            Kind.ROSTER_ASK: presence.on_roster_ask,
-            Kind.ROSTER: hearing.on_roster,
-        }
-        self.tagged: dict[str, TakeTagged] = {
-            Kind.PRESENCE: hearing.arrive,
-            Kind.INJECTED: words.arrive,
-            Kind.FAILED: words.arrive,
-            Kind.OUTCOME: words.arrive,
-            Kind.NO_WAITER: words.arrive,
-            Kind.TOO_LATE: words.arrive,
-        }
-
-    def spoken(self) -> tuple[str, ...]:
-        """The kinds that this version acts on; a sender does not use other kinds towards it."""
-        return tuple(str(kind) for kind in Kind if self._is_spoken(kind))
+        self.about_ours = about_ours
+        self.control = control
+        self.tagged = tagged
+        if missing := [kind for kind in SUPPORTED_KINDS if not self._is_spoken(kind)]:
+            raise ValueError(f"no handler for the supported kinds {', '.join(missing)}")
 
     def _is_spoken(self, kind: str) -> bool:
         if kind in self.messages or kind in self.about_ours or kind in self.control or kind in self.tagged:
             return True
-        return self._controls.knows(kind)
+        return self._control_server.knows(kind)
 
     def take(self, event: Arrived, now: Now) -> list[Action]:
         try:
@@ -111,7 +90,7 @@ class Dispatcher:
 
     def again(self, event: DuplicateArrived, now: Now) -> list[Action]:
         """The same bytes once more: nothing happens; who asked for something here is told once more what came of it."""
-        return [*(self._controls.again(event.request, now) if event.request else []), Ack(event.tag)]
+        return [*(self._control_server.again(event.request, now) if event.request else []), Ack(event.tag)]
 
     def _take(self, event: Arrived, now: Now) -> list[Action]:
         message, kind, tag = event.message, event.message.envelope.kind, event.tag
@@ -125,7 +104,7 @@ class Dispatcher:
             return self.tagged[kind](tag, message, now)
         if kind in self.control:
             return [*self.control[kind](message, now), Ack(tag)]
-        return [*self._controls.take(message, now), Ack(tag)]
+        return [*self._control_server.take(message, now), Ack(tag)]
 
     def _about_ours(self, event: Arrived, owner: InboxQueue, now: Now) -> list[Action]:
         message, envelope = event.message, event.message.envelope
@@ -139,23 +118,14 @@ class Dispatcher:
             except Refused as refused:
                 return self._refuse(event, refused.reason, refused.detail, now)
 
-        return self._lookups.look_up((), ((envelope.re or MsgId(""), envelope.sender),), then, now)
+        return self._loader.look_up((), ((envelope.re or MsgId(""), envelope.sender),), then, now)
 
     def _known(self, owner: InboxQueue, message: VerifiedEnvelope) -> InboxRow | None:
         """What the core holds of it: itself, twice in one batch or called back while it was read, or nobody's trace."""
         entity = self._roster.entities.get(owner.gid)
         if entity is None or entity.status == "stopping":
             raise Refused("recipient-gone", "nobody has this inbox any more")
-        envelope = message.envelope
-        known = self._inbox.ledger.get((envelope.msg_id, owner.gid))
-        if known is None or is_tombstone(known):
-            return known
-        leaf = leaf_for(known, envelope.host)
-        if leaf is None:
-            return None
-        if leaf != message.leaf:
-            raise Refused("conflict", f"{envelope.msg_id} is known with another content")
-        return known
+        return find_existing(self._inbox.ledger, message, owner.gid)
 
     def _message(self, owner: InboxQueue, message: VerifiedEnvelope, stored: InboxRow | None, now: Now) -> list[Action]:
         envelope, known = message.envelope, self._known(owner, message)

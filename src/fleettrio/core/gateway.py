@@ -14,6 +14,7 @@ Rules:
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
 
 from fleettrio.core.model import events as ev
@@ -21,45 +22,62 @@ from fleettrio.core.model import requests as ask
 from fleettrio.core.model.actions import Action, OpenInbox, WatchEntity, split_actions
 from fleettrio.core.model.events import PromptTyped
 from fleettrio.core.model.handlers import Handler, Handlers, TimerHandlers, merge_tables
+from fleettrio.core.model.rows import InboxRow, SentRow
 from fleettrio.core.model.settings import RestoredState, Settings
+from fleettrio.core.receipts.reconcile import LIVE
 from fleettrio.core.state.ledger import queue_owner
 from fleettrio.core.wiring import Components
 from fleettrio.errors import ProtocolMisuse
-from fleettrio.ids import Gid, HostId, Now, Seconds
+from fleettrio.ids import Gid, HostId, Now, Seconds, WallMs
 from fleettrio.wire.envelope import Kind
+from fleettrio.wire.fleet import Fleet
 
 __all__ = ("Gateway", "RestoredState", "Settings")
 
 
-class Gateway(Components):
-    def __init__(self, settings: Settings, kept: RestoredState) -> None:
-        super().__init__(settings, kept)
-        self._kept = kept
+class Gateway:
+    def __init__(self, settings: Settings, restored: RestoredState) -> None:
+        self.settings = settings
+        self.components = components = Components(settings, restored)
+        """Internal to the core. Other layers read the attributes below and call the query methods."""
+        self.roster = components.roster
+        self.link = components.link
+        self.ledger = components.ledger
+        self.outbox = components.outbox
+        self.leads = components.leads
+        self.coordination = components.coordination
+        self.pauses = components.pauses
+        self.spawns = components.spawns
+        self.scheduler = components.scheduler
+        self.clock_guard = components.clock_guard
+        self._restored = restored
         self.safe = ""
-        self.rules, self.timer_handlers = self._rules(), self._timer_handlers()
+        self.handlers, self.timer_handlers = self._handlers(), self._timer_handlers()
         self.inbox_state: dict[Gid, str] = {}  # in this session: `open`, or its trouble; missing: being opened
 
     # --- the three calls
 
     def start(self, now: Now) -> list[Action]:
         """Once, before anything else: what the last process left behind is settled, and agents are watched again."""
-        actions = [*self.epochs.start(now), *self.mark.saw(now)]
-        actions += self.hearing.start(now)
-        actions += [*self.outbox.start(now), *self.spawn_orders.start(now)]
+        actions = [*self.components.epochs.start(now), *self.clock_guard.saw(now)]
+        actions += self.components.peer_tracker.start(now)
+        actions += [*self.outbox.start(now), *self.components.spawn_client.start(now)]
         here = self.roster.entities.values()
         actions += [WatchEntity(e, present=True) for e in here if not self.spawns.to_adopt(e.gid)]
-        kept, mine = self._kept, self.settings.me.gid
-        self.depths.start(kept.landed)
-        self.guard.start(kept.inbox)
-        actions += self.asks.start(kept.inbox, kept.sent, now)
-        self.last_words.start(kept.sent, kept.owed)
-        others = [row for row in kept.inbox if row.gid != mine and not self.asks.is_mine(row)]
-        actions += self.inbox.start(others, now)
-        actions += self.controls.start([row for row in kept.inbox if row.gid == mine], now)
-        actions += [*self.spawns.start(now), *self.stops.start(now), *self.dues.start(now)]
-        self.news.start(now)
-        actions += self.nudges.start(now)
-        self._kept = RestoredState()
+        kept, mine = self._restored, self.settings.me.gid
+        self.components.depths.start(kept.landed)
+        self.components.loop_guard.start(kept.inbox)
+        self.components.replies.start(kept.inbox, here)
+        actions += self.components.pending_asks.start(kept.sent, now)
+        actions += self.components.responder.start((row for row in kept.inbox if row.kind in LIVE), now)
+        self.components.auto_replier.start(kept.sent, kept.owed)
+        others = [row for row in kept.inbox if row.gid != mine and row.kind not in LIVE]
+        actions += self.components.inbox.start(others, now)
+        actions += self.components.control_server.start([row for row in kept.inbox if row.gid == mine], now)
+        actions += [*self.spawns.start(now), *self.components.stops.start(now), *self.scheduler.start(now)]
+        self.components.alerts.start(now)
+        actions += self.components.nudges.start(now)
+        self._restored = RestoredState()
         return self.settle(actions, now)
 
     def handle(self, event: ev.Event, now: Now) -> list[Action]:
@@ -68,50 +86,125 @@ class Gateway(Components):
 
     def decide(self, event: ev.Event, now: Now) -> list[Action]:
         """The same, but for what follows: that is asked for (`settle`) once for all events that came together."""
-        rule = self.rules.get(type(event))
+        rule = self.handlers.get(type(event))
         if rule is None:
             raise ProtocolMisuse(f"no rule for {event!r}")
-        if self.store_fault.trouble and isinstance(event, ask.Request) and event.needs_store:
-            return [self.store_fault.refuse(event.call)]
+        if self.components.store_failure.trouble and isinstance(event, ask.Request) and event.needs_store:
+            return [self.components.store_failure.refuse(event.call)]
         return rule(event, now)
 
     def settle(self, decided: Sequence[Action], now: Now) -> list[Action]:
         """What was decided, and what follows: inboxes, hosts and people are served once, whatever came together."""
-        actions = [*self.mark.saw(now), *decided]
-        actions += [*self.inbox.intake.settle(now), *self.waits.settle(), *self.coordination.mailbox.follow()]
-        actions += [*self.notices.tell(now), *self.coordination.notices.tell(now)]
+        actions = [*self.clock_guard.saw(now), *decided]
+        actions += [
+            *self.components.inbox.intake.settle(now),
+            *self.components.calls.settle(),
+            *self.coordination.mailbox.follow(),
+        ]
+        actions += [*self.components.receipts.tell(now), *self.coordination.receipts.tell(now)]
         records, hand_overs = split_actions(actions)
-        noted = [*self.failures.follow(records, hand_overs), *self.news.follow(records, hand_overs, now)]
-        noted_records, told = split_actions([*noted, *self.nudges.follow(records, now)])
+        noted = [
+            *self.components.failures.follow(records, hand_overs),
+            *self.components.alerts.follow(records, hand_overs, now),
+        ]
+        noted_records, told = split_actions([*noted, *self.components.nudges.follow(records, now)])
         return [*records, *noted_records, *hand_overs, *told]
 
     def next_deadline(self) -> Seconds | None:
         """When `expire` has something to do, by the monotonic clock; None when nothing is waited for."""
-        return self.timers.next()
+        return self.components.timers.next()
 
     def expire(self, now: Now) -> list[Action]:
         """What is to be done about the time that has passed."""
         actions: list[Action] = []
-        for name in self.timers.due(now):
+        for name in self.components.timers.due(now):
             if name[0] not in self.timer_handlers:
                 raise ProtocolMisuse(f"no rule for the timer {name!r}")
             actions += self.timer_handlers[name[0]](name[1:], now)
         return self.settle(actions, now)
 
+    # --- queries
+
+    @property
+    def fleet(self) -> Fleet:
+        """The fleet file that is in force."""
+        return self.components.trust.fleet
+
+    @property
+    def store_error(self) -> str:
+        """The reason why the store cannot be written; empty if it can."""
+        return self.components.store_failure.trouble
+
+    @property
+    def clone_error(self) -> str:
+        """The evidence that another machine uses this host's key; empty if there is none."""
+        return self.components.epochs.copy
+
+    @property
+    def operator_seen_at(self) -> WallMs:
+        """The time at which the operator was last active."""
+        return self.components.operator_activity.seen_at
+
+    @property
+    def refusal_counts(self) -> Counter[str]:
+        """The number of refused messages for each reason."""
+        return self.components.refusals.by_reason
+
+    @property
+    def push_suspended(self) -> str:
+        """The reason why push delivery is suspended; empty if it is not."""
+        return self.components.inbox.push_delivery.closed
+
+    def is_control_request(self, kind: str) -> bool:
+        """Return whether messages of this kind are stored and deduplicated as control requests."""
+        return self.components.control_server.knows(kind)
+
+    def unreported_failures(self, sender: Gid) -> list[SentRow]:
+        """Return the failed messages that have not been reported to their sender yet."""
+        return self.components.failures.of(sender)
+
+    def being_injected(self, gid: Gid) -> InboxRow | None:
+        """Return the message that is being injected into the agent."""
+        return self.components.inbox.push_delivery.being_written(gid)
+
+    def last_injected(self, gid: Gid) -> InboxRow | None:
+        """Return the message most recently injected into the agent."""
+        return self.components.inbox.push_delivery.latest(gid)
+
+    def why_queued(self, gid: Gid) -> tuple[str, WallMs]:
+        """Return why the agent's messages are still queued, and since when."""
+        return self.components.inbox.push_delivery.why_waiting(gid)
+
+    def open_task_count(self, gid: Gid) -> int:
+        """Return the number of delivered tasks that await a reply from the agent."""
+        return self.components.replies.count(gid)
+
+    def is_turn_ending(self, gid: Gid) -> bool:
+        """Return whether a task is in the grace period after the end of the agent's turn."""
+        return self.components.replies.is_ending(gid)
+
+    def current_turn(self, gid: Gid) -> str:
+        """Return the id of the agent's current turn."""
+        return self.components.replies.turn_of(gid)
+
+    def tasks_without_turn(self, gid: Gid) -> list[InboxRow]:
+        """Return the delivered tasks that are not bound to a turn yet."""
+        return self.components.replies.unbound(gid)
+
     # --- tables
 
-    def _rules(self) -> Handlers:
+    def _handlers(self) -> Handlers:
         return merge_tables(
             {
-                ev.Arrived: self._heard_then(self.arrivals.take),
-                ev.DuplicateArrived: self._heard_then(self.arrivals.again),
-                ev.RefusedArrival: self._heard_then(self.refusals.refused),
-                ev.PublishWritten: self.publishes.handed,
-                ev.PublishNotWritten: self.publishes.not_handed,
-                ev.PublishSettled: self.publishes.verdict,
-                ev.AgentFoundReady: self.inbox.forward.found_ready,
-                ev.AgentReserved: self.inbox.forward.reserved,
-                ev.DriftChecked: self.inbox.looked,
+                ev.Arrived: self._heard_then(self.components.dispatcher.take),
+                ev.DuplicateArrived: self._heard_then(self.components.dispatcher.again),
+                ev.RefusedArrival: self._heard_then(self.components.refusals.refused),
+                ev.PublishWritten: self.components.confirms.handed,
+                ev.PublishNotWritten: self.components.confirms.not_handed,
+                ev.PublishSettled: self.components.confirms.verdict,
+                ev.AgentFoundReady: self.components.inbox.push_delivery.found_ready,
+                ev.AgentReserved: self.components.inbox.push_delivery.reserved,
+                ev.DriftChecked: self.components.inbox.looked,
                 ev.Injected: self._injected,
                 ev.SessionOpened: self._session_opened,
                 ev.SessionClosed: self._session_closed,
@@ -120,59 +213,65 @@ class Gateway(Components):
                 ev.InboxFailed: self._inbox_trouble,
                 ev.ClockAccepted: self._clock_accepted,
                 PromptTyped: self._prompt_typed,
+                ask.SendRequested: self._send,
+                ask.AskRequested: self.components.asker.ask,
+                ask.AnswerRequested: self.components.responder.answer,
                 ask.ReplyRequested: self._reply_asked,
-                ask.RetryRequested: self.sends.retry,
+                ask.RetryRequested: self.components.outbound.retry,
                 ask.CancelRequested: self._cancel_asked,
             },
-            self.inbox.handouts.rules,
-            self.presence.rules,
-            self.hearing.rules,
-            self.link.rules,
-            self.broadcasts.rules,
-            self.coordination.rules,
-            self.lookups.rules,
-            self.pings.rules,
-            self.asks.rules,
-            self.agents.rules,
-            self.pauses.rules,
-            self.dues.rules,
-            self.spawns.rules,
-            self.stops.rules,
-            self.spawn_orders.rules,
-            self.trust.rules,
-            self.store_fault.rules,
-            self.rpc.rules,
-            self.dead_letters.rules,
-            self.traces.rules,
-            self.failures.rules,
-            self.beside.rules,
-            self.nudges.rules,
+            self.components.inbox.hook_delivery.handlers,
+            self.components.presence.handlers,
+            self.components.peer_tracker.handlers,
+            self.link.handlers,
+            self.components.broadcasts.handlers,
+            self.coordination.handlers,
+            self.components.loader.handlers,
+            self.components.pings.handlers,
+            self.components.long_polls.handlers,
+            self.components.replies.handlers,
+            self.components.agents.handlers,
+            self.pauses.handlers,
+            self.scheduler.handlers,
+            self.spawns.handlers,
+            self.components.stops.handlers,
+            self.components.spawn_client.handlers,
+            self.components.trust.handlers,
+            self.components.store_failure.handlers,
+            self.components.rpc.handlers,
+            self.components.dead_letters.handlers,
+            self.components.traces.handlers,
+            self.components.failures.handlers,
+            self.components.operator_activity.handlers,
+            self.components.nudges.handlers,
         )
 
     def _timer_handlers(self) -> TimerHandlers:
         return merge_tables(
             {
-                "link": lambda _, now: self.publishes.late(now),
-                "expiry": lambda name, now: self.inbox.expired(Gid(name[0]), now),
-                "gate": lambda name, now: self.inbox.forward.pump(Gid(name[0]), now),
-                "offer": lambda name, now: self.inbox.intake.let_go([Gid(name[0])], now),
-                "held": lambda name, now: self.inbox.intake.still_held(Gid(name[0]), now),
-                "lease": lambda name, now: self.inbox.lease_over(int(name[0]), now),
-                "notice": lambda name, now: self.notices.retry(HostId(name[0]), now),
+                "link": lambda _, now: self.components.confirms.late(now),
+                "expiry": lambda name, now: self.components.inbox.expired(Gid(name[0]), now),
+                "gate": lambda name, now: self.components.inbox.push_delivery.pump(Gid(name[0]), now),
+                "offer": lambda name, now: self.components.inbox.intake.let_go([Gid(name[0])], now),
+                "held": lambda name, now: self.components.inbox.intake.still_held(Gid(name[0]), now),
+                "lease": lambda name, now: self.components.inbox.lease_over(int(name[0]), now),
+                "turn": self.components.pending_asks.due,
+                "question": self.components.responder.due,
+                "notice": lambda name, now: self.components.receipts.retry(HostId(name[0]), now),
             },
-            self.inbox.handouts.timer_handlers,
-            self.presence.timer_handlers,
-            self.hearing.timer_handlers,
-            self.fates.timer_handlers,
-            self.asks.timer_handlers,
-            self.store_fault.timer_handlers,
-            self.rpc.timer_handlers,
-            self.traces.timer_handlers,
+            self.components.inbox.hook_delivery.timer_handlers,
+            self.components.presence.timer_handlers,
+            self.components.peer_tracker.timer_handlers,
+            self.components.reconciler.timer_handlers,
+            self.components.replies.timer_handlers,
+            self.components.store_failure.timer_handlers,
+            self.components.rpc.timer_handlers,
+            self.components.traces.timer_handlers,
             self.coordination.timer_handlers,
-            self.claim_gate.timer_handlers,
-            self.dues.timer_handlers,
-            self.news.timer_handlers,
-            self.nudges.timer_handlers,
+            self.components.claim_gate.timer_handlers,
+            self.scheduler.timer_handlers,
+            self.components.alerts.timer_handlers,
+            self.components.nudges.timer_handlers,
         )
 
     def _heard_then(self, rule: Handler) -> Handler:
@@ -187,69 +286,79 @@ class Gateway(Components):
     # --- publishes and sessions
 
     def _session_opened(self, _: ev.SessionOpened, now: Now) -> list[Action]:
-        if self.epochs.copy:
-            return self.presence.goodbye()
+        if self.components.epochs.copy:
+            return self.components.presence.goodbye()
         self.link.opened(now)
         self.inbox_state.clear()
         inboxes = [OpenInbox(queue_owner(e)) for e in self.roster.entities.values() if not self.ledger.is_full(e.gid)]
-        said = [*self.presence.session_opened(now), *self.hearing.session_opened(now)]
-        owed = [*self.owed.session_opened(now), *self.last_words.session_opened(now), *self.dues.session_opened(now)]
-        return [*inboxes, *said, *self.notices.session_opened(now), *owed]
+        said = [*self.components.presence.session_opened(now), *self.components.peer_tracker.session_opened(now)]
+        owed = [
+            *self.components.abandon_notifier.session_opened(now),
+            *self.components.auto_replier.session_opened(now),
+            *self.scheduler.session_opened(now),
+        ]
+        return [*inboxes, *said, *self.components.receipts.session_opened(now), *owed]
 
     def _session_closed(self, event: ev.SessionClosed, now: Now) -> list[Action]:
-        self.asks.turns.session_closed()
-        return self.publishes.session_closed(event, now)
+        self.components.pending_asks.session_closed()
+        return self.components.confirms.session_closed(event, now)
 
     def _unblocked(self, _: ev.LinkUnblocked, now: Now) -> list[Action]:
         self.link.unblocked()
-        self.presence.unblocked(now)
+        self.components.presence.unblocked(now)
         return []
 
     def _inbox_bound(self, event: ev.InboxBound, now: Now) -> list[Action]:
         self.inbox_state[event.gid] = "open"
-        return [*self.agents.unbound(event.gid, event.unbound), *self.spawns.inbox_open(event.gid, now)]
+        return [*self.components.agents.unbound(event.gid, event.unbound), *self.spawns.inbox_open(event.gid, now)]
 
     def _inbox_trouble(self, event: ev.InboxFailed, now: Now) -> list[Action]:
         self.inbox_state[event.gid] = event.trouble
         return []
 
     def _injected(self, event: ev.Injected, now: Now) -> list[Action]:
-        actions = [*self.inbox.forward.injected(event, now), *self.stops.written(event.gid, now)]
+        actions = [
+            *self.components.inbox.push_delivery.injected(event, now),
+            *self.components.stops.written(event.gid, now),
+        ]
         after = self.ledger.get((event.msg_id, event.gid))
-        return [*actions, *(self.asks.briefs.took(after, now) if after else [])]
+        return [*actions, *(self.components.replies.took(after, now) if after else [])]
 
     def _prompt_typed(self, event: PromptTyped, now: Now) -> list[Action]:
         if event.gid not in self.roster.entities:
             return []
-        self.depths.typed(event.gid)
-        self.guard.typed(event.gid)
-        return self.asks.briefs.typed(event)
+        self.components.depths.typed(event.gid)
+        self.components.loop_guard.typed(event.gid)
+        return self.components.replies.typed(event)
 
     def keep_safe(self, reason: str) -> None:
         """Keep off the broker until a person says that it need not: the daemon died again and again. Empty: no more."""
         self.safe = reason
-        self.link.detail = f"this host runs in safe mode: {reason}" if reason else ""
+        self.link.explain(f"this host runs in safe mode: {reason}" if reason else "")
 
     @property
     def why_no_session(self) -> str:
         """Why no broker session is opened now; empty when one is."""
-        return self.store_fault.trouble or self.epochs.copy or self.safe
+        return self.components.store_failure.trouble or self.components.epochs.copy or self.safe
 
     # --- calls
+
+    def _send(self, event: ask.SendRequested, now: Now) -> list[Action]:
+        return self.scheduler.add_reminder(event, self.components.outbound.send(event, now), now)
 
     def _reply_asked(self, event: ask.ReplyRequested, now: Now) -> list[Action]:
         if event.original.kind == Kind.COORD:
             return [self.coordination.no_reply(event)]
-        return self.sends.reply(event, now)
+        return self.components.outbound.reply(event, now)
 
     def _cancel_asked(self, event: ask.CancelRequested, now: Now) -> list[Action]:
         if event.row.kind == Kind.COORD:
             return [self.coordination.no_cancel(event)]
         if event.row.kind == Kind.ASK:
-            return self.asks.turns.cancel(event, now)
-        return self.sends.cancel(event, now)
+            return self.components.pending_asks.cancel(event, now)
+        return self.components.outbound.cancel(event, now)
 
     # --- time
 
     def _clock_accepted(self, _: ev.ClockAccepted, now: Now) -> list[Action]:
-        return [*self.mark.accept(now), *self.inbox.pump_all(list(self.roster.entities), now)]
+        return [*self.clock_guard.accept(now), *self.components.inbox.pump_all(list(self.roster.entities), now)]

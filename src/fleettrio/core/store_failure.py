@@ -8,7 +8,7 @@ Rules:
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
 from fleettrio.core.fleet.roster import Roster
@@ -44,24 +44,33 @@ Undo = Callable[[Any, Now], None]
 
 class StoreFailureHandler:
     def __init__(
-        self, inbox: Inbox, outbox: Outbox, sends: Sender, lookups: RowLoader, roster: Roster, timers: Timers
+        self,
+        inbox: Inbox,
+        outbox: Outbox,
+        outbound: Sender,
+        loader: RowLoader,
+        roster: Roster,
+        timers: Timers,
+        *,
+        undo: Mapping[type, Undo],
+        on_recovered: Sequence[Callable[[Now], list[Action]]],
     ) -> None:
         self.trouble = ""
         """Why nothing can be recorded; empty when all is well."""
         self._inbox = inbox
-        self._sends = sends
-        self._lookups = lookups
+        self._outbound = outbound
+        self._loader = loader
         self._roster = roster
         self._timers = timers
-        self.undo: dict[type, Undo] = {
+        self._undo: dict[type, Undo] = {
             StoreMessage: lambda action, now: inbox.undo(action.row, None, now),
             RecordInbox: lambda action, now: inbox.undo(action.row, action.before, now),
             RecordSent: lambda action, now: outbox.undo(action.row, action.before, now),
+            **undo,
         }
-        """What goes back to what it was. Rows that other parts record are added in `parts`."""
-        self.recovered: list[Callable[[Now], list[Action]]] = []
-        """Parts that go on when the store takes writes again, too."""
-        self.rules: Handlers = {
+        """For each store action, the function that rolls back its in-memory effect."""
+        self._on_recovered = on_recovered
+        self.handlers: Handlers = {
             StoreFailed: self._failed,
             StoreRecovered: self._recovered,
             LoadFailed: self._not_loaded,
@@ -70,13 +79,13 @@ class StoreFailureHandler:
 
     def broke(self, reason: str, now: Now) -> list[Action]:
         is_first, self.trouble = not self.trouble, reason
-        self._inbox.forward.closed = "this host cannot record what it delivers"
+        self._inbox.push_delivery.suspend("this host cannot record what it delivers")
         self._timers.set_if_unset(("probe",), Seconds(now.mono + PROBE_S))
         return [EndSession(f"store: {reason}")] if is_first else []
 
     def unrecorded(self, keys: Iterable[Key], reason: str, now: Now) -> list[Action]:
         """The publisher could not record the rows of these messages."""
-        return [*self.broke(reason, now), *self._sends.not_recorded(keys, reason)]
+        return [*self.broke(reason, now), *self._outbound.not_recorded(keys, reason)]
 
     def refuse(self, call: int) -> Fail:
         """The answer to a request that would have to be recorded."""
@@ -86,22 +95,23 @@ class StoreFailureHandler:
     def _failed(self, event: StoreFailed, now: Now) -> list[Action]:
         actions = self.broke(event.reason, now)
         for action in event.undone:
-            if undo := self.undo.get(type(action)):
+            if undo := self._undo.get(type(action)):
                 undo(action, now)
-        self._sends.keys.clear()
+        self._outbound.keys.clear()
         return [*(self.refuse(call) for call in event.calls), *actions]
 
     def _not_loaded(self, event: LoadFailed, now: Now) -> list[Action]:
-        self._lookups.not_loaded(event.ask)
+        self._loader.not_loaded(event.ask)
         return self.broke(event.reason, now)
 
     def _recovered(self, _: StoreRecovered, now: Now) -> list[Action]:
         """Deliveries go on. Agents are recorded and watched anew: one may have come while nothing was recorded."""
-        self.trouble = self._inbox.forward.closed = ""
+        self.trouble = ""
+        self._inbox.push_delivery.resume()
         agents: list[Action] = []
         for entity in self._roster.entities.values():
             agents += [RecordEntity(entity), WatchEntity(entity, present=entity.status not in CLOSED)]
-        others = [action for recovered in self.recovered for action in recovered(now)]
+        others = [action for recovered in self._on_recovered for action in recovered(now)]
         return [*agents, *others, *self._inbox.recovered(now)]
 
     def _probe(self, _: tuple[str, ...], now: Now) -> list[Action]:

@@ -1,24 +1,20 @@
-"""The parts that a gateway is made of, and who knows whom.
+"""Construct the gateway's components and connect them.
 
-Each part decides about one thing and brings its own tables of rules (`core.model.handlers`). They are made in this order, since
-most need some that are made before them. What a part needs of one that is made after it is a table, a list or a hook of
-its own, empty at first; all of them are filled in one place, at the end (`_join`).
-
-What wants an answer, put together: what is asked from here (`questions`) and the turns that wait for it (`turns`),
-the entities that are asked here (`asked`), the calls in which both wait (`waiting`), and the briefs that agents here
-took (`briefs`).
+A component is complete when its constructor returns: it receives its dependencies as arguments, and nothing assigns to
+its attributes afterwards. The few calls to a component that is constructed later go through `CoreCallbacks` and
+`DeliveryPolicies`. `Components` implements both, so this module shows every connection.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 
 from fleettrio.core.agents.registry import AgentRegistry
 from fleettrio.core.agents.replies import AutoReplier, ReplyTracker
 from fleettrio.core.agents.spawn import Spawns
 from fleettrio.core.agents.spawn_client import SpawnClient
 from fleettrio.core.agents.stop import Stops
-from fleettrio.core.asks.asker import Asker, Questions
+from fleettrio.core.asks.asker import Asker, PendingAsks
 from fleettrio.core.asks.long_poll import LongPolls
 from fleettrio.core.asks.responder import Responder
 from fleettrio.core.control.claims import ClaimGate, Claims
@@ -27,25 +23,23 @@ from fleettrio.core.control.pause import Pauses
 from fleettrio.core.control.rpc import Rpc
 from fleettrio.core.control.server import ControlServer
 from fleettrio.core.control.trace import Traces
-from fleettrio.core.coordinator import Coordination
-from fleettrio.core.dispatch import Dispatcher
+from fleettrio.core.coordinator import Coordination, CoordinatorReceiptQueue, LeadDirectory
+from fleettrio.core.dispatch import SUPPORTED_KINDS, Dispatcher
 from fleettrio.core.fleet.epochs import Epochs
 from fleettrio.core.fleet.link import BrokerLink
 from fleettrio.core.fleet.peers import PeerTracker
 from fleettrio.core.fleet.ping import Pings
 from fleettrio.core.fleet.presence import HeartbeatSender
 from fleettrio.core.fleet.roster import Roster
+from fleettrio.core.inbound.gate import Decision, Gate, Policy, check_expiry
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.inbound.loop_guard import LoopGuard
 from fleettrio.core.inbound.trust import Trust
-from fleettrio.core.model import events as ev
 from fleettrio.core.model.actions import Action, DropJob, RecordClaim, RecordJob, RecordSpawn
 from fleettrio.core.model.calls import CallRegistry
-from fleettrio.core.model.depth import Depths, Step
-from fleettrio.core.model.envelopes import GatewayIdentity
-from fleettrio.core.model.handlers import Handlers, TimerHandlers
-from fleettrio.core.model.requests import AnswerRequested, AskRequested
-from fleettrio.core.model.rows import Entity, InboxRow, ScheduledJob, SentRow
+from fleettrio.core.model.depth import Depths
+from fleettrio.core.model.events import AgentSeen
+from fleettrio.core.model.rows import Entity, InboxRow, Key, SentRow
 from fleettrio.core.model.settings import RestoredState, Settings
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.notify.failures import Failures
@@ -58,7 +52,7 @@ from fleettrio.core.receipts.abandoned import AbandonNotifier
 from fleettrio.core.receipts.confirms import ConfirmHandler
 from fleettrio.core.receipts.dead_letters import DeadLetterReporter
 from fleettrio.core.receipts.incoming import LocalReceipts, ReceiptHandler
-from fleettrio.core.receipts.reconcile import LIVE, Reconciler
+from fleettrio.core.receipts.reconcile import Reconciler
 from fleettrio.core.receipts.refusals import Refusals
 from fleettrio.core.state.clock_guard import ClockGuard
 from fleettrio.core.state.ledger import Ledger
@@ -66,133 +60,81 @@ from fleettrio.core.state.loader import RowLoader
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.core.state.receipt_queue import ReceiptQueue
 from fleettrio.core.store_failure import StoreFailureHandler
-from fleettrio.ids import Now
+from fleettrio.ids import Gid, Now
 from fleettrio.wire.envelope import Kind
 
-__all__ = ("Asks", "Components")
-
-
-class Asks:
-    def __init__(
-        self,
-        me: GatewayIdentity,
-        roster: Roster,
-        live: ImmediateSender,
-        outbox: Outbox,
-        inbox: Inbox,
-        notices: ReceiptQueue,
-        lookups: RowLoader,
-        pings: Pings,
-        waits: CallRegistry,
-        timers: Timers,
-        owed: AbandonNotifier,
-        step: Callable[[Entity], Step],
-        body_limit: int,
-    ) -> None:
-        self.turns = Asker(me, roster, outbox, inbox, waits, timers, owed)
-        self.questions = Questions(me, roster, live, inbox.ledger, self.turns, step, body_limit)
-        self.asked = Responder(me, roster, live, inbox, notices, lookups, waits, timers, self.turns, body_limit)
-        self.briefs = ReplyTracker(inbox.ledger, notices, timers)
-        self._roster = roster
-        self.waiting = LongPolls(waits, outbox, inbox, pings, self.turns, self.asked)
-        self.rules: Handlers = {
-            AskRequested: self.questions.ask,
-            AnswerRequested: self.asked.answer,
-            **self.waiting.rules,
-            **self.briefs.rules,
-        }
-        self.timer_handlers: TimerHandlers = {
-            "turn": self.turns.due,
-            "question": self.asked.due,
-            **self.briefs.timer_handlers,
-        }
-
-    @staticmethod
-    def is_mine(row: InboxRow) -> bool:
-        return row.kind in LIVE
-
-    def start(self, inbox: Sequence[InboxRow], sent: Iterable[SentRow], now: Now) -> list[Action]:
-        """Questions and answers that the last process left: its turns, and the calls of whoever listened, are over.
-        The turns of agents go on."""
-        self.briefs.start(inbox, self._roster.entities.values())
-        return [*self.turns.start(sent, now), *self.asked.start(filter(self.is_mine, inbox), now)]
+__all__ = ("Components",)
 
 
 class Components:
-    def __init__(self, settings: Settings, kept: RestoredState) -> None:
-        self.settings = settings
-        self._link_and_rows(kept)
-        self._lanes(kept)
-        self._fleet()
-        self._requests(kept)
-        self._agents_here(kept)
-        self._ways_in()
-        self._people(kept)
-        self._join()
+    """The components of one gateway, constructed in dependency order."""
 
-    def _link_and_rows(self, kept: RestoredState) -> None:
-        """The link to the broker, and the rows of messages both ways."""
-        me, settings = self.settings.me, self.settings
+    def __init__(self, settings: Settings, restored: RestoredState) -> None:
+        self._build_state(settings, restored)
+        self._build_inbound(settings, restored)
+        self._build_fleet(settings)
+        self._build_control(settings, restored)
+        self._build_agents(settings, restored)
+        self._build_outbound(settings, restored)
+        self._build_asks(settings)
+        self._build_receipts(settings)
+        self._build_coordinator()
+        self._build_notify(settings, restored)
+        self.store_failure = self._store_failure_handler()
+        self.dispatcher = self._dispatcher()
+        # The first policy that holds or ends a message decides, so a paused message is never checked for drift.
+        self.policies: Sequence[Policy] = (
+            check_expiry,
+            self.pauses.judge,
+            self.loop_guard.judge,
+            self.inbox.drift_checks.judge,
+            self.claim_gate.judge,
+            self.pending_asks.judge,
+        )
+
+    def _build_state(self, settings: Settings, restored: RestoredState) -> None:
+        me = settings.me
         self.timers = Timers()
-        self.waits = CallRegistry()
-        self.mark = ClockGuard(settings.highest_wall, settings.born)
+        self.calls = CallRegistry()
+        self.clock_guard = ClockGuard(settings.highest_wall, settings.born)
+        self.roster = Roster(
+            me, restored.entities, restored.peers, restored.others, settings.epoch, settings.fleet.hosts
+        )
+        self.leads = LeadDirectory(settings, self.roster)
         self.link = BrokerLink(self.timers, standalone=settings.standalone)
-        self.roster = Roster(me, kept.entities, kept.peers, kept.others, settings.epoch, settings.fleet.hosts)
-        self.outbox = Outbox(kept.sent, self.roster, self.waits, self.timers)
-        self.notices = ReceiptQueue(me, self.link, self.timers, self.roster)
-        self.ledger = Ledger(self.roster, self.notices, self.timers, settings.limits)
-        self.owed = AbandonNotifier(me, self.link, self.outbox)
-        self.publishes = ConfirmHandler(self.link, self.outbox, self.ledger, self.owed)
+        self.coordinator_link = BrokerLink(self.timers, standalone=not self.leads.is_there, is_coordinator=True)
+        self.outbox = Outbox(restored.sent, self.roster, self.calls, self.timers, callbacks=self)
+        self.coordinator_receipts = CoordinatorReceiptQueue(
+            self.leads.me, self.coordinator_link, self.timers, self.roster, by_kind={}, callbacks=self
+        )
+        self.receipts = ReceiptQueue(
+            me, self.link, self.timers, self.roster, by_kind={Kind.COORD: self.coordinator_receipts}, callbacks=self
+        )
+        self.ledger = Ledger(self.roster, self.receipts, self.timers, settings.limits)
+        self.loader = RowLoader(self.ledger, self.outbox)
 
-    def _lanes(self, kept: RestoredState) -> None:
-        """What is delivered here, and what is sent from here."""
-        me, settings = self.settings.me, self.settings
-        self.depths = Depths(me)
-        self.guard = LoopGuard(me, self.depths, self.ledger, self.roster, self.outbox.get)
-        self.lookups = RowLoader(self.ledger, self.outbox)
+    def _build_inbound(self, settings: Settings, restored: RestoredState) -> None:
+        self.depths = Depths(settings.me)
+        self.loop_guard = LoopGuard(settings.me, self.depths, self.ledger, self.roster, self.outbox.get)
         self.inbox = Inbox(
             self.ledger,
             self.roster,
-            self.notices,
-            self.waits,
+            self.receipts,
+            self.calls,
             self.timers,
-            self.mark,
-            self.guard,
-            self.lookups,
+            self.clock_guard,
+            self.loop_guard,
+            self.loader,
             self.outbox,
-            seq=kept.seq,
+            seq=restored.seq,
+            gate=Gate(policies=self),
+            callbacks=self,
         )
-        self.pings = Pings(me, self.link, self.roster, version=settings.version)
-        self.fates = Reconciler(me, self.link, self.roster, self.inbox, self.outbox, self.lookups, self.timers)
-        self.sends = Sender(
-            me,
-            self.roster,
-            self.link,
-            self.inbox,
-            self.outbox,
-            self.fates,
-            self.waits,
-            self.depths,
-            self.guard,
-            settings.body_limit,
-        )
-        self.broadcasts = Broadcasts(me, self.roster, self.link, self.inbox, self.outbox, self.sends, self.waits)
-        self.coordination = Coordination(
-            settings,
-            self.roster,
-            self.inbox,
-            self.outbox,
-            self.owed,
-            self.lookups,
-            self.sends,
-            self.waits,
-            self.timers,
-        )
-
-    def _fleet(self) -> None:
-        """Trust in other hosts, and what is said and heard of them."""
-        me, settings = self.settings.me, self.settings
         self.trust = Trust(settings.fleet, self.roster, self.inbox)
+
+    def _build_fleet(self, settings: Settings) -> None:
+        me = settings.me
+        self.pings = Pings(me, self.link, self.roster, version=settings.version)
         self.epochs = Epochs(settings, self.roster)
         self.presence = HeartbeatSender(
             me,
@@ -202,152 +144,253 @@ class Components:
             self.epochs,
             version=settings.version,
             trace_id=settings.trace_id,
+            kinds=SUPPORTED_KINDS,
+            profiles=tuple(profile.name for profile in settings.profiles),
         )
-        self.words = ReceiptHandler(
-            me, self.outbox, self.lookups, self.pings, self.roster, self.trust.grants, self.presence.refused
-        )
-        self.hearing = PeerTracker(
-            me, self.roster, self.link, self.timers, self.fates, self.presence, trace_id=settings.trace_id
-        )
-        self.refusals = Refusals(me, self.link, self.roster, self.presence.stranger_asked)
 
-    def _requests(self, kept: RestoredState) -> None:
-        """What hosts ask of each other."""
-        me, settings = self.settings.me, self.settings
-        self.controls = ControlServer(me, self.inbox, self.notices, self.lookups)
-        live = ImmediateSender(me, self.roster, self.link, self.outbox, self.waits)
-        self.rpc = Rpc(me, self.link, live, self.timers, self.controls)
-        self.claims = Claims(me, self.roster, self.rpc, kept.claims)
+    def _build_control(self, settings: Settings, restored: RestoredState) -> None:
+        me = settings.me
+        self.control_server = ControlServer(me, self.inbox, self.receipts, self.loader)
+        self.immediate = ImmediateSender(me, self.roster, self.link, self.outbox, self.calls)
+        self.control_client = ControlClient(me, self.immediate, self.control_server)
+        self.rpc = Rpc(me, self.link, self.immediate, self.timers, self.control_server)
+        self.claims = Claims(me, self.roster, self.rpc, restored.claims)
         self.claim_gate = ClaimGate(me, self.roster, self.inbox, self.claims, self.rpc, self.timers)
-        self.dead_letters = DeadLetterReporter(me, self.link)
-        self.orders = ControlClient(me, live, self.controls)
-        self.asks = Asks(
-            me,
-            self.roster,
-            live,
-            self.outbox,
-            self.inbox,
-            self.notices,
-            self.lookups,
-            self.pings,
-            self.waits,
-            self.timers,
-            self.owed,
-            self.sends.step,
-            settings.body_limit,
+        self.pauses = Pauses(
+            me, self.roster, self.inbox, self.loop_guard, self.control_server, self.control_client, settings.paused
         )
-        self.last_words = AutoReplier(
-            me, self.roster, self.link, self.outbox, self.inbox, self.depths, settings.body_limit
-        )
-        dues = _dues(kept, nudges=False)
-        self.dues = Scheduler(me, self.roster, self.sends, self.link, self.inbox, self.lookups, self.timers, dues)
+        self.traces = Traces(me, self.roster, self.link, self.timers)
 
-    def _agents_here(self, kept: RestoredState) -> None:
-        """The agents of this host: made known, started, ended."""
-        me, settings = self.settings.me, self.settings
-        self.agents = AgentRegistry(self.roster, self.inbox, self.presence, self.depths)
-        self.pauses = Pauses(me, self.roster, self.inbox, self.guard, self.controls, self.orders, settings.paused)
+    def _build_agents(self, settings: Settings, restored: RestoredState) -> None:
+        me = settings.me
+        self.agents = AgentRegistry(
+            self.roster, self.inbox, self.presence, self.depths, on_gone=self.claims.gone, callbacks=self
+        )
         self.spawns = Spawns(
             me,
             self.roster,
             self.ledger,
             self.presence,
-            self.controls,
+            self.control_server,
             standalone=settings.standalone,
             grants=self.trust.grants,
             put_into=self.depths.begun,
-            seen=self.agents.rules[ev.AgentSeen],
+            seen=self.agents.seen,
             profiles=settings.profiles,
-            rows=kept.spawns,
+            rows=restored.spawns,
         )
         self.stops = Stops(
-            me, self.roster, self.inbox, self.presence, self.controls, self.spawns, grants=self.trust.grants
+            me, self.roster, self.inbox, self.presence, self.control_server, self.spawns, grants=self.trust.grants
         )
-        self.spawn_orders = SpawnClient(me, self.roster, self.orders, self.outbox, self.sends)
+        self.auto_replier = AutoReplier(
+            me, self.roster, self.link, self.outbox, self.inbox, self.depths, settings.body_limit
+        )
+        self.replies = ReplyTracker(
+            self.ledger,
+            self.receipts,
+            self.timers,
+            reply_mode=self.spawns.reply_of,
+            confirm_polled=self.inbox.hook_delivery.turn_over,
+            auto_reply=self.auto_replier.say,
+        )
 
-    def _ways_in(self) -> None:
-        """Which part takes what arrives, and what happens when the store fails."""
-        me = self.settings.me
-        self.arrivals = Dispatcher(
+    def _build_outbound(self, settings: Settings, restored: RestoredState) -> None:
+        me = settings.me
+        self.reconciler = Reconciler(
+            me, self.link, self.roster, self.inbox, self.outbox, self.loader, self.timers, hold_reason=self.pauses.word
+        )
+        self.peer_tracker = PeerTracker(
+            me,
+            self.roster,
+            self.link,
+            self.timers,
+            self.presence,
+            trace_id=settings.trace_id,
+            on_peer_online=self.reconciler.peer_online,
+        )
+        self.outbound = Sender(
+            me,
+            self.roster,
+            self.link,
+            self.inbox,
+            self.outbox,
+            self.reconciler,
+            self.calls,
+            self.depths,
+            self.loop_guard,
+            settings.body_limit,
+            coordinator_link=self.coordinator_link,
+            on_reply=self.replies.replied,
+        )
+        self.broadcasts = Broadcasts(me, self.roster, self.link, self.inbox, self.outbox, self.outbound, self.calls)
+        self.spawn_client = SpawnClient(me, self.roster, self.control_client, self.outbox, self.outbound)
+        jobs = [job for job in restored.dues if job.what != NUDGE]
+        self.scheduler = Scheduler(
+            me, self.roster, self.outbound, self.link, self.inbox, self.loader, self.timers, jobs
+        )
+
+    def _build_asks(self, settings: Settings) -> None:
+        me = settings.me
+        self.abandon_notifier = AbandonNotifier(me, self.link, self.outbox, callbacks=self)
+        self.pending_asks = PendingAsks(
+            me, self.roster, self.outbox, self.inbox, self.calls, self.timers, self.abandon_notifier
+        )
+        self.responder = Responder(
+            me,
+            self.roster,
+            self.immediate,
+            self.inbox,
+            self.receipts,
+            self.loader,
+            self.calls,
+            self.timers,
+            self.pending_asks,
+            settings.body_limit,
+        )
+        self.asker = Asker(
+            me,
+            self.roster,
+            self.immediate,
+            self.ledger,
+            self.pending_asks,
+            self.outbound.step,
+            settings.body_limit,
+            deliver_locally=self.responder.arrive,
+        )
+        self.long_polls = LongPolls(
+            self.calls,
+            self.outbox,
+            self.inbox,
+            self.pings,
+            self.pending_asks,
+            self.responder,
+            on_call_ended=(self.rpc.call_ended, self.traces.call_ended),
+        )
+
+    def _build_receipts(self, settings: Settings) -> None:
+        me = settings.me
+        self.receipt_handler = ReceiptHandler(
+            me,
+            self.outbox,
+            self.loader,
+            self.pings,
+            self.roster,
+            self.trust.grants,
+            self.presence.refused,
+            on_ask_lost=self.pending_asks.absent,
+        )
+        self.local_receipts = LocalReceipts(self.outbox, self.loader)
+        self.confirms = self._confirm_handler(self.link)
+        self.refusals = Refusals(me, self.link, self.roster, self.presence.stranger_asked)
+        self.dead_letters = DeadLetterReporter(me, self.link)
+
+    def _build_coordinator(self) -> None:
+        self.coordination = Coordination(
+            self.leads,
+            self.coordinator_link,
+            self.coordinator_receipts,
+            self._confirm_handler(self.coordinator_link),
             self.roster,
             self.inbox,
-            self.fates,
-            self.lookups,
-            self.pings,
-            self.presence,
-            self.hearing,
-            self.words,
-            self.controls,
+            self.outbox,
+            self.loader,
+            self.outbound,
+            self.calls,
+        )
+
+    def _build_notify(self, settings: Settings, restored: RestoredState) -> None:
+        self.alerts = OperatorAlerts(settings.me, self.roster, self.link, self.timers, settings.news)
+        self.failures = Failures(self.outbox, restored.untold)
+        self.operator_activity = OperatorActivity(settings.person_seen)
+        jobs = [job for job in restored.dues if job.what == NUDGE]
+        self.nudges = Nudges(self.roster, self.ledger, self.inbox.gate, self.leads, self.timers, jobs)
+
+    def _confirm_handler(self, link: BrokerLink) -> ConfirmHandler:
+        return ConfirmHandler(
+            link,
+            self.outbox,
+            self.ledger,
+            self.abandon_notifier,
+            on_confirmed=self.auto_replier.confirmed,
+            callbacks=self,
+        )
+
+    def _store_failure_handler(self) -> StoreFailureHandler:
+        return StoreFailureHandler(
+            self.inbox,
+            self.outbox,
+            self.outbound,
+            self.loader,
+            self.roster,
+            self.timers,
+            undo={
+                RecordSpawn: self.spawns.undo,
+                RecordClaim: self.claims.undo,
+                RecordJob: self._undo_job,
+                DropJob: self.scheduler.undo_drop,
+            },
+            on_recovered=(self.spawns.recovered, self.stops.recovered),
+        )
+
+    def _undo_job(self, action: RecordJob, now: Now) -> None:
+        (self.nudges.undo if action.row.what == NUDGE else self.scheduler.undo_record)(action, now)
+
+    def _dispatcher(self) -> Dispatcher:
+        receipts = (Kind.INJECTED, Kind.FAILED, Kind.OUTCOME, Kind.NO_WAITER, Kind.TOO_LATE)
+        return Dispatcher(
+            self.roster,
+            self.inbox,
+            self.loader,
+            self.control_server,
             self.refusals,
+            messages={Kind.ASK: self.responder.arrive},
+            about_ours={Kind.ANSWER: self.pending_asks.take},
+            control={
+                Kind.QUERY: self.reconciler.on_query,
+                Kind.RECALL: self.reconciler.on_recall,
+                Kind.PING: self.pings.on_ping,
+                Kind.PONG: self.pings.on_pong,
+                Kind.ROSTER_ASK: self.presence.on_roster_ask,
+                Kind.ROSTER: self.peer_tracker.on_roster,
+                Kind.RPC: self.rpc.arrive,
+                Kind.TRACE: self.traces.on_trace,
+                Kind.TRACED: self.traces.on_traced,
+            },
+            tagged={
+                Kind.PRESENCE: self.peer_tracker.arrive,
+                Kind.ABANDONED: self.responder.abandoned,
+                **dict.fromkeys(receipts, self.receipt_handler.arrive),
+            },
         )
-        self.traces = Traces(me, self.roster, self.link, self.timers)
-        self.store_fault = StoreFailureHandler(
-            self.inbox, self.outbox, self.sends, self.lookups, self.roster, self.timers
-        )
 
-    def _people(self, kept: RestoredState) -> None:
-        """What the person and the senders here are told of what was decided."""
-        settings = self.settings
-        self.news = OperatorAlerts(settings.me, self.roster, self.link, self.timers, settings.news)
-        self.failures = Failures(self.outbox, kept.untold)
-        self.beside = OperatorActivity(settings.person_seen)
-        self.nudges = Nudges(
-            self.roster, self.ledger, self.inbox.gate, self.coordination, self.timers, _dues(kept, nudges=True)
-        )
+    # --- DeliveryPolicies
 
-    def _join(self) -> None:
-        """What parts need of each other."""
-        turns, asked, briefs = self.asks.turns, self.asks.asked, self.asks.briefs
-        # Whatever arrives has its part; what has one, other hosts are told that it is spoken here.
-        self.arrivals.messages[Kind.ASK] = asked.arrive
-        self.arrivals.about_ours[Kind.ANSWER] = turns.take
-        self.arrivals.tagged[Kind.ABANDONED] = asked.abandoned
-        self.arrivals.control |= {
-            Kind.RPC: self.rpc.arrive,
-            Kind.TRACE: self.traces.on_trace,
-            Kind.TRACED: self.traces.on_traced,
-        }
-        self.presence.kinds, self.presence.profiles = self.arrivals.spoken(), tuple(self.spawns.profiles)
-        # Whether a message may land is asked in this order: what is paused is not even looked at. What only one can
-        # have is taken last.
-        gate, looks = self.inbox.gate, self.inbox.looks
-        gate.judges += [self.pauses.judge, self.guard.judge, looks.judge, self.claim_gate.judge, turns.judge]
-        gate.takers.append(self.claim_gate.take)
-        # The two realms part by the kind of a message.
-        self.notices.elsewhere[Kind.COORD] = self.coordination.notices
-        self.sends.fork.links[Kind.COORD] = self.coordination.link
-        # Words, questions and answers among neighbours; questions and answers that the broker lost.
-        self.notices.tell_neighbour = LocalReceipts(self.outbox, self.lookups).tell
-        self.asks.questions.take_question, self.owed.tell_neighbour = asked.arrive, asked.abandoned_here
-        self.words.absent |= dict.fromkeys(LIVE, turns.absent)
-        # What agents here take, answer and are through with.
-        self.sends.replied = briefs.replied
-        self.agents.watchers += [turns.seen, briefs.seen]
-        self.agents.on_gone.append(self.claims.gone)
-        briefs.turn_over, briefs.mode_of = self.inbox.handouts.turn_over, self.spawns.reply_of
-        briefs.say, self.publishes.confirmed = self.last_words.say, self.last_words.confirmed
-        self.inbox.handouts.took, self.inbox.handouts.over = briefs.took, self.stops.written
-        self.inbox.handouts.turn_of = briefs.turn_of
-        # Calls and orders that wait for a word.
-        self.asks.waiting.ended_too += [self.rpc.call_ended, self.traces.call_ended]
-        self.outbox.followers[Kind.SPAWN] = self.spawn_orders.word
-        self.fates.held = self.pauses.word
-        # A store that takes no writes.
-        self.publishes.unrecorded = self.coordination.publishes.unrecorded = self.store_fault.unrecorded
-        self.store_fault.recovered += [self.spawns.recovered, self.stops.recovered]
-        self.store_fault.undo |= {
-            RecordSpawn: self.spawns.undo,
-            RecordClaim: self.claims.undo,
-            RecordJob: self._undo_due,
-            DropJob: self.dues.undo_drop,
-        }
+    def acquire_claim(self, row: InboxRow, now: Now) -> tuple[Decision | None, list[Action]]:
+        return self.claim_gate.take(row, now)
 
-    # --- for the parts
+    # --- CoreCallbacks
 
-    def _undo_due(self, action: RecordJob, now: Now) -> None:
-        (self.nudges.undo if action.row.what == NUDGE else self.dues.undo_record)(action, now)
+    def local_receipt(self, row: InboxRow, now: Now) -> list[Action]:
+        # In the coordinator's realm, a sender with this host's name is not a local agent.
+        return [] if row.kind == Kind.COORD else self.local_receipts.tell(row, now)
 
+    def local_abandon(self, row: SentRow, now: Now) -> list[Action]:
+        return self.responder.abandoned_here(row, now)
 
-def _dues(kept: RestoredState, *, nudges: bool) -> list[ScheduledJob]:
-    """What the store has due later, of the one sort or the other."""
-    return [due for due in kept.dues if (due.what == NUDGE) is nudges]
+    def agent_seen(self, before: Entity, event: AgentSeen, now: Now) -> list[Action]:
+        return [*self.pending_asks.seen(before, event, now), *self.replies.seen(before, event, now)]
+
+    def current_turn(self, gid: Gid) -> str:
+        return self.replies.turn_of(gid)
+
+    def message_injected(self, row: InboxRow, now: Now, turn: str) -> list[Action]:
+        return self.replies.took(row, now, turn)
+
+    def injection_finished(self, gid: Gid, now: Now) -> list[Action]:
+        return self.stops.written(gid, now)
+
+    def outcome_recorded(self, row: SentRow, now: Now) -> list[Action]:
+        return self.spawn_client.word(row, now) if row.kind == Kind.SPAWN else []
+
+    def publish_not_recorded(self, keys: Iterable[Key], reason: str, now: Now) -> list[Action]:
+        return self.store_failure.unrecorded(keys, reason, now)

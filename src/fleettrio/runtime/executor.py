@@ -314,7 +314,7 @@ class Executor(Ports):
         self.clock = clock
         self.nonces = Nonces()
         self.echoes = Echoes()
-        self.sightings = AgentStateTracker()
+        self.agent_states = AgentStateTracker()
         self.tools = ToolRegistry()
         self.link_changed_at = WallMs(0)
         """When the link to the broker last changed its state, for showing."""
@@ -334,7 +334,7 @@ class Executor(Ports):
     @property
     def fleet(self) -> Fleet:
         """Whom the fleet's gateway trusts, as its fleet file says."""
-        return self.gateway.trust.fleet
+        return self.gateway.fleet
 
     def kept_as(self, gid: Gid) -> Gid:
         """By which gid the rows of what was sent to `gid` are kept here."""
@@ -347,7 +347,7 @@ class Executor(Ports):
 
     def acts_on(self, kind: str) -> bool:
         """True for control kinds that are recorded, and known again."""
-        return self.gateway.controls.knows(kind)
+        return self.gateway.is_control_request(kind)
 
     @property
     def may_take(self) -> bool:

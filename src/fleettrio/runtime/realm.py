@@ -84,7 +84,7 @@ class CoordinatorRealm:
 
     @property
     def fleet(self) -> Fleet:
-        return self.gateway.coordination.fleet
+        return self.gateway.leads.fleet
 
     @property
     def may_take(self) -> bool:
@@ -99,7 +99,7 @@ class CoordinatorRealm:
         return False
 
     def kept_as(self, gid: Gid) -> Gid:
-        return self.gateway.coordination.kept_as(gid)
+        return self.gateway.leads.kept_as(gid)
 
     def glances(self, gids: Iterable[Gid]) -> list[Event]:
         """Coordination is looked after with everything else that a lead is told."""

@@ -15,7 +15,7 @@ from fleettrio.transports.text.frame import unframe
 from fleettrio.transports.text.sanitise import clean
 from tests.support.e2e.mcp_clients import ERAS, bare_client, error, facts, sdk_client
 from tests.support.repositories import Repo
-from tests.unit.api.mcp.test_hints import HAVE_A_TOOL
+from tests.unit.api.views.test_hints import HAVE_A_TOOL
 
 DEFAULT = [
     "fleet_send",

@@ -186,9 +186,9 @@ def launch_and_die(room: Room, order: Order) -> list[str]:
     """A daemon in a process group of its own starts the agent, and the whole group is killed."""
     program = (
         "import os, sys, trio\n"
-        "from fleettrio.home import resolve_paths\n"
+        "from fleettrio.config.paths import resolve_paths\n"
         "from fleettrio.launch.launcher import Launcher, Order\n"
-        "from fleettrio.profiles import Profile\n"
+        "from fleettrio.config.profiles import Profile\n"
         "launcher = Launcher(resolve_paths(os.environ), os.environ)\n"
         "profile = Profile(name='worker', command=('sleep', '600'), cwd=sys.argv[2], roots=(sys.argv[2],))\n"
         "launched = trio.run(launcher.launch, Order(spawn_id=sys.argv[1], name='worker', profile=profile))\n"

@@ -182,9 +182,9 @@ async def test_a_command_that_never_reads_is_unconfirmed() -> None:
 async def test_the_command_outlives_the_process_that_started_it(tmp_path: Path) -> None:
     program = f"""
 import trio
-from fleettrio.local.noway import NoWay, pull
-from fleettrio.local.port import Text
-from fleettrio.local.process import ProcessTransport
+from fleettrio.transports.factory import NullTransport, pull
+from fleettrio.transports.base import Text
+from fleettrio.transports.process import ProcessTransport
 async def main():
     via = ProcessTransport(["sh", "-c", "cat >got; echo $$ >pid.new; mv pid.new pid; exec tail -f /dev/null"],
                            cwd={str(tmp_path)!r})

@@ -38,7 +38,7 @@ class FakeDaemon:
         self.home = home
         self.calls: list[tuple[str, Any]] = []
         self.called: queue.Queue[str] = queue.Queue()
-        self.answers: dict[str, Answer] = {"hello": self._hello, "beside": schema.people.Beside()}
+        self.answers: dict[str, Answer] = {"hello": self._hello, "beside": schema.operator.Beside()}
         self._started = threading.Event()
         self._thread = threading.Thread(target=trio.run, args=(self._main,))
 

@@ -13,8 +13,8 @@ from collections.abc import Iterable, Mapping, Sequence
 
 import msgspec
 
-from fleettrio.core.dispatch import known_leaf
 from fleettrio.core.gateway import Gateway, RestoredState, Settings
+from fleettrio.core.inbound.deduplication import known_leaf
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
@@ -496,7 +496,7 @@ class Host:
         """The event of a delivery from one of this host's queues, judged as the consumer judges it."""
         owner = owner or self.owner(parsed.envelope)
         assert owner is not None, f"{self.name} has no queue for {parsed.envelope.to}"
-        acts = self.gateway.controls.knows(parsed.envelope.kind)
+        acts = self.gateway.is_control_request(parsed.envelope.kind)
         gid = owner.gid if isinstance(owner, InboxQueue) else self.gateway.settings.me.gid if acts else None
         known = self.ledger.get((parsed.envelope.msg_id, gid)) if gid else None
         tag = Tag(1, 1, next(self._tags))

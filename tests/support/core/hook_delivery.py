@@ -5,7 +5,8 @@ from __future__ import annotations
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.calls import Offered
-from fleettrio.core.model.events import HookDeliveryObserved, HookDeliveryRequested
+from fleettrio.core.model.events import HookDeliveryObserved
+from fleettrio.core.model.requests import HookDeliveryRequested
 from fleettrio.ids import MsgId
 from tests.support.core.builders import Host
 

@@ -66,7 +66,7 @@ class Lead(Host):
 
     @property
     def coord_id(self) -> str:
-        return self.gateway.coordination.coord_id
+        return self.gateway.leads.coord_id
 
     @property
     def mailbox(self) -> LeadQueue:

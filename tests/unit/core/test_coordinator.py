@@ -9,6 +9,7 @@ from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.envelopes import message
+from fleettrio.core.model.requests import AttachRequested, DetachRequested
 from fleettrio.core.model.topology import ControlQueue
 from fleettrio.core.state.ledger import queue_owner
 from fleettrio.ids import Gid, Leaf, MsgId, Tag, WallMs
@@ -78,8 +79,8 @@ def test_the_other_lead_is_shown_by_its_coord_id_on_both_sides() -> None:
     alpha, beta, _ = two_leads()
     msg_id = alpha.coord("lead-b")
     carry(alpha, beta)
-    assert alpha.gateway.coordination.correspondent(alpha.sent(msg_id)) == "lead.lead-b"
-    assert beta.gateway.coordination.correspondent(beta.row(msg_id, "lead")) == "lead.lead-a"
+    assert alpha.gateway.leads.correspondent(alpha.sent(msg_id)) == "lead.lead-b"
+    assert beta.gateway.leads.correspondent(beta.row(msg_id, "lead")) == "lead.lead-a"
 
 
 def test_a_word_that_was_not_confirmed_is_told_again_in_the_next_session() -> None:
@@ -236,8 +237,8 @@ def test_a_host_without_a_coordinator_says_so() -> None:
 
 def test_a_person_is_the_lead_where_the_configuration_says_so() -> None:
     alpha, beta, _ = two_leads()
-    assert beta.gateway.coordination.lead() is not None
-    beta.gateway.coordination.lead_name = "human"
+    assert beta.gateway.leads.lead() is not None
+    beta.gateway.leads.lead_name = "human"
     beta.coord("lead-a", sender="human")
     assert told(beta.last) == ["coordinator: publish COORD"]
     carry(beta, alpha)
@@ -435,29 +436,29 @@ def test_the_mailbox_is_consumed_while_the_lead_is_here() -> None:
     clock = Clock()
     beta = Lead("beta", clock, leads_fleet({"alpha": "lead-a", "beta": "lead-b"}), [])
     assert beta.open_leads() == []
-    assert beta.gateway.coordination.lead() is None
+    assert beta.gateway.leads.lead() is None
     entity = agent("lead", "beta", takes="pull", transport="pull")
-    came = told(beta.run(ev.Attached(beta.call(), entity)))
+    came = told(beta.run(AttachRequested(beta.call(), entity)))
     assert came[-1] == "coordinator: open inbox"
-    assert beta.gateway.coordination.problem is None  # the lead is here, and paired
+    assert beta.gateway.leads.problem is None  # the lead is here, and paired
     beta.at_leads(ev.InboxBound(entity.gid))
     assert beta.gateway.coordination.mailbox.state == "open"
-    gone = told(beta.run(ev.Detached(beta.call(), entity.gid, forget=True)))
+    gone = told(beta.run(DetachRequested(beta.call(), entity.gid, forget=True)))
     assert "coordinator: pause inbox" in gone
     assert "coordinator: open inbox" not in told(beta.open_leads())
 
 
 def test_an_away_lead_keeps_its_mailbox() -> None:
     _, beta, _ = two_leads()
-    beta.run(ev.Detached(beta.call(), beta.gid("lead"), forget=False))
+    beta.run(DetachRequested(beta.call(), beta.gid("lead"), forget=False))
     assert "coordinator: open inbox" in told(beta.open_leads())
 
 
 def test_a_pairing_that_differs_from_the_configuration_is_said() -> None:
     _, beta, _ = two_leads()
     beta.trust_leads(leads_fleet({"alpha": "lead-a", "beta": "lead-x"}, rev=2))
-    assert beta.gateway.coordination.problem is not None
-    assert "'lead-x'" in beta.gateway.coordination.problem[0]
+    assert beta.gateway.leads.problem is not None
+    assert "'lead-x'" in beta.gateway.leads.problem[0]
 
 
 def test_a_full_disk_takes_nothing_back_and_ends_both_sessions() -> None:

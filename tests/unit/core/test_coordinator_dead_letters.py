@@ -152,8 +152,8 @@ def test_a_reporter_finds_what_it_has_itself_under_its_own_lead() -> None:
     _, beta, _, letter = letter_of("beta")
     report = report_of(letter)
     beta.get_abroad(letter)
-    assert (report.msg_id, beta.gateway.coordination.kept_as(report.gid)) in beta.ledger
-    assert beta.gateway.coordination.kept_as(mailbox_gid("alpha")) == mailbox_gid("alpha")
+    assert (report.msg_id, beta.gateway.leads.kept_as(report.gid)) in beta.ledger
+    assert beta.gateway.leads.kept_as(mailbox_gid("alpha")) == mailbox_gid("alpha")
 
 
 @pytest.mark.parametrize("queue", ["lead.lead-c.mailbox", "lead.nobody.mailbox", "control.beta", "lead", "lead.", ""])
@@ -164,9 +164,9 @@ def test_a_copy_that_died_elsewhere_says_nothing_of_it(queue: str) -> None:
 
 def test_who_tells_of_deaths_is_whose_host_is_granted_it() -> None:
     alpha, _, _, _ = letter_of("beta", "gamma")
-    assert alpha.gateway.coordination.reporters() == ["lead-b", "lead-c"]
+    assert alpha.gateway.leads.reporters() == ["lead-b", "lead-c"]
     alpha.trust_leads(leads_fleet({**LEADS, "gamma": ""}, reporters=("gamma",), rev=3))
-    assert alpha.gateway.coordination.reporters() == []  # it has no lead, so nothing runs there
+    assert alpha.gateway.leads.reporters() == []  # it has no lead, so nothing runs there
 
 
 def test_a_mailbox_that_nobody_is_paired_with_has_nobody_to_speak_of() -> None:

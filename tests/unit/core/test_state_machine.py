@@ -288,7 +288,7 @@ class Fleet(RuleBasedStateMachine):
         was, host.broken = host.broken, broken
         if broken and not was:
             host.run(ev.AgentSeen(host.gid("worker" if name == "beta" else "lead"), "idle"))
-        if was and not broken and host.gateway.store_fault.trouble:
+        if was and not broken and host.gateway.store_error:
             host.run(ev.StoreRecovered())
 
     def time(self, seconds: float) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.calls import Offered
+from fleettrio.core.model.requests import AttachRequested
 from tests.support.core.builders import agent, pair, told
 from tests.support.core.messages import brief, by_hand, injected
 
@@ -14,7 +15,7 @@ def test_an_arrival_that_cannot_be_recorded_is_not_acknowledged_and_comes_again(
     parsed = by_hand(alpha, "lead", beta.gid("worker"))
     beta.broken = True
     assert told(beta.get(parsed)) == ["commit waiting", "ack", "reserve", "endsession"]
-    assert (beta.ledger, beta.gateway.inbox.rows) == ({}, {})
+    assert (beta.ledger, beta.gateway.components.inbox.rows) == ({}, {})
     beta.broken = False
     beta.run(ev.StoreRecovered())
     beta.open()
@@ -27,7 +28,7 @@ def test_nothing_is_typed_whose_mark_could_not_be_recorded() -> None:
     beta.broken = True
     beta.ready(msg_id, "worker")
     assert beta.injected == []
-    assert beta.gateway.inbox.rows[beta.row(msg_id, "worker").msg_id, beta.gid("worker")].state == "waiting"
+    assert beta.gateway.components.inbox.rows[beta.row(msg_id, "worker").msg_id, beta.gid("worker")].state == "waiting"
     beta.broken = False
     assert "reserve" in told(beta.run(ev.StoreRecovered()))
     beta.put_in(msg_id, "worker")
@@ -87,7 +88,7 @@ def test_a_local_send_that_cannot_be_recorded_never_was() -> None:
     alpha.broken = True
     alpha.send("lead", key="k")
     assert told(alpha.last)[-2:] == ["fail 3 store", "endsession"]
-    assert (alpha.gateway.outbox.rows, alpha.gateway.inbox.rows, alpha.ledger) == ({}, {}, {})
+    assert (alpha.gateway.outbox.rows, alpha.gateway.components.inbox.rows, alpha.ledger) == ({}, {}, {})
 
 
 def test_the_store_is_probed_until_it_takes_writes_and_nothing_spins_meanwhile() -> None:
@@ -108,14 +109,14 @@ def test_the_store_is_probed_until_it_takes_writes_and_nothing_spins_meanwhile()
     beta.broken = False
     beta.run(ev.StoreRecovered())
     beta.wait(40)
-    assert beta.gateway.inbox.rows == {}
+    assert beta.gateway.components.inbox.rows == {}
 
 
 def test_an_agent_that_came_while_nothing_was_recorded_is_recorded_and_watched_later() -> None:
     _, _, beta = pair()
     beta.broken = True
     call = beta.call()
-    beta.run(ev.Attached(call, agent("second", "beta")))
+    beta.run(AttachRequested(call, agent("second", "beta")))
     assert told([beta.results[call]]) == ["fail 3 store"]  # type: ignore[list-item]
     beta.broken = False
     actions = told(beta.run(ev.StoreRecovered()))

@@ -163,7 +163,7 @@ async def test_without_its_body_nothing_is_typed(beta: Shell, monkeypatch: pytes
     pane = Pane()
     async with delivering(beta, pane):
         msg_id = await brief(beta)
-        await until(lambda: "body" in beta.gateway.inbox.forward.why_waiting(beta.gid("worker"))[0], "the reason")
+        await until(lambda: "body" in beta.gateway.why_queued(beta.gid("worker"))[0], "the reason")
         await until_stored(lambda: beta.is_state(msg_id, "worker", "waiting"))
     assert pane.texts == []
 
@@ -245,7 +245,7 @@ async def test_turn_that_ended_unnoticed_does_not_answer_the_next_message(beta):
     pane.turns_over = lambda: [ended.pop()] if ended else []
     async with delivering(beta, pane):
         first, _ = await beta.send("worker")
-        await until(lambda: beta.gateway.asks.briefs.count(beta.gid("worker")), "the first turn")
+        await until(lambda: beta.gateway.open_task_count(beta.gid("worker")), "the first turn")
         ended.append(Turn(b"first answer", "done"))
         await beta.send("worker")
         replies = beta.gateway.ledger.lane(beta.gid("human"))

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from fleettrio.core.model import events as ev
+from fleettrio.core.model.requests import DetachRequested
 from fleettrio.core.model.settings import InboxLimits
 from fleettrio.core.model.topology import InboxQueue, inbox_queue
 from fleettrio.ids import HostId
@@ -17,7 +17,7 @@ from tests.support.runtime_host import Shell, running, until, until_stored
 
 async def forget(host: Shell, name: str) -> None:
     call = host.executor.calls.new()
-    await host.executor.handle(ev.Detached(call, host.gid(name), forget=True))
+    await host.executor.handle(DetachRequested(call, host.gid(name), forget=True))
 
 
 @pytest.mark.parametrize("most", [2, 1000])

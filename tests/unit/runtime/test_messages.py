@@ -11,9 +11,9 @@ from fleettrio import schema
 from fleettrio.api.auth.callers import Caller
 from fleettrio.api.messages.inspect import InspectMethods
 from fleettrio.api.server.listener import Connection
-from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.calls import Accepted
+from fleettrio.core.model.requests import AttachRequested
 from fleettrio.core.model.settings import InboxLimits
 from fleettrio.core.model.topology import InboxQueue, inbox_queue
 from fleettrio.errors import StoreError
@@ -63,7 +63,7 @@ async def test_the_row_is_on_the_disk_before_the_broker_gets_a_byte(tmp_path: Pa
         assert await alpha.store.sent_rows(None) == []
         await until(lambda: alpha.link == "down", "the end of the session")
         alpha.store.refuses_writes = False
-        await until(lambda: not alpha.gateway.store_fault.trouble and alpha.link == "up", "the recovery")
+        await until(lambda: not alpha.gateway.store_error and alpha.link == "up", "the recovery")
         _, result = await alpha.send("worker@beta")
         assert isinstance(result, Accepted)
 
@@ -91,7 +91,7 @@ async def test_what_could_not_be_committed_is_not_acknowledged_and_comes_again(
     async with two(tmp_path, memory) as (alpha, beta):
         beta.store.refuses_writes = True
         msg_id, _ = await alpha.send("worker@beta")
-        await until(lambda: beta.gateway.store_fault.trouble, "the trouble")
+        await until(lambda: beta.gateway.store_error, "the trouble")
         assert await beta.store.known([(msg_id, beta.gid("worker"))]) == [None]
         beta.store.refuses_writes = False
         await until_stored(lambda: beta.is_state(msg_id, "worker", "injected"), "injected after all")
@@ -194,7 +194,7 @@ async def test_a_key_that_the_store_has_with_another_message_is_refused(tmp_path
         connection = Connection(pid=1, uid=0)
         params = schema.Send(to=["worker@beta"], body=b"once", key="k")
         first = await messages.sending.send(params, caller, connection)
-        alpha.gateway.sends.keys.clear()  # as after a restart: only the store knows it
+        alpha.gateway.components.outbound.keys.clear()  # as after a restart: only the store knows it
         again = await messages.sending.send(params, caller, connection)
         assert [view.msg_id for view in again.messages] == [view.msg_id for view in first.messages]
         with pytest.raises(CallFailed, match="key k was used for another message") as refused:
@@ -208,14 +208,14 @@ async def test_a_delivery_that_breaks_the_core_costs_that_delivery_alone(
     tmp_path: Path, memory: MemoryBroker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with two(tmp_path, memory) as (alpha, beta):
-        arrive = beta.gateway.inbox.intake.arrive
+        arrive = beta.gateway.components.inbox.intake.arrive
 
         def breaks(message: object, *rest: object) -> object:
             if message.body == b"poison":  # type: ignore[attr-defined]
                 raise KeyError("a bug")
             return arrive(message, *rest)  # type: ignore[arg-type]
 
-        monkeypatch.setattr(beta.gateway.inbox.intake, "arrive", breaks)
+        monkeypatch.setattr(beta.gateway.components.inbox.intake, "arrive", breaks)
         bad, _ = await alpha.send("worker@beta", b"poison")
         good, _ = await alpha.send("worker@beta", b"good")
         await until_stored(lambda: beta.is_state(good, "worker", "injected"), "the good one")
@@ -260,7 +260,9 @@ async def test_opening_an_inbox_twice_consumes_it_once(tmp_path: Path, memory: M
         name = inbox_queue(beta.name, InboxQueue(worker.gid))[0].name
         for groups in (("review",), ("review", "build")):
             call = beta.executor.calls.new()
-            await beta.executor.handle(ev.Attached(call, agent("worker", "beta", groups=groups, token_hash=b"t" * 32)))
+            await beta.executor.handle(
+                AttachRequested(call, agent("worker", "beta", groups=groups, token_hash=b"t" * 32))
+            )
             await beta.executor.calls.result(call)
         await until(lambda: (name, "fleet.msg", "broadcast.build") in memory.model.bindings, "the new binding")
         assert memory.consume_calls.count(name) == 1

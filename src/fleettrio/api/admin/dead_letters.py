@@ -114,7 +114,7 @@ class DeadLetterMethods:
     # --- inside
 
     def _realm(self, coordinator: bool) -> Realm:
-        leads = self._gateway.coordination
+        leads = self._gateway.leads
         if coordinator and not leads.is_there:
             raise CallError(USAGE, "no-coordinator", leads.why_not, "`fleettrio config show`: [coordinator]")
         return self._leads if coordinator else self._executor
@@ -161,7 +161,7 @@ class DeadLetterMethods:
     def _sender(self, envelope: Envelope, realm: Realm) -> str:
         """Who sent it, for showing: an agent as far as this host knows it, or the lead of another fleet."""
         if realm is self._leads:
-            return self._gateway.coordination.address(envelope.host)
+            return self._gateway.leads.address(envelope.host)
         return self._gateway.roster.address(envelope.sender, envelope.host)
 
     def _letter(self, raw: RawDelivery, realm: Realm) -> schema.DeadLetter:

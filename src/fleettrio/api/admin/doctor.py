@@ -61,7 +61,7 @@ def broker_word(link: BrokerLink, *, is_kept_off: bool = False) -> str:
 
 def may_not_read(gateway: Gateway, of_leads: bool) -> tuple[str, str]:
     """A login without the rights of a reporter: what is said of it, and the command whose lines give them."""
-    option = f" --coordinator {gateway.coordination.coord_id}" if of_leads else ""
+    option = f" --coordinator {gateway.leads.coord_id}" if of_leads else ""
     text = f"this host's login may not read the dead letters of the {'leads' if of_leads else 'fleet'}"
     return text, f"fleettrio broker permissions {gateway.settings.me.host}{option} --reporter"
 
@@ -84,12 +84,12 @@ class Diagnostics:
         if self._executor.session:
             lane, why = self._executor.session.broker.lane
             checks.append(Check("lane", True, f"{lane}: {why}" if why else lane))
-        leads = gateway.coordination
+        leads = gateway.leads
         if leads.is_there and not self._coordinator_problems():
             reporters = ", ".join(leads.reporters()) or "nobody"
             detail = f"the lead here is {leads.coord_id}; what dies in a mailbox is told by {reporters}"
-            checks.append(Check("coordinator", True, f"{broker_word(leads.link)}; {detail}"))
-        if not gateway.store_fault.trouble:
+            checks.append(Check("coordinator", True, f"{broker_word(self._gateway.coordination.link)}; {detail}"))
+        if not gateway.store_error:
             checks.append(Check("store", True, f"{self._executor.store.size_bytes() // 1024} KiB"))
         return checks
 
@@ -109,7 +109,7 @@ class Diagnostics:
 
     def out_of_date(self) -> str:
         """What this daemon cannot take up while it runs; empty when there is nothing."""
-        settings, fleet_id = written_settings(self._config.paths.config_file), self._gateway.trust.fleet.fleet_id
+        settings, fleet_id = written_settings(self._config.paths.config_file), self._gateway.fleet.fleet_id
         if fleet_id != self._gateway.settings.me.fleet_id:
             return f"this daemon was started before its host was in fleet {fleet_id}"
         if settings is not None and settings != self._settings:
@@ -131,12 +131,12 @@ class Diagnostics:
     def own_key_is_revoked(self) -> bool:
         """True when our own fleet file says so; then nobody takes what we say."""
         gateway, me = self._gateway, self._gateway.settings.me
-        return gateway.trust.fleet.key(me.host, me.key_gen) == "revoked"
+        return gateway.fleet.key(me.host, me.key_gen) == "revoked"
 
     @property
     def _copy(self) -> str:
         """What was seen of another machine with our key; until a person has looked, this host stays off the broker."""
-        return self._gateway.epochs.copy
+        return self._gateway.clone_error
 
     @property
     def _apart(self) -> str:
@@ -206,17 +206,17 @@ class Diagnostics:
 
     def _coordinator_problems(self) -> list[Check]:
         """The link to the coordinator's broker, and who the lead here is to other leads."""
-        leads, settings = self._gateway.coordination, self._gateway.settings
+        leads, settings = self._gateway.leads, self._gateway.settings
         if settings.no_coordinator:
             fix = "fleettrio host import --coordinator FILE, then fleettrio down and fleettrio up"
             return [Check("coordinator", False, settings.no_coordinator, fix)]
         if leads.problem:
             return [Check("coordinator", False, *leads.problem)]
-        if (why := leads.link.why_not()) and leads.is_there:
+        if (why := self._gateway.coordination.link.why_not()) and leads.is_there:
             fix = "start that broker, or correct [coordinator] in fleettrio.toml"
             return [Check("coordinator", False, why[1], fix)]
-        if leads.mailbox.state not in ("open", ""):
-            detail = f"the mailbox of {leads.coord_id} is {leads.mailbox.state}"
+        if self._gateway.coordination.mailbox.state not in ("open", ""):
+            detail = f"the mailbox of {leads.coord_id} is {self._gateway.coordination.mailbox.state}"
             return [Check("coordinator", False, detail, "end the other daemon that uses this coordId")]
         return []
 
@@ -230,14 +230,14 @@ class Diagnostics:
 
     def _store_problems(self) -> list[Check]:
         problems = []
-        mark, now = self._gateway.mark, self._executor.clock.now()
+        mark, now = self._gateway.clock_guard, self._executor.clock.now()
         if mark.is_ahead(now):
             detail = (
                 f"the clock is {(mark.highest - now.wall) // 1000} s behind what it was: nothing is put into agents"
             )
             problems.append(Check("clock", False, detail, "set it right; if it is right: fleettrio doctor --fix clock"))
-        if self._gateway.store_fault.trouble:
-            problems.append(Check("store", False, self._gateway.store_fault.trouble, "free some disk space"))
+        if self._gateway.store_error:
+            problems.append(Check("store", False, self._gateway.store_error, "free some disk space"))
         free = shutil.disk_usage(self._config.paths.state_dir).free
         if free < DISK_LOW:
             detail = f"{free // (1024 * 1024)} MiB are free where messages are kept"
@@ -246,7 +246,7 @@ class Diagnostics:
 
     def _peers(self) -> list[Peer]:
         """The hosts that may trouble us: not those that our own fleet file revokes."""
-        fleet = self._gateway.trust.fleet
+        fleet = self._gateway.fleet
         return [peer for peer in self._gateway.roster.peers.values() if not is_revoked(fleet, peer.host)]
 
     def _peer_problems(self) -> list[Check]:
@@ -295,10 +295,10 @@ class Diagnostics:
                 problems.append(Check(f"inbox {entity.name}", False, f"its broker queue is {trouble}", fix))
         now = self._executor.clock.now().wall
         for entity in self._gateway.roster.entities.values():
-            if problem := self._executor.sightings.screen_problems.get(entity.gid):
+            if problem := self._executor.agent_states.screen_problems.get(entity.gid):
                 problems.append(Check(f"screen {entity.name}", False, f"{entity.name}: {problem}", SCREEN_FIX))
             problems += self._lane_problems(entity, now)
-        if self._gateway.refusals.by_reason["conflict"]:
+        if self._gateway.refusal_counts["conflict"]:
             problems.append(Check("conflict", False, "a message came with a known id and other bytes", "read the log"))
         return problems
 
@@ -313,7 +313,7 @@ class Diagnostics:
         if entity.status == "away":
             fix = f"start it and `fleettrio attach --name {name} …`"
             return [Check(f"agent {name}", False, f"{name} is away, {waits}", fix)]
-        why, since = self._gateway.inbox.forward.why_waiting(entity.gid)
+        why, since = self._gateway.why_queued(entity.gid)
         since = max(since, head.arrived_at)
         if why and now - since > STUCK_MS and not self._is_all_closed():
             fix = f"look at its pane {entity.target}" if entity.transport == "tmux" else f"look at what {name} does"
@@ -328,7 +328,7 @@ class Diagnostics:
 
     def _is_all_closed(self) -> bool:
         """Nothing is put into any agent now, which is a problem of its own."""
-        return bool(self._gateway.inbox.forward.closed) or self._gateway.mark.is_ahead(self._executor.clock.now())
+        return bool(self._gateway.push_suspended) or self._gateway.clock_guard.is_ahead(self._executor.clock.now())
 
 
 def agent_checks(gateway: Gateway, config: Config, seen: Mapping[str, WallMs], now: WallMs) -> list[Check]:

@@ -41,7 +41,7 @@ class HostMethods:
 
     async def copy_ended(self, _params: schema.Empty, caller: Caller, _connection: Connection) -> schema.Done:
         _require_person(caller, "says that no other machine uses this host's key")
-        if not self._executor.gateway.epochs.copy:
+        if not self._executor.gateway.clone_error:
             return schema.Done("no other machine was seen with this host's key: nothing to do")
         await self._ask(ask.CloneCleared(call := self._executor.calls.new()), call)
         return schema.Done("this host connects to the broker again")

@@ -42,7 +42,7 @@ class OperatorMethods:
         if not caller.is_person or not terminal or method in ("hello", "beside"):
             return
         self._notifier.terminal = terminal
-        if self._now() >= self._gateway.beside.seen_at + NOTED_EVERY_MS:
+        if self._now() >= self._gateway.operator_seen_at + NOTED_EVERY_MS:
             await self._executor.handle(OperatorActed())
 
     async def beside(self, _params: schema.Empty, caller: Caller, connection: Connection) -> operator.Beside:
@@ -54,7 +54,7 @@ class OperatorMethods:
             first = sorted(rows, key=lambda row: row.kind != Kind.ASK)[:MOST_MAIL]
             found.mail = await self._viewer.received(first)
             found.waiting = await self._executor.store.count_inbox(gid, open_only=True)
-        seen_at = self._gateway.beside.seen_at
+        seen_at = self._gateway.operator_seen_at
         if caller.is_person and connection.ancestors and connection.ancestors[0].tty:
             if 0 < seen_at < self._now() - AWAY_MS:
                 person = self._gateway.settings.me.human

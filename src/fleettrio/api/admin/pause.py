@@ -101,7 +101,7 @@ class PauseMethods:
         return inbox[0].trace_id if inbox else sent[0].trace_id
 
     def _everywhere(self) -> list[HostId]:
-        fleet = self._gateway.trust.fleet
+        fleet = self._gateway.fleet
         return [self._me, *sorted(host for host in fleet.hosts if host != self._me)]
 
     async def _at(

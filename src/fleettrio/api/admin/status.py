@@ -49,7 +49,7 @@ class FleetView:
     def fleet(self) -> schema.Fleet:
         gateway, me = self._gateway, self._gateway.settings.me
         hosts = [self._own_host()]
-        known = {host for host in gateway.trust.fleet.hosts if host != me.host} | set(gateway.roster.peers)
+        known = {host for host in gateway.fleet.hosts if host != me.host} | set(gateway.roster.peers)
         hosts += [self._host(host) for host in sorted(known - {me.host})]
         here = (*gateway.roster.entities.values(), *gateway.roster.starting.values())
         agents = [self._agent(entity) for entity in here]
@@ -58,15 +58,15 @@ class FleetView:
         return schema.Fleet(me.host, me.fleet_id, hosts, agents, self._coordination())
 
     def _coordination(self) -> schema.LeadView | None:
-        leads = self._gateway.coordination
+        leads = self._gateway.leads
         if not leads.is_there:
             return None
         return schema.LeadView(
             coord_id=leads.coord_id,
             lead=leads.lead_name,
-            broker=broker_word(leads.link),
-            detail=leads.link.detail,
-            mailbox=leads.mailbox.state or "closed",
+            broker=broker_word(self._gateway.coordination.link),
+            detail=self._gateway.coordination.link.detail,
+            mailbox=self._gateway.coordination.mailbox.state or "closed",
             others=leads.others(),
         )
 
@@ -90,8 +90,8 @@ class FleetView:
     def _host(self, host: HostId) -> schema.HostView:
         gateway = self._gateway
         peer = gateway.roster.peers.get(host, Peer(host=host))
-        keys = gateway.trust.fleet.hosts[host].keys if host in gateway.trust.fleet.hosts else ()
-        revoked = is_revoked(gateway.trust.fleet, host)
+        keys = gateway.fleet.hosts[host].keys if host in gateway.fleet.hosts else ()
+        revoked = is_revoked(gateway.fleet, host)
         silent = gateway.roster.is_silent(host, self._executor.clock.now().wall)
         status = "left" if peer.has_left else "unknown" if silent else "up"
         status = "revoked" if revoked else status if peer.heard_at else "never-heard"
@@ -110,7 +110,7 @@ class FleetView:
         )
 
     def _agent(self, entity: Entity) -> schema.AgentView:
-        gateway, host, sightings = self._gateway, self._gateway.settings.me.host, self._executor.sightings
+        gateway, host, sightings = self._gateway, self._gateway.settings.me.host, self._executor.agent_states
         spawn = gateway.spawns.started(entity.gid)
         inbox = gateway.inbox_state.get(entity.gid, "opening")
         if not gateway.link.is_open:
@@ -225,7 +225,7 @@ class StatusMethods:
             lane=self._executor.session.broker.lane[0] if self._executor.session else "",
             waiting=sum(gateway.ledger.lane(gid).count for gid in gateway.roster.entities),
             outstanding=sum(1 for _ in gateway.outbox.open_rows()),
-            refused=dict(gateway.refusals.by_reason + gateway.coordination.refusals.by_reason),
+            refused=dict(gateway.refusal_counts + gateway.coordination.refusals.by_reason),
             problems=[f"{check.detail}: {check.fix}" if check.fix else check.detail for check in problems],
             next_step=self._next_step(problems, fleet),
             out_of_date=self._problems.out_of_date(),
@@ -243,7 +243,7 @@ class StatusMethods:
         if isinstance(target, Target):
             host = target.host
             agent = gateway.roster.entities.get(target.gid) or gateway.roster.others.get(target.gid)
-        elif params.target in gateway.trust.fleet.hosts or params.target == me.host:
+        elif params.target in gateway.fleet.hosts or params.target == me.host:
             host = HostId(params.target)
         else:
             raise CallError(FAILED, "no-such-target", f"no host or agent {params.target!r} is known here", target.hint)
@@ -278,7 +278,7 @@ class StatusMethods:
 
     def _unless_in_vain(self, host: HostId) -> None:
         """Raise at once where no answer can come."""
-        if is_revoked(self._gateway.trust.fleet, host):
+        if is_revoked(self._gateway.fleet, host):
             hint = "it comes back only under another host id, which the owner adds"
             raise CallError(FAILED, "revoked", f"{host} is revoked: nothing of it is taken here any more", hint)
         if self._problems.own_key_is_revoked:

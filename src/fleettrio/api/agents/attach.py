@@ -21,7 +21,7 @@ from fleettrio.api.server import permissions
 from fleettrio.api.server.listener import CallError, Connection, Handler
 from fleettrio.core.fleet.roster import UnknownRecipient
 from fleettrio.core.model import calls
-from fleettrio.core.model import events as ev
+from fleettrio.core.model.requests import AttachRequested, DetachRequested
 from fleettrio.core.model.rows import Entity
 from fleettrio.core.model.topology import EVERYBODY
 from fleettrio.errors import FAILED, USAGE
@@ -86,7 +86,7 @@ class AttachMethods:
         entity = self._entity(name, known, params, place, token)
         self._environments.save(entity.gid, params.env or b"")
         call = self._executor.calls.new()
-        await self._executor.handle(ev.Attached(call, entity))
+        await self._executor.handle(AttachRequested(call, entity))
         attached = await self._executor.calls.result(call)
         assert isinstance(attached, calls.AttachedAs)
         await announce_place(entity.gid, self._executor)
@@ -105,7 +105,7 @@ class AttachMethods:
             raise CallError(FAILED, "spawned", text, f"fleettrio stop {entity.name}")
         waiting = self._gateway.ledger.lane(entity.gid).count
         call = self._executor.calls.new()
-        await self._executor.handle(ev.Detached(call, entity.gid, params.forget))
+        await self._executor.handle(DetachRequested(call, entity.gid, params.forget))
         await self._executor.calls.result(call)
         self._environments.save(entity.gid, b"")
         if params.forget:
@@ -120,7 +120,7 @@ class AttachMethods:
             return await self.attach(schema.Attach(name=params.name), caller, connection)
         token = secrets.token_hex(32)
         call = self._executor.calls.new()
-        await self._executor.handle(ev.Attached(call, msgspec.structs.replace(known, token_hash=hash_token(token))))
+        await self._executor.handle(AttachRequested(call, msgspec.structs.replace(known, token_hash=hash_token(token))))
         await self._executor.calls.result(call)
         return schema.Attached(known.gid, known.name, self._gateway.settings.me.host, token, False)
 

@@ -106,7 +106,7 @@ class SpawnMethods:
 
     def _host(self, host: str) -> HostId:
         me = self._gateway.settings.me
-        known = {me.host, *self._gateway.trust.fleet.hosts, *self._gateway.roster.peers}
+        known = {me.host, *self._gateway.fleet.hosts, *self._gateway.roster.peers}
         if host in ("", *known):
             return HostId(host or me.host)
         near = difflib.get_close_matches(host, known, 1)

@@ -15,7 +15,8 @@ from fleettrio.api.server.listener import Connection
 from fleettrio.api.server.results import or_given_up, result_within
 from fleettrio.core.inbound.selection import FRAME_ROOM
 from fleettrio.core.model.calls import Offered, Unanswered
-from fleettrio.core.model.events import HookDeliveryObserved, HookDeliveryRequested, ReplyReminderRequested
+from fleettrio.core.model.events import HookDeliveryObserved
+from fleettrio.core.model.requests import HookDeliveryRequested, ReplyReminderRequested
 from fleettrio.core.model.rows import InboxRow, Key
 from fleettrio.errors import StoreError
 from fleettrio.ids import Gid, MsgId, short_id
@@ -110,7 +111,7 @@ class Handing:
         return "\n".join(self._reminder(row) for row in unanswered.rows)
 
     def _reminder(self, row: InboxRow) -> str:
-        short, sender = short_id(row.msg_id), self._executor.gateway.coordination.correspondent(row)
+        short, sender = short_id(row.msg_id), self._executor.gateway.leads.correspondent(row)
         nonce = self._executor.nonces.draw(row.msg_id, row.gid)
         return reminder(short, sender, nonce, interface_of(row.gid, self._executor))
 

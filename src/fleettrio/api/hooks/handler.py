@@ -173,7 +173,7 @@ class Hooks:
         call = self._identify(params, caller, connection)
         if call is None or call.told.is_within:
             return _NOTHING
-        gid, sightings = call.entity.gid, self._executor.sightings
+        gid, sightings = call.entity.gid, self._executor.agent_states
         sightings.called(gid)
         if before := self._waiting.get(gid):
             before.cancel()
@@ -236,7 +236,7 @@ class Hooks:
             return _NOTHING
         entity, dialect = call.entity, call.dialect
         if entity.gid not in self._agents:
-            turn = self._executor.gateway.asks.briefs.turn_of(entity.gid)
+            turn = self._executor.gateway.current_turn(entity.gid)
             self._agents[entity.gid] = _Agent(TurnTracker(entity.gid, entity.session, turn), entity.session)
         agent = self._agents[entity.gid]
         async with agent.lock:
@@ -306,7 +306,7 @@ class Hooks:
 
     def _messages_in(self, prompt: str, gid: Gid) -> tuple[MsgId, ...]:
         """Identify the messages in a prompt. Nonces do not survive a restart; the ids of open tasks do."""
-        shorts, unbound = short_ids_in(prompt), self._executor.gateway.asks.briefs.unbound(gid)
+        shorts, unbound = short_ids_in(prompt), self._executor.gateway.tasks_without_turn(gid)
         drawn = self._executor.nonces.delivered(nonces_in(prompt) | shorts, gid)
         return tuple(sorted({*drawn, *(row.msg_id for row in unbound if short_id(row.msg_id) in shorts)}))
 
@@ -314,9 +314,9 @@ class Hooks:
         """Judge by the agent's state where the turn id cannot tell: there is none, or the turn's start was missed."""
         gid, executor = call.entity.gid, self._executor
         if not call.told.turn:
-            return executor.sightings.of_harness(gid) is AgentState.WORKING
-        row = executor.gateway.inbox.forward.being_written(gid)
-        is_working = call.entity.status == "working" and executor.sightings.of_harness(gid) is None
+            return executor.agent_states.of_harness(gid) is AgentState.WORKING
+        row = executor.gateway.being_injected(gid)
+        is_working = call.entity.status == "working" and executor.agent_states.of_harness(gid) is None
         return is_working and row is not None and row.when == "now" and row.msg_id in ids
 
     async def _follow(self, call: _Call, agent: _Agent) -> None:
@@ -333,7 +333,7 @@ class Hooks:
             agent.transcript, agent.status_file = told.transcript, file
         else:
             return
-        self._executor.sightings.follow(entity.gid, told.session, file)
+        self._executor.agent_states.follow(entity.gid, told.session, file)
 
     async def _digest(self, call: _Call, agent: _Agent) -> str:
         """Return the start-up digest at the first event of a session that can carry it."""
@@ -386,7 +386,7 @@ class Hooks:
         """Record the agent's state, for the core and for the transports."""
         gid, state = call.entity.gid, _STATES[what]
         age_ms = round((time.monotonic() - call.at) * 1000) if call.connection is _SAVED else 0
-        self._executor.sightings.told(gid, state, WallMs(self._executor.clock.now().wall - age_ms))
+        self._executor.agent_states.told(gid, state, WallMs(self._executor.clock.now().wall - age_ms))
         status = "away" if state is AgentState.GONE else str(state)
         await self._executor.handle(AgentSeen(gid, status, looked=True))
 

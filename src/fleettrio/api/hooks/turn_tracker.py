@@ -18,8 +18,7 @@ from collections import deque
 from collections.abc import Iterable
 
 from fleettrio.api.hooks.events import EventType, HookEvent
-from fleettrio.core.model.events import HookDeliveryObserved, PromptTyped, TurnSeen
-from fleettrio.core.model.handlers import Event
+from fleettrio.core.model.events import Event, HookDeliveryObserved, PromptTyped, TurnSeen
 from fleettrio.ids import Gid, MsgId
 from fleettrio.transports.nonces import carries_frame
 

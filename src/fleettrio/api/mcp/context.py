@@ -8,11 +8,11 @@ from typing import Any
 import msgspec
 
 from fleettrio.api.auth.callers import Caller
-from fleettrio.api.mcp.hints import in_tools
-from fleettrio.api.mcp.leases import Lease
 from fleettrio.api.server import jsonrpc
+from fleettrio.api.server.leases import Lease
 from fleettrio.api.server.service import Connection, Handler
 from fleettrio.api.server.sessions import Sessions
+from fleettrio.api.views.hints import in_tools
 from fleettrio.config.decoding import complaint
 from fleettrio.errors import FleetTrioError, ProtocolMisuse
 from fleettrio.runtime.executor import Executor

@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 from fleettrio.api.mcp.context import Call, ToolResult
-from fleettrio.api.mcp.hints import in_tools
+from fleettrio.api.views.hints import in_tools
 from fleettrio.core.model.rows import InboxRow
 from fleettrio.ids import Gid, MsgId, short_id
 from fleettrio.runtime.tasks.framing import frame_facts

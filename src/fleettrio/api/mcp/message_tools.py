@@ -20,7 +20,7 @@ from fleettrio.api.mcp.formatting import (
     sent_facts,
     wakes,
 )
-from fleettrio.api.mcp.hints import in_tools
+from fleettrio.api.views.hints import in_tools
 from fleettrio.api.views.lookup import Lookup
 from fleettrio.ids import Gid, short_id
 from fleettrio.schema import Body, Pulled, Waited

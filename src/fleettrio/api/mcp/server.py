@@ -14,10 +14,10 @@ from mcp.server.lowlevel import Server as SdkServer
 from fleettrio import __version__
 from fleettrio.api.auth.callers import Caller
 from fleettrio.api.mcp.context import Call, McpContext, Refusal, ToolResult
-from fleettrio.api.mcp.leases import Lease, Leases
 from fleettrio.api.mcp.registry import Tool, find_tool, tools_for
 from fleettrio.api.mcp.streams import Inward, Outward, Request
 from fleettrio.api.server import jsonrpc
+from fleettrio.api.server.leases import Lease, Leases
 from fleettrio.api.server.listener import Lines
 from fleettrio.ids import Gid
 from fleettrio.schema import Confirm, Mcp

@@ -25,7 +25,7 @@ class ScheduledSends:
     def of(self, gid: Gid) -> list[ScheduledJob]:
         """What `gid` has asked for and is not sent yet, the next one first; the person sees all of this host's."""
         human = self._gateway.settings.me.human
-        mine = [due for due in self._gateway.dues if due.what == SEND and gid in (due.sender, human)]
+        mine = [due for due in self._gateway.scheduler if due.what == SEND and gid in (due.sender, human)]
         return sorted(mine, key=lambda due: due.at)
 
     def find(self, message_id: str, gid: Gid) -> ScheduledJob | None:
@@ -37,7 +37,7 @@ class ScheduledSends:
 
     def latest(self, gid: Gid) -> ScheduledJob | None:
         """The one that `gid` itself asked for last."""
-        mine = (due for due in self._gateway.dues if due.what == SEND and due.sender == gid)
+        mine = (due for due in self._gateway.scheduler if due.what == SEND and due.sender == gid)
         return max(mine, key=lambda due: (due.made_at, due.id), default=None)
 
     async def cancel(self, due: ScheduledJob) -> list[MessageView]:

@@ -72,7 +72,7 @@ class WaitMethods:
         limit = max(1, min(params.limit, 200))
         await announce_place(gid, self._executor)
         call = self._executor.calls.new()
-        wait = params.wait_s > 0 and not self._gateway.failures.of(gid)  # what failed is told at once
+        wait = params.wait_s > 0 and not self._gateway.unreported_failures(gid)  # what failed is told at once
         await self._executor.handle(ask.PullRequested(call, connection.session, gid, limit, wait, sender))
         limit_s = min(params.wait_s, MOST_WAIT_S) if wait else MOST_WAIT_S
         if (result := await result_within(self._executor, call, connection, trio.move_on_after(limit_s))) is not None:
@@ -107,7 +107,7 @@ class WaitMethods:
                 msg_id=row.msg_id,
                 short=short_id(row.msg_id),
                 kind=row.kind,
-                sender=self._gateway.coordination.correspondent(row),
+                sender=self._gateway.leads.correspondent(row),
                 gid=row.gid,
                 trace_id=row.trace_id,
                 ts=row.ts,

@@ -18,7 +18,7 @@ from __future__ import annotations
 import weakref
 
 from fleettrio.api.auth.callers import Caller
-from fleettrio.api.mcp.leases import Leases
+from fleettrio.api.server.leases import Leases
 from fleettrio.api.server.listener import Connection
 from fleettrio.core.model.events import SessionSeen
 from fleettrio.core.model.rows import Entity

@@ -6,7 +6,7 @@ import secrets
 from collections import Counter
 from collections.abc import Sequence
 
-from fleettrio.api.mcp.hints import in_tools
+from fleettrio.api.views.hints import in_tools
 from fleettrio.api.views.status_text import sent_sentence
 from fleettrio.api.views.times import ago
 from fleettrio.core.model.rows import CALL, Entity, PeerEntity, SentRow
@@ -59,7 +59,7 @@ class Digests:
 
     async def take_failures(self, gid: Gid, interface: Interface = SHELL) -> list[str]:
         """A line for each message of `gid` that failed and that it was not told of: it is, with this. Cleaned."""
-        rows = self._gateway.failures.of(gid)
+        rows = self._gateway.unreported_failures(gid)
         if rows:
             await self._executor.handle(FailuresReported(gid))
         return self._lines(rows, interface)
@@ -76,7 +76,7 @@ class Digests:
         now = self._executor.clock.now().wall
         lines = []
         for row in rows:
-            recipient = self._gateway.coordination.correspondent(row)
+            recipient = self._gateway.leads.correspondent(row)
             sentence = sent_sentence(row, recipient, self._gateway, now)
             if interface.tools:
                 sentence = interface.qualify(in_tools(sentence))
@@ -98,4 +98,4 @@ def waiting_by_sender(executor: Executor, gid: Gid) -> list[tuple[str, int]]:
     """What waits for `gid`, counted by its senders' addresses, the most first."""
     gateway = executor.gateway
     waiting = [row for row in gateway.ledger.lane(gid) if row.when != CALL]
-    return Counter(gateway.coordination.correspondent(row) for row in waiting).most_common()
+    return Counter(gateway.leads.correspondent(row) for row in waiting).most_common()

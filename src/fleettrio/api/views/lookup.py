@@ -76,7 +76,7 @@ class Lookup:
     def _at_hand(self, message_id: str, gid: Gid) -> InboxRow | None:
         """What most replies are to, found without a look at the store: a message by its full id, or that which was put
         into its agent last, by as much of it as the agent is shown."""
-        latest = self._gateway.inbox.forward.latest(gid)
+        latest = self._gateway.last_injected(gid)
         if latest is not None and message_id == short_id(latest.msg_id):
             return latest
         return self._gateway.ledger.get((MsgId(message_id), gid))

@@ -50,7 +50,7 @@ def is_revoked(fleet: Fleet, host: HostId) -> bool:
 
 def sent_view(row: SentRow, gateway: Gateway, now: WallMs, members: Sequence[SentRow] = ()) -> MessageView:
     """A message that an entity of this host sent. `members`: for the head of a broadcast, the rows it has beside it."""
-    recipient = group_name(row.to) if row.is_head else gateway.coordination.correspondent(row)
+    recipient = group_name(row.to) if row.is_head else gateway.leads.correspondent(row)
     if row.kind == Kind.SPAWN and row.state is SentState.READY:
         recipient = f"{row.detail}@{row.to_host}"
     elif (row.gid, row.to_host) == (
@@ -120,7 +120,7 @@ def inbox_view(row: InboxRow, gateway: Gateway, now: WallMs, preview: str = "") 
         short=short_id(row.msg_id),
         kind=row.kind,
         direction="in",
-        sender=gateway.coordination.correspondent(row),
+        sender=gateway.leads.correspondent(row),
         recipient=name,
         gid=row.gid,
         state=str(row.state),

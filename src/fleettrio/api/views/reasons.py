@@ -164,7 +164,7 @@ def _not_granted(row: SentRow, gateway: Gateway) -> str:
     me, grant = gateway.settings.me.host, grant_for(row.kind)
     if row.kind == Kind.SPAWN and (named := re.search(r"spawn:[a-z0-9-]+", row.detail)):
         grant = named[0]
-    grants = ",".join(sorted(gateway.trust.fleet.grants(me) | {grant}))
+    grants = ",".join(sorted(gateway.fleet.grants(me) | {grant}))
     what = row.detail or f"{me} was not granted {grant}"
     line = f"LINE is what `fleettrio init` prints on {me}"
     return f"{what}; on the owner's host: `fleettrio host add LINE --grants {grants}` ({line})"

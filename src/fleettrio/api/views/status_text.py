@@ -236,7 +236,7 @@ def _waits_here(row: InboxRow, name: str, gateway: Gateway, now: WallMs) -> str:
         return f"waits for {name}{again}: {reason_text(HELD, row.held, row.detail, who=name, host=me, short=short)}"
     if why := _undecided(row.claim, row.from_host, gateway, now):
         return f"waits for {name}{again}: {why}"
-    why, since = gateway.inbox.forward.why_waiting(row.gid)
+    why, since = gateway.why_queued(row.gid)
     if why and since:
         return f"waits for {name}{again}: {why}, {ago(since, now)}"
     entity = gateway.roster.entities.get(row.gid)

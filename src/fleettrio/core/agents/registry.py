@@ -29,9 +29,9 @@ from fleettrio.core.model.actions import (
 )
 from fleettrio.core.model.calls import AttachedAs
 from fleettrio.core.model.depth import Depths
-from fleettrio.core.model.events import AgentNotReady, AgentSeen, Attached, Detached, SessionSeen, TreeMoved
-from fleettrio.core.model.handlers import Handlers
-from fleettrio.core.model.requests import CallId
+from fleettrio.core.model.events import AgentNotReady, AgentSeen, SessionSeen, TreeMoved
+from fleettrio.core.model.handlers import CoreCallbacks, Handlers
+from fleettrio.core.model.requests import AttachRequested, CallId, DetachRequested
 from fleettrio.core.model.rows import Entity
 from fleettrio.core.state.ledger import queue_owner
 from fleettrio.errors import FAILED, ProtocolMisuse
@@ -41,25 +41,32 @@ __all__ = ("AgentRegistry",)
 
 
 class AgentRegistry:
-    def __init__(self, roster: Roster, inbox: Inbox, presence: HeartbeatSender, depths: Depths) -> None:
+    def __init__(
+        self,
+        roster: Roster,
+        inbox: Inbox,
+        presence: HeartbeatSender,
+        depths: Depths,
+        *,
+        on_gone: Callable[[Gid, Now], list[Action]],
+        callbacks: CoreCallbacks,
+    ) -> None:
         self._roster = roster
         self._inbox = inbox
         self._presence = presence
-        self.on_gone: list[Callable[[Gid, Now], list[Action]]] = []
-        """What else ends with an entity."""
+        self._on_gone = on_gone
+        self._callbacks = callbacks
         self._depths = depths
-        self.watchers: list[Callable[[Entity, AgentSeen, Now], list[Action]]] = []
-        """Parts that want to know what an agent was, and what it is seen to be now."""
-        self.rules: Handlers = {
-            Attached: self.attached,
-            Detached: self.detached,
+        self.handlers: Handlers = {
+            AttachRequested: self.attached,
+            DetachRequested: self.detached,
             AgentSeen: self.seen,
             AgentNotReady: self.not_ready,
             SessionSeen: self.session_seen,
             TreeMoved: self.tree_moved,
         }
 
-    def attached(self, event: Attached, now: Now) -> list[Action]:
+    def attached(self, event: AttachRequested, now: Now) -> list[Action]:
         entity = event.entity
         known = self._roster.entities.get(entity.gid)
         if known is not None and known.status == "stopping":
@@ -69,7 +76,7 @@ class AgentRegistry:
         actions: list[Action] = [RecordEntity(entity), WatchEntity(entity, present=True)]
         if known is None or queue_owner(known) != queue_owner(entity):
             actions.append(OpenInbox(queue_owner(entity)))
-        return [*actions, Resolve(event.call, AttachedAs(entity)), *self._inbox.forward.pump(entity.gid, now)]
+        return [*actions, Resolve(event.call, AttachedAs(entity)), *self._inbox.push_delivery.pump(entity.gid, now)]
 
     def unbound(self, gid: Gid, keys: tuple[str, ...]) -> list[Action]:
         """The broker gives its inbox nothing more that goes to these groups."""
@@ -80,7 +87,7 @@ class AgentRegistry:
         self._roster.entities[gid] = msgspec.structs.replace(entity, left=left)  # nobody else is told of it
         return [RecordEntity(self._roster.entities[gid])]
 
-    def detached(self, event: Detached, now: Now) -> list[Action]:
+    def detached(self, event: DetachRequested, now: Now) -> list[Action]:
         call, gid = event.call, event.gid
         entity = self._roster.entities.get(gid)
         if entity is None:
@@ -96,8 +103,7 @@ class AgentRegistry:
         ended = self._inbox.close(gid, "recipient-gone", now)
         self._roster.drop(gid)
         self._depths.forget(gid)
-        for end in self.on_gone:
-            ended += end(gid, now)
+        ended += self._on_gone(gid, now)
         return [
             *over,
             *ended,
@@ -128,10 +134,10 @@ class AgentRegistry:
         elif event.looked and not entity.shown:
             entity = self._roster.entities[gid] = msgspec.structs.replace(entity, shown=True)  # ours alone
             actions.append(RecordEntity(entity))
-        return [*actions, *(self._inbox.forward.pump(gid, now) if status == "idle" else [])]
+        return [*actions, *(self._inbox.push_delivery.pump(gid, now) if status == "idle" else [])]
 
     def _tell(self, before: Entity, event: AgentSeen, now: Now) -> list[Action]:
-        return [action for watch in self.watchers for action in watch(before, event, now)]
+        return self._callbacks.agent_seen(before, event, now)
 
     def tree_moved(self, event: TreeMoved, now: Now) -> list[Action]:
         """Others are told what its work tree is at: their messages say what they believed of it."""
@@ -155,8 +161,8 @@ class AgentRegistry:
 
     def not_ready(self, event: AgentNotReady, now: Now) -> list[Action]:
         """A delivery could not begin; what was seen of the agent is kept all the same."""
-        self._inbox.forward.not_ready(event.gid, event.why, now)
-        receipts = self._inbox.forward.report_screen(event.gid, event.why if event.unrecognised else "", now)
+        self._inbox.push_delivery.not_ready(event.gid, event.why, now)
+        receipts = self._inbox.push_delivery.report_screen(event.gid, event.why if event.unrecognised else "", now)
         if event.gone:
             return [*receipts, *self.seen(AgentSeen(event.gid, "away"), now)]
         is_busy = event.status in ("working", "blocked")

@@ -38,8 +38,9 @@ from fleettrio.core.model.actions import Action, DropBody, KeepBody, RecordInbox
 from fleettrio.core.model.calls import NO_VERDICT_YET, Unanswered
 from fleettrio.core.model.depth import Depths
 from fleettrio.core.model.envelopes import GatewayIdentity, message, sent_row
-from fleettrio.core.model.events import AgentSeen, PromptTyped, ReplyReminderRequested, TurnEnded, TurnSeen
+from fleettrio.core.model.events import AgentSeen, PromptTyped, TurnEnded, TurnSeen
 from fleettrio.core.model.handlers import Handlers, TimerHandlers
+from fleettrio.core.model.requests import ReplyReminderRequested
 from fleettrio.core.model.rows import ANSWERED, AUTO, ENDED, Entity, InboxRow, InboxState, Key, SentRow, SentState
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.state.ledger import Ledger
@@ -100,20 +101,26 @@ class _Agent(msgspec.Struct):
 
 
 class ReplyTracker:
-    def __init__(self, ledger: Ledger, notices: ReceiptQueue, timers: Timers) -> None:
+    def __init__(
+        self,
+        ledger: Ledger,
+        receipts: ReceiptQueue,
+        timers: Timers,
+        *,
+        reply_mode: Callable[[Gid], str],
+        confirm_polled: Callable[[Gid, str, Now], list[Action]],
+        auto_reply: Say,
+    ) -> None:
         self._ledger = ledger
-        self._notices = notices
+        self._receipts = receipts
         self._timers = timers
         self._agents = defaultdict[Gid, _Agent](_Agent)
         self._early = Recent[tuple[str, str]](MOST)
         """Answer and reason of tasks that were settled before their transport reported the delivery."""
-        self.mode_of: Callable[[Gid], str] = lambda _gid: AUTO
-        """The agent's reply mode: `auto`, `nag` or `manual`."""
-        self.turn_over: Callable[[Gid, str, Now], list[Action]] = lambda _gid, _turn, _now: []
-        """Confirm the messages that the agent polled in a turn that completed (`handouts`)."""
-        self.say: Say | None = None
-        """None disables automatic replies."""
-        self.rules: Handlers = {
+        self._reply_mode = reply_mode
+        self._confirm_polled = confirm_polled
+        self._auto_reply = auto_reply
+        self.handlers: Handlers = {
             TurnSeen: self._turn_seen,
             TurnEnded: self._turn_ended,
             ReplyReminderRequested: self._nag,
@@ -185,7 +192,7 @@ class ReplyTracker:
         task.row = msgspec.structs.replace(row, turn_id=turn)
         self._ledger.recent.put(row.key, task.row)
         if not row.notified:
-            self._notices.remember(task.row)
+            self._receipts.remember(task.row)
         return [RecordInbox(task.row, row)]
 
     # --- turns
@@ -225,25 +232,25 @@ class ReplyTracker:
 
     def _turn_ended(self, event: TurnEnded, now: Now) -> list[Action]:
         agent = self._agents[event.gid]
-        actions = self.turn_over(event.gid, event.turn, now) if event.how == _DONE else []
+        actions = self._confirm_polled(event.gid, event.turn, now) if event.how == _DONE else []
         turn, tasks = event.turn or agent.turn, self._tasks_of(event.gid, event.turn)
         how = "typed" if turn in agent.typed and event.how == _DONE else event.how
         if turn in agent.typed:
             agent.typed.remove(turn)  # a hook can continue it under the same id, with a new task
         if turn == agent.turn:
             agent.turn, agent.is_working = "", False
-        if how == _DONE and event.words is not None and self.say and self.mode_of(event.gid) == AUTO:
+        if how == _DONE and event.words is not None and self._reply_mode(event.gid) == AUTO:
             words = (SHARED % len(tasks) if len(tasks) > 1 else b"") + event.words
             for msg_id, task in zip(event.ids, tasks, strict=False):
-                reply = self.say(self._row(task), words, msg_id, now)
+                reply = self._auto_reply(self._row(task), words, msg_id, now)
                 actions += [*self._settle(self._row(task), AUTO, "", now), *reply]
             tasks = tasks[len(event.ids) :]
         return [*actions, *self._end(tasks, how, now)]
 
     def _nag(self, event: ReplyReminderRequested, now: Now) -> list[Action]:
         agent = self._agents[event.gid]
-        actions = self.turn_over(event.gid, agent.turn, now)
-        is_wanted = agent.turn not in agent.typed and self.mode_of(event.gid) == NAG
+        actions = self._confirm_polled(event.gid, agent.turn, now)
+        is_wanted = agent.turn not in agent.typed and self._reply_mode(event.gid) == NAG
         tasks = [task for task in self._tasks_of(event.gid, agent.turn) if is_wanted and not task.is_nagged]
         for task in tasks:
             task.is_nagged = True
@@ -295,13 +302,13 @@ class ReplyTracker:
             answer=answer,
             detail=why if needs_receipt or row.answer else row.detail,  # otherwise the receipt stays as it was sent
             at=now.wall if needs_receipt else row.at,
-            notified=row.notified and not (needs_receipt and self._notices.is_owed(row.from_host)),
+            notified=row.notified and not (needs_receipt and self._receipts.is_owed(row.from_host)),
         )
         self._ledger.recent.put(row.key, marked)
         if needs_receipt:
-            return [RecordInbox(marked, row), *self._notices.owe(marked, now)]
+            return [RecordInbox(marked, row), *self._receipts.owe(marked, now)]
         if not marked.notified:
-            self._notices.remember(marked)
+            self._receipts.remember(marked)
         return [RecordInbox(marked, row, may_wait=True)]  # committed with the reply, which follows it
 
 

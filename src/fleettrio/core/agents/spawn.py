@@ -122,7 +122,7 @@ class Spawns:
         roster: Roster,
         ledger: Ledger,
         presence: HeartbeatSender,
-        controls: ControlServer,
+        control_server: ControlServer,
         *,
         standalone: bool,
         grants: Callable[[HostId], frozenset[str]],
@@ -137,15 +137,15 @@ class Spawns:
         self._roster = roster
         self._ledger = ledger
         self._presence = presence
-        self._controls = controls
+        self._control_server = control_server
         self._standalone = standalone
         self._admission = Admission(me, roster, self.profiles, self.rows, grants)
         self._put_into = put_into
         self._seen = seen
         self._unannounced: set[Gid] = set()
         """Ready, and its inbox is not known to be open at the broker yet."""
-        controls.add(Kind.SPAWN, self._asked, self._again)
-        self.rules: Handlers = {
+        control_server.add(Kind.SPAWN, self._asked, self._again)
+        self.handlers: Handlers = {
             Launched: self._launched,
             SpawnReady: self._ready,
             SpawnFailed: self._failed,
@@ -190,7 +190,9 @@ class Spawns:
         if self._roster.knows(spawn_id) or spawn_id in (self._me.gid, self._me.human):
             raise Refused("conflict", "the spawn id is the gid of another agent")
         if trouble := self._admission.trouble(body, envelope):
-            return self._controls.finish(row, now, InboxState.FAILED, reason=_FAILED + trouble[0], detail=trouble[1])
+            return self._control_server.finish(
+                row, now, InboxState.FAILED, reason=_FAILED + trouble[0], detail=trouble[1]
+            )
         return self._begin(spawn_id, body, envelope, now)
 
     def _known(self, known: SpawnRow, envelope: Envelope, row: InboxRow, now: Now) -> list[Action]:
@@ -201,11 +203,11 @@ class Spawns:
             case SpawnState.STARTING:
                 return []  # told with the first one
             case SpawnState.READY if known.spawn_id not in self._unannounced:
-                return self._controls.finish(row, now, InboxState.READY, detail=self._name_of(known.spawn_id))
+                return self._control_server.finish(row, now, InboxState.READY, detail=self._name_of(known.spawn_id))
             case SpawnState.READY:
                 return []
         reason = known.reason or "recipient-gone"
-        return self._controls.finish(row, now, InboxState.FAILED, reason=reason, detail=known.detail)
+        return self._control_server.finish(row, now, InboxState.FAILED, reason=reason, detail=known.detail)
 
     def _begin(self, spawn_id: Gid, body: SpawnBody, envelope: Envelope, now: Now) -> list[Action]:
         profile = self.profiles[body.profile]
@@ -312,7 +314,7 @@ class Spawns:
         spawn = self.rows.get(Gid(row.to))
         if spawn is None or spawn.state is SpawnState.ENDED:
             reason, detail = (spawn.reason, spawn.detail) if spawn else (CRASHED, "")
-            return self._controls.finish(row, now, InboxState.FAILED, reason=reason or CRASHED, detail=detail)
+            return self._control_server.finish(row, now, InboxState.FAILED, reason=reason or CRASHED, detail=detail)
         if spawn.state is SpawnState.READY:
             if self._standalone:
                 return self._tell(spawn.spawn_id, now)
@@ -359,7 +361,9 @@ class Spawns:
         self, rows: list[InboxRow], state: InboxState, now: Now, *, reason: str = "", detail: str = ""
     ) -> list[Action]:
         return [
-            action for row in rows for action in self._controls.finish(row, now, state, reason=reason, detail=detail)
+            action
+            for row in rows
+            for action in self._control_server.finish(row, now, state, reason=reason, detail=detail)
         ]
 
     def _name_of(self, gid: Gid) -> str:

@@ -38,15 +38,15 @@ class _Brief(msgspec.Struct, frozen=True):
 
 class SpawnClient:
     def __init__(
-        self, me: GatewayIdentity, roster: Roster, orders: ControlClient, outbox: Outbox, sends: Sender
+        self, me: GatewayIdentity, roster: Roster, control_client: ControlClient, outbox: Outbox, outbound: Sender
     ) -> None:
         self._me = me
         self._roster = roster
-        self._orders = orders
+        self._control_client = control_client
         self._outbox = outbox
-        self._sends = sends
+        self._outbound = outbound
         self._briefs: dict[Key, _Brief] = {}
-        self.rules: Handlers = {SpawnRequested: self._spawn, StopRequested: self._stop}
+        self.handlers: Handlers = {SpawnRequested: self._spawn, StopRequested: self._stop}
 
     def start(self, now: Now) -> list[Action]:
         """What the last process promised: its bodies ended with it."""
@@ -57,11 +57,11 @@ class SpawnClient:
         sender = self._sender(event.call, event.sender, Kind.SPAWN)
         if isinstance(sender, Fail):
             return [sender]
-        unfit = None if event.brief is None else self._sends.recipients.unfit(event.call, event.brief)
+        unfit = None if event.brief is None else self._outbound.recipients.unfit(event.call, event.brief)
         if failed := self._no_such_profile(event) or unfit:
             return [failed]
         spawn_id = derive_gid(self._me.fleet_id, event.host, event.salt)
-        step = self._sends.step(sender)
+        step = self._outbound.step(sender)
         trace_id = step.trace_id or event.trace_id
         body = SpawnBody(
             profile=event.profile,
@@ -82,11 +82,11 @@ class SpawnClient:
         )
         key = (event.msg_id, gateway_of(self._me.fleet_id, event.host))
         if event.brief is None:
-            return self._orders.give(event.call, order, now)
+            return self._control_client.give(event.call, order, now)
         target = Target(spawn_id, event.host, event.name, "push")
-        row = self._sends.promise(target, sender, event.brief, event.brief_id, trace_id, now)
+        row = self._outbound.promise(target, sender, event.brief, event.brief_id, trace_id, now)
         self._briefs[key] = _Brief(target, event.brief, row)
-        given = self._orders.give(event.call, order, now)
+        given = self._control_client.give(event.call, order, now)
         if any(isinstance(action, Fail) and action.call == event.call for action in given):
             del self._briefs[key]
             self._outbox.forget(row.key)
@@ -105,10 +105,10 @@ class SpawnClient:
             sender=sender,
             body=StopBody(gid=event.gid, reason=event.reason).to_bytes(),
             msg_id=event.msg_id,
-            trace_id=self._sends.step(sender).trace_id or event.trace_id,
+            trace_id=self._outbound.step(sender).trace_id or event.trace_id,
             fields=(("spawn_id", SpawnId(event.gid)),),
         )
-        return self._orders.give(event.call, order, now)
+        return self._control_client.give(event.call, order, now)
 
     def _sender(self, call: int, gid: Gid, kind: Kind) -> Entity | Fail:
         sender = self._roster.entities.get(gid)
@@ -145,6 +145,6 @@ class SpawnClient:
         if brief is None:
             return []
         if row.state is SentState.READY:
-            return self._sends.keep_promise(brief.target, brief.row, brief.body, now)
+            return self._outbound.keep_promise(brief.target, brief.row, brief.body, now)
         key = brief.row.key
         return self._outbox.fail(key, "spawn-failed", row.reason or str(row.state), now)

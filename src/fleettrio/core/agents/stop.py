@@ -52,7 +52,7 @@ class Stops:
         roster: Roster,
         inbox: Inbox,
         presence: HeartbeatSender,
-        controls: ControlServer,
+        control_server: ControlServer,
         spawns: Spawns,
         *,
         grants: Callable[[HostId], frozenset[str]],
@@ -61,11 +61,11 @@ class Stops:
         self._roster = roster
         self._inbox = inbox
         self._presence = presence
-        self._controls = controls
+        self._control_server = control_server
         self._spawns = spawns
         self._grants = grants
-        controls.add(Kind.STOP, self._asked, self._again)
-        self.rules: Handlers = {AgentEnded: self._ended}
+        control_server.add(Kind.STOP, self._asked, self._again)
+        self.handlers: Handlers = {AgentEnded: self._ended}
 
     def start(self, now: Now) -> list[Action]:
         """Go on with what the last process was ending."""
@@ -106,7 +106,7 @@ class Stops:
         entity = self._roster.entities.get(gid)
         if entity is None:
             text = f"no such agent is on {self._me.host}"
-            return self._controls.finish(row, now, InboxState.FAILED, reason=GONE, detail=text)
+            return self._control_server.finish(row, now, InboxState.FAILED, reason=GONE, detail=text)
         return [] if entity.status == "stopping" else self._stop(entity, now)
 
     def _may(self, host: HostId, gid: Gid) -> bool:
@@ -151,7 +151,7 @@ class Stops:
             self._roster.drop(gid)
             actions += [*rest, DropEntity(gid), CloseInbox(queue_owner(entity)), *self._presence.gone(entity, now)]
         for row in self._requests(gid):
-            actions += self._controls.finish(row, now, InboxState.DONE, detail=note)
+            actions += self._control_server.finish(row, now, InboxState.DONE, detail=note)
         return actions
 
     def _requests(self, gid: Gid) -> list[InboxRow]:
@@ -162,7 +162,7 @@ class Stops:
         gid = Gid(row.to)
         if gid in self._roster.starting or gid in self._roster.entities:
             return []
-        return self._controls.finish(row, now, InboxState.DONE)
+        return self._control_server.finish(row, now, InboxState.DONE)
 
 
 def _note(entity: Entity) -> str:

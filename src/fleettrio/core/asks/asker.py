@@ -54,7 +54,7 @@ from fleettrio.wire.envelope import Kind, default_lifetime_ms, encode_envelope, 
 from fleettrio.wire.kinds import span_text
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("ABANDONED", "LOST", "Asker", "Questions")
+__all__ = ("ABANDONED", "LOST", "Asker", "PendingAsks")
 
 ABANDONED = "abandoned"
 LOST = "lost-with-broker"
@@ -78,25 +78,25 @@ class _Turn(msgspec.Struct):
     answer: Key | None = None
 
 
-class Asker:
+class PendingAsks:
     def __init__(
         self,
         me: GatewayIdentity,
         roster: Roster,
         outbox: Outbox,
         inbox: Inbox,
-        waits: CallRegistry,
+        calls: CallRegistry,
         timers: Timers,
-        owed: AbandonNotifier,
+        abandon_notifier: AbandonNotifier,
     ) -> None:
         self._me = me
         self._roster = roster
         self._outbox = outbox
         self._inbox = inbox
         self._ledger = inbox.ledger
-        self._waits = waits
+        self._calls = calls
         self._timers = timers
-        self._owed = owed
+        self._abandon_notifier = abandon_notifier
         self._turns: dict[Key, _Turn] = {}
         self._lost: set[Key] = set()
         """Questions and answers that went out in an earlier session: the broker may have lost them."""
@@ -174,16 +174,16 @@ class Asker:
     def _land(self, turn: _Turn, row: InboxRow, now: Now) -> list[Action]:
         """First the answer is offered to its call; marking the question answered would end that call."""
         if turn.has_call:
-            wait = self._waits.answer_wait(row.gid, row.re, row.sender)
+            wait = self._calls.answer_wait(row.gid, row.re, row.sender)
             if wait is None:
                 return []
             self.poll_over(wait, now)
-            return self._inbox.offers.answer(wait, [row], now)
+            return self._inbox.pull_delivery.answer(wait, [row], now)
         entity = self._roster.entities[row.gid]
         if entity.takes == "push":
-            return self._inbox.forward.pump(row.gid, now)
-        pull = self._waits.pull_for(row.gid, row.sender)
-        return self._inbox.offers.pull(pull, now) if pull else []
+            return self._inbox.push_delivery.pump(row.gid, now)
+        pull = self._calls.pull_for(row.gid, row.sender)
+        return self._inbox.pull_delivery.pull(pull, now) if pull else []
 
     def judge(self, row: InboxRow, now: Now) -> Decision | None:
         """A judge of `gate`: an answer lands only while its turn waits."""
@@ -210,7 +210,7 @@ class Asker:
         actions: list[Action] = []
         for row in rows:
             if row.owes == ABANDONED:
-                actions += self._owed.owe(row, now)
+                actions += self._abandon_notifier.owe(row, now)
             elif row.kind == Kind.ANSWER and is_open(row):
                 self._lost.add(row.key)
             elif row.kind == Kind.ASK and is_open(row):
@@ -271,29 +271,30 @@ class Asker:
         if not reason:
             return self._outbox.turn_over(asked, SentState.EXPIRED, "", "", now)
         closed = self._outbox.turn_over(asked, SentState.FAILED, reason, detail, now, owes=ABANDONED)
-        return [*closed, *self._owed.owe(self._outbox.get(asked.key) or asked, now)]
+        return [*closed, *self._abandon_notifier.owe(self._outbox.get(asked.key) or asked, now)]
 
 
-class Questions:
+class Asker:
     def __init__(
         self,
         me: GatewayIdentity,
         roster: Roster,
-        live: ImmediateSender,
+        immediate: ImmediateSender,
         ledger: Ledger,
-        turns: Asker,
+        pending_asks: PendingAsks,
         step: Callable[[Entity], Step],
         body_limit: int,
+        *,
+        deliver_locally: Callable[[VerifiedEnvelope, Gid, Now], list[Action]],
     ) -> None:
         self._me = me
         self._roster = roster
-        self._live = live
+        self._immediate = immediate
         self._ledger = ledger
-        self._turns = turns
+        self._pending_asks = pending_asks
         self._step = step
         self._body_limit = body_limit
-        self.take_question: Callable[[VerifiedEnvelope, Gid, Now], list[Action]]
-        """A question to a neighbour (`asked`)."""
+        self._deliver_locally = deliver_locally
 
     def ask(self, event: AskRequested, now: Now) -> list[Action]:
         sender = self._roster.entities.get(event.sender)
@@ -305,7 +306,7 @@ class Questions:
         if target.gid == sender.gid:
             text = "you cannot ask yourself: nobody else would answer"
             return [Fail(event.call, USAGE, "own-question", text, "`fleettrio list` shows whom you can ask")]
-        if refused := self._why_not(event) or self._live.refuse(event.call, Kind.ASK, target.host, now):
+        if refused := self._why_not(event) or self._immediate.refuse(event.call, Kind.ASK, target.host, now):
             return [refused]
         step = self._step(sender)
         envelope = message(
@@ -326,14 +327,14 @@ class Questions:
                 row, state=SentState.FAILED, reason=NO_WAITER, detail=BACKLOG, said_by="own"
             )
             return [RecordSent(failed), Resolve(event.call, Accepted((failed,)))]
-        self._turns.begin((event.msg_id, target.gid), event, envelope.expires_at, now)
-        return self._live.give(
+        self._pending_asks.begin((event.msg_id, target.gid), event, envelope.expires_at, now)
+        return self._immediate.give(
             event.call,
             envelope,
             event.body,
             target.gid,
             target.host,
-            lambda asked, now: self.take_question(asked, target.gid, now),
+            lambda asked, now: self._deliver_locally(asked, target.gid, now),
             now,
         )
 

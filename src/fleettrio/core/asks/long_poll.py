@@ -9,9 +9,9 @@ meanwhile. So whoever made it says that its time is over, and is told how it end
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
-from fleettrio.core.asks.asker import Asker
+from fleettrio.core.asks.asker import PendingAsks
 from fleettrio.core.asks.responder import Responder
 from fleettrio.core.fleet.ping import Pings
 from fleettrio.core.inbound.inbox import Inbox
@@ -27,17 +27,24 @@ __all__ = ("LongPolls",)
 
 class LongPolls:
     def __init__(
-        self, waits: CallRegistry, outbox: Outbox, inbox: Inbox, pings: Pings, turns: Asker, asked: Responder
+        self,
+        calls: CallRegistry,
+        outbox: Outbox,
+        inbox: Inbox,
+        pings: Pings,
+        pending_asks: PendingAsks,
+        responder: Responder,
+        *,
+        on_call_ended: Sequence[Callable[[CallEnded, Now], list[Action]]],
     ) -> None:
-        self._waits = waits
+        self._calls = calls
         self._outbox = outbox
         self._inbox = inbox
         self._pings = pings
-        self._turns = turns
-        self._asked = asked
-        self.ended_too: list[Callable[[CallEnded, Now], list[Action]]] = []
-        """Other parts in which a call may wait for something: it was given up."""
-        self.rules: Handlers = {
+        self._pending_asks = pending_asks
+        self._responder = responder
+        self._on_call_ended = on_call_ended
+        self.handlers: Handlers = {
             WaitRequested: self.wait,
             PullRequested: self.pull,
             Confirmed: self.confirmed,
@@ -49,48 +56,48 @@ class LongPolls:
     def wait(self, event: WaitRequested, now: Now) -> list[Action]:
         rows = {r.key: self._outbox.get(r.key) or r for r in event.rows}
         wait = WaitCall(event.call, rows, event.session, event.gid, event.until)
-        self._waits.add_wait(wait)
+        self._calls.add_wait(wait)
         if event.until != "answer":
-            return self._waits.over_already(wait)
-        self._turns.polled(wait, now)
-        actions = self._inbox.offers.answers_here(wait, now)
-        if self._waits.is_waiting(wait.call):
-            actions += self._waits.over_already(wait)
-        if self._waits.is_waiting(wait.call):
-            actions += self._asked.call_began(wait, now)
-        if not self._waits.is_waiting(wait.call):
-            self._turns.poll_over(wait, now)
+            return self._calls.over_already(wait)
+        self._pending_asks.polled(wait, now)
+        actions = self._inbox.pull_delivery.answers_here(wait, now)
+        if self._calls.is_waiting(wait.call):
+            actions += self._calls.over_already(wait)
+        if self._calls.is_waiting(wait.call):
+            actions += self._responder.call_began(wait, now)
+        if not self._calls.is_waiting(wait.call):
+            self._pending_asks.poll_over(wait, now)
         return actions
 
     def pull(self, event: PullRequested, now: Now) -> list[Action]:
         pull = PullCall(event.call, event.session, event.gid, event.limit, event.sender, event.wait)
-        self._waits.add_pull(pull)
+        self._calls.add_pull(pull)
         if pull.wait:
-            self._asked.call_began(pull, now)
-        return [*self._inbox.pull(pull, now), *self._inbox.picks.not_waiting(pull)]
+            self._responder.call_began(pull, now)
+        return [*self._inbox.pull(pull, now), *self._inbox.selector.not_waiting(pull)]
 
     def confirmed(self, event: Confirmed, now: Now) -> list[Action]:
         session, cursor = event.session, event.cursor
-        taken = self._inbox.handouts.confirmed(session, cursor, now)
-        return [*self._inbox.offers.confirmed(session, cursor, now), *taken, Resolve(event.call, None)]
+        taken = self._inbox.hook_delivery.confirmed(session, cursor, now)
+        return [*self._inbox.pull_delivery.confirmed(session, cursor, now), *taken, Resolve(event.call, None)]
 
     def ended(self, event: CallEnded, now: Now) -> list[Action]:
         if event.call is not None:
-            self._waits.end(event.call)
+            self._calls.end(event.call)
             self._pings.end(event.call)
         back = self._inbox.session_gone(event.session, now) if event.gone else []
-        back += self._inbox.offers.call_ended(event.call, now) if event.call is not None else []
-        back += self._inbox.handouts.call_ended(event, now)
-        for end in self.ended_too:
+        back += self._inbox.pull_delivery.call_ended(event.call, now) if event.call is not None else []
+        back += self._inbox.hook_delivery.call_ended(event, now)
+        for end in self._on_call_ended:
             back += end(event, now)
-        return [*back, *self._turns.call_ended(event, now)]
+        return [*back, *self._pending_asks.call_ended(event, now)]
 
     def timed_out(self, event: CallTimedOut, now: Now) -> list[Action]:
-        if not self._waits.is_open(event.call):
+        if not self._calls.is_open(event.call):
             return []
         return [*self.ended(CallEnded(event.call, event.session, gone=False), now), Resolve(event.call, None)]
 
     def again(self, event: CallAgain, now: Now) -> list[Action]:
-        self._asked.call_again(event, now)
-        self._turns.call_again(event)
+        self._responder.call_again(event, now)
+        self._pending_asks.call_again(event)
         return []

@@ -22,7 +22,7 @@ from collections.abc import Iterable, Sequence
 
 import msgspec
 
-from fleettrio.core.asks.asker import ABANDONED, Asker
+from fleettrio.core.asks.asker import ABANDONED, PendingAsks
 from fleettrio.core.control.client import ImmediateSender
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.gate import Hold
@@ -59,25 +59,25 @@ class Responder:
         self,
         me: GatewayIdentity,
         roster: Roster,
-        live: ImmediateSender,
+        immediate: ImmediateSender,
         inbox: Inbox,
-        notices: ReceiptQueue,
-        lookups: RowLoader,
-        waits: CallRegistry,
+        receipts: ReceiptQueue,
+        loader: RowLoader,
+        calls: CallRegistry,
         timers: Timers,
-        turns: Asker,
+        pending_asks: PendingAsks,
         body_limit: int,
     ) -> None:
         self._me = me
         self._roster = roster
-        self._live = live
+        self._immediate = immediate
         self._inbox = inbox
         self._ledger = inbox.ledger
-        self._notices = notices
-        self._lookups = lookups
-        self._waits = waits
+        self._receipts = receipts
+        self._loader = loader
+        self._calls = calls
         self._timers = timers
-        self._turns = turns
+        self._pending_asks = pending_asks
         self._body_limit = body_limit
         self._again: dict[str, tuple[Gid, Seconds]] = {}
         """Sessions that were told to call again: who, and when."""
@@ -94,7 +94,7 @@ class Responder:
                 reason = "offered" if row.state is InboxState.OFFERED else "crashed"
                 actions += self._ledger.finish(row, now, InboxState.UNCONFIRMED, reason=reason)
             elif not row.notified:
-                actions += self._notices.owe(row, now)
+                actions += self._receipts.owe(row, now)
         return actions
 
     # --- a question comes
@@ -104,12 +104,12 @@ class Responder:
         row = msgspec.structs.replace(
             self._inbox.intake.control_row(message, gid, now),
             when=CALL,
-            notified=not self._notices.is_owed(message.envelope.host),
+            notified=not self._receipts.is_owed(message.envelope.host),
         )
         commit = StoreMessage(row, message.header, message.body, message.sig, message.proof)
         if self._ledger.is_full(gid) or sum(1 for _ in self.open_of(gid)) >= MOST_OPEN:
             return [commit, *self._no_waiter(row, BACKLOG, now)]
-        if said := self._inbox.guard.too_deep(row):
+        if said := self._inbox.loop_guard.too_deep(row):
             return [commit, *said, *self._no_waiter(row, LOOP, now)]
         if not self._listens(gid, row.sender, now):
             return [commit, *self._no_waiter(row, "", now)]
@@ -120,14 +120,14 @@ class Responder:
         shown = self._show(row, now)
         current = self._ledger.rows.get((row.msg_id, gid), row)
         self._arm(current, now)
-        return [commit, *shown, *self._notices.owe(current, now)]
+        return [commit, *shown, *self._receipts.owe(current, now)]
 
     def open_of(self, gid: Gid) -> Iterable[InboxRow]:
         """The questions to `gid` that have no answer yet."""
         return (row for row in self._ledger.rows.values() if row.gid == gid and row.kind == Kind.ASK)
 
     def _listens(self, gid: Gid, sender: Gid, now: Now) -> bool:
-        if self._waits.listener(gid, sender) or self._waits.pull_for(gid, sender):
+        if self._calls.listener(gid, sender) or self._calls.pull_for(gid, sender):
             return True
         return self._last_again(gid) + AGAIN_S > now.mono
 
@@ -135,16 +135,16 @@ class Responder:
         return max((at for who, at in self._again.values() if who == gid), default=float("-inf"))
 
     def _show(self, row: InboxRow, now: Now) -> list[Action]:
-        if wait := self._waits.listener(row.gid, row.sender):
+        if wait := self._calls.listener(row.gid, row.sender):
             return self._show_to(wait, now)
-        pull = self._waits.pull_for(row.gid, row.sender)
-        return self._inbox.offers.pull(pull, now) if pull else []
+        pull = self._calls.pull_for(row.gid, row.sender)
+        return self._inbox.pull_delivery.pull(pull, now) if pull else []
 
     def _show_to(self, wait: WaitCall, now: Now) -> list[Action]:
-        actions = self._inbox.offers.ask(wait, now)
-        if not self._waits.is_waiting(wait.call):  # it has the question and is about to call again
+        actions = self._inbox.pull_delivery.ask(wait, now)
+        if not self._calls.is_waiting(wait.call):  # it has the question and is about to call again
             self._again[wait.session] = (wait.gid, now.mono)
-            self._turns.poll_over(wait, now)
+            self._pending_asks.poll_over(wait, now)
         return actions
 
     # --- the calls of whoever may be asked
@@ -172,7 +172,7 @@ class Responder:
         def then(_: Sequence[InboxRow | None], sent: Sequence[SentRow | None], now: Now) -> list[Action]:
             return self._answer(event, asked, sent[0], now)
 
-        return self._lookups.look_up((), (key,), then, now)
+        return self._loader.look_up((), (key,), then, now)
 
     def _answer(self, event: AnswerRequested, asked: InboxRow, sent: SentRow | None, now: Now) -> list[Action]:
         envelope = message(
@@ -188,13 +188,13 @@ class Responder:
             turn_id=TurnId(asked.turn_id),
             depth=asked.depth + 1,
         )
-        given = self._live.give(
+        given = self._immediate.give(
             event.call,
             envelope,
             event.body,
             asked.sender,
             asked.from_host,
-            lambda answer, now: self._turns.take(answer, asked.sender, sent, now),
+            lambda answer, now: self._pending_asks.take(answer, asked.sender, sent, now),
             now,
         )
         return [*self._end(asked, InboxState.DRAINED, "", now, via="answer"), *given]
@@ -214,7 +214,7 @@ class Responder:
             return failed
         if asked.from_host == self._me.host and asked.sender not in self._roster.entities:
             return Fail(call, FAILED, "recipient-gone", "the one who asked is not on this host any more")
-        return self._live.refuse(call, Kind.ANSWER, asked.from_host, now)
+        return self._immediate.refuse(call, Kind.ANSWER, asked.from_host, now)
 
     # --- ends
 
@@ -235,7 +235,7 @@ class Responder:
                 return [note, Reject(tag)]
             return [*self._end(row, InboxState.RECALLED, ABANDONED, now), Ack(tag)]
 
-        return self._lookups.look_up((key,), (), then, now)
+        return self._loader.look_up((key,), (), then, now)
 
     def abandoned_here(self, asked: SentRow, now: Now) -> list[Action]:
         """A neighbour's turn is over."""
@@ -275,7 +275,7 @@ class Responder:
     ) -> list[Action]:
         if not row.state.is_open:
             return []
-        self._inbox.offers.forget(row)
+        self._inbox.pull_delivery.forget(row)
         self._timers.cancel(("question", row.msg_id, row.gid))
         ended = self._ledger.finish(row, now, state, reason=reason, detail=detail, via=via, tell=tell)
         return [*ended, *self._ledger.check_full(row.gid, now)]

@@ -88,8 +88,9 @@ class Claims:
         self._roster = roster
         self.rows: dict[str, Claim] = {claim.key: claim for claim in kept}
         self._fence = max((claim.fence for claim in self.rows.values()), default=0)
-        rpc.procedures.update({"claim": self._on_claim, "release": self._on_release, "claims": self._on_list})
-        rpc.undoing["claim"] = self._undo_claim
+        rpc.register("claim", self._on_claim, self._undo_claim)
+        rpc.register("release", self._on_release)
+        rpc.register("claims", self._on_list)
 
     # --- deciding
 

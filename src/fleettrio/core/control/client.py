@@ -39,13 +39,13 @@ TakeHere = Callable[[VerifiedEnvelope, Now], list[Action]]
 
 class ImmediateSender:
     def __init__(
-        self, me: GatewayIdentity, roster: Roster, link: BrokerLink, outbox: Outbox, waits: CallRegistry
+        self, me: GatewayIdentity, roster: Roster, link: BrokerLink, outbox: Outbox, calls: CallRegistry
     ) -> None:
         self._me = me
         self._roster = roster
         self._link = link
         self._outbox = outbox
-        self._waits = waits
+        self._calls = calls
 
     def refuse(self, call: int, kind: str, host: HostId, now: Now, *, is_live: bool = True) -> Fail | None:
         """The end of `call`, which asks for `kind` at `host`; None when it may go out. What is not `is_live` may go to
@@ -72,7 +72,7 @@ class ImmediateSender:
         if host != self._me.host:
             self._outbox.accept(row, now)
             publish = self._link.publish_sent((row,), envelope, body)
-            self._waits.add_send(SendCall(call, {key: row}))
+            self._calls.add_send(SendCall(call, {key: row}))
             return [publish]
         row = msgspec.structs.replace(row, state=SentState.CONFIRMED)
         self._outbox.accept(row, now)
@@ -83,7 +83,7 @@ class ImmediateSender:
             reason = refused.reason if isinstance(refused, Refused) else "malformed"
             return [Fail(call, FAILED, reason, str(refused))]
         latest = self._outbox.get(key) or row
-        self._waits.add_send(SendCall(call, {key: latest}))
+        self._calls.add_send(SendCall(call, {key: latest}))
         return [RecordSent(row), *acted]
 
 
@@ -102,14 +102,14 @@ class ControlRequest(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ControlClient:
-    def __init__(self, me: GatewayIdentity, live: ImmediateSender, controls: ControlServer) -> None:
+    def __init__(self, me: GatewayIdentity, immediate: ImmediateSender, control_server: ControlServer) -> None:
         self._me = me
-        self._live = live
-        self._controls = controls
+        self._immediate = immediate
+        self._control_server = control_server
 
     def give(self, call: int, order: ControlRequest, now: Now) -> list[Action]:
         """Send it; `call` ends with the verdict (`Accepted`), as a send does. Its word comes to the outbox."""
-        if refused := self._live.refuse(call, order.kind, order.host, now, is_live=order.is_live):
+        if refused := self._immediate.refuse(call, order.kind, order.host, now, is_live=order.is_live):
             return [refused]
         envelope = message(
             self._me,
@@ -123,4 +123,4 @@ class ControlClient:
             **dict(order.fields),
         )
         gid = gateway_of(self._me.fleet_id, order.host)
-        return self._live.give(call, envelope, order.body, gid, order.host, self._controls.take, now)
+        return self._immediate.give(call, envelope, order.body, gid, order.host, self._control_server.take, now)

@@ -60,20 +60,20 @@ class Pauses:
         me: GatewayIdentity,
         roster: Roster,
         inbox: Inbox,
-        guard: LoopGuard,
-        controls: ControlServer,
-        orders: ControlClient,
+        loop_guard: LoopGuard,
+        control_server: ControlServer,
+        control_client: ControlClient,
         kept: str,
     ) -> None:
         self._me = me
         self._roster = roster
         self._inbox = inbox
-        self._guard = guard
-        self._controls = controls
-        self._orders = orders
+        self._loop_guard = loop_guard
+        self._control_server = control_server
+        self._control_client = control_client
         self._pauses = {target: Pause(target, by, WallMs(at)) for target, by, at in json.loads(kept or "[]")}
-        controls.add(Kind.PAUSE, self._asked, lambda row, now: controls.finish(row, now, InboxState.DONE))
-        self.rules: Handlers = {PauseRequested: self._order}
+        control_server.add(Kind.PAUSE, self._asked, lambda row, now: control_server.finish(row, now, InboxState.DONE))
+        self.handlers: Handlers = {PauseRequested: self._order}
 
     def __iter__(self) -> Iterator[Pause]:
         return iter(self._pauses.values())
@@ -114,17 +114,17 @@ class Pauses:
             trace_id=event.trace_id,
             is_live=False,
         )
-        return self._orders.give(event.call, order, now)
+        return self._control_client.give(event.call, order, now)
 
     def _asked(self, message: VerifiedEnvelope, row: InboxRow, now: Now) -> list[Action]:
         body = PauseBody.from_bytes(message.body)
         is_agent, is_trace = is_gid(body.target), is_trace_id(body.target)
         if not (is_agent or is_trace or is_name(body.target) or body.target == ALL):
             raise Refused("malformed", f"{body.target!a} is not an agent, host or trace")
-        if not self._guard.is_person(row.sender, row.from_host) and not (body.on and (is_agent or is_trace)):
+        if not self._loop_guard.is_person(row.sender, row.from_host) and not (body.on and (is_agent or is_trace)):
             raise Refused("not-a-person", "only a person resumes, or pauses a host or everything")
         by = self._roster.address(row.sender, row.from_host)
-        if self._guard.is_person(row.sender, row.from_host):
+        if self._loop_guard.is_person(row.sender, row.from_host):
             by = f"human@{row.from_host}"
         if body.on:
             acted = self._pause(Pause(body.target, by, now.wall))
@@ -138,7 +138,7 @@ class Pauses:
         note = AppendJournal(
             word, row.msg_id, row.gid, row.trace_id, row.from_host, body.target[:64], f"by {by}", alarm=True
         )
-        return [note, *acted, *self._controls.finish(row, now, InboxState.DONE, detail=detail)]
+        return [note, *acted, *self._control_server.finish(row, now, InboxState.DONE, detail=detail)]
 
     def _pause(self, pause: Pause) -> list[Action]:
         if pause.target not in self._pauses and len(self._pauses) >= MOST:
@@ -152,7 +152,7 @@ class Pauses:
             self._pauses.clear()
         self._pauses.pop(target, None)
         is_whole = not (is_gid(target) or is_trace_id(target))
-        released = self._guard.resume(held, now, *(() if is_whole else (target,)))
+        released = self._loop_guard.resume(held, now, *(() if is_whole else (target,)))
         gids = dict.fromkeys(row.gid for row in held)
         free = [row for row in held if self.of(row) is None]
         return [self._record(), *released, *self._inbox.intake.let_go(gids, now)], len(free)

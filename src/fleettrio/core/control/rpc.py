@@ -87,24 +87,35 @@ class _Done(msgspec.Struct, frozen=True):
 
 class Rpc:
     def __init__(
-        self, me: GatewayIdentity, link: BrokerLink, live: ImmediateSender, timers: Timers, controls: ControlServer
+        self,
+        me: GatewayIdentity,
+        link: BrokerLink,
+        immediate: ImmediateSender,
+        timers: Timers,
+        control_server: ControlServer,
     ) -> None:
         self._me = me
         self._link = link
-        self._live = live
+        self._immediate = immediate
         self._timers = timers
-        self._controls = controls
+        self._control_server = control_server
         self._open: dict[MsgId, _Open] = {}
         self._done: OrderedDict[MsgId, _Done] = OrderedDict()
         self._cancelled: OrderedDict[tuple[HostId, MsgId], None] = OrderedDict()
         """Cancels that came before their calls."""
-        self.procedures: dict[str, Procedure] = {}
-        self.undoing: dict[str, Undo] = {}
+        self._procedures: dict[str, Procedure] = {}
+        self._undoing: dict[str, Undo] = {}
         self.counts: Counter[str] = Counter()
         """`late`: answers that nobody waited for any more."""
-        controls.add(Kind.RPC, self._act, self._cut_off, self._repeat)
-        self.rules: Handlers = {RpcRequested: self._asked}
+        control_server.add(Kind.RPC, self._act, self._cut_off, self._repeat)
+        self.handlers: Handlers = {RpcRequested: self._asked}
         self.timer_handlers: TimerHandlers = {"rpc": self._too_late}
+
+    def register(self, name: str, procedure: Procedure, undo: Undo | None = None) -> None:
+        """Serve calls of `name`. `undo` reverts a completed call that the caller has cancelled."""
+        self._procedures[name] = procedure
+        if undo is not None:
+            self._undoing[name] = undo
 
     # --- calling
 
@@ -125,7 +136,7 @@ class Rpc:
         if host == self._me.host:
             value, error, actions = self._do(host, name, args, now)
             return [*actions, *then(Answer(value, error), now)]
-        if refused := self._live.refuse(0, Kind.RPC, host, now):
+        if refused := self._immediate.refuse(0, Kind.RPC, host, now):
             return then(
                 Answer(error=f"{host} cannot be asked: {refused.message}", reached=refused.code != NO_BROKER), now
             )
@@ -181,7 +192,7 @@ class Rpc:
         """An RPC of another host. Raises `MalformedEnvelope`."""
         body, re = RpcBody.from_bytes(message.body), message.envelope.re
         if body.call is not None:
-            return self._controls.take(message, now)
+            return self._control_server.take(message, now)
         if body.cancel:
             self.counts["cancelled"] += 1
             return self._undo(message.envelope.host, re, now) if re is not None else []
@@ -200,7 +211,7 @@ class Rpc:
         if done is None:
             _keep(self._cancelled, (host, msg_id), None)
             return []
-        undo, answer = self.undoing.get(done.name), RpcBody.from_bytes(done.answer)
+        undo, answer = self._undoing.get(done.name), RpcBody.from_bytes(done.answer)
         if undo is None or done.host != host or answer.error is not None:
             return []
         return undo(answer.result, now)
@@ -209,16 +220,16 @@ class Rpc:
         call = RpcBody.from_bytes(message.body).call
         assert call is not None
         if (row.from_host, row.msg_id) in self._cancelled:
-            return self._controls.finish(row, now, InboxState.DONE, reason="cancelled", tell=False)
+            return self._control_server.finish(row, now, InboxState.DONE, reason="cancelled", tell=False)
         value, error, actions = self._do(row.from_host, call.name, call.args, now)
         answer = RpcBody(error=error) if error else RpcBody(result=value)
         _keep(self._done, row.msg_id, _Done(row.from_host, call.name, answer.to_bytes()))
-        done = self._controls.finish(row, now, InboxState.DONE, reason=call.name, tell=False)
+        done = self._control_server.finish(row, now, InboxState.DONE, reason=call.name, tell=False)
         return [*actions, *done, self._tell(row.from_host, row.msg_id, row.trace_id, answer, now)]
 
     def _do(self, host: HostId, name: str, args: Mapping[str, Any], now: Now) -> tuple[Any, str, list[Action]]:
         """Result, error, actions."""
-        procedure = self.procedures.get(name)
+        procedure = self._procedures.get(name)
         if procedure is None:
             return None, f"no procedure {name[:64]!r} here", []
         try:
@@ -236,7 +247,7 @@ class Rpc:
 
     def _cut_off(self, row: InboxRow, now: Now) -> list[Action]:
         """Recorded by a process that died before it was done: a call is done and recorded in one transaction."""
-        return self._controls.finish(row, now, InboxState.FAILED, reason="crashed", tell=False)
+        return self._control_server.finish(row, now, InboxState.FAILED, reason="crashed", tell=False)
 
     def _tell(self, host: HostId, re: MsgId, trace_id: TraceId, body: RpcBody, now: Now) -> Action:
         envelope = control(self._me, Kind.RPC, host, trace_id=trace_id, now=now, re=re)

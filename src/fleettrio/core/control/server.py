@@ -17,6 +17,7 @@ from collections.abc import Callable, Iterable, Sequence
 
 import msgspec
 
+from fleettrio.core.inbound.deduplication import is_duplicate
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.inbound.intake import LEDGER_LOST
 from fleettrio.core.model.actions import Action, StoreMessage
@@ -44,12 +45,12 @@ class _Acts(msgspec.Struct, frozen=True):
 
 
 class ControlServer:
-    def __init__(self, me: GatewayIdentity, inbox: Inbox, notices: ReceiptQueue, lookups: RowLoader) -> None:
+    def __init__(self, me: GatewayIdentity, inbox: Inbox, receipts: ReceiptQueue, loader: RowLoader) -> None:
         self._me = me
         self._inbox = inbox
         self._ledger: Ledger = inbox.ledger
-        self._notices = notices
-        self._lookups = lookups
+        self._receipts = receipts
+        self._loader = loader
         self._acts: dict[str, _Acts] = {}
 
     def add(self, kind: str, act: Act, resume: OnRow, repeat: OnRow | None = None) -> None:
@@ -68,7 +69,7 @@ class ControlServer:
                 self._ledger.rows[row.key] = row
                 actions += self._acts[row.kind].resume(row, now) if row.kind in self._acts else self._orphan(row, now)
             elif not row.notified:
-                actions += self._notices.owe(row, now)
+                actions += self._receipts.owe(row, now)
         return actions
 
     def take(self, message: VerifiedEnvelope, now: Now) -> list[Action]:
@@ -76,10 +77,8 @@ class ControlServer:
         envelope = message.envelope
         key = (envelope.msg_id, self._me.gid)
         known = self._ledger.get(key)
-        if known is not None and known.leaf == message.leaf:  # twice in one batch
+        if known is not None and is_duplicate(message, known.leaf):  # twice in one batch
             return []
-        if known is not None:
-            raise Refused("conflict", f"{envelope.msg_id} is known with another content")
         row = self._inbox.intake.control_row(message, self._me.gid, now)
         commit = StoreMessage(row, message.header, message.body, message.sig, message.proof)
         if row.repeat:  # older than this store: it may have been done already
@@ -108,10 +107,10 @@ class ControlServer:
                 return []
             return self._acts[row.kind].repeat(row, now)
 
-        return self._lookups.look_up((key,), (), then, now)
+        return self._loader.look_up((key,), (), then, now)
 
     def _tell_again(self, row: InboxRow, now: Now) -> list[Action]:
-        return self._notices.owe(row, now) if self._notices.is_owed(row.from_host) else []
+        return self._receipts.owe(row, now) if self._receipts.is_owed(row.from_host) else []
 
     def _orphan(self, row: InboxRow, now: Now) -> list[Action]:
         return self.finish(row, now, InboxState.FAILED, reason="unknown-kind", detail=f"{row.kind} is not spoken here")

@@ -63,7 +63,7 @@ class Traces:
         self._calls: dict[int, _Call] = {}
         self._reads: dict[int, tuple[HostId, MsgId, TraceId]] = {}
         self._next_read = 1
-        self.rules: Handlers = {TraceRequested: self._asked, TraceRead: self._read}
+        self.handlers: Handlers = {TraceRequested: self._asked, TraceRead: self._read}
         self.timer_handlers: TimerHandlers = {"trace": lambda name, _: self._over(int(name[0]))}
 
     def call_ended(self, event: CallEnded, _: Now) -> list[Action]:

@@ -115,7 +115,7 @@ class BrokerLink:
         self._open: dict[int, _Open] = {}
         self._next_id = 1
         self._heard_at = Seconds(float("-inf"))
-        self.rules: Handlers = {LinkBlocked: self.blocked, LinkActive: self._bytes_came}
+        self.handlers: Handlers = {LinkBlocked: self.blocked, LinkActive: self._bytes_came}
 
     @property
     def is_open(self) -> bool:
@@ -148,6 +148,10 @@ class BrokerLink:
                 return "broker-unreachable", f"{self._broker} is connected but has not answered for 4 s"
             case _:
                 return "broker-unreachable", f"no connection to {self._broker} ({self.detail or 'not yet connected'})"
+
+    def explain(self, detail: str) -> None:
+        """Set the explanation shown while no connection is being attempted."""
+        self.detail = detail
 
     def opened(self, now: Now) -> None:
         self.state, self.detail, self.opened_at = LinkState.UP, "", now.mono

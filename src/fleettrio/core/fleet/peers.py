@@ -13,6 +13,7 @@ Rules:
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Callable
 
 from fleettrio.core.fleet.epochs import STALE_EPOCH, number_text
 from fleettrio.core.fleet.link import BrokerLink, ForControl
@@ -24,7 +25,6 @@ from fleettrio.core.model.handlers import Handlers, Refused, TimerHandlers
 from fleettrio.core.model.requests import ForgetRequested
 from fleettrio.core.model.rows import Peer, PeerEntity
 from fleettrio.core.model.timers import Timers, at_wall
-from fleettrio.core.receipts.reconcile import Reconciler
 from fleettrio.errors import FAILED
 from fleettrio.ids import Gid, HostId, Now, Seconds, Tag, TraceId, WallMs
 from fleettrio.wire.bodies import EntityPresence, GatewayPresence, RosterPart
@@ -47,21 +47,21 @@ class PeerTracker:
         roster: Roster,
         link: BrokerLink,
         timers: Timers,
-        fates: Reconciler,
         presence: HeartbeatSender,
         *,
         trace_id: TraceId,
+        on_peer_online: Callable[[HostId, Now], list[Action]],
     ) -> None:
         self._me = me
         self._roster = roster
         self._link = link
         self._timers = timers
-        self._fates = fates
+        self._on_peer_online = on_peer_online
         self._presence = presence
         self._trace_id = trace_id
         self._parts: dict[HostId, tuple[int, int]] = {}
         """Revision and number of the roster part that comes next."""
-        self.rules: Handlers = {ForgetRequested: self._forget_asked}
+        self.handlers: Handlers = {ForgetRequested: self._forget_asked}
         self.timer_handlers: TimerHandlers = {
             "forget": lambda _, now: self._forget_old(now),
             "roster": lambda name, now: self.ask_roster(HostId(name[0]), now),
@@ -134,7 +134,7 @@ class PeerTracker:
             spread = int.from_bytes(digest, "big") / 65536 * ASK_SPREAD_S
             self._timers.set_if_unset(("roster", host), Seconds(now.mono + (0 if is_first else spread)))
         if is_first or was_silent:
-            actions += [*self._fates.ask(host, now), *self._fates.recall(host, now)]
+            actions += self._on_peer_online(host, now)
         return actions
 
     def _check_number(self, host: HostId, body: GatewayPresence, now: Now) -> None:

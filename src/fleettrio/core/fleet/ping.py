@@ -33,7 +33,7 @@ class Pings:
         self._roster = roster
         self._version = version
         self._pings: dict[int, _Ping] = {}
-        self.rules: Handlers = {PingRequested: self._asked}
+        self.handlers: Handlers = {PingRequested: self._asked}
 
     def _asked(self, event: PingRequested, now: Now) -> list[Action]:
         if why := self._link.why_not():

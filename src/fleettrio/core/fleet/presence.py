@@ -44,6 +44,8 @@ class HeartbeatSender:
         *,
         version: str,
         trace_id: TraceId,
+        kinds: tuple[str, ...],
+        profiles: tuple[str, ...],
     ) -> None:
         self._me = me
         self._roster = roster
@@ -52,14 +54,12 @@ class HeartbeatSender:
         self._epochs = epochs
         self._version = version
         self._trace_id = trace_id
-        self.kinds: tuple[str, ...] = ()
-        """What this host acts on (`arrivals`)."""
-        self.profiles: tuple[str, ...] = ()
-        """What may be started here (`spawns`)."""
+        self._kinds = kinds
+        self._profiles = profiles
         self._own_heard_at = Seconds(0)
         self._all_said_at = Seconds(-SAY_ALL_EVERY_S)
         self._is_leaving = False
-        self.rules: Handlers = {
+        self.handlers: Handlers = {
             HeartbeatDue: lambda _, now: self.beat(now),
             ControlLocked: lambda _, now: self._knock(now),
             Leaving: lambda _, now: self._leave(now),
@@ -137,8 +137,8 @@ class HeartbeatSender:
             roster_rev=self._roster.rev,
             trust_rev=self._roster.trust_rev,
             entities=len(self._roster.entities),
-            profiles=self.profiles,
-            kinds=self.kinds,
+            profiles=self._profiles,
+            kinds=self._kinds,
             version=self._version,
             clock=now.wall,
             leaving=self._is_leaving,

@@ -33,7 +33,6 @@ __all__ = (
     "BEAT_S",
     "MOST_AHEAD_MS",
     "SILENT_MS",
-    "Directory",
     "NameIndex",
     "RemoteIndex",
     "Roster",
@@ -141,14 +140,19 @@ class UnknownRecipient(msgspec.Struct, frozen=True):
     hint: str
 
 
-class Directory:
+def _there(other: PeerEntity) -> Target:
+    return Target(other.gid, other.host, other.name, other.takes)
+
+
+class Roster:
     def __init__(
         self,
         me: GatewayIdentity,
         entities: Iterable[Entity],
         peers: Iterable[Peer],
         others: Iterable[PeerEntity],
-        fleet_hosts: Iterable[HostId],
+        rev: int,
+        fleet_hosts: Iterable[HostId] = (),
     ) -> None:
         self._me = me
         self.fleet_hosts = frozenset(fleet_hosts)
@@ -168,6 +172,8 @@ class Directory:
         """What addresses mean, as of so many changes here and elsewhere: most messages go where others went."""
         self._gone: dict[Gid, tuple[str, HostId]] = {}
         """What those that are gone were called, and where; the latest last."""
+        self.rev = rev
+        self._heard_this_session: set[HostId] = set()
 
     def by_name(self, name: str) -> Entity | None:
         """The entity here that holds `name`, one that is only being started included."""
@@ -340,24 +346,9 @@ class Directory:
     def _here(self, entity: Entity) -> Target:
         return Target(entity.gid, self._me.host, entity.name, entity.takes)
 
-
-def _there(other: PeerEntity) -> Target:
-    return Target(other.gid, other.host, other.name, other.takes)
-
-
-class Roster(Directory):
-    def __init__(
-        self,
-        me: GatewayIdentity,
-        entities: Iterable[Entity],
-        peers: Iterable[Peer],
-        others: Iterable[PeerEntity],
-        rev: int,
-        fleet_hosts: Iterable[HostId] = (),
-    ) -> None:
-        super().__init__(me, entities, peers, others, fleet_hosts)
-        self.rev = rev
-        self._heard_this_session: set[HostId] = set()
+    def set_fleet(self, rev: int, hosts: Iterable[HostId]) -> None:
+        """Record the revision and the hosts of the fleet file."""
+        self.trust_rev, self.fleet_hosts = rev, frozenset(hosts)
 
     # --- own entities
 

@@ -7,7 +7,8 @@ which `parts` names them. A look is taken for what nobody holds or ends. No judg
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from typing import Protocol
 
 import msgspec
 
@@ -15,7 +16,7 @@ from fleettrio.core.model.actions import Action
 from fleettrio.core.model.rows import InboxRow, InboxState
 from fleettrio.ids import Now, WallMs
 
-__all__ = ("Decision", "End", "Gate", "Hold", "NeedsDriftCheck", "Policy", "Taker")
+__all__ = ("Decision", "DeliveryPolicies", "End", "Gate", "Hold", "NeedsDriftCheck", "Policy", "check_expiry")
 
 
 class Hold(msgspec.Struct, frozen=True):
@@ -44,19 +45,27 @@ class NeedsDriftCheck(msgspec.Struct, frozen=True):
 
 Decision = Hold | End | NeedsDriftCheck
 Policy = Callable[[InboxRow, Now], Decision | None]
-Taker = Callable[[InboxRow, Now], tuple[Decision | None, list[Action]]]
-"""A judge that is asked last, at the moment at which the message would land, and may take something for it."""
 
 
-def over(row: InboxRow, now: Now) -> Decision | None:
+class DeliveryPolicies(Protocol):
+    """The checks that a gate applies. Implemented by `core.wiring.Components`."""
+
+    @property
+    def policies(self) -> Sequence[Policy]:
+        """The policies in evaluation order."""
+
+    def acquire_claim(self, row: InboxRow, now: Now) -> tuple[Decision | None, list[Action]]:
+        """Acquire the message's claim, if it has one. Called last, immediately before delivery."""
+
+
+def check_expiry(row: InboxRow, now: Now) -> Decision | None:
     """Nothing is delivered after `expiresAt`, by this host's clock."""
     return End(InboxState.EXPIRED) if row.expires_at <= now.wall else None
 
 
 class Gate:
-    def __init__(self) -> None:
-        self.judges: list[Policy] = [over]
-        self.takers: list[Taker] = []
+    def __init__(self, *, policies: DeliveryPolicies) -> None:
+        self._policies = policies
 
     def take(self, row: InboxRow, now: Now, *, is_looked_at: bool = False) -> tuple[Decision | None, list[Action]]:
         """The last question, when its agent is ready for it: may ask for what only one can have.
@@ -66,18 +75,12 @@ class Gate:
         verdict = self.judge(row, now)
         if verdict is not None and not (is_looked_at and isinstance(verdict, NeedsDriftCheck)):
             return verdict, []
-        asked: list[Action] = []
-        for taker in self.takers:
-            verdict, actions = taker(row, now)
-            asked += actions
-            if verdict is not None:
-                return verdict, asked
-        return None, asked
+        return self._policies.acquire_claim(row, now)
 
     def judge(self, row: InboxRow, now: Now) -> Decision | None:
         """Why `row` does not land now; None: it may."""
         look: NeedsDriftCheck | None = None
-        for judge in self.judges:
+        for judge in self._policies.policies:
             verdict = judge(row, now)
             if verdict is None:
                 continue

@@ -35,9 +35,9 @@ from fleettrio.core.inbound.push import PushDelivery
 from fleettrio.core.inbound.selection import Selector
 from fleettrio.core.model.actions import Action, RecordInbox, Resolve
 from fleettrio.core.model.calls import CallRegistry, HookDeliveryCall, Offered
-from fleettrio.core.model.events import HookDeliveryObserved, HookDeliveryRequested
-from fleettrio.core.model.handlers import Handlers, TimerHandlers
-from fleettrio.core.model.requests import CallEnded
+from fleettrio.core.model.events import HookDeliveryObserved
+from fleettrio.core.model.handlers import CoreCallbacks, Handlers, TimerHandlers
+from fleettrio.core.model.requests import CallEnded, HookDeliveryRequested
 from fleettrio.core.model.rows import InboxRow, InboxState, Key
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.state.ledger import Ledger
@@ -70,34 +70,31 @@ class HookDelivery:
         ledger: Ledger,
         gate: Gate,
         roster: Roster,
-        looks: DriftChecks,
-        waits: CallRegistry,
+        drift_checks: DriftChecks,
+        calls: CallRegistry,
         timers: Timers,
-        picks: Selector,
-        forward: PushDelivery,
+        selector: Selector,
+        push_delivery: PushDelivery,
         landed: Callable[..., None],
         next_cursor: Callable[[], int],
+        *,
+        callbacks: CoreCallbacks,
     ) -> None:
         self._ledger = ledger
         self._gate = gate
         self._roster = roster
-        self._looks = looks
-        self._waits = waits
+        self._drift_checks = drift_checks
+        self._calls = calls
         self._timers = timers
-        self._picks = picks
-        self._forward = forward
+        self._selector = selector
+        self._push_delivery = push_delivery
         self._landed = landed
         self._next_cursor = next_cursor
         self._batches: dict[int, _Batch] = {}
         self._late: dict[int, _Batch] = {}
         """Polls that were answered, and not confirmed in their time: that may still come."""
-        self.took: Callable[[InboxRow, Now, str], list[Action]] = lambda _row, _now, _turn: []
-        """A message is in its agent: what that begins (`briefs`)."""
-        self.turn_of: Callable[[Gid], str] = lambda _gid: ""
-        self.over: Callable[[Gid, Now], list[Action]] = lambda _gid, _now: []
-        """Nothing of an agent is on its way any more: what waited for that (`stops`)."""
-        forward.to_calls, forward.is_handed_out = self.give_all, self.is_on_its_way
-        self.rules: Handlers = {HookDeliveryRequested: self._asked, HookDeliveryObserved: self._seen}
+        self._callbacks = callbacks
+        self.handlers: Handlers = {HookDeliveryRequested: self._asked, HookDeliveryObserved: self._seen}
         self.timer_handlers: TimerHandlers = {"handout": lambda name, now: self._in_vain(int(name[0]), now)}
 
     # --- a call takes
@@ -118,17 +115,17 @@ class HookDelivery:
 
     def begin(self, call: HookDeliveryCall, now: Now) -> list[Action]:
         """A call begins to wait: it takes what is there for it."""
-        self._waits.add_handout(call)
-        return [*self._give(call, now), *self._picks.not_waiting(call)]
+        self._calls.add_handout(call)
+        return [*self._give(call, now), *self._selector.not_waiting(call)]
 
     def give_all(self, gid: Gid, now: Now) -> list[Action]:
         """Something may land in this agent: its open calls take it first."""
-        return [action for call in self._waits.handouts_of(gid) for action in self._give(call, now)]
+        return [action for call in self._calls.handouts_of(gid) for action in self._give(call, now)]
 
     def looked(self, gid: Gid, now: Now) -> list[Action]:
         """The calls that waited for a look at the work tree go on."""
-        calls = self._waits.handouts_of(gid)
-        return [action for call in calls for action in (*self._give(call, now), *self._picks.not_waiting(call))]
+        calls = self._calls.handouts_of(gid)
+        return [action for call in calls for action in (*self._give(call, now), *self._selector.not_waiting(call))]
 
     def is_on_its_way(self, gid: Gid) -> bool:
         """True while it is not known whether the agent has what its hook was just given."""
@@ -137,30 +134,30 @@ class HookDelivery:
     def _give(self, call: HookDeliveryCall, now: Now) -> list[Action]:
         if not self._may(call, now):
             return []
-        if not self._looks.is_at_hand and (unseen := self._to_look_at(call, now)):
-            return self._looks.ask(call.gid, unseen)
-        held = functools.partial(self._forward.held, now=now)
+        if not self._drift_checks.is_at_hand and (unseen := self._to_look_at(call, now)):
+            return self._drift_checks.ask(call.gid, unseen)
+        held = functools.partial(self._push_delivery.held, now=now)
         tasks = None if call.via == POLL else int(call.takes_task)
-        picked = self._picks.among(self._in_order(call), held, now, most=call.most, room=call.room, tasks=tasks)
+        picked = self._selector.among(self._in_order(call), held, now, most=call.most, room=call.room, tasks=tasks)
         actions = picked.actions
         if picked.rows:
-            self._waits.end(call.call)
+            self._calls.end(call.call)
             actions += self._hand_out(call, picked.rows, now)
         elif picked.unseen:
-            actions += self._looks.ask(call.gid, picked.unseen)
+            actions += self._drift_checks.ask(call.gid, picked.unseen)
         return [*actions, *(self._ledger.check_full(call.gid, now) if actions else [])]
 
     def _may(self, call: HookDeliveryCall, now: Now) -> bool:
         entity = self._roster.entities.get(call.gid)
         if entity is None or entity.takes != "push" or entity.status in _ENDING:
             return False
-        if self._forward.is_shut(call.gid, now):
+        if self._push_delivery.is_shut(call.gid, now):
             return False
-        is_at_rest = entity.status == "idle" and self._forward.being_written(call.gid) is None
+        is_at_rest = entity.status == "idle" and self._push_delivery.being_written(call.gid) is None
         return call.via != REWAKE or (is_at_rest and not self.is_on_its_way(call.gid))
 
     def _in_order(self, call: HookDeliveryCall) -> Iterable[InboxRow]:
-        lane, first = self._ledger.lane(call.gid).in_order(call.sender), self._forward.being_written(call.gid)
+        lane, first = self._ledger.lane(call.gid).in_order(call.sender), self._push_delivery.being_written(call.gid)
         behind = (first.sender, first.when) if first else None
         return (row for row in lane if row.when in call.whens and (row.sender, row.when) != behind)
 
@@ -173,10 +170,12 @@ class HookDelivery:
     def _hand_out(self, call: HookDeliveryCall, rows: list[InboxRow], now: Now) -> list[Action]:
         is_working = self._roster.entities[call.gid].status == "working"
         self._landed(*rows)
-        taken = [self._ledger.take_out(row, now, InboxState.INJECTING, self._looks.note(row)) for row in rows]
+        taken = [self._ledger.take_out(row, now, InboxState.INJECTING, self._drift_checks.note(row)) for row in rows]
         unseen = {row.key: "mid-turn" if is_working and row.when == "now" else "not-observed" for row in rows}
         cursor = self._next_cursor()
-        self._batches[cursor] = _Batch(call.gid, call.call, call.session, call.via, unseen, self.turn_of(call.gid))
+        self._batches[cursor] = _Batch(
+            call.gid, call.call, call.session, call.via, unseen, self._callbacks.current_turn(call.gid)
+        )
         limit = LEASE_S if call.via == POLL else EVIDENCE_S
         self._timers.set(("handout", str(cursor)), Seconds(now.mono + limit))
         records = [RecordInbox(after, row) for after, row in zip(taken, rows, strict=True)]
@@ -188,7 +187,10 @@ class HookDelivery:
         keys = [(msg_id, event.gid) for msg_id in event.ids]
         actions = self._all_arrived(keys, now, event.turn)
         for row in filter(None, map(self._ledger.get, keys)):  # those that a transport delivered, or is delivering
-            actions += [*self._forward.seen_answered(row, now), *self.took(row, now, event.turn)]
+            actions += [
+                *self._push_delivery.seen_answered(row, now),
+                *self._callbacks.message_injected(row, now, event.turn),
+            ]
         return actions
 
     def turn_over(self, gid: Gid, turn: str, now: Now) -> list[Action]:
@@ -222,14 +224,16 @@ class HookDelivery:
         """The agent has it, and if nobody thought so any more."""
         via = next((batch.via for batch in self._batches.values() if key in batch.unseen), "")
         polls = (batch for batch in (*self._batches.values(), *self._late.values()) if batch.via == POLL)
-        turn = turn or next((batch.turn or self.turn_of(batch.gid) for batch in polls if key in batch.unseen), "")
+        turn = turn or next(
+            (batch.turn or self._callbacks.current_turn(batch.gid) for batch in polls if key in batch.unseen), ""
+        )
         row = self._ledger.get(key)
         self._forget(key)
         is_mine = via and row is not None and row.state is InboxState.INJECTING
         if row is None or not (is_mine or row.state is InboxState.UNCONFIRMED):
             return []
         done = self._ledger.finish(row, now, InboxState.INJECTED, via=via or row.via)
-        return [*done, *self.took(self._ledger.get(key) or row, now, turn)]
+        return [*done, *self._callbacks.message_injected(self._ledger.get(key) or row, now, turn)]
 
     def _in_vain(self, cursor: int, now: Now) -> list[Action]:
         """The time for evidence is over."""
@@ -271,7 +275,7 @@ class HookDelivery:
 
     def close(self, gid: Gid, now: Now) -> list[Action]:
         """The agent is ended: its calls are over, and nobody will see any more what it had been given."""
-        calls = [action for call in self._waits.handouts_of(gid) for action in self._waits.nothing_there(call.call)]
+        calls = [action for call in self._calls.handouts_of(gid) for action in self._calls.nothing_there(call.call)]
         mine = [number for number, batch in self._batches.items() if batch.gid == gid]
         self._late = {number: batch for number, batch in self._late.items() if batch.gid != gid}
         return [*calls, *(action for number in mine for action in self._lost(number, "it was ended", now))]
@@ -289,5 +293,5 @@ class HookDelivery:
 
     def _after(self, gid: Gid, now: Now) -> list[Action]:
         """What waited for it: the end of an agent, the next message."""
-        ended = self.over(gid, now)
-        return [*ended, *self._forward.pump(gid, now), *self._ledger.check_full(gid, now)]
+        ended = self._callbacks.injection_finished(gid, now)
+        return [*ended, *self._push_delivery.pump(gid, now), *self._ledger.check_full(gid, now)]

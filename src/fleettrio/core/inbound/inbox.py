@@ -24,6 +24,7 @@ from fleettrio.core.inbound.selection import Selector
 from fleettrio.core.model.actions import Action
 from fleettrio.core.model.calls import CallRegistry, HookDeliveryCall, PullCall
 from fleettrio.core.model.events import DriftChecked
+from fleettrio.core.model.handlers import CoreCallbacks
 from fleettrio.core.model.rows import InboxRow, InboxState, Key
 from fleettrio.core.model.timers import Timers, at_wall
 from fleettrio.core.state.clock_guard import ClockGuard
@@ -46,47 +47,74 @@ class Inbox:
         self,
         ledger: Ledger,
         roster: Roster,
-        notices: ReceiptQueue,
-        waits: CallRegistry,
+        receipts: ReceiptQueue,
+        calls: CallRegistry,
         timers: Timers,
-        mark: ClockGuard,
-        guard: LoopGuard,
-        lookups: RowLoader,
+        clock_guard: ClockGuard,
+        loop_guard: LoopGuard,
+        loader: RowLoader,
         outbox: Outbox,
         *,
         seq: int,
+        gate: Gate,
+        callbacks: CoreCallbacks,
     ) -> None:
         self.ledger = ledger
-        self.gate = Gate()
-        self.looks = looks = DriftChecks(roster)
-        self.forward = PushDelivery(ledger, self.gate, roster, timers, mark, guard.landed)
-        self.picks = picks = Selector(ledger, self.gate, looks, waits)
-        self.offers = PullDelivery(ledger, self.gate, looks, waits, timers, picks, guard.landed)
-        self.handouts = HookDelivery(
-            ledger, self.gate, roster, looks, waits, timers, picks, self.forward, guard.landed, self.offers.next_cursor
+        self.gate = gate
+        self.drift_checks = looks = DriftChecks(roster)
+        self.push_delivery = PushDelivery(
+            ledger,
+            self.gate,
+            roster,
+            timers,
+            clock_guard,
+            loop_guard.landed,
+            serve_hooks=self._serve_hooks,
+            has_hook_delivery=self._has_hook_delivery,
         )
-        self.guard = guard
+        self.selector = picks = Selector(ledger, self.gate, looks, calls)
+        self.pull_delivery = PullDelivery(ledger, self.gate, looks, calls, timers, picks, loop_guard.landed)
+        self.hook_delivery = HookDelivery(
+            ledger,
+            self.gate,
+            roster,
+            looks,
+            calls,
+            timers,
+            picks,
+            self.push_delivery,
+            loop_guard.landed,
+            self.pull_delivery.next_cursor,
+            callbacks=callbacks,
+        )
+        self.loop_guard = loop_guard
         self.intake = Intake(
             ledger,
             self.gate,
             roster,
-            notices,
-            waits,
+            receipts,
+            calls,
             timers,
-            mark,
-            guard,
-            self.forward,
-            self.offers,
-            lookups,
+            clock_guard,
+            loop_guard,
+            self.push_delivery,
+            self.pull_delivery,
+            loader,
             outbox,
             seq=seq,
         )
         self._unrecorded: dict[Key, InboxRow] = {}
         """What came of writes whose result the store could not take."""
         self._roster = roster
-        self._notices = notices
-        self._waits = waits
+        self._receipts = receipts
+        self._calls = calls
         self._timers = timers
+
+    def _serve_hooks(self, gid: Gid, now: Now) -> list[Action]:
+        return self.hook_delivery.give_all(gid, now)
+
+    def _has_hook_delivery(self, gid: Gid) -> bool:
+        return self.hook_delivery.is_on_its_way(gid)
 
     @property
     def rows(self) -> dict[Key, InboxRow]:
@@ -103,9 +131,9 @@ class Inbox:
             elif row.state is InboxState.WAITING:
                 self.ledger.wait(row, now)
             if not row.notified and row.state is not InboxState.INJECTING:
-                actions += self._notices.owe(self.ledger.rows.get(row.key, row), now)
+                actions += self._receipts.owe(self.ledger.rows.get(row.key, row), now)
         for gid in list(self._roster.entities):
-            actions += [*self.ledger.check_full(gid, now), *self.forward.pump(gid, now)]
+            actions += [*self.ledger.check_full(gid, now), *self.push_delivery.pump(gid, now)]
         return actions
 
     # --- calls
@@ -114,37 +142,37 @@ class Inbox:
         """A client fetches. An agent that messages are pushed into is offered questions, and takes the rest."""
         entity = self._roster.entities.get(call.gid)
         call.only_questions = entity is not None and entity.takes == "push"
-        actions = self.offers.pull(call, now)
-        if call.only_questions and self._waits.is_pulling(call.call):
+        actions = self.pull_delivery.pull(call, now)
+        if call.only_questions and self._calls.is_pulling(call.call):
             handout = HookDeliveryCall(
                 call.call, call.session, call.gid, ALL_WHENS, POLL_ROOM, call.limit, POLL, call.sender, call.wait
             )
-            actions += self.handouts.begin(handout, now)
+            actions += self.hook_delivery.begin(handout, now)
         return actions
 
     def seen_answered(self, row: InboxRow, now: Now) -> list[Action]:
         """The agent answered a message: it has it, however it came to it."""
-        pulled = self.offers.answered(row, now)
-        return [*pulled, *self.handouts.answered(row, now), *self.forward.seen_answered(row, now)]
+        pulled = self.pull_delivery.answered(row, now)
+        return [*pulled, *self.hook_delivery.answered(row, now), *self.push_delivery.seen_answered(row, now)]
 
     def looked(self, event: DriftChecked, now: Now) -> list[Action]:
         """The calls that waited for a look at the work tree go on."""
-        with self.looks.using(event):
-            actions = [*self.handouts.looked(event.gid, now), *self.offers.looked(event.gid, now)]
+        with self.drift_checks.using(event):
+            actions = [*self.hook_delivery.looked(event.gid, now), *self.pull_delivery.looked(event.gid, now)]
         return [*actions, *self.ledger.check_full(event.gid, now)]
 
     def lease_over(self, cursor: int, now: Now) -> list[Action]:
         """An offer was not confirmed in time."""
-        gids = self.offers.gids_in(cursor)
-        return [*self.offers.lease_over(cursor, now), *self.pump_all(gids, now)]
+        gids = self.pull_delivery.gids_in(cursor)
+        return [*self.pull_delivery.lease_over(cursor, now), *self.pump_all(gids, now)]
 
     def session_gone(self, session: str, now: Now) -> list[Action]:
         """A client's connection died: what it was offered waits again, for its agent too."""
-        gids = self.offers.gids_of(session)
-        return [*self.offers.session_gone(session, now), *self.pump_all(gids, now)]
+        gids = self.pull_delivery.gids_of(session)
+        return [*self.pull_delivery.session_gone(session, now), *self.pump_all(gids, now)]
 
     def pump_all(self, gids: Iterable[Gid], now: Now) -> list[Action]:
-        return [action for gid in gids for action in self.forward.pump(gid, now)]
+        return [action for gid in gids for action in self.push_delivery.pump(gid, now)]
 
     # --- ends
 
@@ -163,7 +191,7 @@ class Inbox:
         if row.kind in CONTROL_KINDS:
             return row, []  # being done; another request undoes it
         if row.state is InboxState.OFFERED:
-            self.offers.end_with_lease(row)
+            self.pull_delivery.end_with_lease(row)
         if row.state is not InboxState.WAITING:
             return row, []
         state, reason = (InboxState.UNCONFIRMED, "offered") if row.repeat else (InboxState.RECALLED, "")
@@ -176,18 +204,18 @@ class Inbox:
         actions: list[Action] = []
         for row in list(self.ledger.lane(gid)):
             actions += self.ledger.finish_undelivered(row, now, InboxState.FAILED, reason)
-        actions += self.handouts.close(gid, now)
-        actions += self.offers.end([row for row in self.rows.values() if row.gid == gid], now)
+        actions += self.hook_delivery.close(gid, now)
+        actions += self.pull_delivery.end([row for row in self.rows.values() if row.gid == gid], now)
         self.ledger.forget_lane(gid)
-        self.forward.forget(gid)
-        self.offers.forget_client(gid)
-        return [*actions, *self._notices.tell(now)]
+        self.push_delivery.forget(gid)
+        self.pull_delivery.forget_client(gid)
+        return [*actions, *self._receipts.tell(now)]
 
     def revoke(self, host: HostId, now: Now, *, is_coordinator: bool = False) -> list[Action]:
         """The key of `host` is no longer trusted (by the coordinator): nothing of it that still waits is delivered."""
         rows = [row for row in self.rows.values() if (row.kind == Kind.COORD) is is_coordinator]
         theirs = [row for row in rows if row.from_host == host]
-        actions = self.offers.end(theirs, now)
+        actions = self.pull_delivery.end(theirs, now)
         for row in [row for row in theirs if row.state is InboxState.WAITING]:
             actions += self.ledger.finish_undelivered(row, now, InboxState.FAILED, "revoked")
         for gid in {row.gid for row in theirs}:
@@ -197,9 +225,9 @@ class Inbox:
     def undo(self, row: InboxRow, before: InboxRow | None, now: Now) -> None:
         """The store could not record `row`: it is what it was. What came of a write is remembered all the same."""
         self.ledger.undo(row, before, now)
-        self.forward.interrupted(row, now)
-        self.offers.undo(row, before, now)
-        self.handouts.undo(row)
+        self.push_delivery.interrupted(row, now)
+        self.pull_delivery.undo(row, before, now)
+        self.hook_delivery.undo(row)
         if before is not None and before.state is InboxState.INJECTING:
             self._unrecorded[row.key] = row
 

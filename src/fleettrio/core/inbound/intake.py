@@ -46,14 +46,14 @@ class Intake:
         ledger: Ledger,
         gate: Gate,
         roster: Roster,
-        notices: ReceiptQueue,
-        waits: CallRegistry,
+        receipts: ReceiptQueue,
+        calls: CallRegistry,
         timers: Timers,
-        mark: ClockGuard,
-        guard: LoopGuard,
-        forward: PushDelivery,
-        offers: PullDelivery,
-        lookups: RowLoader,
+        clock_guard: ClockGuard,
+        loop_guard: LoopGuard,
+        push_delivery: PushDelivery,
+        pull_delivery: PullDelivery,
+        loader: RowLoader,
         outbox: Outbox,
         *,
         seq: int,
@@ -61,15 +61,15 @@ class Intake:
         self._ledger = ledger
         self._gate = gate
         self._roster = roster
-        self._notices = notices
-        self._waits = waits
+        self._receipts = receipts
+        self._calls = calls
         self._timers = timers
-        self._mark = mark
-        self._guard = guard
-        self._forward = forward
-        self._offers = offers
-        self._supersedes = Supersedes(ledger, offers, notices, lookups)
-        self._lookups = lookups
+        self._clock_guard = clock_guard
+        self._loop_guard = loop_guard
+        self._push_delivery = push_delivery
+        self._pull_delivery = pull_delivery
+        self._supersedes = Supersedes(ledger, pull_delivery, receipts, loader)
+        self._loader = loader
         self._outbox = outbox
         self._seq = seq
         self._came: dict[Gid, list[Key]] = {}
@@ -83,7 +83,7 @@ class Intake:
         """
         entity = self._roster.entities[gid]
         is_push = entity.takes == "push"
-        row, said = self._guard.arrived(
+        row, said = self._loop_guard.arrived(
             self._row_for(message, gid, now, is_told=is_push, sender=sender), message.body, now
         )
         commit = StoreMessage(row, message.header, message.body, message.sig, message.proof)
@@ -100,8 +100,8 @@ class Intake:
         self._came.setdefault(gid, []).append(row.key)
         if row.kind == Kind.REPLY and not isinstance(self._gate.judge(row, now), End | Hold):
             # First it is offered to the call that waits for it; marking the send answered would end that call.
-            wait = self._waits.answer_wait(gid, row.re, row.sender)
-            actions += self._offers.answer(wait, [row], now) if wait else []
+            wait = self._calls.answer_wait(gid, row.re, row.sender)
+            actions += self._pull_delivery.answer(wait, [row], now) if wait else []
             actions += self._mark_answered(row, now)
         return actions
 
@@ -113,15 +113,15 @@ class Intake:
         for gid, keys in came.items():
             entity = self._roster.entities.get(gid)
             is_push = entity is not None and entity.takes == "push"
-            for pull in [] if is_push else self._waits.pulls_of(gid):
-                actions += self._offers.pull(pull, now)
-            actions += self._forward.pump(gid, now)
+            for pull in [] if is_push else self._calls.pulls_of(gid):
+                actions += self._pull_delivery.pull(pull, now)
+            actions += self._push_delivery.pump(gid, now)
             for key in keys:
                 row = self._ledger.rows.get(key)
                 if row is not None and row.state is InboxState.WAITING:
                     actions += self._lies(row, now, is_push=is_push)
             actions += self._ledger.check_full(gid, now)
-        self._forward.settled()
+        self._push_delivery.settled()
         return actions
 
     def _lies(self, row: InboxRow, now: Now, *, is_push: bool) -> list[Action]:
@@ -131,27 +131,27 @@ class Intake:
             return self._ledger.finish_undelivered(row, now, verdict.state, verdict.reason, verdict.detail)
         is_held = row.held != "" if is_push else isinstance(verdict, Hold)
         if not is_held:
-            if is_push or self._waits.pull_for(gid, row.sender) is not None:
+            if is_push or self._calls.pull_for(gid, row.sender) is not None:
                 return []
-            if self._notices.is_owed(row.from_host) and self._offers.is_fetching(gid, now):
+            if self._receipts.is_owed(row.from_host) and self._pull_delivery.is_fetching(gid, now):
                 self._timers.set_if_unset(("held", gid), Seconds(now.mono + FETCHING_S))
                 return []
-        return self._notices.owe(row, now)
+        return self._receipts.owe(row, now)
 
     def still_held(self, gid: Gid, now: Now) -> list[Action]:
         """What its client has not fetched after all is told."""
-        return [action for row in self._ledger.lane(gid) if not row.notified for action in self._notices.owe(row, now)]
+        return [action for row in self._ledger.lane(gid) if not row.notified for action in self._receipts.owe(row, now)]
 
     def let_go(self, gids: Iterable[Gid], now: Now) -> list[Action]:
         """What was held for these may land: calls that wait for it get it first."""
         actions: list[Action] = []
         for gid in gids:
             free = [row for row in self._ledger.lane(gid) if not self._is_held(row, now)]
-            for wait in self._waits.answer_waits_of(gid):
-                actions += self._offers.answers_here(wait, now)
-            for pull in self._waits.pulls_of(gid):
-                actions += self._offers.pull(pull, now)
-            actions += self._forward.pump(gid, now)
+            for wait in self._calls.answer_waits_of(gid):
+                actions += self._pull_delivery.answers_here(wait, now)
+            for pull in self._calls.pulls_of(gid):
+                actions += self._pull_delivery.pull(pull, now)
+            actions += self._push_delivery.pump(gid, now)
             actions += [action for row in free for action in self._mark_answered(row, now)]
         return actions
 
@@ -167,7 +167,7 @@ class Intake:
                 return []
             return self._outbox.answered(row, reply.msg_id, now, auto=reply.auto)
 
-        return self._lookups.look_up((), ((re, reply.sender),), then, now)
+        return self._loader.look_up((), ((re, reply.sender),), then, now)
 
     def _is_held(self, row: InboxRow, now: Now) -> bool:
         return isinstance(self._gate.judge(row, now), Hold)
@@ -177,10 +177,10 @@ class Intake:
 
         Never a neighbour's: it came straight into this store, and no broker gives it again.
         """
-        if not self._notices.is_owed(host):
+        if not self._receipts.is_owed(host):
             return False
         peer = self._roster.peers.get(host)
-        return ts - (peer.offset_ms if peer else 0) < self._mark.born
+        return ts - (peer.offset_ms if peer else 0) < self._clock_guard.born
 
     def not_taken(self, message: VerifiedEnvelope, gid: Gid, reason: str, now: Now) -> list[Action]:
         """A neighbour's message that this inbox did not take: another copy of it is not taken either."""
@@ -227,7 +227,7 @@ class Intake:
             auto=bool(envelope.auto),
             depth=envelope.depth or 0,
             repeat=self.is_before_birth(envelope.ts, envelope.host),
-            notified=is_told or not self._notices.is_owed(envelope.host),
+            notified=is_told or not self._receipts.is_owed(envelope.host),
             to=envelope.spawn_id or ("" if envelope.to == gid else envelope.to),
             turn_id=envelope.turn_id or "",
             has_causal=read_causal(envelope.causal) is not None,

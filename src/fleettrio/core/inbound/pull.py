@@ -51,10 +51,10 @@ class PullDelivery:
         self,
         ledger: Ledger,
         gate: Gate,
-        looks: DriftChecks,
-        waits: CallRegistry,
+        drift_checks: DriftChecks,
+        calls: CallRegistry,
         timers: Timers,
-        picks: Selector,
+        selector: Selector,
         landed: Callable[..., None],
     ) -> None:
         self._offers: dict[int, _Offer] = {}
@@ -67,10 +67,10 @@ class PullDelivery:
         """When the client of an entity was last heard to fetch."""
         self._ledger = ledger
         self._gate = gate
-        self._looks = looks
-        self._waits = waits
+        self._drift_checks = drift_checks
+        self._calls = calls
         self._timers = timers
-        self._picks = picks
+        self._selector = selector
         self._landed = landed
 
     def is_fetching(self, gid: Gid, now: Now) -> bool:
@@ -82,11 +82,11 @@ class PullDelivery:
         """Offer what waits to a pulling client; nothing there: the call stays open."""
         picked = self._pick(call.gid, self._to_pull(call), now, call.limit)
         rows, actions = picked.rows, picked.actions
-        if picked.unseen and not (rows and self._looks.is_at_hand):
-            return [*actions, *self._looks.ask(call.gid, picked.unseen)]
+        if picked.unseen and not (rows and self._drift_checks.is_at_hand):
+            return [*actions, *self._drift_checks.ask(call.gid, picked.unseen)]
         if not rows:
             return actions
-        self._waits.end(call.call)
+        self._calls.end(call.call)
         cursor, records = self._offer(call.session, call.call, rows, now)
         keys = tuple(row.key for row in rows)
         return [*actions, *records, Resolve(call.call, Offered(keys, cursor))]
@@ -105,15 +105,15 @@ class PullDelivery:
         rows, actions = picked.rows, picked.actions
         if not rows:
             return actions
-        self._waits.end(wait.call)
+        self._calls.end(wait.call)
         cursor, records = self._offer(wait.session, wait.call, rows, now)
         keys = tuple(row.key for row in rows)
         return [*actions, *records, Resolve(wait.call, WaitResult(tuple(wait.rows.values()), (), cursor, keys))]
 
     def looked(self, gid: Gid, now: Now) -> list[Action]:
         """The pulls that waited for the look go on."""
-        pulls = self._waits.pulls_of(gid)
-        return [action for pull in pulls for action in (*self.pull(pull, now), *self._picks.not_waiting(pull))]
+        pulls = self._calls.pulls_of(gid)
+        return [action for pull in pulls for action in (*self.pull(pull, now), *self._selector.not_waiting(pull))]
 
     def _pick(self, gid: Gid, waiting: Iterable[InboxRow], now: Now, most: int | None = None) -> Selection:
         """Which may be offered; what is held till some moment is judged again then."""
@@ -122,13 +122,13 @@ class PullDelivery:
             if hold.until is not None:
                 self._timers.set_if_earlier(("offer", row.gid), at_wall(hold.until, now))
 
-        picked = self._picks.among(waiting, held, now, most=most)
+        picked = self._selector.among(waiting, held, now, most=most)
         picked.actions += self._ledger.check_full(gid, now)
         return picked
 
     def answer(self, wait: WaitCall, rows: list[InboxRow], now: Now) -> list[Action]:
         """The answers that a waiting call waits for are the result of that call."""
-        self._waits.end(wait.call)
+        self._calls.end(wait.call)
         cursor, records = self._offer(wait.session, wait.call, rows, now)
         keys = tuple(row.key for row in rows)
         by = {(row.re, row.sender): row.msg_id for row in rows}
@@ -179,7 +179,7 @@ class PullDelivery:
                 continue
             actions += self._ledger.back_to_waiting(row, now, repeat=is_seen or row.repeat)
             actions += self._ledger.check_full(row.gid, now)
-            if pull := self._waits.pull_for(row.gid, row.sender):
+            if pull := self._calls.pull_for(row.gid, row.sender):
                 actions += self.pull(pull, now)
         return actions
 
@@ -219,7 +219,7 @@ class PullDelivery:
 
     def session_gone(self, session: str, now: Now) -> list[Action]:
         """A client's connection died: its calls are forgotten, what it was offered waits again."""
-        self._waits.end_session(session)
+        self._calls.end_session(session)
         cursors = [number for number, offer in self._offers.items() if offer.session == session]
         return [action for cursor in cursors for action in self.lease_over(cursor, now)]
 
@@ -237,7 +237,7 @@ class PullDelivery:
         self._lease(session, call, tuple(row.key for row in rows), now)
         self._landed(*rows)
         self._fetched |= {row.gid: now.mono for row in rows}
-        taken = [self._ledger.take_out(row, now, InboxState.OFFERED, self._looks.note(row)) for row in rows]
+        taken = [self._ledger.take_out(row, now, InboxState.OFFERED, self._drift_checks.note(row)) for row in rows]
         return self._cursor, [RecordInbox(after, row) for after, row in zip(taken, rows, strict=True)]
 
     def next_cursor(self) -> int:

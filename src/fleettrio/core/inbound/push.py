@@ -58,24 +58,33 @@ class PushDelivery:
         gate: Gate,
         roster: Roster,
         timers: Timers,
-        mark: ClockGuard,
+        clock_guard: ClockGuard,
         landed: Callable[[InboxRow], None],
+        *,
+        serve_hooks: Callable[[Gid, Now], list[Action]],
+        has_hook_delivery: Callable[[Gid], bool],
     ) -> None:
         self.closed = ""
         """Why nothing at all is delivered; empty: the lane is open."""
         self._agents: dict[Gid, _Agent] = {}
         self._found_ready: set[Gid] = set()
         """Agents that would take a message now, while all that came together is decided about."""
-        self._mark = mark
+        self._clock_guard = clock_guard
         self._ledger = ledger
         self._gate = gate
         self._roster = roster
         self._timers = timers
         self._landed = landed
-        self.to_calls: Callable[[Gid, Now], list[Action]] = lambda _gid, _now: []
-        """What open calls of an agent take by themselves goes before what is put in (`handouts`)."""
-        self.is_handed_out: Callable[[Gid], bool] = lambda _gid: False
-        """Whether something that an agent took so is on its way into it."""
+        self._serve_hooks = serve_hooks
+        self._has_hook_delivery = has_hook_delivery
+
+    def suspend(self, reason: str) -> None:
+        """Stop delivering to all agents until `resume` is called."""
+        self.closed = reason
+
+    def resume(self) -> None:
+        """Allow delivery again."""
+        self.closed = ""
 
     def pump(self, gid: Gid, now: Now) -> list[Action]:
         """Start the next delivery to a push entity, unless one is in hand or the agent is not there."""
@@ -83,7 +92,7 @@ class PushDelivery:
         if entity is None or entity.takes != "push":
             return []
         agent, lane = self._agent(gid), self._ledger.lane(gid)
-        taken = self.to_calls(gid, now) if lane.count else []
+        taken = self._serve_hooks(gid, now) if lane.count else []
         if agent.in_hand or not lane.count:
             return taken
         if why := self._why_not(entity):
@@ -116,7 +125,7 @@ class PushDelivery:
         """Why nothing is put into this agent now; empty: it may be."""
         if entity.status in CLOSED:
             return f"{entity.name} is {entity.status}"
-        return "what it just took is on its way" if self.is_handed_out(entity.gid) else ""
+        return "what it just took is on its way" if self._has_hook_delivery(entity.gid) else ""
 
     def _next_free(self, lane: RecipientQueue, now: Now) -> tuple[InboxRow | None, list[Action]]:
         """The most urgent message that may land; those that are over end on the way, those that are held stay."""
@@ -263,9 +272,9 @@ class PushDelivery:
     def is_shut(self, gid: Gid, now: Now) -> bool:
         """True while nothing at all lands."""
         agent = self._agent(gid)
-        if self._mark.is_ahead(now):
-            self._note_why(agent, self._mark.why_closed(now), now)
-            self._timers.set(("gate", gid), self._mark.caught_up_at(now))
+        if self._clock_guard.is_ahead(now):
+            self._note_why(agent, self._clock_guard.why_closed(now), now)
+            self._timers.set(("gate", gid), self._clock_guard.caught_up_at(now))
             return True
         if self.closed:
             self._note_why(agent, self.closed, now)

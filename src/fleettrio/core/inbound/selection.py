@@ -36,11 +36,11 @@ class Selection(msgspec.Struct):
 
 
 class Selector:
-    def __init__(self, ledger: Ledger, gate: Gate, looks: DriftChecks, waits: CallRegistry) -> None:
+    def __init__(self, ledger: Ledger, gate: Gate, drift_checks: DriftChecks, calls: CallRegistry) -> None:
         self._ledger = ledger
         self._gate = gate
-        self._looks = looks
-        self._waits = waits
+        self._drift_checks = drift_checks
+        self._calls = calls
 
     def among(
         self,
@@ -77,7 +77,7 @@ class Selector:
                         behind.add((row.sender, row.when))
                 case NeedsDriftCheck():
                     picked.unseen.append(row)
-                    if self._looks.is_at_hand:
+                    if self._drift_checks.is_at_hand:
                         behind.add((row.sender, row.when))
                 case None:
                     picked.rows.append(row)
@@ -86,5 +86,5 @@ class Selector:
 
     def not_waiting(self, call: PullCall | HookDeliveryCall) -> list[Action]:
         """End a call that does not wait and has nothing, once nothing is being looked at for it."""
-        is_over = not call.wait and self._waits.is_open(call.call) and not self._looks.is_under_way(call.gid)
-        return self._waits.nothing_there(call.call) if is_over else []
+        is_over = not call.wait and self._calls.is_open(call.call) and not self._drift_checks.is_under_way(call.gid)
+        return self._calls.nothing_there(call.call) if is_over else []

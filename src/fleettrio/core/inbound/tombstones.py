@@ -175,11 +175,11 @@ def _named(row: InboxRow) -> dict[HostId, Leaf]:
 
 
 class Supersedes:
-    def __init__(self, ledger: Ledger, offers: PullDelivery, notices: ReceiptQueue, lookups: RowLoader) -> None:
+    def __init__(self, ledger: Ledger, pull_delivery: PullDelivery, receipts: ReceiptQueue, loader: RowLoader) -> None:
         self._ledger = ledger
-        self._offers = offers
-        self._notices = notices
-        self._lookups = lookups
+        self._pull_delivery = pull_delivery
+        self._receipts = receipts
+        self._loader = loader
 
     def replaces(self, older: MsgId, by: InboxRow, now: Now) -> list[Action]:
         """`by` came, which replaces `older`."""
@@ -191,13 +191,13 @@ class Supersedes:
             row = rows[0]
             return self._bury(older, by, now) if row is None else self._end(row, by, now)
 
-        return self._lookups.look_up([(older, by.gid)], (), then, now)
+        return self._loader.look_up([(older, by.gid)], (), then, now)
 
     def _end(self, row: InboxRow, by: InboxRow, now: Now) -> list[Action]:
         if row.sender != by.sender:
             return []
         if row.state is InboxState.OFFERED:
-            self._offers.end_with_lease(row)
+            self._pull_delivery.end_with_lease(row)
         if row.state is not InboxState.WAITING:
             return []
         ended = self._ledger.finish_undelivered(row, now, InboxState.SUPERSEDED, detail=_by(by))
@@ -223,10 +223,10 @@ class Supersedes:
             state=grave.state,
             reason=grave.reason,
             detail=grave.detail,
-            notified=is_abandoned or not self._notices.is_owed(row.from_host),
+            notified=is_abandoned or not self._receipts.is_owed(row.from_host),
         )
         self._ledger.recent.put(row.key, row)
-        return [RecordInbox(row, grave), *([] if is_abandoned else self._notices.owe(row, now))]
+        return [RecordInbox(row, grave), *([] if is_abandoned else self._receipts.owe(row, now))]
 
 
 def _by(row: InboxRow) -> str:

@@ -18,8 +18,8 @@ class Trust:
         self.fleet = fleet
         self._roster = roster
         self._inbox = inbox
-        roster.trust_rev = fleet.rev
-        self.rules: Handlers = {TrustChanged: self.changed}
+        roster.set_fleet(fleet.rev, fleet.hosts)
+        self.handlers: Handlers = {TrustChanged: self.changed}
 
     def grants(self, host: HostId) -> frozenset[str]:
         return self.fleet.grants(host)
@@ -27,7 +27,7 @@ class Trust:
     def changed(self, event: TrustChanged, now: Now) -> list[Action]:
         """The own fleet id never changes under a running daemon."""
         before, self.fleet = self.fleet, event.fleet
-        self._roster.trust_rev, self._roster.fleet_hosts = event.fleet.rev, frozenset(event.fleet.hosts)
+        self._roster.set_fleet(event.fleet.rev, event.fleet.hosts)
         actions: list[Action] = []
         for host in lost_trust(before, self.fleet):
             actions += self._inbox.revoke(host, now)

@@ -9,13 +9,11 @@ Part of `core.model.events`, which has the rest of what can happen.
 
 from __future__ import annotations
 
-from typing import ClassVar
+import msgspec
 
 from fleettrio.core.model.actions import StoreAction
 from fleettrio.core.model.drift import Drift
-from fleettrio.core.model.handlers import Event
-from fleettrio.core.model.requests import CallId, Request
-from fleettrio.core.model.rows import Entity, InboxRow, JournalRow, SentRow
+from fleettrio.core.model.rows import InboxRow, JournalRow, SentRow
 from fleettrio.core.model.topology import QueueOwner
 from fleettrio.ids import Gid, MsgId, Seconds, Tag
 from fleettrio.wire.fleet import Fleet
@@ -29,17 +27,14 @@ __all__ = (
     "AgentReserved",
     "AgentSeen",
     "Arrived",
-    "Attached",
     "ClockAccepted",
     "ControlLocked",
-    "Detached",
     "DriftChecked",
     "DuplicateArrived",
     "Event",
     "FromCoordinator",
     "HeartbeatDue",
     "HookDeliveryObserved",
-    "HookDeliveryRequested",
     "InboxBound",
     "InboxFailed",
     "Injected",
@@ -56,7 +51,6 @@ __all__ = (
     "PublishSettled",
     "PublishWritten",
     "RefusedArrival",
-    "ReplyReminderRequested",
     "SessionClosed",
     "SessionOpened",
     "SessionSeen",
@@ -72,6 +66,10 @@ __all__ = (
 )
 
 # --- the broker ---------------------------------------------------------------------------------
+
+
+class Event(msgspec.Struct, frozen=True, gc=False):
+    """An input to the core: an immutable value, named in the past tense."""
 
 
 class SessionOpened(Event, frozen=True):
@@ -193,17 +191,6 @@ class Leaving(Event, frozen=True):
 
 
 # --- this host's agents -------------------------------------------------------------------------
-
-
-class Attached(Request, frozen=True):
-    """An agent was made known: new, or back under its name. `entity` is complete."""
-
-    entity: Entity
-
-
-class Detached(Request, frozen=True):
-    gid: Gid
-    forget: bool
 
 
 class AgentSeen(Event, frozen=True):
@@ -368,30 +355,11 @@ class StoreFailed(Event, frozen=True):
 
     reason: str
     undone: tuple[StoreAction, ...] = ()
-    calls: tuple[CallId, ...] = ()
+    calls: tuple[int, ...] = ()
 
 
 class StoreRecovered(Event, frozen=True):
     pass
-
-
-class HookDeliveryRequested(Request, frozen=True, kw_only=True):
-    """A call of an agent takes what may land in it now: at most `most` messages in about `room` characters.
-
-    `via` is `hook`, `rewake` or `poll`; `whens` are those that may land at this moment of its turn. `wait` leaves the
-    call open until something is there. The result is `calls.Offered`.
-    """
-
-    needs_store: ClassVar[bool] = False
-    session: str
-    gid: Gid
-    whens: frozenset[str]
-    room: int
-    most: int
-    via: str
-    wait: bool = False
-    takes_task: bool = True
-    """False if the turn already has a message to answer."""
 
 
 class HookDeliveryObserved(Event, frozen=True):
@@ -415,10 +383,3 @@ class PromptTyped(Event, frozen=True):
     gid: Gid
     turn: str = ""
     is_queued: bool = False
-
-
-class ReplyReminderRequested(Request, frozen=True):
-    """A turn is about to end: which messages it took shall its agent be reminded of? Result: `calls.Unanswered`."""
-
-    needs_store: ClassVar[bool] = False
-    gid: Gid

@@ -6,15 +6,15 @@ with two rules, or none, is a mistake that is found when the gateway is made, or
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from typing import Any, TypeVar
-
-import msgspec
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, Protocol, TypeVar
 
 from fleettrio.core.model.actions import Action
-from fleettrio.ids import Now
+from fleettrio.core.model.events import AgentSeen, Event
+from fleettrio.core.model.rows import Entity, InboxRow, Key, SentRow
+from fleettrio.ids import Gid, Now
 
-__all__ = ("Event", "Handler", "Handlers", "Refused", "TimerHandler", "TimerHandlers", "merge_tables")
+__all__ = ("CoreCallbacks", "Handler", "Handlers", "Refused", "TimerHandler", "TimerHandlers", "merge_tables")
 
 
 class Refused(Exception):
@@ -26,10 +26,6 @@ class Refused(Exception):
         self.detail = detail
 
 
-class Event(msgspec.Struct, frozen=True, gc=False):
-    """Something that happened, in the past tense: a frozen value without behaviour."""
-
-
 K = TypeVar("K")
 V = TypeVar("V")
 
@@ -39,6 +35,37 @@ Handlers = Mapping[type[Event], Handler]
 TimerHandler = Callable[[tuple[str, ...], Now], list[Action]]
 """What is to be done when a timer is due; it gets the timer's name without its first word."""
 TimerHandlers = Mapping[str, TimerHandler]
+
+
+class CoreCallbacks(Protocol):
+    """Calls from a component to one that is constructed after it. Implemented by `core.wiring.Components`.
+
+    They are synchronous: an event queue would reorder actions, and the delivery guarantees depend on that order.
+    """
+
+    def local_receipt(self, row: InboxRow, now: Now) -> list[Action]:
+        """Report a message's state to its sender on this host."""
+
+    def local_abandon(self, row: SentRow, now: Now) -> list[Action]:
+        """Tell a recipient on this host that the sender no longer waits for an answer."""
+
+    def agent_seen(self, before: Entity, event: AgentSeen, now: Now) -> list[Action]:
+        """Report a new observation of an agent's state."""
+
+    def current_turn(self, gid: Gid) -> str:
+        """Return the id of the agent's current turn, or an empty string if it is unknown."""
+
+    def message_injected(self, row: InboxRow, now: Now, turn: str) -> list[Action]:
+        """Report that a message entered an agent's context during `turn`."""
+
+    def injection_finished(self, gid: Gid, now: Now) -> list[Action]:
+        """Report that no delivery to the agent is in flight any more."""
+
+    def outcome_recorded(self, row: SentRow, now: Now) -> list[Action]:
+        """Report that a sent message changed state."""
+
+    def publish_not_recorded(self, keys: Iterable[Key], reason: str, now: Now) -> list[Action]:
+        """Report that the store could not write the outbox rows of these messages."""
 
 
 def merge_tables(*tables: Mapping[K, V]) -> dict[K, V]:

@@ -10,13 +10,14 @@ from typing import Any, ClassVar
 
 from fleettrio.core.model.depth import Step
 from fleettrio.core.model.drift import WorktreeSnapshot
-from fleettrio.core.model.handlers import Event
-from fleettrio.core.model.rows import InboxRow, Report, SentRow
+from fleettrio.core.model.events import Event
+from fleettrio.core.model.rows import Entity, InboxRow, Report, SentRow
 from fleettrio.ids import Gid, HostId, MsgId, TraceId, TurnId
 
 __all__ = (
     "AnswerRequested",
     "AskRequested",
+    "AttachRequested",
     "BroadcastRequested",
     "BroadcastRetryRequested",
     "CallAgain",
@@ -26,9 +27,12 @@ __all__ = (
     "CancelRequested",
     "Confirmed",
     "CoordRequested",
+    "DetachRequested",
+    "HookDeliveryRequested",
     "PauseRequested",
     "PingRequested",
     "PullRequested",
+    "ReplyReminderRequested",
     "ReplyRequested",
     "ReportRequested",
     "RepublishRequested",
@@ -315,3 +319,40 @@ class RepublishRequested(Request, frozen=True):
     expiration_ms: int
     headers: Mapping[str, bytes | str]
     body: bytes
+
+
+class AttachRequested(Request, frozen=True):
+    """An agent was made known: new, or back under its name. `entity` is complete."""
+
+    entity: Entity
+
+
+class DetachRequested(Request, frozen=True):
+    gid: Gid
+    forget: bool
+
+
+class HookDeliveryRequested(Request, frozen=True, kw_only=True):
+    """A call of an agent takes what may land in it now: at most `most` messages in about `room` characters.
+
+    `via` is `hook`, `rewake` or `poll`; `whens` are those that may land at this moment of its turn. `wait` leaves the
+    call open until something is there. The result is `calls.Offered`.
+    """
+
+    needs_store: ClassVar[bool] = False
+    session: str
+    gid: Gid
+    whens: frozenset[str]
+    room: int
+    most: int
+    via: str
+    wait: bool = False
+    takes_task: bool = True
+    """False if the turn already has a message to answer."""
+
+
+class ReplyReminderRequested(Request, frozen=True):
+    """A turn is about to end: which messages it took shall its agent be reminded of? Result: `calls.Unanswered`."""
+
+    needs_store: ClassVar[bool] = False
+    gid: Gid

@@ -14,7 +14,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from fleettrio.core.model.actions import Action, RecordSent, RecordSetting, StoreAction
-from fleettrio.core.model.handlers import Event, Handlers
+from fleettrio.core.model.events import Event
+from fleettrio.core.model.handlers import Handlers
 from fleettrio.core.model.rows import Key, SentRow, SentState
 from fleettrio.core.notify.operator import has_failed, told_fates
 from fleettrio.core.state.outbox import Outbox
@@ -41,7 +42,7 @@ class Failures:
         """When the newest failed that was told, of senders of which others are kept."""
         for row in sorted(kept, key=lambda row: row.at):
             self._keep(row)
-        self.rules: Handlers = {FailuresReported: self._told}
+        self.handlers: Handlers = {FailuresReported: self._told}
 
     def of(self, sender: Gid) -> list[SentRow]:
         """What failed and its sender does not know, oldest first."""

@@ -21,7 +21,7 @@ from collections.abc import Iterable, Iterator, Sequence
 
 import msgspec
 
-from fleettrio.core.coordinator import Coordination
+from fleettrio.core.coordinator import LeadDirectory
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.gate import Gate, Hold
 from fleettrio.core.model.actions import (
@@ -35,7 +35,8 @@ from fleettrio.core.model.actions import (
     StoreAction,
     StoreMessage,
 )
-from fleettrio.core.model.handlers import Event, Handlers, TimerHandlers
+from fleettrio.core.model.events import Event
+from fleettrio.core.model.handlers import Handlers, TimerHandlers
 from fleettrio.core.model.rows import CALL, Entity, InboxRow, InboxState, ScheduledJob
 from fleettrio.core.model.timers import Timers, at_wall
 from fleettrio.core.state.ledger import Ledger
@@ -76,17 +77,17 @@ class Nudges:
         roster: Roster,
         ledger: Ledger,
         gate: Gate,
-        coordination: Coordination,
+        leads: LeadDirectory,
         timers: Timers,
         kept: Iterable[ScheduledJob],
     ) -> None:
         self._roster = roster
         self._ledger = ledger
         self._gate = gate
-        self._coordination = coordination
+        self._leads = leads
         self._timers = timers
         self._cycles = {Gid(due.id): _Cycle(due, _step_of(due)) for due in kept}
-        self.rules: Handlers = {Nudged: self._nudged}
+        self.handlers: Handlers = {Nudged: self._nudged}
         self.timer_handlers: TimerHandlers = {NUDGE: lambda name, now: self._due(Gid(name[0]), now)}
 
     def start(self, now: Now) -> list[Action]:
@@ -117,7 +118,7 @@ class Nudges:
 
     def waiting(self, gid: Gid, now: Now) -> tuple[tuple[str, int], ...]:
         """What `gid` could fetch now, counted by sender, the most first."""
-        return tuple(Counter(map(self._coordination.correspondent, self._free(gid, now))).most_common())
+        return tuple(Counter(map(self._leads.correspondent, self._free(gid, now))).most_common())
 
     # --- inside
 

@@ -37,7 +37,8 @@ from fleettrio.core.model.actions import (
 )
 from fleettrio.core.model.calls import NOBODY, Accepted, Offered, WaitResult
 from fleettrio.core.model.envelopes import GatewayIdentity
-from fleettrio.core.model.handlers import Event, Handlers, TimerHandlers
+from fleettrio.core.model.events import Event
+from fleettrio.core.model.handlers import Handlers, TimerHandlers
 from fleettrio.core.model.rows import Entity, InboxRow, Key, Peer, SentRow, SentState
 from fleettrio.core.model.timers import Timers, at_wall
 from fleettrio.ids import Gid, HostId, Now, Seconds, WallMs, short_id
@@ -211,7 +212,7 @@ class OperatorActivity:
         self.seen_at = seen_at
         """When the person was last there; 0: never, as far as is known."""
         self._recorded = seen_at
-        self.rules: Handlers = {OperatorActed: self._acted}
+        self.handlers: Handlers = {OperatorActed: self._acted}
 
     def _acted(self, _: OperatorActed, now: Now) -> list[Action]:
         """Recorded once a minute at most: a minute more or less does not matter."""

@@ -61,17 +61,17 @@ class Broadcasts:
         link: BrokerLink,
         inbox: Inbox,
         outbox: Outbox,
-        sends: Sender,
-        waits: CallRegistry,
+        outbound: Sender,
+        calls: CallRegistry,
     ) -> None:
         self._me = me
         self._roster = roster
         self._link = link
         self._inbox = inbox
         self._outbox = outbox
-        self._sends = sends
-        self._waits = waits
-        self.rules: Handlers = {BroadcastRequested: self.send, BroadcastRetryRequested: self.retry}
+        self._outbound = outbound
+        self._calls = calls
+        self.handlers: Handlers = {BroadcastRequested: self.send, BroadcastRetryRequested: self.retry}
 
     def send(self, event: BroadcastRequested, now: Now) -> list[Action]:
         to = broadcast_key(event.group)
@@ -79,9 +79,9 @@ class Broadcasts:
         if refused := self._why_not(event, sender):
             return [refused]
         assert sender is not None
-        if (again := self._sends.keys.again_to(event, to)) is not None:
+        if (again := self._outbound.keys.again_to(event, to)) is not None:
             return again
-        step = self._sends.step(sender)
+        step = self._outbound.step(sender)
         envelope = message(
             self._me,
             Kind.BROADCAST,
@@ -108,9 +108,9 @@ class Broadcasts:
         for row in [*there, *here]:
             key = row.key
             rows[key] = self._outbox.get(key) or row
-        if keyed := self._sends.keys.keyed(event.key, event.sender, rows):
+        if keyed := self._outbound.keys.keyed(event.key, event.sender, rows):
             actions.insert(0, keyed)
-        self._waits.add_send(SendCall(event.call, rows))
+        self._calls.add_send(SendCall(event.call, rows))
         return actions
 
     def retry(self, event: BroadcastRetryRequested, now: Now) -> list[Action]:
@@ -134,7 +134,7 @@ class Broadcasts:
             actions += self._to_neighbour(row, envelope, head.header, event.body, now)
         actions += self._to_broker(tuple(there), envelope, event.body, now)
         latest = {key: self._outbox.get(key) or row for key, row in rows.items()}
-        self._waits.add_send(SendCall(event.call, latest))
+        self._calls.add_send(SendCall(event.call, latest))
         return actions
 
     # --- inside
@@ -152,7 +152,7 @@ class Broadcasts:
         if event.expires_in_ms is not None and not 0 < event.expires_in_ms <= most:
             text = f"a broadcast may live at most {span_text(most)}"
             return Fail(event.call, USAGE, "lifetime", text, "give a shorter --expires")
-        return self._sends.recipients.unfit(event.call, event.body)
+        return self._outbound.recipients.unfit(event.call, event.body)
 
     def _head(self, envelope: Envelope, header: bytes, body: bytes) -> SentRow:
         return SentRow(

@@ -26,10 +26,10 @@ _REMEMBERED = 1_024
 
 
 class IdempotencyKeys:
-    def __init__(self, roster: Roster, outbox: Outbox, waits: CallRegistry) -> None:
+    def __init__(self, roster: Roster, outbox: Outbox, calls: CallRegistry) -> None:
         self._roster = roster
         self._outbox = outbox
-        self._waits = waits
+        self._calls = calls
         self._keyed: OrderedDict[tuple[Gid, str], dict[Key, SentRow]] = OrderedDict()
 
     def again(
@@ -78,7 +78,7 @@ class IdempotencyKeys:
         """The call is told of a conflict, or waits for what these messages come to."""
         if conflict is not None:
             return [conflict]
-        self._waits.add_send(SendCall(call, {name: self._outbox.get(name) or row for name, row in rows.items()}))
+        self._calls.add_send(SendCall(call, {name: self._outbox.get(name) or row for name, row in rows.items()}))
         return []
 
     def _other(

@@ -22,7 +22,7 @@ from fleettrio.core.model.rows import Key, SentRow, SentState
 from fleettrio.core.outbound.idempotency import IdempotencyKeys
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.ids import Now
-from fleettrio.wire.envelope import Envelope, encode_envelope
+from fleettrio.wire.envelope import Envelope, Kind, encode_envelope
 from fleettrio.wire.signing import VerifiedEnvelope
 
 __all__ = ("Router",)
@@ -36,24 +36,25 @@ class Router:
         link: BrokerLink,
         inbox: Inbox,
         outbox: Outbox,
-        waits: CallRegistry,
-        guard: LoopGuard,
+        calls: CallRegistry,
+        loop_guard: LoopGuard,
         keys: IdempotencyKeys,
+        *,
+        coordinator_link: BrokerLink,
     ) -> None:
         self._me = me
         self._roster = roster
         self._link = link
         self._inbox = inbox
         self._outbox = outbox
-        self._waits = waits
-        self._guard = guard
+        self._calls = calls
+        self._loop_guard = loop_guard
         self._keys = keys
-        self.links: dict[str, BrokerLink] = {}
-        """Kinds that go by another broker than the fleet's."""
+        self._coordinator_link = coordinator_link
 
     def link_of(self, kind: str) -> BrokerLink:
         """The link to the broker that `kind` goes by."""
-        return self.links.get(kind, self._link)
+        return self._coordinator_link if kind == Kind.COORD else self._link
 
     def go_out(
         self, call: int, out: list[tuple[Target, Envelope]], body: bytes, keyed: RecordKey | None, now: Now
@@ -78,7 +79,7 @@ class Router:
             if not any(isinstance(action, Publish) and action.keyed for action in actions):
                 actions.insert(0, keyed)
         latest = {key: self._outbox.get(key) or row for key, row in rows.items()}
-        self._waits.add_send(SendCall(call, latest))
+        self._calls.add_send(SendCall(call, latest))
         return actions
 
     def to_broker(
@@ -89,7 +90,7 @@ class Router:
         if why := link.why_not():
             return _failed(row, why[0], now, why[1])
         self._outbox.accept(row, now)
-        self._guard.went_out(row, body, now)
+        self._loop_guard.went_out(row, body, now)
         publish = link.publish_sent((row,), envelope, body, keyed)
         return row, [publish]
 

@@ -53,24 +53,23 @@ class Scheduler:
         self,
         me: GatewayIdentity,
         roster: Roster,
-        sends: Sender,
+        outbound: Sender,
         link: BrokerLink,
         inbox: Inbox,
-        lookups: RowLoader,
+        loader: RowLoader,
         timers: Timers,
         kept: Iterable[ScheduledJob],
     ) -> None:
         self._me = me
         self._roster = roster
-        self._sends = sends
+        self._outbound = outbound
         self._link = link
         self._first_session_by = Seconds(0.0)
         self._inbox = inbox
-        self._lookups = lookups
+        self._loader = loader
         self._timers = timers
         self._rows = {row.id: row for row in kept}
-        self.rules: Handlers = {
-            SendRequested: self.send,
+        self.handlers: Handlers = {
             ScheduleRequested: self._later,
             ScheduleCancelled: self._cancelled,
         }
@@ -98,9 +97,8 @@ class Scheduler:
             self._arm(row, now)
         return []
 
-    def send(self, event: SendRequested, now: Now) -> list[Action]:
-        """A send, with its reminder when one is wanted."""
-        actions = self._sends.send(event, now)
+    def add_reminder(self, event: SendRequested, actions: list[Action], now: Now) -> list[Action]:
+        """Return the `actions` of a send, extended by a reminder if one was requested and the send was accepted."""
         if event.remind_ms is None or event.known:
             return actions
         if any(isinstance(action, Fail) and action.call == event.call for action in actions):
@@ -111,7 +109,7 @@ class Scheduler:
             for msg_id, target in zip(event.msg_ids, targets, strict=True)
             if isinstance(target, Target)
         ]
-        step = event.step or self._sends.step(self._roster.entities[event.sender])
+        step = event.step or self._outbound.step(self._roster.entities[event.sender])
         request = {"keys": keys, "depth": step.depth, "trace": step.trace_id or event.trace_id}
         return [*actions, *self._record(event.sender, REMIND, event.msg_ids[0], event.remind_ms, request, now)]
 
@@ -129,14 +127,14 @@ class Scheduler:
 
     def _later(self, event: ScheduleRequested, now: Now) -> list[Action]:
         send = event.send
-        found = self._sends.recipients.of(send)
+        found = self._outbound.recipients.of(send)
         refused = found if isinstance(found, Fail) else None
         if refused is None and len(self._rows) >= MOST:
             text = f"{MOST} messages and reminders are due later on this host already"
             refused = Fail(send.call, FAILED, "too-many", text, "fleettrio cancel ID")
         if refused is not None:
             return [refused]
-        step = self._sends.step(self._roster.entities[send.sender])
+        step = self._outbound.step(self._roster.entities[send.sender])
         request: dict[str, Any] = {
             "to": list(send.to),
             "body": send.body,
@@ -213,7 +211,7 @@ class Scheduler:
             **{name: request[name] for name in _KEPT if name in request},
         )
         actions: list[Action] = []
-        for action in self.send(event, now):
+        for action in self.add_reminder(event, self._outbound.send(event, now), now):
             if isinstance(action, Publish):  # recorded together with what is not due any more
                 actions += [*(RecordSent(sent) for sent in action.sent), action]
             elif isinstance(action, Fail) and action.call == NOBODY:
@@ -236,7 +234,7 @@ class Scheduler:
             text = f"no answer to {short_id(row.id)} from {who} after {minutes} min"
             return self._line(row, f"{text}; `fleettrio show {short_id(row.id)}` tells where it is", step, now)
 
-        return self._lookups.look_up((), keys, then, now)
+        return self._loader.look_up((), keys, then, now)
 
     def _line(self, row: ScheduledJob, text: str, step: Step, now: Now) -> list[Action]:
         """One line to the sender, from this host's gateway."""

@@ -113,25 +113,29 @@ class Sender:
         link: BrokerLink,
         inbox: Inbox,
         outbox: Outbox,
-        fates: Reconciler,
-        waits: CallRegistry,
+        reconciler: Reconciler,
+        calls: CallRegistry,
         depths: Depths,
-        guard: LoopGuard,
+        loop_guard: LoopGuard,
         body_limit: int,
+        *,
+        coordinator_link: BrokerLink,
+        on_reply: Callable[[InboxRow, Now], list[Action]],
     ) -> None:
         self._me = me
-        self._waits = waits
+        self._calls = calls
         self._roster = roster
         self._link = link
         self._inbox = inbox
         self._outbox = outbox
-        self._fates = fates
+        self._reconciler = reconciler
         self._depths = depths
         self.recipients = Recipients(roster, link, body_limit)
-        self.replied: Callable[[InboxRow, Now], list[Action]] = lambda _row, _now: []
-        """An agent answers what was put into it (`briefs`)."""
-        self.keys = IdempotencyKeys(roster, outbox, waits)
-        self.fork = Router(me, roster, link, inbox, outbox, waits, guard, self.keys)
+        self._on_reply = on_reply
+        self.keys = IdempotencyKeys(roster, outbox, calls)
+        self.router = Router(
+            me, roster, link, inbox, outbox, calls, loop_guard, self.keys, coordinator_link=coordinator_link
+        )
 
     # --- what clients ask
 
@@ -150,7 +154,7 @@ class Sender:
             (target, self._envelope(event, msg_id, sender, target, step, now))
             for target, msg_id in zip(targets, event.msg_ids, strict=True)
         ]
-        return self.fork.go_out(event.call, out, event.body, keyed, now)
+        return self.router.go_out(event.call, out, event.body, keyed, now)
 
     def _envelope(
         self, event: SendRequested, msg_id: MsgId, sender: Entity, target: Target, step: Step, now: Now
@@ -211,9 +215,9 @@ class Sender:
             depth=self._depths.answering(sender.gid, original),
         )
         keyed = RecordKey(event.key, event.sender, (event.msg_id,)) if event.key else None
-        out = self.fork.go_out(event.call, [(target, envelope)], event.body, keyed, now)
+        out = self.router.go_out(event.call, [(target, envelope)], event.body, keyed, now)
         is_out = self._outbox.get((event.msg_id, original.sender)) is not None
-        answered = self.replied(original, now) if is_out else []
+        answered = self._on_reply(original, now) if is_out else []
         return [*answered, *self._inbox.seen_answered(original, now), *out]
 
     def retry(self, event: RetryRequested, now: Now) -> list[Action]:
@@ -233,15 +237,15 @@ class Sender:
         if row.to_host == self._me.host:
             if row.gid not in self._roster.entities:
                 return [Fail(event.call, FAILED, "recipient-gone", "its recipient is gone", "`fleettrio list`")]
-            latest, actions = self.fork.to_neighbour(again, envelope, row.header, event.body, now)
-            self._waits.add_send(SendCall(event.call, {key: self._outbox.get(key) or latest}))
+            latest, actions = self.router.to_neighbour(again, envelope, row.header, event.body, now)
+            self._calls.add_send(SendCall(event.call, {key: self._outbox.get(key) or latest}))
             return actions
-        link = self.fork.link_of(row.kind)
+        link = self.router.link_of(row.kind)
         if why := link.why_not():
             return [Fail(event.call, NO_BROKER, why[0], why[1], "`fleettrio status` shows the broker")]
         self._outbox.accept(again, now)
         publish = link.publish_sent((again,), envelope, event.body)
-        self._waits.add_send(SendCall(event.call, {key: again}))
+        self._calls.add_send(SendCall(event.call, {key: again}))
         return [publish]
 
     def cancel(self, event: CancelRequested, now: Now) -> list[Action]:
@@ -265,7 +269,7 @@ class Sender:
             return [*actions, Resolve(event.call, Accepted((self._outbox.get(key) or row,)))]
         actions = self._outbox.recall(row, now)
         latest = self._outbox.get(key) or row
-        return [*actions, *self._fates.recall(row.to_host, now), Resolve(event.call, Accepted((latest,)))]
+        return [*actions, *self._reconciler.recall(row.to_host, now), Resolve(event.call, Accepted((latest,)))]
 
     def not_recorded(self, keys: Iterable[Key], reason: str) -> list[Action]:
         """The publisher could not record it, so not a byte of it left: there is no such message."""
@@ -273,7 +277,7 @@ class Sender:
         for key in keys:
             self._outbox.forget(key)
             self.keys.forget(key)
-            calls.update(self._waits.end_sends_of(key))
+            calls.update(self._calls.end_sends_of(key))
         text = f"this host cannot record messages: {reason}"
         hint = "free some disk space; `fleettrio doctor`"
         return [Fail(call, FAILED, "store", text, hint) for call in sorted(calls)]
@@ -310,4 +314,4 @@ class Sender:
             return []
         if target.host != self._me.host and (why := self._link.why_not()):
             return self._outbox.fail(key, why[0], why[1], now)
-        return self.fork.go_out(NOBODY, [(target, decode_envelope(row.header))], body, None, now)
+        return self.router.go_out(NOBODY, [(target, decode_envelope(row.header))], body, None, now)

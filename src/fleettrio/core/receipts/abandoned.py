@@ -8,13 +8,12 @@ Rules:
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 import msgspec
 
 from fleettrio.core.fleet.link import BrokerLink, ForAbandon
 from fleettrio.core.model.actions import Action
 from fleettrio.core.model.envelopes import GatewayIdentity, control
+from fleettrio.core.model.handlers import CoreCallbacks
 from fleettrio.core.model.rows import Key, SentRow
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.ids import Now, TurnId
@@ -25,18 +24,17 @@ __all__ = ("AbandonNotifier",)
 
 
 class AbandonNotifier:
-    def __init__(self, me: GatewayIdentity, link: BrokerLink, outbox: Outbox) -> None:
+    def __init__(self, me: GatewayIdentity, link: BrokerLink, outbox: Outbox, *, callbacks: CoreCallbacks) -> None:
         self._me = me
         self._link = link
         self._outbox = outbox
         self._rows: dict[Key, SentRow] = {}
-        self.tell_neighbour: Callable[[SentRow, Now], list[Action]]
-        """The entity that was asked lives here (`asked`)."""
+        self._callbacks = callbacks
 
     def owe(self, row: SentRow, now: Now) -> list[Action]:
         """`row` is recorded with what it owes; tell it."""
         if row.to_host == self._me.host:
-            return [*self.tell_neighbour(row, now), *self._outbox.paid(row, now)]
+            return [*self._callbacks.local_abandon(row, now), *self._outbox.paid(row, now)]
         self._rows[row.key] = row
         return self._tell(row, now)
 

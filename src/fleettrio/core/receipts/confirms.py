@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable
 from fleettrio.core.fleet.link import CONFIRM_LIMIT_S, BrokerLink, ForAbandon, ForCall, ForReceipt, ForSent, Purpose
 from fleettrio.core.model.actions import Action, Resolve
 from fleettrio.core.model.events import PublishNotWritten, PublishSettled, PublishWritten, SessionClosed
+from fleettrio.core.model.handlers import CoreCallbacks
 from fleettrio.core.model.rows import Key
 from fleettrio.core.receipts.abandoned import AbandonNotifier
 from fleettrio.core.state.ledger import Ledger
@@ -26,15 +27,22 @@ STORE = "store"
 
 
 class ConfirmHandler:
-    def __init__(self, link: BrokerLink, outbox: Outbox, ledger: Ledger, owed: AbandonNotifier) -> None:
+    def __init__(
+        self,
+        link: BrokerLink,
+        outbox: Outbox,
+        ledger: Ledger,
+        abandon_notifier: AbandonNotifier,
+        *,
+        on_confirmed: Callable[[Iterable[Key], Now], list[Action]],
+        callbacks: CoreCallbacks,
+    ) -> None:
         self._link = link
-        self._owed = owed
-        self.confirmed: Callable[[Iterable[Key], Now], list[Action]] = lambda _keys, _now: []
-        """Messages that were sent until the broker has them (`lastwords`)."""
+        self._abandon_notifier = abandon_notifier
+        self._on_confirmed = on_confirmed
+        self._callbacks = callbacks
         self._outbox = outbox
         self._ledger = ledger
-        self.unrecorded: Callable[[Iterable[Key], str, Now], list[Action]]
-        """The store does not take the rows of these messages (`storefault`)."""
 
     def handed(self, event: PublishWritten, now: Now) -> list[Action]:
         for purpose in self._link.handed(event.ids, now):
@@ -46,7 +54,7 @@ class ConfirmHandler:
         purpose = self._link.over(event.id)
         if event.reason == STORE:
             keys = purpose.keys if isinstance(purpose, ForSent) else ()
-            broke = self.unrecorded(keys, event.detail, now)
+            broke = self._callbacks.publish_not_recorded(keys, event.detail, now)
             return broke if keys else [*broke, *self.came_to(purpose, event.reason, "", now)]
         if isinstance(purpose, ForSent):
             return self._failed(purpose, event.reason, event.detail, now)
@@ -79,12 +87,12 @@ class ConfirmHandler:
         if type(purpose) is ForSent:  # by far the most
             keys = purpose.keys
             actions = [action for key in keys for action in self._outbox.verdict(key, verdict, detail, now)]
-            return [*actions, *self.confirmed(keys, now)] if verdict == "confirmed" else actions
+            return [*actions, *self._on_confirmed(keys, now)] if verdict == "confirmed" else actions
         match purpose:
             case ForReceipt():
                 return self._ledger.notice_verdict(purpose, verdict, now)
             case ForAbandon():
-                return self._owed.verdict(purpose, verdict, now)
+                return self._abandon_notifier.verdict(purpose, verdict, now)
             case ForCall(call, told):
                 return [*([told] if told and verdict in HEARD else []), Resolve(call, verdict)]
         return []

@@ -84,7 +84,7 @@ class DeadLetterReporter:
     def __init__(self, me: GatewayIdentity, link: BrokerLink) -> None:
         self._me = me
         self._link = link
-        self.rules: Handlers = {ReportRequested: self._report, RepublishRequested: self._relay}
+        self.handlers: Handlers = {ReportRequested: self._report, RepublishRequested: self._relay}
 
     def _report(self, event: ReportRequested, now: Now) -> list[Action]:
         """Tell it; the call ends with the verdict. Once the broker has it, the journal knows: once is enough."""

@@ -27,6 +27,7 @@ from fleettrio.core.model.actions import Ack, Action, AppendJournal, RecordPeer,
 from fleettrio.core.model.envelopes import GatewayIdentity
 from fleettrio.core.model.rows import ENDED, InboxRow, Key, SentRow, SentState
 from fleettrio.core.receipts.dead_letters import DEATHS
+from fleettrio.core.receipts.reconcile import LIVE
 from fleettrio.core.state.loader import RowLoader
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.core.state.outcomes import REFUSED, Receipt
@@ -50,21 +51,22 @@ class ReceiptHandler:
         self,
         me: GatewayIdentity,
         outbox: Outbox,
-        lookups: RowLoader,
+        loader: RowLoader,
         pings: Pings,
         roster: Roster,
         grants: Callable[[HostId], frozenset[str]],
         stale_epoch: Callable[[HostId, str, Now], list[Action]],
+        *,
+        on_ask_lost: Callable[[SentRow, Now], list[Action]],
     ) -> None:
         self._me = me
         self._grants = grants
         self._stale_epoch = stale_epoch
         self._outbox = outbox
-        self._lookups = lookups
+        self._loader = loader
         self._pings = pings
         self._roster = roster
-        self.absent: dict[str, Callable[[SentRow, Now], list[Action]]] = {}
-        """Kinds that a broker may lose: what it means that their recipient's host has never seen one."""
+        self._on_ask_lost = on_ask_lost
 
     def arrive(self, tag: Tag, message: VerifiedEnvelope, now: Now) -> list[Action]:
         words = words_of(message)
@@ -83,7 +85,7 @@ class ReceiptHandler:
             def with_heads(_: Sequence[InboxRow | None], found: Sequence[SentRow | None], now: Now) -> list[Action]:
                 return judge(rows, dict(zip(heads, found, strict=True)), now)
 
-            return self._lookups.look_up((), list(heads), with_heads, now)
+            return self._loader.look_up((), list(heads), with_heads, now)
 
         def judge(rows: Sequence[SentRow | None], heads: Mapping[Key, SentRow | None], now: Now) -> list[Action]:
             actions: list[Action] = []
@@ -102,7 +104,7 @@ class ReceiptHandler:
                 actions += self._apply(word, row, said_by, now)
             return [*actions, Ack(tag) if is_party else Reject(tag)]
 
-        return [*pings, *self._lookups.look_up((), [w.key for w in words], then, now)]
+        return [*pings, *self._loader.look_up((), [w.key for w in words], then, now)]
 
     def _late(self, word: Receipt, heads: Mapping[Key, SentRow | None], host: HostId, now: Now) -> SentRow | None:
         """The new row of a member that was not known when the broadcast went out, and that the roster knows by now."""
@@ -127,8 +129,8 @@ class ReceiptHandler:
                 actions.append(RecordPeer(self._roster.note_refusal(host, by_them=reason)))
         else:
             actions += self._pings.taken_by(host)
-        if word.state == "absent" and (absent := self.absent.get(row.kind)):
-            actions += absent(row, now)
+        if word.state == "absent" and row.kind in LIVE:
+            actions += self._on_ask_lost(row, now)
             row = self._outbox.get(row.key) or row
         return [
             *actions,
@@ -182,9 +184,9 @@ def words_of(message: VerifiedEnvelope) -> list[Receipt]:
 
 
 class LocalReceipts:
-    def __init__(self, outbox: Outbox, lookups: RowLoader) -> None:
+    def __init__(self, outbox: Outbox, loader: RowLoader) -> None:
         self._outbox = outbox
-        self._lookups = lookups
+        self._loader = loader
 
     def tell(self, row: InboxRow, now: Now) -> list[Action]:
         """The sender's row learns the word without a broker."""
@@ -197,4 +199,4 @@ class LocalReceipts:
             word = Receipt(*row.key, row.leaf, state, reason_of(row), row.detail, row.via, row.at, row.stale)
             return self._outbox.word(known, word, "peer", now)
 
-        return self._lookups.look_up((), (row.key,), then, now)
+        return self._loader.look_up((), (row.key,), then, now)

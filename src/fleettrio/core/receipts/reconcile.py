@@ -46,8 +46,10 @@ class Reconciler:
         roster: Roster,
         inbox: Inbox,
         outbox: Outbox,
-        lookups: RowLoader,
+        loader: RowLoader,
         timers: Timers,
+        *,
+        hold_reason: Callable[[InboxRow], str],
     ) -> None:
         self._timers = timers
         self._again_s: dict[tuple[str, HostId], float] = {}
@@ -57,10 +59,9 @@ class Reconciler:
         self._roster = roster
         self._inbox = inbox
         self._outbox = outbox
-        self._lookups = lookups
+        self._loader = loader
         self._traces = Buckets(PER_HOST)
-        self.held: Callable[[InboxRow], str] = lambda row: row.held
-        """Why a message waits although its agent could take it."""
+        self._hold_reason = hold_reason
         self.timer_handlers: TimerHandlers = {
             "bound": self._bound_passed,
             "look": self._look,
@@ -70,6 +71,10 @@ class Reconciler:
         }
 
     # --- asking
+
+    def peer_online(self, host: HostId, now: Now) -> list[Action]:
+        """Send the outstanding queries and recalls to a host that has become reachable."""
+        return [*self.ask(host, now), *self.recall(host, now)]
 
     def ask(self, host: HostId, now: Now) -> list[Action]:
         """QUERY: what became of our open messages to `host`?"""
@@ -138,7 +143,7 @@ class Reconciler:
             fates = [self._fate(a, self._theirs(a, row, host), host, now) for a, row in zip(asked, rows, strict=True)]
             return self._answer(host, trace_id, fates, now)
 
-        return self._lookups.look_up([(MsgId(a.msg_id), Gid(a.gid)) for a in asked], (), then, now)
+        return self._loader.look_up([(MsgId(a.msg_id), Gid(a.gid)) for a in asked], (), then, now)
 
     def on_recall(self, message: VerifiedEnvelope, now: Now) -> list[Action]:
         asked = Question.from_bytes(message.body).items
@@ -169,7 +174,7 @@ class Reconciler:
                 actions.append(AppendJournal("recall", None, None, trace_id, host, RECALL_LIMIT, text, alarm=True))
             return [*actions, *self._answer(host, trace_id, fates, now)]
 
-        return self._lookups.look_up([(MsgId(a.msg_id), Gid(a.gid)) for a in asked], (), then, now)
+        return self._loader.look_up([(MsgId(a.msg_id), Gid(a.gid)) for a in asked], (), then, now)
 
     def _theirs(self, asked: QuestionItem, row: InboxRow | None, host: HostId) -> InboxRow | None:
         """Only the host that signed a message, naming its very leaf, has a say in it."""
@@ -186,7 +191,7 @@ class Reconciler:
         self, asked: QuestionItem, row: InboxRow | None, host: HostId, now: Now, why_absent: str = ""
     ) -> OutcomeEntry:
         if row is not None:
-            row = msgspec.structs.replace(row, held=self.held(row))
+            row = msgspec.structs.replace(row, held=self._hold_reason(row))
             return fate_of(row, takes=self._roster.takes(row.gid))
         lost = self._is_before_birth(asked, host)
         return OutcomeEntry(

@@ -125,13 +125,13 @@ def queue_owner(entity: Entity) -> InboxQueue:
 
 
 class Ledger:
-    def __init__(self, roster: Roster, notices: ReceiptQueue, timers: Timers, limits: InboxLimits) -> None:
+    def __init__(self, roster: Roster, receipts: ReceiptQueue, timers: Timers, limits: InboxLimits) -> None:
         self.rows: dict[Key, InboxRow] = {}
         self.recent: Recent[InboxRow] = Recent()
         self._lanes: dict[Gid, RecipientQueue] = {}
         self._full: set[Gid] = set()
         self._roster = roster
-        self._notices = notices
+        self._receipts = receipts
         self._timers = timers
         self._limits = limits
 
@@ -171,14 +171,14 @@ class Ledger:
 
     def change_told(self, row: InboxRow, now: Now, **changes: object) -> list[Action]:
         """The same, and the sender is told how it waits now."""
-        is_owed = self._notices.is_owed(row.from_host)
+        is_owed = self._receipts.is_owed(row.from_host)
         changed = self.change(row, **changes, notified=row.notified and not is_owed)
-        return [*changed, *self._notices.owe(self.rows[row.key], now)]
+        return [*changed, *self._receipts.owe(self.rows[row.key], now)]
 
     def back_to_waiting(self, row: InboxRow, now: Now, *, repeat: bool) -> list[Action]:
         waiting = msgspec.structs.replace(row, state=InboxState.WAITING, repeat=repeat, at=now.wall)
         self.wait(waiting, now)
-        return [RecordInbox(waiting, row), *([] if waiting.notified else self._notices.owe(waiting, now))]
+        return [RecordInbox(waiting, row), *([] if waiting.notified else self._receipts.owe(waiting, now))]
 
     def take_out(self, row: InboxRow, now: Now, state: InboxState, stale: str = "") -> InboxRow:
         """The row leaves its lane for somebody's hands (`injecting`, `offered`), with a note of what has moved since it
@@ -203,19 +203,19 @@ class Ledger:
         """The row gets its word; the sender's host is owed it, unless it is told otherwise (`tell=False`)."""
         key = row.key
         self.lane(row.gid).remove(row)
-        is_owed = tell and self._notices.is_owed(row.from_host)
+        is_owed = tell and self._receipts.is_owed(row.from_host)
         done = msgspec.structs.replace(
             row, state=state, reason=reason, detail=detail, via=via, at=now.wall, notified=not is_owed
         )
         self.rows.pop(key, None)
         self.recent.put(key, done)
         if not tell:
-            self._notices.settle(row)
-        return [RecordInbox(done, row), *(self._notices.owe(done, now) if tell else [])]
+            self._receipts.settle(row)
+        return [RecordInbox(done, row), *(self._receipts.owe(done, now) if tell else [])]
 
     def notice_verdict(self, purpose: ForReceipt, verdict: str, now: Now) -> list[Action]:
         """A notice was confirmed, or not: the rows that it told are owed nothing any more."""
-        told, next_ones = self._notices.verdict(purpose, verdict, now)
+        told, next_ones = self._receipts.verdict(purpose, verdict, now)
         return [*(self._told(row) for row in told), *next_ones]
 
     def _told(self, row: InboxRow) -> RecordInbox:
@@ -249,7 +249,7 @@ class Ledger:
         self.lane(row.gid).remove(row)
         self.rows.pop(key, None)
         self.recent.drop(key)
-        self._notices.settle(row)
+        self._receipts.settle(row)
         if before is None:
             return
         if before.state is InboxState.WAITING:
@@ -259,7 +259,7 @@ class Ledger:
         else:
             self.recent.put(key, before)
         if not before.notified:
-            self._notices.remember(before)
+            self._receipts.remember(before)
 
     def forget_lane(self, gid: Gid) -> None:
         self._lanes.pop(gid, None)

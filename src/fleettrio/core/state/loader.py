@@ -36,7 +36,7 @@ class RowLoader:
         self._outbox = outbox
         self._asks: dict[int, _Ask] = {}
         self._next_ask = 1
-        self.rules: Handlers = {Loaded: self.loaded}
+        self.handlers: Handlers = {Loaded: self.loaded}
 
     def look_up(self, inbox: Sequence[Key], sent: Sequence[Key], then: Then, now: Now) -> list[Action]:
         """Go on with `then(inbox rows, sent rows)`: at once when the core holds them all, else after a `Load`."""

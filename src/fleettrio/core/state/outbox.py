@@ -17,7 +17,7 @@ all of them after a minute, and those that are still there get a timer of their 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 import msgspec
@@ -25,6 +25,7 @@ import msgspec
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Action, AppendJournal, RecordSent
 from fleettrio.core.model.calls import NO_VERDICT_YET, CallRegistry
+from fleettrio.core.model.handlers import CoreCallbacks
 from fleettrio.core.model.rows import AUTO, Key, SentRow, SentState
 from fleettrio.core.model.timers import EPOCH, Timers, at_wall
 from fleettrio.core.state.outcomes import (
@@ -42,7 +43,7 @@ from fleettrio.core.state.recent import Recent
 from fleettrio.ids import HostId, MsgId, Now, Seconds, WallMs
 from fleettrio.wire.envelope import Kind
 
-__all__ = ("CALLED_BACK", "GRACE_MS", "LOOK", "LOOK_S", "PARTLY", "OpenRows", "Outbox", "bound_of")
+__all__ = ("CALLED_BACK", "GRACE_MS", "LOOK", "LOOK_S", "PARTLY", "Outbox", "bound_of")
 
 GRACE_MS = 30_000
 LOOK_S = 60.0
@@ -64,16 +65,23 @@ _TOLD = _ASKED_FOR | {Kind.COORD}
 """Kinds whose recipient's host owes a word. Of coordination it is waited for only: nothing asks or calls back there."""
 
 
-class OpenRows:
-    def __init__(self, rows: Iterable[SentRow], waits: CallRegistry, timers: Timers) -> None:
+def bound_of(row: SentRow, now: Now) -> Seconds:
+    """When nothing is waited for any more, by the monotonic clock."""
+    return at_wall(WallMs(row.expires_at + GRACE_MS), now)
+
+
+class Outbox:
+    def __init__(
+        self, rows: Iterable[SentRow], roster: Roster, calls: CallRegistry, timers: Timers, *, callbacks: CoreCallbacks
+    ) -> None:
         self.rows: dict[Key, SentRow] = {r.key: r for r in rows if is_open(r)}
         self._recent: Recent[SentRow] = Recent()
-        self._waits = waits
+        self._calls = calls
         self._timers = timers
         self._local_views: dict[Key, tuple[str, str]] = {}
         """What a QUERY was answered with that changes only the view."""
-        self.followers: dict[str, Callable[[SentRow, Now], list[Action]]] = {}
-        """By kind: who goes on when a row reaches another state."""
+        self._callbacks = callbacks
+        self._roster = roster
 
     def get(self, key: Key) -> SentRow | None:
         """The row as it is now, where the store may be a moment behind."""
@@ -118,9 +126,9 @@ class OpenRows:
         key = self._keep(changed)
         if not is_open(row):  # it had its end, and its time was not waited for any more
             self._arm(changed, now)
-        actions: list[Action] = [RecordSent(changed, row, may_wait), *self._waits.on_sent_changed(key, changed)]
-        if changed.state is not row.state and (follow := self.followers.get(row.kind)):
-            actions += follow(changed, now)
+        actions: list[Action] = [RecordSent(changed, row, may_wait), *self._calls.on_sent_changed(key, changed)]
+        if changed.state is not row.state:
+            actions += self._callbacks.outcome_recorded(changed, now)
         return actions
 
     def _keep(self, row: SentRow) -> Key:
@@ -140,17 +148,6 @@ class OpenRows:
     def _arm(self, row: SentRow, now: Now, not_before: Seconds = EPOCH) -> None:
         if is_open(row):
             self._timers.set(("bound", row.msg_id, row.gid), max(bound_of(row, now), not_before))
-
-
-def bound_of(row: SentRow, now: Now) -> Seconds:
-    """When nothing is waited for any more, by the monotonic clock."""
-    return at_wall(WallMs(row.expires_at + GRACE_MS), now)
-
-
-class Outbox(OpenRows):
-    def __init__(self, rows: Iterable[SentRow], roster: Roster, waits: CallRegistry, timers: Timers) -> None:
-        super().__init__(rows, waits, timers)
-        self._roster = roster
 
     def start(self, now: Now) -> list[Action]:
         """After a restart: what was handed over or about to be may have gone out."""

@@ -14,7 +14,7 @@ Rules:
 from __future__ import annotations
 
 import itertools
-from collections.abc import Callable
+from collections.abc import Mapping
 
 import msgspec
 
@@ -22,6 +22,7 @@ from fleettrio.core.fleet.link import BrokerLink, ForReceipt
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Action, AtCoordinator, Publish
 from fleettrio.core.model.envelopes import GatewayIdentity, control
+from fleettrio.core.model.handlers import CoreCallbacks
 from fleettrio.core.model.rows import ENDED, InboxRow, InboxState, Key
 from fleettrio.core.model.timers import Timers
 from fleettrio.ids import HostId, Now, Seconds, TurnId
@@ -84,15 +85,23 @@ _TURN_NOTICES = {NO_WAITER: Kind.NO_WAITER, TOO_LATE: Kind.TOO_LATE}
 class ReceiptQueue:
     timer = "notice"
 
-    def __init__(self, me: GatewayIdentity, link: BrokerLink, timers: Timers, roster: Roster) -> None:
+    def __init__(
+        self,
+        me: GatewayIdentity,
+        link: BrokerLink,
+        timers: Timers,
+        roster: Roster,
+        *,
+        by_kind: Mapping[str, ReceiptQueue],
+        callbacks: CoreCallbacks,
+    ) -> None:
         self._me = me
         self._link = link
         self._timers = timers
         self._roster = roster
-        self.tell_neighbour: Callable[[InboxRow, Now], list[Action]] = lambda _row, _now: []
-        """Its sender lives here (`neighbours`)."""
-        self.elsewhere: dict[str, ReceiptQueue] = {}
-        """Kinds that are told by way of another broker."""
+        self._by_kind = by_kind
+        """Queues for the message kinds whose receipts use another broker."""
+        self._callbacks = callbacks
         self._owed: dict[HostId, dict[Key, InboxRow]] = {}
         """By what is told first: what has a notice of its own is in front."""
         self._due: dict[HostId, None] = {}
@@ -109,17 +118,17 @@ class ReceiptQueue:
 
     def owe(self, row: InboxRow, now: Now) -> list[Action]:
         """The sender of `row` is to be told its state as it is now. The row itself is recorded by the caller."""
-        if other := self.elsewhere.get(row.kind):
+        if other := self._by_kind.get(row.kind):
             return other.owe(row, now)
         if not self.is_owed(row.from_host):
-            return self.tell_neighbour(row, now)
+            return self._callbacks.local_receipt(row, now)
         self.remember(row)
         self._due[row.from_host] = None
         return []
 
     def remember(self, row: InboxRow) -> None:
         """Owe it with the next notice to that host."""
-        if other := self.elsewhere.get(row.kind):
+        if other := self._by_kind.get(row.kind):
             other.remember(row)
             return
         key, owed = row.key, self._owed.setdefault(row.from_host, {})
@@ -129,7 +138,7 @@ class ReceiptQueue:
 
     def settle(self, row: InboxRow) -> None:
         """Nothing is owed about this message any more: it is told in another way, or what was to be told is undone."""
-        if other := self.elsewhere.get(row.kind):
+        if other := self._by_kind.get(row.kind):
             other.settle(row)
             return
         owed = self._owed.get(row.from_host, {})
@@ -148,7 +157,7 @@ class ReceiptQueue:
 
     def verdict(self, purpose: ForReceipt, verdict: str, now: Now) -> tuple[list[InboxRow], list[Action]]:
         """The notice was confirmed, or not: the rows whose newest word is told by it, and what is told next."""
-        if other := self.elsewhere.get(purpose.rows[0].kind):
+        if other := self._by_kind.get(purpose.rows[0].kind):
             return other.verdict(purpose, verdict, now)
         self._under_way.discard(purpose.host)
         if verdict != "confirmed":

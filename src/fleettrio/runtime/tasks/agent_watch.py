@@ -12,7 +12,8 @@ import sys
 
 import trio
 
-from fleettrio.core.model.events import AgentSeen, Detached
+from fleettrio.core.model.events import AgentSeen
+from fleettrio.core.model.requests import DetachRequested
 from fleettrio.core.model.rows import Entity
 from fleettrio.ids import Gid
 from fleettrio.observe import get_logger
@@ -49,7 +50,7 @@ async def run_program(
         if now is not None and (now.program, now.started) == (program.pid, program.started):
             log.info("its program has ended", agent=entity.name, pid=program.pid)
             call = executor.calls.new()
-            await executor.handle(Detached(call, entity.gid, forget=False))
+            await executor.handle(DetachRequested(call, entity.gid, forget=False))
             await executor.calls.result(call)
     if not is_alive:
         task_status.started(False)
@@ -77,9 +78,9 @@ async def run_sightings(executor: Executor, *, task_status: trio.TaskStatus[None
     """Watch until cancelled; sleeps while no agent with a session file is in a turn. Cancelled, nothing is lost."""
     task_status.started()
     while True:
-        gids = executor.sightings.in_turns()
+        gids = executor.agent_states.in_turns()
         if not gids:
-            await executor.sightings.told_something()
+            await executor.agent_states.told_something()
             continue
         for gid in gids:
             with isolated("session file check", gid):
@@ -88,14 +89,14 @@ async def run_sightings(executor: Executor, *, task_status: trio.TaskStatus[None
 
 
 async def _look(gid: Gid, executor: Executor) -> None:
-    sightings, entities = executor.sightings, executor.gateway.roster.entities
+    sightings, entities = executor.agent_states, executor.gateway.roster.entities
     if gid not in entities:
         sightings.forget(gid)
         return
     await sightings.look_at_file(gid)
     state = sightings.of_harness(gid)
     if end := sightings.ended_silently(gid, executor.clock.now().wall):
-        turn = end.turn or executor.gateway.asks.briefs.turn_of(gid)
+        turn = end.turn or executor.gateway.current_turn(gid)
         ended = [turn_ended(gid, end.words.encode() if end.words else None, end.how, executor, turn)] if turn else []
         await executor.handle(*ended, AgentSeen(gid, "idle", looked=True))
     elif sightings.objection(gid, "idle") and gid in entities and entities[gid].status != state:

@@ -37,7 +37,7 @@ def is_client(entity: Entity) -> bool:
 
 def awaits_tools(gid: Gid, executor: Executor, lead_s: float = 0.0) -> bool:
     """Return whether delivery should still wait for the client to list its tools. `lead_s` shortens the wait."""
-    return executor.sightings.awaits_tools(gid, executor.tools.has_listed(gid), executor.clock.now().mono, lead_s)
+    return executor.agent_states.awaits_tools(gid, executor.tools.has_listed(gid), executor.clock.now().mono, lead_s)
 
 
 class ClientTransport:
@@ -51,7 +51,7 @@ class ClientTransport:
         self._env = env
         self._terminal = self._chosen = terminal
         self._executor = executor
-        self._sightings = executor.sightings
+        self._sightings = executor.agent_states
         self._no_composer_since: float | None = None
 
     @property
@@ -116,4 +116,4 @@ class ClientTransport:
         gid, executor = self._entity.gid, self._executor
         since = executor.clock.now().wall - GRACE_S * 1000
         has_hooks = self._sightings.has_hooks(gid) or executor.tools.has_listed(gid)
-        return has_hooks and any(row.at > since for row in executor.gateway.asks.briefs.unbound(gid))
+        return has_hooks and any(row.at > since for row in executor.gateway.tasks_without_turn(gid))

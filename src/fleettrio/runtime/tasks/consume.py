@@ -17,7 +17,7 @@ from functools import partial
 import trio
 
 from fleettrio.broker.port import RawDelivery
-from fleettrio.core.dispatch import known_leaf
+from fleettrio.core.inbound.deduplication import known_leaf
 from fleettrio.core.model.events import Arrived, DuplicateArrived, Event, RefusedArrival, StoreFailed
 from fleettrio.core.model.rows import InboxRow
 from fleettrio.core.model.topology import ControlQueue, InboxQueue, QueueOwner

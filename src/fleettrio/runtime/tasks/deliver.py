@@ -113,7 +113,7 @@ class _Lane:
     def __init__(self, gid: Gid, transport: Transport, executor: Executor) -> None:
         self._gid = gid
         self._transport = transport
-        self._sightings = executor.sightings
+        self._sightings = executor.agent_states
         self._send, self.work = trio.open_memory_channel[LaneWork](4)
         self._is_at_rest = False
         self.reserved: Reserved | None = None
@@ -174,7 +174,7 @@ async def _deliver(
 
 async def _see(gid: Gid, transport: Transport, executor: Executor) -> None:
     """Look at the agent. When it begins or ends something, its work tree may be elsewhere than others were told."""
-    sightings = executor.sightings
+    sightings = executor.agent_states
     seen = await transport.state()
     await sightings.look_at_file(gid)
     state = sightings.judge(gid, seen, executor.clock.now().wall)
@@ -195,7 +195,7 @@ async def _tell_turns(gid: Gid, transport: ManagedTransport, executor: Executor)
 
 def _pause_s(entity: Entity, executor: Executor, idle_s: float) -> float:
     """How long nothing needs to be looked at, unless there is something to deliver."""
-    if entity.status in ("working", "blocked") or executor.gateway.asks.briefs.is_ending(entity.gid):
+    if entity.status in ("working", "blocked") or executor.gateway.is_turn_ending(entity.gid):
         return LOOK_AGAIN_S
     if entity.status == "away":
         away_s = (executor.clock.now().wall - entity.since) / 1000
@@ -237,7 +237,7 @@ async def reserve(row: InboxRow, transport: Transport, executor: Executor) -> Re
             with trio.CancelScope(shield=True, deadline=trio.current_time() + 5):
                 await executor.handle(_undone(Reserve(row)))
     if isinstance(found, NotReady):
-        unrecognised = row.gid in executor.sightings.screen_problems
+        unrecognised = row.gid in executor.agent_states.screen_problems
         await executor.handle(
             AgentNotReady(row.gid, row.msg_id, found.why, _status(found.state), found.gone, unrecognised)
         )
@@ -252,8 +252,8 @@ async def _look(row: InboxRow, transport: Transport, executor: Executor) -> Rese
     found = await transport.reserve(row.when)
     if isinstance(found, NotReady):
         return found
-    await executor.sightings.look_at_file(row.gid)
-    return executor.sightings.objection(row.gid, row.when) or found
+    await executor.agent_states.look_at_file(row.gid)
+    return executor.agent_states.objection(row.gid, row.when) or found
 
 
 async def write(row: InboxRow, reserved: Reserved, transport: Transport, executor: Executor) -> None:

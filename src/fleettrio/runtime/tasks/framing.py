@@ -40,7 +40,7 @@ def frame_facts(row: InboxRow, executor: Executor, now: Now, nonce: str) -> Fram
     """What the daemon knows of a message at the moment it lands."""
     gateway = executor.gateway
     return FrameFacts(
-        sender=gateway.coordination.correspondent(row),
+        sender=gateway.leads.correspondent(row),
         is_person=row.sender == human_of(gateway.settings.me.fleet_id, row.from_host),
         verified=row.from_host != gateway.settings.me.host,
         kind=row.kind,

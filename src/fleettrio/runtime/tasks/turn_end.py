@@ -11,5 +11,5 @@ __all__ = ("turn_ended",)
 
 def turn_ended(gid: Gid, words: bytes | None, how: str, executor: Executor, turn: str = "") -> TurnEnded:
     """`words`, `how` and `turn` as in `core.model.events.TurnEnded`."""
-    count = executor.gateway.asks.briefs.count(gid)
+    count = executor.gateway.open_task_count(gid)
     return TurnEnded(gid, words, how, tuple(executor.new_msg_id() for _ in range(count)), turn)

@@ -19,6 +19,7 @@ from fleettrio.api.views.messages import inbox_view, sent_view
 from fleettrio.api.views.reasons import REVOKED
 from fleettrio.config.settings import Config, load_config
 from fleettrio.core.model import events as ev
+from fleettrio.core.model.requests import DetachRequested
 from fleettrio.core.model.settings import InboxLimits
 from fleettrio.identity.host import load_identity
 from fleettrio.ids import Now, WallMs
@@ -49,7 +50,7 @@ class Desk:
 
     def __init__(self, host: Host, config: Config, executor: Executor) -> None:
         identity = load_identity(config.paths, config)
-        self.host, self.sightings = host, executor.sightings
+        self.host, self.sightings = host, executor.agent_states
         self.trust = Trust(config, identity, host.verifier, executor)
         notifier = Notifier(config.notify, executor, {})
         self._health = StatusMethods(executor, config, WallMs(host.clock.wall), self.trust, lambda: None, notifier, {})
@@ -204,7 +205,7 @@ async def test_the_ways_into_an_agent_begin_with_its_hooks_once_they_were_heard(
 
 async def test_an_agent_that_is_away_while_messages_wait_is_a_problem(tmp_path: Path) -> None:
     _, alpha, beta = pair()
-    beta.run(ev.Detached(beta.call(), beta.gid("worker"), forget=False))
+    beta.run(DetachRequested(beta.call(), beta.gid("worker"), forget=False))
     async with desk_at(beta, tmp_path) as desk:
         assert await desk.doctor() == {}, "nothing waits for it"
         brief(alpha, beta)

@@ -217,7 +217,7 @@ async def test_only_a_person_has_the_fleet_file_read_again(tmp_path: Path, name:
         with pytest.raises(CallError, match="only a person changes whom this host trusts"):
             await health.reload(schema.Empty(), Caller(gid=name, name=name), connection)
         reloaded = await health.reload(schema.Empty(), Caller("gid", "human", True), connection)
-        assert reloaded.fleet_id == shell.gateway.trust.fleet.fleet_id
+        assert reloaded.fleet_id == shell.gateway.fleet.fleet_id
 
 
 async def test_only_the_operator_supplies_an_environment(desk: Desks, tmp_path: Path) -> None:

@@ -15,7 +15,7 @@ from fleettrio.api.messages.wait import WaitMethods
 from fleettrio.api.server.listener import Connection
 from fleettrio.api.views.lookup import Lookup
 from fleettrio.api.views.messages import Viewer
-from fleettrio.core.model import events as ev
+from fleettrio.core.model.requests import AttachRequested
 from fleettrio.ids import MsgId
 from fleettrio.schema import Confirm, Pull
 from fleettrio.testing.broker_model.session import MemoryBroker
@@ -164,7 +164,7 @@ async def test_the_end_of_a_turn_answers_each_of_its_messages_with_its_last_word
 
 async def test_an_agent_is_reminded_of_what_it_did_not_answer_by_its_id(beta: Shell) -> None:
     handing, gid = Handing(beta.executor), beta.gid("worker")
-    await beta.executor.handle(ev.Attached(beta.executor.calls.new(), agent("worker", "beta", reply="nag")))
+    await beta.executor.handle(AttachRequested(beta.executor.calls.new(), agent("worker", "beta", reply="nag")))
     await brief(beta)
     (handed,) = await take(beta)
     await handing.seen(gid, nonces=[handed.nonce])

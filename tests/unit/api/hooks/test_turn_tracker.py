@@ -11,7 +11,7 @@ from fleettrio.api.hooks.delivery import Handing
 from fleettrio.api.hooks.handler import Hooks
 from fleettrio.api.hooks.spool import Spool
 from fleettrio.api.hooks.transcript import Evidence
-from fleettrio.api.mcp.leases import Leases
+from fleettrio.api.server.leases import Leases
 from fleettrio.api.server.listener import Connection
 from fleettrio.api.server.sessions import Sessions
 from fleettrio.api.views.digest import Digests

@@ -7,10 +7,10 @@ import math
 import pytest
 
 from fleettrio.api.mcp.context import Refusal
-from fleettrio.api.mcp.hints import in_tools
 from fleettrio.api.mcp.registry import find_tool
 from fleettrio.api.messages.send import later_ms, lifetime_ms
 from fleettrio.api.server.listener import CallError
+from fleettrio.api.views.hints import in_tools
 from fleettrio.wire.kinds import Kind
 
 

@@ -14,7 +14,7 @@ from fleettrio.api.messages.inspect import InspectMethods
 from fleettrio.api.messages.trace import TraceMethods
 from fleettrio.api.server.listener import CallError, Connection
 from fleettrio.api.views.lookup import Lookup
-from fleettrio.core.model import events as ev
+from fleettrio.core.model.requests import DetachRequested
 from fleettrio.core.model.rows import InboxRow, SentRow
 from fleettrio.ids import Gid, MsgId, short_id
 from fleettrio.runtime.calls import CallFailed
@@ -300,7 +300,7 @@ async def test_what_an_agent_sent_before_it_was_let_go_for_good_still_says_its_n
             0
         ]
         call = shell.executor.calls.new()
-        await shell.executor.handle(ev.Detached(call, shell.gid("lead"), forget=True))
+        await shell.executor.handle(DetachRequested(call, shell.gid("lead"), forget=True))
         await shell.executor.calls.result(call)
 
         framed = await messages.framed(schema.BodyOf(sent.msg_id), worker, HERE)

@@ -110,7 +110,7 @@ async def test_a_key_stands_for_one_message_within_a_call_and_in_a_later_one(tmp
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
         one, two = schema.Send(to=["worker"], body=b"1", key="a"), schema.Send(to=["worker"], body=b"2", key="b")
         first = await many(shell, one, two, one)
-        shell.gateway.sends.keys.clear()  # as after a restart: only the store knows them
+        shell.gateway.components.outbound.keys.clear()  # as after a restart: only the store knows them
         again = await many(shell, two, one, schema.Send(to=["worker"], body=b"other", key="a"))
         ids = [[word.msg_id for word in each.messages] for each in (*first, *again)]
         assert ids[0] == ids[2] == ids[4]

@@ -89,7 +89,7 @@ async def in_its_last_moment(
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(waits)
-        await until(lambda: any(map(beta.gateway.waits.is_open, range(99))), "the call")
+        await until(lambda: any(map(beta.gateway.components.calls.is_open, range(99))), "the call")
         began = trio.current_time()
         with busy_disk(beta, monkeypatch) as may_end:
             nursery.start_soon(come)

@@ -9,7 +9,7 @@ from fleettrio.api.auth.callers import CallerRules, Process, hash_token
 from fleettrio.api.auth.processes import read_process
 from fleettrio.api.server.listener import Connection
 from fleettrio.api.server.sessions import Sessions
-from fleettrio.core.model import events as ev
+from fleettrio.core.model.requests import AttachRequested
 from fleettrio.core.model.rows import Entity
 from fleettrio.testing.broker_model.session import MemoryBroker
 from fleettrio.wire.gids import derive_gid
@@ -32,7 +32,7 @@ class Hooks:
         me, salt = self.shell.gateway.settings.me, name.encode().ljust(16)
         gid, hashed = derive_gid(me.fleet_id, me.host, salt), hash_token(token) if token else b""
         entity = Entity(gid=gid, name=name, salt=salt, pid=pid, program=program, token_hash=hashed, **facts)  # type: ignore[arg-type]
-        await self.shell.executor.handle(ev.Attached(self.shell.executor.calls.new(), entity))
+        await self.shell.executor.handle(AttachRequested(self.shell.executor.calls.new(), entity))
         return entity
 
     def name(self, *chain: Process, token: str = "", session: str = "", harness: str = "", program: int = 0) -> str:

@@ -315,7 +315,7 @@ def test_a_send_loads_neither_trio_nor_rich_nor_the_daemon(cli: Cli, daemon: Fak
     """A command that people and hooks run all day has to start at once."""
     daemon.answers["send"] = sent()
     program = (
-        "import sys; from fleettrio.clients.cli.main import run; run(['send', 'a', 'text']); "
+        "import sys; from fleettrio.cli.main import run; run(['send', 'a', 'text']); "
         "print(sorted({'trio', 'rich', 'aio_pika', 'structlog', 'sqlite3', 'asyncio'} & set(sys.modules)))"
     )
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, timeout=180, check=True)

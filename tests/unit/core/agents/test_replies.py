@@ -7,6 +7,7 @@ import pytest
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.calls import WaitResult
+from fleettrio.core.model.requests import AttachRequested
 from fleettrio.ids import MsgId
 from fleettrio.wire.envelope import Kind
 from tests.support.core.builders import Host, World, agent, pair, told
@@ -141,7 +142,7 @@ def test_an_idle_moment_between_two_steps_of_a_turn_does_not_end_it() -> None:
     world, alpha, beta = pair()
     brief = at_work(world, alpha, beta)
     seen(beta, "idle")
-    assert beta.gateway.asks.briefs.is_ending(beta.gid("worker"))
+    assert beta.gateway.is_turn_ending(beta.gid("worker"))
     beta.wait(1)
     seen(beta, "working")
     beta.wait(3)
@@ -231,7 +232,7 @@ def test_all_that_a_turn_took_ends_with_it() -> None:
 def test_a_neighbour_is_told_without_a_broker() -> None:
     world = World("alpha")
     (alpha,) = world.hosts
-    alpha.run(ev.Attached(alpha.call(), agent("worker", "alpha")))
+    alpha.run(AttachRequested(alpha.call(), agent("worker", "alpha")))
     brief = alpha.send("worker", sender="lead")
     alpha.put_in(brief, "worker")
     seen(alpha, "working")
@@ -296,7 +297,7 @@ def test_no_last_words_are_sent_of_a_turn_that_did_not_end_by_itself(how: str, w
 @pytest.mark.parametrize("mode", ["nag", "manual"])
 def test_an_agent_whose_profile_does_not_want_it_has_no_last_words_sent(mode: str) -> None:
     world, alpha, beta = pair()
-    beta.gateway.asks.briefs.mode_of = lambda _gid: mode
+    beta.gateway.components.replies._reply_mode = lambda _gid: mode
     brief = at_work(world, alpha, beta)
     ended(beta)
     world.settle()
@@ -343,7 +344,7 @@ def test_last_words_wait_for_a_link() -> None:
 def test_last_words_to_a_neighbour_need_no_broker() -> None:
     world = World("alpha")
     (alpha,) = world.hosts
-    alpha.run(ev.Attached(alpha.call(), agent("worker", "alpha")))
+    alpha.run(AttachRequested(alpha.call(), agent("worker", "alpha")))
     brief = alpha.send("worker", sender="lead")
     alpha.put_in(brief, "worker")
     call = alpha.await_answer(brief, "lead")

@@ -6,6 +6,7 @@ import pytest
 
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
+from fleettrio.core.model.requests import AttachRequested
 from fleettrio.core.model.rows import SpawnState
 from fleettrio.ids import MsgId
 from fleettrio.wire.bodies import Failed, Outcome
@@ -231,7 +232,7 @@ def test_the_own_gateway_spares_the_question_when_that_host_has_no_such_profile(
 
 def test_a_worker_may_not_spawn_or_stop() -> None:
     _, _, beta = hosts()
-    beta.run(ev.Attached(beta.call(), agent("hand", "beta", role="worker")))
+    beta.run(AttachRequested(beta.call(), agent("hand", "beta", role="worker")))
     spawn(beta, to="beta", sender="hand")
     assert told(beta.last) == ["fail 3 not-allowed"]
     stop(beta, beta.gid("worker"), sender="hand")

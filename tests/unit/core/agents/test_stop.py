@@ -6,6 +6,7 @@ import pytest
 
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
+from fleettrio.core.model.requests import AttachRequested, DetachRequested
 from fleettrio.core.model.rows import SpawnState
 from tests.support.core.builders import Host, World, agent, told
 from tests.support.core.messages import brief
@@ -149,7 +150,7 @@ def test_a_second_stop_gets_its_word_together_with_the_first() -> None:
     world, alpha, beta = running()
     first, second = stop(alpha, spawned(beta)), stop(alpha, spawned(beta))
     world.settle()
-    assert sum(isinstance(a, do.EndAgent) for a in beta.gateway.stops.start(beta.clock.now)) == 1
+    assert sum(isinstance(a, do.EndAgent) for a in beta.gateway.components.stops.start(beta.clock.now)) == 1
     beta.run(ev.AgentEnded(spawned(beta)))
     world.settle()
     assert (alpha.fate(first), alpha.fate(second)) == ("done", "done")
@@ -200,7 +201,7 @@ def test_the_same_stop_again_ends_nothing_twice() -> None:
 )
 def test_what_goes_on_after_the_end_is_said_of_each_kind_of_agent(changes: dict[str, object], said: str) -> None:
     _, _, beta = hosts()
-    beta.run(ev.Attached(beta.call(), agent("more", "beta", **changes)))
+    beta.run(AttachRequested(beta.call(), agent("more", "beta", **changes)))
     msg_id = stop(beta, beta.gid("more"))
     assert (beta.fate(msg_id), beta.sent(msg_id).detail) == ("done", said)
 
@@ -217,12 +218,14 @@ def test_whoever_asked_for_an_agent_that_is_stopped_is_told_which_one() -> None:
 @pytest.mark.parametrize("how", ["attach", "detach", "forget"])
 def test_an_agent_that_is_being_stopped_is_neither_attached_nor_let_go_and_its_stop_has_an_end(how: str) -> None:
     _, _, beta = hosts()
-    beta.run(ev.Attached(beta.call(), agent("more", "beta")))
+    beta.run(AttachRequested(beta.call(), agent("more", "beta")))
     msg_id = beta.send("more")
     beta.ready(msg_id, "more")
     stopped = stop(beta, beta.gid("more"))
     call, gid = beta.call(), beta.gid("more")
-    asked = ev.Attached(call, agent("more", "beta")) if how == "attach" else ev.Detached(call, gid, how == "forget")
+    asked = (
+        AttachRequested(call, agent("more", "beta")) if how == "attach" else DetachRequested(call, gid, how == "forget")
+    )
     beta.run(asked)
     refused = beta.results[call]
     assert isinstance(refused, do.Fail)

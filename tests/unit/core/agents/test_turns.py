@@ -7,7 +7,8 @@ import pytest
 from fleettrio.core.agents.replies import SHARED
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.calls import Unanswered
-from fleettrio.core.model.events import HookDeliveryObserved, PromptTyped, ReplyReminderRequested, TurnSeen
+from fleettrio.core.model.events import HookDeliveryObserved, PromptTyped, TurnSeen
+from fleettrio.core.model.requests import AttachRequested, ReplyReminderRequested
 from fleettrio.core.model.rows import Spawnable
 from fleettrio.ids import MsgId
 from tests.support.core.builders import Host, agent, pair, told
@@ -22,7 +23,7 @@ def typed(host: Host, name: str = "worker") -> None:
 
 def turn_ended(host: Host, how: str = "done", words: bytes | None = b"all is well") -> None:
     gid = host.gid("worker")
-    ids = tuple(host.new_id() for _ in range(host.gateway.asks.briefs.count(gid)))
+    ids = tuple(host.new_id() for _ in range(host.gateway.open_task_count(gid)))
     host.last = host.run(ev.TurnEnded(gid, words, how, ids))
 
 
@@ -36,7 +37,7 @@ def nagged(host: Host) -> list[MsgId]:
 
 def reply_by(host: Host, mode: str) -> None:
     """The worker was attached with this choice."""
-    host.run(ev.Attached(host.call(), agent("worker", host.name, reply=mode)))
+    host.run(AttachRequested(host.call(), agent("worker", host.name, reply=mode)))
 
 
 # --- a person's prompt --------------------------------------------------------------------------
@@ -204,5 +205,5 @@ def test_what_an_agent_was_attached_with_goes_before_its_profile(own: str, profi
     gid = spawned(beta)
     if own:
         known = beta.gateway.roster.entities[gid]
-        beta.run(ev.Attached(beta.call(), agent(known.name, "beta", gid=gid, salt=known.salt, reply=own)))
+        beta.run(AttachRequested(beta.call(), agent(known.name, "beta", gid=gid, salt=known.salt, reply=own)))
     assert (beta.gateway.spawns.reply_of(gid) == "auto") is words

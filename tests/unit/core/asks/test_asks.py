@@ -8,6 +8,7 @@ from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.calls import Accepted, WaitResult
+from fleettrio.core.model.requests import AttachRequested
 from fleettrio.core.model.settings import InboxLimits
 from fleettrio.ids import MsgId
 from fleettrio.wire.envelope import Kind
@@ -189,7 +190,7 @@ def test_the_first_answer_wins_and_the_second_is_told_that_it_is_too_late() -> N
     assert (alpha.fate(second), beta.state(second, "worker")) == ("failed(too-late)", "failed(too-late)")
     assert not beta.asked
     alpha.await_answer(second, "lead", until="delivered")  # the command that answered asks, and says it
-    assert alpha.gateway.failures.of(alpha.gid("lead")) == []
+    assert alpha.gateway.unreported_failures(alpha.gid("lead")) == []
 
 
 def test_an_answer_that_comes_between_two_polls_waits_for_the_next_one_and_is_never_typed() -> None:
@@ -446,7 +447,7 @@ def test_an_asker_that_was_only_thought_to_work_goes_on_waiting_when_it_is_seen_
 def test_neighbours_ask_and_answer_by_the_same_rules_without_a_broker() -> None:
     world = World("alpha")
     (alpha,) = world.hosts
-    alpha.run(ev.Attached(alpha.call(), agent("worker", "alpha")))
+    alpha.run(AttachRequested(alpha.call(), agent("worker", "alpha")))
     refused = asking(alpha, to="lead")
     assert alpha.fate(refused) == "failed(no-waiter)"
     ear = listening(alpha)
@@ -458,7 +459,7 @@ def test_neighbours_ask_and_answer_by_the_same_rules_without_a_broker() -> None:
     assert isinstance(alpha.results[answer_call], Accepted)
     second, _ = answering(alpha, question)
     assert alpha.fate(second) == "failed(too-late)"
-    assert alpha.gateway.failures.of(alpha.gid("lead")) == []
+    assert alpha.gateway.unreported_failures(alpha.gid("lead")) == []
     listening(alpha)
     other = asking(alpha, to="lead")
     call = waiting(alpha, other)

@@ -7,6 +7,7 @@ import pytest
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
+from fleettrio.core.model.requests import DetachRequested
 from fleettrio.ids import TurnId
 from fleettrio.wire.envelope import Kind
 from tests.support.core.asks import TURN, answer_by_hand, answering, answers, asking, heard, listening, notice, waiting
@@ -261,6 +262,6 @@ def test_an_agent_that_is_gone_takes_its_questions_with_it() -> None:
     listening(alpha)
     question = asking(beta)
     world.settle()
-    alpha.run(ev.Detached(alpha.call(), alpha.gid("lead"), forget=True))
+    alpha.run(DetachRequested(alpha.call(), alpha.gid("lead"), forget=True))
     world.settle()
     assert beta.fate(question) == "failed(offered)"

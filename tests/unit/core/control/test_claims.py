@@ -14,6 +14,7 @@ from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.drift import WorktreeSnapshot
+from fleettrio.core.model.requests import AttachRequested, DetachRequested
 from fleettrio.ids import HostId, Tag
 from fleettrio.wire.bodies import RpcBody, RpcCall
 from fleettrio.wire.envelope import Kind
@@ -89,7 +90,7 @@ def test_an_arbiter_that_does_not_answer_is_an_error_after_the_limit_and_is_told
     answers = [p for p in beta.taken() if p.envelope.kind == Kind.RPC]
     alpha.get(beta.signed(answers[0]))
     assert alpha.resolved[number] == 1
-    assert alpha.gateway.rpc.counts["late"] == 1
+    assert alpha.gateway.components.rpc.counts["late"] == 1
 
 
 def test_a_client_that_stops_waiting_is_told_to_the_arbiter() -> None:
@@ -172,7 +173,7 @@ def test_an_answer_of_a_third_host_is_dropped() -> None:
     forged = msgspec.structs.replace(said.envelope, host=mine.host, msg_id=alpha.new_id(), sender=mine.gid)
     alpha.get(alpha.sign(forged, RpcBody(result={"granted": True}).to_bytes()))
     assert number not in alpha.results
-    assert alpha.gateway.rpc.counts["late"] == 1
+    assert alpha.gateway.components.rpc.counts["late"] == 1
 
 
 def test_only_its_holder_releases_it_and_only_with_its_own_fence() -> None:
@@ -189,7 +190,7 @@ def test_a_holder_that_is_there_keeps_it_and_one_that_is_away_loses_it_only_to_w
     fence = answer(alpha, call(alpha, "alpha", "claim", "lead"))["fence"]
     alpha.wait(60 * MINUTE)
     assert not answer(alpha, call(alpha, "alpha", "claim", "human", lapsed=True))["granted"]
-    alpha.run(ev.Detached(alpha.call(), alpha.gid("lead"), forget=False))
+    alpha.run(DetachRequested(alpha.call(), alpha.gid("lead"), forget=False))
     alpha.wait(9 * MINUTE)
     assert not answer(alpha, call(alpha, "alpha", "claim", "human", lapsed=True))["granted"]
     alpha.wait(2 * MINUTE)
@@ -203,7 +204,7 @@ def test_a_holder_that_is_there_keeps_it_and_one_that_is_away_loses_it_only_to_w
 def test_a_holder_that_is_gone_for_good_frees_what_it_held() -> None:
     _, alpha, _ = pair()
     call(alpha, "alpha", "claim", "lead")
-    assert "claim issue-149 free" in told(alpha.run(ev.Detached(alpha.call(), alpha.gid("lead"), forget=True)))
+    assert "claim issue-149 free" in told(alpha.run(DetachRequested(alpha.call(), alpha.gid("lead"), forget=True)))
     assert answer(alpha, call(alpha, "alpha", "claim", "human"))["granted"]
 
 
@@ -211,7 +212,7 @@ def test_a_holder_on_another_host_that_is_gone_for_good_frees_it_too() -> None:
     world, alpha, beta = pair()
     call(alpha, "beta", "claim", "lead")
     world.settle()
-    alpha.run(ev.Detached(alpha.call(), alpha.gid("lead"), forget=True))
+    alpha.run(DetachRequested(alpha.call(), alpha.gid("lead"), forget=True))
     world.settle()
     assert not answer(beta, call(beta, "beta", "claim", "worker"))["granted"], "it may only not be announced yet"
     for _ in range(4):
@@ -251,7 +252,7 @@ def test_an_unknown_procedure_is_an_error_for_its_caller() -> None:
 def test_of_two_who_get_the_same_work_one_does_it_and_for_the_other_it_ends_claimed_by() -> None:
     world, alpha, beta = pair()
     for name in ("one", "two"):
-        beta.run(ev.Attached(beta.call(), agent(name, "beta", role="worker")))
+        beta.run(AttachRequested(beta.call(), agent(name, "beta", role="worker")))
     beta.run(ev.HeartbeatDue())
     beta.wait(2)
     world.settle()
@@ -271,7 +272,7 @@ def test_the_senders_host_decides_when_the_key_names_nobody_and_the_message_wait
     sent = alpha.send("worker@beta", claim="issue-149")
     world.settle()
     assert told(beta.ready(sent, "worker")) == ["publish RPC alpha"]
-    assert "asking" in beta.gateway.inbox.forward.why_waiting(beta.gid("worker"))[0]
+    assert "asking" in beta.gateway.why_queued(beta.gid("worker"))[0]
     world.settle()
     assert told(beta.ready(sent, "worker")) == ["record injecting", "inject"]
     assert answer(alpha, call(alpha, "alpha", "claim", "lead"))["name"] == "worker@beta"
@@ -317,7 +318,7 @@ def test_a_client_that_pulls_gets_the_work_only_with_its_claim() -> None:
 def with_reader() -> tuple[World, Host, Host]:
     """As `pair`, and beta has an agent that pulls."""
     world, alpha, beta = pair()
-    beta.run(ev.Attached(beta.call(), agent("reader", "beta", takes="pull", transport="pull")))
+    beta.run(AttachRequested(beta.call(), agent("reader", "beta", takes="pull", transport="pull")))
     beta.run(ev.HeartbeatDue())
     beta.wait(2)
     world.settle()

@@ -9,7 +9,7 @@ from fleettrio.api.views.status_text import sent_sentence
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.envelopes import control
-from fleettrio.core.model.requests import PauseRequested
+from fleettrio.core.model.requests import AttachRequested, PauseRequested
 from fleettrio.core.model.rows import SentState
 from fleettrio.ids import HostId, MsgId, TraceId
 from fleettrio.wire.bodies import PauseBody
@@ -50,7 +50,7 @@ def test_what_is_paused_is_taken_in_and_lands_when_it_is_resumed() -> None:
 @pytest.mark.parametrize("what", ["agent", "sender", "here", "there", "trace", "all"])
 def test_every_kind_of_target_holds_what_belongs_to_it_and_nothing_else(what: str) -> None:
     world, alpha, beta = pair()
-    beta.run(ev.Attached(beta.call(), agent("other", "beta")))
+    beta.run(AttachRequested(beta.call(), agent("other", "beta")))
     target = {
         "agent": beta.gid("worker"),
         "sender": alpha.gid("human"),
@@ -184,7 +184,7 @@ def test_a_loop_goes_on_when_a_person_resumes_its_trace_and_is_counted_anew() ->
         press(host, beta.row(held, "two").trace_id, on=False)
     assert (beta.row(held, "two").held, beta.row(held, "two").depth) == ("", 0)
     assert land(world, beta, held, "two")
-    assert beta.gateway.depths.of(beta.gid("two")).depth == 1
+    assert beta.gateway.components.depths.of(beta.gid("two")).depth == 1
     assert ping_pong(world, alpha, beta)[0] == 8
 
 

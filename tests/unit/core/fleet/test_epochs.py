@@ -61,14 +61,14 @@ def test_a_host_whose_store_was_put_back_is_told_and_goes_on_above_what_is_known
     beta.taken()
     assert "note refused stale-epoch" in told(alpha.get(beat(beta)))
     world.settle()
-    assert beta.gateway.epochs.epoch == known.epoch + 1
+    assert beta.gateway.components.epochs.epoch == known.epoch + 1
     assert int(beta.settings["epoch"]) == known.epoch + 1
     assert alpha.gateway.roster.peers[beta.name].epoch == known.epoch + 1
 
 
 def test_the_next_epoch_is_recorded_before_anything_is_said_under_it() -> None:
     _, alpha, beta = pair()
-    number = f"{beta.gateway.epochs.epoch + 7}/3"
+    number = f"{beta.gateway.components.epochs.epoch + 7}/3"
     words = told(beta.get(stale(alpha, beta, number)))
     assert words == ["setting epoch", "note epoch stale-epoch", "publish PRESENCE gateway", "ack"]
 
@@ -78,19 +78,19 @@ def test_a_repeated_old_beat_makes_nobody_jump() -> None:
     old = beat(beta)
     alpha.get(old)
     alpha.get(beat(beta))
-    epoch = beta.gateway.epochs.epoch
+    epoch = beta.gateway.components.epochs.epoch
     alpha.get(old)
     world.settle()
-    assert beta.gateway.epochs.epoch == epoch
+    assert beta.gateway.components.epochs.epoch == epoch
     assert [note.reason for note in beta.journal] == []
 
 
 def test_nobody_is_sent_more_than_a_day_ahead() -> None:
     _, alpha, beta = pair()
-    epoch = beta.gateway.epochs.epoch
+    epoch = beta.gateway.components.epochs.epoch
     for known in (f"{beta.clock.wall + 2 * DAY_MS}/1", "1e99/1", "-1/1", "", f"{2**70}/0"):
         beta.get(stale(alpha, beta, known))
-    assert beta.gateway.epochs.epoch == epoch
+    assert beta.gateway.components.epochs.epoch == epoch
     assert [note.reason for note in beta.journal] == ["too-far"]
     assert read_number("12") is None
 
@@ -149,7 +149,7 @@ def test_a_beat_under_our_key_that_is_not_ours_ends_the_session_after_we_were_he
 
 def test_the_running_copy_of_a_running_host_shows_itself_by_a_count_that_was_not_reached() -> None:
     _, alpha, _ = pair()
-    ahead = beat_of(alpha, seq=alpha.gateway.epochs.seq + 2)
+    ahead = beat_of(alpha, seq=alpha.gateway.components.epochs.seq + 2)
     assert "note epoch clone" in told(alpha.get(ahead))
 
 
@@ -188,9 +188,9 @@ def test_of_two_copies_both_stop_and_a_person_lets_one_go_on() -> None:
     assert alpha.gateway.why_no_session
     assert copy.gateway.why_no_session
     assert told(copy.open()) == ["endsession"]
-    seen = alpha.gateway.epochs.epoch
+    seen = alpha.gateway.components.epochs.epoch
     assert told(alpha.run(ask.CloneCleared(alpha.call()))) == ["setting epoch", "resolve"]
-    assert alpha.gateway.epochs.epoch > seen
+    assert alpha.gateway.components.epochs.epoch > seen
     assert not alpha.gateway.why_no_session
     assert "publish PRESENCE gateway" in told(alpha.open())
 

@@ -9,6 +9,7 @@ from fleettrio.core.fleet.roster import MOST_ENTITIES, MOST_GONE, Target, Unknow
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.envelopes import control, presence
+from fleettrio.core.model.requests import AttachRequested, DetachRequested
 from fleettrio.core.model.rows import Entity
 from fleettrio.ids import Gid
 from fleettrio.wire.bodies import EntityPresence, GatewayPresence, RosterPart
@@ -74,7 +75,7 @@ def test_a_restarted_host_is_heard_though_its_count_begins_anew() -> None:
 
 def test_a_new_agent_is_announced_within_a_second_and_needs_no_question() -> None:
     world, alpha, beta = pair()
-    beta.run(ev.Attached(beta.call(), agent("second", "beta")))
+    beta.run(AttachRequested(beta.call(), agent("second", "beta")))
     assert told(beta.wait(1.01)) == ["publish PRESENCE agent"]
     world.settle()
     assert names(alpha) == ["human", "second", "worker"]
@@ -86,7 +87,7 @@ def test_a_new_agent_is_announced_within_a_second_and_needs_no_question() -> Non
 
 def test_another_revision_than_the_known_one_is_asked_for_and_answered_to_the_asker_alone() -> None:
     world, alpha, beta = pair()
-    beta.run(ev.Attached(beta.call(), agent("second", "beta")))
+    beta.run(AttachRequested(beta.call(), agent("second", "beta")))
     beta.wait(1.01)
     beta.taken()  # nobody heard it
     alpha.get(beat(beta))
@@ -112,7 +113,7 @@ def test_a_question_without_an_answer_is_asked_again() -> None:
 
 def test_an_agent_that_is_gone_is_gone_in_the_others_store_too() -> None:
     world, alpha, beta = pair()
-    beta.run(ev.Detached(beta.call(), beta.gid("worker"), forget=True))
+    beta.run(DetachRequested(beta.call(), beta.gid("worker"), forget=True))
     world.settle()
     assert names(alpha) == ["human"]
     assert sorted(e.name for e in alpha.others.values()) == ["human"]
@@ -122,7 +123,7 @@ def test_an_agent_that_is_gone_is_gone_in_the_others_store_too() -> None:
 def test_a_replayed_entry_does_not_bring_back_an_agent_that_is_gone() -> None:
     world, alpha, beta = pair()
     old = entry(beta, "worker", rev=beta.gateway.roster.rev)
-    beta.run(ev.Detached(beta.call(), beta.gid("worker"), forget=True))
+    beta.run(DetachRequested(beta.call(), beta.gid("worker"), forget=True))
     world.settle()
     assert told(alpha.get(old)) == ["ack"]
     assert names(alpha) == ["human"]
@@ -216,7 +217,7 @@ def test_a_large_roster_is_whole_only_with_its_last_part() -> None:
     world = World("alpha", "beta")
     alpha, beta = world.hosts
     for number in range(70):
-        beta.run(ev.Attached(beta.call(), agent(f"a{number}", "beta")))
+        beta.run(AttachRequested(beta.call(), agent(f"a{number}", "beta")))
     alpha.open(), beta.open()
     alpha.taken(), beta.taken()
     alpha.get(beat(beta))
@@ -237,7 +238,7 @@ def test_a_full_inbox_is_announced() -> None:
     _, alpha, _ = pair()
     entity = alpha.gateway.roster.entities[alpha.gid("lead")]
     alpha.gateway.roster.put(msgspec.structs.replace(entity, full=True))
-    alpha.gateway.presence.changed(entity.gid, alpha.clock.now)
+    alpha.gateway.components.presence.changed(entity.gid, alpha.clock.now)
     alpha.wait(1.01)
     (publish,) = [p for p in alpha.taken() if not p.envelope.to.endswith("_gateway")]
     assert EntityPresence.from_bytes(publish.body).full
@@ -269,7 +270,7 @@ def unsayable() -> Entity:
 
 def test_an_agent_that_cannot_be_announced_is_left_out_and_stops_nothing() -> None:
     _, alpha, beta = pair()
-    beta.run(ev.Attached(beta.call(), unsayable()))
+    beta.run(AttachRequested(beta.call(), unsayable()))
     assert told(beta.wait(1.01)) == ["note unsaid malformed"]
     beta.taken()
     alpha.get(beat(beta))
@@ -283,8 +284,8 @@ def test_an_agent_that_cannot_be_announced_is_left_out_and_stops_nothing() -> No
 
 def test_an_agent_that_cannot_be_announced_can_be_forgotten() -> None:
     _, _, beta = pair()
-    beta.run(ev.Attached(beta.call(), unsayable()))
-    actions = told(beta.run(ev.Detached(beta.call(), beta.gid("odd"), True)))
+    beta.run(AttachRequested(beta.call(), unsayable()))
+    actions = told(beta.run(DetachRequested(beta.call(), beta.gid("odd"), True)))
     assert "note unsaid malformed" in actions
     assert actions[-1] == "resolve attached odd gone"
     assert beta.gid("odd") not in beta.gateway.roster.entities
@@ -420,19 +421,19 @@ def test_what_was_under_way_when_an_agent_was_let_go_does_not_bring_it_back() ->
     _, alpha, _ = pair()
     lead = alpha.gid("lead")
     there = msgspec.structs.replace(alpha.gateway.roster.entities[lead], takes="push", wakes=True, pid=40, program=45)
-    alpha.run(ev.Attached(alpha.call(), there))
-    alpha.run(ev.Detached(alpha.call(), lead, forget=False))
+    alpha.run(AttachRequested(alpha.call(), there))
+    alpha.run(DetachRequested(alpha.call(), lead, forget=False))
     for late in ("working", "idle"):
         assert alpha.run(ev.AgentSeen(lead, late, looked=True)) == []
     assert alpha.gateway.roster.entities[lead].status == "away"
-    alpha.run(ev.Attached(alpha.call(), there))
+    alpha.run(AttachRequested(alpha.call(), there))
     assert alpha.gateway.roster.entities[lead].status == "idle"
 
 
 def test_an_agent_that_is_gone_keeps_its_name_for_showing_here_and_elsewhere_and_takes_nothing() -> None:
     world, alpha, beta = pair()
     worker = beta.gid("worker")
-    beta.run(ev.Detached(beta.call(), worker, forget=True))
+    beta.run(DetachRequested(beta.call(), worker, forget=True))
     world.settle()
     for host in (alpha, beta):
         assert host.gateway.roster.address(worker, beta.name) == "worker@beta"

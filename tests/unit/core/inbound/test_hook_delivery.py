@@ -7,7 +7,7 @@ import pytest
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.calls import Offered
-from fleettrio.core.model.events import ReplyReminderRequested
+from fleettrio.core.model.requests import ReplyReminderRequested
 from tests.support.core.asks import asking
 from tests.support.core.builders import Host, World, pair, told
 from tests.support.core.hook_delivery import Hand
@@ -345,7 +345,7 @@ def test_a_work_tree_is_looked_at_before_a_hook_has_the_message() -> None:
     msg_id = alpha.send("worker@beta", belief=BELIEF)
     world.settle()
     call = hand.hook()
-    assert (hand.got(call), told(hand.last)) == (None, ["lookattree"])
+    assert (hand.got(call), told(hand.last)) == (None, ["checkdrift"])
     beta.looked(STALE)
     assert (hand.got(call), beta.row(msg_id, "worker").stale) == ([msg_id], NOTE)
 

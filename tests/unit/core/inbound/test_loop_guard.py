@@ -8,6 +8,7 @@ from fleettrio.core.inbound.loop_guard import LOOP
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.events import PromptTyped
+from fleettrio.core.model.requests import AttachRequested
 from fleettrio.core.model.rows import Entity, InboxRow
 from fleettrio.ids import Gid, HostId, Leaf, MsgId, TraceId, WallMs
 from tests.support.core.asks import answering, answers, asking, heard, listening, waiting
@@ -26,7 +27,7 @@ def talkers() -> tuple[World, Host, Host]:
 
 
 def attach(host: Host, entity: Entity) -> None:
-    host.run(ev.Attached(host.call(), entity))
+    host.run(AttachRequested(host.call(), entity))
 
 
 def land(world: World, host: Host, msg_id: MsgId, name: str) -> bool:
@@ -61,7 +62,7 @@ def alarms(*hosts: Host) -> list[str]:
 def test_a_person_is_0_deep_and_each_agent_one_deeper_than_what_was_put_into_it() -> None:
     world, alpha, beta = talkers()
     brief = alpha.send("two@beta")
-    assert beta.gateway.depths.of(beta.gid("two")).depth == 1
+    assert beta.gateway.components.depths.of(beta.gid("two")).depth == 1
     assert land(world, beta, brief, "two")
     assert beta.row(brief, "two").depth == 0
     onward = beta.send("one@alpha", sender="two")
@@ -74,7 +75,7 @@ def test_a_person_is_0_deep_and_each_agent_one_deeper_than_what_was_put_into_it(
 
 def test_what_was_put_in_counts_for_this_turn_and_the_next_and_not_for_later_ones() -> None:
     _, alpha, _ = talkers()
-    depths, gid = alpha.gateway.depths, alpha.gid("one")
+    depths, gid = alpha.gateway.components.depths, alpha.gid("one")
     row = deep(gid, 5)
     depths.landed(row)
     depths.seen(gid, "idle")
@@ -88,18 +89,18 @@ def test_what_was_put_in_counts_for_this_turn_and_the_next_and_not_for_later_one
 
 def test_a_persons_message_begins_the_count_anew() -> None:
     world, alpha, beta = talkers()
-    beta.gateway.depths.landed(deep(beta.gid("two"), 9))
+    beta.gateway.components.depths.landed(deep(beta.gid("two"), 9))
     assert land(world, beta, alpha.send("two@beta"), "two")
-    assert beta.gateway.depths.of(beta.gid("two")).depth == 1
+    assert beta.gateway.components.depths.of(beta.gid("two")).depth == 1
 
 
 def test_depth_is_known_again_after_a_restart() -> None:
     world, alpha, beta = talkers()
     onward = beta.send("one@alpha", sender="two")
     land(world, alpha, onward, "one")
-    before = alpha.gateway.depths.of(alpha.gid("one"))
+    before = alpha.gateway.components.depths.of(alpha.gid("one"))
     alpha.start()
-    assert alpha.gateway.depths.of(alpha.gid("one")) == before
+    assert alpha.gateway.components.depths.of(alpha.gid("one")) == before
     assert before.depth == 2
 
 
@@ -107,9 +108,9 @@ def test_a_pull_that_brings_something_is_a_turn() -> None:
     world, alpha, beta = pair()
     msg_id = beta.send("lead@alpha", sender="worker")
     world.settle()
-    assert alpha.gateway.depths.of(alpha.gid("lead")).depth == 1
+    assert alpha.gateway.components.depths.of(alpha.gid("lead")).depth == 1
     assert alpha.take("lead") == [msg_id]
-    assert alpha.gateway.depths.of(alpha.gid("lead")).depth == 2
+    assert alpha.gateway.components.depths.of(alpha.gid("lead")).depth == 2
 
 
 # --- trips
@@ -151,8 +152,8 @@ def test_a_third_pair_and_the_same_pair_in_another_trace_pass_by() -> None:
     _, held = ping_pong(world, alpha, beta)
     for sender, to in (("third", "third"), ("third", "two")):
         assert land(world, beta, alpha.send(f"{to}@beta", sender=sender), to)
-    alpha.gateway.depths.landed(deep(alpha.gid("one")))
-    alpha.gateway.depths.landed(deep(alpha.gid("one")))
+    alpha.gateway.components.depths.landed(deep(alpha.gid("one")))
+    alpha.gateway.components.depths.landed(deep(alpha.gid("one")))
     assert land(world, beta, alpha.send("two@beta", sender="one"), "two")
     assert beta.row(held, "two").held == LOOP
 
@@ -200,9 +201,9 @@ def test_answers_to_answers_in_the_same_words_are_a_loop() -> None:
 
 def test_depth_32_is_held() -> None:
     world, alpha, beta = talkers()
-    beta.gateway.depths.landed(deep(beta.gid("two"), 30))
+    beta.gateway.components.depths.landed(deep(beta.gid("two"), 30))
     assert land(world, alpha, beta.send("one@alpha", sender="two"), "one")
-    beta.gateway.depths.landed(deep(beta.gid("two"), 31))
+    beta.gateway.components.depths.landed(deep(beta.gid("two"), 31))
     assert not land(world, alpha, beta.send("one@alpha", sender="two"), "one")
 
 
@@ -244,7 +245,7 @@ def test_an_answer_that_is_held_is_given_to_no_waiting_call() -> None:
     world, alpha, beta = pair()
     brief = alpha.send("worker@beta", sender="lead")
     assert land(world, beta, brief, "worker")
-    beta.gateway.depths.landed(deep(beta.gid("worker"), 31))
+    beta.gateway.components.depths.landed(deep(beta.gid("worker"), 31))
     call = alpha.await_answer(brief, "lead")
     answer = beta.reply(brief, "worker")
     world.settle()
@@ -305,7 +306,7 @@ def test_a_pulling_client_gets_what_is_over_the_pace_when_its_time_comes() -> No
 
 def test_one_hosts_flows_cannot_push_out_what_is_known_of_anothers() -> None:
     _, alpha, _ = talkers()
-    guard, me = alpha.gateway.guard, alpha.gid("one")
+    guard, me = alpha.gateway.components.loop_guard, alpha.gid("one")
     for number in range(3_000):
         row = msgspec.structs.replace(deep(me), sender=gid_of(f"x{number}", "beta"), from_host=HostId("beta"))
         guard.arrived(row, str(number).encode(), alpha.clock.now)
@@ -361,7 +362,7 @@ def test_agents_that_ask_each_other_for_ever_are_told_so_and_a_person_with_them(
 
 def test_a_person_begins_the_count_of_questions_anew() -> None:
     world, alpha, beta = pair()
-    beta.gateway.depths.begun(beta.gid("worker"), 40)
+    beta.gateway.components.depths.begun(beta.gid("worker"), 40)
     listening(alpha)
     assert beta.fate(_asked(world, beta)) == "failed(no-waiter)"
     beta.run(PromptTyped(beta.gid("worker")))

@@ -7,6 +7,7 @@ from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.calls import Offered, WaitResult
+from fleettrio.core.model.requests import AttachRequested, DetachRequested
 from fleettrio.core.model.settings import InboxLimits
 from fleettrio.ids import MsgId
 from tests.support.core.builders import Host, World, agent, pair, told
@@ -219,7 +220,7 @@ def test_an_answer_that_is_here_already_ends_the_wait_at_once() -> None:
 
 def test_a_push_agent_that_waits_gets_its_answer_in_the_call_and_not_in_its_pane() -> None:
     world, alpha, beta = pair()
-    alpha.run(ev.Attached(alpha.call(), agent("boss", "alpha")))
+    alpha.run(AttachRequested(alpha.call(), agent("boss", "alpha")))
     world.settle()
     sent = alpha.send("worker@beta", sender="boss")
     world.settle()
@@ -231,7 +232,7 @@ def test_a_push_agent_that_waits_gets_its_answer_in_the_call_and_not_in_its_pane
     assert isinstance(alpha.results[call], WaitResult)
     assert alpha.state(reply, "boss") == "offered"
     alpha.run(ask.CallEnded(None, "s", gone=True))
-    assert alpha.gateway.inbox.forward._agents[alpha.gid("boss")].in_hand == (reply, alpha.gid("boss"))
+    assert alpha.gateway.components.inbox.push_delivery._agents[alpha.gid("boss")].in_hand == (reply, alpha.gid("boss"))
 
 
 def test_a_reply_of_somebody_else_with_that_re_is_no_answer() -> None:
@@ -357,7 +358,7 @@ def test_forgetting_an_agent_ends_what_waits_and_what_is_offered() -> None:
     alpha.pull("lead")
     waiting = beta.send("lead@alpha", sender="worker")
     world.settle()
-    actions = told(alpha.run(ev.Detached(alpha.call(), alpha.gid("lead"), forget=True)))
+    actions = told(alpha.run(DetachRequested(alpha.call(), alpha.gid("lead"), forget=True)))
     assert actions[:3] == ["record failed(recipient-gone) owed", "record unconfirmed(offered) owed", "drop agent"]
     assert "close inbox" in actions
     world.settle()

@@ -7,6 +7,7 @@ import pytest
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
+from fleettrio.core.model.requests import AttachRequested, DetachRequested
 from fleettrio.ids import WallMs
 from tests.support.core.builders import START, World, pair, told
 from tests.support.core.messages import brief, by_hand
@@ -83,7 +84,7 @@ def test_proof_that_nothing_was_written_lets_it_wait_again_and_go_later() -> Non
     msg_id, _ = brief(alpha, beta)
     beta.ready(msg_id, "worker")
     assert told(beta.typed(msg_id, "worker", "nothing-written", "a draft")) == ["record waiting"]
-    assert beta.gateway.inbox.forward.why_waiting(beta.gid("worker"))[0] == "a draft"
+    assert beta.gateway.why_queued(beta.gid("worker"))[0] == "a draft"
     assert told(beta.wait(0.2)) == ["reserve"]
 
 
@@ -131,7 +132,7 @@ def test_not_ready_is_asked_again_a_little_less_often_each_time() -> None:
     waits = []
     for _ in range(7):
         beta.run(ev.AgentNotReady(beta.gid("worker"), msg_id, "at a prompt", "blocked"))
-        due = beta.gateway.timers._at["gate", beta.gid("worker")]
+        due = beta.gateway.components.timers._at["gate", beta.gid("worker")]
         waits.append(round(due - beta.clock.mono, 1))
         assert told(beta.wait(due - beta.clock.mono))[-1] == "reserve"
     assert waits == [0.1, 0.2, 0.4, 0.8, 1.6, 2.0, 2.0]
@@ -141,7 +142,7 @@ def test_how_long_it_waits_is_told_of_the_reason_that_holds_it_now() -> None:
     _, alpha, beta = pair()
     msg_id = alpha.send("worker@beta")
     beta.get(alpha.signed(alpha.taken()[0]))
-    gid, forward = beta.gid("worker"), beta.gateway.inbox.forward
+    gid, forward = beta.gid("worker"), beta.gateway.components.inbox.push_delivery
     beta.run(ev.AgentNotReady(gid, msg_id, "it is working", "working"))
     beta.clock.advance(60)
     beta.run(ev.AgentNotReady(gid, msg_id, "it is at a dialog", "blocked"))
@@ -161,10 +162,10 @@ def test_an_agent_seen_idle_gets_the_next_message_at_once() -> None:
 def test_nothing_is_put_into_an_agent_that_is_away_and_all_of_it_when_it_is_back() -> None:
     _, alpha, beta = pair()
     worker = beta.gateway.roster.entities[beta.gid("worker")]
-    beta.run(ev.Detached(beta.call(), worker.gid, forget=False))
+    beta.run(DetachRequested(beta.call(), worker.gid, forget=False))
     _, actions = brief(alpha, beta)
     assert told(actions) == ["commit waiting", "ack"]
-    assert told(beta.run(ev.Attached(beta.call(), worker))) == [
+    assert told(beta.run(AttachRequested(beta.call(), worker))) == [
         "agent worker idle",
         "watch worker",
         "resolve attached worker idle",
@@ -253,7 +254,7 @@ def test_expiry_while_it_waits_is_told_as_expired() -> None:
     world, alpha, beta = pair()
     msg_id, _ = brief(alpha, beta, expires_in_ms=60_000)
     beta.run(ev.AgentNotReady(beta.gid("worker"), msg_id, "busy", "blocked"))
-    beta.run(ev.Detached(beta.call(), beta.gid("worker"), forget=False))
+    beta.run(DetachRequested(beta.call(), beta.gid("worker"), forget=False))
     beta.wait(61)
     world.settle()
     assert alpha.fate(msg_id) == "expired"
@@ -288,7 +289,7 @@ def test_a_clock_behind_what_it_showed_closes_the_lane_until_it_has_caught_up() 
     alpha.clock.turn(0)
     msg_id, actions = brief(alpha, beta)
     assert told(actions) == ["commit waiting", "ack"]
-    assert beta.gateway.inbox.forward.why_waiting(beta.gid("worker"))[0] == (
+    assert beta.gateway.why_queued(beta.gid("worker"))[0] == (
         "this host's clock is 40 s behind what it was: fleettrio doctor --fix clock"
     )
     assert told(beta.wait(11)) == ["reserve"]

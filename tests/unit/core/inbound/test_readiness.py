@@ -47,7 +47,7 @@ def test_what_could_not_be_recorded_is_neither_put_in_nor_acknowledged_and_comes
     brief = lone(alpha, beta)
     beta.broken = True
     glanced(beta, brief)
-    assert (beta.injected, beta.ledger, beta.gateway.inbox.rows) == ([], {}, {})
+    assert (beta.injected, beta.ledger, beta.gateway.components.inbox.rows) == ([], {}, {})
     beta.broken = False
     beta.run(ev.StoreRecovered())
     beta.open()

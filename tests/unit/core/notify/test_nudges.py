@@ -9,6 +9,7 @@ import pytest
 
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
+from fleettrio.core.model.requests import AttachRequested, DetachRequested
 from fleettrio.core.notify.nudges import NUDGE, Nudged
 from tests.support.core.builders import Host, World, agent, pair
 
@@ -61,12 +62,12 @@ class Desk:
 def desk() -> Desk:
     world, alpha, beta = pair()
     lead = agent("lead", "alpha", takes="pull", transport="pull", target="%7")
-    alpha.run(ev.Attached(alpha.call(), lead))
+    alpha.run(AttachRequested(alpha.call(), lead))
     return Desk(world, alpha, beta)
 
 
 def test_what_comes_together_is_counted_by_sender_in_one_line(desk: Desk) -> None:
-    desk.other.run(ev.Attached(desk.other.call(), agent("tester", "beta")))
+    desk.other.run(AttachRequested(desk.other.call(), agent("tester", "beta")))
     for sender in ("worker", "tester", "worker"):
         desk.mail(sender)
     assert desk.wait(2) == 1
@@ -104,7 +105,7 @@ def test_once_it_fetched_nothing_is_typed_any_more(desk: Desk) -> None:
 
 
 def test_what_it_left_lying_as_it_fetched_begins_anew_in_30_s(desk: Desk) -> None:
-    desk.other.run(ev.Attached(desk.other.call(), agent("tester", "beta")))
+    desk.other.run(AttachRequested(desk.other.call(), agent("tester", "beta")))
     desk.mail()
     desk.mail("tester")
     desk.wait(100)
@@ -220,7 +221,7 @@ def test_a_client_without_a_pane_and_an_agent_that_is_pushed_into_are_never_nudg
 def test_a_client_that_is_gone_for_good_takes_its_nudges_along(desk: Desk) -> None:
     desk.mail()
     desk.wait(5)
-    desk.host.run(ev.Detached(desk.host.call(), desk.host.gid("lead"), forget=True))
+    desk.host.run(DetachRequested(desk.host.call(), desk.host.gid("lead"), forget=True))
     assert desk.host.dues == {}
     assert desk.wait(600) == 0
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from fleettrio.core.model import events as ev
+from fleettrio.core.model.requests import AttachRequested, DetachRequested
 from fleettrio.core.notify.failures import FailuresReported
 from fleettrio.core.notify.operator import NEWS, OperatorActed
 from fleettrio.ids import MsgId
@@ -49,7 +50,7 @@ def test_a_blocked_agent_is_told_once_in_ten_minutes_however_often_it_is_blocked
 
 def test_each_agent_is_a_subject_of_its_own() -> None:
     _, _, beta = watched()
-    beta.run(ev.Attached(beta.call(), agent("other", "beta")))
+    beta.run(AttachRequested(beta.call(), agent("other", "beta")))
     seen(beta, "worker", "blocked")
     seen(beta, "other", "blocked")
     assert kinds(beta) == ["blocked", "blocked"]
@@ -113,7 +114,7 @@ def test_a_failure_is_told_unless_the_call_that_waits_for_it_says_so() -> None:
     world, alpha, beta = watched()
     brief = alpha.send("worker@beta", sender="lead")
     world.settle()
-    beta.run(ev.Detached(beta.call(), beta.gid("worker"), forget=True))
+    beta.run(DetachRequested(beta.call(), beta.gid("worker"), forget=True))
     world.settle()
     ((what, text),) = news(alpha)
     assert what == "failed"
@@ -177,14 +178,14 @@ def test_without_the_broker_that_is_the_news_and_nothing_is_said_of_hosts() -> N
 
 
 def failed(host: Host, name: str) -> list[str]:
-    return [row.msg_id for row in host.gateway.failures.of(host.gid(name))]
+    return [row.msg_id for row in host.gateway.unreported_failures(host.gid(name))]
 
 
 def gone_for_good(world: World, alpha: Host, beta: Host) -> MsgId:
     """A brief of alpha's lead that fails after its call was over."""
     brief = alpha.send("worker@beta", sender="lead")
     world.settle()
-    beta.run(ev.Detached(beta.call(), beta.gid("worker"), forget=True))
+    beta.run(DetachRequested(beta.call(), beta.gid("worker"), forget=True))
     world.settle()
     return brief
 
@@ -241,7 +242,7 @@ def test_what_a_call_said_while_others_are_kept_is_told_once_over_a_restart() ->
 def test_a_failure_that_an_answer_disproved_is_not_told() -> None:
     world, alpha, beta = pair()
     brief = gone_for_good(world, alpha, beta)
-    beta.run(ev.Attached(beta.call(), agent("worker", "beta")))
+    beta.run(AttachRequested(beta.call(), agent("worker", "beta")))
     row = alpha.sent(brief)
     alpha.gateway.outbox.answered(row, brief, alpha.clock.now)
     assert failed(alpha, "lead") == []
@@ -253,9 +254,9 @@ def test_a_failure_that_an_answer_disproved_is_not_told() -> None:
 def test_when_the_person_was_last_there_is_kept_over_a_restart() -> None:
     _, alpha, _ = pair()
     alpha.run(OperatorActed())
-    at = alpha.gateway.beside.seen_at
+    at = alpha.gateway.operator_seen_at
     alpha.wait(3_600)
     alpha.start()
-    assert alpha.gateway.beside.seen_at == at
+    assert alpha.gateway.operator_seen_at == at
     alpha.run(OperatorActed())
-    assert alpha.gateway.beside.seen_at == alpha.clock.wall
+    assert alpha.gateway.operator_seen_at == alpha.clock.wall

@@ -11,6 +11,7 @@ from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.calls import Accepted, WaitResult
+from fleettrio.core.model.requests import AttachRequested
 from fleettrio.core.model.rows import Entity
 from fleettrio.core.model.settings import InboxLimits
 from fleettrio.core.state.ledger import queue_owner
@@ -33,7 +34,7 @@ def crowd(**options: object) -> tuple[World, Host, Host]:
 
 
 def attach(host: Host, entity: Entity) -> list[do.Action]:
-    return host.run(ev.Attached(host.call(), entity))
+    return host.run(AttachRequested(host.call(), entity))
 
 
 def fates(host: Host, msg_id: MsgId) -> dict[str, str]:

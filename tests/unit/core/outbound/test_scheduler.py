@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from fleettrio.core.model import events as ev
-from fleettrio.core.model.requests import ScheduleCancelled, ScheduleRequested, SendRequested
+from fleettrio.core.model.requests import DetachRequested, ScheduleCancelled, ScheduleRequested, SendRequested
 from fleettrio.core.model.rows import ScheduledJob
 from fleettrio.ids import MsgId
 from tests.support.core.builders import TRACE, Host, pair, told
@@ -95,7 +95,7 @@ def test_what_failed_at_its_time_is_kept_for_its_sender_since_no_call_waited_for
     alpha.run(ev.SessionClosed(1, "link lost"))
     alpha.wait(601)
     assert alpha.fate(msg_id).startswith("failed(broker-unreachable")
-    assert [row.msg_id for row in alpha.gateway.failures.of(alpha.gid("human"))] == [msg_id]
+    assert [row.msg_id for row in alpha.gateway.unreported_failures(alpha.gid("human"))] == [msg_id]
 
 
 def test_its_row_is_recorded_together_with_the_end_of_its_due() -> None:
@@ -125,7 +125,7 @@ def test_what_cannot_be_sent_is_told_when_it_is_asked_for_or_at_its_time() -> No
     later(alpha, "nobody@beta", 10)
     assert "fail 3 no-such-recipient" in told(alpha.last)
     later(alpha, "worker@beta", 10)
-    alpha.run(ev.Detached(alpha.call(), alpha.gid("lead"), False))
+    alpha.run(DetachRequested(alpha.call(), alpha.gid("lead"), False))
     alpha.gateway.roster.others.clear()
     alpha.wait(11)
     assert b"could not be sent at its time" in lines(alpha)[0]
@@ -134,9 +134,9 @@ def test_what_cannot_be_sent_is_told_when_it_is_asked_for_or_at_its_time() -> No
 
 def test_its_depth_is_that_of_the_turn_in_which_it_was_asked_for() -> None:
     world, alpha, beta = pair()
-    alpha.gateway.depths.landed(deep(alpha.gid("lead"), 6))
+    alpha.gateway.components.depths.landed(deep(alpha.gid("lead"), 6))
     msg_id = later(alpha, "worker@beta", 60, sender="lead")
-    alpha.gateway.depths.forget(alpha.gid("lead"))
+    alpha.gateway.components.depths.forget(alpha.gid("lead"))
     alpha.wait(61)
     world.settle()
     assert beta.row(msg_id, "worker").depth == 7
@@ -185,7 +185,7 @@ def test_what_could_not_be_recorded_is_not_due() -> None:
     alpha.broken = True
     later(alpha, "worker@beta", 10)
     assert "fail 3 store" in told(alpha.last)
-    assert not list(alpha.gateway.dues)
+    assert not list(alpha.gateway.scheduler)
 
 
 def test_a_list_that_is_full_says_so() -> None:
@@ -201,7 +201,7 @@ def test_a_drop_that_could_not_be_recorded_is_due_again() -> None:
     msg_id = later(alpha, "worker@beta", 10)
     alpha.broken = True
     alpha.wait(11)
-    assert [due.id for due in alpha.gateway.dues] == [msg_id]
+    assert [due.id for due in alpha.gateway.scheduler] == [msg_id]
     alpha.broken = False
     alpha.run(ev.StoreRecovered())
     alpha.open()

@@ -8,6 +8,7 @@ from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.calls import Accepted
+from fleettrio.core.model.requests import AttachRequested, DetachRequested
 from fleettrio.ids import MsgId
 from fleettrio.wire.envelope import decode_envelope
 from tests.support.core.asks import answering, asking, listening
@@ -183,7 +184,7 @@ def test_sixty_seconds_without_a_word_from_an_idle_agent_is_unknown_and_asked_fo
 def test_what_waits_for_a_busy_neighbour_is_never_in_doubt() -> None:
     """This host has it itself: nobody is to be asked, however long a turn takes, and whoever else is silent."""
     world, alpha, _ = pair()
-    alpha.run(ev.Attached(alpha.call(), agent("busy", "alpha")))
+    alpha.run(AttachRequested(alpha.call(), agent("busy", "alpha")))
     near = alpha.send("busy")
     _, publish = sending(alpha)
     alpha.hand(publish)
@@ -440,7 +441,7 @@ def test_a_key_that_only_the_store_knows_is_compared_too() -> None:
 def test_a_key_still_stands_for_its_message_when_the_recipient_is_gone() -> None:
     _, _, beta = pair()
     beta.send("worker", key="k")
-    beta.run(ev.Detached(beta.call(), beta.gid("worker"), True))
+    beta.run(DetachRequested(beta.call(), beta.gid("worker"), True))
     beta.send("worker", key="k")
     assert told(beta.last) == ["resolve failed(recipient-gone)"]
 
@@ -524,7 +525,7 @@ def test_an_unknown_recipient_is_told_with_near_matches() -> None:
 
 def test_a_sender_that_is_gone_is_told_so() -> None:
     _, alpha, _ = pair()
-    alpha.run(ev.Detached(alpha.call(), alpha.gid("lead"), forget=True))
+    alpha.run(DetachRequested(alpha.call(), alpha.gid("lead"), forget=True))
     alpha.send("worker@beta", sender="lead")
     assert told(alpha.last) == ["fail 3 no-identity"]
 
@@ -536,8 +537,8 @@ def test_final_rows_leave_memory() -> None:
         beta.put_in(msg_id, "worker")
     world.settle()
     assert alpha.gateway.outbox.rows == {}
-    assert beta.gateway.inbox.rows == {}
-    assert len(alpha.gateway.timers._at) + len(beta.gateway.timers._at) < 20
+    assert beta.gateway.components.inbox.rows == {}
+    assert len(alpha.gateway.components.timers._at) + len(beta.gateway.components.timers._at) < 20
 
 
 def test_an_unknown_row_leaves_memory_when_the_store_forgets_it() -> None:
@@ -556,8 +557,8 @@ def test_timers_that_are_moved_do_not_pile_up() -> None:
         msg_id, _ = brief(alpha, beta)
         beta.put_in(msg_id, "worker")
         beta.taken()
-    assert len(beta.gateway.timers._heap) < 400
-    assert len(alpha.gateway.timers._heap) < 1_000
+    assert len(beta.gateway.components.timers._heap) < 400
+    assert len(alpha.gateway.components.timers._heap) < 1_000
 
 
 def test_a_revoked_host_has_nothing_delivered_that_still_waits() -> None:

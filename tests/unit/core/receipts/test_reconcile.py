@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from fleettrio.api.views.status_text import sent_sentence
-from fleettrio.core.dispatch import known_leaf
+from fleettrio.core.inbound.deduplication import known_leaf
 from fleettrio.core.inbound.tombstones import PER_HOST
 from fleettrio.core.model import actions as do
 from fleettrio.core.model.calls import Offered

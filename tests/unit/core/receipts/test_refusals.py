@@ -6,6 +6,7 @@ import msgspec
 
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.envelopes import control
+from fleettrio.core.model.requests import DetachRequested
 from fleettrio.core.model.topology import ControlQueue
 from fleettrio.ids import HostId, Leaf
 from fleettrio.wire.bodies import Failed
@@ -18,7 +19,7 @@ def test_a_good_signature_is_told_the_reason_and_the_delivery_rejected() -> None
     _, alpha, beta = pair()
     gone = by_hand(alpha, "lead", beta.gid("worker"))
     stale = beta.arrival(gone)
-    beta.run(ev.Detached(beta.call(), beta.gid("worker"), forget=True))
+    beta.run(DetachRequested(beta.call(), beta.gid("worker"), forget=True))
     beta.taken()
     actions = beta.run(stale)
     assert told(actions) == ["note refused recipient-gone", "publish FAILED alpha", "reject"]
@@ -92,7 +93,7 @@ def test_a_kind_that_nobody_knows_is_told_to_its_sender() -> None:
 
 def test_a_kind_of_a_later_version_of_ours_is_refused_as_unknown() -> None:
     _, alpha, beta = pair()
-    del beta.gateway.arrivals.control[Kind.TRACE]  # as an older version
+    del beta.gateway.components.dispatcher.control[Kind.TRACE]  # as an older version
     envelope = control(alpha.gateway.settings.me, Kind.TRACE, beta.name, trace_id=TRACE, now=alpha.clock.now)
     trace = alpha.sign(msgspec.structs.replace(envelope, msg_id=alpha.new_id()), b"\xa0")
     assert told(beta.get(trace))[0] == "note refused unknown-kind"
@@ -113,7 +114,7 @@ def test_made_up_names_do_not_fill_the_roster() -> None:
     for stranger in strangers:
         beta.get(by_hand(stranger, "human", beta.gid("worker")))
     assert len(beta.gateway.roster.peers) <= 64
-    assert beta.gateway.refusals.by_reason["unknown-host"] == 80
+    assert beta.gateway.refusal_counts["unknown-host"] == 80
 
 
 def test_a_clock_that_is_off_is_seen_though_the_beat_is_refused() -> None:

@@ -10,6 +10,7 @@ import msgspec
 
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.envelopes import gateway_of
+from fleettrio.core.model.requests import AttachRequested, DetachRequested
 from fleettrio.core.model.rows import InboxState
 from fleettrio.ids import Leaf, MsgId
 from fleettrio.wire.envelope import Kind
@@ -61,11 +62,11 @@ def _not_there(case: Case) -> None:
 def _attached(case: Case) -> None:
     beta = case[2]
     entity = beta.entities[beta.gid("worker")]
-    beta.run(ev.Attached(beta.call(), msgspec.structs.replace(entity, status="idle")))
+    beta.run(AttachRequested(beta.call(), msgspec.structs.replace(entity, status="idle")))
 
 
 def _detached(case: Case, *, forget: bool) -> None:
-    case[2].run(ev.Detached(case[2].call(), case[2].gid("worker"), forget))
+    case[2].run(DetachRequested(case[2].call(), case[2].gid("worker"), forget))
 
 
 def _being_written_to(case: Case) -> None:

@@ -8,6 +8,7 @@ from collections.abc import Callable
 
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
+from fleettrio.core.model.requests import DetachRequested
 from fleettrio.ids import HostId
 from tests.support.core.builders import TRACE, Host, pair, salt_of
 from tests.unit.core.tables.walk import Table
@@ -25,11 +26,11 @@ class _Case:
 
 def _say(case: _Case) -> str:
     host = case.host
-    claim = host.gateway.claims.rows.get(KEY)
+    claim = host.gateway.components.claims.rows.get(KEY)
     if claim is None or not claim.holder:
         return "free"
     who = {host.gid("lead"): "A", host.gid("human"): "B"}[claim.holder]
-    lapsed = "lapsed, " if host.gateway.claims.is_lapsed(claim, host.clock.now) else ""
+    lapsed = "lapsed, " if host.gateway.components.claims.is_lapsed(claim, host.clock.now) else ""
     return f"{lapsed}{who}'s, fence {claim.fence}"
 
 
@@ -79,7 +80,7 @@ def _back(case: _Case) -> None:
 
 
 def _gone(case: _Case) -> None:
-    case.host.run(ev.Detached(case.host.call(), case.host.gid("lead"), forget=True))
+    case.host.run(DetachRequested(case.host.call(), case.host.gid("lead"), forget=True))
 
 
 def _restarted(case: _Case) -> None:

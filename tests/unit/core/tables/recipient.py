@@ -10,6 +10,7 @@ from fleettrio.core.inbound.hook_delivery import EVIDENCE_S
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.calls import Offered
+from fleettrio.core.model.requests import DetachRequested
 from fleettrio.core.model.rows import InboxState
 from fleettrio.ids import MsgId
 from fleettrio.wire.envelope import Kind
@@ -155,7 +156,7 @@ def _with_lease(event: Callable[[_Case], object], case: _Case) -> None:
 
 
 def _forgotten(case: _Case) -> None:
-    case.host.run(ev.Detached(case.host.call(), case.host.gid(case.name), forget=True))
+    case.host.run(DetachRequested(case.host.call(), case.host.gid(case.name), forget=True))
 
 
 def _revoked(case: _Case) -> None:

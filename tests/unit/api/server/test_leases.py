@@ -10,8 +10,8 @@ from mcp.shared.message import SessionMessage
 from mcp_types import JSONRPCRequest, JSONRPCResponse
 
 from fleettrio.api.auth.callers import Caller
-from fleettrio.api.mcp.leases import Lease, Leases
 from fleettrio.api.mcp.streams import MOST_OPEN, Inward, Outward, Request
+from fleettrio.api.server.leases import Lease, Leases
 from fleettrio.api.server.listener import Connection
 
 

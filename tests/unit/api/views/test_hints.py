@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 import fleettrio
-from fleettrio.api.mcp.hints import in_tools
+from fleettrio.api.views.hints import in_tools
 
 SOURCES = Path(fleettrio.__file__).parent
 HAVE_A_TOOL = re.compile(
