@@ -72,3 +72,17 @@ def vhost(broker: BrokerNode) -> Iterator[str]:
     broker.add_vhost(name)
     yield name
     broker.delete_vhost(name)
+
+
+@pytest.fixture
+def snapshot(request: pytest.FixtureRequest):
+    """Compare text with a file in `snapshots/` next to the test. Run with UPDATE_SNAPSHOTS=1 to rewrite the file."""
+
+    def compare(name: str, text: str) -> None:
+        file = request.path.with_name("snapshots") / f"{name}.txt"
+        if os.environ.get("UPDATE_SNAPSHOTS") == "1":
+            file.parent.mkdir(exist_ok=True)
+            file.write_text(text, encoding="utf-8")
+        assert text == file.read_text(encoding="utf-8"), "if this change is intended, run with UPDATE_SNAPSHOTS=1"
+
+    return compare

@@ -348,6 +348,8 @@ class Fail(msgspec.Struct, frozen=True):
     reason: str
     message: str
     hint: str = ""
+    tool_hint: str = ""
+    """Replaces `hint` for MCP clients, which may have no shell to run a command in."""
 
 
 class Load(msgspec.Struct, frozen=True):
