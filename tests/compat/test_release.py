@@ -124,10 +124,12 @@ def test_a_released_and_a_current_host_exchange_messages(fleet, current, upgrade
     assert beta.cli("claim", "task", token=worker).code == 3
 
 
-def test_released_imports_still_work(released, current):
-    names = python(released, Path(__file__).with_name("public_names.py")).split()
-    assert {"fleettrio.local.port:Transport", "fleettrio.testing.agents.room:TmuxRoom"} <= set(names)
-    python(current, "-c", "import pkgutil, sys; list(map(pkgutil.resolve_name, sys.argv[1:]))", *names, *PROGRAMS)
+def test_released_imports_flags_keys_and_tools_still_exist(released, current):
+    script = Path(__file__).with_name("public_interface.py")
+    before, now = (set(python(installation, script).splitlines()) for installation in (released, current))
+    assert {item.split()[0] for item in before} == {"python", "command", "json", "request", "result", "config", "tool"}
+    assert sorted(before - now) == []
+    python(current, "-c", f"import fleettrio.api.schema.people, {', '.join(PROGRAMS)}")
 
 
 def test_command_lines_written_by_the_released_setup_still_work(released, current):
