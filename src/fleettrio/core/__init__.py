@@ -1,21 +1,22 @@
-"""What a gateway decides: facts in, actions out. No I/O, no clock, no task.
+"""The gateway's state machine: events in, actions out. It does no I/O, reads no clock and starts no tasks.
 
-Begin with `gateway` (one object, one call a fact), `parts` (what it is made of, and every hook between parts) and
-`forward` (a state machine, as all of them are written). The files, by what they are about:
+Start with `gateway`, the entry point, and `wiring`, which constructs and connects the components. `inbound.push` is a
+typical component.
 
-- The frame: `rules` `timers` `events` `requests` `harness` (facts); `actions` `records` (what is to be done); `rows`
-  `entity` `peer` `spawned` `calls` (what is remembered); `beginning` `storefault` `lookups` `wallmark`.
-- The broker: `link` `publishes` `topology` `permissions`.
-- What comes: `arrivals` `intake` `refusals` `supersedes` `tombstones` `recalled` `deadletters`.
-- What waits for the agents here, and how it lands: `inbox` `ledger` `recent` `lane` `forward` `offers` `handouts`
-  `picks`; whether it may: `gate` `guard` `depth` `rates` `pauses` `claimgate`; what moved meanwhile: `looks` `drift`.
-- What is sent from here: `sends` `fork` `recipients` `bodies` `compose` `keys` `broadcasts` `dues`; what became of it:
-  `outbox` `openrows` `said` `words` `fates` `failures`.
-- Who is told what became of theirs: other hosts by `notices` `briefs` `lastwords`; agents here by `neighbours`.
-- Questions, and calls that wait: `asks` `questions` `turns` `asked` `owed` `live` `waiting` `waits`.
-- Who is where: `roster` `directory` `named` `presence` `hearing` `epochs` `pings` `trust`.
-- What hosts and fleets do for each other: `controls` `orders` `orderwords` `rpc` `claims` `traces`; `coordination`
-  `leads` `mailbox`.
-- The agents and the people of this host: `agents` `spawns` `admission` `spawn_orders` `stops` `nudges`; `news`
-  `beside`.
+Subpackages:
+- `model`: events, requests, actions, stored rows and other shared types.
+- `state`: the in-memory ledger (inbound messages), the outbox (outbound messages) and the queue of unsent receipts.
+- `fleet`: the broker link, heartbeats, peer tracking and the roster of hosts and agents.
+- `inbound`: deduplication, delivery policies, and push, pull and hook delivery.
+- `outbound`: sending, routing, broadcasts, idempotency keys and scheduling.
+- `receipts`: broker confirms, incoming receipts, refusals, dead letters and reconciliation.
+- `asks`: questions, answers and long polls.
+- `control`: requests between gateways, including RPC, claims, pauses and traces.
+- `agents`: attaching, spawning and stopping agents, and tracking their replies.
+- `notify`: operator alerts, failure reports and reminders of queued messages.
+
+Other modules:
+- `dispatch`: routes each verified message to the handler for its kind.
+- `coordinator`: exchanges messages with other fleets.
+- `store_failure`: rolls back and recovers when the store fails.
 """

@@ -1,24 +1,20 @@
-"""Lead to lead: the second realm of this gateway, at a coordinator's broker and with a fleet file of its own.
+"""Exchange COORD messages with the leads of other fleets.
 
-Rules:
-1. What has the kind COORD belongs to the coordinator's realm, everything else to the own fleet's. Each has its own
-   link, identity, trust, notices and refusals; no row of one is spoken of in the other. Hosts of both may have the
-   same name and be different machines.
-2. From the coordinator's vhost come COORD, for the lead alone, and the words about COORD of our own. Any other kind is
-   refused, and told there like any refusal: leads share findings, nobody orders anybody about.
-3. Who a lead is, the coordinator's fleet file says: it pairs each coordId with a host. A COORD of a host that is paired
-   with none is refused; a word counts only from the host that the COORD went to, and a FAILED from one that is granted
-   `report` there (`deadletters`).
-4. A COORD is delivered like any message (`inbox`): gated by the lead's state, at most once. In the rows of either side
-   the other lead has the gid of its host's gateway: it has one lead, and gids of agents do not cross between fleets.
+A lead is the agent that represents a fleet. Leads share a coordinator: a broker vhost with its own fleet file. The
+gateway therefore takes part in two trust domains, or realms: its own fleet's and the coordinator's.
 
-Who the leads are: the one here, the others by the coordinator's fleet file, and what all of them are called.
-
-The mailbox of this host's lead, at the coordinator's broker: whether it is consumed.
-
-Rules:
-1. It is consumed while the lead is here and takes more; else what comes waits there.
-2. A session begins without it, and ends it.
+Invariants:
+1. COORD messages belong to the coordinator's realm, and all other messages to the fleet's. Each realm has its own link,
+   identity, trust, receipts and refusals, and never refers to the other's rows. The same host name may denote a
+   different machine in each.
+2. The coordinator's vhost may deliver only COORD messages for the lead, and receipts for COORD messages sent from here.
+   Any other kind gets an ordinary refusal in that realm: leads share findings but cannot control each other.
+3. The coordinator's fleet file pairs each coordId with a host. A COORD from an unpaired host is refused. A receipt
+   counts only if it comes from the recipient's host, or if it is a FAILED from a host with the `report` grant in that
+   file (`core.receipts.dead_letters`).
+4. A COORD is delivered like any other message (`core.inbound.inbox`): when the lead's state allows, and at most once.
+   Both sides store the remote lead under the gid of its gateway, because a host has only one lead and agent gids do not
+   cross fleets.
 """
 
 from __future__ import annotations
@@ -76,21 +72,23 @@ from fleettrio.wire.signing import Refusal, VerifiedEnvelope
 
 __all__ = ("Coordination", "CoordinatorReceiptQueue", "LeadDirectory", "Mailbox")
 
-_NOT_HERE = ("starting", "stopping", "gone")
-"""States of the lead in which its mailbox is left alone."""
+_INACTIVE_STATES = ("starting", "stopping", "gone")
+"""States of the lead in which its mailbox is not consumed."""
 
-_WORDS = (Kind.INJECTED, Kind.FAILED, Kind.OUTCOME)
+_RECEIPT_KINDS = (Kind.INJECTED, Kind.FAILED, Kind.OUTCOME)
 
 
 class LeadDirectory:
+    """The local lead, and the remote leads listed in the coordinator's fleet file."""
+
     def __init__(self, settings: Settings, roster: Roster) -> None:
-        given = settings.coordinator
-        self.is_there = given is not None
-        self.me = given.me if given else settings.me
-        self.fleet = given.fleet if given else settings.fleet
-        self.coord_id = given.coord_id if given else ""
-        self.lead_name = given.lead if given else ""
-        self.why_not = settings.no_coordinator or "this host's configuration has no [coordinator]"
+        config = settings.coordinator
+        self.is_there = config is not None
+        self.me = config.me if config else settings.me
+        self.fleet = config.fleet if config else settings.fleet
+        self.coord_id = config.coord_id if config else ""
+        self.lead_name = config.lead if config else ""
+        self.why_not = settings.no_coordinator or "this host's configuration has no [coordinator] section"
         self._roster = roster
 
     def set_fleet(self, fleet: Fleet) -> list[HostId]:
@@ -99,90 +97,99 @@ class LeadDirectory:
         return lost_trust(before, fleet)
 
     def lead(self) -> Entity | None:
-        """The agent here that is the lead, whatever it does."""
+        """Return the local lead, or None if it is missing, starting, stopping or gone."""
         entity = self._roster.by_name(self.lead_name) if self.is_there else None
-        return None if entity is None or entity.status in _NOT_HERE else entity
+        return None if entity is None or entity.status in _INACTIVE_STATES else entity
 
     def kept_as(self, gid: Gid) -> Gid:
-        """By which gid the rows of what was sent to `gid` there are kept here: the mailbox is the lead's."""
+        """Map a recipient gid in the coordinator's realm to the gid under which its messages are stored locally.
+
+        Remote leads address this gateway's gid, but the rows belong to the local lead.
+        """
         lead = self.lead()
         return lead.gid if lead is not None and gid == self.me.gid else gid
 
     def correspondent(self, row: InboxRow | SentRow) -> str:
-        """Who is at the other end of any message, for showing: an agent of the fleet, or another lead."""
+        """Return the display address of a message's other party, which is an agent of this fleet or a remote lead."""
         host, gid = (row.from_host, row.sender) if isinstance(row, InboxRow) else (row.to_host, row.gid)
         return self.address(host) if row.kind == Kind.COORD else self._roster.address(gid, host)
 
     def address(self, host: HostId) -> str:
-        """The lead on a host of the coordinator's fleet, for showing."""
+        """Return the display address of the lead on a host in the coordinator's realm."""
         coord_id = self.fleet.coord_id(host) if self.is_there else ""
         return lead_key(coord_id) if coord_id else f"a lead at {host}"
 
     @property
     def problem(self) -> tuple[str, str] | None:
-        """What a person must mend, and how. Links are not looked at."""
+        """A configuration problem and the hint for fixing it, or None. Connectivity is not checked."""
         paired = self.fleet.coord_id(self.me.host)
         if not self.is_there:
             return None
         if paired != self.coord_id:
-            says = f"calls the lead on {self.me.host} {paired!r}" if paired else f"has no lead on {self.me.host}"
-            text = f"the coordinator's fleet file {says}; here it is {self.coord_id!r}"
-            return text, f"its owner pairs them: fleettrio host add LINE --coord-id {self.coord_id}"
+            pairing = f"calls the lead on {self.me.host} {paired!r}" if paired else f"has no lead on {self.me.host}"
+            text = f"the coordinator's fleet file {pairing}, but the local coordId is {self.coord_id!r}"
+            return text, f"ask the owner of that fleet file to run: fleettrio host add LINE --coord-id {self.coord_id}"
         if self.lead() is None:
-            text = f"no agent here is called {self.lead_name!r}, so what other leads send waits at their broker"
+            text = f"no local agent is named {self.lead_name!r}, so messages from other leads stay queued at the broker"
             return text, f"fleettrio attach --name {self.lead_name}, or correct coordinator.lead in fleettrio.toml"
         return None
 
     def others(self) -> list[str]:
-        """The coordIds of the other leads."""
+        """Return the coordIds of the remote leads."""
         return sorted(h.coord_id for h in self.fleet.hosts.values() if h.coord_id and h.coord_id != self.coord_id)
 
     def reporters(self) -> list[str]:
-        """The coordIds of the leads, the one here among them, whose hosts may tell what died in a mailbox."""
+        """Return the coordIds of the leads, including the local one, whose hosts may report dead letters."""
         hosts = self.fleet.hosts.values()
         return sorted(h.coord_id for h in hosts if h.coord_id and REPORT in self.fleet.grants(h.host))
 
-    def others_in_words(self) -> str:
+    def _other_leads_hint(self) -> str:
         return f"the other leads are: {', '.join(self.others()) or 'none yet'}"
 
     def unknown_lead(self, event: CoordRequested) -> Fail:
-        near = difflib.get_close_matches(event.coord_id, self.others(), n=3)
-        text = f"the coordinator's fleet file knows no lead {event.coord_id!r}"
-        hint = f"did you mean {' or '.join(near)}?" if near else self.others_in_words()
+        suggestions = difflib.get_close_matches(event.coord_id, self.others(), n=3)
+        text = f"the coordinator's fleet file has no lead {event.coord_id!r}"
+        hint = f"did you mean {' or '.join(suggestions)}?" if suggestions else self._other_leads_hint()
         return Fail(event.call, FAILED, "no-such-recipient", text, hint)
 
 
 class Mailbox:
+    """The consumer of the lead's queue at the coordinator's broker.
+
+    The queue is consumed while the lead is present and its inbox is not full; otherwise messages stay at the broker.
+    Each broker session starts without a consumer, and the consumer ends with the session.
+    """
+
     def __init__(self, leads: LeadDirectory, link: BrokerLink, ledger: Ledger, roster: Roster) -> None:
         self.state = ""
-        """How it is in this session: `open`, or its trouble; empty: not consumed."""
+        """`open` or an error code, for the current session. Empty if the queue is not being consumed."""
         self._leads = leads
         self._link = link
         self._ledger = ledger
         self._roster = roster
         self._consumed: Gid | None = None
-        self._followed = -1
+        self._synced_rev = -1
 
     def session_opened(self) -> None:
-        self.state, self._consumed, self._followed = "", None, -1
+        self.state, self._consumed, self._synced_rev = "", None, -1
 
     def session_closed(self) -> None:
         self.state, self._consumed = "", None
 
     def bound(self, _: InboxBound, now: Now) -> list[Action]:
-        """The broker has its consumer."""
+        """Record that the broker has accepted the consumer."""
         self.state = "open"
         return []
 
-    def troubled(self, event: InboxFailed, now: Now) -> list[Action]:
+    def failed(self, event: InboxFailed, now: Now) -> list[Action]:
         self.state = event.trouble
         return []
 
     def follow(self) -> list[Action]:
-        """Consume the mailbox or leave it alone, as the lead is now."""
-        if not self._link.is_open or self._followed == self._roster.rev:
+        """Start or stop consuming the mailbox to match the lead's current state."""
+        if not self._link.is_open or self._synced_rev == self._roster.rev:
             return []
-        self._followed = self._roster.rev
+        self._synced_rev = self._roster.rev
         lead = self._leads.lead()
         wanted = lead.gid if lead is not None and not self._ledger.is_full(lead.gid) else None
         if wanted == self._consumed:
@@ -195,7 +202,10 @@ class Mailbox:
 
 
 class Coordination:
-    """Always there; without a coordinator its link is standalone, and nothing comes from there."""
+    """Sends and receives messages in the coordinator's realm.
+
+    This component always exists. If no coordinator is configured, its link is standalone and receives nothing.
+    """
 
     def __init__(
         self,
@@ -227,7 +237,7 @@ class Coordination:
             "coordinator-link": lambda _, now: self.confirms.late(now),
             self.receipts.timer: lambda name, now: self.receipts.retry(HostId(name[0]), now),
         }
-        self._from_there: Handlers = {
+        self._session_handlers: Handlers = {
             Arrived: self._arrived,
             DuplicateArrived: lambda event, _: [AtCoordinator(Ack(event.tag))],
             RefusedArrival: lambda event, now: self._refuse(event.tag, event.refusal, now),
@@ -240,24 +250,24 @@ class Coordination:
             LinkUnblocked: self._unblocked,
             LinkActive: self.link.handlers[LinkActive],
             InboxBound: self.mailbox.bound,
-            InboxFailed: self.mailbox.troubled,
+            InboxFailed: self.mailbox.failed,
             TrustChanged: self._trust_changed,
             **DeadLetterReporter(self._leads.me, self.link).handlers,
         }
 
     def _from_coordinator(self, event: FromCoordinator, now: Now) -> list[Action]:
-        """Something happened in the session at the coordinator's broker. What has no meaning there is passed over."""
-        rule = self._from_there.get(type(event.event))
-        return rule(event.event, now) if rule else []
+        """Dispatch an event from the coordinator's broker session, ignoring events that do not apply to this realm."""
+        handler = self._session_handlers.get(type(event.event))
+        return handler(event.event, now) if handler else []
 
-    # --- what the lead asks
+    # --- requests from the lead
 
     def _send(self, event: CoordRequested, now: Now) -> list[Action]:
         to = lead_key(event.coord_id)
-        if (again := self._outbound.keys.again_to(event, to)) is not None:
-            return again
+        if (replayed := self._outbound.keys.again_to(event, to)) is not None:
+            return replayed
         lead, host = self._leads.lead(), self._leads.fleet.host_of_lead(event.coord_id)
-        if refused := self._not_sent(event, lead):
+        if refused := self._validate(event, lead):
             return [refused]
         if lead is None or host is None:
             return [self._leads.unknown_lead(event)]
@@ -275,54 +285,58 @@ class Coordination:
         )
         header = encode_envelope(envelope)
         row = sent_row(envelope, header, event.body, gateway_of(self._leads.me.fleet_id, host), host)
-        row = msgspec.structs.replace(row, sender=lead.gid)  # on this host it is known by its own gid
+        row = msgspec.structs.replace(row, sender=lead.gid)  # local rows use the lead's local gid
         key = row.key
         keyed = self._outbound.keys.keyed(event.key, event.sender, {key: row})
         row, actions = self._outbound.router.to_broker(row, envelope, event.body, keyed, now)
         if keyed and not self._outbox.rows.get(key):
-            actions.insert(0, keyed)  # it failed at once: the key stands for it all the same
+            actions.insert(0, keyed)  # the send failed immediately, but the idempotency key still refers to it
         self._calls.add_send(SendCall(event.call, {key: self._outbox.get(key) or row}))
         return actions
 
-    def _not_sent(self, event: CoordRequested, lead: Entity | None) -> Fail | None:
-        """Why this caller may not say this to any lead."""
+    def _validate(self, event: CoordRequested, lead: Entity | None) -> Fail | None:
+        """Return an error if the request is invalid or the caller may not send to other leads."""
         if not self._leads.is_there:
-            return Fail(
-                event.call, USAGE, "no-coordinator", self._leads.why_not, "`fleettrio config show`: [coordinator]"
-            )
+            hint = "check the [coordinator] section with `fleettrio config show`"
+            return Fail(event.call, USAGE, "no-coordinator", self._leads.why_not, hint)
         if lead is None or event.sender != lead.gid:
-            text = f"only the lead of this host ({self._leads.lead_name!r}) speaks to other leads"
-            return Fail(event.call, FAILED, "not-the-lead", text, "coordinator.lead in the configuration names it")
+            text = f"only the lead of this host ({self._leads.lead_name!r}) can send to other leads"
+            return Fail(
+                event.call, FAILED, "not-the-lead", text, "the lead is set by coordinator.lead in fleettrio.toml"
+            )
         if event.coord_id == self._leads.coord_id:
-            text = f"{event.coord_id!r} is the coordId of this very lead"
-            return Fail(event.call, USAGE, "own-coord-id", text, self._leads.others_in_words())
-        most = longest_lifetime_ms(Kind.COORD)
-        if event.expires_in_ms is not None and not 0 < event.expires_in_ms <= most:
-            text = f"coordination may live at most {most // 1000} s"
-            return Fail(event.call, USAGE, "lifetime", text, "give a shorter --expires")
+            text = f"cannot send to {event.coord_id!r}: it is this lead's own coordId"
+            return Fail(event.call, USAGE, "own-coord-id", text, self._leads._other_leads_hint())
+        max_ms = longest_lifetime_ms(Kind.COORD)
+        if event.expires_in_ms is not None and not 0 < event.expires_in_ms <= max_ms:
+            text = f"a message to another lead must expire within {max_ms // 1000} s"
+            return Fail(
+                event.call, USAGE, "lifetime", text, "use a shorter --expires", tool_hint="use a shorter expires_s"
+            )
         return self._outbound.recipients.unfit(event.call, event.body)
 
     def no_reply(self, event: ReplyRequested) -> Fail:
-        """A COORD has no reply: its sender's turn does not wait for one."""
+        """Reject a reply to a COORD, whose sender never waits for one."""
         name = self._leads.correspondent(event.original).removeprefix(lead_key(""))
-        text = "coordination is not replied to: leads send to each other"
-        return Fail(event.call, USAGE, "not-repliable", text, f"fleettrio send --coord {name} 'text'")
+        text = "cannot reply to a message from another lead; send a new message instead"
+        hint, tool_hint = f"fleettrio send --coord {name} 'text'", f"fleet_send with coord {name}"
+        return Fail(event.call, USAGE, "not-repliable", text, hint, tool_hint=tool_hint)
 
     def no_cancel(self, event: CancelRequested) -> Fail:
-        text = "coordination cannot be called back: nothing but coordination goes by the coordinator's broker"
-        return Fail(event.call, USAGE, "not-recallable", text, "send the other lead what holds now")
+        text = "cannot recall a message to another lead: the coordinator's broker does not carry recall requests"
+        return Fail(event.call, USAGE, "not-recallable", text, "send the other lead a correction")
 
-    # --- what comes from there
+    # --- incoming messages
 
     def _arrived(self, event: Arrived, now: Now) -> list[Action]:
         self.link.heard(now.mono)
         envelope = event.message.envelope
         try:
             if isinstance(event.owner, LeadQueue):
-                return [*self._into_mailbox(event.owner, event.message, now), AtCoordinator(Ack(event.tag))]
-            if envelope.kind in _WORDS:
-                return self._words(event.tag, event.message, now)
-            raise Refused("unknown-kind", f"{envelope.kind}: from a coordinator only coordination is taken")
+                return [*self._accept(event.owner, event.message, now), AtCoordinator(Ack(event.tag))]
+            if envelope.kind in _RECEIPT_KINDS:
+                return self._on_receipts(event.tag, event.message, now)
+            raise Refused("unknown-kind", f"{envelope.kind} is not accepted through the coordinator's broker")
         except MalformedEnvelope as error:
             reason, detail = "malformed", str(error)
         except Refused as refused:
@@ -330,53 +344,57 @@ class Coordination:
         refusal = Refusal(reason, detail, envelope, event.message.leaf, True, envelope.host, envelope.trace_id)
         return self._refuse(event.tag, refusal, now)
 
-    def _into_mailbox(self, owner: LeadQueue, taken: VerifiedEnvelope, now: Now) -> list[Action]:
-        envelope = taken.envelope
+    def _accept(self, owner: LeadQueue, verified: VerifiedEnvelope, now: Now) -> list[Action]:
+        envelope = verified.envelope
         if envelope.kind != Kind.COORD:
-            raise Refused("unknown-kind", f"{envelope.kind}: a lead's mailbox takes coordination only")
+            raise Refused("unknown-kind", f"a lead's mailbox accepts only COORD, not {envelope.kind}")
         if not self._leads.fleet.coord_id(envelope.host):
             raise Refused("not-authorised", f"{envelope.host} has no lead in the coordinator's fleet file")
         if envelope.claim is not None or envelope.causal is not None:
-            raise Refused("not-authorised", "coordination carries no claim and says nothing of a work tree")
+            raise Refused("not-authorised", "a COORD message must not carry a claim or a worktree snapshot")
         lead = self._leads.lead()
         if lead is None or lead.gid != owner.gid:
-            raise Refused("recipient-gone", "the lead is not here any more")
+            raise Refused("recipient-gone", "the lead is no longer attached")
         known = self._ledger.get((envelope.msg_id, owner.gid))
-        if known is not None and is_duplicate(taken, known.leaf):
+        if known is not None and is_duplicate(verified, known.leaf):
             return []
         sender = gateway_of(self._leads.me.fleet_id, envelope.host)
-        return self._inbox.intake.arrive(taken, owner.gid, now, sender=sender)
+        return self._inbox.intake.arrive(verified, owner.gid, now, sender=sender)
 
-    def _words(self, tag: Tag, notice: VerifiedEnvelope, now: Now) -> list[Action]:
-        """What became of coordination of ours. Recorded first, acknowledged then; it counts by rule 3."""
-        words, host, grants = words_of(notice), notice.envelope.host, self._leads.fleet.grants(notice.envelope.host)
+    def _on_receipts(self, tag: Tag, verified: VerifiedEnvelope, now: Now) -> list[Action]:
+        """Record receipts for COORD messages sent from here, then acknowledge them. Invariant 3 decides which count."""
+        receipts, host, grants = (
+            words_of(verified),
+            verified.envelope.host,
+            self._leads.fleet.grants(verified.envelope.host),
+        )
 
-        def then(_: Sequence[InboxRow | None], rows: Sequence[SentRow | None], now: Now) -> list[Action]:
+        def on_loaded(_: Sequence[InboxRow | None], rows: Sequence[SentRow | None], now: Now) -> list[Action]:
             actions: list[Action] = []
             is_party = False
-            for word, loaded in zip(words, rows, strict=True):
-                row = self._outbox.get(word.key) or loaded
-                is_ours = row is not None and row.kind == Kind.COORD and row.leaf == word.leaf
-                said_by = party(word, row, notice.envelope, grants) if row and is_ours else ""
-                if row is None or not said_by:
-                    trace_id, state = notice.envelope.trace_id, word.state[:64]
+            for receipt, loaded in zip(receipts, rows, strict=True):
+                row = self._outbox.get(receipt.key) or loaded
+                is_ours = row is not None and row.kind == Kind.COORD and row.leaf == receipt.leaf
+                source = party(receipt, row, verified.envelope, grants) if row and is_ours else ""
+                if row is None or not source:
+                    trace_id, state = verified.envelope.trace_id, receipt.state[:64]
                     actions.append(
-                        AppendJournal("not-party", word.msg_id, word.gid, trace_id, host, state, word.reason)
+                        AppendJournal("not-party", receipt.msg_id, receipt.gid, trace_id, host, state, receipt.reason)
                     )
                     continue
                 is_party = True
-                actions += self._outbox.word(row, word, said_by, now)
+                actions += self._outbox.word(row, receipt, source, now)
             return [*actions, AtCoordinator(Ack(tag) if is_party else Reject(tag))]
 
-        return self._loader.look_up((), [w.key for w in words], then, now)
+        return self._loader.look_up((), [w.key for w in receipts], on_loaded, now)
 
     def _refuse(self, tag: Tag, refusal: Refusal, now: Now) -> list[Action]:
-        """Told and counted as any refusal; about the mailbox, whose gid is this gateway's there."""
+        """Report and count a refusal under the gateway's gid, which identifies the mailbox in this realm."""
         self.link.heard(now.mono)
         refused = self.refusals.refuse(tag, ControlQueue(self._leads.me.host), refusal, now)
         return [AtCoordinator(action) if isinstance(action, Ack | Reject) else action for action in refused]
 
-    # --- its session
+    # --- broker session
 
     def _opened(self, _: SessionOpened, now: Now) -> list[Action]:
         self.link.opened(now)
@@ -397,7 +415,7 @@ class Coordination:
 
 
 class CoordinatorReceiptQueue(ReceiptQueue):
-    """What other leads are told of theirs, by the coordinator's vhost. No other lead lives on this host."""
+    """Sends receipts to other leads through the coordinator's vhost. Their senders are never local."""
 
     timer = "coordinator-notice"
 

@@ -1,8 +1,8 @@
-"""What comes from the broker, past the checks of `wire.signing`: each kind to the part that knows it.
+"""Route each message that passed the checks of `wire.signing` to the handler for its kind.
 
-An inbox takes messages, the control queue control kinds and notices, the roster queue presence (`to` is bound to the
-kind by `wire.envelope`, and to the queue by its owner). A body that is not what its kind must have is refused as
-`malformed`; a kind this version does not speak, as `unknown-kind`.
+Inbox queues carry agent messages, the control queue carries control messages and receipts, and the roster queue carries
+presence. `wire.envelope` has already checked `to` against the kind, and the queue's owner has checked it against the
+queue. A body that is invalid for its kind is refused as `malformed`, and an unsupported kind as `unknown-kind`.
 """
 
 from __future__ import annotations
@@ -28,14 +28,14 @@ from fleettrio.wire.signing import Refusal, VerifiedEnvelope
 
 __all__ = ("SUPPORTED_KINDS", "Dispatcher")
 
-TakeMessage = Callable[[VerifiedEnvelope, Gid, Now], list[Action]]
-"""A message for the entity with this gid, which lives here and does not have it yet. Acknowledged afterwards."""
-TakeControl = Callable[[VerifiedEnvelope, Now], list[Action]]
-"""A question or an answer between gateways. Acknowledged afterwards."""
-TakeLooked = Callable[[VerifiedEnvelope, Gid, SentRow | None, Now], list[Action]]
-"""A message about an earlier one of ours (its `re`), which was looked up. Acknowledged afterwards."""
-TakeTagged = Callable[[Tag, VerifiedEnvelope, Now], list[Action]]
-"""What acknowledges or rejects by itself: presence and notices."""
+MessageHandler = Callable[[VerifiedEnvelope, Gid, Now], list[Action]]
+"""Handles a new message for the local entity with the given gid. The dispatcher then acknowledges it."""
+ControlHandler = Callable[[VerifiedEnvelope, Now], list[Action]]
+"""Handles a request or response between gateways. The dispatcher then acknowledges it."""
+ResponseHandler = Callable[[VerifiedEnvelope, Gid, SentRow | None, Now], list[Action]]
+"""Handles a response, given the outbox row that its `re` refers to. The dispatcher then acknowledges it."""
+TaggedHandler = Callable[[Tag, VerifiedEnvelope, Now], list[Action]]
+"""Handles presence or a receipt, and must acknowledge or reject the delivery itself."""
 
 
 SUPPORTED_KINDS = tuple(str(kind) for kind in Kind if kind is not Kind.COORD)
@@ -53,17 +53,17 @@ class Dispatcher:
         control_server: ControlServer,
         refusals: Refusals,
         *,
-        messages: Mapping[str, TakeMessage],
-        about_ours: Mapping[str, TakeLooked],
-        control: Mapping[str, TakeControl],
-        tagged: Mapping[str, TakeTagged],
+        messages: Mapping[str, MessageHandler],
+        about_ours: Mapping[str, ResponseHandler],
+        control: Mapping[str, ControlHandler],
+        tagged: Mapping[str, TaggedHandler],
     ) -> None:
         self._roster = roster
         self._inbox = inbox
         self._loader = loader
         self._control_server = control_server
         self._refusals = refusals
-        self.messages: dict[str, TakeMessage] = {
+        self.messages: dict[str, MessageHandler] = {
             Kind.SEND: self.into_inbox,
             Kind.REPLY: self.into_inbox,
             Kind.BROADCAST: self._broadcast,
@@ -72,32 +72,33 @@ class Dispatcher:
         self.about_ours = about_ours
         self.control = control
         self.tagged = tagged
-        if missing := [kind for kind in SUPPORTED_KINDS if not self._is_spoken(kind)]:
+        if missing := [kind for kind in SUPPORTED_KINDS if not self._has_handler(kind)]:
             raise ValueError(f"no handler for the supported kinds {', '.join(missing)}")
 
-    def _is_spoken(self, kind: str) -> bool:
+    def _has_handler(self, kind: str) -> bool:
         if kind in self.messages or kind in self.about_ours or kind in self.control or kind in self.tagged:
             return True
         return self._control_server.knows(kind)
 
     def take(self, event: Arrived, now: Now) -> list[Action]:
+        """Pass a message to its handler, turning `Refused` and `MalformedEnvelope` into a refusal."""
         try:
-            return self._take(event, now)
+            return self._route(event, now)
         except MalformedEnvelope as error:
             return self._refuse(event, "malformed", str(error), now)
         except Refused as refused:
             return self._refuse(event, refused.reason, refused.detail, now)
 
     def again(self, event: DuplicateArrived, now: Now) -> list[Action]:
-        """The same bytes once more: nothing happens; who asked for something here is told once more what came of it."""
+        """Acknowledge a duplicate. For a control request, also resend its result."""
         return [*(self._control_server.again(event.request, now) if event.request else []), Ack(event.tag)]
 
-    def _take(self, event: Arrived, now: Now) -> list[Action]:
+    def _route(self, event: Arrived, now: Now) -> list[Action]:
         message, kind, tag = event.message, event.message.envelope.kind, event.tag
-        if not self._is_spoken(kind):
-            raise Refused("unknown-kind", f"{kind} is not spoken by this version")
+        if not self._has_handler(kind):
+            raise Refused("unknown-kind", f"{kind} is not supported by this version")
         if isinstance(event.owner, InboxQueue) and kind in self.about_ours:
-            return self._about_ours(event, event.owner, now)
+            return self._response(event, event.owner, now)
         if isinstance(event.owner, InboxQueue):
             return [*self._message(event.owner, message, event.known, now), Ack(tag)]
         if kind in self.tagged:
@@ -106,34 +107,38 @@ class Dispatcher:
             return [*self.control[kind](message, now), Ack(tag)]
         return [*self._control_server.take(message, now), Ack(tag)]
 
-    def _about_ours(self, event: Arrived, owner: InboxQueue, now: Now) -> list[Action]:
+    def _response(self, event: Arrived, owner: InboxQueue, now: Now) -> list[Action]:
         message, envelope = event.message, event.message.envelope
 
-        def then(_: Sequence[InboxRow | None], sent: Sequence[SentRow | None], now: Now) -> list[Action]:
+        def on_loaded(_: Sequence[InboxRow | None], sent: Sequence[SentRow | None], now: Now) -> list[Action]:
             try:
-                known = self._known(owner, message)
+                known = self._existing_row(owner, message)
                 if known is not None and not is_tombstone(known):
                     return [Ack(event.tag)]
                 return [*self.about_ours[envelope.kind](message, owner.gid, sent[0], now), Ack(event.tag)]
             except Refused as refused:
                 return self._refuse(event, refused.reason, refused.detail, now)
 
-        return self._loader.look_up((), ((envelope.re or MsgId(""), envelope.sender),), then, now)
+        return self._loader.look_up((), ((envelope.re or MsgId(""), envelope.sender),), on_loaded, now)
 
-    def _known(self, owner: InboxQueue, message: VerifiedEnvelope) -> InboxRow | None:
-        """What the core holds of it: itself, twice in one batch or called back while it was read, or nobody's trace."""
+    def _existing_row(self, owner: InboxQueue, message: VerifiedEnvelope) -> InboxRow | None:
+        """Return the in-memory ledger row for a message, if there is one.
+
+        A row exists if the message arrived twice in one batch, was recalled while the store was being read, or has a
+        tombstone. Raises `Refused` if the recipient is gone or stopping.
+        """
         entity = self._roster.entities.get(owner.gid)
         if entity is None or entity.status == "stopping":
-            raise Refused("recipient-gone", "nobody has this inbox any more")
+            raise Refused("recipient-gone", "the recipient no longer exists")
         return find_existing(self._inbox.ledger, message, owner.gid)
 
     def _message(self, owner: InboxQueue, message: VerifiedEnvelope, stored: InboxRow | None, now: Now) -> list[Action]:
-        envelope, known = message.envelope, self._known(owner, message)
+        envelope, known = message.envelope, self._existing_row(owner, message)
         if known is not None and not is_tombstone(known):
             return []
-        grave = known or stored
-        if grave is not None and is_tombstone(grave):
-            ended = self._inbox.intake.replaced(message, owner.gid, grave, now)
+        tombstone = known or stored
+        if tombstone is not None and is_tombstone(tombstone):
+            ended = self._inbox.intake.replaced(message, owner.gid, tombstone, now)
             if ended is not None:
                 return ended
         return self.messages[envelope.kind](message, owner.gid, now)
@@ -142,7 +147,7 @@ class Dispatcher:
         return self._inbox.intake.arrive(message, gid, now)
 
     def _broadcast(self, message: VerifiedEnvelope, gid: Gid, now: Now) -> list[Action]:
-        """Whoever sent it is in the group, perhaps, and gets no copy."""
+        """Queue a broadcast, unless this member of the group is its sender."""
         return [] if gid == message.envelope.sender else self._inbox.intake.arrive(message, gid, now)
 
     def _refuse(self, event: Arrived, reason: str, detail: str, now: Now) -> list[Action]:

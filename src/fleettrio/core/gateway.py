@@ -1,15 +1,15 @@
-"""The gateway: one object for the life of the daemon, one synchronous call a fact.
+"""The entry point of the core: a synchronous state machine that lives as long as the daemon.
 
-`handle(event, now)` decides what is to be done about an event; `expire(now)` about time that has passed. Both return
-actions: store actions first, then hand-overs, each kind in the order in which it was decided. Whoever performs them
-keeps that order; nothing is handed over before everything in front of it is recorded. Of events that come together each
-is decided about (`decide`), then what follows from all of them is (`settle`).
+`handle(event, now)` processes an event and `expire(now)` processes due timers. Both return a list of actions: store
+actions first, then side effects, each group in the order in which it was decided. The caller must keep that order and
+commit the preceding store actions before it performs a side effect. To process a batch, call `decide` for each event
+and then `settle` once.
 
-Rules:
-1. Nothing here reads a clock, a socket or a file. Ids and time come in.
-2. What a peer can cause is legal in every state. An event that only our own shell can cause, and that the state does
-   not allow, raises `ProtocolMisuse` and changes nothing.
-3. Sessions come and go beneath; the rows stay.
+Invariants:
+1. The core never reads a clock, a socket or a file. Ids and the time are passed in.
+2. An event that a peer can cause is legal in every state. An event that only the local I/O layer can cause raises
+   `ProtocolMisuse`, and changes nothing, if the current state does not allow it.
+3. Message state outlives broker sessions.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from collections import Counter
 from collections.abc import Sequence
 
 from fleettrio.core.model import events as ev
-from fleettrio.core.model import requests as ask
+from fleettrio.core.model import requests
 from fleettrio.core.model.actions import Action, OpenInbox, WatchEntity, split_actions
 from fleettrio.core.model.events import PromptTyped
 from fleettrio.core.model.handlers import Handler, Handlers, TimerHandlers, merge_tables
@@ -36,6 +36,8 @@ __all__ = ("Gateway", "RestoredState", "Settings")
 
 
 class Gateway:
+    """Turns events into actions for one host, and answers queries about its state."""
+
     def __init__(self, settings: Settings, restored: RestoredState) -> None:
         self.settings = settings
         self.components = components = Components(settings, restored)
@@ -53,27 +55,28 @@ class Gateway:
         self._restored = restored
         self.safe = ""
         self.handlers, self.timer_handlers = self._handlers(), self._timer_handlers()
-        self.inbox_state: dict[Gid, str] = {}  # in this session: `open`, or its trouble; missing: being opened
+        self.inbox_state: dict[Gid, str] = {}
+        """`open` or an error code for each inbox in this session. An inbox that is still opening has no entry."""
 
-    # --- the three calls
+    # --- driving the state machine
 
     def start(self, now: Now) -> list[Action]:
-        """Once, before anything else: what the last process left behind is settled, and agents are watched again."""
+        """Recover the previous process's unfinished work and resume watching agents. Call once, before any event."""
         actions = [*self.components.epochs.start(now), *self.clock_guard.saw(now)]
         actions += self.components.peer_tracker.start(now)
         actions += [*self.outbox.start(now), *self.components.spawn_client.start(now)]
-        here = self.roster.entities.values()
-        actions += [WatchEntity(e, present=True) for e in here if not self.spawns.to_adopt(e.gid)]
-        kept, mine = self._restored, self.settings.me.gid
-        self.components.depths.start(kept.landed)
-        self.components.loop_guard.start(kept.inbox)
-        self.components.replies.start(kept.inbox, here)
-        actions += self.components.pending_asks.start(kept.sent, now)
-        actions += self.components.responder.start((row for row in kept.inbox if row.kind in LIVE), now)
-        self.components.auto_replier.start(kept.sent, kept.owed)
-        others = [row for row in kept.inbox if row.gid != mine and row.kind not in LIVE]
-        actions += self.components.inbox.start(others, now)
-        actions += self.components.control_server.start([row for row in kept.inbox if row.gid == mine], now)
+        entities = self.roster.entities.values()
+        actions += [WatchEntity(e, present=True) for e in entities if not self.spawns.to_adopt(e.gid)]
+        restored, gateway_gid = self._restored, self.settings.me.gid
+        self.components.depths.start(restored.landed)
+        self.components.loop_guard.start(restored.inbox)
+        self.components.replies.start(restored.inbox, entities)
+        actions += self.components.pending_asks.start(restored.sent, now)
+        actions += self.components.responder.start((row for row in restored.inbox if row.kind in LIVE), now)
+        self.components.auto_replier.start(restored.sent, restored.owed)
+        messages = [row for row in restored.inbox if row.gid != gateway_gid and row.kind not in LIVE]
+        actions += self.components.inbox.start(messages, now)
+        actions += self.components.control_server.start([row for row in restored.inbox if row.gid == gateway_gid], now)
         actions += [*self.spawns.start(now), *self.components.stops.start(now), *self.scheduler.start(now)]
         self.components.alerts.start(now)
         actions += self.components.nudges.start(now)
@@ -81,20 +84,20 @@ class Gateway:
         return self.settle(actions, now)
 
     def handle(self, event: ev.Event, now: Now) -> list[Action]:
-        """What is to be done about `event`."""
+        """Process one event and return the resulting actions."""
         return self.settle(self.decide(event, now), now)
 
     def decide(self, event: ev.Event, now: Now) -> list[Action]:
-        """The same, but for what follows: that is asked for (`settle`) once for all events that came together."""
-        rule = self.handlers.get(type(event))
-        if rule is None:
-            raise ProtocolMisuse(f"no rule for {event!r}")
-        if self.components.store_failure.trouble and isinstance(event, ask.Request) and event.needs_store:
+        """Process one event of a batch. Pass the actions of the whole batch to `settle` afterwards."""
+        handler = self.handlers.get(type(event))
+        if handler is None:
+            raise ProtocolMisuse(f"no handler for {event!r}")
+        if self.components.store_failure.trouble and isinstance(event, requests.Request) and event.needs_store:
             return [self.components.store_failure.refuse(event.call)]
-        return rule(event, now)
+        return handler(event, now)
 
     def settle(self, decided: Sequence[Action], now: Now) -> list[Action]:
-        """What was decided, and what follows: inboxes, hosts and people are served once, whatever came together."""
+        """Finish a batch: add deliveries, call results, receipts and notifications, and put store actions first."""
         actions = [*self.clock_guard.saw(now), *decided]
         actions += [
             *self.components.inbox.intake.settle(now),
@@ -102,24 +105,26 @@ class Gateway:
             *self.coordination.mailbox.follow(),
         ]
         actions += [*self.components.receipts.tell(now), *self.coordination.receipts.tell(now)]
-        records, hand_overs = split_actions(actions)
-        noted = [
-            *self.components.failures.follow(records, hand_overs),
-            *self.components.alerts.follow(records, hand_overs, now),
+        records, effects = split_actions(actions)
+        notifications = [
+            *self.components.failures.follow(records, effects),
+            *self.components.alerts.follow(records, effects, now),
         ]
-        noted_records, told = split_actions([*noted, *self.components.nudges.follow(records, now)])
-        return [*records, *noted_records, *hand_overs, *told]
+        notification_records, notification_effects = split_actions(
+            [*notifications, *self.components.nudges.follow(records, now)]
+        )
+        return [*records, *notification_records, *effects, *notification_effects]
 
     def next_deadline(self) -> Seconds | None:
-        """When `expire` has something to do, by the monotonic clock; None when nothing is waited for."""
+        """Return the monotonic time at which to call `expire`, or None if no timer is set."""
         return self.components.timers.next()
 
     def expire(self, now: Now) -> list[Action]:
-        """What is to be done about the time that has passed."""
+        """Fire the timers that are due and return the resulting actions."""
         actions: list[Action] = []
         for name in self.components.timers.due(now):
             if name[0] not in self.timer_handlers:
-                raise ProtocolMisuse(f"no rule for the timer {name!r}")
+                raise ProtocolMisuse(f"no handler for the timer {name!r}")
             actions += self.timer_handlers[name[0]](name[1:], now)
         return self.settle(actions, now)
 
@@ -191,14 +196,14 @@ class Gateway:
         """Return the delivered tasks that are not bound to a turn yet."""
         return self.components.replies.unbound(gid)
 
-    # --- tables
+    # --- handler tables
 
     def _handlers(self) -> Handlers:
         return merge_tables(
             {
-                ev.Arrived: self._heard_then(self.components.dispatcher.take),
-                ev.DuplicateArrived: self._heard_then(self.components.dispatcher.again),
-                ev.RefusedArrival: self._heard_then(self.components.refusals.refused),
+                ev.Arrived: self._with_link_activity(self.components.dispatcher.take),
+                ev.DuplicateArrived: self._with_link_activity(self.components.dispatcher.again),
+                ev.RefusedArrival: self._with_link_activity(self.components.refusals.refused),
                 ev.PublishWritten: self.components.confirms.handed,
                 ev.PublishNotWritten: self.components.confirms.not_handed,
                 ev.PublishSettled: self.components.confirms.verdict,
@@ -210,15 +215,15 @@ class Gateway:
                 ev.SessionClosed: self._session_closed,
                 ev.LinkUnblocked: self._unblocked,
                 ev.InboxBound: self._inbox_bound,
-                ev.InboxFailed: self._inbox_trouble,
+                ev.InboxFailed: self._inbox_failed,
                 ev.ClockAccepted: self._clock_accepted,
                 PromptTyped: self._prompt_typed,
-                ask.SendRequested: self._send,
-                ask.AskRequested: self.components.asker.ask,
-                ask.AnswerRequested: self.components.responder.answer,
-                ask.ReplyRequested: self._reply_asked,
-                ask.RetryRequested: self.components.outbound.retry,
-                ask.CancelRequested: self._cancel_asked,
+                requests.SendRequested: self._send,
+                requests.AskRequested: self.components.asker.ask,
+                requests.AnswerRequested: self.components.responder.answer,
+                requests.ReplyRequested: self._reply,
+                requests.RetryRequested: self.components.outbound.retry,
+                requests.CancelRequested: self._cancel,
             },
             self.components.inbox.hook_delivery.handlers,
             self.components.presence.handlers,
@@ -274,14 +279,14 @@ class Gateway:
             self.components.nudges.timer_handlers,
         )
 
-    def _heard_then(self, rule: Handler) -> Handler:
-        """A delivery is a sign of life of the broker, too."""
+    def _with_link_activity(self, handler: Handler) -> Handler:
+        """Wrap a delivery handler so that each delivery also counts as broker activity."""
 
-        def heard(event: ev.Event, now: Now) -> list[Action]:
+        def wrapper(event: ev.Event, now: Now) -> list[Action]:
             self.link.heard(now.mono)
-            return rule(event, now)
+            return handler(event, now)
 
-        return heard
+        return wrapper
 
     # --- publishes and sessions
 
@@ -291,13 +296,13 @@ class Gateway:
         self.link.opened(now)
         self.inbox_state.clear()
         inboxes = [OpenInbox(queue_owner(e)) for e in self.roster.entities.values() if not self.ledger.is_full(e.gid)]
-        said = [*self.components.presence.session_opened(now), *self.components.peer_tracker.session_opened(now)]
-        owed = [
+        presence = [*self.components.presence.session_opened(now), *self.components.peer_tracker.session_opened(now)]
+        resends = [
             *self.components.abandon_notifier.session_opened(now),
             *self.components.auto_replier.session_opened(now),
             *self.scheduler.session_opened(now),
         ]
-        return [*inboxes, *said, *self.components.receipts.session_opened(now), *owed]
+        return [*inboxes, *presence, *self.components.receipts.session_opened(now), *resends]
 
     def _session_closed(self, event: ev.SessionClosed, now: Now) -> list[Action]:
         self.components.pending_asks.session_closed()
@@ -312,7 +317,7 @@ class Gateway:
         self.inbox_state[event.gid] = "open"
         return [*self.components.agents.unbound(event.gid, event.unbound), *self.spawns.inbox_open(event.gid, now)]
 
-    def _inbox_trouble(self, event: ev.InboxFailed, now: Now) -> list[Action]:
+    def _inbox_failed(self, event: ev.InboxFailed, now: Now) -> list[Action]:
         self.inbox_state[event.gid] = event.trouble
         return []
 
@@ -332,26 +337,29 @@ class Gateway:
         return self.components.replies.typed(event)
 
     def keep_safe(self, reason: str) -> None:
-        """Keep off the broker until a person says that it need not: the daemon died again and again. Empty: no more."""
+        """Enter safe mode, or leave it if `reason` is empty.
+
+        After repeated crashes, safe mode keeps the daemon disconnected from the broker until the operator clears it.
+        """
         self.safe = reason
         self.link.explain(f"this host runs in safe mode: {reason}" if reason else "")
 
     @property
     def why_no_session(self) -> str:
-        """Why no broker session is opened now; empty when one is."""
+        """The reason why no broker session may be opened; empty if one may."""
         return self.components.store_failure.trouble or self.components.epochs.copy or self.safe
 
-    # --- calls
+    # --- client requests
 
-    def _send(self, event: ask.SendRequested, now: Now) -> list[Action]:
+    def _send(self, event: requests.SendRequested, now: Now) -> list[Action]:
         return self.scheduler.add_reminder(event, self.components.outbound.send(event, now), now)
 
-    def _reply_asked(self, event: ask.ReplyRequested, now: Now) -> list[Action]:
+    def _reply(self, event: requests.ReplyRequested, now: Now) -> list[Action]:
         if event.original.kind == Kind.COORD:
             return [self.coordination.no_reply(event)]
         return self.components.outbound.reply(event, now)
 
-    def _cancel_asked(self, event: ask.CancelRequested, now: Now) -> list[Action]:
+    def _cancel(self, event: requests.CancelRequested, now: Now) -> list[Action]:
         if event.row.kind == Kind.COORD:
             return [self.coordination.no_cancel(event)]
         if event.row.kind == Kind.ASK:

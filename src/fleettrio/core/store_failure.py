@@ -1,9 +1,9 @@
-"""The store takes no writes: a full disk, a dead one. Nothing is accepted, delivered or taken in until it does again.
+"""Suspend sending, receiving and delivery while the store is not writable, for example on a full or failed disk.
 
-Rules:
-1. What could not be recorded did not happen: every row is what it was, and its callers are told.
-2. Intake ends with the broker session, which gives every delivery in hand back in order.
-3. The store is tried every 5 s; when it takes writes again, everything goes on by itself.
+Invariants:
+1. A change that could not be stored is rolled back, and the calls that requested it fail.
+2. The broker session is ended, which stops consumption and requeues all in-flight deliveries in order.
+3. The store is probed every 5 s, and the gateway resumes automatically once it is writable.
 """
 
 from __future__ import annotations
@@ -43,6 +43,8 @@ Undo = Callable[[Any, Now], None]
 
 
 class StoreFailureHandler:
+    """Rolls back failed writes and resumes the gateway when the store recovers."""
+
     def __init__(
         self,
         inbox: Inbox,
@@ -56,7 +58,7 @@ class StoreFailureHandler:
         on_recovered: Sequence[Callable[[Now], list[Action]]],
     ) -> None:
         self.trouble = ""
-        """Why nothing can be recorded; empty when all is well."""
+        """The reason why the store is not writable; empty if it is."""
         self._inbox = inbox
         self._outbound = outbound
         self._loader = loader
@@ -73,46 +75,46 @@ class StoreFailureHandler:
         self.handlers: Handlers = {
             StoreFailed: self._failed,
             StoreRecovered: self._recovered,
-            LoadFailed: self._not_loaded,
+            LoadFailed: self._load_failed,
         }
         self.timer_handlers: TimerHandlers = {"probe": self._probe}
 
-    def broke(self, reason: str, now: Now) -> list[Action]:
+    def _suspend(self, reason: str, now: Now) -> list[Action]:
         is_first, self.trouble = not self.trouble, reason
-        self._inbox.push_delivery.suspend("this host cannot record what it delivers")
+        self._inbox.push_delivery.suspend("this host cannot write to its store")
         self._timers.set_if_unset(("probe",), Seconds(now.mono + PROBE_S))
         return [EndSession(f"store: {reason}")] if is_first else []
 
     def unrecorded(self, keys: Iterable[Key], reason: str, now: Now) -> list[Action]:
-        """The publisher could not record the rows of these messages."""
-        return [*self.broke(reason, now), *self._outbound.not_recorded(keys, reason)]
+        """Fail the messages whose outbox rows the publisher could not store, and suspend the gateway."""
+        return [*self._suspend(reason, now), *self._outbound.not_recorded(keys, reason)]
 
     def refuse(self, call: int) -> Fail:
-        """The answer to a request that would have to be recorded."""
+        """Return the error for a request that needs a writable store."""
         text = f"this host cannot record messages: {self.trouble}"
-        return Fail(call, FAILED, "store", text, "free some disk space; `fleettrio doctor`")
+        return Fail(call, FAILED, "store", text, "free some disk space, then run `fleettrio doctor`")
 
     def _failed(self, event: StoreFailed, now: Now) -> list[Action]:
-        actions = self.broke(event.reason, now)
+        actions = self._suspend(event.reason, now)
         for action in event.undone:
             if undo := self._undo.get(type(action)):
                 undo(action, now)
         self._outbound.keys.clear()
         return [*(self.refuse(call) for call in event.calls), *actions]
 
-    def _not_loaded(self, event: LoadFailed, now: Now) -> list[Action]:
+    def _load_failed(self, event: LoadFailed, now: Now) -> list[Action]:
         self._loader.not_loaded(event.ask)
-        return self.broke(event.reason, now)
+        return self._suspend(event.reason, now)
 
     def _recovered(self, _: StoreRecovered, now: Now) -> list[Action]:
-        """Deliveries go on. Agents are recorded and watched anew: one may have come while nothing was recorded."""
+        """Resume delivery, and store and watch every agent again in case one attached during the outage."""
         self.trouble = ""
         self._inbox.push_delivery.resume()
         agents: list[Action] = []
         for entity in self._roster.entities.values():
             agents += [RecordEntity(entity), WatchEntity(entity, present=entity.status not in CLOSED)]
-        others = [action for recovered in self._on_recovered for action in recovered(now)]
-        return [*agents, *others, *self._inbox.recovered(now)]
+        resumed = [action for recovered in self._on_recovered for action in recovered(now)]
+        return [*agents, *resumed, *self._inbox.recovered(now)]
 
     def _probe(self, _: tuple[str, ...], now: Now) -> list[Action]:
         if not self.trouble:

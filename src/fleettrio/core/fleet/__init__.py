@@ -1,0 +1,8 @@
+"""This host's view of the fleet.
+
+- `link`: the state of the broker connection and its unconfirmed publishes.
+- `presence`, `peers`: sending and receiving heartbeats.
+- `roster`: the directory of hosts and agents, and address resolution.
+- `epochs`: heartbeat numbering and the detection of cloned hosts.
+- `ping`: round-trip time and clock offset measurements.
+"""

@@ -1,12 +1,15 @@
-"""The epoch: the number under which this process says that it is alive, and how a copy of this host shows itself.
+"""Number this daemon's heartbeats and detect clones of this host.
 
-Rules:
-1. An epoch is recorded before anything is said under it, and only grows; `seq` grows with every beat.
-2. A host that knows us under a later number refuses our beats and tells us that number (`stale-epoch`): we go on above
-   it, at most a day ahead of our clock. Nothing else comes of such a notice.
-3. An epoch further ahead than that came from a clock that was wrong. Nobody takes it: we begin anew at the clock.
-4. A beat under our own key that we did not send is another machine's. We say so once more, so that it hears us too,
-   and end our side of the broker until a person has looked.
+Each heartbeat carries `(epoch, seq)`. The epoch identifies one incarnation of the daemon, and `seq` counts heartbeats.
+
+Invariants:
+1. An epoch is stored before it is used, and only increases. `seq` increases with every heartbeat.
+2. A peer that has seen a higher number refuses our heartbeats as `stale-epoch` and reports that number. We continue
+   above it, up to one day ahead of our clock. The refusal has no other effect.
+3. An epoch more than a day ahead came from a wrong clock. No peer accepts it, so the epoch is reset to the current
+   time.
+4. A heartbeat that is signed with our key but was not sent by us comes from a clone. We send one more heartbeat so that
+   the clone detects us too, then stay disconnected from the broker until the operator intervenes.
 """
 
 from __future__ import annotations
@@ -20,80 +23,91 @@ __all__ = ("GOODBYE_S", "SETTING", "STALE_EPOCH", "Epochs", "number_text", "read
 
 SETTING = "epoch"
 GOODBYE_S = 1.0
-"""From the last beat to the end of the session, when another machine uses our key."""
+"""Delay between the final heartbeat and the end of the session after a clone is detected."""
 STALE_EPOCH = "stale-epoch"
 
 
 class Epochs:
+    """Tracks the current heartbeat number and the epochs that this process has used."""
+
     def __init__(self, settings: Settings, roster: Roster) -> None:
         self._settings = settings
         self._roster = roster
         self.epoch = settings.epoch
         self.seq = 0
         self.copy = ""
-        """What was seen of another machine with our key, as a sentence; empty while there is none."""
+        """Error text that describes a detected clone; empty if there is none."""
         self._issued = {settings.epoch}
-        self._since = WallMs(0)
-        """Of what was said up to then under our key it is not known who did: the process before, as a rule, whose clock
-        may have been ahead of ours."""
+        self._ignore_until = WallMs(0)
+        """Heartbeats dated up to this time are not evidence of a clone.
+
+        They usually come from the previous process, whose clock may have been ahead of ours.
+        """
 
     def start(self, now: Now) -> list[Action]:
-        """The epoch of this process, recorded."""
-        self._since = max(now.wall, self._settings.highest_wall)
-        return self._ahead(now) or self._go_on(self.epoch, now)
+        """Store this process's epoch, resetting it first if it is too far ahead."""
+        self._ignore_until = max(now.wall, self._settings.highest_wall)
+        return self._reset_if_ahead(now) or self._set_epoch(self.epoch, now)
 
     def next_beat(self, now: Now) -> list[Action]:
-        """Count one more beat; what is to be recorded before it is said."""
+        """Increment `seq` and return any store actions that must precede the heartbeat."""
         self.seq += 1
-        return self._ahead(now)
+        return self._reset_if_ahead(now)
 
     def refused(self, host: HostId, known: str, now: Now) -> list[Action]:
-        """`host` knows us under the number `known` and refuses lower ones. Empty when it changes nothing."""
+        """Move above `known`, the heartbeat number that `host` reported in a `stale-epoch` refusal.
+
+        Returns no actions if the number is invalid or not above the current one.
+        """
         number = read_number(known)
         if number is None or number <= (self.epoch, self.seq):
-            return []  # it speaks of an old beat of ours that somebody repeated
+            return []  # the refusal concerns a replay of an old heartbeat
         if number[0] + 1 > now.wall + MOST_AHEAD_MS:
-            return [self._note(host, "too-far", f"{host} knows this host under {known}, more than a day ahead")]
-        text = f"{host} knows this host under {known}; it goes on above that"
-        return [*self._go_on(number[0] + 1, now), self._note(host, "stale-epoch", text)]
+            text = f"{host} has seen heartbeat {known} from this host; ignored because it is more than a day ahead"
+            return [self._alarm(host, "too-far", text)]
+        text = f"{host} has seen heartbeat {known} from this host; continuing with a higher epoch"
+        return [*self._set_epoch(number[0] + 1, now), self._alarm(host, "stale-epoch", text)]
 
-    def heard(self, epoch: int, seq: int, said_at: WallMs) -> list[Action]:
-        """A beat under our own key came. Empty when it is ours, or when we have stopped for another one already."""
+    def heard(self, epoch: int, seq: int, sent_at: WallMs) -> list[Action]:
+        """Check whether a heartbeat signed with this host's key comes from a clone.
+
+        Returns a journal entry if it does, unless a clone has already been detected.
+        """
         is_ours = epoch in self._issued and (epoch != self.epoch or seq <= self.seq)
-        if is_ours or self.copy or said_at <= self._since:
+        if is_ours or self.copy or sent_at <= self._ignore_until:
             return []
-        self.copy = f"another machine uses this host's key (its number is {number_text(epoch, seq)})"
-        return [self._note(self._settings.me.host, "clone", self.copy)]
+        self.copy = f"another machine uses this host's key (heartbeat {number_text(epoch, seq)})"
+        return [self._alarm(self._settings.me.host, "clone", self.copy)]
 
     def accept(self, now: Now) -> list[Action]:
-        """A person says that the other machine is gone."""
-        self.copy, self._since = "", now.wall
-        return self._go_on(max(self.epoch + 1, now.wall), now)
+        """Start a new epoch after the operator has confirmed that the clone is gone."""
+        self.copy, self._ignore_until = "", now.wall
+        return self._set_epoch(max(self.epoch + 1, now.wall), now)
 
-    def _ahead(self, now: Now) -> list[Action]:
+    def _reset_if_ahead(self, now: Now) -> list[Action]:
         if self.epoch <= now.wall + MOST_AHEAD_MS:
             return []
-        text = f"{self.epoch} is from a clock that was ahead; this host begins anew at {now.wall}"
+        text = f"epoch {self.epoch} came from a clock that was ahead; reset to {now.wall}"
         self._roster.begin(now.wall, now.wall)
-        return [*self._go_on(now.wall, now), self._note(self._settings.me.host, "clock", text)]
+        return [*self._set_epoch(now.wall, now), self._alarm(self._settings.me.host, "clock", text)]
 
-    def _go_on(self, epoch: int, now: Now) -> list[Action]:
+    def _set_epoch(self, epoch: int, now: Now) -> list[Action]:
         self.epoch = epoch
         self._issued.add(epoch)
         self._roster.begin(max(epoch, self._roster.rev), now.wall)
         return [RecordSetting(SETTING, str(epoch))]
 
-    def _note(self, host: HostId, reason: str, text: str) -> AppendJournal:
+    def _alarm(self, host: HostId, reason: str, text: str) -> AppendJournal:
         return AppendJournal("epoch", None, None, self._settings.trace_id, host, reason, text, alarm=True)
 
 
 def number_text(epoch: int, seq: int) -> str:
-    """Epoch and count of beats in one word, as a refusal tells them."""
+    """Format a heartbeat number as `epoch/seq`, the form used in `stale-epoch` refusals."""
     return f"{epoch}/{seq}"
 
 
 def read_number(text: str) -> tuple[int, int] | None:
-    """The number in `text`, None when it is not one. It comes from another host: nothing in it is believed."""
+    """Parse `epoch/seq` from untrusted text, returning None if it is invalid."""
     epoch, _, seq = text.partition("/")
     if not all(part.isascii() and part.isdigit() and len(part) <= 16 for part in (epoch, seq)):
         return None

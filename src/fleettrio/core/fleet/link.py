@@ -1,12 +1,12 @@
-"""The link to the broker, and every publish that has no verdict yet.
+"""Track the state of the broker connection and the publishes that await a result.
 
-Rules:
-1. Each publish gets exactly one verdict, at the latest when the session ends; a late one may follow `outcome-unknown`
+Invariants:
+1. Each publish gets exactly one result, at the latest when the session ends. A late result may follow `outcome-unknown`
    and still counts.
-2. A publish unconfirmed after 4 s is `outcome-unknown` for its sender. If nothing at all was heard from the broker
-   since it was written, the link is *suspect*: remote sends fail at once until something is heard. Only the session's
-   end closes the link.
-3. Nothing is kept for a link that is down: what was not handed over never goes out.
+2. A publish that is unconfirmed after 4 s is reported to its sender as `outcome-unknown`. If the broker has sent
+   nothing at all since the write, the link becomes *suspect*, and remote sends fail immediately until data arrives.
+   Only the end of the session closes the link.
+3. Nothing is buffered while the link is down: a publish that was not written to the socket is never sent.
 """
 
 from __future__ import annotations
@@ -48,6 +48,8 @@ TRANSIENT = frozenset({Kind.PRESENCE, Kind.ASK, Kind.ANSWER})
 
 
 class LinkState(enum.StrEnum):
+    """The state of a broker connection. `STANDALONE` means that no broker is configured."""
+
     STANDALONE = "standalone"
     DOWN = "down"
     UP = "up"
@@ -56,53 +58,54 @@ class LinkState(enum.StrEnum):
 
 
 class ForSent(msgspec.Struct, frozen=True, gc=False):
-    """The publish carries a message of an entity here: to one recipient, or to all that a broadcast has."""
+    """Marks the publish of a local entity's message. A broadcast has one key per recipient."""
 
     keys: tuple[Key, ...]
 
 
 class ForReceipt(msgspec.Struct, frozen=True, gc=False):
-    """The publish tells `host` about these rows."""
+    """Marks a publish that sends `host` the receipts for these rows."""
 
     host: HostId
     rows: tuple[InboxRow, ...]
 
 
 class ForAbandon(msgspec.Struct, frozen=True):
-    """The publish tells the host of this message of ours what it is owed about it."""
+    """Marks a publish that tells a recipient's host that the sender no longer waits for an answer."""
 
     key: Key
 
 
 class ForControl(msgspec.Struct, frozen=True):
-    """A question, an answer or a refusal: nobody waits for its verdict."""
+    """Marks the publish of a control request, response or refusal. Nothing waits for its result."""
 
 
 class ForCall(msgspec.Struct, frozen=True):
-    """A call waits for the verdict; `told` is noted once the broker has it."""
+    """Marks a publish whose result a client call awaits. `journal_entry` is written once the broker confirms it."""
 
     call: int
     told: AppendJournal | None = None
 
 
 class ForHeartbeat(msgspec.Struct, frozen=True):
-    pass
+    """Marks the publish of a heartbeat or an entity's presence entry."""
 
 
 Purpose = ForSent | ForReceipt | ForAbandon | ForControl | ForCall | ForHeartbeat
 
 
-class _Open(msgspec.Struct, gc=False):
+class _PendingPublish(msgspec.Struct, gc=False):
     purpose: Purpose
-    handed_at: Seconds | None = None
+    written_at: Seconds | None = None
     is_late: bool = False
-    is_over: bool = False
-    """Its session has ended."""
+    session_ended: bool = False
+    """The session in which it was published has ended."""
 
 
 class BrokerLink:
+    """One broker connection: to the coordinator's broker if `is_coordinator`, otherwise to the fleet's."""
+
     def __init__(self, timers: Timers, *, standalone: bool, is_coordinator: bool = False) -> None:
-        """`is_coordinator`: to the coordinator's broker (`coordination`), else to the fleet's."""
         self.state = LinkState.STANDALONE if standalone else LinkState.DOWN
         self.detail = ""
         self.opened_at: Seconds | None = None
@@ -112,14 +115,14 @@ class BrokerLink:
         self._section, self._broker = ("[broker]", "the broker")
         if is_coordinator:
             self._section, self._broker = ("[coordinator]", "the coordinator's broker")
-        self._open: dict[int, _Open] = {}
+        self._pending: dict[int, _PendingPublish] = {}
         self._next_id = 1
-        self._heard_at = Seconds(float("-inf"))
-        self.handlers: Handlers = {LinkBlocked: self.blocked, LinkActive: self._bytes_came}
+        self._last_activity = Seconds(float("-inf"))
+        self.handlers: Handlers = {LinkBlocked: self.blocked, LinkActive: self._on_activity}
 
     @property
     def is_open(self) -> bool:
-        """True while a session is there, whatever its mood: control and notices go out."""
+        """Whether a session exists. Control messages and receipts are sent even if it is suspect or blocked."""
         return self.state in (LinkState.UP, LinkState.SUSPECT, LinkState.BLOCKED)
 
     @property
@@ -128,22 +131,22 @@ class BrokerLink:
 
     @property
     def open_count(self) -> int:
-        """Publishes without a verdict."""
-        return sum(1 for entry in self._open.values() if not entry.is_over)
+        """The number of publishes that await a result."""
+        return sum(1 for entry in self._pending.values() if not entry.session_ended)
 
     def is_settling(self, now: Now) -> bool:
-        """True in the first 2 beats of a session, in which nothing is judged by the roster."""
+        """Return whether the session is younger than two heartbeat intervals, so the roster is not yet reliable."""
         return self.opened_at is not None and now.mono < self.opened_at + SETTLING_S
 
     def why_not(self) -> tuple[str, str] | None:
-        """Reason and sentence why a remote send fails at once; None when it may go out."""
+        """Return the reason code and error text with which a remote send must fail, or None if it can proceed."""
         match self.state:
             case LinkState.UP:
                 return None
             case LinkState.STANDALONE:
                 return "broker-unreachable", f"this host is standalone: its configuration has no {self._section}"
             case LinkState.BLOCKED:
-                return "broker-blocked", f"{self._broker} takes no messages now ({self.detail})"
+                return "broker-blocked", f"{self._broker} is not accepting messages ({self.detail})"
             case LinkState.SUSPECT:
                 return "broker-unreachable", f"{self._broker} is connected but has not answered for 4 s"
             case _:
@@ -155,19 +158,23 @@ class BrokerLink:
 
     def opened(self, now: Now) -> None:
         self.state, self.detail, self.opened_at = LinkState.UP, "", now.mono
-        self._heard_at = now.mono
-        self._open = {number: entry for number, entry in self._open.items() if not entry.is_over}
+        self._last_activity = now.mono
+        self._pending = {publish_id: entry for publish_id, entry in self._pending.items() if not entry.session_ended}
 
     def closed(self, reason: str) -> list[tuple[Purpose, bool]]:
-        """The session is over; returns every publish without a verdict, and whether it was handed over.
+        """End the session and return `(purpose, was_written)` for each publish that has no result.
 
-        What was not never goes out. What was may have arrived: its verdict may still lie on the way here.
+        An unwritten publish is never sent. A written one may have arrived, and its result may still be in flight.
         """
         self.state, self.detail, self.opened_at = LinkState.DOWN, reason, None
-        ended = [(entry.purpose, entry.handed_at is not None) for entry in self._open.values() if not entry.is_over]
-        self._open = {number: entry for number, entry in self._open.items() if entry.handed_at is not None}
-        for entry in self._open.values():
-            entry.is_over = True
+        ended = [
+            (entry.purpose, entry.written_at is not None) for entry in self._pending.values() if not entry.session_ended
+        ]
+        self._pending = {
+            publish_id: entry for publish_id, entry in self._pending.items() if entry.written_at is not None
+        }
+        for entry in self._pending.values():
+            entry.session_ended = True
         return ended
 
     def blocked(self, event: LinkBlocked, _: Now) -> list[Action]:
@@ -179,14 +186,15 @@ class BrokerLink:
         if self.state is LinkState.BLOCKED:
             self.state, self.detail = LinkState.UP, ""
 
-    def _bytes_came(self, event: LinkActive, _: Now) -> list[Action]:
+    def _on_activity(self, event: LinkActive, _: Now) -> list[Action]:
         self.heard(event.at)
         return []
 
     def heard(self, at: Seconds) -> None:
-        self._heard_at = max(self._heard_at, at)
+        """Record that data arrived from the broker, which may clear the suspect state."""
+        self._last_activity = max(self._last_activity, at)
         if self.state is LinkState.SUSPECT:
-            oldest = min((p.handed_at for p in self._open.values() if p.handed_at is not None), default=None)
+            oldest = min((p.written_at for p in self._pending.values() if p.written_at is not None), default=None)
             if oldest is None or at > oldest:
                 self.state, self.detail = LinkState.UP, ""
 
@@ -199,7 +207,7 @@ class BrokerLink:
         sent: tuple[SentRow, ...] = (),
         keyed: RecordKey | None = None,
     ) -> Publish | AtCoordinator:
-        """The action that publishes `envelope`, registered for its verdict."""
+        """Register a publish of `envelope` and return the action that performs it."""
         kind = envelope.kind
         publish = Publish(
             id=self.register(purpose),
@@ -214,59 +222,59 @@ class BrokerLink:
         return self.at_its_broker(publish)
 
     def at_its_broker(self, action: P) -> P | AtCoordinator:
-        """To be done in the session that this is the link of."""
+        """Direct an action to this link's broker session."""
         return AtCoordinator(action) if self._is_coordinator else action
 
     def publish_sent(
         self, rows: tuple[SentRow, ...], envelope: Envelope, body: bytes, keyed: RecordKey | None = None
     ) -> Publish | AtCoordinator:
-        """The action that publishes the message of these rows, which learn its verdict."""
+        """Return the action that publishes a message and applies the result to its outbox rows."""
         purpose = ForSent(tuple([row.key for row in rows]))
         return self.publish(purpose, envelope, body, sent=rows, keyed=keyed)
 
     def register(self, purpose: Purpose) -> int:
-        """The number of a publish to come, under which its verdict will be known."""
-        number = self._next_id
+        """Allocate the id that correlates an upcoming publish with its result."""
+        publish_id = self._next_id
         self._next_id += 1
-        self._open[number] = _Open(purpose)
-        return number
+        self._pending[publish_id] = _PendingPublish(purpose)
+        return publish_id
 
     def handed(self, ids: tuple[int, ...], now: Now) -> list[Purpose]:
-        """These were written; returns their purposes."""
+        """Mark publishes as written to the socket, start the confirm timer and return their purposes."""
         purposes = []
         for publish_id in ids:
-            if entry := self._open.get(publish_id):
-                entry.handed_at = now.mono
+            if entry := self._pending.get(publish_id):
+                entry.written_at = now.mono
                 purposes.append(entry.purpose)
         self._timers.set_if_unset(self._timer, Seconds(now.mono + CONFIRM_LIMIT_S))
         return purposes
 
     def purpose(self, publish_id: int) -> Purpose | None:
-        """What an open publish is for."""
-        entry = self._open.get(publish_id)
+        """Return the purpose of a pending publish."""
+        entry = self._pending.get(publish_id)
         return entry.purpose if entry else None
 
     def over(self, publish_id: int) -> Purpose | None:
-        """A verdict came, or it was not handed over: forget the publish and return what it was for."""
-        entry = self._open.pop(publish_id, None)
+        """Remove a publish that has a result or could not be written, and return its purpose."""
+        entry = self._pending.pop(publish_id, None)
         return entry.purpose if entry else None
 
     def late(self, now: Now) -> list[Purpose]:
-        """Purposes of the publishes that have just gone over the limit; re-arms its timer for those that are not yet.
+        """Return the purposes of the publishes that have just timed out, and re-arm the timer for the rest.
 
-        They stay registered: a late verdict is still heard.
+        They stay registered, so that a late result is still applied.
         """
         late, next_at = [], None
-        for entry in self._open.values():
-            if entry.handed_at is None or entry.is_late or entry.is_over:
+        for entry in self._pending.values():
+            if entry.written_at is None or entry.is_late or entry.session_ended:
                 continue
-            due = Seconds(entry.handed_at + CONFIRM_LIMIT_S)
+            due = Seconds(entry.written_at + CONFIRM_LIMIT_S)
             if due > now.mono:
                 next_at = due if next_at is None else min(next_at, due)
                 continue
             entry.is_late = True
             late.append(entry.purpose)
-            if self._heard_at <= entry.handed_at and self.state is LinkState.UP:
+            if self._last_activity <= entry.written_at and self.state is LinkState.UP:
                 self.state = LinkState.SUSPECT
         if next_at is not None:
             self._timers.set(self._timer, next_at)

@@ -1,13 +1,13 @@
-"""Hearing that other hosts are alive and who lives there.
+"""Track other hosts and their agents from the presence messages that they send.
 
-Rules:
-1. `(epoch, seq)` of a host only grows. A lower one is refused (`stale-epoch`) and its host told which number we know;
-   one more than a day ahead of our clock is refused and not remembered.
-2. Another `rosterRev` than the known one: that host is asked for its roster, at random within 3 s, and asked again
-   while the answer is missing and it still beats.
-3. A host not heard for 31 days is forgotten, with its agents; so is one when a person says so. Its next beat makes it
-   known again.
-4. What is said of a gid of another host is nobody's word: it is acknowledged and changes nothing.
+Invariants:
+1. A host's `(epoch, seq)` only increases. A lower number is refused as `stale-epoch`, and the refusal reports the known
+   number. An epoch more than a day ahead of our clock is refused and not stored.
+2. If a heartbeat's `rosterRev` differs from the known one, the host's roster is requested after up to 3 s of jitter.
+   The request is repeated while the response is missing and the host is online.
+3. A host and its agents are forgotten after 31 days without a heartbeat, or at the operator's request. Its next
+   heartbeat adds it again.
+4. A host can announce only its own gids. An entry for any other gid is acknowledged and ignored.
 """
 
 from __future__ import annotations
@@ -34,13 +34,15 @@ from fleettrio.wire.signing import VerifiedEnvelope
 
 __all__ = ("PeerTracker",)
 
-ASK_SPREAD_S = 3.0
-ASK_AGAIN_S = 6.0
+ROSTER_JITTER_S = 3.0
+ROSTER_RETRY_S = 6.0
 FORGET_AFTER_S = 31 * 24 * 60 * 60.0
 FUTURE_EPOCH = "future-epoch"
 
 
 class PeerTracker:
+    """Applies incoming heartbeats, entity entries and roster responses to the roster."""
+
     def __init__(
         self,
         me: GatewayIdentity,
@@ -59,9 +61,9 @@ class PeerTracker:
         self._on_peer_online = on_peer_online
         self._presence = presence
         self._trace_id = trace_id
-        self._parts: dict[HostId, tuple[int, int]] = {}
-        """Revision and number of the roster part that comes next."""
-        self.handlers: Handlers = {ForgetRequested: self._forget_asked}
+        self._next_part: dict[HostId, tuple[int, int]] = {}
+        """The revision and index of the roster part expected next from each host."""
+        self.handlers: Handlers = {ForgetRequested: self._forget_requested}
         self.timer_handlers: TimerHandlers = {
             "forget": lambda _, now: self._forget_old(now),
             "roster": lambda name, now: self.ask_roster(HostId(name[0]), now),
@@ -72,42 +74,42 @@ class PeerTracker:
         return self._forget_old(now)
 
     def session_opened(self, now: Now) -> list[Action]:
-        """A question to every host whose agents are not known: one that was never heard, too."""
+        """Request the roster of every host whose agents are unknown, including hosts that have never been seen."""
         self._roster.session_opened()
-        self._parts.clear()
+        self._next_part.clear()
         outdated = [peer.host for peer in self._roster.peers.values() if peer.roster_rev < 0 and peer.heard_at]
         return [action for host in [*outdated, *self._roster.unheard()] for action in self.ask_roster(host, now)]
 
     # --- presence
 
     def arrive(self, tag: Tag, message: VerifiedEnvelope, now: Now) -> list[Action]:
-        """A beat or an entry. Raises `Refused` for a beat that is older than what is known, or far ahead."""
+        """Handle a heartbeat or an entity entry. Raises `Refused` if a heartbeat is stale or too far in the future."""
         envelope = message.envelope
         host = envelope.host
-        is_beat = envelope.to.endswith("._gateway")
+        is_heartbeat = envelope.to.endswith("._gateway")
         if host == self._me.host:
-            beat = GatewayPresence.from_bytes(message.body) if is_beat else None
-            return [*self._presence.own_heard(beat, envelope.ts, now), Ack(tag)]
-        if is_beat:
-            return [*self._beat_heard(host, message, now), Ack(tag)]
-        return [*self._entry_heard(host, EntityPresence.from_bytes(message.body)), Ack(tag)]
+            heartbeat = GatewayPresence.from_bytes(message.body) if is_heartbeat else None
+            return [*self._presence.own_heard(heartbeat, envelope.ts, now), Ack(tag)]
+        if is_heartbeat:
+            return [*self._on_heartbeat(host, message, now), Ack(tag)]
+        return [*self._on_entry(host, EntityPresence.from_bytes(message.body)), Ack(tag)]
 
-    def _entry_heard(self, host: HostId, entry: EntityPresence) -> list[Action]:
-        if not self._is_theirs(entry, host):
+    def _on_entry(self, host: HostId, entry: EntityPresence) -> list[Action]:
+        if not self._is_valid_entry(entry, host):
             return []
         entity = _peer_entity(host, entry)
-        is_news, peer = self._roster.announced(entity)
+        changed, peer = self._roster.announced(entity)
         actions: list[Action] = []
-        if is_news and entity.status == "gone":
+        if changed and entity.status == "gone":
             actions.append(RecordPeerEntities(host, self._roster.of_host(host), replace=True))
-        elif is_news:
+        elif changed:
             actions.append(RecordPeerEntities(host, (entity,), replace=False))
         return [*actions, *([RecordPeer(peer)] if peer else [])]
 
-    def _beat_heard(self, host: HostId, message: VerifiedEnvelope, now: Now) -> list[Action]:
+    def _on_heartbeat(self, host: HostId, message: VerifiedEnvelope, now: Now) -> list[Action]:
         body = GatewayPresence.from_bytes(message.body)
         self._check_number(host, body, now)
-        was_silent = self._roster.is_silent(host, now.wall)
+        was_offline = self._roster.is_silent(host, now.wall)
         peer = Peer(
             host=host,
             epoch=body.epoch,
@@ -121,45 +123,45 @@ class PeerTracker:
             offset_ms=message.envelope.ts - now.wall,
             has_left=body.leaving,
         )
-        taken = self._roster.beat(peer)
-        if taken is None:
+        update = self._roster.beat(peer)
+        if update is None:
             return []
-        known, is_first, rev_differs = taken
+        known, is_first, rev_differs = update
         self._timers.set_if_unset(("forget",), Seconds(now.mono + FORGET_AFTER_S))
         actions: list[Action] = [RecordPeer(known)]
         if known.has_left:
             return actions
         if rev_differs:
             digest = hashlib.blake2b(f"{self._me.host} {host} {body.roster_rev}".encode(), digest_size=2).digest()
-            spread = int.from_bytes(digest, "big") / 65536 * ASK_SPREAD_S
-            self._timers.set_if_unset(("roster", host), Seconds(now.mono + (0 if is_first else spread)))
-        if is_first or was_silent:
+            jitter = int.from_bytes(digest, "big") / 65536 * ROSTER_JITTER_S
+            self._timers.set_if_unset(("roster", host), Seconds(now.mono + (0 if is_first else jitter)))
+        if is_first or was_offline:
             actions += self._on_peer_online(host, now)
         return actions
 
     def _check_number(self, host: HostId, body: GatewayPresence, now: Now) -> None:
-        """Rule 1. What was taken of that host under a clock that was wrong does not bind."""
-        most = now.wall + MOST_AHEAD_MS
-        if body.epoch > most:
-            raise Refused(FUTURE_EPOCH, "it began by a clock more than a day ahead of this host's")
+        """Enforce invariant 1. A stored epoch that is too far ahead was accepted under a wrong clock and is ignored."""
+        max_epoch = now.wall + MOST_AHEAD_MS
+        if body.epoch > max_epoch:
+            raise Refused(FUTURE_EPOCH, "the sender's epoch is more than a day ahead of this host's clock")
         known = self._roster.peers.get(host)
-        if known and known.epoch <= most and (body.epoch, body.seq) < (known.epoch, known.seq):
+        if known and known.epoch <= max_epoch and (body.epoch, body.seq) < (known.epoch, known.seq):
             raise Refused(STALE_EPOCH, number_text(known.epoch, known.seq))
 
-    # --- forgetting
+    # --- forgetting hosts
 
     def _forget_old(self, now: Now) -> list[Action]:
-        heard = {peer.host: peer.heard_at for peer in self._roster.peers.values() if peer.heard_at}
-        old = [host for host, at in heard.items() if now.wall - at >= FORGET_AFTER_S * 1000]
-        if rest := [at for host, at in heard.items() if host not in old]:
+        last_seen = {peer.host: peer.heard_at for peer in self._roster.peers.values() if peer.heard_at}
+        old = [host for host, at in last_seen.items() if now.wall - at >= FORGET_AFTER_S * 1000]
+        if rest := [at for host, at in last_seen.items() if host not in old]:
             self._timers.set(("forget",), Seconds(at_wall(min(rest), now) + FORGET_AFTER_S))
         return [action for host in old for action in self._forget(host)]
 
-    def _forget_asked(self, event: ForgetRequested, now: Now) -> list[Action]:
+    def _forget_requested(self, event: ForgetRequested, now: Now) -> list[Action]:
         if event.host in self._roster.peers:
             return [*self._forget(event.host), Resolve(event.call, None)]
-        text = f"nothing is known of a host {event.host!r}"
-        return [Fail(event.call, FAILED, "no-such-host", text, "fleettrio list")]
+        text = f"unknown host {event.host!r}"
+        return [Fail(event.call, FAILED, "no-such-host", text, "fleettrio list", tool_hint="fleet_list")]
 
     def _forget(self, host: HostId) -> list[Action]:
         self._roster.forget(host)
@@ -170,10 +172,10 @@ class PeerTracker:
     # --- rosters
 
     def ask_roster(self, host: HostId, now: Now) -> list[Action]:
-        """ROSTER_ASK; asked again while the answer is missing and the host still beats."""
+        """Send ROSTER_ASK, and schedule a retry in case the host stays online but does not respond."""
         if not self._link.is_open:
             return []
-        self._timers.set(("roster-again", host), Seconds(now.mono + ASK_AGAIN_S))
+        self._timers.set(("roster-again", host), Seconds(now.mono + ROSTER_RETRY_S))
         envelope = control(self._me, Kind.ROSTER_ASK, host, trace_id=self._trace_id, now=now)
         return [self._link.publish(ForControl(), envelope, b"")]
 
@@ -184,24 +186,30 @@ class PeerTracker:
         return self.ask_roster(host, now)
 
     def on_roster(self, message: VerifiedEnvelope, now: Now) -> list[Action]:
-        """A part of a roster. The parts come in order; one out of it is dropped, and the whole is asked for again."""
+        """Apply one part of a roster.
+
+        An out-of-order part is dropped, and the whole roster is requested again later.
+        """
         body = RosterPart.from_bytes(message.body)
         host = message.envelope.host
         is_first, is_last = body.part == 0, body.part + 1 >= body.parts
-        if not is_first and self._parts.get(host) != (body.roster_rev, body.part):
+        if not is_first and self._next_part.get(host) != (body.roster_rev, body.part):
             return []
-        self._parts[host] = (body.roster_rev, body.part + 1)
-        entities = tuple(_peer_entity(host, entry) for entry in body.entities if self._is_theirs(entry, host))
+        self._next_part[host] = (body.roster_rev, body.part + 1)
+        entities = tuple(_peer_entity(host, entry) for entry in body.entities if self._is_valid_entry(entry, host))
         if is_last:
-            del self._parts[host]
+            del self._next_part[host]
             self._timers.cancel(("roster-again", host))
         peer = self._roster.replaced(host, body.roster_rev, entities, is_first=is_first, is_last=is_last)
-        kept = tuple(entity for entity in entities if self._roster.others.get(entity.gid) is entity)
-        actions: list[Action] = [RecordPeerEntities(host, kept, replace=is_first)]
+        accepted = tuple(entity for entity in entities if self._roster.others.get(entity.gid) is entity)
+        actions: list[Action] = [RecordPeerEntities(host, accepted, replace=is_first)]
         return [*actions, RecordPeer(peer)] if peer else actions
 
-    def _is_theirs(self, entry: EntityPresence, host: HostId) -> bool:
-        """A gid of that host, under a name that an agent may have: nobody but its person is its `human`."""
+    def _is_valid_entry(self, entry: EntityPresence, host: HostId) -> bool:
+        """Return whether the entry's gid belongs to `host` and its name is valid.
+
+        Only the operator is named `human`.
+        """
         if not entry.lives_on(self._me.fleet_id, host):
             return False
         if entry.name == "human":

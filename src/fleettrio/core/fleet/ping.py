@@ -1,4 +1,4 @@
-"""Pings: is a host there, how far is it, how does its clock differ from ours."""
+"""Measure the reachability, round-trip time and clock offset of other hosts."""
 
 from __future__ import annotations
 
@@ -27,17 +27,19 @@ class _Ping(msgspec.Struct, frozen=True):
 
 
 class Pings:
+    """Sends PINGs for local clients and answers those from other hosts."""
+
     def __init__(self, me: GatewayIdentity, link: BrokerLink, roster: Roster, *, version: str) -> None:
         self._me = me
         self._link = link
         self._roster = roster
         self._version = version
         self._pings: dict[int, _Ping] = {}
-        self.handlers: Handlers = {PingRequested: self._asked}
+        self.handlers: Handlers = {PingRequested: self._requested}
 
-    def _asked(self, event: PingRequested, now: Now) -> list[Action]:
-        if why := self._link.why_not():
-            return [Fail(event.call, NO_BROKER, why[0], why[1])]
+    def _requested(self, event: PingRequested, now: Now) -> list[Action]:
+        if error := self._link.why_not():
+            return [Fail(event.call, NO_BROKER, error[0], error[1])]
         at = max([now.wall - 1, *self._pings]) + 1
         self._pings[at] = _Ping(event.call, event.host, now.mono)
         trace_id = TraceId(event.msg_id.replace("-", ""))
@@ -67,12 +69,12 @@ class Pings:
         return [*self.taken_by(ping.host), Resolve(ping.call, PongReceived(ping.host, rtt_ms, body.version, offset_ms))]
 
     def taken_by(self, host: HostId) -> list[Action]:
-        """`host` took something of ours: whatever it once refused us for is mended."""
+        """Clear the recorded refusal by `host`, which has just accepted a message from this host."""
         peer = self._roster.peers.get(host)
         return [RecordPeer(self._roster.note_refusal(host, by_them=""))] if peer and peer.refuses_us else []
 
     def refused(self, host: HostId, reason: str, now: Now) -> list[Action]:
-        """A refusal by a host that we ping is as good as its answer."""
+        """Complete the pending pings to `host` with its refusal, which also proves that it is reachable."""
         actions: list[Action] = []
         for at in [at for at, ping in self._pings.items() if ping.host == host]:
             ping = self._pings.pop(at)

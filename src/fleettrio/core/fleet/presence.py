@@ -1,8 +1,8 @@
-"""Saying that this host is alive and who lives here. What others say is heard in `hearing`.
+"""Publish this host's heartbeats and announce its entities. `core.fleet.peers` is the receiving side.
 
-A quiet fleet costs one signed message per host and beat. An entity's entry goes out when it changed (at most one a
-second); whoever missed one sees it in the next beat's `rosterRev` and asks for the whole roster. The last beat of a
-daemon that ends says `leaving`, so that nobody waits three beats to see it.
+An idle fleet costs one signed message per host and heartbeat interval. An entity is announced when it changes, at most
+once a second. A peer that misses an announcement notices from the next heartbeat's `rosterRev` and requests the whole
+roster. At shutdown the final heartbeat sets `leaving`, so that peers need not wait for three missed heartbeats.
 """
 
 from __future__ import annotations
@@ -28,12 +28,14 @@ from fleettrio.wire.signing import VerifiedEnvelope
 __all__ = ("HeartbeatSender",)
 
 DEBOUNCE_S = 1.0
-SAY_ALL_EVERY_S = 60.0
-PART_ENTITIES = 64
-CANARY_S = 3 * BEAT_S
+REANNOUNCE_INTERVAL_S = 60.0
+ENTITIES_PER_PART = 64
+ECHO_TIMEOUT_S = 3 * BEAT_S
 
 
 class HeartbeatSender:
+    """Publishes heartbeats and entity entries, and answers roster requests."""
+
     def __init__(
         self,
         me: GatewayIdentity,
@@ -56,15 +58,15 @@ class HeartbeatSender:
         self._trace_id = trace_id
         self._kinds = kinds
         self._profiles = profiles
-        self._own_heard_at = Seconds(0)
-        self._all_said_at = Seconds(-SAY_ALL_EVERY_S)
+        self._last_echo_at = Seconds(0)
+        self._reannounced_at = Seconds(-REANNOUNCE_INTERVAL_S)
         self._is_leaving = False
         self.handlers: Handlers = {
             HeartbeatDue: lambda _, now: self.beat(now),
-            ControlLocked: lambda _, now: self._knock(now),
+            ControlLocked: lambda _, now: self._probe_for_clone(now),
             Leaving: lambda _, now: self._leave(now),
-            ProcessStalled: self._stood_still,
-            CloneCleared: self._copy_ended,
+            ProcessStalled: self._stalled,
+            CloneCleared: self._clone_cleared,
         }
         self.timer_handlers: TimerHandlers = {
             "announce": lambda name, now: self.announce(Gid(name[0]), now),
@@ -72,64 +74,73 @@ class HeartbeatSender:
         }
 
     def session_opened(self, now: Now) -> list[Action]:
-        """The first beat."""
-        self._own_heard_at = now.mono
+        """Send the first heartbeat of a session."""
+        self._last_echo_at = now.mono
         self._is_leaving = False
         return self.beat(now)
 
-    def own_heard(self, beat: GatewayPresence | None, said_at: WallMs, now: Now) -> list[Action]:
-        """Something under our own key came back, a beat or an entry. A beat that is not ours ends our session, soon."""
-        self._own_heard_at = now.mono
-        if beat is None or not (found := self._epochs.heard(beat.epoch, beat.seq, said_at)):
+    def own_heard(self, heartbeat: GatewayPresence | None, sent_at: WallMs, now: Now) -> list[Action]:
+        """Handle a heartbeat or entity entry signed with this host's key.
+
+        A heartbeat from a clone schedules the end of the session.
+        """
+        self._last_echo_at = now.mono
+        if heartbeat is None or not (alarms := self._epochs.heard(heartbeat.epoch, heartbeat.seq, sent_at)):
             return []
         self._timers.set(("goodbye",), Seconds(now.mono + GOODBYE_S))
-        return [*found, *self._beat(now)]
+        return [*alarms, *self._publish_heartbeat(now)]
 
     def goodbye(self) -> list[Action]:
-        """The other machine with our key has had its chance to hear us."""
+        """End the session if there is a clone, which by now has had time to receive our heartbeat."""
         return [EndSession(self._epochs.copy)] if self._epochs.copy else []
 
     def unblocked(self, now: Now) -> None:
-        """The broker takes messages again: our own beat may come back from now on."""
-        self._own_heard_at = now.mono
+        """Restart the wait for our own heartbeat, which could not come back while the broker blocked publishes."""
+        self._last_echo_at = now.mono
 
     def refused(self, host: HostId, known: str, now: Now) -> list[Action]:
-        """`host` refuses our beats: the next one is above what it knows."""
+        """Handle a `stale-epoch` refusal by sending a heartbeat numbered above the one that `host` knows."""
         recorded = self._epochs.refused(host, known, now)
         return [*recorded, *self.beat(now)] if recorded else []
 
-    def _copy_ended(self, event: CloneCleared, now: Now) -> list[Action]:
+    def _clone_cleared(self, event: CloneCleared, now: Now) -> list[Action]:
         return [*self._epochs.accept(now), Resolve(event.call, None)]
 
-    def _stood_still(self, event: ProcessStalled, _: Now) -> list[Action]:
-        """Timers are late by what the machine slept. The broker may have given our queues to another meanwhile: what
-        is in hand is not committed (`runtime.tasks.consume`), and a new session shows what is still ours."""
-        self._timers.bring_forward(event.slept)
-        return [EndSession(f"this process stood still for {event.seconds:.0f} s")]
+    def _stalled(self, event: ProcessStalled, _: Now) -> list[Action]:
+        """Bring timers forward by the time the machine was suspended, and end the session.
 
-    # --- saying
+        The broker may have given our queues to another consumer during the stall. In-flight deliveries are therefore
+        not committed (`runtime.tasks.consume`); the next session redelivers those that are still ours.
+        """
+        self._timers.bring_forward(event.slept)
+        return [EndSession(f"this process stalled for {event.seconds:.0f} s")]
+
+    # --- publishing
 
     def beat(self, now: Now) -> list[Action]:
-        """One signed `_gateway` entry; without our own coming back for 3 beats the session is useless."""
+        """Send a heartbeat, or end the session if our own heartbeats have not come back for three intervals."""
         if not self._link.is_open or self._is_leaving or self._epochs.copy:
             return []
-        if self._link.state is LinkState.UP and now.mono - self._own_heard_at > CANARY_S:
-            return [EndSession(f"own heartbeat not heard for {CANARY_S:.0f} s")]
-        return self._beat(now)
+        if self._link.state is LinkState.UP and now.mono - self._last_echo_at > ECHO_TIMEOUT_S:
+            return [EndSession(f"the broker has not echoed this host's heartbeat for {ECHO_TIMEOUT_S:.0f} s")]
+        return self._publish_heartbeat(now)
 
-    def _knock(self, now: Now) -> list[Action]:
-        """Another connection has our control queue, so there is no session; if it is a machine with our key, it hears
-        this and stops, as we do when we hear it."""
-        return [] if self._epochs.copy else self._beat(now)
+    def _probe_for_clone(self, now: Now) -> list[Action]:
+        """Send a heartbeat without a session, because another connection holds our control queue.
+
+        If that connection belongs to a clone, the clone detects this heartbeat and stops, as we do on receiving its
+        own.
+        """
+        return [] if self._epochs.copy else self._publish_heartbeat(now)
 
     def _leave(self, now: Now) -> list[Action]:
-        """The last beat of this process."""
+        """Send this process's final heartbeat."""
         if not self._link.is_open:
             return []
         self._is_leaving = True
-        return self._beat(now)
+        return self._publish_heartbeat(now)
 
-    def _beat(self, now: Now) -> list[Action]:
+    def _publish_heartbeat(self, now: Now) -> list[Action]:
         recorded = self._epochs.next_beat(now)
         body = GatewayPresence(
             epoch=self._epochs.epoch,
@@ -144,18 +155,18 @@ class HeartbeatSender:
             leaving=self._is_leaving,
         )
         envelope = presence(self._me, None, trace_id=self._trace_id, now=now)
-        return [*recorded, *self._say(envelope, body, now)]
+        return [*recorded, *self._publish(envelope, body, now)]
 
     def changed(self, gid: Gid, now: Now) -> None:
-        """An entity here changed: announced within a second."""
+        """Schedule the announcement of a changed local entity within one second."""
         self._timers.set_if_unset(("announce", gid), Seconds(now.mono + DEBOUNCE_S))
 
     def stranger_asked(self, now: Now) -> None:
-        """Every entity is announced once more, to all; at most once a minute, however often somebody asks."""
-        if now.mono < self._all_said_at + SAY_ALL_EVERY_S:
+        """Announce the local entities again for an untrusted host that asked for the roster, at most once a minute."""
+        if now.mono < self._reannounced_at + REANNOUNCE_INTERVAL_S:
             return
-        self._all_said_at = now.mono
-        for gid in list(self._roster.entities)[:PART_ENTITIES]:
+        self._reannounced_at = now.mono
+        for gid in list(self._roster.entities)[:ENTITIES_PER_PART]:
             self.changed(gid, now)
 
     def announce(self, gid: Gid, now: Now) -> list[Action]:
@@ -163,16 +174,18 @@ class HeartbeatSender:
         if not self._link.is_open or entity is None:
             return []
         envelope = presence(self._me, gid, trace_id=self._trace_id, now=now)
-        return self._say(envelope, entry_of(entity), now)
+        return self._publish(envelope, entry_of(entity), now)
 
     def gone(self, entity: Entity, now: Now) -> list[Action]:
         if not self._link.is_open:
             return []
         envelope = presence(self._me, entity.gid, trace_id=self._trace_id, now=now)
-        return self._say(envelope, entry_of(msgspec.structs.replace(entity, status="gone", rev=self._roster.rev)), now)
+        return self._publish(
+            envelope, entry_of(msgspec.structs.replace(entity, status="gone", rev=self._roster.rev)), now
+        )
 
-    def _say(self, envelope: Envelope, body: GatewayPresence | EntityPresence, now: Now) -> list[Action]:
-        """Publish it. What the wire does not take is left unsaid, with a note: it must not stop all the rest."""
+    def _publish(self, envelope: Envelope, body: GatewayPresence | EntityPresence, now: Now) -> list[Action]:
+        """Publish a presence message. An unencodable one is journalled and skipped, so it cannot block the others."""
         try:
             data = body.to_bytes()
         except MalformedEnvelope as error:
@@ -182,15 +195,15 @@ class HeartbeatSender:
         return [self._link.publish(ForHeartbeat(), envelope, data)]
 
     def on_roster_ask(self, message: VerifiedEnvelope, now: Now) -> list[Action]:
-        entities = [entry for e in self._roster.entities.values() if _is_sayable(entry := entry_of(e))]
-        parts = max(1, -(-len(entities) // PART_ENTITIES))
+        entities = [entry for e in self._roster.entities.values() if _is_encodable(entry := entry_of(e))]
+        parts = max(1, -(-len(entities) // ENTITIES_PER_PART))
         actions: list[Action] = []
         for part in range(parts):
             body = RosterPart(
                 roster_rev=self._roster.rev,
                 part=part,
                 parts=parts,
-                entities=tuple(entities[part * PART_ENTITIES : (part + 1) * PART_ENTITIES]),
+                entities=tuple(entities[part * ENTITIES_PER_PART : (part + 1) * ENTITIES_PER_PART]),
             )
             envelope = control(
                 self._me, Kind.ROSTER, message.envelope.host, trace_id=message.envelope.trace_id, now=now
@@ -200,7 +213,7 @@ class HeartbeatSender:
 
 
 def entry_of(entity: Entity) -> EntityPresence:
-    """What other hosts are told about an entity; its token, pane and folder stay here."""
+    """Build an entity's public presence entry, which omits its token, pane and working directory."""
     return EntityPresence(
         gid=entity.gid,
         salt=entity.salt,
@@ -219,8 +232,8 @@ def entry_of(entity: Entity) -> EntityPresence:
     )
 
 
-def _is_sayable(entry: EntityPresence) -> bool:
-    """False for an entry that the wire does not take; `announce` has noted it."""
+def _is_encodable(entry: EntityPresence) -> bool:
+    """Return whether the wire format can encode the entry. `announce` journals those that it cannot."""
     try:
         entry.to_bytes()
     except MalformedEnvelope:

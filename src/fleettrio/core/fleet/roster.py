@@ -1,19 +1,17 @@
-"""Who is where: this host's entities, and those of other hosts as their signed presence says.
+"""The directory of hosts and entities (agents, scripts and operators), and address resolution.
 
-Here is how that changes; what is read of it stands in `directory`.
+The roster holds the local entities and those that other hosts announce in signed presence messages.
 
-Rules:
-1. A peer's entities are kept while it beats with the `rosterRev` we know; another one means: ask it (ROSTER_ASK).
-2. A host not heard for 3 beats reads `unknown`; nothing vanishes. Nothing is judged by the roster in a session's first
-   2 beats (*settling*).
-3. An entity entry that the known roster of its host has overtaken changes nothing (beats: `hearing`).
-4. Who is gone keeps the name it had, for showing: what it sent may land later. Nothing goes there by that name, and it
-   is not said while another agent of that host bears it.
-5. The roster informs. It is in no security decision: a gid proves its host by itself.
-
-What is read of the roster: who an address means, what somebody is called, who is heard and who is not.
-
-Entities by their gid, found by their names as well: what a person types is a name, and there may be a thousand.
+Invariants:
+1. A peer's entities are current while its heartbeats carry the known `rosterRev`. Any other revision triggers a
+   ROSTER_ASK.
+2. A host that misses three heartbeats is shown as `unknown`, but nothing is removed. No decision relies on the roster
+   during the first two heartbeat intervals of a session (*settling*).
+3. An entity entry older than the known roster of its host is ignored. `core.fleet.peers` checks the order of
+   heartbeats.
+4. A removed entity keeps its name for display, because its messages may be delivered later. The name no longer resolves
+   to it, and is not shown while another agent on that host uses the name.
+5. The roster is informational. No security decision uses it, because a gid itself proves which host it belongs to.
 """
 
 from __future__ import annotations
@@ -46,15 +44,18 @@ BEAT_S = 5.0
 SILENT_MS = int(3 * BEAT_S * 1000)
 
 MOST_ENTITIES = 4_096
-"""Of one host: another one may be hostile, and memory is not endless."""
+"""Limit per remote host, so that a hostile peer cannot exhaust memory."""
 MOST_GONE = 4_096
-"""Names kept of agents that are gone; of older ones, and of all after a restart, the gid is shown."""
+"""How many names of removed agents are kept. Older agents, and all after a restart, are shown by gid."""
 MOST_AHEAD_MS = 24 * 60 * 60 * 1000
-"""An epoch further ahead of the wall clock than this was taken from a clock that was wrong."""
+"""An epoch further than this ahead of the wall clock came from a wrong clock."""
 
 
 class NameIndex(dict[Gid, E], Generic[E]):
-    """Changed by `d[gid] = entity`, `d.pop(gid)` and `d.clear()` alone; `changes` counts them."""
+    """A mapping from gid to entity, indexed by name because there may be thousands of entities.
+
+    Modify it only with `d[gid] = entity`, `d.pop(gid)` and `d.clear()`. `changes` counts these operations.
+    """
 
     def __init__(self, entities: Iterable[E] = ()) -> None:
         super().__init__()
@@ -70,16 +71,16 @@ class NameIndex(dict[Gid, E], Generic[E]):
         before = self.get(gid)
         if before is None or before.name != entity.name:
             if before is not None:
-                self._unname(before)
+                self._unindex(before)
             self._by_name.setdefault(entity.name, {})[gid] = None
         self.changes += 1
         super().__setitem__(gid, entity)
 
     def pop(self, gid: Gid) -> E:  # type: ignore[override]
-        """Raises `KeyError` when there is none."""
+        """Remove and return an entity. Raises `KeyError` if the gid is unknown."""
         self.changes += 1
         entity = super().pop(gid)
-        self._unname(entity)
+        self._unindex(entity)
         return entity
 
     def clear(self) -> None:
@@ -87,15 +88,15 @@ class NameIndex(dict[Gid, E], Generic[E]):
         super().clear()
         self._by_name.clear()
 
-    def _unname(self, entity: E) -> None:
-        namesakes = self._by_name[entity.name]
-        del namesakes[entity.gid]
-        if not namesakes:
+    def _unindex(self, entity: E) -> None:
+        gids = self._by_name[entity.name]
+        del gids[entity.gid]
+        if not gids:
             del self._by_name[entity.name]
 
 
 class RemoteIndex(NameIndex[PeerEntity]):
-    """Those of other hosts, found by their host, too: each of many hosts has a few."""
+    """A `NameIndex` of remote entities that is also indexed by host."""
 
     def __init__(self, entities: Iterable[PeerEntity] = ()) -> None:
         self._by_host: dict[HostId, dict[Gid, None]] = {}
@@ -115,9 +116,9 @@ class RemoteIndex(NameIndex[PeerEntity]):
 
     def pop(self, gid: Gid) -> PeerEntity:  # type: ignore[override]
         entity = super().pop(gid)
-        there = self._by_host[entity.host]
-        del there[gid]
-        if not there:
+        gids = self._by_host[entity.host]
+        del gids[gid]
+        if not gids:
             del self._by_host[entity.host]
         return entity
 
@@ -127,7 +128,7 @@ class RemoteIndex(NameIndex[PeerEntity]):
 
 
 class Target(msgspec.Struct, frozen=True):
-    """Where a message goes: a gid and the host it lives on."""
+    """A resolved recipient: its gid, host, name and delivery mode."""
 
     gid: Gid
     host: HostId
@@ -136,15 +137,21 @@ class Target(msgspec.Struct, frozen=True):
 
 
 class UnknownRecipient(msgspec.Struct, frozen=True):
+    """The error for an address that does not resolve to exactly one entity."""
+
     message: str
     hint: str
+    tool_hint: str = ""
+    """Replaces `hint` for MCP clients, which may have no shell to run a command in."""
 
 
-def _there(other: PeerEntity) -> Target:
-    return Target(other.gid, other.host, other.name, other.takes)
+def _remote_target(remote_entity: PeerEntity) -> Target:
+    return Target(remote_entity.gid, remote_entity.host, remote_entity.name, remote_entity.takes)
 
 
 class Roster:
+    """The local entities, the known peers and their entities."""
+
     def __init__(
         self,
         me: GatewayIdentity,
@@ -156,41 +163,41 @@ class Roster:
     ) -> None:
         self._me = me
         self.fleet_hosts = frozenset(fleet_hosts)
-        """The hosts of the fleet file, heard or not."""
+        """The hosts listed in the fleet file, whether or not they have been seen."""
         self.trust_rev = 0
-        """The revision of that file."""
-        here = {e.gid: e for e in entities}
-        self.entities: NameIndex[Entity] = NameIndex(e for e in here.values() if e.status != "starting")
-        self.starting: dict[Gid, Entity] = {gid: e for gid, e in here.items() if e.status == "starting"}
-        """Agents that are being started: they hold their names already, and nobody can send to them."""
+        """The revision of the fleet file."""
+        local = {e.gid: e for e in entities}
+        self.entities: NameIndex[Entity] = NameIndex(e for e in local.values() if e.status != "starting")
+        self.starting: dict[Gid, Entity] = {gid: e for gid, e in local.items() if e.status == "starting"}
+        """Agents that are still starting. Their names are reserved, but they cannot receive messages."""
         self.seen_starting: set[Gid] = set()
-        """Those of them that reported a state themselves."""
+        """The starting agents that have reported a state themselves."""
         self.peers: dict[HostId, Peer] = {p.host: p for p in peers}
         self.others = RemoteIndex(others)
         self._resolved: dict[str, Target] = {}
         self._resolved_at = (0, 0)
-        """What addresses mean, as of so many changes here and elsewhere: most messages go where others went."""
+        """The local and remote change counts for which the `_resolved` cache is valid. Most sends reuse an address."""
         self._gone: dict[Gid, tuple[str, HostId]] = {}
-        """What those that are gone were called, and where; the latest last."""
+        """The name and host of each removed entity, oldest first."""
         self.rev = rev
-        self._heard_this_session: set[HostId] = set()
+        self._seen_this_session: set[HostId] = set()
 
     def by_name(self, name: str) -> Entity | None:
-        """The entity here that holds `name`, one that is only being started included."""
-        here = (*self.entities.named(name), *(e for e in self.starting.values() if e.name == name))
-        return next(iter(here), None)
+        """Return the local entity with this name, even if it is still starting."""
+        local = (*self.entities.named(name), *(e for e in self.starting.values() if e.name == name))
+        return next(iter(local), None)
 
     def of_session(self, session: str) -> Entity | None:
-        """The entity here whose harness calls its session so: one that is there before one that is away."""
+        """Return the local entity with this harness session id, preferring one that is not away."""
         found = [e for e in self.entities.values() if session and e.session == session]
         return min(found, key=lambda e: e.status == "away", default=None)
 
     def place(self, gid: Gid) -> tuple[str, str]:
-        """Repository and HEAD of an entity's work tree, as it was last announced; empty where it has none."""
+        """Return the last announced repository id and HEAD of an entity's worktree, or empty strings if it has none."""
         entity = self.entities.get(gid) or self.others.get(gid)
         return (entity.repo, entity.head) if entity else ("", "")
 
-    # --- other hosts
+    # --- peer queries
 
     def is_of_fleet(self, host: HostId) -> bool:
         return host == self._me.host or host in self.fleet_hosts
@@ -199,45 +206,49 @@ class Roster:
         return host == self._me.host
 
     def is_silent(self, host: HostId, wall: WallMs) -> bool:
-        """True when `host` has said that it leaves, or has not been heard for 3 beats (or ever)."""
+        """Return whether a remote host has shut down, missed three heartbeats or never been seen."""
         peer = self.peers.get(host)
-        is_heard = peer is not None and not peer.has_left and wall - peer.heard_at <= SILENT_MS
-        return host != self._me.host and not is_heard
+        is_online = peer is not None and not peer.has_left and wall - peer.heard_at <= SILENT_MS
+        return host != self._me.host and not is_online
 
     def why_not_spoken(self, host: HostId, kind: str) -> str:
-        """Why `host` would refuse this kind, as a sentence; empty when it acts on it, or nobody knows yet."""
+        """Return error text if `host` is known not to support this message kind, otherwise an empty string."""
         peer = self.peers.get(host)
         if peer is None or not peer.kinds or kind in peer.kinds:
             return ""
-        return f"{host} runs fleettrio {peer.version}, which does not know {kind}"
+        return f"{host} runs fleettrio {peer.version}, which does not support {kind}"
 
     def unheard(self) -> list[HostId]:
-        """The fleet's other hosts of which no beat was ever taken."""
-        heard = {peer.host for peer in self.peers.values() if peer.heard_at}
-        return sorted(self.fleet_hosts - heard - {self._me.host})
+        """Return the other hosts in the fleet file from which no heartbeat has been accepted."""
+        seen = {peer.host for peer in self.peers.values() if peer.heard_at}
+        return sorted(self.fleet_hosts - seen - {self._me.host})
 
     def strangers(self) -> list[HostId]:
-        """Hosts of which no beat was ever taken."""
+        """Return the recorded peers from which no heartbeat has been accepted."""
         return [peer.host for peer in self.peers.values() if not peer.heard_at]
 
     def of_host(self, host: HostId) -> tuple[PeerEntity, ...]:
-        """What is known to live there."""
+        """Return the known entities of a remote host."""
         return self.others.of_host(host)
 
     # --- groups
 
     def members(self, to: str) -> list[Target]:
-        """Who takes what goes to this broadcast key, as far as is known here."""
+        """Return the known recipients of a broadcast routing key."""
         return [
             Target(entity.gid, host, entity.name, entity.takes)
-            for entity, host in self._everybody()
+            for entity, host in self._fleet_entities()
             if entity.status not in ("stopping", "gone") and inbox_of(entity.gid, entity.takes, entity.groups).takes(to)
         ]
 
-    def _everybody(self) -> Iterator[tuple[Entity | PeerEntity, HostId]]:
-        """Everybody here, and on the hosts that are of the fleet still."""
+    def _fleet_entities(self) -> Iterator[tuple[Entity | PeerEntity, HostId]]:
+        """Yield the local entities and those of hosts that are still in the fleet."""
         yield from ((entity, self._me.host) for entity in self.entities.values())
-        yield from ((other, other.host) for other in self.others.values() if other.host in self.fleet_hosts)
+        yield from (
+            (remote_entity, remote_entity.host)
+            for remote_entity in self.others.values()
+            if remote_entity.host in self.fleet_hosts
+        )
 
     # --- names
 
@@ -245,7 +256,7 @@ class Roster:
         return gid in self.entities or gid in self.others
 
     def address(self, gid: Gid, host: HostId) -> str:
-        """`name@host` for showing, also of who is gone; a short gid where no name is known."""
+        """Return `name@host` for display, even for a removed entity. A short gid stands in for an unknown name."""
         if gid == self._me.gid:
             return f"gateway@{self._me.host}"
         if gid in self.entities:
@@ -256,18 +267,20 @@ class Roster:
             return f"{self.others[gid].name}@{host or self.others[gid].host}"
         if host and gid == gateway_of(self._me.fleet_id, host):
             return host
-        name, home = self._gone.get(gid, ("", host))
-        if name and not self._is_borne(name, home):
-            return f"{name}@{host or home}"
+        name, last_host = self._gone.get(gid, ("", host))
+        if name and not self._name_in_use(name, last_host):
+            return f"{name}@{host or last_host}"
         return f"{gid[:8]}@{host}" if host else gid[:8]
 
-    def _is_borne(self, name: str, host: HostId) -> bool:
-        here = host == self._me.host
-        return self.by_name(name) is not None if here else any(e.host == host for e in self.others.named(name))
+    def _name_in_use(self, name: str, host: HostId) -> bool:
+        is_local = host == self._me.host
+        return self.by_name(name) is not None if is_local else any(e.host == host for e in self.others.named(name))
 
     def resolve(self, address: str) -> Target | UnknownRecipient:
-        """The one entity that `address` means: `name`, `name@host`, a gid, `role:<role>[@host]`,
-        `session:<id>` (of this host)."""
+        """Resolve an address to exactly one entity.
+
+        The forms are `name`, `name@host`, a gid, `role:<role>[@host]` and, for local agents only, `session:<id>`.
+        """
         changes = (self.entities.changes, self.others.changes)
         if changes != self._resolved_at:
             self._resolved, self._resolved_at = {}, changes
@@ -277,39 +290,42 @@ class Roster:
         if len(found) == 1:
             return self._resolved.setdefault(address, found[0])
         name, at, host = address.partition("@")
-        if at and not host:  # as of a variable that is empty: a namesake here is not who was meant
-            return UnknownRecipient(f"{address!r} names no host", f"{name}@HOST, or {name} alone")
+        if at and not host:  # probably an empty shell variable, so do not fall back to a local agent
+            return UnknownRecipient(f"{address!r} has no host after the @", f"use {name}@HOST, or just {name}")
         if not found and host in ("", self._me.host) and any(e.name == name for e in self.starting.values()):
-            return UnknownRecipient(f"{name} is being started and takes no messages yet", "`fleettrio list` shows when")
+            text = f"{name} is still starting and cannot receive messages yet"
+            return UnknownRecipient(text, "check its state with `fleettrio list`", "check its state with fleet_list")
         if len(found) > 1:
             choices = ", ".join(sorted(f"{t.name}@{t.host}" for t in found))
-            return UnknownRecipient(f"{address!r} means more than one agent: {choices}", "name one with its host")
+            return UnknownRecipient(f"{address!r} matches more than one agent: {choices}", "choose one as NAME@HOST")
         if host in self.unheard():
-            text = f"{address}: {host} is in the fleet but has not been heard yet (its agents are not known)"
+            text = f"cannot resolve {address}: {host} is in the fleet, but no heartbeat has arrived from it yet"
             return UnknownRecipient(text, f"`fleettrio ping {host}`, or wait a few seconds after `up`")
-        near = self._near(address, name)
+        suggestions = self._suggest(address, name)
         if host and host not in {self._me.host, *self.fleet_hosts, *self.peers}:
             hosts = ", ".join(sorted({self._me.host, *self.fleet_hosts, *self.peers}))
-            hint = f"did you mean {' or '.join(near)}?" if near else f"hosts known here: {hosts}"
-            return UnknownRecipient(f"no host {host!r} is known here", hint)
-        hint = f"did you mean {' or '.join(near)}?" if near else "`fleettrio list` shows who is there"
-        return UnknownRecipient(f"no agent {address!r} is known here", hint)
+            hint = f"did you mean {' or '.join(suggestions)}?" if suggestions else f"known hosts: {hosts}"
+            return UnknownRecipient(f"unknown host {host!r}", hint)
+        text = f"unknown agent {address!r}"
+        if suggestions:
+            return UnknownRecipient(text, f"did you mean {' or '.join(suggestions)}?")
+        return UnknownRecipient(text, "`fleettrio list` shows the known agents", "fleet_list shows the known agents")
 
     def resolve_here(self, address: str) -> Target | UnknownRecipient:
-        """As `resolve`, where a wrong guess does harm: without a host it means one of this host, and no other one."""
+        """Resolve an address where a wrong guess is harmful, so that a bare name matches only a local entity."""
         found = self.resolve(address)
         if isinstance(found, UnknownRecipient) or found.host == self._me.host:
             return found
         if "@" in address or address == found.gid:
             return found
-        return UnknownRecipient(f"no {address} is here", f"did you mean {found.name}@{found.host}?")
+        return UnknownRecipient(f"no agent {address!r} on this host", f"did you mean {found.name}@{found.host}?")
 
     def matching(self, address: str) -> tuple[Target, ...]:
-        """Every entity that `address` can mean: all of a role."""
+        """Return every entity that matches `address`, such as all agents with a role."""
         return tuple(self._matches(address))
 
-    def _near(self, address: str, name: str) -> list[str]:
-        """Addresses much like the one given, of agents that exist."""
+    def _suggest(self, address: str, name: str) -> list[str]:
+        """Suggest up to three existing addresses that resemble `address`."""
         addresses = sorted(f"{t.name}@{t.host}" for t in self._all())
         by_name = {t.name: f"{t.name}@{t.host}" for t in self._all()}
         return difflib.get_close_matches(address, addresses, 3, 0.6) or [
@@ -318,73 +334,80 @@ class Roster:
 
     def _matches(self, address: str) -> list[Target]:
         gid = Gid(address)
-        if here := self.entities.get(gid):
-            return [self._here(here)]
-        if there := self.others.get(gid):
-            return [_there(there)]
+        if local := self.entities.get(gid):
+            return [self._local_target(local)]
+        if remote := self.others.get(gid):
+            return [_remote_target(remote)]
         name, at, host = address.partition("@")
         if at and not host:
             return []
         if name.startswith("session:"):
             entity = self.of_session(name.removeprefix("session:"))
-            return [self._here(entity)] if entity is not None and host in ("", self._me.host) else []
+            return [self._local_target(entity)] if entity is not None and host in ("", self._me.host) else []
         if name.startswith("role:"):
             role = name.removeprefix("role:")
             return [t for t in self._all() if host in ("", t.host) and self._role(t.gid) == role]
         if host in ("", self._me.host) and (named := self.entities.named(name)):
-            return [self._here(entity) for entity in named]
-        return [_there(other) for other in self.others.named(name) if host in ("", other.host)]
+            return [self._local_target(entity) for entity in named]
+        return [
+            _remote_target(remote_entity)
+            for remote_entity in self.others.named(name)
+            if host in ("", remote_entity.host)
+        ]
 
     def _role(self, gid: Gid) -> str:
         entity: Entity | PeerEntity | None = self.entities.get(gid) or self.others.get(gid)
         return entity.role if entity else ""
 
     def _all(self) -> Iterator[Target]:
-        yield from map(self._here, self.entities.values())
-        yield from map(_there, self.others.values())
+        yield from map(self._local_target, self.entities.values())
+        yield from map(_remote_target, self.others.values())
 
-    def _here(self, entity: Entity) -> Target:
+    def _local_target(self, entity: Entity) -> Target:
         return Target(entity.gid, self._me.host, entity.name, entity.takes)
 
     def set_fleet(self, rev: int, hosts: Iterable[HostId]) -> None:
         """Record the revision and the hosts of the fleet file."""
         self.trust_rev, self.fleet_hosts = rev, frozenset(hosts)
 
-    # --- own entities
+    # --- local entities
 
     def begin(self, rev: int, wall: WallMs) -> None:
-        """Revisions go on from `rev`. What a clock that was ahead left in the rows is made sayable again."""
+        """Continue revisions from `rev`, clamping values left by a fast clock so that the entities can be announced."""
         self.rev = rev
         for e in list(self.entities.values()):
             if e.rev > self.rev or e.since > wall:
                 self.entities[e.gid] = msgspec.structs.replace(e, rev=min(e.rev, self.rev), since=min(e.since, wall))
 
     def put(self, entity: Entity) -> Entity:
-        """Add or change an entity of this host; returns it with the roster revision it got."""
+        """Add or update a local entity, and return it with its new roster revision."""
         self.rev += 1
         entity = msgspec.structs.replace(entity, rev=self.rev)
         self.entities[entity.gid] = entity
         return entity
 
     def takes(self, gid: Gid) -> str:
-        """How an agent here takes messages: `push` or `pull`; `push` as well for one that is gone."""
+        """Return a local agent's delivery mode, `push` or `pull`. A removed agent counts as `push`."""
         entity = self.entities.get(gid)
         return entity.takes if entity else "push"
 
     def drop(self, gid: Gid) -> Entity:
         self.rev += 1
         entity = self.entities.pop(gid)
-        self._keep_name(gid, entity.name, self._me.host)
+        self._remember_name(gid, entity.name, self._me.host)
         return entity
 
-    # --- other hosts
+    # --- peer updates
 
     def session_opened(self) -> None:
-        self._heard_this_session.clear()
+        self._seen_this_session.clear()
 
     def beat(self, peer: Peer) -> tuple[Peer, bool, bool] | None:
-        """Take a beat. Returns the peer to record, whether it is the first of this session, whether its roster is
-        another one than we know; None for the one that we took last."""
+        """Apply a heartbeat, or return None if it duplicates the previous one.
+
+        Returns the peer to store, whether this is its first heartbeat of the session, and whether its roster revision
+        differs from the known one.
+        """
         known = self.peers.get(peer.host)
         if known and (peer.epoch, peer.seq) == (known.epoch, known.seq):
             return None
@@ -396,8 +419,8 @@ class Roster:
             we_refuse="",
         )
         self.peers[peer.host] = merged
-        is_first = peer.host not in self._heard_this_session
-        self._heard_this_session.add(peer.host)
+        is_first = peer.host not in self._seen_this_session
+        self._seen_this_session.add(peer.host)
         return merged, is_first, rev_differs
 
     def note_refusal(self, host: HostId, *, by_us: str | None = None, by_them: str | None = None) -> Peer:
@@ -411,24 +434,28 @@ class Roster:
         return peer
 
     def note_offset(self, host: HostId, offset_ms: int) -> Peer:
-        """A presence refused for its time still says how far that host's clock is off."""
+        """Record a host's clock offset, which is known even if its heartbeat was refused for clock skew."""
         peer = msgspec.structs.replace(self.peers.get(host, Peer(host=host)), offset_ms=offset_ms)
         self.peers[host] = peer
         return peer
 
     def forget(self, host: HostId) -> None:
-        """Nothing is known of `host` any more."""
+        """Remove a host and its entities."""
         self.peers.pop(host, None)
-        self._heard_this_session.discard(host)
+        self._seen_this_session.discard(host)
         for entity in self.of_host(host):
             self.others.pop(entity.gid)
 
     def announced(self, entity: PeerEntity) -> tuple[bool, Peer | None]:
-        """An entity entry of a peer: whether it is news, and the peer when its known revision moved on by just that."""
+        """Apply a peer's entity entry.
+
+        Returns whether the entry was applied and, if it advanced the known roster revision by exactly one, the updated
+        peer.
+        """
         peer, known = self.peers.get(entity.host), self.others.get(entity.gid)
         if (peer and entity.rev <= peer.roster_rev) or (known and entity.rev < known.rev):
             return False, None
-        if not self._keep(entity):
+        if not self._apply_remote(entity):
             return False, None
         if peer and entity.rev == peer.roster_rev + 1:
             peer = msgspec.structs.replace(peer, roster_rev=entity.rev)
@@ -439,12 +466,15 @@ class Roster:
     def replaced(
         self, host: HostId, rev: int, entities: Iterable[PeerEntity], *, is_first: bool, is_last: bool
     ) -> Peer | None:
-        """A part of the whole roster of `host`; the first part clears what was known, the last one makes it whole."""
+        """Apply one part of a host's full roster.
+
+        The first part discards the known entities. The last part sets the revision and returns the updated peer.
+        """
         if is_first:
             for known in self.of_host(host):
-                self._let_go(known.gid)
+                self._remove_remote(known.gid)
         for entity in entities:
-            self._keep(entity)
+            self._apply_remote(entity)
         peer = self.peers.get(host)
         if peer is None or not is_last:
             return None
@@ -452,9 +482,9 @@ class Roster:
         self.peers[host] = peer
         return peer
 
-    def _keep(self, entity: PeerEntity) -> bool:
+    def _apply_remote(self, entity: PeerEntity) -> bool:
         if entity.status == "gone":
-            self._let_go(entity.gid)
+            self._remove_remote(entity.gid)
         elif entity.gid not in self.others and self.others.count(entity.host) >= MOST_ENTITIES:
             return False
         else:
@@ -462,12 +492,12 @@ class Roster:
             self._gone.pop(entity.gid, None)
         return True
 
-    def _let_go(self, gid: Gid) -> None:
+    def _remove_remote(self, gid: Gid) -> None:
         if gid in self.others:
             known = self.others.pop(gid)
-            self._keep_name(gid, known.name, known.host)
+            self._remember_name(gid, known.name, known.host)
 
-    def _keep_name(self, gid: Gid, name: str, host: HostId) -> None:
+    def _remember_name(self, gid: Gid, name: str, host: HostId) -> None:
         self._gone.pop(gid, None)
         self._gone[gid] = (name, host)
         if len(self._gone) > MOST_GONE:

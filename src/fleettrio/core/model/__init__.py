@@ -1,0 +1,8 @@
+"""Types and helpers shared by all core components.
+
+- `events`, `requests`: the core's inputs. `actions`: its outputs.
+- `rows`: persistent records. `settings`: configuration and the state restored at start-up.
+- `handlers`, `timers`, `calls`: dispatch tables, deadlines and pending client calls.
+- `envelopes`, `topology`: message headers, and the broker's exchanges, queues and permissions.
+- `depth`, `drift`: hop counting for loop detection, and worktree changes since a message was written.
+"""

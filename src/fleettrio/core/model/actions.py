@@ -1,10 +1,8 @@
-"""Everything the shell can be asked to do, in the imperative. Performed in list order; the order is the guarantee.
+"""The core's outputs: commands for the I/O layer.
 
-A list has store actions first (they are committed together, with fsync), then hand-overs that never block. The shell
-stops at the first that fails and reports it (`StoreFailed`): nothing is acknowledged that was not recorded.
-
-What is recorded, in the imperative: the actions that a list begins with. They are committed together, with fsync,
-before anything that follows them (`actions`).
+Actions are performed in list order, and the delivery guarantees depend on that order. A list starts with store actions,
+which are committed together with fsync, and continues with side effects, which never block. The I/O layer stops at the
+first failure and reports `StoreFailed`, so nothing is acknowledged unless it has been stored.
 """
 
 from __future__ import annotations
@@ -67,9 +65,12 @@ __all__ = (
 )
 
 
+# --- store --------------------------------------------------------------------------------------
+
+
 @final
 class StoreMessage(msgspec.Struct, frozen=True, gc=False):
-    """Write the message into the bus and its row into the ledger, in one transaction."""
+    """Store a received message and its ledger row in one transaction."""
 
     row: InboxRow
     header: bytes
@@ -80,10 +81,10 @@ class StoreMessage(msgspec.Struct, frozen=True, gc=False):
 
 @final
 class RecordInbox(msgspec.Struct, frozen=True, gc=False):
-    """Write the row as it is now (insert or replace); the body, if any, stays.
+    """Insert or replace a ledger row, leaving any stored body unchanged.
 
-    `before` is what the row was: the core goes back to it when the store cannot record the change. `may_wait`: it needs
-    no commit of its own and holds nothing up, for what a process that dies loses with it is found out, or told, again.
+    `before` is the previous row, which the core restores if the write fails. With `may_wait`, the write can join a
+    later commit and delays no side effects: if a crash loses it, the state is queried or the receipt is sent again.
     """
 
     row: InboxRow
@@ -93,7 +94,7 @@ class RecordInbox(msgspec.Struct, frozen=True, gc=False):
 
 @final
 class RecordSent(msgspec.Struct, frozen=True, gc=False):
-    """Write the sender's row as it is now. `before` and `may_wait` as in `RecordInbox`."""
+    """Insert or replace an outbox row. See `RecordInbox` for `before` and `may_wait`."""
 
     row: SentRow
     before: SentRow | None = None
@@ -101,7 +102,7 @@ class RecordSent(msgspec.Struct, frozen=True, gc=False):
 
 
 class KeepBody(msgspec.Struct, frozen=True):
-    """Keep the body of a message of ours, to send it again."""
+    """Store the body of an outbound message so that it can be resent."""
 
     msg_id: MsgId
     gid: Gid
@@ -109,7 +110,7 @@ class KeepBody(msgspec.Struct, frozen=True):
 
 
 class DropBody(msgspec.Struct, frozen=True):
-    """It need not be sent again."""
+    """Delete a body stored by `KeepBody` once no resend is needed."""
 
     msg_id: MsgId
     gid: Gid
@@ -124,41 +125,51 @@ class RecordKey(msgspec.Struct, frozen=True):
 
 
 class RecordEntity(msgspec.Struct, frozen=True):
+    """Insert or replace a local entity."""
+
     entity: Entity
 
 
 class DropEntity(msgspec.Struct, frozen=True):
+    """Delete a local entity."""
+
     gid: Gid
 
 
 class RecordSpawn(msgspec.Struct, frozen=True):
-    """Write the row of an agent that this host starts. `before` as in `RecordInbox`."""
+    """Insert or replace the row of a spawned agent. See `RecordInbox` for `before`."""
 
     row: SpawnRow
     before: SpawnRow | None = None
 
 
 class RecordClaim(msgspec.Struct, frozen=True):
+    """Insert or replace a claim. See `RecordInbox` for `before`."""
+
     claim: Claim
     before: Claim | None = None
 
 
 class RecordJob(msgspec.Struct, frozen=True):
+    """Insert or replace a scheduled job."""
+
     row: ScheduledJob
 
 
 class DropJob(msgspec.Struct, frozen=True):
-    """It is done, or called off."""
+    """Delete a scheduled job that has run or was cancelled."""
 
     row: ScheduledJob
 
 
 class RecordPeer(msgspec.Struct, frozen=True):
+    """Insert or replace the record of a remote host."""
+
     peer: Peer
 
 
 class RecordPeerEntities(msgspec.Struct, frozen=True):
-    """Write these entities of `host`; with `replace` the others of that host are removed."""
+    """Store these entities of `host`. With `replace`, also delete its other entities."""
 
     host: HostId
     entities: tuple[PeerEntity, ...]
@@ -166,17 +177,21 @@ class RecordPeerEntities(msgspec.Struct, frozen=True):
 
 
 class ForgetPeer(msgspec.Struct, frozen=True):
+    """Delete a remote host and its entities."""
+
     host: HostId
 
 
 class RecordSetting(msgspec.Struct, frozen=True):
+    """Store a key-value setting."""
+
     key: str
     value: str
 
 
 @final
 class AppendJournal(msgspec.Struct, frozen=True):
-    """A journal row about something that has no row of its own: a refusal, a contradiction."""
+    """Journal an event that has no row of its own, such as a refusal or a contradictory receipt."""
 
     what: str
     msg_id: MsgId | None
@@ -212,7 +227,7 @@ RECORDED = frozenset(StoreAction.__args__)
 
 
 def may_wait(actions: Iterable[StoreAction]) -> bool:
-    """True when none of these needs a commit of its own."""
+    """Return whether all of these actions can be deferred to a later commit."""
     return all((type(action) is RecordSent or type(action) is RecordInbox) and action.may_wait for action in actions)
 
 
@@ -220,21 +235,25 @@ def may_wait(actions: Iterable[StoreAction]) -> bool:
 
 
 class Ack(msgspec.Struct, frozen=True, gc=False):
+    """Acknowledge a delivery to the broker."""
+
     tag: Tag
 
 
 class Reject(msgspec.Struct, frozen=True):
-    """Reject to the dead letters."""
+    """Reject a delivery, so that the broker dead-letters it."""
 
     tag: Tag
 
 
 class Publish(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """Sign, record `sent` with its signature, hand to the broker: in that order, in batches.
+    """Sign a message, store `sent` with the signature, then write the message to the broker.
 
-    `sent` has the row of each recipient that is known, all with the one header; none for what nobody waits for.
+    Each step runs in batches. `sent` holds one outbox row per known recipient, all with the same header, and is empty
+    if the outcome is not tracked.
 
-    An empty `envelope.msg_id` is minted by the publisher (notices, control, presence): nobody correlates by it.
+    The publisher generates `envelope.msg_id` if it is empty. Receipts, control messages and presence leave it empty
+    because nothing correlates them by id.
     """
 
     id: int
@@ -248,7 +267,7 @@ class Publish(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 class Republish(msgspec.Struct, frozen=True):
-    """Publish bytes that another host signed, unchanged. Its verdict comes as any publish's."""
+    """Publish a message signed by another host, unchanged. The result is reported as for `Publish`."""
 
     id: int
     exchange: str
@@ -266,25 +285,25 @@ class OpenInbox(msgspec.Struct, frozen=True):
 
 
 class PauseInbox(msgspec.Struct, frozen=True):
-    """Stop consuming: `basic.cancel`, then what is in hand goes back in order."""
+    """Stop consuming an inbox with `basic.cancel`, then requeue its in-flight deliveries in order."""
 
     gid: Gid
 
 
 class CloseInbox(msgspec.Struct, frozen=True):
-    """Reap: unbind, drain to the dead letters, delete when empty."""
+    """Unbind an inbox queue, dead-letter its messages and delete it once it is empty."""
 
     owner: InboxQueue
 
 
 class EndSession(msgspec.Struct, frozen=True):
-    """The broker sessions are useless: drop them; their supervisors open the next ones when they may."""
+    """Drop the broker sessions. Their supervisors reconnect as soon as they are allowed to."""
 
     reason: str
 
 
 class AtCoordinator(msgspec.Struct, frozen=True):
-    """Do this in the session at the coordinator's broker, not in the one at the fleet's."""
+    """Perform the wrapped action at the coordinator's broker instead of the fleet's."""
 
     action: Ack | Reject | Publish | Republish | OpenInbox | PauseInbox
 
@@ -293,15 +312,18 @@ class AtCoordinator(msgspec.Struct, frozen=True):
 
 
 class WatchEntity(msgspec.Struct, frozen=True):
-    """An entity came, changed or left (`present=False`): start, renew or end its delivery task."""
+    """Start or refresh an entity's delivery task, or stop it if `present` is false."""
 
     entity: Entity
     present: bool
 
 
 class Launch(msgspec.Struct, frozen=True):
-    """Start this agent, or, with `again`, find it as the last process left it: comes back as `Launched`, then
-    `SpawnReady`; or `SpawnFailed`; or, for one that was ready before, `Adopted`."""
+    """Start an agent or, with `again`, find one that the previous daemon process started.
+
+    The result is `Launched` followed by `SpawnReady`, or `SpawnFailed`. For an agent that was already ready, it is
+    `Adopted`.
+    """
 
     row: SpawnRow
     entity: Entity
@@ -309,39 +331,42 @@ class Launch(msgspec.Struct, frozen=True):
 
 
 class EndAgent(msgspec.Struct, frozen=True):
-    """End what was started under this id, wherever its start has got to; comes back as `AgentEnded`."""
+    """Terminate a spawned agent at any stage of its start-up. The result is `AgentEnded`."""
 
     row: SpawnRow
 
 
 class Reserve(msgspec.Struct, frozen=True):
-    """Ask the agent's transport whether this message could be put in now."""
+    """Ask the agent's transport whether this message can be injected now."""
 
     row: InboxRow
 
 
 class CheckDrift(msgspec.Struct, frozen=True):
-    """Look at the work tree of an entity for these messages, within a second in all; come back with `TreeLookedAt`."""
+    """Check an entity's worktree for changes since these messages were written.
+
+    The whole check is limited to one second. The result is `DriftChecked`.
+    """
 
     gid: Gid
     rows: tuple[InboxRow, ...]
 
 
 class Inject(msgspec.Struct, frozen=True):
-    """Write: the row is committed as `injecting`. Runs to its end."""
+    """Inject a message whose row has been committed as `injecting`. The write always runs to completion."""
 
     row: InboxRow
 
 
 class Resolve(msgspec.Struct, frozen=True):
-    """End a waiting call with its result, one of `core.model.calls`."""
+    """Complete a client call. The result types are defined in `core.model.calls`."""
 
     call: int
     result: object
 
 
 class Fail(msgspec.Struct, frozen=True):
-    """End a waiting call with an error a person can act on. `code` is the exit code (`errors`)."""
+    """Fail a client call with an actionable error. `code` is an exit code from `fleettrio.errors`."""
 
     call: int
     code: int
@@ -353,7 +378,7 @@ class Fail(msgspec.Struct, frozen=True):
 
 
 class Load(msgspec.Struct, frozen=True):
-    """Read these rows from the store (recipient's and sender's) and come back with `Loaded`."""
+    """Read ledger and outbox rows from the store. The result is `Loaded`."""
 
     ask: int
     inbox: tuple[tuple[MsgId, Gid], ...]
@@ -361,32 +386,32 @@ class Load(msgspec.Struct, frozen=True):
 
 
 class LoadTrace(msgspec.Struct, frozen=True):
-    """Read what the store has of a trace and come back with `TraceRead`."""
+    """Read the stored rows of a trace. The result is `TraceRead`."""
 
     ask: int
     trace_id: TraceId
 
 
 class Nudge(msgspec.Struct, frozen=True):
-    """Type one line into the pane of a client that fetches its mail; comes back as `nudges.Nudged`."""
+    """Type a line announcing queued messages into a pull client's pane. The result is `core.notify.nudges.Nudged`."""
 
     gid: Gid
     waiting: tuple[tuple[str, int], ...]
-    """What waits for it: how much from whom."""
+    """The number of queued messages from each sender."""
 
 
 class Notify(msgspec.Struct, frozen=True, kw_only=True):
-    """Tell the person at this host, by the ways that were configured (`news`)."""
+    """Notify the operator through the configured channels (`core.notify.operator`)."""
 
     what: str
     text: str
-    """One sentence; words of peers in it are not cleaned yet."""
+    """One sentence, which may contain unsanitised text from peers."""
     about: tuple[MsgId, Gid] | None = None
-    """The message that came, whose body is told where that is wanted."""
+    """The received message, whose body is included if the operator has asked for that."""
 
 
 class ProbeStore:
-    """Try whether the store takes writes again; `StoreRecovered` when it does."""
+    """Test whether the store is writable again, and report `StoreRecovered` if it is."""
 
 
 Action = (
@@ -417,12 +442,12 @@ Action = (
 
 
 def split_actions(actions: Iterable[Action]) -> tuple[list[StoreAction], list[Action]]:
-    """The store actions, and the hand-overs, each in the order in which they were decided."""
+    """Separate store actions from side effects, keeping the order within each group."""
     records: list[StoreAction] = []
-    hand_overs: list[Action] = []
+    effects: list[Action] = []
     for action in actions:
         if type(action) in RECORDED:
             records.append(cast(StoreAction, action))
         else:
-            hand_overs.append(action)
-    return records, hand_overs
+            effects.append(action)
+    return records, effects

@@ -1,12 +1,11 @@
-"""Calls of local clients that wait: what they wait for and what ends them.
+"""Pending calls from local clients, and the results that complete them.
 
-A client that waits for the answer to its send is a waiter: a REPLY whose `re` names that send is offered to the very
-call, whatever way its entity otherwise takes mail. A call that waits for receipts ends when every recipient's side has
-spoken, or nothing can come any more.
+If a client is waiting for a reply, a REPLY whose `re` names its message is offered to that call, whatever the entity's
+usual delivery mode. A call that waits for receipts completes when each recipient's host has sent one or none can arrive
+any more.
 
-The open calls of this host's clients: found by their number, by whom they are of, and by the messages they wait for.
-
-Many may be open at once, and nothing that happens to one message looks at the calls that wait for others.
+Many calls may be pending at once, so `CallRegistry` indexes them by id, by entity and by awaited message. A change to
+one message never scans the calls that wait for other messages.
 """
 
 from __future__ import annotations
@@ -39,29 +38,29 @@ __all__ = (
 )
 
 NOBODY = 0
-"""The call of what this host sends by itself: nobody waits for what comes of it."""
+"""The call id of sends that the gateway initiates itself, for which no client is waiting."""
 NO_VERDICT_YET = frozenset({SentState.ACCEPTED, SentState.WRITTEN})
 NO_RECEIPT_YET = NO_VERDICT_YET | {SentState.OUTCOME_UNKNOWN, SentState.CONFIRMED, SentState.UNKNOWN}
 NO_ANSWER_COMES = frozenset({SentState.FAILED, SentState.EXPIRED, SentState.RECALLED, SentState.SUPERSEDED})
 
 
 class Accepted(msgspec.Struct, frozen=True):
-    """Result of a send, reply or retry: every recipient has a verdict."""
+    """Result of a send, reply or retry, once the publish result is known for every recipient."""
 
     rows: tuple[SentRow, ...]
 
 
 class Offered(msgspec.Struct, frozen=True):
-    """Result of a pull: these messages, confirmed by the client's `confirm(cursor)`."""
+    """Result of a pull: leased messages that the client acknowledges with `confirm(cursor)`."""
 
     keys: tuple[Key, ...]
     cursor: int
 
 
 class WaitResult(msgspec.Struct, frozen=True):
-    """Result of a wait: how the messages stand, and the answers offered with `cursor`.
+    """Result of a wait: the current outbox rows, and the answers leased under `cursor`.
 
-    `questions` were asked of the waiting one meanwhile: they are shown to it, and it goes on waiting.
+    `questions` arrived for the caller during the wait. The client shows them and then resumes waiting.
     """
 
     rows: tuple[SentRow, ...]
@@ -71,6 +70,8 @@ class WaitResult(msgspec.Struct, frozen=True):
 
 
 class PongReceived(msgspec.Struct, frozen=True):
+    """Result of a ping. `refused` holds the reason if the host refused it."""
+
     host: HostId
     rtt_ms: float
     version: str
@@ -79,37 +80,44 @@ class PongReceived(msgspec.Struct, frozen=True):
 
 
 class TraceCollected(msgspec.Struct, frozen=True):
-    """What each host that answered told of a trace, and whether it has more; then those that did not answer."""
+    """Result of a trace request.
+
+    `answers` maps each responding host to its rows and whether it has more. `unresponsive` lists the other hosts.
+    """
 
     answers: Mapping[HostId, tuple[tuple[Mapping[str, Any], ...], bool]]
     silent: tuple[HostId, ...]
 
 
 class Unanswered(msgspec.Struct, frozen=True):
-    """Messages that an agent took in the turn that is about to end, and did not answer."""
+    """The messages that an agent received but has not answered in the turn that is about to end."""
 
     rows: tuple[InboxRow, ...]
 
 
 class AttachedAs(msgspec.Struct, frozen=True):
+    """Result of an attach or detach: the updated entity."""
+
     entity: Entity
 
 
 @dataclasses.dataclass(slots=True)
 class PullCall:
+    """A pending call that fetches an entity's queued messages."""
+
     call: int
     session: str
     gid: Gid
     limit: int
     sender: Gid | None
     wait: bool = True
-    """False: over at once when nothing is there."""
+    """If false, the call completes immediately even when nothing is queued."""
     only_questions: bool = False
-    """Of an agent that messages are pushed into: the rest it takes by a `HookDeliveryCall` of the same number."""
+    """Set for a push agent, which receives its other messages through a `HookDeliveryCall` with the same id."""
 
 
 class HookDeliveryCall(msgspec.Struct, frozen=True):
-    """A call of an agent that takes what may land in it (`handouts`)."""
+    """A pending hook or poll through which an agent receives messages (`core.inbound.hook_delivery`)."""
 
     call: int
     session: str
@@ -125,12 +133,12 @@ class HookDeliveryCall(msgspec.Struct, frozen=True):
 
 @dataclasses.dataclass(slots=True, eq=False)
 class SendCall:
-    """A send, reply or retry: over when every recipient has a verdict."""
+    """A pending send, reply or retry. It completes when the publish result is known for every recipient."""
 
     call: int
     rows: dict[Key, SentRow]
     pending: set[Key] = dataclasses.field(init=False)
-    """What is waited for still."""
+    """The messages that the call is still waiting for."""
 
     def __post_init__(self) -> None:
         self.pending = {key for key, row in self.rows.items() if self.waits_for(row)}
@@ -155,7 +163,7 @@ class SendCall:
 
 @dataclasses.dataclass(slots=True, eq=False)
 class WaitCall(SendCall):
-    """Over when every message has what is waited for, or cannot get it any more."""
+    """A pending wait. It completes when every message has met the `until` condition or no longer can."""
 
     session: str
     gid: Gid
@@ -184,67 +192,67 @@ class _HasOwner(Protocol):
 C = TypeVar("C", bound=_HasOwner)
 
 
-class _Open(Generic[C]):
-    """Open calls of one sort, by number and by the entity whose they are; the one that waits longest first."""
+class _CallIndex(Generic[C]):
+    """Pending calls of one type, indexed by call id and by entity, oldest first."""
 
     def __init__(self) -> None:
         self._calls: dict[int, C] = {}
-        self._of: dict[Gid, dict[int, C]] = {}
+        self._by_gid: dict[Gid, dict[int, C]] = {}
 
-    def __contains__(self, number: int) -> bool:
-        return number in self._calls
+    def __contains__(self, call_id: int) -> bool:
+        return call_id in self._calls
 
     def add(self, call: C) -> None:
         self._calls[call.call] = call
-        self._of.setdefault(call.gid, {})[call.call] = call
+        self._by_gid.setdefault(call.gid, {})[call.call] = call
 
-    def end(self, number: int) -> C | None:
-        call = self._calls.pop(number, None)
+    def end(self, call_id: int) -> C | None:
+        call = self._calls.pop(call_id, None)
         if call is not None:
-            of_gid = self._of[call.gid]
-            del of_gid[number]
+            of_gid = self._by_gid[call.gid]
+            del of_gid[call_id]
             if not of_gid:
-                del self._of[call.gid]
+                del self._by_gid[call.gid]
         return call
 
     def of(self, gid: Gid) -> list[C]:
-        return list(self._of.get(gid, {}).values())
+        return list(self._by_gid.get(gid, {}).values())
 
     def of_session(self, session: str) -> list[C]:
         return [call for call in self._calls.values() if call.session == session]
 
 
 class CallRegistry:
-    """The waiting calls of this host's clients."""
+    """The pending calls of all local clients."""
 
     def __init__(self) -> None:
-        self._waits: _Open[WaitCall] = _Open()
-        self._pulls: _Open[PullCall] = _Open()
-        self._handouts: _Open[HookDeliveryCall] = _Open()
+        self._waits: _CallIndex[WaitCall] = _CallIndex()
+        self._pulls: _CallIndex[PullCall] = _CallIndex()
+        self._hook_calls: _CallIndex[HookDeliveryCall] = _CallIndex()
         self._sends: dict[int, SendCall] = {}
         self._new: list[SendCall] = []
-        """Sends that were asked for just now: those that wait for nothing end with how their messages lie then."""
-        self._for: dict[Key, list[SendCall]] = {}
-        """The calls that wait for something about each message sent from here."""
+        """Sends in this batch that were complete when added. `settle` resolves them with their latest rows."""
+        self._by_message: dict[Key, list[SendCall]] = {}
+        """The calls that are waiting on each outbound message."""
 
     def add_send(self, send: SendCall) -> None:
-        """Wait for the verdicts of a send; over when all that came together is decided, if they are there."""
+        """Register a send. If its publish results are already known, it completes at the end of the event batch."""
         self._sends[send.call] = send
         self._watch(send)
         if send.is_over:
             self._new.append(send)
 
     def settle(self) -> list[Action]:
-        """End what waits for nothing."""
+        """Resolve the sends in this batch that have nothing to wait for."""
         new, self._new = self._new, []
-        over = [send for send in new if send.is_over and send.call in self._sends]
-        for send in over:
+        completed = [send for send in new if send.is_over and send.call in self._sends]
+        for send in completed:
             self._end_send(send)
-        return [Resolve(send.call, send.result()) for send in over]
+        return [Resolve(send.call, send.result()) for send in completed]
 
     def end_sends_of(self, key: Key) -> list[int]:
-        """The calls that wait for the verdict of a message that could not even be recorded."""
-        calls = [send.call for send in self._for.get(key, ()) if send.call in self._sends]
+        """Remove the send calls of a message that could not be stored, and return their ids."""
+        calls = [send.call for send in self._by_message.get(key, ()) if send.call in self._sends]
         for call in calls:
             self._unwatch(self._sends.pop(call))
         return calls
@@ -256,55 +264,58 @@ class CallRegistry:
     def add_pull(self, pull: PullCall) -> None:
         self._pulls.add(pull)
 
-    def add_handout(self, handout: HookDeliveryCall) -> None:
-        self._handouts.add(handout)
+    def add_handout(self, call: HookDeliveryCall) -> None:
+        self._hook_calls.add(call)
 
     def end(self, call: int) -> None:
         ended = self._waits.end(call) or self._sends.pop(call, None)
         if ended is not None:
             self._unwatch(ended)
         self._pulls.end(call)
-        self._handouts.end(call)
+        self._hook_calls.end(call)
 
     def end_session(self, session: str) -> None:
-        for calls in (self._waits, self._pulls, self._handouts):
+        for calls in (self._waits, self._pulls, self._hook_calls):
             for call in calls.of_session(session):
                 self.end(call.call)
 
     def answer_wait(self, gid: Gid, re: MsgId | None, by: Gid) -> WaitCall | None:
-        """The call of `gid` that waits for an answer to `re` by the one whom it was sent to."""
+        """Return the call in which `gid` awaits an answer to message `re` from its recipient `by`."""
         return next((wait for wait in self.answer_waits_of(gid) if (re, by) in wait.rows), None)
 
     def answer_waits_of(self, gid: Gid) -> list[WaitCall]:
-        """The open calls of `gid` that wait for answers."""
+        """Return the calls in which `gid` awaits answers."""
         return [wait for wait in self._waits.of(gid) if wait.until == "answer"]
 
     def pulls_of(self, gid: Gid) -> list[PullCall]:
-        """The open pulls of `gid`, the one that waits longest first."""
+        """Return the pending pulls of `gid`, oldest first."""
         return self._pulls.of(gid)
 
     def handouts_of(self, gid: Gid) -> list[HookDeliveryCall]:
-        """The open calls by which the agent `gid` takes messages, the one that waits longest first."""
-        return self._handouts.of(gid)
+        """Return the pending hook delivery calls of `gid`, oldest first."""
+        return self._hook_calls.of(gid)
 
     def listener(self, gid: Gid, sender: Gid) -> WaitCall | None:
-        """The call of `gid` that waits for an answer and can be shown a question of `sender`: best his own brief's."""
+        """Return a call in which `gid` awaits an answer, and through which it can be shown a question from `sender`.
+
+        A call that awaits an answer from `sender` itself is preferred.
+        """
         waits = self.answer_waits_of(gid)
         return next((w for w in waits if any(to == sender for _, to in w.rows)), waits[0] if waits else None)
 
     def is_open(self, call: int) -> bool:
-        """True for any call whose result is still to be decided."""
-        return any(call in calls for calls in (self._waits, self._pulls, self._handouts, self._sends))
+        """Return whether a call of any type is still pending."""
+        return any(call in calls for calls in (self._waits, self._pulls, self._hook_calls, self._sends))
 
     def is_waiting(self, call: int) -> bool:
         return call in self._waits
 
     def pull_for(self, gid: Gid, sender: Gid) -> PullCall | None:
-        """The pull of `gid` that is open and takes mail of `sender`; the one that waits longest."""
+        """Return the oldest pending pull of `gid` that accepts messages from `sender`."""
         return next((pull for pull in self._pulls.of(gid) if pull.sender in (None, sender)), None)
 
     def over_already(self, wait: WaitCall) -> list[Action]:
-        """End a call that has nothing to wait for."""
+        """Resolve a pending wait if its condition is already met."""
         if not wait.is_over or wait.call not in self._waits:
             return []
         self.end(wait.call)
@@ -314,21 +325,21 @@ class CallRegistry:
         return call in self._pulls
 
     def nothing_there(self, call: int) -> list[Action]:
-        """End a pull that does not wait and found nothing."""
+        """Resolve a non-blocking pull that found no messages."""
         self.end(call)
         return [Resolve(call, Offered((), 0))]
 
     def on_sent_changed(self, key: Key, row: SentRow) -> list[Action]:
-        """A sent message changed: calls that waited for just that are over."""
-        over: list[Action] = []
-        for call in tuple(self._for[key]) if key in self._for else ():
+        """Update the calls that wait on an outbound message, and resolve those that are now complete."""
+        completed: list[Action] = []
+        for call in tuple(self._by_message[key]) if key in self._by_message else ():
             call.changed(key, row)
             if call.is_over:
                 self._end_send(call)
-                over.append(Resolve(call.call, call.result()))
-        return over
+                completed.append(Resolve(call.call, call.result()))
+        return completed
 
-    # --- inside
+    # --- internals
 
     def _end_send(self, call: SendCall) -> None:
         if self._sends.pop(call.call, None):
@@ -338,12 +349,12 @@ class CallRegistry:
 
     def _watch(self, call: SendCall) -> None:
         for key in call.rows:
-            self._for.setdefault(key, []).append(call)
+            self._by_message.setdefault(key, []).append(call)
 
     def _unwatch(self, call: SendCall) -> None:
         for key in call.rows:
-            calls = self._for[key]
+            calls = self._by_message[key]
             if len(calls) > 1:
                 calls.remove(call)
             else:
-                del self._for[key]
+                del self._by_message[key]

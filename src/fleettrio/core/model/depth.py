@@ -1,15 +1,14 @@
-"""How far a flow has gone without a person: the depth of a message, and the trace that it goes on in.
+"""Count a message's depth: the number of agent hops since an operator was last involved.
 
-    a person's message: 0 ──put into an agent──► what the agent sends: 1 ──put into the next──► 2 …
+    operator's message: 0 ──delivered──► that agent's messages: 1 ──delivered──► the next agent's messages: 2 …
 
 Rules:
-1. What a person sends is 0 deep. What an agent sends is one deeper than the deepest that was put into it in its current
-   or its previous turn, and goes on in the trace of that one.
-2. A turn begins with what is put into an idle agent, with a pull that brings something, or when an idle agent is seen
-   at work; it is over when the agent is seen idle.
-3. A person's message begins the count anew, and so does a prompt that a person types: nothing from before it counts
-   any more.
-4. What was told to be sent later has the depth of the turn in which that was told.
+1. An operator's message has depth 0. An agent's message is one deeper than the deepest message that the agent received
+   in its current or previous turn, and continues that message's trace.
+2. A turn starts when a message is injected into an idle agent, when a pull returns messages, or when an idle agent is
+   seen working. It ends when the agent is seen idle.
+3. A message or typed prompt from an operator resets the count, and earlier messages no longer matter.
+4. A scheduled message has the depth of the turn in which it was scheduled.
 """
 
 from __future__ import annotations
@@ -26,7 +25,7 @@ __all__ = ("Depths", "Step")
 
 
 class Step(msgspec.Struct, frozen=True):
-    """How deep something is; `trace_id` None: it began here."""
+    """A hop depth and the trace to continue. `trace_id` is None if a new trace starts here."""
 
     depth: int
     trace_id: TraceId | None = None
@@ -36,72 +35,74 @@ NOTHING = Step(0)
 
 
 class _Turns(msgspec.Struct):
-    """The deepest that was put into an agent in its previous and its current turn."""
+    """The deepest messages that an agent received in its previous and current turns."""
 
-    before: Step = NOTHING
+    previous: Step = NOTHING
     current: Step = NOTHING
-    is_over: bool = False
+    has_ended: bool = False
 
     @property
     def deepest(self) -> Step:
-        return max(self.current, self.before, key=lambda step: step.depth)
+        return max(self.current, self.previous, key=lambda step: step.depth)
 
     def begin(self) -> None:
-        self.before, self.current, self.is_over = self.current, NOTHING, False
+        self.previous, self.current, self.has_ended = self.current, NOTHING, False
 
 
 class Depths:
+    """Tracks the messages that each local agent receives, to compute the depth of those that it sends."""
+
     def __init__(self, me: GatewayIdentity) -> None:
         self._me = me
         self._turns: dict[Gid, _Turns] = {}
 
     def start(self, rows: Iterable[InboxRow]) -> None:
-        """What was put into the agents last, as the store has it: oldest first, each a turn of its own."""
+        """Restore depths from the latest stored deliveries, given oldest first. Each counts as a separate turn."""
         for row in rows:
             self.landed(row)
 
     def is_person(self, gid: Gid, host: HostId) -> bool:
-        """True for the person at `host`."""
+        """Return whether `gid` is the operator of `host`."""
         return gid == human_of(self._me.fleet_id, host)
 
     def of(self, sender: Gid) -> Step:
-        """The depth of what `sender`, who is of this host, says now."""
+        """Return the depth and trace of a message that the local entity `sender` sends now."""
         if sender == self._me.human:
             return NOTHING
         deepest = self._turns[sender].deepest if sender in self._turns else NOTHING
         return Step(deepest.depth + 1, deepest.trace_id)
 
     def answering(self, sender: Gid, original: InboxRow) -> int:
-        """The depth of an answer of `sender` to `original`."""
+        """Return the depth of an answer from `sender` to `original`."""
         return 0 if sender == self._me.human else max(self.of(sender).depth, original.depth + 1)
 
     def landed(self, *rows: InboxRow) -> None:
-        """These were put into their agent, or handed to their client, together."""
-        for number, row in enumerate(rows):
+        """Record messages that were injected or pulled together."""
+        for index, row in enumerate(rows):
             turns = self._turns.setdefault(row.gid, _Turns())
-            if row.depth == 0:  # a person's, or let go on by one
+            if row.depth == 0:  # sent or resumed by an operator
                 self._turns[row.gid] = _Turns(current=Step(0, row.trace_id))
                 continue
-            if turns.is_over or (number == 0 and row.when != "now" and turns.current is not NOTHING):
+            if turns.has_ended or (index == 0 and row.when != "now" and turns.current is not NOTHING):
                 turns.begin()
             turns.current = max(Step(row.depth, row.trace_id), turns.current, key=lambda step: step.depth)
 
     def typed(self, gid: Gid) -> None:
-        """A person typed a prompt into this agent: its turn begins with that."""
+        """Reset an agent's depth because the operator typed a prompt into it."""
         self._turns[gid] = _Turns()
 
     def begun(self, gid: Gid, depth: int) -> None:
-        """An agent was started because of something so deep: that is its first turn."""
+        """Start a new agent's first turn at the depth of the request that spawned it."""
         self._turns[gid] = _Turns(current=Step(depth))
 
     def seen(self, gid: Gid, status: str) -> None:
-        """The state of an agent changed."""
+        """Update an agent's turn boundaries after its status changed."""
         turns = self._turns.get(gid)
         if turns is None:
             return
         if status == "idle":
-            turns.is_over = True
-        elif status == "working" and turns.is_over:
+            turns.has_ended = True
+        elif status == "working" and turns.has_ended:
             turns.begin()
 
     def forget(self, gid: Gid) -> None:

@@ -1,14 +1,16 @@
-"""What moved in the recipient's work tree since a message was written: the note that goes with it, or none.
+"""Describe drift: the changes to a recipient's worktree since a message was written.
 
 Rules:
-1. Another repository: nothing is said. What could not be looked at: nothing is said.
-2. A sender on the branch of the tree whose own commit lies behind HEAD has not seen what came since: its commit is what
-   the message was written against. Else it is the commit at which the tree was believed to be.
-3. The commit the message was written against lies behind the tree's HEAD: the way between them is drift. It lies on no
-   line to HEAD, or is not known here: that is said, and only files whose content changed are drift.
-4. A file whose content is the sender's has not changed. One whose content is that of the named commit has not either:
-   it was another one in the sender's tree before (worktrees of different branches).
-5. A change that no commit tells of counts if the file was written after the message was, as far as clocks can say.
+1. There is no note if the recipient works in another repository or its worktree could not be inspected.
+2. The base is the commit that the message was written against. If the sender is on the recipient's branch but behind
+   its HEAD, the base is the sender's commit, because the sender has not seen the later ones. Otherwise it is the
+   recipient's HEAD as last known to the sender.
+3. If the base is an ancestor of HEAD, the commits in between are drift. If it is not an ancestor or is unknown locally,
+   the note says so, and only files whose content changed are drift.
+4. A file is unchanged if it matches the sender's copy. It is also unchanged if it matches the base commit: the sender's
+   copy then differed from the start, as happens with worktrees on different branches.
+5. A change that no commit explains counts if the file was modified after the message was written, as far as the clocks
+   can tell.
 """
 
 from __future__ import annotations
@@ -25,15 +27,15 @@ from fleettrio.wire.causal import Causal, is_object_id
 __all__ = ("Change", "Drift", "FileSeen", "Relation", "TreeSeen", "WorktreeSnapshot", "drift")
 
 NOTE_MOST = 400
-"""Characters of a note."""
-_NAME_MOST = 40
-_MOST_FILES, _MOST_AUTHORS = 4, 3
+"""The maximum length of a drift note, in characters."""
+_MAX_NAME_LENGTH = 40
+_MAX_FILES, _MAX_AUTHORS = 4, 3
 _SLACK_MS = 2_000
-"""A file is fingerprinted a moment before its message gets its time."""
+"""Allows for files being fingerprinted shortly before the message is timestamped."""
 
 
 class WorktreeSnapshot(msgspec.Struct, frozen=True):
-    """What a sender sees in its own work tree. `tree` is the top of it, a path of this host: it never travels."""
+    """The state of the sender's git worktree. `tree` is its local root path, which is never transmitted."""
 
     tree: str
     repo: str
@@ -41,24 +43,25 @@ class WorktreeSnapshot(msgspec.Struct, frozen=True):
     paths: tuple[str, ...] = ()
     fingerprints: tuple[bytes, ...] = ()
     branch: str = ""
-    """Empty: on none, or on one whose name is too long to be told."""
+    """Empty if HEAD is detached or the branch name is too long to transmit."""
 
     def causal(self, head: str) -> Causal:
-        """What travels to a recipient whose tree is believed to be at `head`."""
-        is_elsewhere = self.branch != "" and self.head != head
+        """Build the `causal` header field for a recipient whose last known HEAD is `head`."""
+        heads_differ = self.branch != "" and self.head != head
         return Causal(
             repo=self.repo,
             head=head,
-            own_head=self.head if is_elsewhere else "",
-            own_branch=self.branch if is_elsewhere else "",
+            own_head=self.head if heads_differ else "",
+            own_branch=self.branch if heads_differ else "",
             paths=self.paths,
             fingerprints=self.fingerprints,
         )
 
     def about(self, repo: str, head: str, *, is_shared: bool) -> Causal | None:
-        """What travels to a recipient that announced `repo` and `head`; None when there is nothing to compare.
+        """Build the `causal` header field for a recipient that announced `repo` and `head`.
 
-        `is_shared`: it works in the sender's own tree, where the sender sees the HEAD itself.
+        Returns None if there is nothing to compare. `is_shared` means that the recipient uses the sender's worktree, so
+        the sender's own HEAD applies.
         """
         if is_shared:
             return self.causal(self.head)
@@ -69,17 +72,17 @@ class WorktreeSnapshot(msgspec.Struct, frozen=True):
 
 
 class Relation(enum.Enum):
-    """Where the commit that a message was written against lies, seen from the tree's HEAD."""
+    """How the commit that a message was written against relates to the recipient's HEAD."""
 
     SAME = "same"
     BEHIND = "behind"
-    """An ancestor."""
+    """The commit is an ancestor of HEAD."""
     APART = "apart"
-    """Known here, and no ancestor."""
+    """The commit exists locally but is not an ancestor of HEAD."""
     MISSING = "missing"
-    """Not known here."""
+    """The commit does not exist locally."""
     UNSAID = "unsaid"
-    """The sender did not say, or a shallow clone cannot tell."""
+    """The sender named no commit, or the clone is too shallow to tell."""
 
 
 class Change(msgspec.Struct, frozen=True):
@@ -90,51 +93,58 @@ class Change(msgspec.Struct, frozen=True):
 
 
 class FileSeen(msgspec.Struct, frozen=True, kw_only=True):
-    """A file whose content is not the fingerprint. Blobs are git's ids of contents, empty where there is none."""
+    """A file that does not match the sender's fingerprint. A blob id is empty where the file does not exist."""
 
     path: str
     exists: bool
     blob: str
-    """Of what lies in the tree now."""
+    """The git blob id of the file in the worktree."""
     blob_then: str
-    """In the commit the message was written against."""
+    """The blob id in the commit that the message was written against."""
     blob_head: str
-    """In HEAD."""
+    """The blob id in HEAD."""
     written: WallMs
-    """When the file was written, 0 when it does not exist."""
+    """The modification time, or 0 if the file does not exist."""
     changes: tuple[Change, ...] = ()
-    """Newest first: what touched it on the way to HEAD."""
+    """The commits between the base and HEAD that touched the file, newest first."""
 
 
 class TreeSeen(msgspec.Struct, frozen=True):
+    """The result of inspecting the recipient's worktree for one message."""
+
     head: str
     base: str
-    """The commit that the message was written against (rule 2), empty where it is not known."""
+    """The commit that the message was written against (rule 2); empty if unknown."""
     relation: Relation
     commits: int = 0
-    """On the way from `base` to HEAD."""
+    """The number of commits between `base` and HEAD."""
     files: tuple[FileSeen, ...] = ()
     repo: str = ""
 
 
 class Drift(msgspec.Struct, frozen=True):
+    """A note for the recipient about changes to its worktree."""
+
     note: str
     is_stale: bool
-    """False: something is to be said, but nothing that the message is about has moved."""
+    """False if the note is only informational: nothing that the message refers to has changed."""
 
 
 def drift(causal: Causal, seen: TreeSeen, written: WallMs) -> Drift | None:
-    """What to say about a message written at `written`, by the clock of the tree's host."""
-    moved = [file for file in seen.files if _has_moved(file, seen.relation, written)]
+    """Return the drift for a message, or None if there is nothing to report.
+
+    `written` is the time at which the message was written, on the recipient's clock.
+    """
+    changed = [file for file in seen.files if _has_changed(file, seen.relation, written)]
     names = _names(causal.paths)
-    parts = [_file_part(file, names[file.path], seen.base, written) for file in moved]
-    note = _joined(parts, _head_part(seen))
-    return Drift(note, bool(moved) or seen.relation is Relation.BEHIND) if note else None
+    parts = [_describe_file(file, names[file.path], seen.base, written) for file in changed]
+    note = _join_note(parts, _describe_head(seen))
+    return Drift(note, bool(changed) or seen.relation is Relation.BEHIND) if note else None
 
 
-def _joined(files: Sequence[str], head: str) -> str:
-    """As many of the files as there is room for; the rest is counted."""
-    for shown in range(min(len(files), _MOST_FILES), -1, -1):
+def _join_note(files: Sequence[str], head: str) -> str:
+    """Join as many file descriptions as fit in a note, and count the rest."""
+    for shown in range(min(len(files), _MAX_FILES), -1, -1):
         left = len(files) - shown
         rest = f"{left} more file{'s' if left > 1 else ''} changed" if left else ""
         note = " · ".join(part for part in (*files[:shown], rest, head) if part)
@@ -143,43 +153,43 @@ def _joined(files: Sequence[str], head: str) -> str:
     return note
 
 
-def _has_moved(file: FileSeen, relation: Relation, written: WallMs) -> bool:
+def _has_changed(file: FileSeen, relation: Relation, written: WallMs) -> bool:
     if file.blob_then and file.blob == file.blob_then:
         return False
     if relation in (Relation.APART, Relation.MISSING):
         return True
     if relation is not Relation.UNSAID:
         if not file.exists and not file.blob_then:
-            return False  # it never was in this tree
+            return False  # the file never existed in this worktree
         if file.changes or not file.exists:
             return True
     return file.exists and file.written >= written - _SLACK_MS
 
 
-def _file_part(file: FileSeen, name: str, base: str, written: WallMs) -> str:
-    is_loose = file.blob != file.blob_head
+def _describe_file(file: FileSeen, name: str, base: str, written: WallMs) -> str:
+    is_uncommitted = file.blob != file.blob_head
     if not file.exists:
-        what = "was deleted, uncommitted" if is_loose else "was deleted"
+        text = "was deleted, uncommitted" if is_uncommitted else "was deleted"
     elif file.changes:
-        what = f"changed {_times(len(file.changes))}"
-    elif is_loose:
-        what = "has an uncommitted change"
+        text = f"changed {_times(len(file.changes))}"
+    elif is_uncommitted:
+        text = "has an uncommitted change"
     else:
-        what = "is not what its sender saw"
+        text = "differs from the sender's copy"
     first = file.changes[-1].at if file.changes else file.written
     if first and first >= written - _SLACK_MS:
         last = file.changes[0].at if file.changes else file.written
-        what += f" since this was written ({_span(last - written)} later)"
+        text += f" since this was written ({_format_duration(last - written)} later)"
     elif file.changes and base:
-        what += f" since {base[:7]}"
+        text += f" since {base[:7]}"
     if file.changes:
-        what += f", by {_authors(change.by for change in file.changes)}"
-        if file.exists and is_loose:
-            what += ", and has an uncommitted change"
-    return f"{name} {what}"
+        text += f", by {_authors(change.by for change in file.changes)}"
+        if file.exists and is_uncommitted:
+            text += ", and has an uncommitted change"
+    return f"{name} {text}"
 
 
-def _head_part(seen: TreeSeen) -> str:
+def _describe_head(seen: TreeSeen) -> str:
     head = seen.base
     match seen.relation:
         case Relation.BEHIND:
@@ -193,7 +203,7 @@ def _head_part(seen: TreeSeen) -> str:
 
 
 def _names(paths: Sequence[str]) -> dict[str, str]:
-    """What each path is called: its last part, unless another one ends like it."""
+    """Map each path to its base name, or to the full path if the base name is ambiguous."""
     ends = Counter(path.rpartition("/")[2] for path in paths)
     return {path: end if ends[end := path.rpartition("/")[2]] == 1 else path for path in paths}
 
@@ -203,15 +213,15 @@ def _times(count: int) -> str:
 
 
 def _authors(names: Iterable[str]) -> str:
-    """Each once, newest first; other people wrote them, so they are cleaned and cut."""
-    cleaned = ("".join(c for c in name if c.isprintable()).strip()[:_NAME_MOST] or "somebody" for name in names)
+    """List distinct authors, newest first. The names are untrusted, so they are sanitised and truncated."""
+    cleaned = ("".join(c for c in name if c.isprintable()).strip()[:_MAX_NAME_LENGTH] or "somebody" for name in names)
     known = list(dict.fromkeys(cleaned))
-    if len(known) > _MOST_AUTHORS:
-        known[_MOST_AUTHORS:] = ["others"]
+    if len(known) > _MAX_AUTHORS:
+        known[_MAX_AUTHORS:] = ["others"]
     return known[0] if len(known) == 1 else f"{', '.join(known[:-1])} and {known[-1]}"
 
 
-def _span(ms: int) -> str:
+def _format_duration(ms: int) -> str:
     seconds = max(0, ms) // 1000
     for size, unit in ((86_400, "d"), (3_600, "h"), (60, "min")):
         if seconds >= size:

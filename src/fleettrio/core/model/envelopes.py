@@ -1,8 +1,7 @@
-"""Making envelopes: what this host says, with its names, lifetimes and exchange filled in.
+"""Build the envelopes and outbox rows of outbound messages, and validate their bodies.
 
-An empty `msg_id` is minted by the publisher; only messages, which people and outboxes correlate by, have one here.
-
-Which bodies leave this host: something to read, and not more than it sends.
+Only entity messages get a `msg_id` here, because users and the outbox refer to them by id. The publisher generates the
+ids of all other envelopes.
 """
 
 from __future__ import annotations
@@ -35,7 +34,7 @@ __all__ = (
 )
 
 _NO_MSG_ID = MsgId("")
-_SHOWN = 60
+_PREVIEW_LENGTH = 60
 _EXCHANGES: dict[str, str] = {
     **dict.fromkeys((Kind.SEND, Kind.REPLY, Kind.ASK, Kind.ANSWER, Kind.BROADCAST), topology.MSG),
     Kind.PRESENCE: topology.ROSTER,
@@ -44,7 +43,7 @@ _EXCHANGES: dict[str, str] = {
 
 
 class GatewayIdentity(msgspec.Struct, frozen=True):
-    """Who this gateway is on the wire."""
+    """The identifiers with which this gateway signs and addresses messages."""
 
     host: HostId
     fleet_id: FleetId
@@ -65,7 +64,7 @@ def message(
     now: Now,
     **fields: object,
 ) -> Envelope:
-    """An envelope of an entity of this host; `fields` are the optional ones that are present."""
+    """Build the envelope of a message from a local entity. `fields` sets optional envelope fields."""
     return Envelope(
         kind=kind,
         msg_id=msg_id,
@@ -82,7 +81,7 @@ def message(
 
 
 def sent_row(envelope: Envelope, header: bytes, body: bytes, gid: Gid, host: HostId) -> SentRow:
-    """The sender's row of a message to `gid` on `host`, before anything came of it."""
+    """Build the initial outbox row of a message to `gid` on `host`."""
     return SentRow(
         msg_id=envelope.msg_id,
         gid=gid,
@@ -105,40 +104,42 @@ def sent_row(envelope: Envelope, header: bytes, body: bytes, gid: Gid, host: Hos
 
 
 def begins(body: bytes) -> str:
-    """How a body begins, in at most 60 characters: what its sender sees of it in lists."""
-    text = body[:_SHOWN].decode("utf-8", "ignore")
-    return text if len(body) <= _SHOWN else text[:-1] + "…"
+    """Return at most 60 characters from the start of a body, for listings of sent messages."""
+    text = body[:_PREVIEW_LENGTH].decode("utf-8", "ignore")
+    return text if len(body) <= _PREVIEW_LENGTH else text[:-1] + "…"
 
 
 def control(
     me: GatewayIdentity, kind: Kind, to_host: HostId, *, trace_id: TraceId, now: Now, re: MsgId | None = None
 ) -> Envelope:
-    """A control kind or a notice, gateway to gateway."""
-    return _of_gateway(me, kind, to_host, trace_id, now, re)
+    """Build the envelope of a control message or receipt for another gateway."""
+    return _gateway_envelope(me, kind, to_host, trace_id, now, re)
 
 
 def presence(me: GatewayIdentity, entity: Gid | None, *, trace_id: TraceId, now: Now) -> Envelope:
-    """A presence entry: the gateway's own beat, or one of its entities."""
-    return _of_gateway(me, Kind.PRESENCE, f"roster.{me.host}.{entity or '_gateway'}", trace_id, now, None)
+    """Build the envelope of an entity's presence entry, or of a heartbeat if `entity` is None."""
+    return _gateway_envelope(me, Kind.PRESENCE, f"roster.{me.host}.{entity or '_gateway'}", trace_id, now, None)
 
 
 @functools.lru_cache(maxsize=1_024)
 def human_of(fleet_id: FleetId, host: HostId) -> Gid:
-    """The gid of the person at `host`."""
+    """Return the gid of the operator of `host`."""
     return derive_gid(fleet_id, host, HUMAN_SALT)
 
 
 def gateway_of(fleet_id: FleetId, host: HostId) -> Gid:
-    """The gid of the gateway of `host`."""
+    """Return the gid of the gateway of `host`."""
     return derive_gid(fleet_id, host, GATEWAY_SALT)
 
 
 def exchange_for(kind: str) -> str:
-    """The exchange that carries `kind` (`core.model.topology`)."""
+    """Return the exchange that carries `kind` (`core.model.topology`)."""
     return _EXCHANGES.get(kind, topology.CONTROL)
 
 
-def _of_gateway(me: GatewayIdentity, kind: Kind, to: str, trace_id: TraceId, now: Now, re: MsgId | None) -> Envelope:
+def _gateway_envelope(
+    me: GatewayIdentity, kind: Kind, to: str, trace_id: TraceId, now: Now, re: MsgId | None
+) -> Envelope:
     return Envelope(
         kind=kind,
         msg_id=_NO_MSG_ID,
@@ -154,11 +155,12 @@ def _of_gateway(me: GatewayIdentity, kind: Kind, to: str, trace_id: TraceId, now
     )
 
 
-def unfit(call: int, body: bytes, limit: int, what: str = "body") -> Fail | None:
-    """The end of a call whose body cannot be sent; `what` says what it would have been."""
+def unfit(call: int, body: bytes, limit: int, noun: str = "body") -> Fail | None:
+    """Return an error if a body is blank or longer than `limit` bytes. `noun` names the body in the error text."""
     if not body or body.isspace():
-        return Fail(call, USAGE, "empty", f"the {what} is empty: nothing was sent", "write it as the last argument")
+        text = f"the {noun} is empty; nothing was sent"
+        return Fail(call, USAGE, "empty", text, "pass it as the last argument", tool_hint="pass it in text")
     if len(body) > limit:
-        text = f"the {what} has {len(body)} bytes; this host sends at most {limit}"
-        return Fail(call, USAGE, "oversize", text, "put it into a file or a commit and send where it is")
+        text = f"the {noun} is {len(body)} bytes long, but this host's limit is {limit}"
+        return Fail(call, USAGE, "oversize", text, "put the content in a file or commit and send its location")
     return None

@@ -1,10 +1,7 @@
-"""Everything that can happen to a gateway, in the past tense. Frozen, without behaviour.
+"""The core's inputs from the broker, the clock, local agents and the store.
 
-Ids, salts and nonces are minted by the shell and come in here. An event that a peer can cause is legal in every state.
-
-What the harness of an agent asks and tells: its hooks, a call that it leaves waiting to be woken, its own polls.
-
-Part of `core.model.events`, which has the rest of what can happen.
+Events are immutable and have no behaviour. The I/O layer generates all ids, salts and nonces and passes them in. An
+event that a peer can cause is legal in every state. Requests from local clients are in `core.model.requests`.
 """
 
 from __future__ import annotations
@@ -65,40 +62,45 @@ __all__ = (
     "TurnSeen",
 )
 
-# --- the broker ---------------------------------------------------------------------------------
-
 
 class Event(msgspec.Struct, frozen=True, gc=False):
     """An input to the core: an immutable value, named in the past tense."""
 
 
+# --- the broker ---------------------------------------------------------------------------------
+
+
 class SessionOpened(Event, frozen=True):
-    """Control and roster are consumed; inboxes follow one by one."""
+    """The control and roster queues are being consumed. Inboxes are opened afterwards, one by one."""
 
     epoch: int
 
 
 class SessionClosed(Event, frozen=True):
+    """The broker session ended."""
+
     epoch: int
     reason: str
 
 
 class LinkBlocked(Event, frozen=True):
+    """The broker stopped accepting publishes, usually because of a resource alarm."""
+
     reason: str
 
 
 class LinkUnblocked(Event, frozen=True):
-    pass
+    """The broker accepts publishes again."""
 
 
 class LinkActive(Event, frozen=True):
-    """The last moment bytes came from the broker; given before time is judged."""
+    """Data last arrived from the broker at `at`. Reported before timers are evaluated."""
 
     at: Seconds
 
 
 class InboxBound(Event, frozen=True):
-    """The broker queue of an entity exists, is bound and consumed. It is not bound to the keys `unbound` any more."""
+    """An entity's queue is declared, bound and being consumed. Its bindings for `unbound` have been removed."""
 
     gid: Gid
     unbound: tuple[str, ...] = ()
@@ -113,7 +115,7 @@ class InboxFailed(Event, frozen=True):
 
 
 class Arrived(Event, frozen=True):
-    """A delivery passed every check of `wire.signing`; `known` is what the store has of `(msgId, gid)`."""
+    """A delivery passed every check of `wire.signing`. `known` is the stored row for its `(msgId, gid)`, if any."""
 
     tag: Tag
     owner: QueueOwner
@@ -122,26 +124,28 @@ class Arrived(Event, frozen=True):
 
 
 class DuplicateArrived(Event, frozen=True):
-    """A known message with the same leaf came again; `request` names a request to this gateway itself."""
+    """A known message arrived again with the same hash. `request` is its key if it is a control request."""
 
     tag: Tag
     request: tuple[MsgId, Gid] | None = None
 
 
 class RefusedArrival(Event, frozen=True):
+    """A delivery was refused before it reached the core, for example because of a bad signature."""
+
     tag: Tag
     owner: QueueOwner
     refusal: Refusal
 
 
 class PublishWritten(Event, frozen=True):
-    """The publish was written to the socket's buffer: from now on it may arrive."""
+    """These publishes were written to the socket buffer, so they may reach the broker."""
 
     ids: tuple[int, ...]
 
 
 class PublishNotWritten(Event, frozen=True):
-    """Not a byte of it went out."""
+    """A publish failed before any of it was written to the socket."""
 
     id: int
     reason: str
@@ -149,13 +153,15 @@ class PublishNotWritten(Event, frozen=True):
 
 
 class PublishSettled(Event, frozen=True):
+    """A publish has a result: `confirmed`, `nacked`, `unroutable` or `outcome-unknown`."""
+
     id: int
     verdict: str
     detail: str = ""
 
 
 class FromCoordinator(Event, frozen=True):
-    """This happened in the session at the coordinator's broker, not in the one at the fleet's."""
+    """Wraps an event from the coordinator's broker session, to distinguish it from the fleet's."""
 
     event: Event
 
@@ -164,39 +170,45 @@ class FromCoordinator(Event, frozen=True):
 
 
 class TrustChanged(Event, frozen=True):
+    """A new fleet file was verified and loaded."""
+
     fleet: Fleet
 
 
 class ClockAccepted(Event, frozen=True):
-    """A person says that the wall clock is right as it is, though it was ahead once."""
+    """The operator confirmed that the wall clock is correct although it has moved backwards."""
 
 
 class ProcessStalled(Event, frozen=True):
-    """This process did not run for `seconds`; for `slept` of them its machine slept, and its monotonic clock stood."""
+    """This process did not run for `seconds`.
+
+    For `slept` of those seconds the machine was suspended and the monotonic clock did not advance.
+    """
 
     seconds: float
     slept: float
 
 
 class HeartbeatDue(Event, frozen=True):
-    """It is time to say that this host is alive."""
+    """The heartbeat interval has elapsed."""
 
 
 class ControlLocked(Event, frozen=True):
-    """Another connection consumes our control queue; our roster queue is consumed."""
+    """Another connection is consuming this host's control queue. This host still receives presence messages."""
 
 
 class Leaving(Event, frozen=True):
-    """The daemon was told to end: intake is over, the last words go out."""
+    """The daemon is shutting down: it has stopped consuming and is sending its final messages."""
 
 
 # --- this host's agents -------------------------------------------------------------------------
 
 
 class AgentSeen(Event, frozen=True):
-    """An agent's state was reported or looked at.
+    """An agent's status was observed or inferred.
 
-    `looked`: it showed so itself, on its screen or by its harness; else it is only concluded from what was done.
+    `observed` is true if the status came from the agent's screen or harness, and false if it was inferred from an
+    action such as a delivery.
     """
 
     gid: Gid
@@ -205,7 +217,7 @@ class AgentSeen(Event, frozen=True):
 
 
 class SessionSeen(Event, frozen=True):
-    """What an agent's harness calls its session, and where it can be asked. What is empty is not known now."""
+    """An agent's harness reported its session id and API URL. Empty fields are unknown."""
 
     gid: Gid
     session: str = ""
@@ -213,10 +225,10 @@ class SessionSeen(Event, frozen=True):
 
 
 class TurnEnded(Event, frozen=True):
-    """A harness says that the turn of its agent is over.
+    """A harness reported the end of its agent's turn.
 
-    `words`: its last message, None when they are not known. `how`: `done`, `interrupt`, `error`, or `typed` (the person
-    took part in it). `ids`: msgIds for answers that are made of the words.
+    `final_output` is the agent's last message, or None if it is unknown. `how` is `done`, `interrupt`, `error` or
+    `typed` (the operator took part in the turn). `ids` supplies message ids for automatic replies.
     """
 
     gid: Gid
@@ -228,13 +240,13 @@ class TurnEnded(Event, frozen=True):
 
 
 class AgentFoundReady(Event, frozen=True):
-    """The agent would take a message at this very moment: what comes together with this needs no other look."""
+    """The agent is ready for a message right now, so messages in the same batch need no further readiness check."""
 
     gid: Gid
 
 
 class AgentReserved(Event, frozen=True):
-    """The transport checked everything and would write now; `drift`: what had moved in the work tree by then."""
+    """The transport is ready to inject the message. `drift` describes any worktree changes found by then."""
 
     gid: Gid
     msg_id: MsgId
@@ -242,24 +254,26 @@ class AgentReserved(Event, frozen=True):
 
 
 class AgentNotReady(Event, frozen=True):
+    """The transport cannot inject the message now, for the reason in `why`."""
+
     gid: Gid
     msg_id: MsgId
     why: str
     status: str
     gone: bool = False
     unrecognised: bool = False
-    """Its screen is not recognised. That does not pass by itself, so the senders are sent `why`."""
+    """The agent's screen was not recognised. This does not clear by itself, so `why` is reported to the senders."""
 
 
 class DriftChecked(Event, frozen=True):
-    """What had moved for each message of `actions.LookAtTree`; None: nothing, or it could not be found out."""
+    """The result of `CheckDrift` for each message. None means that there is no drift or the check failed."""
 
     gid: Gid
     found: tuple[tuple[tuple[MsgId, Gid], Drift | None], ...]
 
 
 class TreeMoved(Event, frozen=True):
-    """Where the work tree of an entity is now: id of the repository's first commit, and HEAD."""
+    """An entity's worktree has a new repository or HEAD. `repo` is the id of the repository's first commit."""
 
     gid: Gid
     repo: str
@@ -267,7 +281,7 @@ class TreeMoved(Event, frozen=True):
 
 
 class Injected(Event, frozen=True):
-    """What came of the write: `outcome` is a `transports.base.DeliveryOutcome`."""
+    """An injection finished. `outcome` is a `transports.base.DeliveryOutcome`."""
 
     gid: Gid
     msg_id: MsgId
@@ -276,11 +290,11 @@ class Injected(Event, frozen=True):
     detail: str = ""
 
 
-# --- agents that this host starts ---------------------------------------------------------------
+# --- spawned agents -----------------------------------------------------------------------------
 
 
 class Launched(Event, frozen=True, kw_only=True):
-    """It runs, ready or not: where it is, and what its processes are recognised by."""
+    """A spawned agent is running, but may not be ready. The fields locate it and identify its process."""
 
     spawn_id: Gid
     target: str
@@ -292,13 +306,13 @@ class Launched(Event, frozen=True, kw_only=True):
 
 
 class SpawnReady(Event, frozen=True):
-    """It showed that it can take a message."""
+    """A spawned agent is ready to receive messages."""
 
     spawn_id: Gid
 
 
 class SpawnFailed(Event, frozen=True):
-    """It was not started, or did not get ready; nothing of it runs any more."""
+    """An agent failed to start or to become ready. None of its processes remain."""
 
     spawn_id: Gid
     reason: str
@@ -306,14 +320,14 @@ class SpawnFailed(Event, frozen=True):
 
 
 class Adopted(Event, frozen=True):
-    """An agent that an earlier process started was looked for: the very same one still runs, or it is gone."""
+    """The search for an agent spawned by a previous daemon finished. `alive` means that the same process still runs."""
 
     spawn_id: Gid
     alive: bool
 
 
 class AgentEnded(Event, frozen=True):
-    """What was started under this id runs no more. `note`: what is to be said of its worktree."""
+    """A spawned agent is no longer running. `note` describes what happened to its worktree."""
 
     spawn_id: Gid
     note: str = ""
@@ -323,7 +337,7 @@ class AgentEnded(Event, frozen=True):
 
 
 class Loaded(Event, frozen=True):
-    """What the store knows of rows that the core does not hold open; answers `actions.Load`, in its order."""
+    """The result of `Load`: the requested rows in order, with None for each missing row."""
 
     ask: int
     inbox: tuple[InboxRow | None, ...]
@@ -331,7 +345,7 @@ class Loaded(Event, frozen=True):
 
 
 class TraceRead(Event, frozen=True):
-    """What the store has of a trace, oldest first; answers `actions.LoadTrace`. Nothing when it could not be read."""
+    """The result of `LoadTrace`: the trace's rows, oldest first. Empty if the store could not be read."""
 
     ask: int
     inbox: tuple[InboxRow, ...] = ()
@@ -340,17 +354,17 @@ class TraceRead(Event, frozen=True):
 
 
 class LoadFailed(Event, frozen=True):
-    """The rows of `actions.Load` could not be read: what was to go on with them does not."""
+    """A `Load` failed, so the operation that needed the rows is abandoned."""
 
     ask: int
     reason: str
 
 
 class StoreFailed(Event, frozen=True):
-    """A list of actions could not be recorded, so nothing else of it was performed.
+    """A commit failed, so none of the side effects in its action list were performed.
 
-    `undone` has its store actions, last one first: whoever decided them goes back to what was `before`. `calls`: those
-    that were to end with the list.
+    `undone` holds the store actions in reverse order, for their components to roll back. `calls` holds the client calls
+    that the list would have completed.
     """
 
     reason: str
@@ -359,11 +373,14 @@ class StoreFailed(Event, frozen=True):
 
 
 class StoreRecovered(Event, frozen=True):
-    pass
+    """The store is writable again."""
+
+
+# --- harness hooks ------------------------------------------------------------------------------
 
 
 class HookDeliveryObserved(Event, frozen=True):
-    """The harness showed that the agent has these messages; `turn` received them, if that is known."""
+    """The harness confirmed that the agent received these messages, in `turn` if that is known."""
 
     gid: Gid
     ids: tuple[MsgId, ...]
@@ -371,7 +388,7 @@ class HookDeliveryObserved(Event, frozen=True):
 
 
 class TurnSeen(Event, frozen=True):
-    """The harness showed that this turn is running."""
+    """The harness reported that this turn is running."""
 
     gid: Gid
     turn: str

@@ -1,7 +1,7 @@
-"""How a fact reaches the part that knows what to do about it.
+"""Handler tables and callbacks, which connect events to components.
 
-Each part of the core has a table: what it has a rule for, and the rule. The gateway joins the tables; a fact or a timer
-with two rules, or none, is a mistake that is found when the gateway is made, or when it first happens.
+Each component maps event types and timer names to handlers, and the gateway merges these tables. A duplicate handler is
+detected when the gateway is constructed, and a missing one when its event or timer first occurs.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ __all__ = ("CoreCallbacks", "Handler", "Handlers", "Refused", "TimerHandler", "T
 
 
 class Refused(Exception):
-    """A verified delivery that this gateway does not take. Never leaves the core: it becomes a refusal."""
+    """Raised by a handler to refuse a verified delivery. The core always catches it and turns it into a refusal."""
 
     def __init__(self, reason: str, detail: str) -> None:
         super().__init__(detail or reason)
@@ -30,10 +30,10 @@ K = TypeVar("K")
 V = TypeVar("V")
 
 Handler = Callable[[Any, Now], list[Action]]
-"""What is to be done about an event of one type."""
+"""Returns the actions for an event of one type."""
 Handlers = Mapping[type[Event], Handler]
 TimerHandler = Callable[[tuple[str, ...], Now], list[Action]]
-"""What is to be done when a timer is due; it gets the timer's name without its first word."""
+"""Returns the actions for a due timer, given the timer's name without its first element."""
 TimerHandlers = Mapping[str, TimerHandler]
 
 
@@ -69,10 +69,10 @@ class CoreCallbacks(Protocol):
 
 
 def merge_tables(*tables: Mapping[K, V]) -> dict[K, V]:
-    """One table of all; raises `ValueError` when two have the same entry."""
-    joined: dict[K, V] = {}
+    """Merge handler tables. Raises `ValueError` if a key occurs in more than one."""
+    merged: dict[K, V] = {}
     for table in tables:
-        if twice := joined.keys() & table.keys():
-            raise ValueError(f"two rules for {', '.join(map(str, twice))}")
-        joined.update(table)
-    return joined
+        if duplicates := merged.keys() & table.keys():
+            raise ValueError(f"duplicate handlers for {', '.join(map(str, duplicates))}")
+        merged.update(table)
+    return merged

@@ -1,7 +1,4 @@
-"""What local clients ask of the gateway: one event a request, each with the call that waits for its result.
-
-Part of `core.model.events`, which has the rest of what can happen.
-"""
+"""Events that represent requests from local clients. Other events are in `core.model.events`."""
 
 from __future__ import annotations
 
@@ -52,14 +49,19 @@ CallId = int
 
 
 class Request(Event, frozen=True):
-    """Something that a local client asks; its call waits for the result."""
+    """A request from a local client. `call` identifies the call that awaits the result."""
 
     call: CallId
     needs_store: ClassVar[bool] = True
-    """Refused while the store takes no writes."""
+    """Whether the request is refused while the store is not writable."""
 
 
 class SendRequested(Request, frozen=True, kw_only=True):
+    """Send a message to one or more addresses.
+
+    Scheduled sends store this struct, so its field names must not change.
+    """
+
     sender: Gid
     to: tuple[str, ...]
     body: bytes
@@ -75,21 +77,21 @@ class SendRequested(Request, frozen=True, kw_only=True):
     supersedes: MsgId | None = None
     on_stale: str | None = None
     belief: WorktreeSnapshot | None = None
-    """What the sender sees in its work tree; None: the message says nothing about it."""
+    """A snapshot of the sender's worktree, or None to send without one."""
     shared: frozenset[Gid] = frozenset()
-    """Entities here that work in that very tree."""
+    """The local entities that share the sender's worktree."""
     claim: str = ""
     remind_ms: int | None = None
-    """Say so to the sender when it is not answered by then."""
+    """Remind the sender if no reply has arrived after this delay."""
     step: Step | None = None
-    """How deep it is, when it was told to be sent in an earlier turn."""
+    """For a scheduled send, the hop depth and trace of the turn that scheduled it."""
     key: str = ""
-    """Idempotency key; kept with the messages. `known`: the rows that the store has under it already."""
+    """An idempotency key, stored with the messages. `known` holds the rows already stored under it."""
     known: tuple[SentRow, ...] = ()
 
 
 class BroadcastRequested(Request, frozen=True, kw_only=True):
-    """`group` is a name, or `all`. `key` and `known` as in `SendRequested`."""
+    """Send a message to a named group or to `all`. See `SendRequested` for `key` and `known`."""
 
     sender: Gid
     group: str
@@ -106,26 +108,28 @@ class BroadcastRequested(Request, frozen=True, kw_only=True):
 
 
 class BroadcastRetryRequested(Request, frozen=True):
-    """The same header and body to the same group; `rows` are all that the broadcast has, its head among them."""
+    """Resend a broadcast with the same header and body. `rows` holds all its rows, including the parent row."""
 
     rows: tuple[SentRow, ...]
     body: bytes
 
 
 class ScheduleRequested(Request, frozen=True):
-    """Send this, but not before `after_ms` from now."""
+    """Send a message after a delay of at least `after_ms`."""
 
     send: SendRequested
     after_ms: int
 
 
 class ScheduleCancelled(Request, frozen=True):
-    """What is due later is not to happen; the result is what was called off, None when it is over."""
+    """Cancel a scheduled job. The result is the job, or None if it is no longer pending."""
 
     id: MsgId
 
 
 class ReplyRequested(Request, frozen=True, kw_only=True):
+    """Reply to a received message. See `SendRequested` for `key` and `known`."""
+
     sender: Gid
     original: InboxRow
     body: bytes
@@ -135,7 +139,10 @@ class ReplyRequested(Request, frozen=True, kw_only=True):
 
 
 class AskRequested(Request, frozen=True, kw_only=True):
-    """A question, live only. `has_call`: a call of its client waits for the answer; else it is put into the asker."""
+    """Ask a question, which requires the recipient to be online.
+
+    With `has_call`, a client call waits for the answer. Otherwise the answer is injected into the asking agent.
+    """
 
     sender: Gid
     to: str
@@ -149,6 +156,8 @@ class AskRequested(Request, frozen=True, kw_only=True):
 
 
 class AnswerRequested(Request, frozen=True, kw_only=True):
+    """Answer a received question."""
+
     sender: Gid
     question: InboxRow
     body: bytes
@@ -156,7 +165,7 @@ class AnswerRequested(Request, frozen=True, kw_only=True):
 
 
 class CoordRequested(Request, frozen=True, kw_only=True):
-    """Coordination for the lead with this coordId. `key` and `known` as in `SendRequested`."""
+    """Send a message to another fleet's lead. See `SendRequested` for `key` and `known`."""
 
     sender: Gid
     coord_id: str
@@ -169,15 +178,17 @@ class CoordRequested(Request, frozen=True, kw_only=True):
 
 
 class RetryRequested(Request, frozen=True):
-    """The same header and body once more; the shell has checked the body's leaf."""
+    """Resend a message with the same header and body. The caller has checked the body against the stored hash."""
 
     row: SentRow
     body: bytes
 
 
 class WaitRequested(Request, frozen=True):
-    """A client waits for the answer to its messages (`until="answer"`), for their receipts (`"delivered"`), or until
-    nothing is called back any more (`"final"`)."""
+    """Wait for progress on sent messages.
+
+    `until` is `answer` to wait for replies, `delivered` for receipts, or `final` for pending recalls to finish.
+    """
 
     needs_store: ClassVar[bool] = False
     session: str
@@ -187,7 +198,7 @@ class WaitRequested(Request, frozen=True):
 
 
 class PullRequested(Request, frozen=True):
-    """A client takes what waits for `gid`; `wait` leaves the call open until something is there."""
+    """Fetch the queued messages of `gid`. With `wait`, the call stays open until there is one."""
 
     needs_store: ClassVar[bool] = False
     session: str
@@ -198,7 +209,7 @@ class PullRequested(Request, frozen=True):
 
 
 class Confirmed(Request, frozen=True):
-    """A client says that it has what was offered to it up to and including `cursor`."""
+    """Acknowledge the messages offered to a client, up to and including `cursor`."""
 
     needs_store: ClassVar[bool] = False
     session: str
@@ -206,7 +217,7 @@ class Confirmed(Request, frozen=True):
 
 
 class CallEnded(Event, frozen=True):
-    """The client stopped waiting. `gone` when its connection died: what it was offered goes back."""
+    """A client stopped waiting. `gone` means that it disconnected, so its unacknowledged messages are requeued."""
 
     call: CallId | None
     session: str
@@ -214,25 +225,30 @@ class CallEnded(Event, frozen=True):
 
 
 class CallTimedOut(Event, frozen=True):
-    """A waiting call has waited its time: it is over, without a result if none is on its way to it already."""
+    """A pending call timed out. It ends without a result, unless one is already on its way."""
 
     call: CallId
     session: str
 
 
 class CallAgain(Event, frozen=True):
-    """A call of `gid` that waited ended with "nothing yet, call again": its client is about to."""
+    """A long poll by `gid` returned nothing, and its client is about to poll again."""
 
     session: str
     gid: Gid
 
 
 class CancelRequested(Request, frozen=True):
+    """Recall a sent message or cancel a question."""
+
     row: SentRow
 
 
 class SpawnRequested(Request, frozen=True, kw_only=True):
-    """Start an agent by a profile of `host`. `brief` (if any) is sent to it under `brief_id` once it is ready."""
+    """Start an agent from a profile on `host`.
+
+    `brief` is an optional initial prompt, sent with the id `brief_id` once the agent is ready.
+    """
 
     sender: Gid
     host: HostId
@@ -249,7 +265,7 @@ class SpawnRequested(Request, frozen=True, kw_only=True):
 
 
 class StopRequested(Request, frozen=True, kw_only=True):
-    """End the agent `gid` of `host`."""
+    """Stop the agent `gid` on `host`."""
 
     sender: Gid
     host: HostId
@@ -260,7 +276,7 @@ class StopRequested(Request, frozen=True, kw_only=True):
 
 
 class RpcRequested(Request, frozen=True, kw_only=True):
-    """Have the gateway of `host` do something by name; `args` are plain values."""
+    """Call a named procedure on the gateway of `host`. `args` must contain only plain values."""
 
     host: HostId
     name: str
@@ -271,17 +287,17 @@ class RpcRequested(Request, frozen=True, kw_only=True):
 
 
 class CloneCleared(Request, frozen=True):
-    """A person says that no other machine uses this host's key any more."""
+    """The operator confirmed that no other machine uses this host's key any more."""
 
 
 class ForgetRequested(Request, frozen=True):
-    """A person does not want to see another host any more."""
+    """Remove a remote host from the roster at the operator's request."""
 
     host: HostId
 
 
 class PauseRequested(Request, frozen=True, kw_only=True):
-    """Hold what would land (`on`), or let it go on: here, or at `host`. `target`: a gid, a host, a trace, `all`."""
+    """Pause delivery on `host`, or resume it if `on` is false. `target` is a gid, a host, a trace id or `all`."""
 
     sender: Gid
     host: HostId
@@ -292,26 +308,28 @@ class PauseRequested(Request, frozen=True, kw_only=True):
 
 
 class PingRequested(Request, frozen=True):
+    """Measure the round-trip time to `host`."""
+
     needs_store: ClassVar[bool] = False
     host: HostId
     msg_id: MsgId
 
 
 class TraceRequested(Request, frozen=True):
-    """What do the other hosts know of this trace?"""
+    """Collect the records of a trace from the other hosts."""
 
     needs_store: ClassVar[bool] = False
     trace_id: TraceId
 
 
 class ReportRequested(Request, frozen=True):
-    """A dead letter was found whose sender's host is to be told; the call ends with the verdict of that."""
+    """Report a dead letter to its sender's host. The call completes with the publish result."""
 
     report: Report
 
 
 class RepublishRequested(Request, frozen=True):
-    """Bytes that another host signed go to another place, unchanged; the call ends with the verdict."""
+    """Republish a message signed by another host, unchanged. The call completes with the publish result."""
 
     exchange: str
     routing_key: str
@@ -322,21 +340,23 @@ class RepublishRequested(Request, frozen=True):
 
 
 class AttachRequested(Request, frozen=True):
-    """An agent was made known: new, or back under its name. `entity` is complete."""
+    """Attach a new agent, or reattach one under its existing name. `entity` is fully populated."""
 
     entity: Entity
 
 
 class DetachRequested(Request, frozen=True):
+    """Mark an agent as away or, with `forget`, remove it."""
+
     gid: Gid
     forget: bool
 
 
 class HookDeliveryRequested(Request, frozen=True, kw_only=True):
-    """A call of an agent takes what may land in it now: at most `most` messages in about `room` characters.
+    """Fetch an agent's deliverable messages: at most `max_messages`, totalling about `max_chars` characters.
 
-    `via` is `hook`, `rewake` or `poll`; `whens` are those that may land at this moment of its turn. `wait` leaves the
-    call open until something is there. The result is `calls.Offered`.
+    `via` is `hook`, `rewake` or `poll`. `whens` holds the `when` values that may be delivered at this point of the
+    turn. With `wait`, the call stays open until there is a message. The result is `core.model.calls.Offered`.
     """
 
     needs_store: ClassVar[bool] = False
@@ -352,7 +372,7 @@ class HookDeliveryRequested(Request, frozen=True, kw_only=True):
 
 
 class ReplyReminderRequested(Request, frozen=True):
-    """A turn is about to end: which messages it took shall its agent be reminded of? Result: `calls.Unanswered`."""
+    """List the messages to remind an agent of before its turn ends. The result is `core.model.calls.Unanswered`."""
 
     needs_store: ClassVar[bool] = False
     gid: Gid

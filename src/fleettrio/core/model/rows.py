@@ -1,13 +1,7 @@
-"""The rows that outlive a process: what this host knows of each message, and what it must not forget beside them.
+"""Persistent records: messages, scheduled jobs, claims, journal entries, entities, peers and spawned agents.
 
-Others have a file each: `entity`, `peer`, `spawned`. Plain data, shared by the core (which decides), the store (which
-keeps) and the surfaces (which show).
-
-An entity: what can be written to on this host, and what is known of the agent behind it.
-
-Another host, and the entities there, as that host says.
-
-Agents that this host starts: what may be started, and the row of each that was.
+These are plain data. The core changes them, the store persists them and the API displays them. The field names of
+stored rows are SQL column names.
 """
 
 from __future__ import annotations
@@ -42,22 +36,21 @@ __all__ = (
 )
 
 Key = tuple[MsgId, Gid]
-"""A message to one recipient."""
+"""Identifies one message to one recipient."""
 
 PROMISED = "starting"
-"""Why a message was accepted and does not go out yet (`spawn_orders`)."""
+"""The reason on an accepted message that is deferred until its recipient is ready (`core.agents.spawn_client`)."""
 CALL = "call"
-"""`InboxRow.when` of what only a waiting call takes: a question, the answer to one."""
+"""The `InboxRow.when` of questions and answers, which are delivered only to a waiting call."""
 
 ANSWERED, AUTO, ENDED = "answered", "auto", "ended"
-"""What came of the answer that a message wants: its agent gave it; it is the last words of the turn; that turn is over
-without one."""
+"""Values of `answer`: the agent replied, its final output was sent as the reply, or its turn ended without a reply."""
 
 
 class InboxState(enum.StrEnum):
-    """State of `(msgId, gid)` at the recipient: what moves it is in `docs/states.md`."""
+    """The state of `(msgId, gid)` at the recipient. `docs/states.md` lists the transitions."""
 
-    __hash__ = str.__hash__  # an enum's own is called at each look into a set, and is Python
+    __hash__ = str.__hash__  # Enum.__hash__ is written in Python and would slow down every set lookup
 
     WAITING = "waiting"
     INJECTING = "injecting"
@@ -70,18 +63,18 @@ class InboxState(enum.StrEnum):
     SUPERSEDED = "superseded"
     FAILED = "failed"
     READY = "ready"
-    """A SPAWN: the agent is there and takes messages."""
+    """For a SPAWN: the agent is running and accepts messages."""
     DONE = "done"
-    """A control kind that acts (STOP PAUSE): what it asked for is done."""
+    """For a STOP or PAUSE: the request has been carried out."""
 
     @property
     def is_open(self) -> bool:
-        """True while the message may still be put into its agent or handed to its client."""
+        """Whether the message may still be injected or pulled."""
         return self in _OPEN
 
     @property
     def is_final(self) -> bool:
-        """True when no event changes the row any more."""
+        """Whether no event can change the state any more."""
         return self in _FINAL
 
 
@@ -100,7 +93,7 @@ _FINAL = frozenset(
 
 
 class InboxRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """The recipient's word about one message: the ledger row, without the body."""
+    """The recipient's record of one message: its ledger row, without the body."""
 
     msg_id: MsgId
     gid: Gid
@@ -116,7 +109,7 @@ class InboxRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     seq: int
     """Order of arrival on this host."""
     size: int
-    """Bytes of the body."""
+    """The size of the body in bytes."""
     reason: str = ""
     detail: str = ""
     via: str = ""
@@ -130,26 +123,26 @@ class InboxRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     auto: bool = False
     depth: int = 0
     repeat: bool = False
-    """Offered once already and not confirmed: shown as "may be a repeat"."""
+    """The message was offered before without being acknowledged, so it is marked as a possible redelivery."""
     notified: bool = True
-    """False while the sender's host is owed a notice about this state."""
+    """False until the broker has confirmed the receipt for this state."""
     to: str = ""
-    """What it was addressed to, when that is not the gid: a broadcast key, a host, whom SPAWN and STOP mean."""
+    """The address, if it is not the gid: a broadcast key, a host, or the target of a SPAWN or STOP."""
     turn_id: str = ""
-    """The asking turn (ASK, ANSWER). Of an open task: the harness turn whose final message answers it."""
+    """For an ASK or ANSWER, the id of the pending ask. For an open task, the harness turn whose output answers it."""
     held: str = ""
-    """Why it waits although its agent could take it: `loop`, `paused`, `claim`, `screen`."""
+    """Why delivery is on hold although the agent could receive it: `loop`, `paused`, `claim` or `screen`."""
     has_causal: bool = False
-    """Its header says what its sender believed of the work tree."""
+    """The header carries a snapshot of the sender's worktree."""
     on_stale: str = ""
     stale: str = ""
-    """What had moved in the work tree when it landed."""
+    """The worktree changes found at delivery (`core.model.drift`)."""
     supersedes: MsgId | None = None
     claim: str = ""
     about: str = ""
-    """Of an order: what is asked for (`orderwords`)."""
+    """For a control request, a summary of it (`core.inbound.control_summary`)."""
     answer: str = ""
-    """What came of the answer it wants: empty, `answered`, `auto` (last words), `ended` (its turn is over)."""
+    """The status of the expected reply: empty, `ANSWERED`, `AUTO` or `ENDED`."""
 
     @property
     def key(self) -> Key:
@@ -157,7 +150,7 @@ class InboxRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 class SentState(enum.StrEnum):
-    """State of `(msgId, gid)` at the sender: what moves it is in `docs/states.md`."""
+    """The state of `(msgId, gid)` at the sender. `docs/states.md` lists the transitions."""
 
     __hash__ = str.__hash__
 
@@ -179,7 +172,7 @@ class SentState(enum.StrEnum):
 
 
 class SentRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """The sender's record of one message to one recipient. Never holds the body, only how it begins."""
+    """The sender's record of one message to one recipient. It holds only a preview of the body."""
 
     msg_id: MsgId
     gid: Gid
@@ -197,30 +190,31 @@ class SentRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     detail: str = ""
     via: str = ""
     said_by: str = ""
-    """`own` for this gateway, `peer` for the recipient's host, `report` for the dead-letter reporter,
-    `turn` for the turn that asked, which is over."""
+    """The source of the state: `own` (this gateway), `peer` (the recipient's host), `report` (the dead-letter reporter)
+    or `turn` (the asker stopped waiting).
+    """
     at: WallMs = WallMs(0)
     re: MsgId | None = None
     answered_by: MsgId | None = None
-    """The REPLY that came for it."""
+    """The id of the REPLY to this message."""
     recalling: bool = False
-    """A RECALL is due whenever the host is heard (cancelled, or past its bound)."""
+    """The message was cancelled or is overdue, so a RECALL is sent whenever the recipient's host comes online."""
     sig: bytes = b""
     proof: bytes = b""
     to: str = ""
-    """What it was addressed to, when that is not the gid: a broadcast key, a host."""
+    """The address, if it is not the gid: a broadcast key or a host."""
     turn_id: str = ""
     wants_reply: bool = False
     answer: str = ""
-    """What the recipient's host said of the answer: empty, `auto`, `ended`."""
+    """The reply status reported by the recipient's host: empty, `AUTO` or `ENDED`."""
     owes: str = ""
-    """The notice about it that the recipient's host has not got yet (`abandoned`)."""
+    """A notification that still has to be sent to the recipient's host (`core.receipts.abandoned`)."""
     stale: str = ""
-    """What had moved when it landed, as the recipient's host said."""
+    """The worktree changes that the recipient's host found at delivery."""
     about: str = ""
-    """How its body begins; of an order: what is asked for (`orderwords`)."""
+    """A preview of the body, or the summary of a control request (`core.inbound.control_summary`)."""
     late: bool = False
-    """A member of a broadcast that was not known when it was sent, and reported all the same."""
+    """The recipient sent a receipt for a broadcast, but was not a known member when it was published."""
 
     @property
     def key(self) -> Key:
@@ -228,20 +222,20 @@ class SentRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
     @property
     def is_head(self) -> bool:
-        """True for the row of a broadcast itself, beside those of its members: it went to no host in particular."""
+        """Whether this is the parent row of a broadcast. Unlike the rows of its members, it has no destination host."""
         return not self.to_host
 
     @property
     def is_promised(self) -> bool:
-        """True while its recipient is being started: not a byte of it was sent, and its body is in memory alone."""
+        """Whether the send awaits its recipient's start-up. Nothing has been sent, and the body is only in memory."""
         return self.state is SentState.ACCEPTED and self.reason == PROMISED
 
 
 class ScheduledJob(msgspec.Struct, frozen=True, kw_only=True):
-    """What this host does at a time of its own (`core.outbound.scheduler`)."""
+    """A job to run at a given time (`core.outbound.scheduler`)."""
 
     id: MsgId
-    """Of the (first) message that it is about."""
+    """The id of the message that the job concerns, or of the first if there are several."""
     what: str
     """`send` or `remind`."""
     at: WallMs
@@ -251,25 +245,25 @@ class ScheduledJob(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Claim(msgspec.Struct, frozen=True, kw_only=True):
-    """Who works on what, as its arbiter knows (`core.control.claims`)."""
+    """A lease on a work key, as recorded by the host that grants it (`core.control.claims`)."""
 
     key: str
     holder: Gid
-    """Empty: free again."""
+    """Empty if the claim has been released."""
     host: HostId
-    """Where the holder lives."""
+    """The holder's host."""
     fence: int
     at: WallMs
     lease: WallMs
-    """Until then at least, whoever sees its holder."""
+    """The claim cannot time out before this time, even if its holder is offline."""
 
 
 class JournalRow(msgspec.Struct, frozen=True):
-    """One thing that happened. Never holds a body."""
+    """One entry in the event journal. It never contains a message body."""
 
     at: WallMs
     what: str
-    """The state reached, `agent <status>` for an entity, or the word of a note."""
+    """The state that a message reached, `agent <status>` for an entity, or `AppendJournal.what`."""
     msg_id: MsgId | None
     gid: Gid | None
     trace_id: TraceId | None
@@ -277,11 +271,11 @@ class JournalRow(msgspec.Struct, frozen=True):
     reason: str
     detail: str
     ms: int
-    """Since the message arrived here, or was sent from here; 0 where there is no such moment."""
+    """Milliseconds since this host received or sent the message; 0 if not applicable."""
 
 
 class Report(msgspec.Struct, frozen=True, kw_only=True):
-    """What the host that signed a dead letter is told."""
+    """A dead-letter report for the host that signed the message."""
 
     host: HostId
     msg_id: MsgId
@@ -293,7 +287,7 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Entity(msgspec.Struct, frozen=True, kw_only=True):
-    """A message-addressable entity of this host."""
+    """A local agent, script or operator that can receive messages."""
 
     gid: Gid
     name: str
@@ -305,11 +299,11 @@ class Entity(msgspec.Struct, frozen=True, kw_only=True):
     status: str = "idle"
     """`starting idle working blocked away stopping gone` (`docs/states.md`)."""
     shown: bool = False
-    """It showed `status` itself, on its screen or by its harness; else that is only concluded from what was done."""
+    """Whether `status` was observed on the agent's screen or reported by its harness, rather than inferred."""
     since: WallMs = WallMs(0)
     transport: str = "pull"
     target: str = ""
-    """What the transport needs to find the agent: a tmux pane, a command."""
+    """The transport's address for the agent, such as a tmux pane or a command."""
     tty: str = ""
     pid: int = 0
     cwd: str = ""
@@ -320,33 +314,36 @@ class Entity(msgspec.Struct, frozen=True, kw_only=True):
     token_hash: bytes = b""
     rev: int = 0
     left: tuple[str, ...] = ()
-    """Broadcast keys of groups it left, whose bindings the broker may still have."""
+    """The broadcast keys of groups that the entity has left, which may still be bound at the broker."""
     session: str = ""
-    """What its harness calls its session, as last heard; empty when it is not known."""
+    """The session id last reported by the harness; empty if unknown."""
     api: str = ""
     """URL of the server that its harness runs for this session (opencode)."""
     program: int = 0
-    """The harness's own process, where that is not the first one of its pane (`pid`); 0 where it is."""
+    """The pid of the harness, or 0 if the harness is the pane's first process (`pid`)."""
     started: int = 0
-    """Start time of `program`, by which it is told from another one that has its pid (`panes.processes`)."""
+    """The start time of `program`, which guards against pid reuse (`panes.processes`)."""
 
     reply: str = ""
-    """What becomes of an answer that it does not give: `auto` (its last words), `nag` (it is reminded once, then that
-    is said), `manual` (that is said). Empty: as its profile says, else `auto`."""
+    """How to handle a turn that ends without an expected reply.
+
+    `auto` sends the agent's final output, `manual` tells the sender that there is no reply, and `nag` reminds the agent
+    once before doing so. If empty, the profile's setting applies, or else `auto`.
+    """
 
     @property
     def is_let_go(self) -> bool:
-        """It lived in a pane, was detached or its program ended, and only an attach brings it back."""
+        """Whether this agent was detached from its pane or has exited, so that only an attach can bring it back."""
         return self.status == "away" and not self.wakes and self.takes == "push" and self.pid > 0
 
     @property
     def process(self) -> int:
-        """The process whose children speak for it; 0 when none is known."""
+        """The pid whose descendants may act as this entity; 0 if unknown."""
         return self.program or self.pid
 
 
 class Peer(msgspec.Struct, frozen=True, kw_only=True):
-    """What this host knows of another one, from its signed presence."""
+    """The state of a remote host, from its signed heartbeats."""
 
     host: HostId
     epoch: int = 0
@@ -357,15 +354,15 @@ class Peer(msgspec.Struct, frozen=True, kw_only=True):
     kinds: tuple[str, ...] = ()
     profiles: tuple[str, ...] = ()
     heard_at: WallMs = WallMs(0)
-    """Our wall clock when its last beat came."""
+    """The local wall time at which the last heartbeat arrived."""
     offset_ms: int = 0
-    """Its wall clock minus ours at that beat."""
+    """The peer's wall clock minus ours at the last heartbeat."""
     refuses_us: str = ""
-    """Reason of its last refusal of our messages, empty when it takes them."""
+    """The reason why the peer last refused our messages; empty if it accepts them."""
     we_refuse: str = ""
-    """Reason of our last refusal of its messages."""
+    """The reason why this host last refused the peer's messages."""
     has_left: bool = False
-    """Its last beat said that its daemon ends."""
+    """The last heartbeat announced a shutdown."""
 
 
 class PeerEntity(msgspec.Struct, frozen=True, kw_only=True):
@@ -388,11 +385,13 @@ class PeerEntity(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class SpawnState(enum.StrEnum):
+    """The lifecycle state of a spawned agent."""
+
     STARTING = "starting"
     READY = "ready"
     STOPPING = "stopping"
     ENDED = "ended"
-    """It is gone, or never got ready. Its id is never used again."""
+    """The agent has exited or never became ready. Its id is never reused."""
 
     @property
     def is_in_use(self) -> bool:
@@ -400,30 +399,30 @@ class SpawnState(enum.StrEnum):
 
 
 class SpawnRow(msgspec.Struct, frozen=True, kw_only=True):
-    """An agent that this host started, or tried to. Its name, place and state are those of its entity."""
+    """An agent that this host started or tried to start. Its `Entity` holds its name, location and status."""
 
     spawn_id: Gid
     """Also the agent's gid."""
     host: HostId
-    """The host that asked for it."""
+    """The host that requested the spawn."""
     profile: str
     state: SpawnState
     trace_id: TraceId
     depth: int = 0
     cwd: str = ""
-    """The folder that was asked for; empty for the profile's own."""
+    """The requested working directory; empty for the profile's default."""
     worktree: bool = False
-    """A git worktree was asked for; `tree` is its folder once it is there."""
+    """Whether a git worktree was requested. `tree` holds its path once it exists."""
     tree: str = ""
     started: int = 0
-    """Start time of its process, which tells it from another one with its pid (`panes.processes`)."""
+    """The start time of the agent's process, which guards against pid reuse (`panes.processes`)."""
     reason: str = ""
     detail: str = ""
     at: WallMs = WallMs(0)
 
 
 class Spawnable(msgspec.Struct, frozen=True, kw_only=True):
-    """What the core has to know of a profile; the rest of it is the launcher's."""
+    """The part of a spawn profile that the core needs. Only the launcher uses the rest."""
 
     name: str
     most: int
@@ -432,4 +431,4 @@ class Spawnable(msgspec.Struct, frozen=True, kw_only=True):
     harness: str = ""
     groups: tuple[str, ...] = ()
     reply: str = "auto"
-    """What becomes of an answer that its agent did not give: `auto` (its last words), `nag`, `manual`."""
+    """How to handle a missing reply: `auto`, `nag` or `manual` (see `Entity.reply`)."""

@@ -1,4 +1,4 @@
-"""What a gateway begins with: what it is told, and what the store held."""
+"""The gateway's start-up inputs: its settings and the state restored from the store."""
 
 from __future__ import annotations
 
@@ -26,61 +26,61 @@ __all__ = ("CoordinatorSettings", "InboxLimits", "RestoredState", "Settings")
 
 
 class InboxLimits(msgspec.Struct, frozen=True):
-    """Caps of one inbox; over them its broker queue is not consumed until it is under 80 %."""
+    """The limits of one inbox. At either limit, its broker queue is paused until the inbox is below 80% of both."""
 
     messages: int = 1_000
     bytes: int = 64 * 1024 * 1024
 
 
 class CoordinatorSettings(msgspec.Struct, frozen=True, kw_only=True):
-    """Who this host is among leads (`coordination`)."""
+    """This host's identity at the broker that it shares with other fleets (`core.coordinator`)."""
 
     me: GatewayIdentity
-    """Of the same host, under the coordinator's fleet id."""
+    """This host's identity under the coordinator's fleet id."""
     coord_id: str
     lead: str
-    """The name of the agent here that is the lead."""
+    """The name of the local agent that acts as the lead."""
     fleet: Fleet
-    """The coordinator's: it pairs coordIds with hosts."""
+    """The coordinator's fleet file, which pairs coordIds with hosts."""
 
 
 class Settings(msgspec.Struct, frozen=True, kw_only=True):
-    """What a gateway is told once, at its start."""
+    """The settings that a gateway receives once, at start-up."""
 
     me: GatewayIdentity
     fleet: Fleet
     version: str
     standalone: bool
     epoch: int
-    """The number of this process, above the stored one of the last (`epochs`)."""
+    """This process's incarnation number, higher than the stored one (`core.fleet.epochs`)."""
     trace_id: TraceId
-    """Under which presence and its questions go."""
+    """The trace id of presence messages and roster requests."""
     born: WallMs
-    """When the store was made: an older brief may have been typed already (`ledger-lost`)."""
+    """When the store was created. An older message may already have been injected (`ledger-lost`)."""
     highest_wall: WallMs = WallMs(0)
-    """The highest wall time that the last processes saw (`wallmark`)."""
+    """The highest wall time seen by earlier processes (`core.state.clock_guard`)."""
     paused: str = ""
-    """What was paused when the last process ended (`pauses`)."""
+    """The pauses in force when the previous process ended (`core.control.pause`)."""
     limits: InboxLimits = InboxLimits()
     body_limit: int = 256 * 1024
     profiles: tuple[Spawnable, ...] = ()
-    """What may be started here."""
+    """The profiles from which this host can spawn agents."""
     person_seen: WallMs = WallMs(0)
-    """When the person was last at this host (`beside`)."""
+    """When the operator was last active (`core.notify.operator`)."""
     news: tuple[str, ...] = ()
-    """What the person wants to be told of (`news`)."""
+    """The events that the operator wants to be notified of (`core.notify.operator`)."""
     coordinator: CoordinatorSettings | None = None
     no_coordinator: str = ""
-    """Why there is none, though one is configured."""
+    """The reason why a configured coordinator cannot be used."""
 
 
 class RestoredState(msgspec.Struct, frozen=True, kw_only=True):
-    """What the store held when the daemon started."""
+    """The state loaded from the store at start-up."""
 
     entities: tuple[Entity, ...] = ()
     inbox: tuple[InboxRow, ...] = ()
     landed: tuple[InboxRow, ...] = ()
-    """The newest that were put into each entity, or handed to it, oldest first (`depth`)."""
+    """The latest messages delivered to each entity, oldest first (`core.model.depth`)."""
     sent: tuple[SentRow, ...] = ()
     peers: tuple[Peer, ...] = ()
     others: tuple[PeerEntity, ...] = ()
@@ -88,7 +88,7 @@ class RestoredState(msgspec.Struct, frozen=True, kw_only=True):
     claims: tuple[Claim, ...] = ()
     dues: tuple[ScheduledJob, ...] = ()
     untold: tuple[SentRow, ...] = ()
-    """What failed and its sender was not told of (`failures`)."""
+    """Failed messages that have not been reported to their senders (`core.notify.failures`)."""
     owed: Mapping[Key, bytes] = msgspec.field(default_factory=dict)
-    """Bodies of messages of ours that are to be sent again."""
+    """The bodies of outbound messages that must be resent."""
     seq: int = 0

@@ -1,7 +1,8 @@
-"""Everything the core waits for, as data: one heap of named moments, no clock.
+"""Named deadlines, kept as data so that the core needs no clock.
 
-A timer is named by a tuple; setting it again moves it. Stale heap entries are dropped when they surface, and all at
-once when they are the most: a message that got its word at once leaves one behind that lies 14 days ahead.
+A timer's name is a tuple, and setting the same name again reschedules it. Stale heap entries are dropped when they
+reach the top, and the heap is rebuilt once they are in the majority. Otherwise a message that is delivered immediately
+could leave an entry behind for 14 days.
 """
 
 from __future__ import annotations
@@ -16,16 +17,18 @@ __all__ = ("EPOCH", "Timers", "at_wall")
 Name = tuple[str, ...]
 _STALE_ALLOWED = 64
 EPOCH = Seconds(0.0)
-"""Before every moment."""
+"""A monotonic time earlier than any deadline."""
 FAR = Seconds(float("inf"))
 
 
-def at_wall(moment: WallMs, now: Now) -> Seconds:
-    """The monotonic moment at which the wall clock will say `moment`, if nobody turns it meanwhile."""
-    return Seconds(now.mono + (moment - now.wall) / 1000)
+def at_wall(wall: WallMs, now: Now) -> Seconds:
+    """Convert a wall time to monotonic time, assuming that the wall clock is not adjusted in between."""
+    return Seconds(now.mono + (wall - now.wall) / 1000)
 
 
 class Timers:
+    """A heap of named deadlines on the monotonic clock."""
+
     def __init__(self) -> None:
         self._at: dict[Name, Seconds] = {}
         self._heap: list[tuple[Seconds, Name]] = []
@@ -35,7 +38,7 @@ class Timers:
             self._at[name] = at
             heapq.heappush(self._heap, (at, name))
             if len(self._heap) > _STALE_ALLOWED + 2 * len(self._at):
-                self._heap = [(moment, timer) for timer, moment in self._at.items()]
+                self._heap = [(deadline, timer) for timer, deadline in self._at.items()]
                 heapq.heapify(self._heap)
 
     def set_if_unset(self, name: Name, at: Seconds) -> None:
@@ -50,13 +53,13 @@ class Timers:
         self._at.pop(name, None)
 
     def bring_forward(self, seconds: float) -> None:
-        """Every moment is so much nearer: the clock stood still while time went by."""
+        """Move every deadline earlier, to make up for time during which the monotonic clock was suspended."""
         self._at = {name: Seconds(at - seconds) for name, at in self._at.items()}
         self._heap = [(at, name) for name, at in self._at.items()]
         heapq.heapify(self._heap)
 
     def next(self) -> Seconds | None:
-        """The earliest moment, None when nothing is set."""
+        """Return the earliest deadline, or None if no timer is set."""
         while self._heap:
             at, name = self._heap[0]
             if self._at.get(name) == at:
@@ -65,7 +68,7 @@ class Timers:
         return None
 
     def due(self, now: Now) -> Iterator[Name]:
-        """Take the timers whose moment has come, earliest first. Ones set meanwhile for the past are taken too."""
+        """Remove and yield the due timers, earliest first, including any that are set during the iteration."""
         while (at := self.next()) is not None and at <= now.mono:
             _, name = heapq.heappop(self._heap)
             del self._at[name]

@@ -1,13 +1,12 @@
-"""Exchanges, queues and bindings as data: names, types and arguments, and which keys an owner takes.
+"""The broker's exchanges, queues, bindings and per-host permissions, as plain data.
 
-Nothing here talks to a broker. A queue's arguments never change once it exists: other arguments need another name,
-which is what the version in an inbox's name is for.
+A queue's arguments cannot change once it exists. New arguments need a new name, which is why inbox names contain a
+version.
 
-What a host's own login may do at the broker: the least with which its gateway works.
-
-It declares, reads and writes what carries its own name, reads and writes the fleet's exchanges, and makes itself heard
-in the roster under its own name alone. In a coordinator's vhost its own is the mailbox of its lead. Only a reporter
-reads the dead letters. Nobody writes to the default exchange, which would go past all of this.
+Each host's login gets the least privilege that its gateway needs. It may declare, read and write the queues that carry
+its name, read and write the fleet's exchanges, and publish presence under its own name only. In a coordinator's vhost
+it owns its lead's mailbox. Only a reporter may read dead letters. No host may write to the default exchange, which
+would bypass these restrictions.
 """
 
 from __future__ import annotations
@@ -64,17 +63,19 @@ DEAD_LETTERS, REPORTED_LETTERS, REPORTED_KEY = "fleet.dlq", "fleet.dlq.reported"
 _DAY_MS = 24 * 60 * 60 * 1000
 _MIB = 1024 * 1024
 
-_DEAD_LETTERS = r"|^fleet\.dlq"
+_DEAD_LETTER_PATTERN = r"|^fleet\.dlq"
 
 
 class Exchange(msgspec.Struct, frozen=True):
+    """An exchange to declare."""
+
     name: str
     type: str
     durable: bool = True
 
 
 class Queue(msgspec.Struct, frozen=True):
-    """A queue to declare. `shared` ones belong to the fleet: looked for passively, declared only when absent."""
+    """A queue to declare. A `shared` queue belongs to the fleet and is created only if a passive declare fails."""
 
     name: str
     arguments: Mapping[str, str | int]
@@ -85,6 +86,8 @@ class Queue(msgspec.Struct, frozen=True):
 
 
 class Binding(msgspec.Struct, frozen=True):
+    """A binding from an exchange to a queue."""
+
     queue: str
     exchange: str
     routing_key: str
@@ -92,13 +95,13 @@ class Binding(msgspec.Struct, frozen=True):
 
 
 class InboxQueue(msgspec.Struct, frozen=True):
-    """The inbox of an entity: takes its gid and the broadcast keys it is bound to."""
+    """An entity's inbox, which accepts messages addressed to its gid or its broadcast keys."""
 
     gid: Gid
     groups: tuple[str, ...] = ()
     broadcast: bool = False
     left: tuple[str, ...] = ()
-    """Broadcast keys that it was bound to once: a binding lives as long as its queue, unless it is taken away."""
+    """Former broadcast keys to unbind. A binding otherwise lasts as long as its queue."""
 
     @property
     def broadcast_keys(self) -> tuple[str, ...]:
@@ -110,7 +113,7 @@ class InboxQueue(msgspec.Struct, frozen=True):
 
 
 class LeadQueue(InboxQueue, frozen=True):
-    """The mailbox of the lead that lives here as `gid`, in the coordinator's vhost: takes the key of its coordId."""
+    """The mailbox of the local lead `gid` in the coordinator's vhost, which accepts messages for its coordId."""
 
     coord_id: str = ""
 
@@ -119,7 +122,7 @@ class LeadQueue(InboxQueue, frozen=True):
 
 
 class ControlQueue(msgspec.Struct, frozen=True):
-    """The control queue of a host: takes the host id."""
+    """A host's control queue, which accepts messages addressed to the host id."""
 
     host: HostId
 
@@ -128,7 +131,7 @@ class ControlQueue(msgspec.Struct, frozen=True):
 
 
 class RosterQueue(msgspec.Struct, frozen=True):
-    """The roster queue of a host: takes every presence key."""
+    """A host's roster queue, which accepts all presence messages."""
 
     host: HostId
 
@@ -146,7 +149,7 @@ EXCHANGES = (
     Exchange(OPS, "direct"),
 )
 COORDINATOR_EXCHANGES = tuple(exchange for exchange in EXCHANGES if exchange.name in (CONTROL, DLX, OPS))
-"""What a coordinator's vhost needs of them: coordination, the words about it, and dead letters."""
+"""The exchanges that a coordinator's vhost needs for COORD messages, their receipts and dead letters."""
 
 _OWN_ARGUMENTS: Mapping[str, str | int] = {
     "x-queue-type": "classic",
@@ -165,26 +168,26 @@ _DEAD_LETTER_ARGUMENTS: Mapping[str, str | int] = {
 
 
 def broadcast_key(group: str) -> str:
-    """The routing key of a broadcast to a group; `all` is everybody."""
+    """Return the routing key of a broadcast to a named group or to `all`."""
     return f"broadcast.{group}"
 
 
 def lead_key(coord_id: str) -> str:
-    """The routing key of the lead with this coordId, in the coordinator's vhost."""
+    """Return a lead's routing key in the coordinator's vhost."""
     return f"lead.{coord_id}"
 
 
 def inbox_of(gid: Gid, takes: str, groups: Collection[str], left: Iterable[str] = ()) -> InboxQueue:
-    """The inbox of an entity that `takes` mail so and is in `groups`.
+    """Describe the inbox of an entity with the given delivery mode and groups.
 
-    Push entities take what goes to everybody, pull clients by choice: they name the group `all`.
+    Push entities always receive broadcasts to `all`. Pull clients opt in by joining that group.
     """
     named = tuple(group for group in groups if group != EVERYBODY)
     return InboxQueue(gid, named, broadcast=takes == "push" or EVERYBODY in groups, left=tuple(left))
 
 
 def inbox_queue(host: HostId, owner: InboxQueue) -> tuple[Queue, tuple[Binding, ...]]:
-    """The inbox of an entity of `host`, or its mailbox in the coordinator's vhost, with its bindings."""
+    """Return the queue and bindings of an entity's inbox, or of a lead's mailbox in the coordinator's vhost."""
     if isinstance(owner, LeadQueue):
         name = f"lead.{owner.coord_id}.mailbox"
         return Queue(name, _OWN_ARGUMENTS), (Binding(name, OPS, lead_key(owner.coord_id)),)
@@ -194,7 +197,7 @@ def inbox_queue(host: HostId, owner: InboxQueue) -> tuple[Queue, tuple[Binding, 
 
 
 def left_bindings(host: HostId, owner: InboxQueue) -> tuple[Binding, ...]:
-    """What is to be taken away from the inbox of an entity that left a group."""
+    """Return the bindings to remove for the groups that an entity has left."""
     name = inbox_queue(host, owner)[0].name
     return tuple(Binding(name, MSG, key) for key in owner.left)
 
@@ -205,7 +208,10 @@ def control_queue(host: HostId) -> tuple[Queue, tuple[Binding, ...]]:
 
 
 def roster_queue(host: HostId, nonce: str) -> tuple[Queue, tuple[Binding, ...]]:
-    """A new name per connection: declaring the old one again races with its own ghost (405)."""
+    """Return a host's roster queue and its binding.
+
+    Each connection needs a new `nonce`: the previous connection may still hold the old queue (AMQP error 405).
+    """
     name = f"roster.{host}.{nonce}"
     arguments: Mapping[str, str | int] = {"x-max-length": 20_000, "x-overflow": "drop-head"}
     queue = Queue(name, arguments, durable=False, exclusive=True, auto_delete=True)
@@ -213,7 +219,7 @@ def roster_queue(host: HostId, nonce: str) -> tuple[Queue, tuple[Binding, ...]]:
 
 
 def shared_queues() -> tuple[tuple[Queue, ...], tuple[Binding, ...]]:
-    """The dead-letter queues, which belong to the fleet."""
+    """Return the fleet's dead-letter queues and their bindings."""
     queues = (
         Queue(DEAD_LETTERS, _DEAD_LETTER_ARGUMENTS, shared=True),
         Queue(REPORTED_LETTERS, _DEAD_LETTER_ARGUMENTS, shared=True),
@@ -226,25 +232,25 @@ def shared_queues() -> tuple[tuple[Queue, ...], tuple[Binding, ...]]:
 
 
 class Permissions(msgspec.Struct, frozen=True):
-    """Patterns as RabbitMQ takes them: of names of queues and exchanges, and of routing keys of `topic_exchange`."""
+    """RabbitMQ permission patterns for queue and exchange names, and for routing keys on `topic_exchange`."""
 
     configure: str
     write: str
     read: str
     topic_exchange: str = ""
-    """Empty: there is none."""
+    """Empty if no topic permissions are needed."""
     topic_write: str = ""
     topic_read: str = ""
 
 
 def permissions_of(host: str, *, is_reporter: bool = False) -> Permissions:
-    """The patterns of the login of `host`."""
+    """Return the permissions that `host` needs in the fleet's vhost."""
     name = re.escape(host)
     own = rf"^agent\..+\.inbox\.v2\.{name}$|^control\.{name}$|^roster\.{name}\."
     return Permissions(
         configure=own,
         write=rf"{own}|^fleet\.(msg|roster|control|dlx|ops)$",
-        read=rf"{own}|^fleet\.(msg|roster|control|ops)$" + (_DEAD_LETTERS if is_reporter else ""),
+        read=rf"{own}|^fleet\.(msg|roster|control|ops)$" + (_DEAD_LETTER_PATTERN if is_reporter else ""),
         topic_exchange=ROSTER,
         topic_write=rf"^roster\.{name}\.",
         topic_read=".*",
@@ -252,17 +258,17 @@ def permissions_of(host: str, *, is_reporter: bool = False) -> Permissions:
 
 
 def coordinator_permissions_of(host: str, coord_id: str, *, is_reporter: bool = False) -> Permissions:
-    """The patterns of the login of `host`, whose lead is `coord_id`, in the coordinator's vhost."""
+    """Return the permissions that `host`, whose lead is `coord_id`, needs in the coordinator's vhost."""
     own = rf"^lead\.{re.escape(coord_id)}\.mailbox$|^control\.{re.escape(host)}$"
     return Permissions(
         configure=own,
         write=rf"{own}|^fleet\.(control|dlx|ops)$",
-        read=rf"{own}|^fleet\.(control|ops)$" + (_DEAD_LETTERS if is_reporter else ""),
+        read=rf"{own}|^fleet\.(control|ops)$" + (_DEAD_LETTER_PATTERN if is_reporter else ""),
     )
 
 
 def rabbitmqctl_lines(vhost: str, user: str, rights: Permissions) -> list[str]:
-    """The commands that give `user` these rights, and no others, in `vhost`; each is one line for a shell."""
+    """Return the shell commands that give `user` exactly these permissions in `vhost`."""
     lines = [["set_permissions", "-p", vhost, user, rights.configure, rights.write, rights.read]]
     if rights.topic_exchange:
         topics = [rights.topic_exchange, rights.topic_write, rights.topic_read]

@@ -1,8 +1,10 @@
-"""The highest wall time that this host has seen, and the one at which its store was made.
+"""Detect a wall clock that has moved backwards.
 
-While the clock stands more than 30 s behind it, nobody can say what has expired and what was delivered already: the
-forward lane is closed until the clock has caught up, or a person says that it is right. A store that was made under
-that clock was made now at the latest: what is older may have been typed before its time (`ledger-lost`).
+While the clock is more than 30 s behind the highest time seen, the gateway cannot tell which messages have expired or
+were already delivered. Push delivery stops until the clock catches up or the operator confirms that it is correct.
+
+That confirmation also moves a store creation time in the future back to the present, because messages older than the
+store are treated as possibly injected already (`ledger-lost`).
 """
 
 from __future__ import annotations
@@ -15,19 +17,21 @@ __all__ = ("BORN", "SETTING", "ClockGuard")
 
 SETTING = "highest-wall"
 BORN = "born"
-"""The keys of both in the store's `setting`."""
+"""The keys of the high-water mark and the store creation time in the `setting` table."""
 SLACK_MS = 30_000
 RECORD_EVERY_MS = 60_000
 
 
 class ClockGuard:
+    """Tracks the highest wall time seen and the time at which the store was created."""
+
     def __init__(self, highest: WallMs, born: WallMs) -> None:
         self.highest = highest
         self.born = born
         self._recorded = highest
 
     def saw(self, now: Now) -> list[Action]:
-        """Note the time of an event; recorded once a minute, and at the first."""
+        """Update the high-water mark, and store it whenever it is a minute past the stored value."""
         self.highest = max(self.highest, now.wall)
         if self.highest < self._recorded + RECORD_EVERY_MS:
             return []
@@ -35,19 +39,19 @@ class ClockGuard:
         return [RecordSetting(SETTING, str(self.highest))]
 
     def is_ahead(self, now: Now) -> bool:
-        """True while the clock is too far behind what it showed before."""
+        """Return whether the clock is more than `SLACK_MS` behind the high-water mark."""
         return now.wall < self.highest - SLACK_MS
 
     def why_closed(self, now: Now) -> str:
-        """Why nothing is delivered while the mark is ahead, as a sentence."""
+        """Return the status text shown while delivery is suspended."""
         behind_s = (self.highest - now.wall) // 1000
-        return f"this host's clock is {behind_s} s behind what it was: fleettrio doctor --fix clock"
+        return f"this host's clock moved back by {behind_s} s; if it is correct now, run `fleettrio doctor --fix clock`"
 
     def caught_up_at(self, now: Now) -> Seconds:
         return at_wall(WallMs(self.highest - SLACK_MS), now)
 
     def accept(self, now: Now) -> list[Action]:
-        """A person says that the clock is right."""
+        """Reset the high-water mark after the operator has confirmed that the clock is correct."""
         self.highest = self._recorded = now.wall
         accepted: list[Action] = [RecordSetting(SETTING, str(now.wall))]
         if self.born > now.wall:

@@ -1,14 +1,7 @@
-"""The recipient's rows while they are open, and what waits for whom.
+"""The in-memory state of inbound messages, and each recipient's delivery queue.
 
-The store has every row; here are the open ones (`waiting`, `injecting`, `offered`). A row that has its word leaves:
-every later event is answered from the store (for a moment, from the recent ones).
-
-What waits for one recipient, in the order it may go.
-
-By `priority`, then arrival, but never before an earlier one of the same sender and `when`: so only the first of each
-(sender, when) is eligible, and among those the highest priority, then the earliest arrival, is next.
-
-Whoever takes some of them pays for those, and not for all that wait. Rows may leave while they are gone through.
+The store holds every row. The ledger holds only the open ones (`waiting`, `injecting`, `offered`). A finished row stays
+briefly in a cache of recent rows, and after that is loaded from the store when an event needs it.
 """
 
 from __future__ import annotations
@@ -35,7 +28,7 @@ from fleettrio.wire.kinds import Kind
 __all__ = ("Ledger", "RecipientQueue", "queue_owner", "urgency")
 
 FEW = 256
-"""Rows of a queue that are looked up at once; hardly anybody goes on behind them."""
+"""How many keys an iterator copies from a queue at first. Few callers read further."""
 
 _Queue = OrderedDict[Key, InboxRow]
 
@@ -45,20 +38,29 @@ ANNOUNCE_S = 1.0
 
 
 def urgency(row: InboxRow) -> tuple[int, int]:
-    """What orders rows of different senders: the least goes first."""
+    """Return the sort key that orders messages from different senders. The lowest is delivered first."""
     return -row.priority, row.seq
 
 
 class RecipientQueue:
+    """The queued messages of one recipient, in delivery order.
+
+    Messages with the same sender and `when` are delivered in order of arrival. Among the first messages of all such
+    groups, the highest `priority` goes next, and then the earliest arrival.
+
+    The cost of `queues` and `in_order` depends on the rows read, not on the size of the backlog. Rows may be removed
+    during those iterations.
+    """
+
     def __init__(self) -> None:
         self._queues: dict[tuple[Gid, str], _Queue] = {}
         self._unsorted: set[tuple[Gid, str]] = set()
-        """Queues into which a row came back to its old place."""
+        """The queues that need sorting because a row was requeued out of order."""
         self.count = 0
         self.bytes = 0
 
     def add(self, row: InboxRow) -> None:
-        """Queue a waiting row at the place its arrival gives it (a row that comes back goes to its old place)."""
+        """Add or replace a row in order of arrival. A requeued row returns to its original position."""
         name = (row.sender, row.when)
         queue = self._queues.setdefault(name, OrderedDict())
         key = row.key
@@ -80,38 +82,38 @@ class RecipientQueue:
             del self._queues[name]
 
     def queues(self) -> Iterator[Iterator[InboxRow]]:
-        """The rows of each sender and `when`, in the order in which they came; not those that only calls take."""
-        return (_rows(queue) for (_, when), queue in self._in_place() if when != CALL)
+        """Yield the rows of each sender and `when` in order of arrival, except rows reserved for waiting calls."""
+        return (_iter_rows(queue) for (_, when), queue in self._sorted_queues() if when != CALL)
 
     def in_order(self, sender: Gid | None = None, when: str | None = None) -> Iterator[InboxRow]:
-        """All rows in the order they will go; of one sender, or with one `when`, if named."""
-        named = [_rows(q) for (s, w), q in self._in_place() if sender in (None, s) and when in (None, w)]
-        if len(named) == 1:
-            yield from named[0]
+        """Yield the rows in delivery order, optionally filtered by sender and `when`."""
+        selected = [_iter_rows(q) for (s, w), q in self._sorted_queues() if sender in (None, s) and when in (None, w)]
+        if len(selected) == 1:
+            yield from selected[0]
             return
-        heads = [(urgency(row), number, row) for number, queue in enumerate(named) if (row := next(queue, None))]
+        heads = [(urgency(row), index, row) for index, queue in enumerate(selected) if (row := next(queue, None))]
         heapq.heapify(heads)
         while heads:
-            _, number, row = heads[0]
+            _, index, row = heads[0]
             yield row
-            if following := next(named[number], None):
-                heapq.heapreplace(heads, (urgency(following), number, following))
+            if following := next(selected[index], None):
+                heapq.heapreplace(heads, (urgency(following), index, following))
             else:
                 heapq.heappop(heads)
 
     def __iter__(self) -> Iterator[InboxRow]:
-        return (row for _, queue in self._in_place() for row in queue.values())
+        return (row for _, queue in self._sorted_queues() for row in queue.values())
 
-    def _in_place(self) -> list[tuple[tuple[Gid, str], _Queue]]:
-        """Each queue, with every row in its place."""
+    def _sorted_queues(self) -> list[tuple[tuple[Gid, str], _Queue]]:
+        """Return all queues, first sorting those that are out of order."""
         for name in self._unsorted & self._queues.keys():
             self._queues[name] = OrderedDict(sorted(self._queues[name].items(), key=lambda item: item[1].seq))
         self._unsorted.clear()
         return [*self._queues.items()]
 
 
-def _rows(queue: _Queue) -> Iterator[InboxRow]:
-    """From the first on; what leaves meanwhile is left out."""
+def _iter_rows(queue: _Queue) -> Iterator[InboxRow]:
+    """Yield a queue's rows in order, skipping any that are removed during the iteration."""
     first = [*itertools.islice(queue, FEW)]
     yield from (row for key in first if (row := queue.get(key)))
     if len(first) == FEW:
@@ -120,15 +122,17 @@ def _rows(queue: _Queue) -> Iterator[InboxRow]:
 
 
 def queue_owner(entity: Entity) -> InboxQueue:
-    """The broker queue of an entity."""
+    """Return the broker inbox of an entity."""
     return inbox_of(entity.gid, entity.takes, entity.groups, entity.left)
 
 
 class Ledger:
+    """Applies state changes to inbound messages, queues their receipts and enforces the inbox limits."""
+
     def __init__(self, roster: Roster, receipts: ReceiptQueue, timers: Timers, limits: InboxLimits) -> None:
         self.rows: dict[Key, InboxRow] = {}
         self.recent: Recent[InboxRow] = Recent()
-        self._lanes: dict[Gid, RecipientQueue] = {}
+        self._queues: dict[Gid, RecipientQueue] = {}
         self._full: set[Gid] = set()
         self._roster = roster
         self._receipts = receipts
@@ -136,26 +140,26 @@ class Ledger:
         self._limits = limits
 
     def lane(self, gid: Gid) -> RecipientQueue:
-        if (lane := self._lanes.get(gid)) is None:
-            lane = self._lanes[gid] = RecipientQueue()
-        return lane
+        if (queue := self._queues.get(gid)) is None:
+            queue = self._queues[gid] = RecipientQueue()
+        return queue
 
     def waiting(self) -> Iterator[InboxRow]:
-        """Every row that waits, of all entities."""
-        return (row for lane in self._lanes.values() for row in lane)
+        """Iterate over the queued messages of all entities."""
+        return (row for queue in self._queues.values() for row in queue)
 
     def get(self, key: Key) -> InboxRow | None:
-        """The row as it is now, where the store may be a moment behind."""
+        """Return an open or recently finished row, which may be newer than the stored one."""
         return self.rows.get(key) or self.recent.get(key)
 
     def is_full(self, gid: Gid) -> bool:
-        """True from its cap on until it is under 80 % of it."""
+        """Return whether an inbox has reached its limit and has not yet drained below 80% of it."""
         return gid in self._full or self._is_at_cap(self.lane(gid))
 
-    # --- steps of a row
+    # --- state transitions
 
     def wait(self, row: InboxRow, now: Now, not_before: Seconds = EPOCH) -> None:
-        """The row waits (again), at the place its arrival gives it."""
+        """Queue or requeue a row in order of arrival, and set its expiry timer."""
         key = row.key
         self.rows[key] = row
         self.recent.drop(key)
@@ -163,16 +167,16 @@ class Ledger:
         self._timers.set_if_earlier(("expiry", row.gid), max(at_wall(row.expires_at, now), not_before))
 
     def change(self, row: InboxRow, **changes: object) -> list[Action]:
-        """A waiting row is another one now, and waits on in its place."""
+        """Update a queued row without changing its position."""
         changed = msgspec.structs.replace(row, **changes)
         self.rows[row.key] = changed
         self.lane(row.gid).add(changed)
         return [RecordInbox(changed, row)]
 
     def change_told(self, row: InboxRow, now: Now, **changes: object) -> list[Action]:
-        """The same, and the sender is told how it waits now."""
-        is_owed = self._receipts.is_owed(row.from_host)
-        changed = self.change(row, **changes, notified=row.notified and not is_owed)
+        """Update a queued row and send its sender a receipt with the new status."""
+        needs_receipt = self._receipts.is_owed(row.from_host)
+        changed = self.change(row, **changes, notified=row.notified and not needs_receipt)
         return [*changed, *self._receipts.owe(self.rows[row.key], now)]
 
     def back_to_waiting(self, row: InboxRow, now: Now, *, repeat: bool) -> list[Action]:
@@ -181,8 +185,10 @@ class Ledger:
         return [RecordInbox(waiting, row), *([] if waiting.notified else self._receipts.owe(waiting, now))]
 
     def take_out(self, row: InboxRow, now: Now, state: InboxState, stale: str = "") -> InboxRow:
-        """The row leaves its lane for somebody's hands (`injecting`, `offered`), with a note of what has moved since it
-        was written; the caller records it."""
+        """Move a row from its queue to `injecting` or `offered`, with `stale` as its drift note.
+
+        The caller must store the returned row.
+        """
         key = row.key
         self.lane(row.gid).remove(row)
         taken = msgspec.structs.replace(row, state=state, stale=stale, at=now.wall)
@@ -200,12 +206,12 @@ class Ledger:
         via: str = "",
         tell: bool = True,
     ) -> list[Action]:
-        """The row gets its word; the sender's host is owed it, unless it is told otherwise (`tell=False`)."""
+        """Record a row's outcome and queue its receipt. Pass `send_receipt=False` if the caller reports it instead."""
         key = row.key
         self.lane(row.gid).remove(row)
-        is_owed = tell and self._receipts.is_owed(row.from_host)
+        needs_receipt = tell and self._receipts.is_owed(row.from_host)
         done = msgspec.structs.replace(
-            row, state=state, reason=reason, detail=detail, via=via, at=now.wall, notified=not is_owed
+            row, state=state, reason=reason, detail=detail, via=via, at=now.wall, notified=not needs_receipt
         )
         self.rows.pop(key, None)
         self.recent.put(key, done)
@@ -214,15 +220,15 @@ class Ledger:
         return [RecordInbox(done, row), *(self._receipts.owe(done, now) if tell else [])]
 
     def notice_verdict(self, purpose: ForReceipt, verdict: str, now: Now) -> list[Action]:
-        """A notice was confirmed, or not: the rows that it told are owed nothing any more."""
-        told, next_ones = self._receipts.verdict(purpose, verdict, now)
-        return [*(self._told(row) for row in told), *next_ones]
+        """Handle the publish result of a receipt, marking its rows as notified if the broker confirmed it."""
+        confirmed, actions = self._receipts.verdict(purpose, verdict, now)
+        return [*(self._mark_notified(row) for row in confirmed), *actions]
 
-    def _told(self, row: InboxRow) -> RecordInbox:
-        """Should the process die before that is on the disk, it is told once more."""
+    def _mark_notified(self, row: InboxRow) -> RecordInbox:
+        """Mark a row as notified. The write can be deferred, because losing it in a crash only repeats the receipt."""
         key = row.key
         current = self.rows.get(key)
-        if current is None:  # its last word
+        if current is None:  # the row is already finished
             done = msgspec.structs.replace(row, notified=True)
             self.recent.put(key, done)
             return RecordInbox(done, row, may_wait=True)
@@ -235,16 +241,16 @@ class Ledger:
     def finish_undelivered(
         self, row: InboxRow, now: Now, state: InboxState, reason: str = "", detail: str = ""
     ) -> list[Action]:
-        """The row ends without having been delivered, unless it was offered once: then nobody can know.
+        """Finish a row as undelivered, or as `unconfirmed` if a client may have read it during an earlier offer.
 
-        Of a question it does not matter who saw it: whoever asked waits no longer.
+        Questions are exempt: the asker has stopped waiting, so it does not matter whether they were read.
         """
         if row.repeat and row.kind != Kind.ASK:
             return self.finish(row, now, InboxState.UNCONFIRMED, reason="offered")
         return self.finish(row, now, state, reason=reason, detail=detail)
 
     def undo(self, row: InboxRow, before: InboxRow | None, now: Now) -> None:
-        """The store could not record `row`: it is what it was."""
+        """Roll back to `before` after the store failed to write `row`."""
         key = row.key
         self.lane(row.gid).remove(row)
         self.rows.pop(key, None)
@@ -262,35 +268,35 @@ class Ledger:
             self._receipts.remember(before)
 
     def forget_lane(self, gid: Gid) -> None:
-        self._lanes.pop(gid, None)
+        self._queues.pop(gid, None)
         self._timers.cancel(("expiry", gid))
         self._full.discard(gid)
 
-    # --- caps
+    # --- inbox limits
 
     def check_full(self, gid: Gid, now: Now) -> list[Action]:
-        """Stop consuming at the cap, go on under 80 % of it: the backlog stays where the broker's caps act."""
+        """Pause an inbox at its limit and resume it below 80%, leaving the backlog subject to the broker's limits."""
         entity = self._roster.entities.get(gid)
         if entity is None:
             return []
-        lane, limits = self.lane(gid), self._limits
-        if gid not in self._full and self._is_at_cap(lane):
+        queue, limits = self.lane(gid), self._limits
+        if gid not in self._full and self._is_at_cap(queue):
             self._full.add(gid)
             self._announce_full(entity, True, now)
             return [PauseInbox(gid)]
-        is_low = lane.count < limits.messages * RESUME_BELOW and lane.bytes < limits.bytes * RESUME_BELOW
+        is_low = queue.count < limits.messages * RESUME_BELOW and queue.bytes < limits.bytes * RESUME_BELOW
         if gid in self._full and is_low:
             self._full.discard(gid)
             self._announce_full(entity, False, now)
             return [OpenInbox(queue_owner(entity))]
-        if entity.full is not (gid in self._full):  # as the store had it when the last process ended
+        if entity.full is not (gid in self._full):  # the flag restored from the store is out of date
             self._announce_full(entity, gid in self._full, now)
         return []
 
-    def _is_at_cap(self, lane: RecipientQueue) -> bool:
-        return lane.count >= self._limits.messages or lane.bytes >= self._limits.bytes
+    def _is_at_cap(self, queue: RecipientQueue) -> bool:
+        return queue.count >= self._limits.messages or queue.bytes >= self._limits.bytes
 
     def _announce_full(self, entity: Entity, full: bool, now: Now) -> None:
-        """Its presence says so. Not recorded: it follows from the rows."""
+        """Announce whether an inbox is full. The flag is not stored here, because it can be derived from the rows."""
         self._roster.put(msgspec.structs.replace(entity, full=full))
         self._timers.set_if_unset(("announce", entity.gid), Seconds(now.mono + ANNOUNCE_S))

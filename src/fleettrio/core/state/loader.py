@@ -1,6 +1,7 @@
-"""Rows that the core does not hold open are looked up at the store (`Load`); what wants them goes on with the answer.
+"""Look up ledger and outbox rows, loading them from the store if they are not in memory.
 
-Whatever happens in between changes nothing: the rows are judged when they are there (`Loaded`).
+Other events may be handled between `Load` and `Loaded`. That is safe because the callback receives the rows as they are
+when the load completes.
 """
 
 from __future__ import annotations
@@ -22,8 +23,8 @@ __all__ = ("RowLoader",)
 Then = Callable[[Sequence[InboxRow | None], Sequence[SentRow | None], Now], list[Action]]
 
 
-class _Ask(msgspec.Struct, frozen=True):
-    """What is looked up, and what goes on with it."""
+class _Lookup(msgspec.Struct, frozen=True):
+    """The keys of a pending lookup and the callback that awaits their rows."""
 
     inbox: tuple[Key, ...]
     sent: tuple[Key, ...]
@@ -31,37 +32,39 @@ class _Ask(msgspec.Struct, frozen=True):
 
 
 class RowLoader:
+    """Runs a callback once the rows that it needs are available."""
+
     def __init__(self, ledger: Ledger, outbox: Outbox) -> None:
         self._ledger = ledger
         self._outbox = outbox
-        self._asks: dict[int, _Ask] = {}
-        self._next_ask = 1
+        self._pending: dict[int, _Lookup] = {}
+        self._next_id = 1
         self.handlers: Handlers = {Loaded: self.loaded}
 
     def look_up(self, inbox: Sequence[Key], sent: Sequence[Key], then: Then, now: Now) -> list[Action]:
-        """Go on with `then(inbox rows, sent rows)`: at once when the core holds them all, else after a `Load`."""
+        """Call `then(inbox_rows, sent_rows, now)`: immediately if all rows are in memory, otherwise after a `Load`."""
         inbox_rows = [self._ledger.get(key) for key in inbox]
         sent_rows = [self._outbox.get(key) for key in sent]
         missing_inbox = tuple(key for key, row in zip(inbox, inbox_rows, strict=True) if row is None)
         missing_sent = tuple(key for key, row in zip(sent, sent_rows, strict=True) if row is None)
         if not missing_inbox and not missing_sent:
             return then(inbox_rows, sent_rows, now)
-        ask = self._next_ask
-        self._next_ask += 1
-        self._asks[ask] = _Ask(tuple(inbox), tuple(sent), then)
-        return [Load(ask, missing_inbox, missing_sent)]
+        load_id = self._next_id
+        self._next_id += 1
+        self._pending[load_id] = _Lookup(tuple(inbox), tuple(sent), then)
+        return [Load(load_id, missing_inbox, missing_sent)]
 
     def loaded(self, event: Loaded, now: Now) -> list[Action]:
-        """The store has spoken. What came in while it was read is newer than what it read."""
-        ask = self._asks.pop(event.ask, None)
-        if ask is None:
+        """Complete a lookup. Rows in memory take precedence, because they may have changed during the read."""
+        lookup = self._pending.pop(event.ask, None)
+        if lookup is None:
             return []
         from_store = {row.key: row for row in event.inbox if row is not None}
         sent_from_store = {row.key: row for row in event.sent if row is not None}
-        inbox = [self._ledger.get(key) or from_store.get(key) for key in ask.inbox]
-        sent = [self._outbox.get(key) or sent_from_store.get(key) for key in ask.sent]
-        return ask.then(inbox, sent, now)
+        inbox = [self._ledger.get(key) or from_store.get(key) for key in lookup.inbox]
+        sent = [self._outbox.get(key) or sent_from_store.get(key) for key in lookup.sent]
+        return lookup.then(inbox, sent, now)
 
-    def not_loaded(self, ask: int) -> None:
-        """The store could not be read: what was asked for is asked again by whoever asked."""
-        self._asks.pop(ask, None)
+    def not_loaded(self, load_id: int) -> None:
+        """Drop a lookup that the store could not serve. The originator of the request is expected to repeat it."""
+        self._pending.pop(load_id, None)

@@ -1,17 +1,16 @@
-"""The sender's side: one row per message and recipient, from `accepted` to the recipient's last word.
+"""The state of outbound messages: one row per message and recipient, from `accepted` to a terminal state.
 
-Rules:
-1. A sender's clock never says more than `unknown`, except of a question: that its turn is over, nobody knows better
-   (`turns`). Only the recipient's host says what became of a message (`said` has what counts when).
+Invariants:
+1. A timeout at the sender can only make a message `unknown`. Only the recipient's host decides the outcome (see
+   `core.state.outcomes` for precedence). Questions are the exception, because the asker knows when it has stopped
+   waiting (`core.asks.asker`).
 2. A REPLY counts as `injected`.
-3. What is not known is asked for (QUERY), what must not happen any more is called back (RECALL): at `expiresAt` + 30 s,
-   on cancel, and whenever the host is heard again.
-4. Open rows are here; a row that has its word is in the store alone (and, for a moment, among the recent ones).
+3. An unknown outcome is requested with QUERY, and a message that must no longer be delivered is withdrawn with RECALL.
+   This happens at `expiresAt` + 30 s, on cancellation, and whenever the host comes back online.
+4. Only open rows are kept in memory. A finished row is cached briefly, and then exists only in the store.
 
-The rows of what was sent from here and has no last word yet, each with the time for which that is waited for.
-
-Most get their word at once. So nothing is kept for one that is young but the row itself: one timer (`look`) looks at
-all of them after a minute, and those that are still there get a timer of their own (`bound`).
+Most messages get a receipt almost immediately, so a new row has no timer of its own unless it expires soon. One shared
+timer (`look`) scans all rows after a minute and gives each remaining row a deadline timer (`bound`).
 """
 
 from __future__ import annotations
@@ -50,27 +49,29 @@ LOOK_S = 60.0
 LOOK = ("look",)
 UNDO_RETRY_S = 5.0
 
-LOOK_AGAIN_S = 1.0
+MIN_RESCAN_S = 1.0
 FORGET_MS = 31 * 24 * 60 * 60 * 1000
 PARTLY_S = 2.0
 PARTLY = "partly"
-"""Why it is not known who has a broadcast: the inbox of one member was full at the broker."""
+"""The reason on a broadcast that may have reached only some members, because one member's broker queue was full."""
 _UNDECIDED = NO_VERDICT_YET | {SentState.OUTCOME_UNKNOWN}
-_NOTHING_SAID = {"reason": "", "detail": "", "said_by": ""}
+_CLEARED_STATUS = {"reason": "", "detail": "", "said_by": ""}
 _MAY_FAIL = NO_VERDICT_YET | {SentState.OUTCOME_UNKNOWN, SentState.UNKNOWN}
 CALLED_BACK = frozenset({Kind.SEND, Kind.REPLY, Kind.ASK, Kind.ANSWER, Kind.BROADCAST})
-_ASKED_FOR = CALLED_BACK | {Kind.SPAWN, Kind.STOP, Kind.PAUSE}
-"""What was asked of a host has a word there, too; it is not called back: another request undoes it."""
-_TOLD = _ASKED_FOR | {Kind.COORD}
-"""Kinds whose recipient's host owes a word. Of coordination it is waited for only: nothing asks or calls back there."""
+_QUERYABLE_KINDS = CALLED_BACK | {Kind.SPAWN, Kind.STOP, Kind.PAUSE}
+"""Kinds whose outcome can be queried. Control requests cannot be recalled; another request must undo them."""
+_RECEIPTED_KINDS = _QUERYABLE_KINDS | {Kind.COORD}
+"""Kinds for which the recipient's host sends a receipt. A COORD can be neither queried nor recalled."""
 
 
 def bound_of(row: SentRow, now: Now) -> Seconds:
-    """When nothing is waited for any more, by the monotonic clock."""
+    """Return the monotonic time at which the sender stops waiting for a receipt."""
     return at_wall(WallMs(row.expires_at + GRACE_MS), now)
 
 
 class Outbox:
+    """Applies publish results, receipts, replies and timeouts to outbound messages."""
+
     def __init__(
         self, rows: Iterable[SentRow], roster: Roster, calls: CallRegistry, timers: Timers, *, callbacks: CoreCallbacks
     ) -> None:
@@ -78,60 +79,60 @@ class Outbox:
         self._recent: Recent[SentRow] = Recent()
         self._calls = calls
         self._timers = timers
-        self._local_views: dict[Key, tuple[str, str]] = {}
-        """What a QUERY was answered with that changes only the view."""
+        self._progress: dict[Key, tuple[str, str]] = {}
+        """The note and detail from each row's latest QUERY response. They are displayed but not stored."""
         self._callbacks = callbacks
         self._roster = roster
 
     def get(self, key: Key) -> SentRow | None:
-        """The row as it is now, where the store may be a moment behind."""
+        """Return an open or recently finished row, which may be newer than the stored one."""
         return self.rows.get(key) or self._recent.get(key)
 
     def accept(self, row: SentRow, now: Now) -> None:
-        """A new message, or a retried one; its row is recorded together with its publish."""
-        self._keep(row)
+        """Track a new or retried message. Its row is stored as part of the publish."""
+        self._put(row)
         if row.expires_at + GRACE_MS - now.wall < 2 * 1000 * LOOK_S:
             self._arm(row, now)
         else:
             self._timers.set_if_unset(LOOK, Seconds(now.mono + LOOK_S))
 
     def forget(self, key: Key) -> None:
-        """As if it had never been: it could not be recorded, and not a byte of it left."""
+        """Drop a row from memory, for example because it could not be stored and was never sent."""
         self.rows.pop(key, None)
         self._recent.drop(key)
         self._drop_open(key)
 
     def undo(self, row: SentRow, before: SentRow | None, now: Now) -> None:
-        """The store could not record `row`: it is what it was."""
+        """Roll back to `before` after the store failed to write `row`."""
         key = row.key
         self.forget(key)
         if before is not None:
-            self._keep(before)
+            self._put(before)
             self._arm(before, now, not_before=Seconds(now.mono + UNDO_RETRY_S))
 
     def view_note(self, key: Key) -> str:
-        return self._local_views.get(key, ("", ""))[0]
+        return self._progress.get(key, ("", ""))[0]
 
     def view_detail(self, key: Key) -> str:
-        return self._local_views.get(key, ("", ""))[1]
+        return self._progress.get(key, ("", ""))[1]
 
     def open_rows(self) -> Iterator[SentRow]:
         return (r for r in self.rows.values() if is_open(r))
 
-    # --- for the outbox
+    # --- row updates
 
     def _change(self, row: SentRow, now: Now, may_wait: bool = False, /, **changes: Any) -> list[Action]:
         changes.setdefault("at", now.wall)
         changed = msgspec.structs.replace(row, **changes)
-        key = self._keep(changed)
-        if not is_open(row):  # it had its end, and its time was not waited for any more
+        key = self._put(changed)
+        if not is_open(row):  # a finished row has no deadline timer, and needs one if it reopens
             self._arm(changed, now)
         actions: list[Action] = [RecordSent(changed, row, may_wait), *self._calls.on_sent_changed(key, changed)]
         if changed.state is not row.state:
             actions += self._callbacks.outcome_recorded(changed, now)
         return actions
 
-    def _keep(self, row: SentRow) -> Key:
+    def _put(self, row: SentRow) -> Key:
         key = row.key
         if is_open(row):
             self.rows[key] = row
@@ -142,7 +143,7 @@ class Outbox:
         return key
 
     def _drop_open(self, key: Key) -> None:
-        self._local_views.pop(key, None)
+        self._progress.pop(key, None)
         self._timers.cancel(("bound", *key))
 
     def _arm(self, row: SentRow, now: Now, not_before: Seconds = EPOCH) -> None:
@@ -150,7 +151,7 @@ class Outbox:
             self._timers.set(("bound", row.msg_id, row.gid), max(bound_of(row, now), not_before))
 
     def start(self, now: Now) -> list[Action]:
-        """After a restart: what was handed over or about to be may have gone out."""
+        """Restore timers after a restart, and mark unconfirmed messages `outcome-unknown`: they may have been sent."""
         actions: list[Action] = []
         for row in list(self.rows.values()):
             self._arm(row, now)
@@ -158,10 +159,10 @@ class Outbox:
                 actions += self._change(row, now, state=SentState.OUTCOME_UNKNOWN, reason="gateway-restarted")
         return actions
 
-    # --- the publish
+    # --- publish results
 
     def written(self, keys: Iterable[Key]) -> None:
-        """Handed to the socket. In memory only: a row found `accepted` at start-up is treated as written."""
+        """Mark rows as written to the socket. This is not stored: at start-up, `accepted` is treated as written."""
         for key in keys:
             row = self.rows.get(key)
             if row and row.state is SentState.ACCEPTED:
@@ -173,17 +174,18 @@ class Outbox:
             return []
         match verdict:
             case "confirmed" if row.state in _UNDECIDED or row.said_by == "own":
-                # After a failure of our own it is another attempt's: the broker has the message all the same.
+                # A confirm after a local failure belongs to another attempt, but the broker still has the message.
                 if row.is_head:
                     return self._change(row, now, state=SentState.DONE, reason="", detail="", said_by="own")
-                # Lost with this process, it reads as written, and its host is asked: it needs no commit of its own.
+                # This write needs no commit of its own. If a crash loses it, the row is treated as written and the
+                # recipient's host is queried.
                 can_wait = row.state in NO_VERDICT_YET
-                confirmed = self._change(row, now, can_wait, state=SentState.CONFIRMED, **_NOTHING_SAID)
-                if row.kind in _ASKED_FOR:
+                confirmed = self._change(row, now, can_wait, state=SentState.CONFIRMED, **_CLEARED_STATUS)
+                if row.kind in _QUERYABLE_KINDS:
                     self._timers.set_if_unset(LOOK, Seconds(now.mono + LOOK_S))
                 return confirmed
             case "nacked" if row.kind == Kind.BROADCAST:
-                return self._partly(row, detail, now)
+                return self._broadcast_nacked(row, detail, now)
             case "unroutable" | "nacked":
                 return self.fail(key, verdict, detail, now)
             case "outcome-unknown" if row.state in NO_VERDICT_YET:
@@ -191,8 +193,11 @@ class Outbox:
                 return self._change(row, now, state=SentState.OUTCOME_UNKNOWN, reason=reason)
         return []
 
-    def _partly(self, row: SentRow, detail: str, now: Now) -> list[Action]:
-        """An inbox took no more, and nobody says whose: the others have it. Their hosts are asked in a moment."""
+    def _broadcast_nacked(self, row: SentRow, detail: str, now: Now) -> list[Action]:
+        """Handle a nacked broadcast by scheduling a query to each member's host.
+
+        One inbox was full and the others received the message, but the broker does not say which.
+        """
         if row.state not in _UNDECIDED:
             return []
         if not row.is_head:
@@ -200,43 +205,43 @@ class Outbox:
         return self._change(row, now, state=SentState.OUTCOME_UNKNOWN, reason=PARTLY, detail=detail)
 
     def fail(self, key: Key, reason: str, detail: str, now: Now) -> list[Action]:
-        """Our own gateway says that it did not go out, or that nobody took it."""
+        """Fail a message that this gateway could not publish or the broker did not accept."""
         row = self.rows.get(key)
         if row is None or row.said_by == "peer" or row.state not in _MAY_FAIL:
             return []
         return self._change(row, now, state=SentState.FAILED, reason=reason, detail=detail, said_by="own")
 
     def lost(self, row: SentRow, reason: str, detail: str, now: Now) -> list[Action]:
-        """The broker had it, and lost it: what the recipient's host says of it yet still counts."""
+        """Fail a message that the broker confirmed and then lost. A later receipt from the recipient overrides this."""
         return self._change(row, now, state=SentState.FAILED, reason=reason, detail=detail, said_by="own")
 
     def turn_over(
         self, row: SentRow, state: SentState, reason: str, detail: str, now: Now, *, owes: str = ""
     ) -> list[Action]:
-        """The turn that asked `row` waits no longer. `owes`: the notice about it that its host is to get."""
+        """Finish a question whose asker has stopped waiting. `owes` names a notification for the recipient's host."""
         return self._change(row, now, state=state, reason=reason, detail=detail, said_by=TURN, owes=owes)
 
     def paid(self, row: SentRow, now: Now) -> list[Action]:
-        """Its host has the notice that it was owed."""
+        """Clear `owes` once the notification to the recipient's host has been confirmed."""
         return self._change(row, now, owes="", at=row.at)
 
-    # --- words about it
+    # --- receipts and replies
 
-    def word(self, row: SentRow, word: Receipt, said_by: str, now: Now) -> list[Action]:
-        """The recipient's host (`peer`), the dead-letter reporter (`report`) or we (`own`) say what became of `row`."""
+    def word(self, row: SentRow, receipt: Receipt, said_by: str, now: Now) -> list[Action]:
+        """Apply a receipt from the recipient's host (`peer`), a dead-letter reporter (`report`) or us (`own`)."""
         if row.said_by == TURN:
             return []
-        if word.state in VIEW_WORDS:
-            return self._view_word(row, word.state, word.reason or word.state, now, word.detail)
-        if row.kind == Kind.ASK and word.state == SentState.DRAINED:  # its answer is what counts
-            return self._view_word(row, "offered", word.reason or "offered", now)
-        made = made_of(row, word, said_by)
-        if isinstance(made, AppendJournal):
-            return [made]
-        return self._change(row, now, **made) if made else []
+        if receipt.state in VIEW_WORDS:
+            return self._note_progress(row, receipt.state, receipt.reason or receipt.state, now, receipt.detail)
+        if row.kind == Kind.ASK and receipt.state == SentState.DRAINED:  # only the answer completes a question
+            return self._note_progress(row, "offered", receipt.reason or "offered", now)
+        changes = made_of(row, receipt, said_by)
+        if isinstance(changes, AppendJournal):
+            return [changes]
+        return self._change(row, now, **changes) if changes else []
 
     def answered(self, row: SentRow, by: MsgId, now: Now, *, auto: bool = False) -> list[Action]:
-        """A REPLY came: whatever else was said, the agent has read it."""
+        """Record a REPLY, which proves that the agent read the message whatever the receipts reported."""
         if row.said_by == "peer" and row.state not in READ and not is_refusal(row):
             return [contradiction(row, "answered"), *self._change(row, now, answered_by=by)]
         state = SentState.DRAINED if row.state is SentState.DRAINED else SentState.INJECTED
@@ -252,28 +257,28 @@ class Outbox:
             recalling=False,
         )
 
-    # --- asking and calling back
+    # --- queries and recalls
 
     def wants_recall(self, row: SentRow) -> bool:
-        """True while calling it back can still change what becomes of it."""
+        """Return whether a recall could still change the message's outcome."""
         return row.kind in CALLED_BACK and is_open(row) and not row.is_head
 
     def recall(self, row: SentRow, now: Now) -> list[Action]:
-        """From now on RECALL is due whenever the host is heard."""
+        """Mark a row so that a RECALL is sent whenever the recipient's host comes online."""
         return self._change(row, now, recalling=True)
 
     def to_ask(self, host: HostId) -> list[SentRow]:
-        """Rows whose fate `host` is asked for once it is heard in a new session."""
-        theirs = [r for r in self.rows.values() if r.to_host == host and r.kind in _ASKED_FOR]
-        return [r for r in theirs if not r.recalling and self._wants_word(r)]
+        """Return the rows whose outcome to request from `host` when it is first seen in a session."""
+        queryable = [r for r in self.rows.values() if r.to_host == host and r.kind in _QUERYABLE_KINDS]
+        return [r for r in queryable if not r.recalling and self._awaits_receipt(r)]
 
     def to_recall(self, host: HostId) -> list[SentRow]:
         return [r for r in self.rows.values() if r.to_host == host and r.recalling and self.wants_recall(r)]
 
     def bound_passed(self, key: Key, now: Now) -> tuple[SentRow | None, list[Action]]:
-        """`expiresAt` + 30 s: without a final word it reads `unknown`, and is called back.
+        """Mark a message `unknown` and recall it if it has no outcome 30 s after `expiresAt`.
 
-        31 days later it leaves memory; the store forgets it then, too.
+        The row is dropped from memory 31 days after `expiresAt`, when the store also deletes it.
         """
         row = self.rows.get(key)
         if row is None:
@@ -284,64 +289,69 @@ class Outbox:
         if now.wall >= row.expires_at + FORGET_MS:
             self.forget(key)
             return None, []
-        if row.is_head:  # its members have been asked for; of the publish itself nothing more is heard
+        if row.is_head:  # the members have been queried, and no publish result can arrive any more
             return None, self._change(row, now, state=SentState.DONE, said_by="own")
         self._timers.set(("bound", *key), at_wall(WallMs(row.expires_at + FORGET_MS), now))
-        if not self._wants_word(row):
+        if not self._awaits_receipt(row):
             return None, []
         wants_recall = self.wants_recall(row)
-        if row.state is SentState.HELD and wants_recall:  # the recipient's word is not taken back by a clock
+        if row.state is SentState.HELD and wants_recall:  # a timeout never overrides the recipient's receipt
             changed = self._change(row, now, recalling=True)
-        else:  # coordination that was held has come to some end by now, and nobody can be asked which
-            unknown = {"state": SentState.UNKNOWN, "reason": _no_word(row), "said_by": "", "recalling": wants_recall}
+        else:  # this includes a held COORD, which has ended by now but cannot be queried
+            unknown = {
+                "state": SentState.UNKNOWN,
+                "reason": _timeout_reason(row),
+                "said_by": "",
+                "recalling": wants_recall,
+            }
             changed = self._change(row, now, **unknown)
         return self.rows[key], changed
 
     def look(self, now: Now) -> tuple[list[SentRow], list[Action]]:
-        """Look at all open rows. Those are to be asked for: 60 s without a word though the recipient could take it.
+        """Scan the open rows and return those to query: no receipt for 60 s although the recipient is available.
 
-        Not what lies on this host itself: its word comes with its end, and nobody else knows more.
+        Messages to local recipients are never queried, because their outcome is reported directly.
         """
-        silent: list[SentRow] = []
-        again_s = math.inf
+        overdue: list[SentRow] = []
+        rescan_s = math.inf
         for key, row in self.rows.items():
             self._timers.set_if_unset(("bound", *key), bound_of(row, now))
-            if row.state is SentState.CONFIRMED and row.kind in _ASKED_FOR and key not in self._local_views:
+            if row.state is SentState.CONFIRMED and row.kind in _QUERYABLE_KINDS and key not in self._progress:
                 since_ms = now.wall - row.at
-                left_s = LOOK_S - since_ms / 1000 if since_ms >= 0 else 0.0  # the clock was turned back: at once
+                left_s = LOOK_S - since_ms / 1000 if since_ms >= 0 else 0.0  # due now if the clock moved back
                 if left_s > 0:
-                    again_s = min(again_s, max(left_s, LOOK_AGAIN_S))
-                elif self._could_take(row, now):
-                    silent.append(row)
+                    rescan_s = min(rescan_s, max(left_s, MIN_RESCAN_S))
+                elif self._recipient_available(row, now):
+                    overdue.append(row)
                 else:
-                    again_s = min(again_s, LOOK_S)
-        if again_s < math.inf:
-            self._timers.set(LOOK, Seconds(now.mono + again_s))
-        unknown = [self._change(row, now, state=SentState.UNKNOWN, reason=_no_word(row)) for row in silent]
-        return silent, [action for actions in unknown for action in actions]
+                    rescan_s = min(rescan_s, LOOK_S)
+        if rescan_s < math.inf:
+            self._timers.set(LOOK, Seconds(now.mono + rescan_s))
+        unknown = [self._change(row, now, state=SentState.UNKNOWN, reason=_timeout_reason(row)) for row in overdue]
+        return overdue, [action for actions in unknown for action in actions]
 
-    def _could_take(self, row: SentRow, now: Now) -> bool:
+    def _recipient_available(self, row: SentRow, now: Now) -> bool:
         if self._roster.is_own(row.to_host):
             return False
-        other = self._roster.others.get(row.gid)
-        return not self._roster.is_silent(row.to_host, now.wall) and (other is None or other.status == "idle")
+        recipient = self._roster.others.get(row.gid)
+        return not self._roster.is_silent(row.to_host, now.wall) and (recipient is None or recipient.status == "idle")
 
-    # --- inside
+    # --- internals
 
-    def _view_word(self, row: SentRow, state: str, note: str, now: Now, detail: str = "") -> list[Action]:
+    def _note_progress(self, row: SentRow, state: str, note: str, now: Now, detail: str = "") -> list[Action]:
         key = row.key
         if key not in self.rows:
             return []
-        self._local_views[key] = note, detail
+        self._progress[key] = note, detail
         if row.state in (SentState.OUTCOME_UNKNOWN, SentState.UNKNOWN) and state != "absent":
             return self._change(row, now, state=SentState.CONFIRMED, reason="", detail="")
         return []
 
-    def _wants_word(self, row: SentRow) -> bool:
-        if row.is_head or row.kind not in _TOLD:
+    def _awaits_receipt(self, row: SentRow) -> bool:
+        if row.is_head or row.kind not in _RECEIPTED_KINDS:
             return False
         return row.state in WAITING_STATES or row.state is SentState.HELD
 
 
-def _no_word(row: SentRow) -> str:
+def _timeout_reason(row: SentRow) -> str:
     return f"no word from {row.to_host}"

@@ -1,12 +1,12 @@
-"""What is said of a message that was sent from here, and what that makes of its row.
+"""Outbox state transitions caused by delivery receipts.
 
 Rules:
-1. Only the recipient's host (`peer`) says what became of a message; what a reporter (`report`) or we ourselves said of
-   it, and a refusal, yield to that.
-2. The first final word of the recipient stands. The only steps between its words are `held` → anything,
-   `unconfirmed` → `injected`. Another one is a contradiction: noted, alarmed, ignored.
-3. Once it was answered, whatever else is said, its agent has read it.
-4. Of a question whose turn is over (`turn`) nothing counts any more.
+1. The recipient's host (`peer`) decides a message's outcome. Its receipt overrides a dead-letter report (`report`), a
+   local conclusion (`own`) and an earlier refusal.
+2. The recipient's first terminal receipt stands. The only transitions between its receipts are `held` → any state and
+   `unconfirmed` → `injected`. Any other is a contradiction, which is journalled as an alarm and ignored.
+3. A reply proves that the agent read the message, whatever the receipts report.
+4. Once the asker of a question has stopped waiting (`turn`), all receipts for it are ignored.
 """
 
 from __future__ import annotations
@@ -39,9 +39,9 @@ __all__ = (
 )
 
 TURN = "turn"
-"""`said_by` of a question whose turn is over: nothing that is said of it later counts."""
+"""The `said_by` of a question whose asker has stopped waiting. Later receipts are ignored."""
 REFUSED = "refused: "
-"""How the reason of a refusal begins: the host did not take the message in, and may do so yet."""
+"""The prefix of a refusal's reason. The host did not accept the message, but may accept a retry."""
 
 WAITING_STATES = frozenset({SentState.OUTCOME_UNKNOWN, SentState.CONFIRMED, SentState.UNKNOWN})
 FINAL_WORDS = frozenset(
@@ -58,20 +58,24 @@ FINAL_WORDS = frozenset(
 )
 OPEN_STATES = WAITING_STATES | NO_VERDICT_YET | {SentState.HELD}
 WORDS = FINAL_WORDS | {SentState.HELD, SentState.UNCONFIRMED}
-"""All that another host can say about a message; and what only changes the view:"""
+"""The states that a receipt can set on an outbox row."""
 VIEW_WORDS = frozenset({"absent", "waiting", "injecting", "offered"})
+"""Intermediate states that a host can report. They are displayed but not stored."""
 PEER_STEPS: dict[SentState, frozenset[SentState]] = {
     SentState.HELD: FINAL_WORDS | {SentState.UNCONFIRMED},
     SentState.UNCONFIRMED: frozenset({SentState.INJECTED}),
 }
-"""Words of the recipient's host that may follow an earlier word of the same host."""
+"""The transitions allowed between two receipts from the recipient's host."""
 READ = frozenset({SentState.HELD, SentState.UNCONFIRMED, SentState.INJECTED, SentState.DRAINED})
-"""Words that agree with an answer that has come."""
+"""The states that are consistent with having received a reply."""
 _READ_BY_AGENT = frozenset({SentState.HELD, SentState.UNCONFIRMED, SentState.INJECTED})
 
 
 class Receipt(msgspec.Struct, frozen=True, gc=False):
-    """What is said of one message. `state` is as it came: of `WORDS` or `VIEW_WORDS`, `ended`, or unheard of."""
+    """The reported status of one message.
+
+    `state` is not validated. It may be in `RECEIPT_STATES` or `PROGRESS_STATES`, be `ended`, or be unrecognised.
+    """
 
     msg_id: MsgId
     gid: Gid
@@ -83,7 +87,7 @@ class Receipt(msgspec.Struct, frozen=True, gc=False):
     at: WallMs
     stale: str = ""
     turn_id: str = ""
-    """Of a notice about a question or an answer, which has no leaf."""
+    """Identifies the ask in a receipt for a question or answer, which carries no message hash."""
 
     @property
     def key(self) -> Key:
@@ -91,78 +95,80 @@ class Receipt(msgspec.Struct, frozen=True, gc=False):
 
 
 def is_open(row: SentRow) -> bool:
-    """True while the fate of the message is not known."""
+    """Return whether the message's outcome is still unknown."""
     return row.state in OPEN_STATES
 
 
 def is_refusal(row: SentRow) -> bool:
-    """True when the host did not take it in, and may do so yet. What it refused as expired has its end; a question has
-    it, too: nobody waits for its answer any more."""
+    """Return whether the host refused the message but may still accept it.
+
+    A message refused as expired is final. So is a refused question, because its asker has stopped waiting.
+    """
     return row.state is SentState.FAILED and row.reason.startswith(REFUSED) and row.kind != Kind.ASK
 
 
 def contradiction(row: SentRow, then: str) -> AppendJournal:
-    """Two words about one message that cannot both be true."""
+    """Build the alarm for a reported state that contradicts the row's current state."""
     return note("contradiction", row, f"{row.state} then {then}")
 
 
 def note(what: str, row: SentRow, reason: str) -> AppendJournal:
-    """An alarm about a message of ours."""
+    """Build a journal alarm about an outbound message."""
     return AppendJournal(what, row.msg_id, row.gid, row.trace_id, row.to_host, reason[:64], alarm=True)
 
 
-def made_of(row: SentRow, word: Receipt, said_by: str) -> dict[str, Any] | AppendJournal:
-    """What `word` changes of `row`; nothing where it has no say. A word that cannot be is a note."""
-    if word.state == ENDED:
-        return _ended(row, word, said_by)
-    if word.state not in WORDS:
-        return note("unknown-word", row, word.state)
-    new = SentState(word.state)
-    refuses = word.reason.startswith(REFUSED)
+def made_of(row: SentRow, receipt: Receipt, said_by: str) -> dict[str, Any] | AppendJournal:
+    """Return the fields of `row` that a receipt changes, if any, or an alarm if it is invalid or contradictory."""
+    if receipt.state == ENDED:
+        return _turn_ended_changes(row, receipt, said_by)
+    if receipt.state not in WORDS:
+        return note("unknown-word", row, receipt.state)
+    new = SentState(receipt.state)
+    refuses = receipt.reason.startswith(REFUSED)
     if row.said_by == "peer" and not is_refusal(row):
-        return _after_a_word(row, new, word) if said_by == "peer" else {}
+        return _later_receipt_changes(row, new, receipt) if said_by == "peer" else {}
     if (said_by == "report" and row.said_by in ("report", "peer")) or (refuses and is_refusal(row)):
         return {}
-    return _said(row, new, word, said_by)
+    return _receipt_fields(row, new, receipt, said_by)
 
 
-def _after_a_word(row: SentRow, new: SentState, word: Receipt) -> dict[str, Any] | AppendJournal:
-    """The recipient's host said something of it before."""
+def _later_receipt_changes(row: SentRow, new: SentState, receipt: Receipt) -> dict[str, Any] | AppendJournal:
+    """Return the changes for a row that already has a receipt from the recipient's host."""
     if new is row.state:
-        if word.stale and not row.stale:
-            return {"stale": word.stale}  # its answer came before the word about it
-        if new is SentState.HELD and word.reason != row.reason:
-            return {"reason": word.reason, "detail": word.detail, "at": word.at}  # held for another reason now
+        if receipt.stale and not row.stale:
+            return {"stale": receipt.stale}  # the reply arrived before the receipt
+        if new is SentState.HELD and receipt.reason != row.reason:
+            return {"reason": receipt.reason, "detail": receipt.detail, "at": receipt.at}  # held for another reason now
         return {}
     if new is SentState.HELD:
         return {}
     if row.reason.startswith(REFUSED) and new is SentState.RECALLED:
-        return {}  # refused as expired, and called back when it was over: it was not delivered, say both
+        return {}  # refused as expired and later recalled: both mean that it was not delivered
     if row.answered_by and new in READ:
-        is_more = new is SentState.DRAINED
-        return {"state": new, "via": word.via, "at": word.at, "stale": word.stale} if is_more else {}
+        is_drained = new is SentState.DRAINED
+        return {"state": new, "via": receipt.via, "at": receipt.at, "stale": receipt.stale} if is_drained else {}
     if new not in PEER_STEPS.get(row.state, ()):
         return contradiction(row, new)
-    return _said(row, new, word, "peer")
+    return _receipt_fields(row, new, receipt, "peer")
 
 
-def _said(row: SentRow, new: SentState, word: Receipt, said_by: str) -> dict[str, Any]:
+def _receipt_fields(row: SentRow, new: SentState, receipt: Receipt, said_by: str) -> dict[str, Any]:
     return {
         "state": new,
-        "reason": word.reason,
-        "detail": word.detail,
-        "via": word.via,
+        "reason": receipt.reason,
+        "detail": receipt.detail,
+        "via": receipt.via,
         "said_by": said_by,
-        "at": word.at,
-        "stale": word.stale,
+        "at": receipt.at,
+        "stale": receipt.stale,
         "recalling": row.recalling and new is SentState.HELD,
     }
 
 
-def _ended(row: SentRow, word: Receipt, said_by: str) -> dict[str, Any]:
-    """The turn that took it is over, without an answer. One that comes later still counts."""
+def _turn_ended_changes(row: SentRow, receipt: Receipt, said_by: str) -> dict[str, Any]:
+    """Return the changes for a turn that ended without a reply. A later reply still counts."""
     is_settled = row.said_by == "peer" and row.state not in _READ_BY_AGENT
     if said_by != "peer" or row.answered_by or row.answer == ENDED or is_settled:
         return {}
-    said = {"reason": "", "detail": word.detail, "said_by": "peer", "at": word.at, "recalling": False}
-    return {"state": SentState.INJECTED, "answer": ENDED, **said}
+    fields = {"reason": "", "detail": receipt.detail, "said_by": "peer", "at": receipt.at, "recalling": False}
+    return {"state": SentState.INJECTED, "answer": ENDED, **fields}

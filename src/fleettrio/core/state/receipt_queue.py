@@ -1,14 +1,15 @@
-"""What this host owes others: the word about each of their messages, told until it is confirmed.
+"""Queue delivery receipts for remote senders and resend them until the broker confirms them.
 
 Rules:
-1. A row whose word is owed has `notified` false. It is told again at every session's start until the broker
-   confirmed it. Only the newest word about a message is owed.
-2. What is due to one host while a publish to it is under way goes together, up to 256 in one notice; nothing waits
-   for a list to fill. What a client is fetching just now is told when it still waits a moment later (`offers`).
-3. INJECTED and FAILED tell one message; what has a reason beside its state, or company, goes as OUTCOME.
-4. That nobody listens to a question, or waits for an answer any more, has a notice of its own, and goes first.
-5. A neighbour's message is told without a broker: its sender's row is on this host.
-6. What came from another lead is told in the coordinator's vhost, by notices of that realm (`elsewhere`).
+1. A row with a pending receipt has `notified` set to false. The receipt is resent at the start of every session until
+   the broker confirms it. Only a message's latest state is sent.
+2. Receipts that accumulate for a host while a publish to it is in flight are sent together, up to 256 at a time.
+   Nothing waits for a batch to fill. A message that a client is fetching is reported as held only if it is still queued
+   shortly afterwards (`core.inbound.pull`).
+3. INJECTED and FAILED each report one message. Other outcomes, and all batches, are sent as OUTCOME.
+4. NO_WAITER and TOO_LATE are sent individually, ahead of other receipts.
+5. A receipt for a local sender bypasses the broker, because the outbox row is on this host.
+6. Receipts for other leads go through the coordinator's vhost, which has its own queue (`by_kind`).
 """
 
 from __future__ import annotations
@@ -32,27 +33,27 @@ from fleettrio.wire.envelope import Kind
 __all__ = ("BACKLOG", "MOST_IN_ONE", "NO_WAITER", "TOO_LATE", "ReceiptQueue", "fate_of", "is_ended", "reason_of")
 
 NO_WAITER, TOO_LATE = "no-waiter", "too-late"
-"""Reasons: nobody listens to a question; nobody waits for an answer any more."""
+"""Failure reasons: no call is listening for the question, or the asker has stopped waiting for the answer."""
 BACKLOG = "backlog"
-"""Why nobody listens: the inbox of the one who is asked is full."""
+"""The detail of a `no-waiter` failure caused by a full inbox."""
 MOST_IN_ONE = 256
 RETRY_S = 30.0
 DETAIL_MOST, DETAIL_OF_ONE = 120, 1_024
-"""Characters of detail: 256 of the short ones fit into a body."""
+"""Character limits for `detail` in a batched and a single receipt. A full batch must fit in one message body."""
 
 
 def is_ended(row: InboxRow) -> bool:
-    """The turn that took it is over, without an answer."""
+    """Return whether the turn that received the message ended without a reply."""
     return row.state is InboxState.INJECTED and row.answer == ENDED
 
 
 def reason_of(row: InboxRow) -> str:
-    """Why it came to its word; of what waits, what holds it."""
+    """Return the reason for a row's outcome or, if it is still queued, the reason why it is held."""
     return row.reason or (row.held if row.state is InboxState.WAITING else "")
 
 
 def fate_of(row: InboxRow, *, takes: str) -> OutcomeEntry:
-    """A row in the words of an OUTCOME: `held` is the word for what waits for a pull client."""
+    """Convert a ledger row to an OUTCOME entry. A message queued for a pull client is reported as `held`."""
     state = str(row.state)
     if takes == "pull" and row.state in (InboxState.WAITING, InboxState.OFFERED):
         state = "held"
@@ -69,20 +70,22 @@ def fate_of(row: InboxRow, *, takes: str) -> OutcomeEntry:
     )
 
 
-def _word_of(row: InboxRow) -> OutcomeEntry:
-    """What a notice says of it."""
+def _receipt_content(row: InboxRow) -> OutcomeEntry:
+    """Return the content of a row's receipt, for comparing two versions of the row."""
     return fate_of(row, takes="pull")
 
 
-def _turn_notice(row: InboxRow) -> Kind | None:
-    """The notice that tells `row` alone."""
-    return _TURN_NOTICES.get(row.reason) if row.state is InboxState.FAILED else None
+def _ask_receipt_kind(row: InboxRow) -> Kind | None:
+    """Return NO_WAITER or TOO_LATE if the row needs one of these individual receipts."""
+    return _ASK_RECEIPT_KINDS.get(row.reason) if row.state is InboxState.FAILED else None
 
 
-_TURN_NOTICES = {NO_WAITER: Kind.NO_WAITER, TOO_LATE: Kind.TOO_LATE}
+_ASK_RECEIPT_KINDS = {NO_WAITER: Kind.NO_WAITER, TOO_LATE: Kind.TOO_LATE}
 
 
 class ReceiptQueue:
+    """The pending receipts for each remote host, with at most one publish per host in flight."""
+
     timer = "notice"
 
     def __init__(
@@ -102,24 +105,24 @@ class ReceiptQueue:
         self._by_kind = by_kind
         """Queues for the message kinds whose receipts use another broker."""
         self._callbacks = callbacks
-        self._owed: dict[HostId, dict[Key, InboxRow]] = {}
-        """By what is told first: what has a notice of its own is in front."""
+        self._pending: dict[HostId, dict[Key, InboxRow]] = {}
+        """Rows in sending order. Those that need an individual receipt come first."""
         self._due: dict[HostId, None] = {}
-        """Who is told as soon as everything is decided about what has just happened."""
-        self._under_way: set[HostId] = set()
+        """The hosts to send to at the end of the current event batch."""
+        self._in_flight: set[HostId] = set()
 
     def as_sent(self, row: InboxRow) -> InboxRow:
-        """The row under the gid that its sender knows."""
+        """Return the row with the recipient gid that its sender used."""
         return row
 
     def is_owed(self, host: HostId) -> bool:
-        """True for hosts that are told by a notice, which takes until it is confirmed."""
+        """Return whether receipts for `host` go through the broker and so stay pending until confirmed."""
         return host != self._me.host
 
     def owe(self, row: InboxRow, now: Now) -> list[Action]:
-        """The sender of `row` is to be told its state as it is now. The row itself is recorded by the caller."""
-        if other := self._by_kind.get(row.kind):
-            return other.owe(row, now)
+        """Queue a receipt with the row's current state. The caller must store the row."""
+        if delegate := self._by_kind.get(row.kind):
+            return delegate.owe(row, now)
         if not self.is_owed(row.from_host):
             return self._callbacks.local_receipt(row, now)
         self.remember(row)
@@ -127,28 +130,28 @@ class ReceiptQueue:
         return []
 
     def remember(self, row: InboxRow) -> None:
-        """Owe it with the next notice to that host."""
-        if other := self._by_kind.get(row.kind):
-            other.remember(row)
+        """Include the row in the next receipt to its sender's host, without triggering a publish."""
+        if delegate := self._by_kind.get(row.kind):
+            delegate.remember(row)
             return
-        key, owed = row.key, self._owed.setdefault(row.from_host, {})
-        owed[key] = row
-        if _turn_notice(row):
-            self._owed[row.from_host] = {key: row, **owed}
+        key, pending = row.key, self._pending.setdefault(row.from_host, {})
+        pending[key] = row
+        if _ask_receipt_kind(row):
+            self._pending[row.from_host] = {key: row, **pending}
 
     def settle(self, row: InboxRow) -> None:
-        """Nothing is owed about this message any more: it is told in another way, or what was to be told is undone."""
-        if other := self._by_kind.get(row.kind):
-            other.settle(row)
+        """Drop a pending receipt because its state was reported in another way or rolled back."""
+        if delegate := self._by_kind.get(row.kind):
+            delegate.settle(row)
             return
-        owed = self._owed.get(row.from_host, {})
-        owed.pop(row.key, None)
-        if not owed:
-            self._owed.pop(row.from_host, None)
+        pending = self._pending.get(row.from_host, {})
+        pending.pop(row.key, None)
+        if not pending:
+            self._pending.pop(row.from_host, None)
 
     def session_opened(self, _: Now) -> list[Action]:
-        self._under_way.clear()
-        self._due = dict.fromkeys(self._owed)
+        self._in_flight.clear()
+        self._due = dict.fromkeys(self._pending)
         return []
 
     def retry(self, host: HostId, _: Now) -> list[Action]:
@@ -156,53 +159,56 @@ class ReceiptQueue:
         return []
 
     def verdict(self, purpose: ForReceipt, verdict: str, now: Now) -> tuple[list[InboxRow], list[Action]]:
-        """The notice was confirmed, or not: the rows whose newest word is told by it, and what is told next."""
-        if other := self._by_kind.get(purpose.rows[0].kind):
-            return other.verdict(purpose, verdict, now)
-        self._under_way.discard(purpose.host)
+        """Handle a receipt's publish result, and schedule a retry or the next batch.
+
+        Returns the rows whose latest state is now confirmed, and any follow-up actions.
+        """
+        if delegate := self._by_kind.get(purpose.rows[0].kind):
+            return delegate.verdict(purpose, verdict, now)
+        self._in_flight.discard(purpose.host)
         if verdict != "confirmed":
             self._timers.set((self.timer, purpose.host), Seconds(now.mono + RETRY_S))
             return [], []
-        owed, told = self._owed.get(purpose.host, {}), list[InboxRow]()
+        pending, confirmed = self._pending.get(purpose.host, {}), list[InboxRow]()
         for row in purpose.rows:
             key = row.key
-            newest = owed.get(key)
-            if newest is not None and (newest is row or _word_of(newest) == _word_of(row)):
-                told.append(newest)
-                del owed[key]
-        if not owed:
-            self._owed.pop(purpose.host, None)
+            newest = pending.get(key)
+            if newest is not None and (newest is row or _receipt_content(newest) == _receipt_content(row)):
+                confirmed.append(newest)
+                del pending[key]
+        if not pending:
+            self._pending.pop(purpose.host, None)
         self._due[purpose.host] = None
-        return told, []
+        return confirmed, []
 
     def tell(self, now: Now) -> list[Action]:
-        """Tell the hosts that are to be told now what they are owed."""
+        """Publish the pending receipts of every host that is due."""
         due, self._due = self._due, {}
-        return [action for host in due for action in self._tell(host, now)]
+        return [action for host in due for action in self._flush_host(host, now)]
 
-    def _tell(self, host: HostId, now: Now) -> list[Action]:
-        owed = self._owed.get(host)
-        if not owed or host in self._under_way or not self._link.is_open:
+    def _flush_host(self, host: HostId, now: Now) -> list[Action]:
+        pending = self._pending.get(host)
+        if not pending or host in self._in_flight or not self._link.is_open:
             return []
-        first = next(iter(owed.values()))
-        rows = (first,) if _turn_notice(first) else tuple(itertools.islice(owed.values(), MOST_IN_ONE))
-        self._under_way.add(host)
-        return [self._notice(host, rows, now)]
+        first = next(iter(pending.values()))
+        rows = (first,) if _ask_receipt_kind(first) else tuple(itertools.islice(pending.values(), MOST_IN_ONE))
+        self._in_flight.add(host)
+        return [self._publish(host, rows, now)]
 
-    def _notice(self, host: HostId, rows: tuple[InboxRow, ...], now: Now) -> Publish | AtCoordinator:
+    def _publish(self, host: HostId, rows: tuple[InboxRow, ...], now: Now) -> Publish | AtCoordinator:
         purpose = ForReceipt(host, rows)
         first = self.as_sent(rows[0])
-        if kind := _turn_notice(first):
-            said = TurnNotice(gid=first.gid, reason=first.detail[:64], at=first.at)
+        if kind := _ask_receipt_kind(first):
+            notice = TurnNotice(gid=first.gid, reason=first.detail[:64], at=first.at)
             envelope = control(self._me, kind, host, trace_id=first.trace_id, now=now, re=first.msg_id)
             envelope = msgspec.structs.replace(envelope, turn_id=TurnId(first.turn_id))
-            return self._link.publish(purpose, envelope, said.to_bytes())
+            return self._link.publish(purpose, envelope, notice.to_bytes())
         if len(rows) == 1 and first.state is InboxState.INJECTED and not is_ended(first):
-            told = Injected(
+            injected = Injected(
                 gid=first.gid, leaf=first.leaf, state="confirmed", via=first.via, at=first.at, stale=first.stale
             )
             envelope = control(self._me, Kind.INJECTED, host, trace_id=first.trace_id, now=now, re=first.msg_id)
-            return self._link.publish(purpose, envelope, told.to_bytes())
+            return self._link.publish(purpose, envelope, injected.to_bytes())
         if len(rows) == 1 and first.state is InboxState.FAILED:
             detail = first.detail[:DETAIL_OF_ONE]
             failed = Failed(gid=first.gid, leaf=first.leaf, reason=first.reason, detail=detail, at=first.at)

@@ -1,7 +1,7 @@
-"""The rows that got their word a moment ago.
+"""A cache of recently finished rows.
 
-The store has them; but what another task is reading from it may be older than what was just decided. So the last ones
-are kept here, and everybody who looks a row up looks here first.
+A store read that runs in another task may return a row that is older than the core's latest change. Every lookup
+therefore checks this cache first.
 """
 
 from __future__ import annotations
@@ -16,13 +16,15 @@ __all__ = ("Recent",)
 Row = TypeVar("Row")
 
 MOST = 2_048
-"""Far more than can be decided while one read of the store is under way."""
+"""Far more rows than can finish during one store read."""
 
 
 class Recent(Generic[Row]):
+    """A bounded mapping that evicts the least recently written row."""
+
     def __init__(self, most: int = MOST) -> None:
         self._rows: OrderedDict[Key, Row] = OrderedDict()
-        self._most = most
+        self._capacity = most
 
     def __len__(self) -> int:
         return len(self._rows)
@@ -33,7 +35,7 @@ class Recent(Generic[Row]):
     def put(self, key: Key, row: Row) -> None:
         self._rows[key] = row
         self._rows.move_to_end(key)
-        if len(self._rows) > self._most:
+        if len(self._rows) > self._capacity:
             self._rows.popitem(last=False)
 
     def drop(self, key: Key) -> None:
