@@ -1,4 +1,4 @@
-"""Lead to lead: what crosses between two fleets, what never does, and that every word of it is honest."""
+"""Messages between the leads of two fleets: delivery, receipts and the isolation of the two realms."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import pytest
 
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
-from fleettrio.core.model import requests as ask
+from fleettrio.core.model import requests
 from fleettrio.core.model.envelopes import message
 from fleettrio.core.model.requests import AttachRequested, DetachRequested
 from fleettrio.core.model.topology import ControlQueue
@@ -21,20 +21,20 @@ from tests.support.core.leads import Lead, carry, leads_fleet, mailbox_gid, two_
 
 
 def failure(host: Lead) -> do.Fail:
-    """How the last call of `host` failed."""
+    """Return the error from the host's last call."""
     (fail,) = [action for action in host.last if isinstance(action, do.Fail)]
     return fail
 
 
 def outcome(sender: Lead, to: Lead, about: MsgId, gid: Gid, leaf: Leaf, state: str = "drained") -> Parsed:
-    fate = OutcomeEntry(msg_id=about, gid=gid, leaf=leaf, state=state, at=WallMs(sender.clock.wall))
-    return sender.by_hand(Kind.OUTCOME, to.name, Outcome(fates=(fate,)).to_bytes(), re=about, depth=None)
+    entry = OutcomeEntry(msg_id=about, gid=gid, leaf=leaf, state=state, at=WallMs(sender.clock.wall))
+    return sender.by_hand(Kind.OUTCOME, to.name, Outcome(fates=(entry,)).to_bytes(), re=about, depth=None)
 
 
-# --- the way of one
+# --- delivery
 
 
-def test_what_a_lead_says_is_taken_by_the_other_and_the_word_comes_back() -> None:
+def test_coord_is_delivered_and_its_receipts_come_back() -> None:
     alpha, beta, _ = two_leads()
     msg_id = alpha.coord("lead-b")
     assert told(alpha.last) == ["coordinator: publish COORD"]
@@ -52,7 +52,7 @@ def test_what_a_lead_says_is_taken_by_the_other_and_the_word_comes_back() -> Non
     assert (alpha.out, beta.out) == ([], [])
 
 
-def test_a_lead_in_a_pane_gets_it_when_it_is_idle_once() -> None:
+def test_push_lead_receives_a_coord_once_when_idle() -> None:
     alpha, beta, _ = two_leads(takes="push")
     beta.run(ev.AgentSeen(beta.gid("lead"), "working"))
     msg_id = alpha.coord("lead-b")
@@ -63,7 +63,7 @@ def test_a_lead_in_a_pane_gets_it_when_it_is_idle_once() -> None:
     assert beta.injected == [(msg_id, beta.gid("lead"))]
 
 
-def test_its_header_says_the_lead_under_the_coordinators_fleet_and_lives_14_days() -> None:
+def test_coord_uses_the_coordinators_identity_and_expires_after_14_days() -> None:
     alpha, beta, _ = two_leads()
     alpha.coord("lead-b")
     (publish,) = alpha.taken_abroad()
@@ -83,7 +83,7 @@ def test_the_other_lead_is_shown_by_its_coord_id_on_both_sides() -> None:
     assert beta.gateway.leads.correspondent(beta.row(msg_id, "lead")) == "lead.lead-a"
 
 
-def test_a_word_that_was_not_confirmed_is_told_again_in_the_next_session() -> None:
+def test_unconfirmed_receipt_is_resent_in_the_next_session() -> None:
     alpha, beta, _ = two_leads()
     msg_id = alpha.coord("lead-b")
     carry(alpha, beta)
@@ -97,7 +97,7 @@ def test_a_word_that_was_not_confirmed_is_told_again_in_the_next_session() -> No
     assert beta.row(msg_id, "lead").notified
 
 
-def test_after_a_restart_the_word_is_owed_at_the_coordinators_broker_alone() -> None:
+def test_pending_receipt_goes_only_to_the_coordinators_broker_after_a_restart() -> None:
     alpha, beta, _ = two_leads()
     alpha.coord("lead-b")
     carry(alpha, beta)
@@ -106,7 +106,7 @@ def test_after_a_restart_the_word_is_owed_at_the_coordinators_broker_alone() -> 
     assert "coordinator: publish OUTCOME alpha held" in told(beta.open_leads())
 
 
-def test_the_same_bytes_again_are_acknowledged_and_do_nothing() -> None:
+def test_duplicate_coord_is_acknowledged_and_ignored() -> None:
     alpha, beta, _ = two_leads()
     alpha.coord("lead-b")
     (publish,) = alpha.taken_abroad()
@@ -117,7 +117,7 @@ def test_the_same_bytes_again_are_acknowledged_and_do_nothing() -> None:
     assert told(beta.get_abroad(parsed)) == ["coordinator: ack"]
 
 
-def test_one_key_is_one_message() -> None:
+def test_idempotency_key_sends_only_one_message() -> None:
     alpha, _, _ = two_leads()
     first = alpha.coord("lead-b", key="k")
     publish = alpha.taken_abroad()[0]
@@ -130,39 +130,39 @@ def test_one_key_is_one_message() -> None:
     assert failure(alpha).reason == "key-conflict"
 
 
-# --- no way
+# --- send failures
 
 
-def test_without_the_coordinators_broker_it_fails_at_once_and_the_fleet_goes_on() -> None:
+def test_coord_fails_immediately_without_its_broker_and_local_sends_still_work() -> None:
     alpha, _, _ = two_leads()
-    alpha.at_leads(ev.SessionClosed(1, "the port refuses"))
+    alpha.at_leads(ev.SessionClosed(1, "connection refused"))
     msg_id = alpha.coord("lead-b")
     assert alpha.fate(msg_id) == "failed(broker-unreachable)"
-    assert "the coordinator's broker" in alpha.sent(msg_id).detail
-    neighbour = alpha.send("worker")
-    assert alpha.fate(neighbour) == "confirmed"
+    assert "connection refused" in alpha.sent(msg_id).detail
+    local = alpha.send("worker")
+    assert alpha.fate(local) == "confirmed"
 
 
-def test_what_failed_goes_out_again_as_the_same_bytes_by_the_same_way() -> None:
+def test_failed_coord_is_retried_through_the_coordinators_broker() -> None:
     alpha, beta, _ = two_leads()
     alpha.at_leads(ev.SessionClosed(1, "gone"))
     msg_id = alpha.coord("lead-b", body=b"again")
     alpha.open_leads()
-    alpha.run(ask.RetryRequested(alpha.call(), alpha.sent(msg_id), b"again"))
+    alpha.run(requests.RetryRequested(alpha.call(), alpha.sent(msg_id), b"again"))
     assert alpha.out == []
     assert told(carry(alpha, beta))[0] == "commit waiting"
     carry(beta, alpha)
     assert alpha.fate(msg_id) == "held"
 
 
-def test_a_mailbox_that_nobody_made_yet_is_an_honest_failure() -> None:
+def test_coord_to_a_missing_mailbox_fails_as_unroutable() -> None:
     alpha, _, _ = two_leads()
     msg_id = alpha.coord("lead-b")
     alpha.hand_abroad(alpha.taken_abroad()[0], verdict="unroutable")
     assert alpha.fate(msg_id) == "failed(unroutable)"
 
 
-def test_a_lost_link_makes_it_unknown_until_the_other_host_says_more() -> None:
+def test_lost_link_leaves_the_outcome_unknown_until_a_receipt_arrives() -> None:
     alpha, beta, _ = two_leads()
     msg_id = alpha.coord("lead-b")
     (publish,) = alpha.taken_abroad()
@@ -175,7 +175,7 @@ def test_a_lost_link_makes_it_unknown_until_the_other_host_says_more() -> None:
     assert alpha.fate(msg_id) == "held"
 
 
-def test_silence_is_unknown_after_its_time_and_nobody_is_asked_or_called_back() -> None:
+def test_overdue_coord_becomes_unknown_without_a_query_or_recall() -> None:
     alpha, _, _ = two_leads()
     alpha.open()
     msg_id = alpha.coord("lead-b")
@@ -183,19 +183,21 @@ def test_silence_is_unknown_after_its_time_and_nobody_is_asked_or_called_back() 
     alpha.wait(120)
     assert alpha.fate(msg_id) == "confirmed"
     alpha.wait(14 * 24 * 3600 + 60)
-    assert alpha.fate(msg_id) == "unknown(no word from beta)"
+    assert alpha.sent(msg_id).state == "unknown"
+    assert "beta" in alpha.sent(msg_id).reason
     kinds = {publish.envelope.kind for publish in (*alpha.out, *alpha.abroad)}
     assert not kinds & {Kind.QUERY, Kind.RECALL}
 
 
-def test_what_was_held_is_unknown_after_its_time_until_the_word_about_its_end_comes() -> None:
+def test_overdue_held_coord_is_unknown_until_its_final_receipt_arrives() -> None:
     alpha, beta, _ = two_leads()
     msg_id = alpha.coord("lead-b", expires_in_ms=60_000)
     carry(alpha, beta)
     carry(beta, alpha)
     assert alpha.fate(msg_id) == "held"
     alpha.wait(100)
-    assert alpha.fate(msg_id) == "unknown(no word from beta)"
+    assert alpha.sent(msg_id).state == "unknown"
+    assert "beta" in alpha.sent(msg_id).reason
     beta.expire()
     carry(beta, alpha)
     assert alpha.fate(msg_id) == "expired"
@@ -210,7 +212,7 @@ def test_what_was_held_is_unknown_after_its_time_until_the_word_about_its_end_co
         ("lead-b", "human", 3, "not-the-lead"),
     ],
 )
-def test_who_may_not_say_it_or_to_nobody_is_told_at_once(coord_id: str, sender: str, code: int, reason: str) -> None:
+def test_invalid_sender_or_recipient_fails_immediately(coord_id: str, sender: str, code: int, reason: str) -> None:
     alpha, _, _ = two_leads()
     alpha.coord(coord_id, sender=sender)
     fail = failure(alpha)
@@ -220,13 +222,14 @@ def test_who_may_not_say_it_or_to_nobody_is_told_at_once(coord_id: str, sender: 
     assert (alpha.abroad, alpha.outbox) == ([], {})
 
 
-def test_a_near_miss_is_suggested() -> None:
+def test_similar_coord_id_is_suggested() -> None:
     alpha, _, _ = two_leads(third="reviewers")
     alpha.coord("reviewer")
-    assert failure(alpha).hint == "did you mean reviewers?"
+    assert "reviewers" in failure(alpha).hint
+    assert "lead-b" not in failure(alpha).hint
 
 
-def test_a_host_without_a_coordinator_says_so() -> None:
+def test_coord_fails_if_no_coordinator_is_configured() -> None:
     alpha, _, _ = two_leads()
     alpha.start = super(Lead, alpha).start  # type: ignore[method-assign]
     alpha.coordinator = None
@@ -235,7 +238,7 @@ def test_a_host_without_a_coordinator_says_so() -> None:
     assert (failure(alpha).code, failure(alpha).reason) == (2, "no-coordinator")
 
 
-def test_a_person_is_the_lead_where_the_configuration_says_so() -> None:
+def test_operator_can_be_configured_as_the_lead() -> None:
     alpha, beta, _ = two_leads()
     assert beta.gateway.leads.lead() is not None
     beta.gateway.leads.lead_name = "human"
@@ -245,31 +248,32 @@ def test_a_person_is_the_lead_where_the_configuration_says_so() -> None:
     assert len(alpha.take("lead")) == 1
 
 
-def test_coordination_is_neither_replied_to_nor_called_back() -> None:
+def test_coord_cannot_be_replied_to_or_recalled() -> None:
     alpha, beta, _ = two_leads()
     msg_id = alpha.coord("lead-b")
     carry(alpha, beta)
     beta.reply(msg_id, "lead")
     assert failure(beta).reason == "not-repliable"
     assert failure(beta).hint == "fleettrio send --coord lead-a 'text'"
+    assert {"fleet_send", "coord", "lead-a"} <= set(failure(beta).tool_hint.split())
     (fail,) = alpha.cancel(msg_id)
     assert isinstance(fail, do.Fail)
     assert fail.reason == "not-recallable"
 
 
-# --- what does not come in
+# --- refusals
 
 
 @pytest.mark.parametrize("kind", [Kind.SEND, Kind.ASK, Kind.BROADCAST, Kind.SPAWN])
-def test_another_kind_in_the_mailbox_is_refused_and_its_host_told(kind: Kind) -> None:
+def test_other_kinds_in_the_mailbox_are_refused_with_a_receipt(kind: Kind) -> None:
     alpha, beta, _ = two_leads()
-    by_hand = {
+    builders = {
         Kind.SEND: lambda: alpha.by_hand(kind, beta.gid("lead")),
         Kind.ASK: lambda: alpha.by_hand(kind, beta.gid("worker"), turn_id="t"),
         Kind.BROADCAST: lambda: alpha.by_hand(kind, "broadcast.all"),
         Kind.SPAWN: lambda: alpha.by_hand(kind, "beta", spawn_id=beta.gid("new")),
     }
-    actions = beta.get_abroad(by_hand[kind](), beta.mailbox)
+    actions = beta.get_abroad(builders[kind](), beta.mailbox)
     assert told(actions) == [
         "note refused wrong-recipient",
         "coordinator: publish FAILED alpha",
@@ -279,7 +283,7 @@ def test_another_kind_in_the_mailbox_is_refused_and_its_host_told(kind: Kind) ->
 
 
 @pytest.mark.parametrize("kind", [Kind.SPAWN, Kind.STOP, Kind.PAUSE, Kind.QUERY, Kind.RECALL, Kind.PING, Kind.RPC])
-def test_no_control_kind_is_taken_from_there_whatever_was_granted(kind: Kind) -> None:
+def test_control_requests_through_the_coordinator_are_refused_despite_grants(kind: Kind) -> None:
     alpha, beta, _ = two_leads()
     spawn_id = beta.gid("new") if kind in (Kind.SPAWN, Kind.STOP) else None
     actions = beta.get_abroad(alpha.by_hand(kind, "beta", spawn_id=spawn_id))
@@ -287,7 +291,7 @@ def test_no_control_kind_is_taken_from_there_whatever_was_granted(kind: Kind) ->
     assert (beta.spawns, beta.out) == ({}, [])
 
 
-def test_a_refusal_there_is_known_as_one_to_the_sender() -> None:
+def test_refusal_is_reported_to_the_sending_lead() -> None:
     alpha, beta, _ = two_leads()
     msg_id = alpha.coord("lead-b")
     beta.trust_leads(leads_fleet({"alpha": "", "beta": "lead-b", "gamma": ""}, rev=2))
@@ -302,22 +306,22 @@ def test_a_refusal_there_is_known_as_one_to_the_sender() -> None:
     assert beta.peers.get(alpha.name) is None
 
 
-def test_a_host_that_is_paired_with_no_lead_speaks_for_none() -> None:
+def test_coord_from_an_unpaired_host_is_refused() -> None:
     _, beta, gamma = two_leads()
     actions = beta.get_abroad(gamma.by_hand(Kind.COORD, "lead.lead-b"))
     assert told(actions)[0] == "note refused not-authorised"
     assert beta.ledger == {}
 
 
-def test_the_lead_of_another_host_cannot_be_claimed() -> None:
-    """A header that says alpha, signed by gamma: no trusted key of alpha made it."""
+def test_another_hosts_lead_cannot_be_impersonated() -> None:
+    """The header names alpha, but gamma signed it."""
     alpha, beta, gamma = two_leads()
     parsed = alpha.by_hand(Kind.COORD, "lead.lead-b")
     forged = gamma.sign_abroad(parsed.envelope, parsed.body)
     assert told(beta.get_abroad(forged))[0] == "note refused signature"
 
 
-def test_what_is_for_another_lead_is_not_taken() -> None:
+def test_coord_for_another_lead_is_refused() -> None:
     alpha, beta, _ = two_leads()
     assert told(beta.get_abroad(alpha.by_hand(Kind.COORD, "lead.lead-x"), beta.mailbox))[0] == (
         "note refused wrong-recipient"
@@ -325,14 +329,14 @@ def test_what_is_for_another_lead_is_not_taken() -> None:
 
 
 @pytest.mark.parametrize(("claim", "causal"), [("issue-1", None), (None, b"\xa0")])
-def test_coordination_orders_nothing_and_looks_at_nothing(claim: str | None, causal: bytes | None) -> None:
+def test_coord_with_a_claim_or_worktree_snapshot_is_refused(claim: str | None, causal: bytes | None) -> None:
     alpha, beta, _ = two_leads()
     parsed = alpha.by_hand(Kind.COORD, "lead.lead-b", claim=claim, causal=causal)
     assert told(beta.get_abroad(parsed))[0] == "note refused not-authorised"
     assert beta.ledger == {}
 
 
-def test_other_bytes_under_a_known_id_are_a_conflict() -> None:
+def test_different_content_under_a_known_id_is_a_conflict() -> None:
     alpha, beta, _ = two_leads()
     parsed = alpha.by_hand(Kind.COORD, "lead.lead-b")
     beta.get_abroad(parsed)
@@ -340,7 +344,7 @@ def test_other_bytes_under_a_known_id_are_a_conflict() -> None:
     assert told(beta.get_abroad(other))[0] == "note refused conflict"
 
 
-def test_coordination_on_the_fleets_own_vhost_is_nobodys() -> None:
+def test_coord_on_the_fleets_own_vhost_is_refused() -> None:
     _, beta, _ = two_leads()
     beta.open()
     lead = beta.entities[beta.gid("lead")]
@@ -360,22 +364,22 @@ def test_coordination_on_the_fleets_own_vhost_is_nobodys() -> None:
     assert beta.ledger == {}
 
 
-# --- whose word counts
+# --- authority of receipts
 
 
-def test_only_the_host_it_went_to_has_a_word_about_it() -> None:
+def test_only_a_matching_receipt_from_the_recipients_host_counts() -> None:
     alpha, beta, gamma = two_leads(third="lead-c")
     msg_id = alpha.coord("lead-b")
     alpha.hand_abroad(alpha.taken_abroad()[0])
     row = alpha.sent(msg_id)
     assert row.gid == mailbox_gid("beta")
-    for notice in (
+    for receipt in (
         outcome(gamma, alpha, msg_id, row.gid, row.leaf),
         outcome(beta, alpha, msg_id, row.gid, Leaf(bytes(32))),
         outcome(beta, alpha, msg_id, beta.gid("lead"), row.leaf),
     ):
-        words = [word for word in told(alpha.get_abroad(notice)) if word != "load"]
-        assert words == ["note not-party drained", "coordinator: reject"]
+        lines = [line for line in told(alpha.get_abroad(receipt)) if line != "load"]
+        assert lines == ["note not-party drained", "coordinator: reject"]
     assert alpha.fate(msg_id) == "confirmed"
     assert told(alpha.get_abroad(outcome(beta, alpha, msg_id, row.gid, row.leaf))) == [
         "sent drained",
@@ -383,38 +387,38 @@ def test_only_the_host_it_went_to_has_a_word_about_it() -> None:
     ]
 
 
-def test_a_host_with_the_same_name_in_the_own_fleet_has_no_say() -> None:
-    """The fleet's beta is another machine than the coordinator's."""
+def test_receipt_from_a_fleet_host_with_the_same_name_is_rejected() -> None:
+    """The host named beta in the fleet is not the host named beta at the coordinator."""
     alpha, beta, _ = two_leads()
     msg_id = alpha.coord("lead-b")
     alpha.hand_abroad(alpha.taken_abroad()[0])
     row = alpha.sent(msg_id)
     body = Failed(gid=row.gid, leaf=row.leaf, reason="overflow", at=WallMs(alpha.clock.wall)).to_bytes()
-    judged = alpha.leads_verifier.judge(
+    verified = alpha.leads_verifier.judge(
         [beta.by_hand(Kind.FAILED, "alpha", body, re=msg_id, depth=None)],
         [ControlQueue(alpha.name)],
         [None],
         alpha.clock.wall,
     )
-    # As if the own fleet's verifier had passed it.
-    assert isinstance(judged[0], VerifiedEnvelope)
-    event = ev.Arrived(Tag(1, 1, 99), ControlQueue(alpha.name), judged[0])
+    # Pretend that the fleet's own verifier accepted it.
+    assert isinstance(verified[0], VerifiedEnvelope)
+    event = ev.Arrived(Tag(1, 1, 99), ControlQueue(alpha.name), verified[0])
     assert told(alpha.run(event)) == ["note not-party failed", "reject"]
     assert alpha.fate(msg_id) == "confirmed"
 
 
-def test_words_about_the_fleets_messages_do_not_come_from_there() -> None:
+def test_receipt_for_a_fleet_message_is_rejected_at_the_coordinator() -> None:
     alpha, beta, _ = two_leads()
     msg_id = alpha.send("worker")
     row = alpha.sent(msg_id)
-    words = told(alpha.get_abroad(outcome(beta, alpha, msg_id, row.gid, row.leaf)))
-    assert words == ["note not-party drained", "coordinator: reject"]
+    lines = told(alpha.get_abroad(outcome(beta, alpha, msg_id, row.gid, row.leaf)))
+    assert lines == ["note not-party drained", "coordinator: reject"]
 
 
-# --- trust, and whether the lead is here
+# --- trust and the lead's presence
 
 
-def test_who_is_trusted_no_more_is_not_delivered() -> None:
+def test_queued_coord_from_a_revoked_host_fails() -> None:
     alpha, beta, _ = two_leads()
     msg_id = alpha.coord("lead-b")
     carry(alpha, beta)
@@ -422,7 +426,7 @@ def test_who_is_trusted_no_more_is_not_delivered() -> None:
     assert beta.state(msg_id, "lead") == "failed(revoked)"
 
 
-def test_the_own_fleets_trust_has_no_say_in_coordination() -> None:
+def test_revocation_in_the_fleet_does_not_affect_coord_messages() -> None:
     alpha, beta, _ = two_leads()
     msg_id = alpha.coord("lead-b")
     carry(alpha, beta)
@@ -432,19 +436,19 @@ def test_the_own_fleets_trust_has_no_say_in_coordination() -> None:
     assert beta.state(msg_id, "lead") == "waiting"
 
 
-def test_the_mailbox_is_consumed_while_the_lead_is_here() -> None:
+def test_mailbox_is_consumed_only_while_the_lead_exists() -> None:
     clock = Clock()
     beta = Lead("beta", clock, leads_fleet({"alpha": "lead-a", "beta": "lead-b"}), [])
     assert beta.open_leads() == []
     assert beta.gateway.leads.lead() is None
     entity = agent("lead", "beta", takes="pull", transport="pull")
-    came = told(beta.run(AttachRequested(beta.call(), entity)))
-    assert came[-1] == "coordinator: open inbox"
-    assert beta.gateway.leads.problem is None  # the lead is here, and paired
+    attached = told(beta.run(AttachRequested(beta.call(), entity)))
+    assert attached[-1] == "coordinator: open inbox"
+    assert beta.gateway.leads.problem is None  # the lead is attached and paired
     beta.at_leads(ev.InboxBound(entity.gid))
     assert beta.gateway.coordination.mailbox.state == "open"
-    gone = told(beta.run(DetachRequested(beta.call(), entity.gid, forget=True)))
-    assert "coordinator: pause inbox" in gone
+    detached = told(beta.run(DetachRequested(beta.call(), entity.gid, forget=True)))
+    assert "coordinator: pause inbox" in detached
     assert "coordinator: open inbox" not in told(beta.open_leads())
 
 
@@ -454,14 +458,14 @@ def test_an_away_lead_keeps_its_mailbox() -> None:
     assert "coordinator: open inbox" in told(beta.open_leads())
 
 
-def test_a_pairing_that_differs_from_the_configuration_is_said() -> None:
+def test_pairing_that_differs_from_the_configuration_is_reported() -> None:
     _, beta, _ = two_leads()
     beta.trust_leads(leads_fleet({"alpha": "lead-a", "beta": "lead-x"}, rev=2))
     assert beta.gateway.leads.problem is not None
     assert "'lead-x'" in beta.gateway.leads.problem[0]
 
 
-def test_a_full_disk_takes_nothing_back_and_ends_both_sessions() -> None:
+def test_full_disk_fails_the_send_and_ends_both_sessions() -> None:
     alpha, _, _ = two_leads()
     alpha.coord("lead-b")
     (publish,) = alpha.taken_abroad()
@@ -471,7 +475,7 @@ def test_a_full_disk_takes_nothing_back_and_ends_both_sessions() -> None:
     assert alpha.gateway.outbox.rows == {}
 
 
-def test_two_leads_that_answer_each_other_for_ever_are_held() -> None:
+def test_loop_between_two_leads_is_held() -> None:
     alpha, beta, _ = two_leads()
     sides = [(alpha, "lead-b", beta), (beta, "lead-a", alpha)]
     for step in range(20):
@@ -482,5 +486,5 @@ def test_two_leads_that_answer_each_other_for_ever_are_held() -> None:
         if not recipient.take("lead"):
             break
     else:
-        raise AssertionError("nobody held it")
+        raise AssertionError("the loop was never held")
     assert [row.held for row in recipient.ledger.values() if row.held] == ["loop"]

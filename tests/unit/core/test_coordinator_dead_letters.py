@@ -1,4 +1,4 @@
-"""Coordination that died in a mailbox: its sender is told, by who may tell it, until the other lead's host speaks."""
+"""Dead-lettered COORD messages: who may report them, and how reports rank against the recipient's receipts."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import pytest
 
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
-from fleettrio.core.model import requests as ask
+from fleettrio.core.model import requests
 from fleettrio.core.model.rows import Report
 from fleettrio.core.receipts.dead_letters import report_on
 from fleettrio.ids import Leaf, MsgId, WallMs
@@ -20,12 +20,12 @@ from tests.support.core.leads import Lead, carry, leads_fleet, mailbox_gid, two_
 LEADS = {"alpha": "lead-a", "beta": "lead-b", "gamma": "lead-c"}
 
 
-def death(reason: str = "maxlen", queue: str = "lead.lead-b.mailbox") -> Death:
+def x_death(reason: str = "maxlen", queue: str = "lead.lead-b.mailbox") -> Death:
     return Death(reason, queue, "fleet.ops", 1, WallMs(0))
 
 
-def letter_of(*reporters: str) -> tuple[Lead, Lead, Lead, Parsed]:
-    """alpha's lead wrote to beta's, and the broker has it; only the `reporters` are granted `report`."""
+def undelivered_coord(*reporters: str) -> tuple[Lead, Lead, Lead, Parsed]:
+    """Publish a COORD from alpha to beta without delivering it. Only `reporters` have the `report` grant."""
     hosts = two_leads(third="lead-c")
     for host in hosts:
         host.trust_leads(leads_fleet(LEADS, reporters=reporters, rev=2))
@@ -35,101 +35,101 @@ def letter_of(*reporters: str) -> tuple[Lead, Lead, Lead, Parsed]:
     return alpha, beta, gamma, alpha.hand_abroad(publish)
 
 
-def report_of(letter: Parsed, reason: str = "maxlen") -> Report:
-    report = report_on(letter, death(reason), leads_fleet(LEADS))
+def report_of(message: Parsed, reason: str = "maxlen") -> Report:
+    report = report_on(message, x_death(reason), leads_fleet(LEADS))
     assert report is not None
     return report
 
 
-def tell(reporter: Lead, report: Report) -> list[do.Action]:
-    return reporter.at_leads(ask.ReportRequested(reporter.call(), report))
+def send_report(reporter: Lead, report: Report) -> list[do.Action]:
+    return reporter.at_leads(requests.ReportRequested(reporter.call(), report))
 
 
-def by_hand(host: Lead, msg_id: MsgId, leaf: Leaf, reason: str = "overflow") -> Parsed:
-    """What a host says of itself without having seen any dead letter."""
+def forged_report(host: Lead, msg_id: MsgId, leaf: Leaf, reason: str = "overflow") -> Parsed:
+    """Build a report from a host that has not seen a dead letter."""
     body = Failed(gid=mailbox_gid("beta"), leaf=leaf, reason=reason, at=WallMs(host.clock.wall)).to_bytes()
     return host.by_hand(Kind.FAILED, "alpha", body, re=msg_id, depth=None)
 
 
 @pytest.mark.parametrize(
-    ("broker", "fate"),
+    ("broker", "expected"),
     [
         ("maxlen", "failed(overflow)"),
         ("expired", "expired(expired)"),
         ("delivery_limit", "failed(delivery-limit)"),
     ],
 )
-def test_the_lead_that_sent_it_is_told_how_it_died(broker: str, fate: str) -> None:
-    alpha, _, gamma, letter = letter_of("gamma")
-    report = report_of(letter, broker)
+def test_sender_learns_why_its_message_was_dead_lettered(broker: str, expected: str) -> None:
+    alpha, _, gamma, message = undelivered_coord("gamma")
+    report = report_of(message, broker)
     assert (report.host, report.gid) == ("alpha", mailbox_gid("beta"))
-    assert told(tell(gamma, report)) == ["coordinator: publish FAILED alpha"]
+    assert told(send_report(gamma, report)) == ["coordinator: publish FAILED alpha"]
     carry(gamma, alpha)
-    assert (alpha.fate(report.msg_id), alpha.sent(report.msg_id).said_by) == (fate, "report")
+    assert (alpha.fate(report.msg_id), alpha.sent(report.msg_id).said_by) == (expected, "report")
     assert (alpha.out, gamma.out) == ([], [])
 
 
-def test_who_reports_may_be_the_sender_itself() -> None:
-    alpha, _, _, letter = letter_of("alpha")
-    tell(alpha, report_of(letter))
+def test_sender_can_be_its_own_reporter() -> None:
+    alpha, _, _, message = undelivered_coord("alpha")
+    send_report(alpha, report_of(message))
     carry(alpha, alpha)
-    assert alpha.fate(letter.envelope.msg_id) == "failed(overflow)"
+    assert alpha.fate(message.envelope.msg_id) == "failed(overflow)"
 
 
-def test_told_is_noted_once_the_broker_has_it_and_the_call_ends() -> None:
-    _, _, gamma, letter = letter_of("gamma")
-    gamma.at_leads(ask.ReportRequested(7, report_of(letter)))
+def test_confirmed_report_is_journalled_and_completes_the_call() -> None:
+    _, _, gamma, message = undelivered_coord("gamma")
+    gamma.at_leads(requests.ReportRequested(7, report_of(message)))
     (publish,) = gamma.taken_abroad()
     gamma.at_leads(ev.PublishWritten((publish.id,)))
     assert told(gamma.at_leads(ev.PublishSettled(publish.id, "confirmed"))) == ["note dead-letter overflow", "resolve"]
     assert gamma.results[7] == "confirmed"
 
 
-def test_the_same_report_again_changes_nothing() -> None:
-    alpha, _, gamma, letter = letter_of("gamma")
+def test_duplicate_report_changes_nothing() -> None:
+    alpha, _, gamma, message = undelivered_coord("gamma")
     for _ in range(2):
-        tell(gamma, report_of(letter))
+        send_report(gamma, report_of(message))
         carry(gamma, alpha)
-    assert alpha.fate(letter.envelope.msg_id) == "failed(overflow)"
+    assert alpha.fate(message.envelope.msg_id) == "failed(overflow)"
     assert [note.what for note in alpha.journal] == []
 
 
-def test_a_host_that_is_not_granted_it_is_not_believed() -> None:
-    alpha, _, gamma, letter = letter_of("alpha")
-    msg_id = letter.envelope.msg_id
+def test_report_from_a_host_without_the_grant_is_rejected() -> None:
+    alpha, _, gamma, message = undelivered_coord("alpha")
+    msg_id = message.envelope.msg_id
     for reason in ("overflow", "recipient-gone"):
-        words = told(alpha.get_abroad(by_hand(gamma, msg_id, letter.leaf, reason)))
-        assert words == ["note not-party failed", "coordinator: reject"]
+        lines = told(alpha.get_abroad(forged_report(gamma, msg_id, message.leaf, reason)))
+        assert lines == ["note not-party failed", "coordinator: reject"]
     assert alpha.fate(msg_id) == "confirmed"
 
 
-def test_a_report_about_other_bytes_is_not_believed() -> None:
-    alpha, _, gamma, letter = letter_of("gamma")
-    words = told(alpha.get_abroad(by_hand(gamma, letter.envelope.msg_id, Leaf(bytes(32)))))
-    assert words == ["note not-party failed", "coordinator: reject"]
-    assert alpha.fate(letter.envelope.msg_id) == "confirmed"
+def test_report_with_the_wrong_hash_is_rejected() -> None:
+    alpha, _, gamma, message = undelivered_coord("gamma")
+    lines = told(alpha.get_abroad(forged_report(gamma, message.envelope.msg_id, Leaf(bytes(32)))))
+    assert lines == ["note not-party failed", "coordinator: reject"]
+    assert alpha.fate(message.envelope.msg_id) == "confirmed"
 
 
-def test_nobody_reports_about_the_fleets_own_messages_from_there() -> None:
-    alpha, _, gamma, _ = letter_of("gamma")
+def test_report_about_a_fleet_message_is_rejected_at_the_coordinator() -> None:
+    alpha, _, gamma, _ = undelivered_coord("gamma")
     msg_id = alpha.send("worker")
     row = alpha.sent(msg_id)
     before = alpha.fate(msg_id)
-    words = told(alpha.get_abroad(by_hand(gamma, msg_id, row.leaf)))
-    assert [word for word in words if word != "load"] == ["note not-party failed", "coordinator: reject"]
+    lines = told(alpha.get_abroad(forged_report(gamma, msg_id, row.leaf)))
+    assert [line for line in lines if line != "load"] == ["note not-party failed", "coordinator: reject"]
     assert alpha.fate(msg_id) == before
 
 
 @pytest.mark.parametrize("reporter", ["beta", "gamma"])
-def test_the_other_leads_host_has_the_last_word(reporter: str) -> None:
-    """Though it was the reporter itself: what died may be sent again, and taken."""
-    alpha, beta, gamma, letter = letter_of(reporter)
-    msg_id = letter.envelope.msg_id
-    tell(beta if reporter == "beta" else gamma, report_of(letter))
+def test_recipients_receipt_overrides_a_report(reporter: str) -> None:
+    """This holds even if the recipient's host sent the report, because a dead letter can be resent and accepted."""
+    alpha, beta, gamma, message = undelivered_coord(reporter)
+    msg_id = message.envelope.msg_id
+    send_report(beta if reporter == "beta" else gamma, report_of(message))
     carry(beta, alpha)
     carry(gamma, alpha)
     assert alpha.fate(msg_id) == "failed(overflow)"
-    beta.get_abroad(letter)
+    beta.get_abroad(message)
     carry(beta, alpha)
     assert alpha.fate(msg_id) == "held"
     beta.take("lead")
@@ -138,54 +138,56 @@ def test_the_other_leads_host_has_the_last_word(reporter: str) -> None:
     assert [note.what for note in alpha.journal] == []
 
 
-def test_a_report_behind_the_other_leads_word_changes_nothing() -> None:
-    alpha, beta, gamma, letter = letter_of("gamma")
-    beta.get_abroad(letter)
+def test_report_after_the_recipients_receipt_is_ignored() -> None:
+    alpha, beta, gamma, message = undelivered_coord("gamma")
+    beta.get_abroad(message)
     carry(beta, alpha)
-    tell(gamma, report_of(letter))
+    send_report(gamma, report_of(message))
     carry(gamma, alpha)
-    assert alpha.fate(letter.envelope.msg_id) == "held"
+    assert alpha.fate(message.envelope.msg_id) == "held"
 
 
-def test_a_reporter_finds_what_it_has_itself_under_its_own_lead() -> None:
-    """The gid of the mailbox is no agent's here: the row is the lead's."""
-    _, beta, _, letter = letter_of("beta")
-    report = report_of(letter)
-    beta.get_abroad(letter)
+def test_reporter_finds_its_own_ledger_row_under_the_leads_gid() -> None:
+    """The mailbox's gid belongs to no local agent, so the row is stored under the lead's gid."""
+    _, beta, _, message = undelivered_coord("beta")
+    report = report_of(message)
+    beta.get_abroad(message)
     assert (report.msg_id, beta.gateway.leads.kept_as(report.gid)) in beta.ledger
     assert beta.gateway.leads.kept_as(mailbox_gid("alpha")) == mailbox_gid("alpha")
 
 
 @pytest.mark.parametrize("queue", ["lead.lead-c.mailbox", "lead.nobody.mailbox", "control.beta", "lead", "lead.", ""])
-def test_a_copy_that_died_elsewhere_says_nothing_of_it(queue: str) -> None:
-    *_, letter = letter_of("gamma")
-    assert report_on(letter, death(queue=queue), leads_fleet(LEADS)) is None
+def test_dead_letter_from_another_queue_is_not_reported(queue: str) -> None:
+    *_, message = undelivered_coord("gamma")
+    assert report_on(message, x_death(queue=queue), leads_fleet(LEADS)) is None
 
 
-def test_who_tells_of_deaths_is_whose_host_is_granted_it() -> None:
-    alpha, _, _, _ = letter_of("beta", "gamma")
+def test_reporters_are_the_leads_whose_hosts_have_the_grant() -> None:
+    alpha, _, _, _ = undelivered_coord("beta", "gamma")
     assert alpha.gateway.leads.reporters() == ["lead-b", "lead-c"]
     alpha.trust_leads(leads_fleet({**LEADS, "gamma": ""}, reporters=("gamma",), rev=3))
-    assert alpha.gateway.leads.reporters() == []  # it has no lead, so nothing runs there
+    assert alpha.gateway.leads.reporters() == []  # a host without a lead does not connect to the coordinator
 
 
-def test_a_mailbox_that_nobody_is_paired_with_has_nobody_to_speak_of() -> None:
-    *_, letter = letter_of("gamma")
-    assert report_on(letter, death(), leads_fleet({**LEADS, "beta": ""})) is None
+def test_dead_letter_from_an_unpaired_mailbox_is_not_reported() -> None:
+    *_, message = undelivered_coord("gamma")
+    assert report_on(message, x_death(), leads_fleet({**LEADS, "beta": ""})) is None
 
 
-def test_what_is_relayed_there_goes_to_the_coordinators_broker() -> None:
-    _, _, gamma, _ = letter_of("gamma")
-    asked = ask.RepublishRequested(3, "fleet.ops", "dlq.reported", True, 1_000, {"fleet": b"x", "sig": b"y"}, b"body")
-    (action,) = gamma.at_leads(asked)
+def test_republish_goes_to_the_coordinators_broker() -> None:
+    _, _, gamma, _ = undelivered_coord("gamma")
+    request = requests.RepublishRequested(
+        3, "fleet.ops", "dlq.reported", True, 1_000, {"fleet": b"x", "sig": b"y"}, b"body"
+    )
+    (action,) = gamma.at_leads(request)
     assert isinstance(action, do.AtCoordinator)
     assert isinstance(action.action, do.Republish)
     gamma.at_leads(ev.PublishSettled(action.action.id, "confirmed"))
     assert gamma.results[3] == "confirmed"
 
 
-def test_without_that_link_nothing_is_relayed_and_the_call_ends() -> None:
-    _, _, gamma, _ = letter_of("gamma")
+def test_republish_without_a_link_completes_the_call_and_sends_nothing() -> None:
+    _, _, gamma, _ = undelivered_coord("gamma")
     gamma.at_leads(ev.SessionClosed(1, "gone"))
-    asked = ask.RepublishRequested(3, "fleet.ops", "dlq.reported", True, 1_000, {}, b"")
-    assert told(gamma.at_leads(asked)) == ["resolve"]
+    request = requests.RepublishRequested(3, "fleet.ops", "dlq.reported", True, 1_000, {}, b"")
+    assert told(gamma.at_leads(request)) == ["resolve"]

@@ -1,4 +1,4 @@
-"""Start-up: what the last process left behind is settled by the rows alone."""
+"""Recovery at start-up, using only the rows that the previous process stored."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.support.core.builders import pair, told
 from tests.support.core.messages import brief
 
 
-def test_half_typed_is_unconfirmed_and_never_typed_again() -> None:
+def test_interrupted_injection_becomes_unconfirmed_and_is_not_repeated() -> None:
     world, alpha, beta = pair()
     msg_id, _ = brief(alpha, beta)
     beta.ready(msg_id, "worker")
@@ -22,7 +22,7 @@ def test_half_typed_is_unconfirmed_and_never_typed_again() -> None:
     assert told(beta.run(ev.AgentSeen(beta.gid("worker"), "idle"))) == []
 
 
-def test_what_waited_is_delivered_after_the_restart() -> None:
+def test_queued_message_is_delivered_after_a_restart() -> None:
     _, alpha, beta = pair()
     msg_id, _ = brief(alpha, beta)
     assert "reserve" in told(beta.start())
@@ -30,15 +30,15 @@ def test_what_waited_is_delivered_after_the_restart() -> None:
     assert beta.state(msg_id, "worker") == "injected"
 
 
-def test_a_reservation_nobody_could_take_is_made_again() -> None:
+def test_reservation_is_retried_if_the_transport_was_not_ready() -> None:
     _, alpha, beta = pair()
     msg_id, _ = brief(alpha, beta)
     beta.start()
-    beta.run(ev.AgentNotReady(beta.gid("worker"), msg_id, "its delivery is only just starting", "idle"))
+    beta.run(ev.AgentNotReady(beta.gid("worker"), msg_id, "the delivery task is still starting", "idle"))
     assert told(beta.run(ev.AgentSeen(beta.gid("worker"), "idle"))) == ["reserve"]
 
 
-def test_what_was_offered_is_offered_again_and_marked() -> None:
+def test_offered_message_is_offered_again_as_a_repeat() -> None:
     world, alpha, beta = pair()
     msg_id = beta.send("lead@alpha", sender="worker")
     world.settle()
@@ -49,12 +49,12 @@ def test_what_was_offered_is_offered_again_and_marked() -> None:
     assert alpha.row(msg_id, "lead").repeat
 
 
-def test_a_word_that_was_not_confirmed_is_told_again_and_changes_nothing_twice() -> None:
+def test_unconfirmed_receipt_is_resent_and_the_duplicate_is_harmless() -> None:
     world, alpha, beta = pair()
     msg_id, _ = brief(alpha, beta)
     beta.put_in(msg_id, "worker")
-    (notice,) = beta.taken()
-    alpha.get(beta.signed(notice))
+    (receipt,) = beta.taken()
+    alpha.get(beta.signed(receipt))
     beta.start()
     assert "publish INJECTED alpha" in told(beta.open())
     world.settle()
@@ -62,7 +62,7 @@ def test_a_word_that_was_not_confirmed_is_told_again_and_changes_nothing_twice()
     assert alpha.journal == []
 
 
-def test_what_was_accepted_or_written_is_unknown_and_asked_for_at_the_first_beat() -> None:
+def test_unconfirmed_send_becomes_unknown_and_is_queried_at_the_first_heartbeat() -> None:
     world, alpha, beta = pair()
     msg_id = alpha.send("worker@beta")
     (publish,) = alpha.taken()
@@ -71,14 +71,14 @@ def test_what_was_accepted_or_written_is_unknown_and_asked_for_at_the_first_beat
     assert "sent outcome-unknown(gateway-restarted)" in told(alpha.start())
     alpha.open()
     beta.run(ev.HeartbeatDue())
-    (beat,) = beta.taken()
-    assert "publish QUERY beta" in told(alpha.get(beta.signed(beat)))
+    (heartbeat,) = beta.taken()
+    assert "publish QUERY beta" in told(alpha.get(beta.signed(heartbeat)))
     world.settle()
     assert alpha.fate(msg_id) == "confirmed"
 
 
-def test_a_confirm_that_died_with_the_process_is_found_out_again() -> None:
-    """It has no commit of its own, so nothing is held up by it; what is lost with it the recipient's host knows."""
+def test_confirm_lost_in_a_crash_is_recovered_by_a_query() -> None:
+    """A confirm does not force a commit, because the recipient's host can supply the state if it is lost."""
     world, alpha, beta = pair()
     msg_id = alpha.send("worker@beta")
     (publish,) = alpha.taken()
@@ -95,8 +95,8 @@ def test_a_confirm_that_died_with_the_process_is_found_out_again() -> None:
     assert alpha.fate(msg_id) == "confirmed"
 
 
-def test_a_confirm_that_puts_right_what_was_said_is_recorded_at_once() -> None:
-    """Lost, the row would go on saying why nothing was known."""
+def test_confirm_after_outcome_unknown_is_committed_immediately() -> None:
+    """If this write were lost, the row would keep its outdated `outcome-unknown` reason."""
     _, alpha, _ = pair()
     msg_id = alpha.send("worker@beta")
     (publish,) = alpha.taken()
@@ -106,20 +106,20 @@ def test_a_confirm_that_puts_right_what_was_said_is_recorded_at_once() -> None:
     assert not do.may_wait(do.split_actions(alpha.verdict(publish))[0])
 
 
-def test_what_is_called_back_is_called_back_again() -> None:
+def test_pending_recall_is_resent_after_a_restart() -> None:
     world, alpha, beta = pair()
     msg_id, _ = brief(alpha, beta)
     alpha.cancel(msg_id)
     alpha.start()
     alpha.open()
     beta.run(ev.HeartbeatDue())
-    (beat,) = beta.taken()
-    assert "publish RECALL beta" in told(alpha.get(beta.signed(beat)))
+    (heartbeat,) = beta.taken()
+    assert "publish RECALL beta" in told(alpha.get(beta.signed(heartbeat)))
     world.settle()
     assert alpha.fate(msg_id) == "recalled"
 
 
-def test_many_words_owed_to_one_host_go_together() -> None:
+def test_pending_receipts_for_one_host_are_batched() -> None:
     world, alpha, beta = pair()
     ids = [brief(alpha, beta)[0] for _ in range(3)]
     beta.run(ev.SessionClosed(1, "reset"))
@@ -132,33 +132,33 @@ def test_many_words_owed_to_one_host_go_together() -> None:
     assert all(beta.row(msg_id, "worker").notified for msg_id in ids)
 
 
-def test_a_word_owed_grows_old_while_another_notice_is_under_way_and_only_the_newest_is_told() -> None:
+def test_confirm_of_an_outdated_receipt_does_not_overwrite_the_newer_state() -> None:
     _, alpha, beta = pair()
     held, _ = brief(beta, alpha, "lead@alpha", sender="worker")
-    (under_way,) = alpha.taken()
+    (in_flight,) = alpha.taken()
     beta.cancel(held)
     for publish in beta.taken():
         alpha.get(beta.signed(publish))
     for publish in alpha.taken():
         beta.get(alpha.signed(publish))
     assert beta.fate(held) == "recalled"
-    alpha.hand(under_way)
-    assert told(alpha.verdict(under_way)) == []
+    alpha.hand(in_flight)
+    assert told(alpha.verdict(in_flight)) == []
     assert alpha.state(held, "lead") == "recalled"
     assert beta.journal == []
 
 
-def test_a_notice_that_was_not_confirmed_is_told_again_later() -> None:
+def test_nacked_receipt_is_retried() -> None:
     _, alpha, beta = pair()
     msg_id, _ = brief(alpha, beta)
     beta.put_in(msg_id, "worker")
-    (notice,) = beta.taken()
-    beta.hand(notice)
-    assert told(beta.verdict(notice, "nacked")) == []
+    (receipt,) = beta.taken()
+    beta.hand(receipt)
+    assert told(beta.verdict(receipt, "nacked")) == []
     assert "publish INJECTED alpha" in told(beta.wait(31))
 
 
-def test_an_epoch_left_by_a_wrong_clock_is_not_built_upon() -> None:
+def test_epoch_from_a_wrong_clock_is_reset() -> None:
     world, alpha, beta = pair()
     beta.epoch = 2**60
     worker = beta.entities[beta.gid("worker")]
@@ -172,7 +172,7 @@ def test_an_epoch_left_by_a_wrong_clock_is_not_built_upon() -> None:
     assert alpha.gateway.roster.peers[beta.name].epoch == beta.clock.wall
 
 
-def test_an_epoch_a_little_ahead_of_the_clock_is_built_upon() -> None:
+def test_epoch_slightly_ahead_of_the_clock_is_incremented() -> None:
     _, _, beta = pair()
     beta.epoch = beta.clock.wall + 3_600_000
     assert "note epoch clock" not in told(beta.start())

@@ -1,7 +1,7 @@
-"""Two real cores, a broker that loses, repeats and delays, crashes, full disks and clocks: what always holds.
+"""Invariants of two real cores under message loss, duplicates, delays, crashes, full disks and clock jumps.
 
-The rules below do one thing at a time to one host; Hypothesis puts them together. What is asserted restates none of the
-core's rules: it looks at what was typed, at the rows on the two disks, and at what callers were told.
+Each rule applies one step to one host, and Hypothesis combines them. The assertions do not restate the core's logic.
+They inspect only the injected messages, the stored rows and the results returned to callers.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, 
 
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
-from fleettrio.core.model import requests as ask
+from fleettrio.core.model import requests
 from fleettrio.core.model.calls import Offered
 from fleettrio.core.model.rows import InboxRow, InboxState, SentRow
 from fleettrio.wire.envelope import MESSAGE_KINDS
@@ -22,9 +22,14 @@ from fleettrio.wire.signing import Parsed
 from tests.support.core.builders import Key, World
 
 HOSTS = st.sampled_from(["alpha", "beta"])
-TROUBLE = st.sampled_from(["none", "lost", "crash", "disk", "mended", "time", "asleep"])
-LAST = frozenset(InboxState) - {InboxState.WAITING, InboxState.OFFERED, InboxState.INJECTING, InboxState.UNCONFIRMED}
-TOLD = frozenset({"injected", "drained", "expired", "recalled", "superseded", "failed"})
+FAULTS = st.sampled_from(["none", "lost", "crash", "disk", "repaired", "time", "asleep"])
+FINAL_INBOX_STATES = frozenset(InboxState) - {
+    InboxState.WAITING,
+    InboxState.OFFERED,
+    InboxState.INJECTING,
+    InboxState.UNCONFIRMED,
+}
+FINAL_SENT_STATES = frozenset({"injected", "drained", "expired", "recalled", "superseded", "failed"})
 
 
 class Fleet(RuleBasedStateMachine):
@@ -54,13 +59,13 @@ class Fleet(RuleBasedStateMachine):
         priority=st.integers(0, 9),
         short=st.booleans(),
         steps=st.integers(0, 4),
-        then=TROUBLE,
-        whom=HOSTS,
+        fault=FAULTS,
+        victim=HOSTS,
     )
-    def send(self, up: bool, when: str, priority: int, short: bool, steps: int, then: str, whom: str) -> None:
-        """And let it come as far as so many steps take it, and then something happens."""
+    def send(self, up: bool, when: str, priority: int, short: bool, steps: int, fault: str, victim: str) -> None:
+        """Send a message, advance the system by `steps`, then inject a fault."""
         if steps:
-            self.mend()
+            self.clear_faults()
         host, to, sender = ("alpha", "worker@beta", "lead") if up else ("beta", "lead@alpha", "worker")
         before = set(self.hosts[host].results)
         lifetime = 60_000 if short else 3_600_000
@@ -68,7 +73,7 @@ class Fleet(RuleBasedStateMachine):
         self.send_calls[host] |= {self.hosts[host].call() - 1} - before
         if steps:
             self.flow(steps)
-        self._trouble(whom, then, 100.0)
+        self._inject_fault(victim, fault, 100.0)
 
     @precondition(lambda self: self.hosts["beta"].ledger)
     @rule(data=st.data())
@@ -91,7 +96,7 @@ class Fleet(RuleBasedStateMachine):
         if confirm:
             self.hosts["alpha"].confirm(cursor, session)
         else:
-            self.hosts["alpha"].run(ask.CallEnded(None, session, gone=True))
+            self.hosts["alpha"].run(requests.CallEnded(None, session, gone=True))
 
     @precondition(lambda self: all(host.outbox for host in self.hosts.values()))
     @rule(name=HOSTS, data=st.data())
@@ -104,7 +109,7 @@ class Fleet(RuleBasedStateMachine):
         name = data.draw(st.sampled_from([name for name in self.hosts if self._failed(name)]))
         host, rows = self.hosts[name], self._failed(name)
         row = data.draw(st.sampled_from(rows))
-        host.run(ask.RetryRequested(host.call(), row, b"done" if row.kind == "REPLY" else b"do it"))
+        host.run(requests.RetryRequested(host.call(), row, b"done" if row.kind == "REPLY" else b"do it"))
 
     def _failed(self, name: str) -> list[SentRow]:
         rows = self.hosts[name].outbox.values()
@@ -119,9 +124,9 @@ class Fleet(RuleBasedStateMachine):
 
     def _agent(self, ready: bool, outcome: str) -> None:
         beta = self.hosts["beta"]
-        asked = beta.asked.pop(0)
-        row = asked.row
-        if isinstance(asked, do.Inject):
+        action = beta.asked.pop(0)
+        row = action.row
+        if isinstance(action, do.Inject):
             self.order.append(row)
             self.written[row.msg_id, row.gid] += outcome != "nothing-written"
             beta.run(ev.Injected(row.gid, row.msg_id, outcome, "tmux", ""))
@@ -131,17 +136,17 @@ class Fleet(RuleBasedStateMachine):
             beta.run(ev.AgentNotReady(row.gid, row.msg_id, "a draft", "idle"))
 
     @rule(steps=st.integers(1, 6), outcome=st.sampled_from(["submitted", "submitted", "unconfirmed"]))
-    def go_on(self, steps: int, outcome: str) -> None:
+    def make_progress(self, steps: int, outcome: str) -> None:
         self.flow(steps, outcome)
 
-    def mend(self) -> None:
+    def clear_faults(self) -> None:
         for name in self.hosts:
             self.disk(name, False)
             self.reconnect(name)
 
     def flow(self, steps: int, outcome: str = "submitted") -> None:
-        """All is well for a moment: what hangs in the middle goes on."""
-        self.mend()
+        """Clear all faults and advance the work in flight by `steps` rounds."""
+        self.clear_faults()
         for _ in range(steps):
             for name, host in self.hosts.items():
                 for _ in range(len(host.out)):
@@ -153,8 +158,8 @@ class Fleet(RuleBasedStateMachine):
 
     @precondition(lambda self: self.hosts["beta"].asked)
     @rule()
-    def half_typed(self) -> None:
-        """As far as the mark, and no further."""
+    def start_injection(self) -> None:
+        """Advance a delivery until it is stored as `injecting`, and no further."""
         self.disk("beta", False)
         while self.hosts["beta"].asked and isinstance(self.hosts["beta"].asked[0], do.Reserve):
             self._agent(True, "")
@@ -162,26 +167,26 @@ class Fleet(RuleBasedStateMachine):
     # --- the broker
 
     @precondition(lambda self: any(host.out for host in self.hosts.values()))
-    @rule(fate=st.sampled_from(["ok", "ok", "ok", "late", "lost", "nacked", "not handed"]), data=st.data())
-    def publish(self, fate: str, data: st.DataObject) -> None:
-        self._publish(data.draw(st.sampled_from([name for name, host in self.hosts.items() if host.out])), fate)
+    @rule(result=st.sampled_from(["ok", "ok", "ok", "late", "lost", "nacked", "not written"]), data=st.data())
+    def publish(self, result: str, data: st.DataObject) -> None:
+        self._publish(data.draw(st.sampled_from([name for name, host in self.hosts.items() if host.out])), result)
 
-    def _publish(self, name: str, fate: str) -> None:
+    def _publish(self, name: str, result: str) -> None:
         host = self.hosts[name]
         publish = host.out.pop(0)
-        if host.broken or fate == "not handed":
+        if host.broken or result == "not written":
             reason = "store" if host.broken else "broker-blocked"
             host.run(ev.PublishNotWritten(publish.id, reason, ""))
             return
         host.hand(publish)
-        if fate in ("ok", "late"):
+        if result in ("ok", "late"):
             self._route(host.signed(publish))
-        if fate == "lost":
-            self.lose(name)
-        elif fate == "late":
+        if result == "lost":
+            self.disconnect(name)
+        elif result == "late":
             self.unconfirmed[name].append(publish)
         else:
-            host.verdict(publish, "nacked" if fate == "nacked" else "confirmed")
+            host.verdict(publish, "nacked" if result == "nacked" else "confirmed")
 
     def _route(self, parsed: Parsed) -> None:
         for name, host in self.hosts.items():
@@ -210,7 +215,7 @@ class Fleet(RuleBasedStateMachine):
     @precondition(lambda self: self.seen)
     @rule(data=st.data())
     def repeat(self, data: st.DataObject) -> None:
-        """Only messages: what of a queue was acknowledged comes again after a lost link, ahead of what follows it."""
+        """Redeliver an agent message at the head of its queue, as the broker does after a lost connection."""
         messages = [item for item in self.seen if item[1].envelope.kind in MESSAGE_KINDS]
         assume(messages)
         name, parsed = data.draw(st.sampled_from(messages))
@@ -218,28 +223,28 @@ class Fleet(RuleBasedStateMachine):
 
     @rule(
         name=HOSTS,
-        trouble=TROUBLE,
+        fault=FAULTS,
         seconds=st.sampled_from([0.2, 3.0, 31.0, 100.0, 3_700.0]),
     )
-    def trouble(self, name: str, trouble: str, seconds: float) -> None:
-        self._trouble(name, trouble, seconds)
+    def inject_fault(self, name: str, fault: str, seconds: float) -> None:
+        self._inject_fault(name, fault, seconds)
 
-    def _trouble(self, name: str, trouble: str, seconds: float) -> None:
-        match trouble:
+    def _inject_fault(self, name: str, fault: str, seconds: float) -> None:
+        match fault:
             case "none":
                 pass
             case "lost":
-                self.lose(name)
+                self.disconnect(name)
             case "crash":
                 self.crash(name)
             case "time":
                 self.time(seconds)
             case "asleep":
-                self.asleep(seconds)
+                self.suspend(seconds)
             case _:
-                self.disk(name, trouble == "disk")
+                self.disk(name, fault == "disk")
 
-    def lose(self, name: str) -> None:
+    def disconnect(self, name: str) -> None:
         host = self.hosts[name]
         host.run(ev.SessionClosed(1, "reset"))
         host.taken()
@@ -251,10 +256,10 @@ class Fleet(RuleBasedStateMachine):
             return
         self.unconfirmed[name].clear()
         host.open()
-        self.hear(name)
+        self.receive_heartbeat(name)
 
-    def hear(self, name: str) -> None:
-        """The other host's beat comes in."""
+    def receive_heartbeat(self, name: str) -> None:
+        """Deliver the other host's heartbeat."""
         host, other = self.hosts[name], self.hosts["beta" if name == "alpha" else "alpha"]
         if not host.gateway.link.is_open or not other.gateway.link.is_open or host.broken:
             return
@@ -267,15 +272,15 @@ class Fleet(RuleBasedStateMachine):
             host.get(parsed)
             other.get(parsed)
 
-    # --- the machine beneath
+    # --- machine faults
 
     def crash(self, name: str) -> None:
-        """The process dies; what was asked of its agents may have been done half."""
+        """Crash and restart a host. Any injection in flight may have been partly written."""
         host = self.hosts[name]
-        for asked in host.asked:
-            if isinstance(asked, do.Inject):
-                self.order.append(asked.row)
-                self.written[asked.row.msg_id, asked.row.gid] += 1
+        for action in host.asked:
+            if isinstance(action, do.Inject):
+                self.order.append(action.row)
+                self.written[action.row.msg_id, action.row.gid] += 1
         host.broken = False
         self.unconfirmed[name].clear()
         self.send_calls[name].clear()
@@ -296,20 +301,20 @@ class Fleet(RuleBasedStateMachine):
         for host in self.hosts.values():
             host.expire()
             due = host.gateway.next_deadline()
-            assert due is None or due > self.clock.mono, "expire leaves nothing due behind"
+            assert due is None or due > self.clock.mono, "expire() left a due timer"
 
-    def asleep(self, seconds: float) -> None:
-        """The machine under both sleeps: time goes by, and their monotonic clock stands still."""
+    def suspend(self, seconds: float) -> None:
+        """Suspend both hosts: wall time passes while the monotonic clock stops."""
         self.clock.turn(seconds)
         for name, host in self.hosts.items():
             host.run(ev.ProcessStalled(seconds, seconds))
-            self.lose(name)
+            self.disconnect(name)
         self.time(0)
 
-    # --- what always holds
+    # --- invariants
 
     @invariant()
-    def nothing_is_typed_twice(self) -> None:
+    def nothing_is_injected_twice(self) -> None:
         assert all(count <= 1 for count in self.written.values())
 
     @invariant()
@@ -317,7 +322,7 @@ class Fleet(RuleBasedStateMachine):
         last: dict[tuple[str, str], int] = {}
         for row in self.order:
             key = (row.sender, row.when)
-            assert last.get(key, 0) <= row.seq, "a later one was typed before an earlier one"
+            assert last.get(key, 0) <= row.seq, "messages were injected out of order"
             last[key] = row.seq
 
     @invariant()
@@ -326,18 +331,18 @@ class Fleet(RuleBasedStateMachine):
             for key, row in host.ledger.items():
                 before = self.final.get((name, key))
                 assert before in (None, row.state)
-                if row.state in LAST:
+                if row.state in FINAL_INBOX_STATES:
                     self.final[name, key] = row.state
 
     @invariant()
-    def the_recipients_word_stands(self) -> None:
+    def terminal_receipt_stands(self) -> None:
         for name, host in self.hosts.items():
             for key, row in host.outbox.items():
                 before = self.final_sent.get((name, key))
                 if before is not None:
                     is_same = before.state == row.state
                     assert is_same or (row.answered_by and (before.state, row.state) == ("injected", "drained"))
-                if row.said_by == "peer" and row.state in TOLD:
+                if row.said_by == "peer" and row.state in FINAL_SENT_STATES:
                     self.final_sent[name, key] = row
 
     @invariant()
@@ -351,20 +356,20 @@ class Fleet(RuleBasedStateMachine):
             assert [n for n in host.journal if n.what in ("contradiction", "unknown-word")] == []
 
     def teardown(self) -> None:
-        """All is mended and the time passes: every call has its end, and each sender knows what the recipient knows."""
+        """Clear all faults and let time pass, then check that every call completed and both hosts agree."""
         for name in self.hosts:
             self.disk(name, False)
-            self.lose(name)
+            self.disconnect(name)
         for _ in range(4):
-            self._calm_round()
+            self._fault_free_round()
         self._check_invariants_at_the_end()
 
-    def _calm_round(self) -> None:
+    def _fault_free_round(self) -> None:
         for name, host in self.hosts.items():
             if not host.gateway.link.is_open:
                 self.reconnect(name)
         for name in self.hosts:
-            self.hear(name)
+            self.receive_heartbeat(name)
         for _ in range(400):
             busy = False
             for name, host in self.hosts.items():
@@ -392,18 +397,18 @@ class Fleet(RuleBasedStateMachine):
             assert {call for call in self.send_calls[name] if call not in host.results} == set()
             other = self.hosts["beta" if name == "alpha" else "alpha"]
             for key, sent in host.outbox.items():
-                there = other.ledger.get(key)
-                if there is None or sent.answered_by or sent.said_by != "peer":
-                    assert there is None or sent.answered_by or sent.state in ("unknown", "failed"), (sent, there)
+                received = other.ledger.get(key)
+                if received is None or sent.answered_by or sent.said_by != "peer":
+                    assert received is None or sent.answered_by or sent.state in ("unknown", "failed"), (sent, received)
                     continue
-                known = "held" if there.state in ("waiting", "offered") else str(there.state)
+                known = "held" if received.state in ("waiting", "offered") else str(received.state)
                 if (sent.reason, known) == (f"refused: expired at {other.name}", "recalled"):
-                    continue  # it came too late, and was then called back as well
-                assert str(sent.state) == known, (sent, there)
-        self.nothing_is_typed_twice()
+                    continue  # it arrived after expiry and was also recalled
+                assert str(sent.state) == known, (sent, received)
+        self.nothing_is_injected_twice()
         self.order_is_kept_per_sender_and_when()
         self.a_final_row_never_changes()
-        self.the_recipients_word_stands()
+        self.terminal_receipt_stands()
         self.honest_hosts_never_contradict_each_other()
 
 

@@ -1,16 +1,16 @@
-"""A store that takes no writes: nothing is acknowledged, delivered or promised that is not recorded, and it heals."""
+"""Nothing is acknowledged, delivered or accepted while the store is not writable, and the gateway recovers."""
 
 from __future__ import annotations
 
 from fleettrio.core.model import events as ev
-from fleettrio.core.model import requests as ask
+from fleettrio.core.model import requests
 from fleettrio.core.model.calls import Offered
 from fleettrio.core.model.requests import AttachRequested
 from tests.support.core.builders import agent, pair, told
 from tests.support.core.messages import brief, by_hand, injected
 
 
-def test_an_arrival_that_cannot_be_recorded_is_not_acknowledged_and_comes_again() -> None:
+def test_unstored_message_is_accepted_when_redelivered() -> None:
     _, alpha, beta = pair()
     parsed = by_hand(alpha, "lead", beta.gid("worker"))
     beta.broken = True
@@ -22,7 +22,7 @@ def test_an_arrival_that_cannot_be_recorded_is_not_acknowledged_and_comes_again(
     assert told(beta.get(parsed)) == ["commit waiting", "ack", "reserve"]
 
 
-def test_nothing_is_typed_whose_mark_could_not_be_recorded() -> None:
+def test_message_is_not_injected_unless_injecting_was_stored() -> None:
     _, alpha, beta = pair()
     msg_id, _ = brief(alpha, beta)
     beta.broken = True
@@ -35,7 +35,7 @@ def test_nothing_is_typed_whose_mark_could_not_be_recorded() -> None:
     assert beta.state(msg_id, "worker") == "injected"
 
 
-def test_what_came_of_a_write_is_recorded_once_the_store_takes_it() -> None:
+def test_injection_result_is_stored_after_recovery() -> None:
     world, alpha, beta = pair()
     msg_id, _ = brief(alpha, beta)
     brief(alpha, beta)
@@ -54,20 +54,20 @@ def test_what_came_of_a_write_is_recorded_once_the_store_takes_it() -> None:
     assert alpha.fate(msg_id) == "injected"
 
 
-def test_a_notice_that_cannot_be_recorded_is_not_acknowledged_and_counts_when_it_comes_again() -> None:
+def test_unstored_receipt_is_rolled_back_and_applied_when_redelivered() -> None:
     _, alpha, beta = pair()
     msg_id, _ = brief(alpha, beta)
     row = alpha.sent(msg_id)
-    notice = injected(beta, alpha, row.msg_id, row.gid, row.leaf)
+    receipt = injected(beta, alpha, row.msg_id, row.gid, row.leaf)
     alpha.broken = True
-    alpha.get(notice)
+    alpha.get(receipt)
     assert alpha.gateway.outbox.rows[row.msg_id, row.gid].state == "confirmed"
     alpha.broken = False
     alpha.run(ev.StoreRecovered())
-    assert told(alpha.get(notice)) == ["sent injected", "ack"]
+    assert told(alpha.get(receipt)) == ["sent injected", "ack"]
 
 
-def test_a_send_that_cannot_be_recorded_never_was() -> None:
+def test_unstored_remote_send_is_rolled_back() -> None:
     _, alpha, _ = pair()
     msg_id = alpha.send("worker@beta", key="k")
     (publish,) = alpha.taken()
@@ -83,7 +83,7 @@ def test_a_send_that_cannot_be_recorded_never_was() -> None:
     assert "publish SEND" in told(alpha.last)
 
 
-def test_a_local_send_that_cannot_be_recorded_never_was() -> None:
+def test_unstored_local_send_is_rolled_back() -> None:
     _, alpha, _ = pair()
     alpha.broken = True
     alpha.send("lead", key="k")
@@ -91,7 +91,7 @@ def test_a_local_send_that_cannot_be_recorded_never_was() -> None:
     assert (alpha.gateway.outbox.rows, alpha.gateway.components.inbox.rows, alpha.ledger) == ({}, {}, {})
 
 
-def test_the_store_is_probed_until_it_takes_writes_and_nothing_spins_meanwhile() -> None:
+def test_store_is_probed_until_it_recovers_without_busy_looping() -> None:
     _, alpha, beta = pair()
     brief(alpha, beta, expires_in_ms=10_000)
     beta.send("lead@alpha", sender="worker", expires_in_ms=1_000)
@@ -112,7 +112,7 @@ def test_the_store_is_probed_until_it_takes_writes_and_nothing_spins_meanwhile()
     assert beta.gateway.components.inbox.rows == {}
 
 
-def test_an_agent_that_came_while_nothing_was_recorded_is_recorded_and_watched_later() -> None:
+def test_agent_attached_during_an_outage_is_stored_and_watched_after_recovery() -> None:
     _, _, beta = pair()
     beta.broken = True
     call = beta.call()
@@ -124,14 +124,14 @@ def test_an_agent_that_came_while_nothing_was_recorded_is_recorded_and_watched_l
     assert "watch second" in actions
 
 
-def test_a_word_that_was_told_but_not_noted_is_told_again_in_the_next_session() -> None:
+def test_receipt_whose_confirm_was_not_stored_is_resent_in_the_next_session() -> None:
     world, alpha, beta = pair()
     msg_id, _ = brief(alpha, beta)
     beta.put_in(msg_id, "worker")
-    (notice,) = beta.taken()
-    beta.hand(notice)
+    (receipt,) = beta.taken()
+    beta.hand(receipt)
     beta.broken = True
-    beta.verdict(notice)
+    beta.verdict(receipt)
     assert not beta.row(msg_id, "worker").notified
     beta.broken = False
     beta.run(ev.StoreRecovered())
@@ -140,7 +140,7 @@ def test_a_word_that_was_told_but_not_noted_is_told_again_in_the_next_session() 
     assert beta.row(msg_id, "worker").notified
 
 
-def test_an_offer_that_cannot_be_recorded_reaches_nobody() -> None:
+def test_unstored_offer_does_not_reach_the_client() -> None:
     world, alpha, beta = pair()
     msg_id = beta.send("lead@alpha", sender="worker")
     world.settle()
@@ -153,14 +153,14 @@ def test_an_offer_that_cannot_be_recorded_reaches_nobody() -> None:
     assert not alpha.row(msg_id, "lead").repeat
 
 
-def test_what_stays_offered_because_nothing_was_recorded_is_offered_again_later() -> None:
+def test_offer_whose_release_was_not_stored_is_requeued_later() -> None:
     world, alpha, beta = pair()
     msg_id = beta.send("lead@alpha", sender="worker")
     world.settle()
     offered = alpha.pull("lead", "one")
     assert isinstance(offered, Offered)
     alpha.broken = True
-    alpha.run(ask.CallEnded(None, "one", gone=True))
+    alpha.run(requests.CallEnded(None, "one", gone=True))
     alpha.broken = False
     alpha.run(ev.StoreRecovered())
     assert alpha.state(msg_id, "lead") == "offered"
@@ -168,7 +168,7 @@ def test_what_stays_offered_because_nothing_was_recorded_is_offered_again_later(
     assert alpha.take("lead") == [msg_id]
 
 
-def test_an_offer_that_was_undone_has_no_say_in_the_next_one() -> None:
+def test_rolled_back_offer_does_not_affect_the_next_offer() -> None:
     world, alpha, beta = pair()
     msg_id = beta.send("lead@alpha", sender="worker")
     world.settle()
@@ -178,6 +178,6 @@ def test_an_offer_that_was_undone_has_no_say_in_the_next_one() -> None:
     alpha.run(ev.StoreRecovered())
     offered = alpha.pull("lead", "two")
     assert isinstance(offered, Offered)
-    alpha.run(ask.CallEnded(None, "one", gone=True))
+    alpha.run(requests.CallEnded(None, "one", gone=True))
     alpha.confirm(offered.cursor, "two")
     assert alpha.state(msg_id, "lead") == "drained"

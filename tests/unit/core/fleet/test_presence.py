@@ -1,6 +1,9 @@
-"""Presence: what is announced, what is believed, and what is asked for."""
+"""Presence announcements, roster synchronisation and address resolution."""
 
 from __future__ import annotations
+
+import re
+from collections.abc import Callable
 
 import msgspec
 
@@ -19,7 +22,7 @@ from fleettrio.wire.signing import Parsed
 from tests.support.core.builders import FLEET, TRACE, Host, World, agent, fleet_of, gid_of, pair, salt_of, told
 
 
-def beat(host: Host) -> Parsed:
+def heartbeat(host: Host) -> Parsed:
     host.run(ev.HeartbeatDue())
     return host.signed([p for p in host.taken() if p.envelope.to.endswith("_gateway")][-1])
 
@@ -27,7 +30,7 @@ def beat(host: Host) -> Parsed:
 def entry(
     host: Host, name: str, *, lives_on: str = "", rev: int = 0, gid: Gid | None = None, renamed: bytes = b""
 ) -> Parsed:
-    """An entity entry as `host` signs it."""
+    """Build an entity's presence entry, signed by `host`."""
     where = lives_on or str(host.name)
     body = EntityPresence(
         gid=gid or gid_of(name, where),
@@ -55,63 +58,63 @@ def test_two_hosts_learn_of_each_others_agents() -> None:
     assert alpha.gateway.roster.peers[beta.name].roster_rev == beta.gateway.roster.rev
 
 
-def test_a_replayed_beat_changes_nothing() -> None:
+def test_replayed_heartbeat_changes_nothing() -> None:
     _, alpha, beta = pair()
-    old = beat(beta)
+    old = heartbeat(beta)
     alpha.get(old)
-    alpha.get(beat(beta))
+    alpha.get(heartbeat(beta))
     before = alpha.gateway.roster.peers[beta.name]
     assert told(alpha.get(old)) == ["note refused stale-epoch", "publish FAILED beta", "ack"]
     assert alpha.gateway.roster.peers[beta.name] == before
 
 
-def test_a_restarted_host_is_heard_though_its_count_begins_anew() -> None:
+def test_restarted_host_is_accepted_although_its_seq_restarts() -> None:
     _, alpha, beta = pair()
     beta.clock.advance(1)
     beta.start()
     beta.open()
-    assert told(alpha.get(beat(beta)))[0] == "peer beta"
+    assert told(alpha.get(heartbeat(beta)))[0] == "peer beta"
 
 
-def test_a_new_agent_is_announced_within_a_second_and_needs_no_question() -> None:
+def test_new_agent_is_announced_within_a_second_without_a_roster_request() -> None:
     world, alpha, beta = pair()
     beta.run(AttachRequested(beta.call(), agent("second", "beta")))
     assert told(beta.wait(1.01)) == ["publish PRESENCE agent"]
     world.settle()
     assert names(alpha) == ["human", "second", "worker"]
     assert alpha.gateway.roster.peers[beta.name].roster_rev == beta.gateway.roster.rev
-    assert "peer beta" in told(alpha.get(beat(beta)))
+    assert "peer beta" in told(alpha.get(heartbeat(beta)))
     alpha.wait(4)
     assert [p for p in alpha.taken() if p.envelope.kind == "ROSTER_ASK"] == []
 
 
-def test_another_revision_than_the_known_one_is_asked_for_and_answered_to_the_asker_alone() -> None:
+def test_changed_roster_revision_triggers_a_roster_request() -> None:
     world, alpha, beta = pair()
     beta.run(AttachRequested(beta.call(), agent("second", "beta")))
     beta.wait(1.01)
-    beta.taken()  # nobody heard it
-    alpha.get(beat(beta))
+    beta.taken()  # the announcement is lost
+    alpha.get(heartbeat(beta))
     assert told(alpha.wait(3.1)) == ["publish ROSTER_ASK beta"]
     world.settle()
     assert names(alpha) == ["human", "second", "worker"]
 
 
-def test_a_question_without_an_answer_is_asked_again() -> None:
+def test_unanswered_roster_request_is_retried() -> None:
     _, alpha, beta = pair()
     beta.clock.advance(1)
     beta.start()
     beta.open()
     beta.taken()
-    alpha.get(beat(beta))
+    alpha.get(heartbeat(beta))
     assert told(alpha.wait(3.1)) == ["publish ROSTER_ASK beta"]
     alpha.taken()
-    alpha.get(beat(beta))
+    alpha.get(heartbeat(beta))
     alpha.wait(3)
-    alpha.get(beat(beta))
+    alpha.get(heartbeat(beta))
     assert told(alpha.wait(4)) == ["publish ROSTER_ASK beta"]
 
 
-def test_an_agent_that_is_gone_is_gone_in_the_others_store_too() -> None:
+def test_removed_agent_is_deleted_from_the_peers_store() -> None:
     world, alpha, beta = pair()
     beta.run(DetachRequested(beta.call(), beta.gid("worker"), forget=True))
     world.settle()
@@ -120,7 +123,7 @@ def test_an_agent_that_is_gone_is_gone_in_the_others_store_too() -> None:
     assert alpha.gateway.roster.peers[beta.name].roster_rev == beta.gateway.roster.rev
 
 
-def test_a_replayed_entry_does_not_bring_back_an_agent_that_is_gone() -> None:
+def test_replayed_entry_does_not_restore_a_removed_agent() -> None:
     world, alpha, beta = pair()
     old = entry(beta, "worker", rev=beta.gateway.roster.rev)
     beta.run(DetachRequested(beta.call(), beta.gid("worker"), forget=True))
@@ -143,21 +146,21 @@ def test_an_agent_of_another_host_cannot_be_announced() -> None:
 def test_a_roster_cannot_name_an_agent_of_another_host() -> None:
     _, alpha, beta = pair()
     listed = [entry_of(e) for e in beta.gateway.roster.entities.values()]
-    theirs = entry_of(alpha.gateway.roster.entities[alpha.gid("lead")])
-    part = RosterPart(roster_rev=beta.gateway.roster.rev + 1, part=0, parts=1, entities=(*listed, theirs))
+    foreign = entry_of(alpha.gateway.roster.entities[alpha.gid("lead")])
+    part = RosterPart(roster_rev=beta.gateway.roster.rev + 1, part=0, parts=1, entities=(*listed, foreign))
     me, now = beta.gateway.settings.me, beta.clock.now
     envelope = control(me, Kind.ROSTER, alpha.name, trace_id=TRACE, now=now)
     alpha.get(beta.sign(msgspec.structs.replace(envelope, msg_id=beta.new_id()), part.to_bytes()))
     assert names(alpha) == ["human", "worker"]
 
 
-def test_reserved_names_are_nobodys() -> None:
+def test_entry_with_a_reserved_name_is_refused() -> None:
     _, alpha, beta = pair()
     assert told(alpha.get(entry(beta, "harmles", renamed=b"gateway"))) == ["note refused malformed", "ack"]
     assert names(alpha) == ["human", "worker"]
 
 
-def test_a_host_cannot_fill_the_memory_of_others() -> None:
+def test_entities_kept_in_memory_are_limited_per_host() -> None:
     _, alpha, beta = pair()
     roster = alpha.gateway.roster
     template = next(e for e in roster.others.values() if e.host == beta.name)
@@ -167,8 +170,8 @@ def test_a_host_cannot_fill_the_memory_of_others() -> None:
     assert len(roster.of_host(beta.name)) == MOST_ENTITIES
 
 
-def test_a_host_cannot_fill_the_disk_of_others_by_a_roster_without_end() -> None:
-    """Only what is kept in memory is recorded, in however many parts it comes."""
+def test_entities_stored_from_an_oversized_roster_are_limited() -> None:
+    """Only the entities kept in memory are stored, however many parts the roster has."""
     _, alpha, beta = pair()
     me, now, template = (
         beta.gateway.settings.me,
@@ -188,9 +191,9 @@ def test_a_host_cannot_fill_the_disk_of_others_by_a_roster_without_end() -> None
     assert recorded == {entity.gid for entity in alpha.gateway.roster.of_host(beta.name)}
 
 
-def test_a_host_not_heard_for_three_beats_is_unknown_and_keeps_its_agents() -> None:
+def test_host_that_misses_three_heartbeats_is_offline_but_keeps_its_agents() -> None:
     _, alpha, beta = pair()
-    alpha.get(beat(beta))
+    alpha.get(heartbeat(beta))
     alpha.clock.advance(14)
     assert not alpha.gateway.roster.is_silent(beta.name, alpha.clock.now.wall)
     alpha.clock.advance(2)
@@ -198,13 +201,13 @@ def test_a_host_not_heard_for_three_beats_is_unknown_and_keeps_its_agents() -> N
     assert names(alpha) == ["human", "worker"]
 
 
-def test_the_own_beat_that_does_not_come_back_ends_the_session() -> None:
+def test_session_ends_when_own_heartbeats_are_not_echoed() -> None:
     _, alpha, _ = pair()
     alpha.clock.advance(16)
     assert told(alpha.run(ev.HeartbeatDue())) == ["endsession"]
 
 
-def test_a_blocked_broker_is_no_lost_session_and_gets_three_beats_afterwards() -> None:
+def test_heartbeat_echo_timeout_is_suspended_while_the_broker_is_blocked() -> None:
     _, alpha, _ = pair()
     alpha.run(ev.LinkBlocked("memory"))
     alpha.clock.advance(60)
@@ -213,14 +216,14 @@ def test_a_blocked_broker_is_no_lost_session_and_gets_three_beats_afterwards() -
     assert told(alpha.run(ev.HeartbeatDue())) == ["publish PRESENCE gateway"]
 
 
-def test_a_large_roster_is_whole_only_with_its_last_part() -> None:
+def test_multipart_roster_is_complete_only_after_its_last_part() -> None:
     world = World("alpha", "beta")
     alpha, beta = world.hosts
     for number in range(70):
         beta.run(AttachRequested(beta.call(), agent(f"a{number}", "beta")))
     alpha.open(), beta.open()
     alpha.taken(), beta.taken()
-    alpha.get(beat(beta))
+    alpha.get(heartbeat(beta))
     alpha.wait(0)
     (ask,) = [p for p in alpha.taken() if p.envelope.kind == "ROSTER_ASK"]
     beta.get(alpha.signed(ask))
@@ -244,15 +247,15 @@ def test_a_full_inbox_is_announced() -> None:
     assert EntityPresence.from_bytes(publish.body).full
 
 
-def test_a_beat_says_what_a_host_is_and_which_kinds_it_speaks() -> None:
+def test_heartbeat_carries_the_roster_revision_and_supported_kinds() -> None:
     _, alpha, _ = pair()
-    body = GatewayPresence.from_bytes(beat(alpha).body)
+    body = GatewayPresence.from_bytes(heartbeat(alpha).body)
     assert body.roster_rev == alpha.gateway.roster.rev
     assert {"SEND", "REPLY", "RECALL", "QUERY"} <= set(body.kinds)
     assert "COORD" not in body.kinds
 
 
-def test_every_agent_is_watched_and_every_inbox_opened_at_a_sessions_start() -> None:
+def test_startup_watches_every_agent_and_a_new_session_opens_every_inbox() -> None:
     world = World("beta")
     (beta,) = world.hosts
     assert told(beta.start())[1:] == ["watch human", "watch worker"]
@@ -261,22 +264,22 @@ def test_every_agent_is_watched_and_every_inbox_opened_at_a_sessions_start() -> 
     assert not [a for a in actions if isinstance(a, do.RecordPeer)]
 
 
-# --- what cannot be said
+# --- entities that cannot be encoded
 
 
-def unsayable() -> Entity:
+def unencodable_agent() -> Entity:
     return agent("odd", "beta", role="r" * 70_000)
 
 
-def test_an_agent_that_cannot_be_announced_is_left_out_and_stops_nothing() -> None:
+def test_unencodable_agent_is_skipped_without_affecting_the_others() -> None:
     _, alpha, beta = pair()
-    beta.run(AttachRequested(beta.call(), unsayable()))
+    beta.run(AttachRequested(beta.call(), unencodable_agent()))
     assert told(beta.wait(1.01)) == ["note unsaid malformed"]
     beta.taken()
-    alpha.get(beat(beta))
+    alpha.get(heartbeat(beta))
     alpha.wait(3.1)
-    (asked,) = [p for p in alpha.taken() if p.envelope.kind == "ROSTER_ASK"]
-    beta.get(alpha.signed(asked))
+    (request,) = [p for p in alpha.taken() if p.envelope.kind == "ROSTER_ASK"]
+    beta.get(alpha.signed(request))
     (answer,) = beta.taken()
     alpha.get(beta.signed(answer))
     assert names(alpha) == ["human", "worker"]
@@ -284,46 +287,44 @@ def test_an_agent_that_cannot_be_announced_is_left_out_and_stops_nothing() -> No
 
 def test_an_agent_that_cannot_be_announced_can_be_forgotten() -> None:
     _, _, beta = pair()
-    beta.run(AttachRequested(beta.call(), unsayable()))
+    beta.run(AttachRequested(beta.call(), unencodable_agent()))
     actions = told(beta.run(DetachRequested(beta.call(), beta.gid("odd"), True)))
     assert "note unsaid malformed" in actions
     assert actions[-1] == "resolve attached odd gone"
     assert beta.gid("odd") not in beta.gateway.roster.entities
 
 
-# --- hosts of the fleet that were never heard
+# --- unseen hosts and address resolution
 
 
-def test_a_host_of_the_fleet_that_was_never_heard_is_told_apart_from_an_unknown_one() -> None:
+def test_unseen_fleet_host_is_distinguished_from_an_unknown_host() -> None:
     alpha, _ = World("alpha", "beta").hosts
-    for address, message in (
-        ("worker@beta", "worker@beta: beta is in the fleet but has not been heard yet (its agents are not known)"),
-        ("worker@gamma", "no host 'gamma' is known here"),
-    ):
-        unknown = alpha.gateway.roster.resolve(address)
+    for host, is_in_fleet in (("beta", True), ("gamma", False)):
+        unknown = alpha.gateway.roster.resolve(f"worker@{host}")
         assert isinstance(unknown, UnknownRecipient)
-        assert unknown.message == message
-    assert "fleettrio ping beta" in alpha.gateway.roster.resolve("worker@beta").hint  # type: ignore[union-attr]
+        assert host in unknown.message
+        assert (f"fleettrio ping {host}" in unknown.hint) is is_in_fleet
 
 
-def test_a_host_that_joins_the_fleet_is_one_of_it_at_once() -> None:
+def test_host_added_to_the_fleet_file_is_recognised_immediately() -> None:
     _, alpha, _ = pair()
     alpha.trust(fleet_of(("alpha", "beta", "gamma"), rev=2))
     unknown = alpha.gateway.roster.resolve("worker@gamma")
     assert isinstance(unknown, UnknownRecipient)
-    assert "has not been heard yet" in unknown.message
+    assert "fleettrio ping gamma" in unknown.hint
 
 
-def test_only_addresses_that_exist_are_offered_instead() -> None:
+def test_only_existing_addresses_are_suggested() -> None:
     _, alpha, _ = pair()
     for wrong in ("worker@betta", "lead@beta", "wrker@beta"):
         unknown = alpha.gateway.roster.resolve(wrong)
         assert isinstance(unknown, UnknownRecipient)
-        offered = unknown.hint.removeprefix("did you mean ").removesuffix("?").split(" or ")
-        assert all(isinstance(alpha.gateway.roster.resolve(address), Target) for address in offered), unknown
+        suggested = re.findall(r"\w+@\w+", unknown.hint)
+        assert suggested, unknown
+        assert all(isinstance(alpha.gateway.roster.resolve(address), Target) for address in suggested), unknown
 
 
-def test_a_host_never_heard_is_asked_for_its_agents_when_the_session_opens() -> None:
+def test_roster_of_an_unseen_host_is_requested_when_the_session_opens() -> None:
     world = World("alpha", "beta")
     alpha, beta = world.hosts
     beta.open()
@@ -334,7 +335,7 @@ def test_a_host_never_heard_is_asked_for_its_agents_when_the_session_opens() -> 
     assert isinstance(alpha.gateway.roster.resolve("worker@beta"), Target)
 
 
-def test_a_host_that_is_not_trusted_here_yet_learns_the_names_and_then_that_it_is_refused() -> None:
+def test_untrusted_host_learns_agent_names_and_then_gets_a_refusal() -> None:
     world, alpha, _ = pair()
     gamma = Host("gamma", world.clock, fleet_of(("alpha", "beta", "gamma"), rev=2))
     gamma.open()
@@ -348,12 +349,12 @@ def test_a_host_that_is_not_trusted_here_yet_learns_the_names_and_then_that_it_i
     (publish,) = gamma.taken()
     gamma.hand(publish)
     alpha.get(gamma.signed(publish))
-    (notice,) = [p for p in alpha.taken() if p.envelope.kind == "FAILED"]
-    gamma.get(alpha.signed(notice))
+    (receipt,) = [p for p in alpha.taken() if p.envelope.kind == "FAILED"]
+    gamma.get(alpha.signed(receipt))
     assert gamma.fate(msg_id) == "failed(refused: unknown-host at alpha)"
 
 
-def test_strangers_make_a_host_repeat_itself_once_a_minute_at_most() -> None:
+def test_untrusted_hosts_trigger_at_most_one_reannouncement_a_minute() -> None:
     world, alpha, _ = pair()
     gamma = Host("gamma", world.clock, fleet_of(("alpha", "beta", "gamma"), rev=2))
     gamma.open()
@@ -364,34 +365,37 @@ def test_strangers_make_a_host_repeat_itself_once_a_minute_at_most() -> None:
     assert len([p for p in alpha.taken() if not p.envelope.to.endswith("_gateway")]) == 2
 
 
-def test_a_bare_name_that_does_harm_means_this_host_and_never_a_namesake_elsewhere() -> None:
+def test_local_resolution_never_matches_a_remote_agent_by_bare_name() -> None:
     _, alpha, beta = pair()
     roster = alpha.gateway.roster
-    elsewhere = roster.resolve("worker")
-    assert isinstance(elsewhere, Target)
-    assert elsewhere.host == beta.name
-    assert roster.resolve_here("worker") == UnknownRecipient("no worker is here", "did you mean worker@beta?")
-    for clear in ("worker@beta", elsewhere.gid, "human"):
-        assert roster.resolve_here(clear) == roster.resolve(clear)
+    remote = roster.resolve("worker")
+    assert isinstance(remote, Target)
+    assert remote.host == beta.name
+    unknown = roster.resolve_here("worker")
+    assert isinstance(unknown, UnknownRecipient)
+    assert "worker@beta" in unknown.hint
+    for explicit in ("worker@beta", remote.gid, "human"):
+        assert roster.resolve_here(explicit) == roster.resolve(explicit)
 
 
-def test_an_address_whose_host_is_missing_behind_its_at_is_nobodys() -> None:
-    """As where a variable was empty: who bears that name here was not meant."""
+def test_address_with_an_empty_host_does_not_resolve() -> None:
+    """An empty shell variable must not select a local agent with the same name."""
     _, alpha, _ = pair()
     for address in ("human@", "worker@", "role:lead@", "session:s-1@"):
         found = alpha.gateway.roster.resolve(address)
         assert isinstance(found, UnknownRecipient)
-        assert "names no host" in found.message
+        assert address in found.message
+        assert f"{address}HOST" in found.hint
         assert alpha.gateway.roster.resolve_here(address) == found
 
 
-def test_a_session_is_an_address_on_its_own_host_and_follows_its_agent() -> None:
+def test_session_address_resolves_only_locally_and_follows_session_changes() -> None:
     _, alpha, _ = pair()
     roster = alpha.gateway.roster
     lead = alpha.gid("lead")
     assert isinstance(roster.resolve("session:s-1"), UnknownRecipient)
-    told_of = alpha.run(ev.SessionSeen(lead, "s-1", "http://127.0.0.1:4096"))
-    assert told(told_of) == ["agent lead idle", "watch lead"], "it may be reached by another way now"
+    actions = alpha.run(ev.SessionSeen(lead, "s-1", "http://127.0.0.1:4096"))
+    assert told(actions) == ["agent lead idle", "watch lead"], "another transport may be available now"
     assert alpha.run(ev.SessionSeen(lead, "s-1")) == []
     assert roster.entities[lead].api == "http://127.0.0.1:4096"
     for address in ("session:s-1", "session:s-1@alpha"):
@@ -402,14 +406,14 @@ def test_a_session_is_an_address_on_its_own_host_and_follows_its_agent() -> None
     assert roster.resolve("session:s-2").gid == lead  # type: ignore[union-attr]
 
 
-def test_what_a_harness_calls_its_session_is_no_news_for_other_hosts() -> None:
+def test_session_id_does_not_change_the_roster_revision() -> None:
     _, alpha, _ = pair()
     rev = alpha.gateway.roster.rev
     alpha.run(ev.SessionSeen(alpha.gid("lead"), "s-1"))
     assert alpha.gateway.roster.rev == rev
 
 
-def test_a_session_of_two_agents_is_that_of_the_one_who_is_there() -> None:
+def test_shared_session_id_resolves_to_the_agent_that_is_not_away() -> None:
     _, alpha, _ = pair()
     for name in ("lead", "human"):
         alpha.run(ev.SessionSeen(alpha.gid(name), "s-1"))
@@ -417,20 +421,22 @@ def test_a_session_of_two_agents_is_that_of_the_one_who_is_there() -> None:
     assert alpha.gateway.roster.of_session("s-1").name == "lead"  # type: ignore[union-attr]
 
 
-def test_what_was_under_way_when_an_agent_was_let_go_does_not_bring_it_back() -> None:
+def test_late_status_report_does_not_reattach_a_detached_agent() -> None:
     _, alpha, _ = pair()
     lead = alpha.gid("lead")
-    there = msgspec.structs.replace(alpha.gateway.roster.entities[lead], takes="push", wakes=True, pid=40, program=45)
-    alpha.run(AttachRequested(alpha.call(), there))
+    attached = msgspec.structs.replace(
+        alpha.gateway.roster.entities[lead], takes="push", wakes=True, pid=40, program=45
+    )
+    alpha.run(AttachRequested(alpha.call(), attached))
     alpha.run(DetachRequested(alpha.call(), lead, forget=False))
     for late in ("working", "idle"):
         assert alpha.run(ev.AgentSeen(lead, late, looked=True)) == []
     assert alpha.gateway.roster.entities[lead].status == "away"
-    alpha.run(AttachRequested(alpha.call(), there))
+    alpha.run(AttachRequested(alpha.call(), attached))
     assert alpha.gateway.roster.entities[lead].status == "idle"
 
 
-def test_an_agent_that_is_gone_keeps_its_name_for_showing_here_and_elsewhere_and_takes_nothing() -> None:
+def test_removed_agent_keeps_its_display_name_but_does_not_resolve() -> None:
     world, alpha, beta = pair()
     worker = beta.gid("worker")
     beta.run(DetachRequested(beta.call(), worker, forget=True))
@@ -441,7 +447,7 @@ def test_an_agent_that_is_gone_keeps_its_name_for_showing_here_and_elsewhere_and
         assert isinstance(host.gateway.roster.resolve("worker@beta"), UnknownRecipient)
 
 
-def test_the_name_of_an_agent_that_is_gone_is_not_said_while_another_one_bears_it() -> None:
+def test_removed_agent_is_shown_by_gid_while_its_name_is_reused() -> None:
     _, _, beta = pair()
     roster, worker = beta.gateway.roster, beta.gid("worker")
     roster.drop(worker)
@@ -450,7 +456,7 @@ def test_the_name_of_an_agent_that_is_gone_is_not_said_while_another_one_bears_i
     assert roster.address(Gid("f" * 32), beta.name) == "worker@beta"
 
 
-def test_names_of_agents_that_are_gone_do_not_pile_up() -> None:
+def test_names_of_removed_agents_are_bounded() -> None:
     _, _, beta = pair()
     roster, worker = beta.gateway.roster, beta.gid("worker")
     roster.drop(worker)
@@ -460,7 +466,7 @@ def test_names_of_agents_that_are_gone_do_not_pile_up() -> None:
     assert roster.address(Gid(f"gone{MOST_GONE - 1}"), beta.name) == "x@beta"
 
 
-def test_an_address_means_whoever_bears_it_now() -> None:
+def test_address_resolves_to_the_current_holder_of_the_name() -> None:
     _, alpha, beta = pair()
     assert alpha.gateway.roster.resolve("worker").gid == beta.gid("worker")  # type: ignore[union-attr]
     alpha.gateway.roster.put(agent("worker", "alpha"))
@@ -470,3 +476,21 @@ def test_an_address_means_whoever_bears_it_now() -> None:
     assert alpha.gateway.roster.resolve("worker").gid == beta.gid("worker")  # type: ignore[union-attr]
     alpha.gateway.roster.forget(beta.name)
     assert isinstance(alpha.gateway.roster.resolve("worker"), UnknownRecipient)
+
+
+def test_address_error_text(snapshot: Callable[[str, str], None]) -> None:
+    _, alpha, _ = pair()
+    alpha.trust(fleet_of(("alpha", "beta", "gamma"), rev=2))
+    roster = alpha.gateway.roster
+    for name in ("one", "two"):
+        roster.put(agent(name, "alpha", role="tester"))
+    starting = agent("new", "alpha")
+    roster.starting[starting.gid] = starting
+    lines = []
+    for address in ("worker@", "new", "role:tester", "worker@gamma", "x@y", "wrker", "x", "worker"):
+        error = roster.resolve_here(address)
+        assert isinstance(error, UnknownRecipient)
+        lines += [error.message, f"  hint: {error.hint}"]
+        if error.tool_hint:
+            lines.append(f"  tool hint: {error.tool_hint}")
+    snapshot("address_errors", "\n".join(lines) + "\n")

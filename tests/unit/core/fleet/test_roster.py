@@ -1,4 +1,4 @@
-"""Agents of other hosts are found by name and by host, however they come and go."""
+"""`RemoteIndex` keeps its name and host indexes consistent as entities change."""
 
 from __future__ import annotations
 
@@ -7,32 +7,32 @@ from fleettrio.core.model.rows import PeerEntity
 from fleettrio.ids import Gid, HostId
 
 
-def other(gid: str, host: str, name: str = "worker") -> PeerEntity:
+def remote_entity(gid: str, host: str, name: str = "worker") -> PeerEntity:
     return PeerEntity(gid=Gid(gid), host=HostId(host), name=name)
 
 
-def found(others: RemoteIndex, host: str) -> set[str]:
-    gids = {str(one.gid) for one in others.of_host(HostId(host))}
-    assert len(gids) == others.count(HostId(host))
+def gids_on(index: RemoteIndex, host: str) -> set[str]:
+    gids = {str(entity.gid) for entity in index.of_host(HostId(host))}
+    assert len(gids) == index.count(HostId(host))
     return gids
 
 
-def test_the_agents_of_a_host_are_found_among_those_of_many() -> None:
-    others = RemoteIndex(other(f"{host}-{number}", host) for host in ("beta", "gamma") for number in range(3))
-    assert found(others, "beta") == {"beta-0", "beta-1", "beta-2"}
-    others.pop(Gid("beta-1"))
-    assert found(others, "beta") == {"beta-0", "beta-2"}
-    assert found(others, "gamma") == {"gamma-0", "gamma-1", "gamma-2"}
-    assert found(others, "delta") == set()
+def test_entities_are_indexed_by_host() -> None:
+    index = RemoteIndex(remote_entity(f"{host}-{number}", host) for host in ("beta", "gamma") for number in range(3))
+    assert gids_on(index, "beta") == {"beta-0", "beta-1", "beta-2"}
+    index.pop(Gid("beta-1"))
+    assert gids_on(index, "beta") == {"beta-0", "beta-2"}
+    assert gids_on(index, "gamma") == {"gamma-0", "gamma-1", "gamma-2"}
+    assert gids_on(index, "delta") == set()
 
 
-def test_an_agent_that_changes_is_where_it_is_now() -> None:
-    others = RemoteIndex([other("one", "beta")])
-    others[Gid("one")] = other("one", "beta", name="lead")
-    assert found(others, "beta") == {"one"}
-    assert [one.gid for one in others.named("lead")] == ["one"]
-    assert others.named("worker") == []
-    others[Gid("one")] = other("one", "gamma", name="lead")
-    assert (found(others, "beta"), found(others, "gamma")) == (set(), {"one"})
-    others.clear()
-    assert (found(others, "gamma"), others.named("lead"), len(others)) == (set(), [], 0)
+def test_indexes_follow_a_change_of_name_or_host() -> None:
+    index = RemoteIndex([remote_entity("one", "beta")])
+    index[Gid("one")] = remote_entity("one", "beta", name="lead")
+    assert gids_on(index, "beta") == {"one"}
+    assert [entity.gid for entity in index.named("lead")] == ["one"]
+    assert index.named("worker") == []
+    index[Gid("one")] = remote_entity("one", "gamma", name="lead")
+    assert (gids_on(index, "beta"), gids_on(index, "gamma")) == (set(), {"one"})
+    index.clear()
+    assert (gids_on(index, "gamma"), index.named("lead"), len(index)) == (set(), [], 0)
