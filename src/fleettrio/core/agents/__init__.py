@@ -1,0 +1,7 @@
+"""Life cycle of the agents on this host.
+
+- `registry`: attaching and detaching agents, and tracking their status.
+- `spawn`, `stop`: serving SPAWN and STOP requests.
+- `spawn_client`: sending those requests for local clients.
+- `replies`: matching delivered messages to agent turns, and sending automatic replies.
+"""

@@ -1,11 +1,11 @@
-"""The agents of this host: made known, seen at work, let go.
+"""Attach and detach local agents and track their status.
 
-    (unknown) ──attach──► idle ◄──► working, blocked ──session over──► away ──attach──► idle
+    (unknown) ──attach──► idle ◄──► working, blocked ──session ends──► away ──attach──► idle
                             └──────────── detach --forget ─────────────────────► gone
 
-An agent that is away keeps its gid, its name and its inbox; what comes for it waits. One that is gone is gone: what
-waited ends, and its gid is never used again. One that is being stopped is neither attached nor let go: its end is near,
-and whoever asked for it waits for that.
+An `away` agent keeps its gid, name and inbox, and its messages stay queued. `gone` is permanent: queued messages fail
+and the gid is never reused. A `stopping` agent cannot be attached or detached, because a STOP request is waiting for it
+to end.
 """
 
 from __future__ import annotations
@@ -41,6 +41,8 @@ __all__ = ("AgentRegistry",)
 
 
 class AgentRegistry:
+    """Applies attach and detach requests and status observations to the roster."""
+
     def __init__(
         self,
         roster: Roster,
@@ -67,10 +69,11 @@ class AgentRegistry:
         }
 
     def attached(self, event: AttachRequested, now: Now) -> list[Action]:
+        """Register a new or returning agent and start delivering its queued messages."""
         entity = event.entity
         known = self._roster.entities.get(entity.gid)
         if known is not None and known.status == "stopping":
-            return [_being_stopped(event.call, known)]
+            return [_stopping_error(event.call, known)]
         entity = self._roster.put(_with_left_keys(entity, known))
         self._presence.changed(entity.gid, now)
         actions: list[Action] = [RecordEntity(entity), WatchEntity(entity, present=True)]
@@ -79,33 +82,34 @@ class AgentRegistry:
         return [*actions, Resolve(event.call, AttachedAs(entity)), *self._inbox.push_delivery.pump(entity.gid, now)]
 
     def unbound(self, gid: Gid, keys: tuple[str, ...]) -> list[Action]:
-        """The broker gives its inbox nothing more that goes to these groups."""
+        """Record that the broker has unbound the agent's inbox from these broadcast keys."""
         entity = self._roster.entities.get(gid)
         if entity is None or not keys:
             return []
         left = tuple(key for key in entity.left if key not in keys)
-        self._roster.entities[gid] = msgspec.structs.replace(entity, left=left)  # nobody else is told of it
+        self._roster.entities[gid] = msgspec.structs.replace(entity, left=left)  # not announced to peers
         return [RecordEntity(self._roster.entities[gid])]
 
     def detached(self, event: DetachRequested, now: Now) -> list[Action]:
+        """Mark an agent `away`, or remove it permanently if `event.forget` is set."""
         call, gid = event.call, event.gid
         entity = self._roster.entities.get(gid)
         if entity is None:
-            raise ProtocolMisuse(f"detach of {gid}, which does not live here")
+            raise ProtocolMisuse(f"detach of {gid}, which is not on this host")
         if entity.status == "stopping":
-            return [_being_stopped(call, entity)]
-        over = self._tell(entity, AgentSeen(gid, "gone" if event.forget else "away"), now)
+            return [_stopping_error(call, entity)]
+        observed = self._notify_observers(entity, AgentSeen(gid, "gone" if event.forget else "away"), now)
         if not event.forget:
-            # Nobody looks whether it is back, after a restart either: it was let go.
+            # `wakes=False`: a detached agent is not watched for its return, even after a restart.
             away = self._roster.put(msgspec.structs.replace(entity, status="away", since=now.wall, wakes=False))
             self._presence.changed(gid, now)
-            return [*over, RecordEntity(away), WatchEntity(away, present=False), Resolve(call, AttachedAs(away))]
+            return [*observed, RecordEntity(away), WatchEntity(away, present=False), Resolve(call, AttachedAs(away))]
         ended = self._inbox.close(gid, "recipient-gone", now)
         self._roster.drop(gid)
         self._depths.forget(gid)
         ended += self._on_gone(gid, now)
         return [
-            *over,
+            *observed,
             *ended,
             DropEntity(gid),
             WatchEntity(entity, present=False),
@@ -115,15 +119,15 @@ class AgentRegistry:
         ]
 
     def seen(self, event: AgentSeen, now: Now) -> list[Action]:
-        """Its state was reported or looked at; an idle one may take the next message."""
+        """Apply a reported or observed status. If the agent is idle, try to deliver its next message."""
         gid, status = event.gid, event.status
         entity = self._roster.entities.get(gid)
         if gid in self._roster.starting:
             self._roster.seen_starting.add(gid)
-        # A write or a hook that was under way when it was let go does not bring it back.
+        # A write or hook that was in flight when the agent was detached must not revive it.
         if entity is None or entity.status in ("stopping", "gone") or entity.is_let_go:
             return []
-        actions = self._tell(entity, event, now)
+        actions = self._notify_observers(entity, event, now)
         if entity.status != status:
             self._depths.seen(gid, status)
             entity = self._roster.put(
@@ -132,15 +136,15 @@ class AgentRegistry:
             self._presence.changed(gid, now)
             actions.append(RecordEntity(entity))
         elif event.looked and not entity.shown:
-            entity = self._roster.entities[gid] = msgspec.structs.replace(entity, shown=True)  # ours alone
+            entity = self._roster.entities[gid] = msgspec.structs.replace(entity, shown=True)  # not announced
             actions.append(RecordEntity(entity))
         return [*actions, *(self._inbox.push_delivery.pump(gid, now) if status == "idle" else [])]
 
-    def _tell(self, before: Entity, event: AgentSeen, now: Now) -> list[Action]:
+    def _notify_observers(self, before: Entity, event: AgentSeen, now: Now) -> list[Action]:
         return self._callbacks.agent_seen(before, event, now)
 
     def tree_moved(self, event: TreeMoved, now: Now) -> list[Action]:
-        """Others are told what its work tree is at: their messages say what they believed of it."""
+        """Announce the agent's new repository and commit, which peers use for drift detection."""
         entity = self._roster.entities.get(event.gid)
         if entity is None or (entity.repo, entity.head) == (event.repo, event.head):
             return []
@@ -149,7 +153,10 @@ class AgentRegistry:
         return [RecordEntity(entity)]
 
     def session_seen(self, event: SessionSeen, now: Now) -> list[Action]:
-        """Another session, as after `/clear`, is the same agent. Other hosts are not told: it is ours alone."""
+        """Record an agent's new harness session, for example after `/clear`.
+
+        The agent keeps its identity, so the change is not announced to peers.
+        """
         entity = self._roster.entities.get(event.gid)
         if entity is None:
             return []
@@ -157,10 +164,10 @@ class AgentRegistry:
         if seen == entity:
             return []
         self._roster.entities[event.gid] = seen
-        return [RecordEntity(seen), WatchEntity(seen, present=True)]  # it may be reached another way now
+        return [RecordEntity(seen), WatchEntity(seen, present=True)]  # another transport may be available now
 
     def not_ready(self, event: AgentNotReady, now: Now) -> list[Action]:
-        """A delivery could not begin; what was seen of the agent is kept all the same."""
+        """Handle a delivery that could not start, and apply the status observed during the attempt."""
         self._inbox.push_delivery.not_ready(event.gid, event.why, now)
         receipts = self._inbox.push_delivery.report_screen(event.gid, event.why if event.unrecognised else "", now)
         if event.gone:
@@ -169,14 +176,14 @@ class AgentRegistry:
         return [*receipts, *(self.seen(AgentSeen(event.gid, event.status, looked=True), now) if is_busy else [])]
 
 
-def _being_stopped(call: CallId, entity: Entity) -> Fail:
+def _stopping_error(call: CallId, entity: Entity) -> Fail:
     text = f"{entity.name} is being stopped"
-    return Fail(call, FAILED, "stopping", text, "try again in a moment, or take another name")
+    return Fail(call, FAILED, "stopping", text, "try again shortly, or use another name")
 
 
 def _with_left_keys(entity: Entity, known: Entity | None) -> Entity:
-    """What its inbox was bound to and shall not be any more: kept until the broker has taken it away."""
+    """Return `entity` with `left` set to the broadcast keys that the broker has yet to unbind from its inbox."""
     if known is None:
         return entity
-    were = {*known.left, *queue_owner(known).broadcast_keys}
-    return msgspec.structs.replace(entity, left=tuple(sorted(were - {*queue_owner(entity).broadcast_keys})))
+    previous_keys = {*known.left, *queue_owner(known).broadcast_keys}
+    return msgspec.structs.replace(entity, left=tuple(sorted(previous_keys - {*queue_owner(entity).broadcast_keys})))

@@ -1,11 +1,13 @@
-"""Match each task (a delivered message that wants a reply) to the turn that received it, and settle it when that ends.
+"""Track delivered messages that expect a reply, and answer them automatically when the agent does not.
+
+Such a message is called a task. Each task is bound to the agent turn that received it and settled when that turn ends.
 
     injected ──REPLY──► answered
         ├──its turn completes with a final message──► answered (auto)
         └──its turn ends in any other way──► ended (no answer: …) ──a later REPLY──► answered
 
 Rules:
-1. A task is bound to a turn by evidence from the harness (`HandoutSeen`), never by timing. The binding is
+1. A task is bound to a turn by evidence from the harness (`HookDeliveryObserved`), never by timing. The binding is
    stored with the row. `TurnEnded` settles only the tasks of the turn that it names.
 2. The final message is sent as an automatic reply only if the turn completed, the operator typed nothing in it, and the
    reply mode is `auto`. A reply that goes to several tasks says so. Mode `nag` reminds the agent once of each task;
@@ -13,15 +15,7 @@ Rules:
 3. If no end is reported, the task ends without an answer: `GRACE_S` after the agent became idle or began another turn.
    An agent without hooks must have been seen working first, since many programs never show that they work; it then has
    to stay idle for `SETTLED_S`.
-4. `ended` is a delivery receipt, resent until the broker confirms it (`notices`).
-
-The last words of a turn, sent as the answer that its agent did not give.
-
-Rules:
-1. It is a REPLY like any, marked `auto`. But nobody would send it again, so this gateway does: its row `owes` until the
-   broker has confirmed it, and the very same bytes go out in every session till then.
-2. Its body lies in the store for as long as it is owed.
-3. A neighbour has it at once.
+4. `ended` is a delivery receipt, resent until the broker confirms it (`core.state.receipt_queue`).
 """
 
 from __future__ import annotations
@@ -51,34 +45,35 @@ from fleettrio.ids import Gid, MsgId, Now, Seconds
 from fleettrio.wire.envelope import Kind, decode_envelope, default_lifetime_ms, encode_envelope
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("GRACE_S", "SHARED", "WORDS", "AutoReplier", "ReplyTracker")
+__all__ = ("END_DETAILS", "GRACE_S", "SHARED", "WORDS", "AutoReplier", "ReplyTracker")
 
 SETTLED_S = 2.0
-"""A screen can look idle for a moment between two steps of a turn."""
+"""How long an agent without hooks must stay idle. A screen can look idle briefly between two steps of a turn."""
 GRACE_S = 10.0
 """How long a hook event may be late."""
-MOST = 256
+MAX_OPEN_TASKS = 256
 """Open tasks tracked per agent."""
-TYPED_TURNS = 8
+MAX_TYPED_TURNS = 8
 NAG = "nag"
 SHARED = b"[shared reply: the agent received %d messages in this turn and ended it with the text below]\n"
 _DONE = "done"
-_WHY = {
-    _DONE: "its turn is over",
-    "interrupt": "its turn was interrupted",
-    "error": "its turn ended in an error",
-    "typed": "the person typed in that turn",
-    "session": "its session ended",
-    "unreported": "its turn was interrupted, or its end was not reported",
+END_DETAILS = {
+    _DONE: "the turn completed",
+    "interrupt": "the turn was interrupted",
+    "error": "the turn ended in an error",
+    "typed": "the operator typed during the turn",
+    "session": "the agent's session ended",
+    "unreported": "the turn was interrupted, or its end was not reported",
     "unproven": "no turn reported receiving the message",
 }
+"""Status text for a task that got no answer, keyed by how its turn ended."""
 
-Say = Callable[[InboxRow, bytes, MsgId, Now], list[Action]]
+SendReply = Callable[[InboxRow, bytes, MsgId, Now], list[Action]]
 """Send a final message as the reply to a task, under this msgId."""
 
 WORDS = "words"
-"""`SentRow.owes` of a message that goes out again until it is confirmed."""
-_NOT_THERE_YET = NO_VERDICT_YET | {SentState.OUTCOME_UNKNOWN, SentState.UNKNOWN}
+"""Stored value of `SentRow.owes` for an automatic reply that the broker has not confirmed yet."""
+_UNCONFIRMED_STATES = NO_VERDICT_YET | {SentState.OUTCOME_UNKNOWN, SentState.UNKNOWN}
 
 
 class _Task(msgspec.Struct):
@@ -87,7 +82,7 @@ class _Task(msgspec.Struct):
     """The agent was seen working since the delivery."""
     turn: str = ""
     is_ending: bool = False
-    is_nagged: bool = False
+    is_reminded: bool = False
 
 
 class _Agent(msgspec.Struct):
@@ -101,6 +96,8 @@ class _Agent(msgspec.Struct):
 
 
 class ReplyTracker:
+    """Binds each task to an agent turn and settles it when the agent replies or the turn ends."""
+
     def __init__(
         self,
         ledger: Ledger,
@@ -109,13 +106,13 @@ class ReplyTracker:
         *,
         reply_mode: Callable[[Gid], str],
         confirm_polled: Callable[[Gid, str, Now], list[Action]],
-        auto_reply: Say,
+        auto_reply: SendReply,
     ) -> None:
         self._ledger = ledger
         self._receipts = receipts
         self._timers = timers
         self._agents = defaultdict[Gid, _Agent](_Agent)
-        self._early = Recent[tuple[str, str]](MOST)
+        self._settled_early = Recent[tuple[str, str]](MAX_OPEN_TASKS)
         """Answer and reason of tasks that were settled before their transport reported the delivery."""
         self._reply_mode = reply_mode
         self._confirm_polled = confirm_polled
@@ -123,7 +120,7 @@ class ReplyTracker:
         self.handlers: Handlers = {
             TurnSeen: self._turn_seen,
             TurnEnded: self._turn_ended,
-            ReplyReminderRequested: self._nag,
+            ReplyReminderRequested: self._remind,
         }
         self.timer_handlers: TimerHandlers = {
             "turn-over": lambda name, now: self._lapse(Gid(name[0]), MsgId(name[1]), now)
@@ -163,11 +160,11 @@ class ReplyTracker:
         agent = self._agents[row.gid]
         lapsed = [] if agent.has_hooks else [task for task in agent.tasks.values() if task.is_ending]
         actions = self._end(lapsed, _DONE, now)
-        if row.state is not InboxState.INJECTING and (early := self._early.get(row.key)):
-            self._early.drop(row.key)
+        if row.state is not InboxState.INJECTING and (early := self._settled_early.get(row.key)):
+            self._settled_early.drop(row.key)
             return [*actions, *self._settle(row, *early, now)]
         is_delivered = row.state is InboxState.INJECTED or (row.state is InboxState.INJECTING and turn != "")
-        if not is_delivered or not row.wants_reply or row.answer or self._early.get(row.key):
+        if not is_delivered or not row.wants_reply or row.answer or self._settled_early.get(row.key):
             return actions
         task = self._task(row)
         if turn and not task.turn:
@@ -180,7 +177,7 @@ class ReplyTracker:
         task = agent.tasks.setdefault(row.msg_id, _Task(row, agent.is_working))
         task.row = row
         self._ledger.recent.put(row.key, row)
-        if len(agent.tasks) > MOST:
+        if len(agent.tasks) > MAX_OPEN_TASKS:
             self._forget(next(iter(agent.tasks.values())).row)
         return task
 
@@ -209,7 +206,7 @@ class ReplyTracker:
         """Withhold the final message of a turn in which the operator typed."""
         agent = self._agents[event.gid]
         if not event.is_queued and event.turn not in agent.typed:
-            agent.typed = [*agent.typed, event.turn][-TYPED_TURNS:]
+            agent.typed = [*agent.typed, event.turn][-MAX_TYPED_TURNS:]
         # A queued prompt may yet join this turn, which a restarted daemon could not tell.
         return [action for task in self._tasks_of(event.gid, event.turn) for action in self._store_binding(task, "")]
 
@@ -240,20 +237,20 @@ class ReplyTracker:
         if turn == agent.turn:
             agent.turn, agent.is_working = "", False
         if how == _DONE and event.words is not None and self._reply_mode(event.gid) == AUTO:
-            words = (SHARED % len(tasks) if len(tasks) > 1 else b"") + event.words
+            text = (SHARED % len(tasks) if len(tasks) > 1 else b"") + event.words
             for msg_id, task in zip(event.ids, tasks, strict=False):
-                reply = self._auto_reply(self._row(task), words, msg_id, now)
+                reply = self._auto_reply(self._row(task), text, msg_id, now)
                 actions += [*self._settle(self._row(task), AUTO, "", now), *reply]
             tasks = tasks[len(event.ids) :]
         return [*actions, *self._end(tasks, how, now)]
 
-    def _nag(self, event: ReplyReminderRequested, now: Now) -> list[Action]:
+    def _remind(self, event: ReplyReminderRequested, now: Now) -> list[Action]:
         agent = self._agents[event.gid]
         actions = self._confirm_polled(event.gid, agent.turn, now)
         is_wanted = agent.turn not in agent.typed and self._reply_mode(event.gid) == NAG
-        tasks = [task for task in self._tasks_of(event.gid, agent.turn) if is_wanted and not task.is_nagged]
+        tasks = [task for task in self._tasks_of(event.gid, agent.turn) if is_wanted and not task.is_reminded]
         for task in tasks:
-            task.is_nagged = True
+            task.is_reminded = True
         return [*actions, Resolve(event.call, Unanswered(tuple(map(self._row, tasks))))]
 
     def _tasks_of(self, gid: Gid, turn: str) -> list[_Task]:
@@ -284,23 +281,25 @@ class ReplyTracker:
         return [] if row.answer == ANSWERED else self._settle(row, ANSWERED, "", now)
 
     def _end(self, tasks: list[_Task], how: str, now: Now) -> list[Action]:
-        return [action for task in tasks for action in self._settle(self._row(task), ENDED, _WHY.get(how, how), now)]
+        return [
+            action for task in tasks for action in self._settle(self._row(task), ENDED, END_DETAILS.get(how, how), now)
+        ]
 
     def _forget(self, row: InboxRow) -> None:
         if self._agents[row.gid].tasks.pop(row.msg_id, None):
             self._timers.cancel(("turn-over", row.gid, row.msg_id))
 
-    def _settle(self, row: InboxRow, answer: str, why: str, now: Now) -> list[Action]:
+    def _settle(self, row: InboxRow, answer: str, detail: str, now: Now) -> list[Action]:
         self._forget(row)
         if row.state is InboxState.INJECTING:
-            self._early.put(row.key, (answer, why))
+            self._settled_early.put(row.key, (answer, detail))
         if row.state not in (InboxState.INJECTED, InboxState.UNCONFIRMED):
             return []
         needs_receipt = answer == ENDED
         marked = msgspec.structs.replace(
             row,
             answer=answer,
-            detail=why if needs_receipt or row.answer else row.detail,  # otherwise the receipt stays as it was sent
+            detail=detail if needs_receipt or row.answer else row.detail,  # otherwise the receipt stays as it was sent
             at=now.wall if needs_receipt else row.at,
             notified=row.notified and not (needs_receipt and self._receipts.is_owed(row.from_host)),
         )
@@ -313,6 +312,12 @@ class ReplyTracker:
 
 
 class AutoReplier:
+    """Sends the final message of a turn as a REPLY marked `auto`.
+
+    No client would retry such a reply, so the gateway does. It keeps the body in the store and republishes the same
+    bytes in every broker session until the broker confirms them. A recipient on this host gets the reply immediately.
+    """
+
     def __init__(
         self,
         me: GatewayIdentity,
@@ -330,67 +335,68 @@ class AutoReplier:
         self._inbox = inbox
         self._depths = depths
         self._body_limit = body_limit
-        self._owed: dict[Key, tuple[SentRow, bytes]] = {}
+        self._pending: dict[Key, tuple[SentRow, bytes]] = {}
 
     def start(self, rows: Iterable[SentRow], bodies: Mapping[Key, bytes]) -> None:
-        """What the last process owed."""
+        """Restore the replies that the previous process left unconfirmed."""
         for row in rows:
             key = row.key
             if row.owes == WORDS and key in bodies:
-                self._owed[key] = (row, bodies[key])
+                self._pending[key] = (row, bodies[key])
 
-    def say(self, brief: InboxRow, words: bytes, msg_id: MsgId, now: Now) -> list[Action]:
-        """Answer `brief` with the last words of the turn that took it."""
-        entity = self._roster.entities.get(brief.gid)
-        is_here = brief.from_host == self._me.host
-        if entity is None or (is_here and brief.sender not in self._roster.entities):
+    def say(self, task: InboxRow, text: bytes, msg_id: MsgId, now: Now) -> list[Action]:
+        """Send `text`, truncated to the body limit, as the reply to `task`."""
+        entity = self._roster.entities.get(task.gid)
+        is_local = task.from_host == self._me.host
+        if entity is None or (is_local and task.sender not in self._roster.entities):
             return []
-        body = words[: self._body_limit].decode("utf-8", "ignore").encode()
+        body = text[: self._body_limit].decode("utf-8", "ignore").encode()
         envelope = message(
             self._me,
             Kind.REPLY,
             entity,
-            brief.sender,
+            task.sender,
             msg_id=msg_id,
-            trace_id=brief.trace_id,
+            trace_id=task.trace_id,
             expires_in_ms=default_lifetime_ms(Kind.REPLY),
             now=now,
-            re=brief.msg_id,
-            depth=self._depths.answering(brief.gid, brief),
+            re=task.msg_id,
+            depth=self._depths.answering(task.gid, task),
             auto=True,
         )
         header = encode_envelope(envelope)
-        row = sent_row(envelope, header, body, brief.sender, brief.from_host)
-        if is_here:
+        row = sent_row(envelope, header, body, task.sender, task.from_host)
+        if is_local:
             row = msgspec.structs.replace(row, state=SentState.CONFIRMED)
             self._outbox.accept(row, now)
-            arrived = self._inbox.intake.arrive(
-                VerifiedEnvelope.of_neighbour(envelope, header, body), brief.sender, now
-            )
+            arrived = self._inbox.intake.arrive(VerifiedEnvelope.of_neighbour(envelope, header, body), task.sender, now)
             return [RecordSent(row), *arrived]
         row = msgspec.structs.replace(row, owes=WORDS)
         self._outbox.accept(row, now)
-        self._owed[msg_id, brief.sender] = (row, body)
-        return [RecordSent(row), KeepBody(msg_id, brief.sender, body), *self._publish(row, body)]
+        self._pending[msg_id, task.sender] = (row, body)
+        return [RecordSent(row), KeepBody(msg_id, task.sender, body), *self._publish(row, body)]
 
     def session_opened(self, now: Now) -> list[Action]:
+        """Republish the unconfirmed replies, and drop those that have expired or have an outcome."""
         actions: list[Action] = []
-        for key, (kept, body) in list(self._owed.items()):
-            row = self._outbox.get(key) or kept
-            is_unsent = row.state in _NOT_THERE_YET or (row.state is SentState.FAILED and row.said_by == "own")
+        for key, (stored, body) in list(self._pending.items()):
+            row = self._outbox.get(key) or stored
+            is_unsent = row.state in _UNCONFIRMED_STATES or (row.state is SentState.FAILED and row.said_by == "own")
             if row.expires_at <= now.wall or not is_unsent:
                 actions += self._settle(key, now)
                 continue
-            again = msgspec.structs.replace(row, state=SentState.ACCEPTED, reason="", detail="", said_by="", owes=WORDS)
-            self._outbox.accept(again, now)
-            actions += self._publish(again, body)
+            retried = msgspec.structs.replace(
+                row, state=SentState.ACCEPTED, reason="", detail="", said_by="", owes=WORDS
+            )
+            self._outbox.accept(retried, now)
+            actions += self._publish(retried, body)
         return actions
 
     def confirmed(self, keys: Iterable[Key], now: Now) -> list[Action]:
-        """The broker has these messages."""
-        if not self._owed:  # as a rule
+        """Stop resending the replies among `keys`, which the broker has confirmed."""
+        if not self._pending:  # the common case
             return []
-        return [action for key in keys if key in self._owed for action in self._settle(key, now)]
+        return [action for key in keys if key in self._pending for action in self._settle(key, now)]
 
     def _publish(self, row: SentRow, body: bytes) -> list[Action]:
         if not self._link.is_open:
@@ -398,5 +404,5 @@ class AutoReplier:
         return [self._link.publish_sent((row,), decode_envelope(row.header), body)]
 
     def _settle(self, key: Key, now: Now) -> list[Action]:
-        kept, _ = self._owed.pop(key)
-        return [*self._outbox.paid(self._outbox.get(key) or kept, now), DropBody(*key)]
+        stored, _ = self._pending.pop(key)
+        return [*self._outbox.paid(self._outbox.get(key) or stored, now), DropBody(*key)]

@@ -1,26 +1,18 @@
-"""Agents that this host starts when it is asked to (SPAWN), from the request to the word `ready`.
-
-Which it starts, and at whose request, is judged by `admission`.
+"""Serve SPAWN requests: admit the request, launch the agent and report when it is ready.
 
     (nothing) ──SPAWN──► starting ──ready──► ready ──STOP──► stopping ──► ended
                             ├──── not ready, crash ──────────────────────► ended
                             └──── STOP ───────────────────► stopping
 
 Rules:
-1. The row `starting` is recorded before the acknowledgement; nothing runs before it is, and nothing that is slow runs
-   in front of it.
-2. The spawn id is the agent's gid. It proves this host by its salt, and names one agent for ever: a known one is
-   answered from its row, one that is any other gid's is refused.
-3. Until it is ready nobody can send to it. Then its inbox is open at the broker, it is announced, and only then is the
-   requester told: a brief that follows at once finds everything in place.
-4. What the last process left `starting` is found again, or ended and told `crashed-mid-spawn`. Nothing starts twice.
-
-Whether this host starts the agent that a SPAWN asks for: who may, what there is, and whether there is room.
-
-Rules:
-1. A requester names a profile, never a command, and needs a grant for that very profile. This host needs none.
-2. A profile has so many places. An agent whose program ended leaves its place to another.
-3. Agents start agents only so deep; from there on a person has to.
+1. The `starting` row is stored before the request is acknowledged and before anything is launched. No slow work delays
+   the acknowledgement.
+2. The spawn id is the new agent's gid. Its salt ties it to this host, and it is never reused: a request with a known
+   spawn id is answered from the stored row, and one with the gid of any other entity is refused.
+3. The agent accepts no messages until it is ready. Its inbox is then opened at the broker, the agent is announced, and
+   only then does the requester get the `ready` receipt, so an initial prompt sent straight away can be routed.
+4. An agent that the previous process left `starting` is either adopted, or ended and reported as `crashed-mid-spawn`.
+   No agent is launched twice.
 """
 
 from __future__ import annotations
@@ -44,16 +36,24 @@ from fleettrio.wire.envelope import Envelope, Kind
 from fleettrio.wire.gids import derive_gid, is_name
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("CRASHED", "DEEPEST", "Admission", "Spawns", "no_profile")
+__all__ = ("CRASHED", "MAX_DEPTH", "Admission", "Spawns", "no_profile")
 
-DEEPEST = 32
-"""Steps from agent to agent after which nobody is started any more without a person."""
+MAX_DEPTH = 32
+"""Number of agent-to-agent hops without operator input at which SPAWN requests start to fail."""
 
 CRASHED = "crashed-mid-spawn"
-_FAILED = "spawn: "
+_REASON_PREFIX = "spawn: "
 
 
 class Admission:
+    """Decides whether this host accepts a SPAWN request.
+
+    Rules:
+    1. A request names a profile, never a command. A remote requester needs a grant for that specific profile.
+    2. Each profile limits its number of agents. An agent whose program has exited does not count.
+    3. Agents can spawn agents only below a hop depth of `MAX_DEPTH`. From there on an operator has to do it.
+    """
+
     def __init__(
         self,
         me: GatewayIdentity,
@@ -68,37 +68,37 @@ class Admission:
         self._rows = rows
         self._grants = grants
 
-    def may(self, host: str, profile: str) -> bool:
-        """Whether `host` was granted this profile."""
+    def is_authorised(self, host: str, profile: str) -> bool:
+        """Return whether `host` may spawn agents of this profile."""
         return host == self._me.host or f"spawn:{profile}" in self._grants(HostId(host))
 
-    def trouble(self, body: SpawnBody, envelope: Envelope) -> tuple[str, str] | None:
-        """Why it is not even begun: a word and a sentence."""
+    def check(self, body: SpawnBody, envelope: Envelope) -> tuple[str, str] | None:
+        """Return the reason code and error text if the agent cannot be started, otherwise None."""
         profile = self._profiles.get(body.profile)
         if profile is None:
             return "no-such-profile", no_profile(self._me.host, body.profile, self._profiles)
-        if (envelope.depth or 0) >= DEEPEST:
-            return "depth", f"{DEEPEST} steps from agent to agent without a person"
+        if (envelope.depth or 0) >= MAX_DEPTH:
+            return "depth", f"reached the limit of {MAX_DEPTH} agent-to-agent hops without operator input"
         if body.name and not is_name(body.name):
-            return "name", f"{body.name!r} is not a name for an agent: a-z, 0-9 and -, at most 32"
+            return "name", f"invalid agent name {body.name!r}: use at most 32 characters from a-z, 0-9 and -"
         if body.name and self._roster.by_name(body.name):
-            return "name", f"an agent called {body.name} is on {self._me.host} already"
-        if wrong := [group for group in body.groups if not is_name(group)]:
-            return "group", f"{wrong[0]!r} is not a name for a group"
-        if self._in_use(profile.name) >= profile.most:
-            return "max", f"{profile.most} agents of {profile.name} are on {self._me.host} already; stop one first"
+            return "name", f"an agent named {body.name} already exists on {self._me.host}"
+        if invalid := [group for group in body.groups if not is_name(group)]:
+            return "group", f"invalid group name {invalid[0]!r}"
+        if self._count_in_use(profile.name) >= profile.most:
+            return "max", f"{self._me.host} is at its limit of {profile.most} {profile.name} agents; stop one first"
         return None
 
     def free_name(self, profile: str) -> str:
-        """For an agent that was given none."""
+        """Return an unused agent name derived from the profile name."""
         number, name = 1, profile
         while self._roster.by_name(name):
             number += 1
             name = f"{profile[:27]}-{number}"
         return name
 
-    def _in_use(self, profile: str) -> int:
-        """Agents of a profile that are there or on their way; one whose program ended leaves its place to another."""
+    def _count_in_use(self, profile: str) -> int:
+        """Count the starting and running agents of a profile, excluding those whose program has exited."""
         return sum(
             row.profile == profile and row.state.is_in_use and not self._is_away(row.spawn_id)
             for row in self._rows.values()
@@ -109,13 +109,15 @@ class Admission:
         return entity is not None and entity.status == "away"
 
 
-def no_profile(host: HostId, wanted: str, there: Collection[str]) -> str:
-    """The sentence for a profile that a host has not."""
-    has = f"it has: {', '.join(there)}" if there else "it has none"
-    return f"{host} has no profile {wanted!r} ({has}; profiles are read when its daemon starts)"
+def no_profile(host: HostId, wanted: str, available: Collection[str]) -> str:
+    """Return the error text for a profile that does not exist on `host`."""
+    choices = f"available: {', '.join(available) or 'none'}"
+    return f"{host} has no profile {wanted!r} ({choices}; profiles are loaded when its daemon starts)"
 
 
 class Spawns:
+    """Handles SPAWN requests and tracks the agents that this host has launched."""
+
     def __init__(
         self,
         me: GatewayIdentity,
@@ -140,11 +142,11 @@ class Spawns:
         self._control_server = control_server
         self._standalone = standalone
         self._admission = Admission(me, roster, self.profiles, self.rows, grants)
-        self._put_into = put_into
+        self._set_depth = put_into
         self._seen = seen
         self._unannounced: set[Gid] = set()
-        """Ready, and its inbox is not known to be open at the broker yet."""
-        control_server.add(Kind.SPAWN, self._asked, self._again)
+        """Ready agents whose inbox the broker has not confirmed yet."""
+        control_server.add(Kind.SPAWN, self._on_request, self._resume_request)
         self.handlers: Handlers = {
             Launched: self._launched,
             SpawnReady: self._ready,
@@ -152,56 +154,56 @@ class Spawns:
             Adopted: self._adopted,
         }
 
-    # --- what others ask
+    # --- queries
 
     def started(self, gid: Gid) -> SpawnRow | None:
-        """The row of an agent that was started here and is not over."""
+        """Return the spawn row of an agent, or None if it was not spawned here or has ended."""
         row = self.rows.get(gid)
         return row if row is not None and row.state.is_in_use else None
 
     def profile_of(self, gid: Gid) -> Spawnable | None:
-        """What an agent was started as; None for one that was not, or whose profile is no more."""
+        """Return an agent's profile, or None if it was not spawned or the profile has been removed."""
         row = self.rows.get(gid)
         return self.profiles.get(row.profile) if row else None
 
     def reply_of(self, gid: Gid) -> str:
-        """What becomes of an answer that this agent does not give."""
+        """Return an agent's reply mode: its own setting, else that of its profile, else `auto`."""
         entity, profile = self._roster.entities.get(gid), self.profile_of(gid)
         return (entity.reply if entity else "") or (profile.reply if profile else AUTO)
 
     def to_adopt(self, gid: Gid) -> bool:
-        """After a restart: whether it has to be found again before anything is put into it."""
+        """Return whether the agent's process must be located after a restart before delivery can resume."""
         row = self.rows.get(gid)
         entity = self._roster.entities.get(gid)
         return row is not None and row.state is SpawnState.READY and entity is not None and entity.pid > 0
 
     # --- SPAWN
 
-    def _asked(self, message: VerifiedEnvelope, row: InboxRow, now: Now) -> list[Action]:
+    def _on_request(self, message: VerifiedEnvelope, row: InboxRow, now: Now) -> list[Action]:
         envelope = message.envelope
         body = SpawnBody.from_bytes(message.body)
         spawn_id = Gid(envelope.spawn_id or "")
         if derive_gid(self._me.fleet_id, self._me.host, body.salt) != spawn_id:
-            raise Refused("wrong-host", "the spawn id is not the gid that its salt gives on this host")
-        if not self._admission.may(envelope.host, body.profile):
+            raise Refused("wrong-host", "the spawn id does not match the gid derived from its salt on this host")
+        if not self._admission.is_authorised(envelope.host, body.profile):
             raise Refused("not-authorised", f"{envelope.host} was not granted spawn:{body.profile}"[:200])
         if known := self.rows.get(spawn_id):
-            return self._known(known, envelope, row, now)
+            return self._answer_known(known, envelope, row, now)
         if self._roster.knows(spawn_id) or spawn_id in (self._me.gid, self._me.human):
             raise Refused("conflict", "the spawn id is the gid of another agent")
-        if trouble := self._admission.trouble(body, envelope):
+        if problem := self._admission.check(body, envelope):
             return self._control_server.finish(
-                row, now, InboxState.FAILED, reason=_FAILED + trouble[0], detail=trouble[1]
+                row, now, InboxState.FAILED, reason=_REASON_PREFIX + problem[0], detail=problem[1]
             )
         return self._begin(spawn_id, body, envelope, now)
 
-    def _known(self, known: SpawnRow, envelope: Envelope, row: InboxRow, now: Now) -> list[Action]:
-        """The same agent is asked for in another message: what came of the first one is the answer."""
+    def _answer_known(self, known: SpawnRow, envelope: Envelope, row: InboxRow, now: Now) -> list[Action]:
+        """Answer a new request for a known spawn id with the outcome of the first request."""
         if known.host != envelope.host:
             raise Refused("conflict", "the spawn id is the gid of another agent")
         match known.state:
             case SpawnState.STARTING:
-                return []  # told with the first one
+                return []  # answered together with the first request
             case SpawnState.READY if known.spawn_id not in self._unannounced:
                 return self._control_server.finish(row, now, InboxState.READY, detail=self._name_of(known.spawn_id))
             case SpawnState.READY:
@@ -239,12 +241,12 @@ class Spawns:
         self.rows[spawn_id], self._roster.starting[spawn_id] = spawn, entity
         return [RecordSpawn(spawn), RecordEntity(entity), Launch(spawn, entity)]
 
-    # --- what the launcher reports
+    # --- launcher events
 
     def _launched(self, event: Launched, now: Now) -> list[Action]:
         entity = self._roster.starting.get(event.spawn_id)
         if entity is None or self.rows[event.spawn_id].state is not SpawnState.STARTING:
-            return []  # stopped meanwhile: what runs is found by its id, and ended
+            return []  # stopped in the meantime; the launcher finds the process by its spawn id and ends it
         entity = msgspec.structs.replace(
             entity, target=event.target, cwd=event.cwd, tty=event.tty, pid=event.pid, since=now.wall
         )
@@ -258,21 +260,21 @@ class Spawns:
             return []
         del self._roster.starting[gid]
         entity = self._roster.put(msgspec.structs.replace(entity, status="idle", since=now.wall))
-        self._put_into(gid, self.rows[gid].depth)
+        self._set_depth(gid, self.rows[gid].depth)
         recorded = [*self._change(gid, now, state=SpawnState.READY), RecordEntity(entity)]
         actions = [*recorded, OpenInbox(queue_owner(entity)), WatchEntity(entity, present=True)]
         if self._standalone:
-            return [*actions, *self._tell(gid, now)]
+            return [*actions, *self._report_ready(gid, now)]
         self._unannounced.add(gid)
-        here = [row for row in self._requests(gid) if row.from_host == self._me.host]
-        return [*actions, *self._finish(here, InboxState.READY, now, detail=entity.name)]
+        local = [row for row in self._open_requests(gid) if row.from_host == self._me.host]
+        return [*actions, *self._finish(local, InboxState.READY, now, detail=entity.name)]
 
     def inbox_open(self, gid: Gid, now: Now) -> list[Action]:
-        """The broker has its inbox: a brief for it arrives from now on."""
+        """Announce a new agent and report it ready, now that the broker can route messages to its inbox."""
         if gid not in self._unannounced:
             return []
         self._unannounced.discard(gid)
-        return [*self._presence.announce(gid, now), *self._tell(gid, now)]
+        return [*self._presence.announce(gid, now), *self._report_ready(gid, now)]
 
     def _failed(self, event: SpawnFailed, now: Now) -> list[Action]:
         gid = event.spawn_id
@@ -280,11 +282,11 @@ class Spawns:
         if spawn is None or spawn.state is not SpawnState.STARTING:
             return []
         self._roster.starting.pop(gid, None)
-        reason = event.reason if event.reason == CRASHED else _FAILED + event.reason
+        reason = event.reason if event.reason == CRASHED else _REASON_PREFIX + event.reason
         return [
             *self._change(gid, now, state=SpawnState.ENDED, reason=reason, detail=event.detail),
             DropEntity(gid),
-            *self._finish(self._requests(gid), InboxState.FAILED, now, reason=reason, detail=event.detail),
+            *self._finish(self._open_requests(gid), InboxState.FAILED, now, reason=reason, detail=event.detail),
         ]
 
     def _adopted(self, event: Adopted, now: Now) -> list[Action]:
@@ -295,10 +297,10 @@ class Spawns:
             return self._seen(AgentSeen(event.spawn_id, "away"), now)
         return [WatchEntity(entity, present=True)]
 
-    # --- start, faults
+    # --- recovery
 
     def start(self, now: Now) -> list[Action]:
-        """Look for what the last process started, whatever had come of it."""
+        """Ask the launcher to locate the agents that the previous process launched."""
         actions: list[Action] = []
         for spawn in list(self.rows.values()):
             gid = spawn.spawn_id
@@ -309,53 +311,55 @@ class Spawns:
                 actions.append(Launch(spawn, entity, again=True))
         return actions
 
-    def _again(self, row: InboxRow, now: Now) -> list[Action]:
-        """A request that was open when the last process ended."""
+    def _resume_request(self, row: InboxRow, now: Now) -> list[Action]:
+        """Resume a SPAWN request that a restart or store failure left open."""
         spawn = self.rows.get(Gid(row.to))
         if spawn is None or spawn.state is SpawnState.ENDED:
             reason, detail = (spawn.reason, spawn.detail) if spawn else (CRASHED, "")
             return self._control_server.finish(row, now, InboxState.FAILED, reason=reason or CRASHED, detail=detail)
         if spawn.state is SpawnState.READY:
             if self._standalone:
-                return self._tell(spawn.spawn_id, now)
+                return self._report_ready(spawn.spawn_id, now)
             self._unannounced.add(spawn.spawn_id)
         return []
 
     def undo(self, action: RecordSpawn, _: Now) -> None:
-        """The store could not record it. A start that was not begun is forgotten; what happened since then did."""
+        """Roll back a failed store write.
+
+        Only a new spawn is forgotten, as nothing was launched for it. Later changes describe events that did happen.
+        """
         if action.before is None:
             self.rows.pop(action.row.spawn_id, None)
             self._roster.starting.pop(action.row.spawn_id, None)
 
     def recovered(self, now: Now) -> list[Action]:
-        """The store takes writes again: what came of starts meanwhile is recorded, and told."""
+        """Store and report the spawn outcomes that occurred while the store was failing."""
         actions: list[Action] = [RecordSpawn(row, row) for row in self.rows.values() if row.state.is_in_use]
         actions += [RecordEntity(entity) for entity in self._roster.starting.values()]
         for request in [row for row in self._ledger.rows.values() if row.kind == Kind.SPAWN]:
-            actions += self._again(request, now)
+            actions += self._resume_request(request, now)
         return actions
 
-    # --- for the end of agents, too
+    # --- shared with `core.agents.stop`
 
     def change(self, gid: Gid, now: Now, **changes: object) -> list[Action]:
-        """The row as it is now; nothing for an agent that was not started here."""
+        """Update an agent's spawn row. Do nothing if the agent was not spawned here."""
         return self._change(gid, now, **changes) if gid in self.rows else []
 
     def refuse_waiting(self, gid: Gid, reason: str, now: Now, name: str) -> list[Action]:
-        """Whoever asked for it and has no word yet is told that it does not come."""
-        return self._finish(self._requests(gid), InboxState.FAILED, now, reason=reason, detail=name)
+        """Fail every open SPAWN request for this agent."""
+        return self._finish(self._open_requests(gid), InboxState.FAILED, now, reason=reason, detail=name)
 
     def _change(self, gid: Gid, now: Now, **changes: object) -> list[Action]:
         before = self.rows[gid]
         self.rows[gid] = msgspec.structs.replace(before, at=now.wall, **changes)
         return [RecordSpawn(self.rows[gid], before)]
 
-    def _requests(self, gid: Gid) -> list[InboxRow]:
-        """The open requests for it."""
+    def _open_requests(self, gid: Gid) -> list[InboxRow]:
         return [row for row in self._ledger.rows.values() if row.kind == Kind.SPAWN and row.to == gid]
 
-    def _tell(self, gid: Gid, now: Now) -> list[Action]:
-        return self._finish(self._requests(gid), InboxState.READY, now, detail=self._name_of(gid))
+    def _report_ready(self, gid: Gid, now: Now) -> list[Action]:
+        return self._finish(self._open_requests(gid), InboxState.READY, now, detail=self._name_of(gid))
 
     def _finish(
         self, rows: list[InboxRow], state: InboxState, now: Now, *, reason: str = "", detail: str = ""

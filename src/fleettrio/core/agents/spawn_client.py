@@ -1,8 +1,9 @@
-"""What clients here ask: start an agent on a host, and give it its brief; end one.
+"""Send SPAWN and STOP requests on behalf of local clients.
 
-A brief is an ordinary message. Its row is recorded in front of the request, so its id stands for something from then
-on. It goes out when the word `ready` comes, by this gateway, whether its client still waits or not; any other end of
-the request is its end, too. Its body is kept in memory only: after a restart of this daemon it has failed.
+A spawn can carry an initial prompt, which is an ordinary message whose sending is deferred. Its outbox row is stored
+before the request, so its id can be looked up immediately. The gateway sends it when the `ready` receipt arrives,
+whether or not the client is still waiting, and fails it if the spawn ends in any other way. The body is kept only in
+memory, so a daemon restart also fails the prompt.
 """
 
 from __future__ import annotations
@@ -30,13 +31,15 @@ __all__ = ("SpawnClient",)
 WORKER = "worker"
 
 
-class _Brief(msgspec.Struct, frozen=True):
+class _InitialPrompt(msgspec.Struct, frozen=True):
     target: Target
     body: bytes
     row: SentRow
 
 
 class SpawnClient:
+    """Sends SPAWN and STOP requests, and holds each initial prompt until its agent is ready."""
+
     def __init__(
         self, me: GatewayIdentity, roster: Roster, control_client: ControlClient, outbox: Outbox, outbound: Sender
     ) -> None:
@@ -45,20 +48,20 @@ class SpawnClient:
         self._control_client = control_client
         self._outbox = outbox
         self._outbound = outbound
-        self._briefs: dict[Key, _Brief] = {}
+        self._prompts: dict[Key, _InitialPrompt] = {}
         self.handlers: Handlers = {SpawnRequested: self._spawn, StopRequested: self._stop}
 
     def start(self, now: Now) -> list[Action]:
-        """What the last process promised: its bodies ended with it."""
-        promised = [row for row in self._outbox.open_rows() if row.is_promised]
-        return [action for row in promised for action in self._outbox.fail(row.key, "spawn-interrupted", "", now)]
+        """Fail the initial prompts that the previous process deferred, since their bodies are lost."""
+        deferred = [row for row in self._outbox.open_rows() if row.is_promised]
+        return [action for row in deferred for action in self._outbox.fail(row.key, "spawn-interrupted", "", now)]
 
     def _spawn(self, event: SpawnRequested, now: Now) -> list[Action]:
         sender = self._sender(event.call, event.sender, Kind.SPAWN)
         if isinstance(sender, Fail):
             return [sender]
-        unfit = None if event.brief is None else self._outbound.recipients.unfit(event.call, event.brief)
-        if failed := self._no_such_profile(event) or unfit:
+        invalid_body = None if event.brief is None else self._outbound.recipients.unfit(event.call, event.brief)
+        if failed := self._check_profile(event) or invalid_body:
             return [failed]
         spawn_id = derive_gid(self._me.fleet_id, event.host, event.salt)
         step = self._outbound.step(sender)
@@ -71,7 +74,7 @@ class SpawnClient:
             worktree=event.worktree,
             salt=event.salt,
         )
-        order = ControlRequest(
+        request = ControlRequest(
             kind=Kind.SPAWN,
             host=event.host,
             sender=sender,
@@ -82,24 +85,24 @@ class SpawnClient:
         )
         key = (event.msg_id, gateway_of(self._me.fleet_id, event.host))
         if event.brief is None:
-            return self._control_client.give(event.call, order, now)
+            return self._control_client.give(event.call, request, now)
         target = Target(spawn_id, event.host, event.name, "push")
         row = self._outbound.promise(target, sender, event.brief, event.brief_id, trace_id, now)
-        self._briefs[key] = _Brief(target, event.brief, row)
-        given = self._control_client.give(event.call, order, now)
-        if any(isinstance(action, Fail) and action.call == event.call for action in given):
-            del self._briefs[key]
+        self._prompts[key] = _InitialPrompt(target, event.brief, row)
+        actions = self._control_client.give(event.call, request, now)
+        if any(isinstance(action, Fail) and action.call == event.call for action in actions):
+            del self._prompts[key]
             self._outbox.forget(row.key)
-            return given
-        return [RecordSent(row), *given]
+            return actions
+        return [RecordSent(row), *actions]
 
     def _stop(self, event: StopRequested, now: Now) -> list[Action]:
         sender = self._sender(event.call, event.sender, Kind.STOP)
         if isinstance(sender, Fail):
             return [sender]
-        if no_agent := self._no_agent(event):
-            return [no_agent]
-        order = ControlRequest(
+        if failed := self._check_is_agent(event):
+            return [failed]
+        request = ControlRequest(
             kind=Kind.STOP,
             host=event.host,
             sender=sender,
@@ -108,43 +111,48 @@ class SpawnClient:
             trace_id=self._outbound.step(sender).trace_id or event.trace_id,
             fields=(("spawn_id", SpawnId(event.gid)),),
         )
-        return self._control_client.give(event.call, order, now)
+        return self._control_client.give(event.call, request, now)
 
     def _sender(self, call: int, gid: Gid, kind: Kind) -> Entity | Fail:
         sender = self._roster.entities.get(gid)
         if sender is None:
-            text = "you are not attached any more"
+            text = "you are no longer attached"
             return Fail(call, FAILED, "no-identity", text, "fleettrio attach")
         if sender.role == WORKER:
-            text = f"{sender.name} is a worker: workers do not {'start' if kind == Kind.SPAWN else 'stop'} agents"
-            return Fail(call, FAILED, "not-allowed", text, "ask the lead, or a person")
+            text = f"{sender.name} is a worker, and workers cannot {'start' if kind == Kind.SPAWN else 'stop'} agents"
+            return Fail(call, FAILED, "not-allowed", text, "ask the lead or the operator")
         return sender
 
-    def _no_such_profile(self, event: SpawnRequested) -> Fail | None:
-        """What that host said of itself is enough to spare it the question."""
+    def _check_profile(self, event: SpawnRequested) -> Fail | None:
+        """Fail early if the profile is not among those that the target host has announced."""
         peer = self._roster.peers.get(event.host)
         if event.host == self._me.host or peer is None or not peer.heard_at or event.profile in peer.profiles:
             return None
         text = no_profile(event.host, event.profile, peer.profiles)
-        return Fail(event.call, FAILED, "no-such-profile", text, "`fleettrio list` shows them")
+        hint, tool_hint = "run `fleettrio list` to see the profiles", "call fleet_list to see the profiles"
+        return Fail(event.call, FAILED, "no-such-profile", text, hint, tool_hint=tool_hint)
 
-    def _no_agent(self, event: StopRequested) -> Fail | None:
-        """Every host has these two, and refuses to end them."""
+    def _check_is_agent(self, event: StopRequested) -> Fail | None:
+        """Fail early if the target is a host's operator or gateway, which no host agrees to stop."""
         fleet_id, host = self._me.fleet_id, event.host
-        who = {human_of(fleet_id, host): f"the person at {host}", gateway_of(fleet_id, host): f"the daemon of {host}"}
-        if event.gid not in who:
+        reserved = {
+            human_of(fleet_id, host): f"the operator of {host}",
+            gateway_of(fleet_id, host): f"the daemon of {host}",
+        }
+        if event.gid not in reserved:
             return None
-        text = f"that is {who[event.gid]}, and only agents are stopped"
-        return Fail(event.call, FAILED, "not-an-agent", text, "`fleettrio list` shows them")
+        text = f"cannot stop {reserved[event.gid]}: only agents can be stopped"
+        hint, tool_hint = "run `fleettrio list` to see the agents", "call fleet_list to see the agents"
+        return Fail(event.call, FAILED, "not-an-agent", text, hint, tool_hint=tool_hint)
 
     def word(self, row: SentRow, now: Now) -> list[Action]:
-        """What became of a SPAWN of ours: its brief goes out, or fails with it."""
+        """Send or fail the initial prompt once its SPAWN request has an outcome."""
         if row.state not in (SentState.READY, SentState.FAILED, SentState.EXPIRED):
             return []
-        brief = self._briefs.pop(row.key, None)
-        if brief is None:
+        prompt = self._prompts.pop(row.key, None)
+        if prompt is None:
             return []
         if row.state is SentState.READY:
-            return self._outbound.keep_promise(brief.target, brief.row, brief.body, now)
-        key = brief.row.key
+            return self._outbound.keep_promise(prompt.target, prompt.row, prompt.body, now)
+        key = prompt.row.key
         return self._outbox.fail(key, "spawn-failed", row.reason or str(row.state), now)

@@ -1,13 +1,14 @@
-"""Ending an agent of this host (STOP): nothing new is put into it, what is in hand runs to its end, the rest is told.
+"""Serve STOP requests: halt delivery to a local agent, end its program and remove it.
 
-    any state ──STOP──► stopping ──write in hand over──► (its program is ended) ──► gone
+    any state ──STOP──► stopping ──in-flight write completes──► (program is terminated) ──► gone
 
 Rules:
-1. Whoever was granted `stop` may end any agent here; whoever may start a profile may end what it started by it. The
-   person at this host is nobody's to stop.
-2. What waits ends `failed(recipient-gone)` at once; a write that began is finished first, and only then the program.
-3. Only a program that this host started is ended; one that was attached runs on, and that is said.
-4. STOP has its word when all that is over. A second one for the same agent gets it together with the first.
+1. A host with the `stop` grant may stop any agent here. A host with the grant for a profile may stop the agents that it
+   spawned from that profile. The operator cannot be stopped.
+2. Queued messages become `failed(recipient-gone)` immediately. A write in progress completes before the program is
+   terminated.
+3. Only programs that this host launched are terminated. An attached program keeps running, and the receipt says so.
+4. The receipt is sent once all of this is done. Concurrent requests for the same agent complete together.
 """
 
 from __future__ import annotations
@@ -32,20 +33,22 @@ from fleettrio.wire.bodies import StopBody
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("Stops",)
+__all__ = ("KEEPS_RUNNING", "TRANSPORT_DETAILS", "Stops")
 
 GONE = "recipient-gone"
 STOPPED = "stopped"
-_RUNS_ON = "its program was not started by a spawn, so it runs on"
-_NO_PROGRAM = {
-    "process": "its command is not run any more",
-    "stream": "its program is ended",
-    "pull": "its token is not valid any more",
+KEEPS_RUNNING = "its program keeps running because it was attached, not spawned"
+TRANSPORT_DETAILS = {
+    "process": "its command will not be run again",
+    "stream": "its program was terminated",
+    "pull": "its token is no longer valid",
 }
-"""What is said of one that has no program of its own."""
+"""Receipt detail for an attached agent without a process of its own, keyed by transport."""
 
 
 class Stops:
+    """Handles STOP requests for the agents on this host."""
+
     def __init__(
         self,
         me: GatewayIdentity,
@@ -64,52 +67,52 @@ class Stops:
         self._control_server = control_server
         self._spawns = spawns
         self._grants = grants
-        control_server.add(Kind.STOP, self._asked, self._again)
+        control_server.add(Kind.STOP, self._on_request, self._resume_request)
         self.handlers: Handlers = {AgentEnded: self._ended}
 
     def start(self, now: Now) -> list[Action]:
-        """Go on with what the last process was ending."""
-        here = self._roster.entities
+        """Resume the stops that the previous process left unfinished."""
+        local = self._roster.entities
         stopping = [row for row in self._spawns.rows.values() if row.state is SpawnState.STOPPING]
-        actions: list[Action] = [EndAgent(spawn) for spawn in stopping if spawn.spawn_id not in here]
-        for entity in [entity for entity in here.values() if entity.status == "stopping"]:
+        actions: list[Action] = [EndAgent(spawn) for spawn in stopping if spawn.spawn_id not in local]
+        for entity in [entity for entity in local.values() if entity.status == "stopping"]:
             actions += self.written(entity.gid, now)
         return actions
 
     def recovered(self, now: Now) -> list[Action]:
-        """The store takes writes again: what was being ended is ended."""
+        """Resume unfinished stops once the store accepts writes again."""
         requests = [row for row in self._inbox.rows.values() if row.kind == Kind.STOP]
-        return [*self.start(now), *(action for row in requests for action in self._again(row, now))]
+        return [*self.start(now), *(action for row in requests for action in self._resume_request(row, now))]
 
     def written(self, gid: Gid, now: Now) -> list[Action]:
-        """A write into it is over: if it is to end, it ends now."""
+        """End a `stopping` agent, unless a write to it is still in flight."""
         entity = self._roster.entities.get(gid)
-        if entity is None or entity.status != "stopping" or self._is_written_to(gid):
+        if entity is None or entity.status != "stopping" or self._has_write_in_flight(gid):
             return []
-        rest = self._inbox.close(gid, GONE, now)  # a write of which not a byte went in waits again
+        closed = self._inbox.close(gid, GONE, now)  # a message is requeued if none of it was written
         if spawn := self._spawns.started(gid):
-            return [*rest, EndAgent(spawn)]
-        return [*rest, *self._gone(gid, _note(entity), now)]
+            return [*closed, EndAgent(spawn)]
+        return [*closed, *self._remove(gid, _stop_detail(entity), now)]
 
-    # --- inside
+    # --- request handling
 
-    def _asked(self, message: VerifiedEnvelope, row: InboxRow, now: Now) -> list[Action]:
+    def _on_request(self, message: VerifiedEnvelope, row: InboxRow, now: Now) -> list[Action]:
         host, gid = HostId(message.envelope.host), Gid(StopBody.from_bytes(message.body).gid)
         if gid != Gid(message.envelope.spawn_id or ""):
             raise Refused("malformed", "header and body name different agents")
         if gid in (self._me.human, self._me.gid):
             raise Refused("not-an-agent", "")
-        if not self._may(host, gid):
-            raise Refused("not-authorised", f"{host} was not granted stop, and did not start this agent")
+        if not self._is_authorised(host, gid):
+            raise Refused("not-authorised", f"{host} has no stop grant and did not spawn this agent")
         if gid in self._roster.starting:
             return self._stop_starting(gid, now)
         entity = self._roster.entities.get(gid)
         if entity is None:
-            text = f"no such agent is on {self._me.host}"
+            text = f"no such agent on {self._me.host}"
             return self._control_server.finish(row, now, InboxState.FAILED, reason=GONE, detail=text)
         return [] if entity.status == "stopping" else self._stop(entity, now)
 
-    def _may(self, host: HostId, gid: Gid) -> bool:
+    def _is_authorised(self, host: HostId, gid: Gid) -> bool:
         if host == self._me.host or "stop" in (grants := self._grants(host)):
             return True
         spawn = self._spawns.rows.get(gid)
@@ -119,9 +122,9 @@ class Stops:
         spawn = self._spawns.rows[gid]
         if spawn.state is SpawnState.STOPPING:
             return []
-        told = self._spawns.refuse_waiting(gid, STOPPED, now, self._roster.starting[gid].name)
+        failed = self._spawns.refuse_waiting(gid, STOPPED, now, self._roster.starting[gid].name)
         changed = self._spawns.change(gid, now, state=SpawnState.STOPPING, reason=STOPPED)
-        return [*changed, *told, EndAgent(self._spawns.rows[gid])]
+        return [*changed, *failed, EndAgent(self._spawns.rows[gid])]
 
     def _stop(self, entity: Entity, now: Now) -> list[Action]:
         gid = entity.gid
@@ -136,35 +139,35 @@ class Stops:
             *self.written(gid, now),
         ]
 
-    def _is_written_to(self, gid: Gid) -> bool:
+    def _has_write_in_flight(self, gid: Gid) -> bool:
         return any(row.gid == gid and row.state is InboxState.INJECTING for row in self._inbox.rows.values())
 
     def _ended(self, event: AgentEnded, now: Now) -> list[Action]:
-        return self._gone(event.spawn_id, event.note, now)
+        return self._remove(event.spawn_id, event.note, now)
 
-    def _gone(self, gid: Gid, note: str, now: Now) -> list[Action]:
-        actions = self._spawns.change(gid, now, state=SpawnState.ENDED, reason=STOPPED, detail=note)
+    def _remove(self, gid: Gid, detail: str, now: Now) -> list[Action]:
+        actions = self._spawns.change(gid, now, state=SpawnState.ENDED, reason=STOPPED, detail=detail)
         if self._roster.starting.pop(gid, None) is not None:
             actions.append(DropEntity(gid))
         elif entity := self._roster.entities.get(gid):
-            rest = self._inbox.close(gid, GONE, now)
+            closed = self._inbox.close(gid, GONE, now)
             self._roster.drop(gid)
-            actions += [*rest, DropEntity(gid), CloseInbox(queue_owner(entity)), *self._presence.gone(entity, now)]
-        for row in self._requests(gid):
-            actions += self._control_server.finish(row, now, InboxState.DONE, detail=note)
+            actions += [*closed, DropEntity(gid), CloseInbox(queue_owner(entity)), *self._presence.gone(entity, now)]
+        for row in self._open_requests(gid):
+            actions += self._control_server.finish(row, now, InboxState.DONE, detail=detail)
         return actions
 
-    def _requests(self, gid: Gid) -> list[InboxRow]:
+    def _open_requests(self, gid: Gid) -> list[InboxRow]:
         return [row for row in self._inbox.rows.values() if row.kind == Kind.STOP and row.to == gid]
 
-    def _again(self, row: InboxRow, now: Now) -> list[Action]:
-        """A STOP that was open when the last process ended: its agent is being ended, or is gone."""
+    def _resume_request(self, row: InboxRow, now: Now) -> list[Action]:
+        """Resume an open STOP request: complete it if the agent is gone, otherwise leave it waiting."""
         gid = Gid(row.to)
         if gid in self._roster.starting or gid in self._roster.entities:
             return []
         return self._control_server.finish(row, now, InboxState.DONE)
 
 
-def _note(entity: Entity) -> str:
-    """What goes on after the end of an agent that this host did not start."""
-    return _RUNS_ON if entity.pid else _NO_PROGRAM.get(entity.transport, _RUNS_ON)
+def _stop_detail(entity: Entity) -> str:
+    """Describe what stopping means for an agent that this host did not spawn."""
+    return KEEPS_RUNNING if entity.pid else TRANSPORT_DETAILS.get(entity.transport, KEEPS_RUNNING)

@@ -1,9 +1,10 @@
-"""A brief wants an answer: what its agent's turn came to is said to whoever waits for it."""
+"""How a task is settled when the agent's turn ends, and what its sender is told."""
 
 from __future__ import annotations
 
 import pytest
 
+from fleettrio.core.agents.replies import END_DETAILS
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.calls import WaitResult
@@ -13,17 +14,17 @@ from fleettrio.wire.envelope import Kind
 from tests.support.core.builders import Host, World, agent, pair, told
 
 
-def at_work(world: World, alpha: Host, beta: Host, **fields: object) -> MsgId:
-    """The lead's brief was put in, and the worker was seen at work."""
-    brief = alpha.send("worker@beta", sender="lead", **fields)  # type: ignore[arg-type]
+def start_task(world: World, alpha: Host, beta: Host, **fields: object) -> MsgId:
+    """Deliver a task from the lead and observe the worker working on it."""
+    task = alpha.send("worker@beta", sender="lead", **fields)  # type: ignore[arg-type]
     world.settle()
-    beta.put_in(brief, "worker")
-    seen(beta, "working")
+    beta.put_in(task, "worker")
+    observe(beta, "working")
     world.settle()
-    return brief
+    return task
 
 
-def seen(host: Host, status: str, *, looked: bool = True, name: str = "worker") -> None:
+def observe(host: Host, status: str, *, looked: bool = True, name: str = "worker") -> None:
     host.last = host.run(ev.AgentSeen(host.gid(name), status, looked))
 
 
@@ -31,336 +32,336 @@ def _is_presence(action: do.Action) -> bool:
     return isinstance(action, do.Publish) and action.envelope.kind == Kind.PRESENCE
 
 
-def turn_over(host: Host) -> None:
-    seen(host, "idle")
+def go_idle(host: Host) -> None:
+    observe(host, "idle")
     host.last = [action for action in host.wait(3) if not _is_presence(action)]
 
 
-def test_a_turn_that_ends_without_an_answer_is_told_and_ends_the_wait() -> None:
+def test_turn_ending_without_reply_sends_receipt_and_completes_wait() -> None:
     world, alpha, beta = pair()
-    brief = at_work(world, alpha, beta)
-    call = alpha.await_answer(brief, "lead")
-    turn_over(beta)
+    task = start_task(world, alpha, beta)
+    call = alpha.await_answer(task, "lead")
+    go_idle(beta)
     assert told(beta.last) == ["record injected owed", "publish OUTCOME alpha ended"]
     world.settle()
-    assert beta.row(brief, "worker").notified
-    assert (alpha.fate(brief), alpha.sent(brief).answer) == ("injected", "ended")
+    assert beta.row(task, "worker").notified
+    assert (alpha.fate(task), alpha.sent(task).answer) == ("injected", "ended")
     result = alpha.results[call]
     assert isinstance(result, WaitResult)
     assert result.rows[0].answer == "ended"
 
 
-def test_what_is_owed_about_it_is_told_again_after_a_restart() -> None:
+def test_unconfirmed_ended_receipt_is_resent_after_restart() -> None:
     world, alpha, beta = pair()
-    brief = at_work(world, alpha, beta)
-    turn_over(beta)
+    task = start_task(world, alpha, beta)
+    go_idle(beta)
     beta.taken()
     beta.start()
     assert "publish OUTCOME alpha ended" in told(beta.open())
     world.settle()
-    assert alpha.sent(brief).answer == "ended"
+    assert alpha.sent(task).answer == "ended"
 
 
-def test_a_later_reply_is_its_answer_all_the_same() -> None:
+def test_reply_after_turn_end_still_answers_the_task() -> None:
     world, alpha, beta = pair()
-    brief = at_work(world, alpha, beta)
-    turn_over(beta)
+    task = start_task(world, alpha, beta)
+    go_idle(beta)
     world.settle()
-    reply = beta.reply(brief, "worker")
+    reply = beta.reply(task, "worker")
     world.settle()
-    assert (alpha.sent(brief).answer, alpha.sent(brief).answered_by) == ("", reply)
-    assert beta.row(brief, "worker").answer == "answered"
+    assert (alpha.sent(task).answer, alpha.sent(task).answered_by) == ("", reply)
+    assert beta.row(task, "worker").answer == "answered"
 
 
-def test_a_reply_within_the_turn_leaves_nothing_to_tell() -> None:
+def test_reply_within_turn_suppresses_ended_receipt() -> None:
     world, alpha, beta = pair()
-    brief = at_work(world, alpha, beta)
-    beta.reply(brief, "worker")
+    task = start_task(world, alpha, beta)
+    beta.reply(task, "worker")
     world.settle()
-    turn_over(beta)
+    go_idle(beta)
     assert told(beta.last) == []
-    assert alpha.sent(brief).answer == ""
+    assert alpha.sent(task).answer == ""
 
 
-def test_an_answer_while_the_word_that_it_was_put_in_is_on_its_way_has_that_word_told_once() -> None:
+def test_reply_does_not_duplicate_in_flight_injected_receipt() -> None:
     world, alpha, beta = pair()
-    brief = alpha.send("worker@beta", sender="lead")
+    task = alpha.send("worker@beta", sender="lead")
     world.settle()
-    beta.ready(brief, "worker")
-    beta.typed(brief, "worker", detail="its program")
-    (word,) = beta.taken()
-    beta.reply(brief, "worker")
-    beta.hand(word)
-    assert not [line for line in told(beta.verdict(word, "confirmed")) if "INJECTED" in line]
-    assert beta.row(brief, "worker").notified
+    beta.ready(task, "worker")
+    beta.typed(task, "worker", detail="its program")
+    (receipt,) = beta.taken()
+    beta.reply(task, "worker")
+    beta.hand(receipt)
+    assert not [line for line in told(beta.verdict(receipt, "confirmed")) if "INJECTED" in line]
+    assert beta.row(task, "worker").notified
 
 
-def test_a_reply_that_could_not_go_out_is_no_answer() -> None:
+def test_unsent_reply_does_not_answer_the_task() -> None:
     world, alpha, beta = pair()
-    brief = at_work(world, alpha, beta)
+    task = start_task(world, alpha, beta)
     beta.run(ev.SessionClosed(1, "gone"))
-    beta.reply(brief, "worker")
-    assert beta.row(brief, "worker").answer == ""
+    beta.reply(task, "worker")
+    assert beta.row(task, "worker").answer == ""
 
 
-def test_the_word_that_it_ended_does_not_take_back_an_answer_that_overtook_it() -> None:
+def test_late_ended_receipt_does_not_override_reply() -> None:
     world, alpha, beta = pair()
-    brief = at_work(world, alpha, beta)
-    turn_over(beta)
-    (notice,) = [publish for publish in beta.taken() if publish.envelope.kind == Kind.OUTCOME]
-    beta.reply(brief, "worker")
+    task = start_task(world, alpha, beta)
+    go_idle(beta)
+    (receipt,) = [publish for publish in beta.taken() if publish.envelope.kind == Kind.OUTCOME]
+    beta.reply(task, "worker")
     world.settle()
-    beta.hand(notice)
-    alpha.get(beta.signed(notice))
-    assert alpha.sent(brief).answer == ""
+    beta.hand(receipt)
+    alpha.get(beta.signed(receipt))
+    assert alpha.sent(task).answer == ""
 
 
-def test_an_agent_that_was_never_seen_at_work_says_nothing_by_being_idle() -> None:
+def test_idle_does_not_end_task_unless_agent_was_seen_working() -> None:
     world, alpha, beta = pair()
-    brief = alpha.send("worker@beta", sender="lead")
+    task = alpha.send("worker@beta", sender="lead")
     world.settle()
-    beta.put_in(brief, "worker")
-    seen(beta, "working", looked=False)
-    turn_over(beta)
+    beta.put_in(task, "worker")
+    observe(beta, "working", looked=False)
+    go_idle(beta)
     world.settle()
-    assert (beta.row(brief, "worker").answer, alpha.sent(brief).answer) == ("", "")
+    assert (beta.row(task, "worker").answer, alpha.sent(task).answer) == ("", "")
 
 
-def test_an_agent_that_is_seen_at_work_before_the_word_that_it_was_put_in_has_worked_on_it() -> None:
+def test_work_observed_during_injection_counts_for_the_task() -> None:
     world, alpha, beta = pair()
-    brief = alpha.send("worker@beta", sender="lead")
+    task = alpha.send("worker@beta", sender="lead")
     world.settle()
-    beta.ready(brief, "worker")
-    seen(beta, "working")
-    beta.typed(brief, "worker")
-    turn_over(beta)
+    beta.ready(task, "worker")
+    observe(beta, "working")
+    beta.typed(task, "worker")
+    go_idle(beta)
     world.settle()
-    assert alpha.sent(brief).answer == "ended"
+    assert alpha.sent(task).answer == "ended"
 
 
-def test_an_idle_moment_between_two_steps_of_a_turn_does_not_end_it() -> None:
+def test_brief_idle_period_does_not_end_turn() -> None:
     world, alpha, beta = pair()
-    brief = at_work(world, alpha, beta)
-    seen(beta, "idle")
+    task = start_task(world, alpha, beta)
+    observe(beta, "idle")
     assert beta.gateway.is_turn_ending(beta.gid("worker"))
     beta.wait(1)
-    seen(beta, "working")
+    observe(beta, "working")
     beta.wait(3)
-    assert beta.row(brief, "worker").answer == ""
+    assert beta.row(task, "worker").answer == ""
 
 
-def test_the_next_brief_ends_the_turn_of_the_one_before() -> None:
+def test_next_task_ends_previous_turn() -> None:
     world, alpha, beta = pair()
-    first = at_work(world, alpha, beta)
-    seen(beta, "idle")
+    first = start_task(world, alpha, beta)
+    observe(beta, "idle")
     second = alpha.send("worker@beta", sender="lead")
     world.settle()
     beta.put_in(second, "worker")
     world.settle()
-    assert [alpha.sent(brief).answer for brief in (first, second)] == ["ended", ""]
+    assert [alpha.sent(task).answer for task in (first, second)] == ["ended", ""]
 
 
-def test_a_session_that_ends_takes_its_turn_with_it() -> None:
+def test_session_end_ends_open_tasks() -> None:
     world, alpha, beta = pair()
-    brief = at_work(world, alpha, beta)
-    seen(beta, "away")
+    task = start_task(world, alpha, beta)
+    observe(beta, "away")
     world.settle()
-    assert (alpha.sent(brief).answer, alpha.sent(brief).detail) == ("ended", "its session ended")
+    assert (alpha.sent(task).answer, alpha.sent(task).detail) == ("ended", END_DETAILS["session"])
 
 
-def test_a_turn_goes_on_over_a_restart() -> None:
+def test_open_task_survives_restart() -> None:
     world, alpha, beta = pair()
-    brief = at_work(world, alpha, beta)
+    task = start_task(world, alpha, beta)
     beta.start()
     beta.open()
-    turn_over(beta)
+    go_idle(beta)
     world.settle()
-    assert alpha.sent(brief).answer == "ended"
+    assert alpha.sent(task).answer == "ended"
 
 
-def test_what_an_agent_is_only_thought_to_work_on_is_not_over_because_its_host_starts_again() -> None:
-    """A text was put in, so it is said to work; it was never seen to, and programs that do not show it look idle."""
+def test_assumed_work_does_not_count_as_observed_after_restart() -> None:
+    """An injection marks the agent as working, but a program that never shows its activity keeps looking idle."""
     world, alpha, beta = pair()
-    brief = alpha.send("worker@beta", sender="lead")
+    task = alpha.send("worker@beta", sender="lead")
     world.settle()
-    beta.ready(brief, "worker")
-    seen(beta, "working", looked=False)
-    beta.typed(brief, "worker")
+    beta.ready(task, "worker")
+    observe(beta, "working", looked=False)
+    beta.typed(task, "worker")
     world.settle()
     beta.start()
     beta.open()
-    turn_over(beta)
+    go_idle(beta)
     world.settle()
-    assert (beta.row(brief, "worker").answer, alpha.sent(brief).answer) == ("", "")
+    assert (beta.row(task, "worker").answer, alpha.sent(task).answer) == ("", "")
 
 
-def test_work_that_shows_after_it_was_only_thought_of_is_known_over_a_restart() -> None:
+def test_work_observed_after_being_assumed_survives_restart() -> None:
     world, alpha, beta = pair()
-    brief = alpha.send("worker@beta", sender="lead")
+    task = alpha.send("worker@beta", sender="lead")
     world.settle()
-    beta.ready(brief, "worker")
-    seen(beta, "working", looked=False)
-    beta.typed(brief, "worker")
-    seen(beta, "working")
+    beta.ready(task, "worker")
+    observe(beta, "working", looked=False)
+    beta.typed(task, "worker")
+    observe(beta, "working")
     beta.start()
     beta.open()
-    turn_over(beta)
+    go_idle(beta)
     world.settle()
-    assert alpha.sent(brief).answer == "ended"
+    assert alpha.sent(task).answer == "ended"
 
 
-def test_who_wants_no_reply_is_told_nothing_of_the_turn() -> None:
+def test_no_ended_receipt_if_no_reply_is_wanted() -> None:
     world, alpha, beta = pair()
-    brief = at_work(world, alpha, beta, wants_reply=False)
-    turn_over(beta)
+    task = start_task(world, alpha, beta, wants_reply=False)
+    go_idle(beta)
     assert told(beta.last) == []
-    assert beta.row(brief, "worker").answer == ""
+    assert beta.row(task, "worker").answer == ""
 
 
-def test_all_that_a_turn_took_ends_with_it() -> None:
+def test_turn_end_ends_only_unanswered_tasks() -> None:
     world, alpha, beta = pair()
-    first = at_work(world, alpha, beta)
+    first = start_task(world, alpha, beta)
     second = alpha.send("worker@beta", sender="lead", when="now")
     world.settle()
     beta.put_in(second, "worker")
     beta.reply(first, "worker")
-    turn_over(beta)
+    go_idle(beta)
     world.settle()
-    assert [alpha.sent(brief).answer for brief in (first, second)] == ["", "ended"]
+    assert [alpha.sent(task).answer for task in (first, second)] == ["", "ended"]
 
 
-def test_a_neighbour_is_told_without_a_broker() -> None:
+def test_local_sender_gets_ended_receipt_without_broker() -> None:
     world = World("alpha")
     (alpha,) = world.hosts
     alpha.run(AttachRequested(alpha.call(), agent("worker", "alpha")))
-    brief = alpha.send("worker", sender="lead")
-    alpha.put_in(brief, "worker")
-    seen(alpha, "working")
-    call = alpha.await_answer(brief, "lead")
-    turn_over(alpha)
+    task = alpha.send("worker", sender="lead")
+    alpha.put_in(task, "worker")
+    observe(alpha, "working")
+    call = alpha.await_answer(task, "lead")
+    go_idle(alpha)
     assert isinstance(alpha.results[call], WaitResult)
-    assert alpha.sent(brief).answer == "ended"
+    assert alpha.sent(task).answer == "ended"
 
 
-def test_a_host_of_before_notes_the_word_and_changes_nothing() -> None:
-    """`ended` is a word of OUTCOME like any that a host may not know."""
+def test_ended_receipt_keeps_injected_state_and_journals_no_anomaly() -> None:
+    """`ended` is sent as an ordinary OUTCOME state, which an older host can ignore."""
     world, alpha, beta = pair()
-    brief = at_work(world, alpha, beta)
-    turn_over(beta)
+    task = start_task(world, alpha, beta)
+    go_idle(beta)
     world.settle()
-    turn_over(beta)
-    assert alpha.fate(brief) == "injected"
+    go_idle(beta)
+    assert alpha.fate(task) == "injected"
     assert not [note for note in alpha.journal if note.what in ("unknown-word", "contradiction")]
 
 
-def ended(host: Host, words: bytes | None = b"all is well", how: str = "done", ids: int = 1) -> None:
+def end_turn(host: Host, output: bytes | None = b"all is well", how: str = "done", ids: int = 1) -> None:
     new = tuple(host.new_id() for _ in range(ids))
-    host.last = host.run(ev.TurnEnded(host.gid("worker"), words, how, new))
+    host.last = host.run(ev.TurnEnded(host.gid("worker"), output, how, new))
 
 
-def test_last_words_are_the_answer_that_was_not_given_and_are_marked_so() -> None:
+def test_final_output_is_sent_as_reply_marked_auto() -> None:
     world, alpha, beta = pair()
-    brief = at_work(world, alpha, beta)
-    call = alpha.await_answer(brief, "lead")
-    ended(beta)
+    task = start_task(world, alpha, beta)
+    call = alpha.await_answer(task, "lead")
+    end_turn(beta)
     world.settle()
     result = alpha.results[call]
     assert isinstance(result, WaitResult)
     ((reply, _),) = result.answers
     assert alpha.row(reply, "lead").auto
     assert alpha.bodies[reply, alpha.gid("lead")] == b"all is well"
-    assert (alpha.sent(brief).answer, alpha.sent(brief).answered_by) == ("auto", reply)
-    assert (beta.row(brief, "worker").answer, beta.owed) == ("auto", {})
+    assert (alpha.sent(task).answer, alpha.sent(task).answered_by) == ("auto", reply)
+    assert (beta.row(task, "worker").answer, beta.owed) == ("auto", {})
 
 
-def test_an_answer_of_its_own_is_better_than_last_words() -> None:
+def test_explicit_reply_replaces_auto_reply() -> None:
     world, alpha, beta = pair()
-    brief = at_work(world, alpha, beta)
-    ended(beta)
+    task = start_task(world, alpha, beta)
+    end_turn(beta)
     world.settle()
-    reply = beta.reply(brief, "worker")
+    reply = beta.reply(task, "worker")
     world.settle()
-    assert (alpha.sent(brief).answer, alpha.sent(brief).answered_by) == ("", reply)
+    assert (alpha.sent(task).answer, alpha.sent(task).answered_by) == ("", reply)
 
 
-@pytest.mark.parametrize(("how", "why"), [("interrupt", "interrupted"), ("error", "error"), ("typed", "person typed")])
-def test_no_last_words_are_sent_of_a_turn_that_did_not_end_by_itself(how: str, why: str) -> None:
+@pytest.mark.parametrize("how", ["interrupt", "error", "typed"])
+def test_no_auto_reply_unless_turn_completed_normally(how: str) -> None:
     world, alpha, beta = pair()
-    brief = at_work(world, alpha, beta)
-    ended(beta, how=how)
+    task = start_task(world, alpha, beta)
+    end_turn(beta, how=how)
     world.settle()
-    assert alpha.sent(brief).answer == "ended"
-    assert why in alpha.sent(brief).detail
-    assert alpha.sent(brief).answered_by is None
+    assert alpha.sent(task).answer == "ended"
+    assert alpha.sent(task).detail == END_DETAILS[how]
+    assert alpha.sent(task).answered_by is None
 
 
 @pytest.mark.parametrize("mode", ["nag", "manual"])
-def test_an_agent_whose_profile_does_not_want_it_has_no_last_words_sent(mode: str) -> None:
+def test_no_auto_reply_in_other_reply_modes(mode: str) -> None:
     world, alpha, beta = pair()
     beta.gateway.components.replies._reply_mode = lambda _gid: mode
-    brief = at_work(world, alpha, beta)
-    ended(beta)
+    task = start_task(world, alpha, beta)
+    end_turn(beta)
     world.settle()
-    assert alpha.sent(brief).answer == "ended"
+    assert alpha.sent(task).answer == "ended"
 
 
-def test_a_turn_without_known_words_ends_without_an_answer() -> None:
+def test_turn_without_final_output_ends_unanswered() -> None:
     world, alpha, beta = pair()
-    brief = at_work(world, alpha, beta)
-    ended(beta, words=None)
+    task = start_task(world, alpha, beta)
+    end_turn(beta, output=None)
     world.settle()
-    assert alpha.sent(brief).answer == "ended"
+    assert alpha.sent(task).answer == "ended"
 
 
-def test_last_words_go_out_again_until_the_broker_has_them_also_after_a_restart() -> None:
+def test_auto_reply_is_resent_until_confirmed_across_restart() -> None:
     world, alpha, beta = pair()
-    brief = at_work(world, alpha, beta)
-    ended(beta)
+    task = start_task(world, alpha, beta)
+    end_turn(beta)
     assert "publish REPLY" in told(beta.last)
     (first,) = [publish for publish in beta.taken() if publish.envelope.kind == Kind.REPLY]
     beta.run(ev.SessionClosed(1, "gone"))
     beta.start()
     assert "publish REPLY" in told(beta.open())
-    (again,) = [publish for publish in beta.out if publish.envelope.kind == Kind.REPLY]
-    assert (again.sent[0].header, again.body) == (first.sent[0].header, first.body), "the very same bytes"
+    (resent,) = [publish for publish in beta.out if publish.envelope.kind == Kind.REPLY]
+    assert (resent.sent[0].header, resent.body) == (first.sent[0].header, first.body), "a resend must be byte-identical"
     world.settle()
-    assert alpha.sent(brief).answer == "auto"
+    assert alpha.sent(task).answer == "auto"
     assert not beta.owed
     beta.run(ev.SessionClosed(1, "gone"))
     assert "publish REPLY" not in told(beta.open())
 
 
-def test_last_words_wait_for_a_link() -> None:
+def test_auto_reply_waits_for_broker_connection() -> None:
     world, alpha, beta = pair()
-    brief = at_work(world, alpha, beta)
+    task = start_task(world, alpha, beta)
     beta.run(ev.SessionClosed(1, "gone"))
-    ended(beta)
+    end_turn(beta)
     assert beta.owed
     beta.open()
     world.settle()
-    assert alpha.sent(brief).answer == "auto"
+    assert alpha.sent(task).answer == "auto"
 
 
-def test_last_words_to_a_neighbour_need_no_broker() -> None:
+def test_local_auto_reply_needs_no_broker() -> None:
     world = World("alpha")
     (alpha,) = world.hosts
     alpha.run(AttachRequested(alpha.call(), agent("worker", "alpha")))
-    brief = alpha.send("worker", sender="lead")
-    alpha.put_in(brief, "worker")
-    call = alpha.await_answer(brief, "lead")
-    ended(alpha)
+    task = alpha.send("worker", sender="lead")
+    alpha.put_in(task, "worker")
+    call = alpha.await_answer(task, "lead")
+    end_turn(alpha)
     result = alpha.results[call]
     assert isinstance(result, WaitResult)
     assert len(result.answers) == 1
-    assert alpha.sent(brief).answer == "auto"
+    assert alpha.sent(task).answer == "auto"
 
 
-def test_one_turn_that_took_several_answers_each_as_far_as_it_has_ids() -> None:
+def test_auto_replies_are_limited_to_the_supplied_ids() -> None:
     world, alpha, beta = pair()
-    first = at_work(world, alpha, beta)
+    first = start_task(world, alpha, beta)
     second = alpha.send("worker@beta", sender="lead", when="now", body=b"and that")
     world.settle()
     beta.put_in(second, "worker")
-    ended(beta, ids=1)
+    end_turn(beta, ids=1)
     world.settle()
-    assert [alpha.sent(brief).answer for brief in (first, second)] == ["auto", "ended"]
+    assert [alpha.sent(task).answer for task in (first, second)] == ["auto", "ended"]

@@ -1,4 +1,4 @@
-"""Agents that a host starts when it is asked to: every order of events, the wrong ones above all."""
+"""SPAWN handling, including refusals, duplicates, out-of-order events and crashes."""
 
 from __future__ import annotations
 
@@ -26,15 +26,15 @@ from tests.support.core.spawning import (
 )
 
 
-def refusal(actions: list[do.Action]) -> str:
+def refusal_reason(actions: list[do.Action]) -> str:
     notes = [action.reason for action in actions if isinstance(action, do.AppendJournal)]
     return notes[0] if notes else ""
 
 
-# --- the way it should go
+# --- successful spawns
 
 
-def test_an_agent_is_recorded_before_the_ack_and_started_behind_it() -> None:
+def test_spawn_is_stored_before_launch_and_ack() -> None:
     _world, alpha, beta = hosts()
     spawn(alpha)
     (publish,) = alpha.taken()
@@ -48,7 +48,7 @@ def test_an_agent_is_recorded_before_the_ack_and_started_behind_it() -> None:
     ]
 
 
-def test_ready_opens_the_inbox_then_announces_then_tells() -> None:
+def test_ready_opens_inbox_then_announces_then_sends_receipt() -> None:
     world, alpha, beta = hosts()
     msg_id = spawn(alpha)
     world.settle()
@@ -72,7 +72,7 @@ def test_ready_opens_the_inbox_then_announces_then_tells() -> None:
     assert alpha.others[spawned(beta)].groups == ("crew",)
 
 
-def test_the_call_that_waits_for_it_ends_with_ready() -> None:
+def test_waiting_call_completes_when_agent_is_ready() -> None:
     world, alpha, beta = hosts()
     msg_id = spawn(alpha)
     world.settle()
@@ -83,21 +83,21 @@ def test_the_call_that_waits_for_it_ends_with_ready() -> None:
     assert told([do.Resolve(call, alpha.results[call])]) == ["resolve over ready answers 0"]
 
 
-def test_a_brief_goes_out_as_a_message_when_it_is_ready_and_not_before() -> None:
+def test_initial_prompt_is_deferred_until_agent_is_ready() -> None:
     world, alpha, beta = hosts()
     spawn(alpha, brief=b"count the tests")
     world.settle()
-    (promised,) = [row for row in alpha.outbox.values() if row.gid == spawned(beta)]
-    assert (promised.state, promised.reason) == ("accepted", "starting")
+    (deferred,) = [row for row in alpha.outbox.values() if row.gid == spawned(beta)]
+    assert (deferred.state, deferred.reason) == ("accepted", "starting")
     assert spawned(beta) not in {row.gid for row in beta.ledger.values()}
     ready(beta)
     world.settle()
-    assert beta.asked[-1].row.msg_id == promised.msg_id
+    assert beta.asked[-1].row.msg_id == deferred.msg_id
     assert beta.asked[-1].row.gid == spawned(beta)
     assert beta.bodies[beta.asked[-1].row.msg_id, spawned(beta)] == b"count the tests"
 
 
-def test_on_the_own_host_an_agent_is_started_without_a_broker() -> None:
+def test_local_spawn_needs_no_broker() -> None:
     _, _, beta = hosts(standalone=True)
     msg_id = spawn(beta, brief=b"go")
     assert told(beta.last)[-2:] == ["launch", "resolve confirmed"]
@@ -106,63 +106,69 @@ def test_on_the_own_host_an_agent_is_started_without_a_broker() -> None:
     assert [row.row.gid for row in beta.asked] == [spawned(beta)]
 
 
-def test_until_it_is_ready_nobody_can_send_to_it() -> None:
+def test_send_to_starting_agent_fails() -> None:
     world, alpha, beta = hosts()
+    beta.send("w9")
+    (unknown,) = beta.last
     spawn(alpha, name="w9")
     world.settle()
     beta.send("w9")
     assert told(beta.last) == ["fail 3 no-such-recipient"]
-    assert "is being started" in beta.results[max(beta.results)].message  # type: ignore[attr-defined]
+    (starting,) = beta.last
+    assert isinstance(unknown, do.Fail)
+    assert isinstance(starting, do.Fail)
+    assert "w9" in starting.message
+    assert starting.message != unknown.message
     assert not beta.gateway.roster.knows(spawned(beta))
 
 
-# --- what was promised
+# --- deferred initial prompts
 
 
-def brief_id(host: Host, spawn_id: MsgId) -> MsgId:
+def prompt_id(host: Host, spawn_id: MsgId) -> MsgId:
     return next(row.msg_id for row in host.outbox.values() if row.kind == Kind.SEND and row.msg_id != spawn_id)
 
 
-def test_a_brief_that_was_promised_has_failed_after_a_restart_and_can_be_sent_again() -> None:
+def test_restart_fails_deferred_prompt() -> None:
     world, alpha, beta = hosts()
-    asked = spawn(alpha, brief=b"count the tests")
+    request = spawn(alpha, brief=b"count the tests")
     world.settle()
-    brief = brief_id(alpha, asked)
+    prompt = prompt_id(alpha, request)
     alpha.start()
-    assert alpha.fate(brief) == "failed(spawn-interrupted)"
+    assert alpha.fate(prompt) == "failed(spawn-interrupted)"
     alpha.open()
     ready(beta)
     world.settle()
-    assert alpha.fate(asked) == "ready"
-    assert alpha.fate(brief) == "failed(spawn-interrupted)"
+    assert alpha.fate(request) == "ready"
+    assert alpha.fate(prompt) == "failed(spawn-interrupted)"
 
 
-def test_a_brief_of_a_start_that_is_stopped_or_never_begun_fails_with_it() -> None:
+def test_prompt_fails_when_spawn_is_stopped_or_rejected() -> None:
     world, alpha, beta = hosts()
-    asked = spawn(alpha, brief=b"x")
+    request = spawn(alpha, brief=b"x")
     world.settle()
     beta.get(stop_by_hand(alpha, beta, spawned(beta)))
     world.settle()
-    assert alpha.sent(brief_id(alpha, asked)).detail == "stopped"
-    here = spawn(beta, profile="nothing", brief=b"y", new="n2")
-    assert beta.fate(here) == "failed(spawn: no-such-profile)"
-    assert beta.sent(brief_id(beta, here)).detail == "spawn: no-such-profile"
+    assert alpha.sent(prompt_id(alpha, request)).detail == "stopped"
+    local = spawn(beta, profile="nothing", brief=b"y", new="n2")
+    assert beta.fate(local) == "failed(spawn: no-such-profile)"
+    assert beta.sent(prompt_id(beta, local)).detail == "spawn: no-such-profile"
 
 
-def test_a_brief_that_was_called_back_does_not_go_out() -> None:
+def test_recalled_prompt_is_not_sent() -> None:
     world, alpha, beta = hosts()
-    asked = spawn(alpha, brief=b"x")
+    request = spawn(alpha, brief=b"x")
     world.settle()
-    brief = brief_id(alpha, asked)
-    alpha.cancel(brief)
-    assert alpha.fate(brief) == "recalled"
+    prompt = prompt_id(alpha, request)
+    alpha.cancel(prompt)
+    assert alpha.fate(prompt) == "recalled"
     ready(beta)
     world.settle()
-    assert alpha.fate(brief) == "recalled"
+    assert alpha.fate(prompt) == "recalled"
     assert beta.asked == []
 
 
-# --- refused, or not even begun
+# --- refusals and admission
 
 
 @pytest.mark.parametrize(
@@ -173,27 +179,27 @@ def test_a_brief_that_was_called_back_does_not_go_out() -> None:
         ({"spawn_id": "stranger"}, "wrong-host"),
     ],
 )
-def test_a_spawn_that_may_not_be_is_refused_and_told_and_leaves_no_row(how: dict[str, str], reason: str) -> None:
+def test_unauthorised_or_misaddressed_spawn_is_refused_and_not_stored(how: dict[str, str], reason: str) -> None:
     _world, alpha, beta = hosts()
     fields: dict[str, object] = dict(how)
     if "spawn_id" in how:
         fields["spawn_id"] = alpha.gid("lead")
     actions = beta.get(spawn_by_hand(alpha, beta, **fields))  # type: ignore[arg-type]
-    assert refusal(actions) == reason
+    assert refusal_reason(actions) == reason
     assert told(actions)[-2:] == ["publish FAILED alpha", "reject"]
     assert beta.spawns == {}
     assert "launch" not in told(actions)
 
 
-def test_a_spawn_without_any_grant_is_refused_at_the_door() -> None:
+def test_spawn_without_any_spawn_grant_is_refused() -> None:
     _, alpha, beta = hosts("stop")
-    assert refusal(beta.get(spawn_by_hand(alpha, beta))) == "not-authorised"
+    assert refusal_reason(beta.get(spawn_by_hand(alpha, beta))) == "not-authorised"
 
 
-def test_the_gid_of_an_agent_that_is_there_is_no_spawn_id() -> None:
+def test_existing_gid_is_refused_as_spawn_id() -> None:
     _, alpha, beta = hosts()
-    assert refusal(beta.get(spawn_by_hand(alpha, beta, new="worker"))) == "conflict"
-    assert refusal(beta.get(spawn_by_hand(alpha, beta, new="human"))) == "conflict"
+    assert refusal_reason(beta.get(spawn_by_hand(alpha, beta, new="worker"))) == "conflict"
+    assert refusal_reason(beta.get(spawn_by_hand(alpha, beta, new="human"))) == "conflict"
 
 
 @pytest.mark.parametrize(
@@ -205,32 +211,32 @@ def test_the_gid_of_an_agent_that_is_there_is_no_spawn_id() -> None:
         ({"depth": 32}, "spawn: depth"),
     ],
 )
-def test_what_cannot_be_is_told_failed_with_its_reason(fields: dict[str, object], reason: str) -> None:
+def test_invalid_spawn_fails_with_reason(fields: dict[str, object], reason: str) -> None:
     _, alpha, beta = hosts()
     actions = beta.get(spawn_by_hand(alpha, beta, **fields))  # type: ignore[arg-type]
     assert told(actions) == ["commit waiting", f"record failed({reason}) owed", "ack", "publish FAILED alpha"]
-    (notice,) = beta.taken()
-    assert Failed.from_bytes(notice.body).reason == reason
+    (receipt,) = beta.taken()
+    assert Failed.from_bytes(receipt.body).reason == reason
     assert beta.spawns == {}
 
 
-def test_a_granted_profile_that_does_not_exist_is_told_with_those_that_do() -> None:
+def test_unknown_profile_error_lists_available_profiles() -> None:
     _, alpha, beta = hosts("spawn:nothing")
     beta.get(spawn_by_hand(alpha, beta, profile="nothing"))
-    (notice,) = beta.taken()
-    told_body = Failed.from_bytes(notice.body)
-    assert told_body.reason == "spawn: no-such-profile"
-    assert "coder, other" in told_body.detail
+    (receipt,) = beta.taken()
+    body = Failed.from_bytes(receipt.body)
+    assert body.reason == "spawn: no-such-profile"
+    assert "coder, other" in body.detail
 
 
-def test_the_own_gateway_spares_the_question_when_that_host_has_no_such_profile() -> None:
+def test_unannounced_profile_fails_without_sending_request() -> None:
     _, alpha, _ = hosts()
     spawn(alpha, profile="codr")
     assert told(alpha.last) == ["fail 3 no-such-profile"]
     assert alpha.taken() == []
 
 
-def test_a_worker_may_not_spawn_or_stop() -> None:
+def test_worker_cannot_spawn_or_stop() -> None:
     _, _, beta = hosts()
     beta.run(AttachRequested(beta.call(), agent("hand", "beta", role="worker")))
     spawn(beta, to="beta", sender="hand")
@@ -240,26 +246,26 @@ def test_a_worker_may_not_spawn_or_stop() -> None:
     assert beta.spawns == {}
 
 
-def test_an_order_to_a_host_that_is_not_heard_fails_at_once() -> None:
+def test_spawn_on_unresponsive_host_fails_immediately() -> None:
     _, alpha, _ = hosts()
     alpha.clock.advance(60)
     spawn(alpha)
     assert told(alpha.last) == ["fail 8 host-silent"]
 
 
-def test_thirty_at_once_obey_max_and_the_rest_are_told() -> None:
+def test_concurrent_spawns_beyond_profile_limit_fail() -> None:
     world, alpha, beta = hosts()
     ids = [spawn(alpha, new=f"n{number}") for number in range(30)]
     world.settle()
-    fates = [alpha.fate(msg_id) for msg_id in ids]
-    assert fates.count("confirmed") == 2
-    assert fates.count("failed(spawn: max)") == 28
+    outcomes = [alpha.fate(msg_id) for msg_id in ids]
+    assert outcomes.count("confirmed") == 2
+    assert outcomes.count("failed(spawn: max)") == 28
     assert len(beta.gateway.roster.starting) == 2
     names = sorted(entity.name for entity in beta.gateway.roster.starting.values())
     assert names == ["coder", "coder-2"]
 
 
-def test_an_agent_whose_program_ended_leaves_its_place_to_another() -> None:
+def test_exited_agent_does_not_count_towards_profile_limit() -> None:
     world, alpha, beta = hosts()
     for number in (1, 2):
         spawn(alpha, new=f"n{number}")
@@ -271,10 +277,10 @@ def test_an_agent_whose_program_ended_leaves_its_place_to_another() -> None:
     assert alpha.fate(msg_id) == "confirmed"
 
 
-# --- not ready
+# --- launch failures
 
 
-def test_one_that_never_gets_ready_is_told_with_what_was_on_its_screen() -> None:
+def test_readiness_timeout_is_reported_with_screen_contents() -> None:
     world, alpha, beta = hosts()
     msg_id = spawn(alpha, brief=b"never")
     world.settle()
@@ -289,12 +295,12 @@ def test_one_that_never_gets_ready_is_told_with_what_was_on_its_screen() -> None
     world.settle()
     assert alpha.fate(msg_id) == "failed(spawn: limit)"
     assert "licence?" in alpha.sent(msg_id).detail
-    brief = alpha.outbox[brief_id(alpha, msg_id), spawned(beta)]
-    assert (brief.state, brief.reason, brief.detail) == ("failed", "spawn-failed", "spawn: limit")
+    prompt = alpha.outbox[prompt_id(alpha, msg_id), spawned(beta)]
+    assert (prompt.state, prompt.reason, prompt.detail) == ("failed", "spawn-failed", "spawn: limit")
 
 
 @pytest.mark.parametrize("late", [ev.SpawnReady, lambda gid: ev.SpawnFailed(gid, "died"), ev.AgentEnded])
-def test_what_is_reported_of_an_agent_that_is_over_changes_nothing(late: object) -> None:
+def test_launcher_events_for_ended_spawn_are_ignored(late: object) -> None:
     world, alpha, beta = hosts()
     spawn(alpha)
     world.settle()
@@ -304,22 +310,22 @@ def test_what_is_reported_of_an_agent_that_is_over_changes_nothing(late: object)
     assert beta.gateway.spawns.rows[spawned(beta)].state is SpawnState.ENDED
 
 
-# --- the same once more
+# --- duplicates
 
 
-def test_the_same_bytes_again_start_nothing_and_are_told_once_more_what_came_of_them() -> None:
+def test_duplicate_request_only_resends_receipt() -> None:
     _world, alpha, beta = hosts()
     parsed = spawn_by_hand(alpha, beta)
     beta.get(parsed)
     assert told(beta.get(parsed)) == ["ack"]
     ready(beta)
-    (told_first,) = [p for p in beta.taken() if p.envelope.kind == "OUTCOME"]
-    beta.verdict(told_first)
+    (first_receipt,) = [p for p in beta.taken() if p.envelope.kind == "OUTCOME"]
+    beta.verdict(first_receipt)
     assert told(beta.get(parsed)) == ["ack", "publish OUTCOME alpha ready"]
     assert len(beta.spawns) == 1
 
 
-def test_the_same_bytes_after_a_restart_start_nothing() -> None:
+def test_duplicate_request_after_restart_launches_nothing() -> None:
     _world, alpha, beta = hosts()
     parsed = spawn_by_hand(alpha, beta)
     beta.get(parsed)
@@ -329,7 +335,7 @@ def test_the_same_bytes_after_a_restart_start_nothing() -> None:
     assert "launch" not in told(beta.get(parsed))
 
 
-def test_the_same_agent_in_another_message_is_answered_from_its_row() -> None:
+def test_new_request_for_known_spawn_id_gets_stored_outcome() -> None:
     _, alpha, beta = hosts()
     beta.get(spawn_by_hand(alpha, beta))
     second, third = spawn_by_hand(alpha, beta), spawn_by_hand(alpha, beta)
@@ -340,7 +346,7 @@ def test_the_same_agent_in_another_message_is_answered_from_its_row() -> None:
     assert control_state(beta, third.envelope.msg_id) == "ready"
 
 
-def test_an_id_that_was_used_up_is_never_used_again_also_after_a_restart() -> None:
+def test_failed_spawn_id_is_not_reused_after_restart() -> None:
     _world, alpha, beta = hosts()
     beta.get(spawn_by_hand(alpha, beta))
     beta.run(ev.SpawnFailed(spawned(beta), "died", "it ended"))
@@ -351,16 +357,16 @@ def test_an_id_that_was_used_up_is_never_used_again_also_after_a_restart() -> No
     assert control_state(beta, again.envelope.msg_id) == "failed(spawn: died)"
 
 
-# --- a crash in each window
+# --- crashes and store failures
 
 
 def crash(beta: Host) -> list[str]:
-    """The next process; what it does about agents first."""
+    """Restart beta without its default worker, and summarise the start-up actions."""
     beta.entities = {gid: e for gid, e in beta.entities.items() if e.name != "worker"}
-    return [word for word in told(beta.start()) if not word.startswith("setting")]
+    return [line for line in told(beta.start()) if not line.startswith("setting")]
 
 
-def test_a_crash_behind_the_record_looks_for_it_and_tells_that_it_was_not_there() -> None:
+def test_agent_missing_after_crash_is_reported_as_crashed_mid_spawn() -> None:
     world, alpha, beta = hosts()
     msg_id = spawn(alpha)
     world.settle()
@@ -373,7 +379,7 @@ def test_a_crash_behind_the_record_looks_for_it_and_tells_that_it_was_not_there(
     assert alpha.fate(msg_id) == "failed(crashed-mid-spawn)"
 
 
-def test_one_that_was_adopted_mid_spawn_goes_on_to_ready() -> None:
+def test_agent_adopted_mid_spawn_becomes_ready() -> None:
     world, alpha, beta = hosts()
     msg_id = spawn(alpha)
     world.settle()
@@ -386,7 +392,7 @@ def test_one_that_was_adopted_mid_spawn_goes_on_to_ready() -> None:
     assert alpha.fate(msg_id) == "ready"
 
 
-def test_a_crash_between_ready_and_the_word_tells_it_when_the_inbox_is_open() -> None:
+def test_ready_receipt_is_sent_after_crash_once_inbox_opens() -> None:
     world, alpha, beta = hosts()
     msg_id = spawn(alpha)
     world.settle()
@@ -399,18 +405,18 @@ def test_a_crash_between_ready_and_the_word_tells_it_when_the_inbox_is_open() ->
     assert alpha.fate(msg_id) == "ready"
 
 
-def test_after_a_restart_nothing_is_put_into_an_agent_before_it_was_found_again() -> None:
+def test_delivery_after_restart_waits_for_adoption() -> None:
     world, alpha, beta = hosts()
     spawn(alpha)
     world.settle()
     ready(beta)
-    words = crash(beta)
-    assert "watch coder" not in words
-    assert words[-1] == "launch"
+    summary = crash(beta)
+    assert "watch coder" not in summary
+    assert summary[-1] == "launch"
     assert told(beta.run(ev.Adopted(spawned(beta), alive=True))) == ["watch coder"]
 
 
-def test_an_agent_that_was_not_found_again_is_away_and_keeps_its_inbox() -> None:
+def test_agent_not_found_after_restart_is_away_and_keeps_inbox() -> None:
     world, alpha, beta = hosts()
     spawn(alpha)
     world.settle()
@@ -420,7 +426,7 @@ def test_an_agent_that_was_not_found_again_is_away_and_keeps_its_inbox() -> None
     assert spawned(beta) in beta.gateway.roster.entities
 
 
-def test_what_could_not_be_recorded_was_never_asked() -> None:
+def test_spawn_is_rolled_back_on_store_failure() -> None:
     _world, alpha, beta = hosts()
     parsed = spawn_by_hand(alpha, beta)
     beta.broken = True
@@ -432,7 +438,7 @@ def test_what_could_not_be_recorded_was_never_asked() -> None:
     assert "launch" in told(beta.get(parsed))
 
 
-def test_a_start_that_got_ready_on_a_full_disk_is_told_when_the_disk_takes_it() -> None:
+def test_readiness_during_store_failure_is_reported_after_recovery() -> None:
     world, alpha, beta = hosts()
     msg_id = spawn(alpha)
     world.settle()
@@ -449,22 +455,23 @@ def test_a_start_that_got_ready_on_a_full_disk_is_told_when_the_disk_takes_it() 
     assert beta.spawns[spawned(beta)].state is SpawnState.READY
 
 
-def test_the_outcome_of_a_spawn_carries_the_name_of_the_agent() -> None:
+def test_ready_receipt_contains_agent_name() -> None:
     _, alpha, beta = hosts()
     beta.get(spawn_by_hand(alpha, beta, name="w9"))
     ready(beta)
     (outcome,) = [p for p in beta.taken() if p.envelope.kind == "OUTCOME"]
-    (fate,) = Outcome.from_bytes(outcome.body).fates
-    assert (fate.state, fate.detail) == ("ready", "w9")
+    (entry,) = Outcome.from_bytes(outcome.body).fates
+    assert (entry.state, entry.detail) == ("ready", "w9")
 
 
-def test_a_start_without_a_word_is_asked_for_and_reads_unknown_after_its_bound() -> None:
+def test_spawn_without_receipt_is_unknown_until_host_returns() -> None:
     world, alpha, beta = hosts()
     msg_id = spawn(alpha)
     world.settle()
     beta.run(ev.SessionClosed(1, "gone"))
     alpha.wait(700)
-    assert alpha.fate(msg_id) == "unknown(no word from beta)"
+    assert alpha.sent(msg_id).state == "unknown"
+    assert "beta" in alpha.sent(msg_id).reason
     assert not alpha.sent(msg_id).recalling
     beta.open()
     launched(beta)
@@ -474,12 +481,12 @@ def test_a_start_without_a_word_is_asked_for_and_reads_unknown_after_its_bound()
     assert alpha.fate(msg_id) == "ready"
 
 
-def test_a_start_that_is_called_back_goes_on_and_is_answered_as_it_is() -> None:
+def test_recall_does_not_cancel_spawn_in_progress() -> None:
     _, alpha, beta = hosts()
     parsed = spawn_by_hand(alpha, beta)
     beta.get(parsed)
     gateway = beta.gateway.settings.me.gid
-    words = told(beta.get(question(Kind.RECALL, alpha, beta, (parsed.envelope.msg_id, gateway, parsed.leaf))))
-    assert words == ["publish OUTCOME alpha waiting", "ack"]
+    summary = told(beta.get(question(Kind.RECALL, alpha, beta, (parsed.envelope.msg_id, gateway, parsed.leaf))))
+    assert summary == ["publish OUTCOME alpha waiting", "ack"]
     ready(beta)
     assert control_state(beta, parsed.envelope.msg_id) == "ready"

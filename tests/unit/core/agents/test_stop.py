@@ -1,9 +1,10 @@
-"""Ending an agent: nothing new goes in, what is in hand runs to its end, the rest is told, and the inbox is reaped."""
+"""STOP handling: authorisation, in-flight writes, queued messages and recovery."""
 
 from __future__ import annotations
 
 import pytest
 
+from fleettrio.core.agents.stop import KEEPS_RUNNING, TRANSPORT_DETAILS
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.requests import AttachRequested, DetachRequested
@@ -22,7 +23,7 @@ def running(*grants: str) -> tuple[World, Host, Host]:
     return world, alpha, beta
 
 
-def test_whoever_started_it_may_stop_it_and_is_told_when_it_is_gone() -> None:
+def test_spawning_host_can_stop_agent_and_gets_receipt_when_it_ends() -> None:
     world, alpha, beta = running()
     msg_id = stop(alpha, spawned(beta))
     world.settle()
@@ -43,7 +44,7 @@ def test_whoever_started_it_may_stop_it_and_is_told_when_it_is_gone() -> None:
     assert spawned(beta) not in alpha.others
 
 
-def test_what_waits_ends_at_once_and_nothing_new_is_taken() -> None:
+def test_stop_fails_queued_messages_and_refuses_new_ones() -> None:
     world, alpha, beta = running()
     waiting, _ = brief(alpha, beta, "coder@beta")
     actions = beta.get(stop_by_hand(alpha, beta, spawned(beta)))
@@ -67,28 +68,28 @@ def test_what_waits_ends_at_once_and_nothing_new_is_taken() -> None:
 
 
 @pytest.mark.parametrize(
-    ("outcome", "fate"), [("submitted", "injected"), ("nothing-written", "failed(recipient-gone)")]
+    ("outcome", "expected"), [("submitted", "injected"), ("nothing-written", "failed(recipient-gone)")]
 )
-def test_a_write_that_began_is_finished_before_its_program_is_ended(outcome: str, fate: str) -> None:
+def test_in_flight_write_completes_before_program_is_terminated(outcome: str, expected: str) -> None:
     world, alpha, beta = running()
     msg_id, _ = brief(alpha, beta, "coder@beta")
     beta.run(ev.AgentReserved(spawned(beta), msg_id))
-    words = told(beta.get(stop_by_hand(alpha, beta, spawned(beta))))
-    assert "endagent" not in words
+    summary = told(beta.get(stop_by_hand(alpha, beta, spawned(beta))))
+    assert "endagent" not in summary
     actions = beta.run(ev.Injected(spawned(beta), msg_id, outcome, "tmux"))
     assert told(actions)[-1] == "endagent"
     world.settle()
-    assert alpha.fate(msg_id) == fate
+    assert alpha.fate(msg_id) == expected
 
 
-def test_an_agent_that_is_only_starting_is_ended_and_its_requester_told() -> None:
+def test_stopping_a_starting_agent_fails_its_spawn_request() -> None:
     world, alpha, beta = hosts()
-    asked = spawn(alpha)
+    request = spawn(alpha)
     world.settle()
     launched(beta)
     msg_id = stop(alpha, spawned(beta))
     world.settle()
-    assert alpha.fate(asked) == "failed(stopped)"
+    assert alpha.fate(request) == "failed(stopped)"
     assert beta.run(ev.SpawnReady(spawned(beta))) == []
     beta.run(ev.AgentEnded(spawned(beta)))
     world.settle()
@@ -98,55 +99,58 @@ def test_an_agent_that_is_only_starting_is_ended_and_its_requester_told() -> Non
 
 
 @pytest.mark.parametrize("grants", [("spawn:other",), ("ask",)])
-def test_without_a_grant_it_is_refused(grants: tuple[str, ...]) -> None:
+def test_stop_without_grant_is_refused(grants: tuple[str, ...]) -> None:
     _, alpha, beta = hosts(*grants)
-    words = told(beta.get(stop_by_hand(alpha, beta, beta.gid("worker"))))
-    assert words[0] == "note refused not-authorised"
+    summary = told(beta.get(stop_by_hand(alpha, beta, beta.gid("worker"))))
+    assert summary[0] == "note refused not-authorised"
     assert beta.gateway.roster.entities[beta.gid("worker")].status == "idle"
 
 
-def test_the_person_at_a_host_is_nobodys_to_stop() -> None:
+def test_incoming_stop_for_operator_or_gateway_is_refused() -> None:
     _, alpha, beta = hosts("stop")
     for gid in (beta.gid("human"), beta.gateway.settings.me.gid):
         assert told(beta.get(stop_by_hand(alpha, beta, gid)))[0] == "note refused not-an-agent"
 
 
 @pytest.mark.parametrize("at", ["alpha", "beta"])
-def test_who_asks_to_stop_a_person_or_a_daemon_is_told_in_a_sentence_and_nothing_goes_out(at: str) -> None:
+def test_stopping_operator_or_gateway_fails_without_sending_request(at: str) -> None:
     _, alpha, beta = hosts("stop")
-    there = {"alpha": alpha, "beta": beta}[at]
-    for gid, who in ((there.gid("human"), "the person at"), (there.gateway.settings.me.gid, "the daemon of")):
+    target = {"alpha": alpha, "beta": beta}[at]
+    messages = set()
+    for gid in (target.gid("human"), target.gateway.settings.me.gid):
         stop(alpha, gid, at)
         (refused,) = alpha.last
         assert isinstance(refused, do.Fail)
         assert refused.reason == "not-an-agent"
-        assert refused.message == f"that is {who} {at}, and only agents are stopped"
+        assert at in refused.message
+        messages.add(refused.message)
         assert refused.hint
+    assert len(messages) == 2, "the error distinguishes the operator from the gateway"
 
 
 def test_header_and_body_must_name_the_same_agent() -> None:
     _, alpha, beta = running("spawn:coder")
-    words = told(beta.get(stop_by_hand(alpha, beta, beta.gid("worker"), spawned(beta))))
-    assert words[0] == "note refused malformed"
+    summary = told(beta.get(stop_by_hand(alpha, beta, beta.gid("worker"), spawned(beta))))
+    assert summary[0] == "note refused malformed"
 
 
-def test_an_agent_that_was_attached_is_let_go_and_its_program_runs_on() -> None:
+def test_attached_agent_is_removed_but_its_program_keeps_running() -> None:
     world, alpha, beta = hosts("stop")
     msg_id = stop(alpha, beta.gid("worker"))
     world.settle()
     assert alpha.fate(msg_id) == "done"
-    assert "runs on" in alpha.sent(msg_id).detail
+    assert alpha.sent(msg_id).detail == KEEPS_RUNNING
     assert beta.gid("worker") not in beta.entities
 
 
-def test_an_agent_that_is_not_there_is_told() -> None:
+def test_stopping_unknown_agent_fails() -> None:
     world, alpha, beta = hosts("stop")
     msg_id = stop(alpha, beta.gid("nobody"))
     world.settle()
     assert alpha.fate(msg_id) == "failed(recipient-gone)"
 
 
-def test_a_second_stop_gets_its_word_together_with_the_first() -> None:
+def test_concurrent_stops_complete_together() -> None:
     world, alpha, beta = running()
     first, second = stop(alpha, spawned(beta)), stop(alpha, spawned(beta))
     world.settle()
@@ -156,7 +160,7 @@ def test_a_second_stop_gets_its_word_together_with_the_first() -> None:
     assert (alpha.fate(first), alpha.fate(second)) == ("done", "done")
 
 
-def test_a_crash_while_it_is_ended_goes_on_with_it() -> None:
+def test_stop_resumes_after_crash() -> None:
     world, alpha, beta = running()
     msg_id = stop(alpha, spawned(beta))
     world.settle()
@@ -168,7 +172,7 @@ def test_a_crash_while_it_is_ended_goes_on_with_it() -> None:
     assert beta.gateway.spawns.rows[spawned(beta)].state is SpawnState.ENDED
 
 
-def test_a_crash_while_a_starting_one_is_ended_goes_on_with_it() -> None:
+def test_stop_of_starting_agent_resumes_after_crash() -> None:
     world, alpha, beta = hosts()
     spawn(alpha)
     world.settle()
@@ -181,7 +185,7 @@ def test_a_crash_while_a_starting_one_is_ended_goes_on_with_it() -> None:
     assert alpha.fate(msg_id) == "done"
 
 
-def test_the_same_stop_again_ends_nothing_twice() -> None:
+def test_duplicate_stop_is_only_acknowledged() -> None:
     _world, alpha, beta = running()
     parsed = stop_by_hand(alpha, beta, spawned(beta))
     beta.get(parsed)
@@ -191,44 +195,45 @@ def test_the_same_stop_again_ends_nothing_twice() -> None:
 
 
 @pytest.mark.parametrize(
-    ("changes", "said"),
+    ("changes", "detail"),
     [
-        ({"transport": "tmux"}, "its program was not started by a spawn, so it runs on"),
-        ({"transport": "pull", "takes": "pull", "pid": 7}, "its program was not started by a spawn, so it runs on"),
-        ({"transport": "pull", "takes": "pull"}, "its token is not valid any more"),
-        ({"transport": "process"}, "its command is not run any more"),
+        ({"transport": "tmux"}, KEEPS_RUNNING),
+        ({"transport": "pull", "takes": "pull", "pid": 7}, KEEPS_RUNNING),
+        ({"transport": "pull", "takes": "pull"}, TRANSPORT_DETAILS["pull"]),
+        ({"transport": "process"}, TRANSPORT_DETAILS["process"]),
     ],
 )
-def test_what_goes_on_after_the_end_is_said_of_each_kind_of_agent(changes: dict[str, object], said: str) -> None:
+def test_stop_receipt_detail_depends_on_transport(changes: dict[str, object], detail: str) -> None:
     _, _, beta = hosts()
     beta.run(AttachRequested(beta.call(), agent("more", "beta", **changes)))
     msg_id = stop(beta, beta.gid("more"))
-    assert (beta.fate(msg_id), beta.sent(msg_id).detail) == ("done", said)
+    assert (beta.fate(msg_id), beta.sent(msg_id).detail) == ("done", detail)
 
 
-def test_whoever_asked_for_an_agent_that_is_stopped_is_told_which_one() -> None:
+def test_stopped_spawn_receipt_contains_agent_name() -> None:
     world, alpha, beta = hosts()
-    asked = spawn(alpha, name="slow2")
+    request = spawn(alpha, name="slow2")
     world.settle()
     beta.get(stop_by_hand(alpha, beta, spawned(beta)))
     world.settle()
-    assert (alpha.fate(asked), alpha.sent(asked).detail) == ("failed(stopped)", "slow2")
+    assert (alpha.fate(request), alpha.sent(request).detail) == ("failed(stopped)", "slow2")
 
 
 @pytest.mark.parametrize("how", ["attach", "detach", "forget"])
-def test_an_agent_that_is_being_stopped_is_neither_attached_nor_let_go_and_its_stop_has_an_end(how: str) -> None:
+def test_stopping_agent_rejects_attach_and_detach_and_still_stops(how: str) -> None:
     _, _, beta = hosts()
     beta.run(AttachRequested(beta.call(), agent("more", "beta")))
     msg_id = beta.send("more")
     beta.ready(msg_id, "more")
     stopped = stop(beta, beta.gid("more"))
     call, gid = beta.call(), beta.gid("more")
-    asked = (
+    request = (
         AttachRequested(call, agent("more", "beta")) if how == "attach" else DetachRequested(call, gid, how == "forget")
     )
-    beta.run(asked)
+    beta.run(request)
     refused = beta.results[call]
     assert isinstance(refused, do.Fail)
-    assert refused.message == "more is being stopped"
+    assert refused.reason == "stopping"
+    assert "more" in refused.message
     beta.typed(msg_id, "more")
     assert (beta.fate(stopped), beta.fate(msg_id), gid in beta.entities) == ("done", "injected", False)

@@ -1,10 +1,10 @@
-"""What a harness tells of its agent: whose prompt its turn began with, that it ended, and what is still unanswered."""
+"""Turn events from a harness: operator prompts, turn ends and reply reminders."""
 
 from __future__ import annotations
 
 import pytest
 
-from fleettrio.core.agents.replies import SHARED
+from fleettrio.core.agents.replies import END_DETAILS, SHARED
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.calls import Unanswered
 from fleettrio.core.model.events import HookDeliveryObserved, PromptTyped, TurnSeen
@@ -14,20 +14,20 @@ from fleettrio.ids import MsgId
 from tests.support.core.builders import Host, agent, pair, told
 from tests.support.core.hook_delivery import Hand
 from tests.support.core.spawning import hosts, launched, ready, spawn, spawned
-from tests.unit.core.agents.test_replies import at_work, seen
+from tests.unit.core.agents.test_replies import observe, start_task
 
 
-def typed(host: Host, name: str = "worker") -> None:
+def type_prompt(host: Host, name: str = "worker") -> None:
     host.last = host.run(PromptTyped(host.gid(name)))
 
 
-def turn_ended(host: Host, how: str = "done", words: bytes | None = b"all is well") -> None:
+def end_turn(host: Host, how: str = "done", output: bytes | None = b"all is well") -> None:
     gid = host.gid("worker")
     ids = tuple(host.new_id() for _ in range(host.gateway.open_task_count(gid)))
-    host.last = host.run(ev.TurnEnded(gid, words, how, ids))
+    host.last = host.run(ev.TurnEnded(gid, output, how, ids))
 
 
-def nagged(host: Host) -> list[MsgId]:
+def reminders(host: Host) -> list[MsgId]:
     call = host.call()
     host.last = host.run(ReplyReminderRequested(call, host.gid("worker")))
     result = host.results[call]
@@ -35,166 +35,166 @@ def nagged(host: Host) -> list[MsgId]:
     return [row.msg_id for row in result.rows]
 
 
-def reply_by(host: Host, mode: str) -> None:
-    """The worker was attached with this choice."""
+def set_reply_mode(host: Host, mode: str) -> None:
+    """Reattach the worker with this reply mode."""
     host.run(AttachRequested(host.call(), agent("worker", host.name, reply=mode)))
 
 
-# --- a person's prompt --------------------------------------------------------------------------
+# --- operator prompts
 
 
-def test_a_prompt_that_a_person_types_begins_the_depth_anew() -> None:
+def test_operator_prompt_resets_hop_depth() -> None:
     world, alpha, beta = pair()
-    brief = alpha.send("worker@beta", sender="lead")
+    task = alpha.send("worker@beta", sender="lead")
     world.settle()
-    beta.put_in(brief, "worker")
+    beta.put_in(task, "worker")
     deep = beta.send("lead@alpha", sender="worker")
     world.settle()
-    typed(beta)
-    anew = beta.send("lead@alpha", sender="worker")
+    type_prompt(beta)
+    reset = beta.send("lead@alpha", sender="worker")
     world.settle()
-    assert (alpha.row(deep, "lead").depth, alpha.row(anew, "lead").depth) == (2, 1)
+    assert (alpha.row(deep, "lead").depth, alpha.row(reset, "lead").depth) == (2, 1)
 
 
-def test_a_turn_in_which_the_person_typed_has_no_last_words_sent() -> None:
+def test_no_auto_reply_if_operator_typed_during_turn() -> None:
     world, alpha, beta = pair()
-    brief = at_work(world, alpha, beta)
-    typed(beta)
-    turn_ended(beta)
+    task = start_task(world, alpha, beta)
+    type_prompt(beta)
+    end_turn(beta)
     world.settle()
-    assert (alpha.sent(brief).answer, alpha.sent(brief).detail) == ("ended", "the person typed in that turn")
+    assert (alpha.sent(task).answer, alpha.sent(task).detail) == ("ended", END_DETAILS["typed"])
 
 
-def test_what_comes_with_the_persons_own_prompt_belongs_to_that_turn() -> None:
+def test_task_delivered_with_operator_prompt_gets_no_auto_reply() -> None:
     world, alpha, beta = pair()
-    hand = Hand(beta)
-    typed(beta)
-    brief = alpha.send("worker@beta", sender="lead")
+    hooks = Hand(beta)
+    type_prompt(beta)
+    task = alpha.send("worker@beta", sender="lead")
     world.settle()
-    hand.takes()
-    hand.seen()
-    turn_ended(beta)
+    hooks.takes()
+    hooks.seen()
+    end_turn(beta)
     world.settle()
-    assert alpha.sent(brief).answer == "ended"
+    assert alpha.sent(task).answer == "ended"
 
 
-def test_the_turn_after_the_persons_is_the_briefs_own_again() -> None:
+def test_auto_reply_resumes_after_operator_turn() -> None:
     world, alpha, beta = pair()
-    typed(beta)
-    turn_ended(beta)
-    brief = at_work(world, alpha, beta)
-    turn_ended(beta)
+    type_prompt(beta)
+    end_turn(beta)
+    task = start_task(world, alpha, beta)
+    end_turn(beta)
     world.settle()
-    assert alpha.sent(brief).answer == "auto"
+    assert alpha.sent(task).answer == "auto"
 
 
 def test_silently_interrupted_operator_turn_does_not_affect_the_next_task() -> None:
     world, alpha, beta = pair()
     gid = beta.gid("worker")
     beta.run(TurnSeen(gid, "t1"), PromptTyped(gid, "t1"))
-    brief = at_work(world, alpha, beta)
-    beta.run(TurnSeen(gid, "t2"), HookDeliveryObserved(gid, (brief,), "t2"))
+    task = start_task(world, alpha, beta)
+    beta.run(TurnSeen(gid, "t2"), HookDeliveryObserved(gid, (task,), "t2"))
     beta.run(ev.TurnEnded(gid, b"answer", "done", (beta.new_id(),), "t2"))
     world.settle()
-    assert alpha.sent(brief).answer == "auto"
+    assert alpha.sent(task).answer == "auto"
 
 
-# --- the end of a turn --------------------------------------------------------------------------
+# --- turn ends
 
 
-def test_a_turn_that_its_harness_ended_is_not_ended_again_by_the_screen() -> None:
+def test_idle_screen_after_reported_turn_end_does_not_end_next_task() -> None:
     world, alpha, beta = pair()
-    first = at_work(world, alpha, beta)
-    turn_ended(beta)
+    first = start_task(world, alpha, beta)
+    end_turn(beta)
     second = alpha.send("worker@beta", sender="lead")
     world.settle()
     beta.put_in(second, "worker")
-    seen(beta, "idle")
+    observe(beta, "idle")
     beta.wait(3)
     world.settle()
     assert (alpha.sent(first).answer, alpha.sent(second).answer) == ("auto", "")
 
 
-def test_a_turn_that_the_screen_ended_is_not_ended_again_by_its_harness() -> None:
+def test_reported_turn_end_after_idle_timeout_is_ignored() -> None:
     world, alpha, beta = pair()
-    brief = at_work(world, alpha, beta)
-    seen(beta, "idle")
+    task = start_task(world, alpha, beta)
+    observe(beta, "idle")
     beta.wait(3)
-    turn_ended(beta)
+    end_turn(beta)
     world.settle()
-    assert (told(beta.last), alpha.sent(brief).answer) == ([], "ended")
+    assert (told(beta.last), alpha.sent(task).answer) == ([], "ended")
 
 
 def test_tasks_of_one_turn_get_a_reply_marked_as_shared() -> None:
     world, alpha, beta = pair()
-    hand = Hand(beta)
+    hooks = Hand(beta)
     ids = [alpha.send("worker@beta", sender="lead", when="now") for _ in range(5)]
     world.settle()
-    hand.takes()
-    hand.seen()
-    turn_ended(beta)
+    hooks.takes()
+    hooks.seen()
+    end_turn(beta)
     world.settle()
     assert [alpha.sent(msg_id).answer for msg_id in ids] == ["auto"] * 5
     assert set(alpha.bodies.values()) == {SHARED % 5 + b"all is well"}
 
 
-def test_evidence_of_a_hand_out_that_comes_with_the_end_of_the_turn_has_its_last_words() -> None:
+def test_hook_delivery_confirmed_at_turn_end_gets_auto_reply() -> None:
     world, alpha, beta = pair()
-    hand = Hand(beta)
-    brief = alpha.send("worker@beta", sender="lead")
+    hooks = Hand(beta)
+    task = alpha.send("worker@beta", sender="lead")
     world.settle()
-    hand.takes()
+    hooks.takes()
     beta.wait(60)
-    hand.seen()
-    turn_ended(beta)
+    hooks.seen()
+    end_turn(beta)
     world.settle()
-    assert alpha.sent(brief).answer == "auto"
+    assert alpha.sent(task).answer == "auto"
 
 
-# --- the reminder -------------------------------------------------------------------------------
+# --- reply reminders
 
 
-def test_an_agent_is_reminded_once_of_each_message_and_then_that_is_said() -> None:
+def test_agent_is_reminded_once_before_task_ends_unanswered() -> None:
     world, alpha, beta = pair()
-    reply_by(beta, "nag")
-    brief = at_work(world, alpha, beta)
-    assert (nagged(beta), nagged(beta)) == ([brief], [])
-    turn_ended(beta)
+    set_reply_mode(beta, "nag")
+    task = start_task(world, alpha, beta)
+    assert (reminders(beta), reminders(beta)) == ([task], [])
+    end_turn(beta)
     world.settle()
-    assert alpha.sent(brief).answer == "ended"
+    assert alpha.sent(task).answer == "ended"
 
 
-def test_an_answer_after_the_reminder_is_an_answer() -> None:
+def test_reply_after_reminder_answers_the_task() -> None:
     world, alpha, beta = pair()
-    reply_by(beta, "nag")
-    brief = at_work(world, alpha, beta)
-    nagged(beta)
-    reply = beta.reply(brief, "worker")
-    turn_ended(beta)
+    set_reply_mode(beta, "nag")
+    task = start_task(world, alpha, beta)
+    reminders(beta)
+    reply = beta.reply(task, "worker")
+    end_turn(beta)
     world.settle()
-    assert (alpha.sent(brief).answered_by, alpha.sent(brief).answer) == (reply, "")
+    assert (alpha.sent(task).answered_by, alpha.sent(task).answer) == (reply, "")
 
 
 @pytest.mark.parametrize("mode", ["", "auto", "manual"])
-def test_nobody_is_reminded_who_was_not_attached_to_be(mode: str) -> None:
+def test_no_reminder_outside_nag_mode(mode: str) -> None:
     world, alpha, beta = pair()
-    reply_by(beta, mode)
-    at_work(world, alpha, beta)
-    assert nagged(beta) == []
+    set_reply_mode(beta, mode)
+    start_task(world, alpha, beta)
+    assert reminders(beta) == []
 
 
-def test_nobody_is_reminded_of_what_wants_no_answer_or_of_the_persons_own_turn() -> None:
+def test_no_reminder_if_no_reply_is_wanted_or_operator_typed() -> None:
     world, alpha, beta = pair()
-    reply_by(beta, "nag")
-    at_work(world, alpha, beta, wants_reply=False)
-    assert nagged(beta) == []
-    at_work(world, alpha, beta)
-    typed(beta)
-    assert nagged(beta) == []
+    set_reply_mode(beta, "nag")
+    start_task(world, alpha, beta, wants_reply=False)
+    assert reminders(beta) == []
+    start_task(world, alpha, beta)
+    type_prompt(beta)
+    assert reminders(beta) == []
 
 
-@pytest.mark.parametrize(("own", "profile", "words"), [("", "manual", False), ("auto", "manual", True)])
-def test_what_an_agent_was_attached_with_goes_before_its_profile(own: str, profile: str, words: bool) -> None:
+@pytest.mark.parametrize(("own", "profile", "is_auto"), [("", "manual", False), ("auto", "manual", True)])
+def test_attach_reply_mode_overrides_profile(own: str, profile: str, is_auto: bool) -> None:
     world, alpha, beta = hosts()
     coder = Spawnable(name="coder", most=2, transport="tmux", reply=profile)
     beta.gateway.spawns.profiles = {"coder": coder}
@@ -206,4 +206,4 @@ def test_what_an_agent_was_attached_with_goes_before_its_profile(own: str, profi
     if own:
         known = beta.gateway.roster.entities[gid]
         beta.run(AttachRequested(beta.call(), agent(known.name, "beta", gid=gid, salt=known.salt, reply=own)))
-    assert (beta.gateway.spawns.reply_of(gid) == "auto") is words
+    assert (beta.gateway.spawns.reply_of(gid) == "auto") is is_auto
