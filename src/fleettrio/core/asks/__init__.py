@@ -1,0 +1,6 @@
+"""Blocking questions (ASK and ANSWER) and the client calls that wait for them.
+
+- `asker`: sending a question and waiting for its answer.
+- `responder`: delivering a question to a listening client and sending the answer.
+- `long_poll`: the life cycle of client calls that wait for messages, answers or delivery outcomes.
+"""

@@ -1,27 +1,19 @@
-"""What clients here ask of others: from the call to the question that goes out, or to why it does not.
+"""The asking side of ASK and ANSWER: send a question, then track it until it is answered or ends.
 
-Once it is out its turn waits for the answer (`turns`).
-
-Rules:
-1. A question goes to somebody who could answer it now: to another than the asker, on a host that is heard.
-2. One to somebody whose inbox is full is over before it goes out: it would wait where nobody sees it.
-
-Turns of this host that wait for an answer: the asker's side of ask and answer, once a question (`questions`) is out.
-
-    (nothing) ──ask──► waits ──ANSWER──► answered
-                         ├──nobody listens there──► failed(no-waiter)
+    (nothing) ──ask──► pending ──ANSWER──► answered
+                         ├──the recipient is not listening──► failed(no-waiter)
                          ├──expiresAt──► expired
-                         ├──its link was lost, and the host asked has never seen it──► failed(lost-with-broker)
-                         └──its client gone, 90 s without a call, its agent's turn over, this process ended──► abandoned
+                         ├──broker link lost, and the recipient's host never got it──► failed(lost-with-broker)
+                         └──client disconnects, no poll for 90 s, agent's turn ends, daemon restarts──► abandoned
 
 Rules:
-1. A question is live: nothing of it outlives its turn. Who turns away first tells the host that was asked (ABANDONED),
-   which takes the question from its list; that notice is owed until it is confirmed.
-2. The first ANSWER wins. It is the result of the call that waits, now or at its next poll. Only an asker that has no
-   call to wait in gets it put in, while its turn waits.
-3. An ANSWER to a turn that does not wait, or has its answer, is dropped and told (TOO_LATE). One to something that was
-   never asked of its sender is refused `not-party`.
-4. An open call is the best sign that a turn waits: whoever has one is not judged by what its screen says.
+1. A question is valid only while the asker waits. If the asker gives up, this host sends ABANDONED until the broker
+   confirms it, and the recipient's host withdraws the question.
+2. The first ANSWER wins and becomes the result of the current or next poll. It is injected as a message only if the
+   asker cannot wait in a call, and only while the ask is pending.
+3. An ANSWER to an ask that has ended or is already answered is dropped, and its sender gets TOO_LATE. An ANSWER from an
+   entity that was not asked is refused as `not-party`.
+4. A waiting call is better evidence than the agent's screen, so status observations never end an ask that has one.
 """
 
 from __future__ import annotations
@@ -59,26 +51,28 @@ __all__ = ("ABANDONED", "LOST", "Asker", "PendingAsks")
 ABANDONED = "abandoned"
 LOST = "lost-with-broker"
 POLL_S = 90.0
-"""A turn whose client does not call again for so long does not wait any more."""
+"""An ask is abandoned if its client does not poll again within this time."""
 
 
-class _Turn(msgspec.Struct):
+class _PendingAsk(msgspec.Struct):
     key: Key
-    """The question, and who was asked."""
+    """The question's msgId and its recipient."""
     gid: Gid
-    """Who asked."""
+    """The asker."""
     expires_at: WallMs
     has_call: bool
     call: int | None = None
-    """The call that waits now."""
+    """The call that is currently waiting, if any."""
     session: str = ""
-    """Whose call that is, or was, unless it ended with "call again"."""
-    until: Seconds = Seconds(0.0)
-    """Without a call until then it is over."""
+    """Client session of the latest call. Empty if that call told the client to poll again."""
+    poll_deadline: Seconds = Seconds(0.0)
+    """Deadline for the next poll."""
     answer: Key | None = None
 
 
 class PendingAsks:
+    """Tracks the questions sent from this host whose askers are waiting for an answer."""
+
     def __init__(
         self,
         me: GatewayIdentity,
@@ -97,83 +91,89 @@ class PendingAsks:
         self._calls = calls
         self._timers = timers
         self._abandon_notifier = abandon_notifier
-        self._turns: dict[Key, _Turn] = {}
-        self._lost: set[Key] = set()
-        """Questions and answers that went out in an earlier session: the broker may have lost them."""
+        self._asks: dict[Key, _PendingAsk] = {}
+        self._maybe_lost: set[Key] = set()
+        """Open questions and answers from an earlier broker session, which the broker may have lost."""
 
-    # --- the calls of whoever asked
+    # --- the asker's calls
 
     def begin(self, key: Key, event: AskRequested, expires_at: WallMs, now: Now) -> None:
-        """A question goes out: from now on its turn waits."""
-        turn = _Turn(key, event.sender, expires_at, event.has_call)
-        turn.session = event.session if event.has_call else ""
-        turn.until = Seconds(now.mono + POLL_S)
-        self._turns[key] = turn
-        self._arm(turn, now)
+        """Start tracking a question that is about to be sent."""
+        ask = _PendingAsk(key, event.sender, expires_at, event.has_call)
+        ask.session = event.session if event.has_call else ""
+        ask.poll_deadline = Seconds(now.mono + POLL_S)
+        self._asks[key] = ask
+        self._arm(ask, now)
 
     def polled(self, wait: WaitCall, now: Now) -> None:
-        """A call begins to wait for the answers to these."""
-        for turn in self._among(wait.rows):
-            turn.call, turn.session = wait.call, wait.session
-            self._arm(turn, now)
+        """Link a new waiting call to the asks that it waits for."""
+        for ask in self._find(wait.rows):
+            ask.call, ask.session = wait.call, wait.session
+            self._arm(ask, now)
 
     def poll_over(self, wait: WaitCall, now: Now) -> None:
-        """That call has a result; its client may call again."""
-        for turn in self._among(wait.rows):
-            turn.call, turn.until = None, Seconds(now.mono + POLL_S)
-            self._arm(turn, now)
+        """Unlink a completed call from its asks, and give the client `POLL_S` to poll again."""
+        for ask in self._find(wait.rows):
+            ask.call, ask.poll_deadline = None, Seconds(now.mono + POLL_S)
+            self._arm(ask, now)
 
     def call_ended(self, event: CallEnded, now: Now) -> list[Action]:
-        """A call was given up; with its client gone, so are the turns that waited in it."""
+        """Unlink a cancelled call. If its client has disconnected, abandon that client's asks."""
         actions: list[Action] = []
-        for turn in list(self._turns.values()):
-            if event.call is not None and turn.call == event.call:
-                turn.call, turn.until = None, Seconds(now.mono + POLL_S)
-                self._arm(turn, now)
-            if event.gone and turn.session == event.session:
-                actions += self._end(turn, ABANDONED, "the command that asked was ended", now)
+        for ask in list(self._asks.values()):
+            if event.call is not None and ask.call == event.call:
+                ask.call, ask.poll_deadline = None, Seconds(now.mono + POLL_S)
+                self._arm(ask, now)
+            if event.gone and ask.session == event.session:
+                actions += self._end(ask, ABANDONED, "the asking command exited", now)
         return actions
 
     def call_again(self, event: CallAgain) -> None:
-        """Its client may take a new connection for the next call."""
-        for turn in self._turns.values():
-            if turn.session == event.session:
-                turn.session = ""
+        """Unlink asks from their client session, since the next poll may use a new connection."""
+        for ask in self._asks.values():
+            if ask.session == event.session:
+                ask.session = ""
 
-    def _among(self, rows: Iterable[Key]) -> list[_Turn]:
-        return [turn for key in rows if (turn := self._turns.get(key)) is not None]
+    def _find(self, rows: Iterable[Key]) -> list[_PendingAsk]:
+        return [ask for key in rows if (ask := self._asks.get(key)) is not None]
 
-    # --- what comes
+    # --- incoming answers
 
-    def take(self, message: VerifiedEnvelope, gid: Gid, asked: SentRow | None, now: Now) -> list[Action]:
-        """An ANSWER to the question `asked` (None: there is none such). Raises `Refused`."""
+    def take(self, message: VerifiedEnvelope, gid: Gid, question: SentRow | None, now: Now) -> list[Action]:
+        """Accept an ANSWER to `question`, which is None if this host has no such message.
+
+        Raises `Refused` if the answer does not match a question that `gid` sent to the answering entity.
+        """
         envelope = message.envelope
         if (
-            asked is None
-            or asked.kind != Kind.ASK
-            or asked.sender != gid
+            question is None
+            or question.kind != Kind.ASK
+            or question.sender != gid
             or not envelope.turn_id
-            or asked.turn_id != envelope.turn_id
+            or question.turn_id != envelope.turn_id
         ):
-            raise Refused("not-party", "nothing was asked of the one who answers")
-        turn = self._turns.get(asked.key)
+            raise Refused("not-party", "the answer matches no question addressed to its sender")
+        ask = self._asks.get(question.key)
         row = self._inbox.intake.control_row(message, gid, now)
         commit = StoreMessage(row, message.header, message.body, message.sig, message.proof)
-        if turn is None or turn.answer or not is_open(asked):
-            detail = ANSWERED if asked.answered_by or (turn and turn.answer) else ""
+        if ask is None or ask.answer or not is_open(question):
+            detail = ANSWERED if question.answered_by or (ask and ask.answer) else ""
             return [commit, *self._ledger.finish(row, now, InboxState.FAILED, reason=TOO_LATE, detail=detail)]
-        row = msgspec.structs.replace(row, when=CALL if turn.has_call else "now")
-        turn.answer = (row.msg_id, gid)
+        row = msgspec.structs.replace(row, when=CALL if ask.has_call else "now")
+        ask.answer = (row.msg_id, gid)
         self._ledger.wait(row, now)
         return [
             msgspec.structs.replace(commit, row=row),
-            *self._land(turn, row, now),
-            *self._outbox.answered(asked, row.msg_id, now),
+            *self._deliver(ask, row, now),
+            *self._outbox.answered(question, row.msg_id, now),
         ]
 
-    def _land(self, turn: _Turn, row: InboxRow, now: Now) -> list[Action]:
-        """First the answer is offered to its call; marking the question answered would end that call."""
-        if turn.has_call:
+    def _deliver(self, ask: _PendingAsk, row: InboxRow, now: Now) -> list[Action]:
+        """Deliver an answer to the asker.
+
+        This must run before the question is marked answered, which would complete the waiting call without the answer.
+        """
+        if ask.has_call:
             wait = self._calls.answer_wait(row.gid, row.re, row.sender)
             if wait is None:
                 return []
@@ -186,95 +186,106 @@ class PendingAsks:
         return self._inbox.pull_delivery.pull(pull, now) if pull else []
 
     def judge(self, row: InboxRow, now: Now) -> Decision | None:
-        """A judge of `gate`: an answer lands only while its turn waits."""
-        if row.kind != Kind.ANSWER or (row.re or MsgId(""), row.sender) in self._turns:
+        """Fail an answer whose ask is no longer pending. This is a delivery policy for `core.inbound.gate`."""
+        if row.kind != Kind.ANSWER or (row.re or MsgId(""), row.sender) in self._asks:
             return None
         return End(InboxState.FAILED, TOO_LATE)
 
     def absent(self, row: SentRow, now: Now) -> list[Action]:
-        """The host asked has never seen it: after a lost session it is lost; else it may still be on its way."""
+        """Handle a report that the recipient's host has not received a question or answer.
+
+        The message counts as lost only if it was sent in an earlier broker session. Otherwise it may be in transit.
+        """
         key = row.key
-        if key not in self._lost:
+        if key not in self._maybe_lost:
             return []
-        self._lost.discard(key)
+        self._maybe_lost.discard(key)
         if not is_open(row):
             return []
-        if turn := self._turns.get(key):
-            return self._end(turn, LOST, f"the link was lost, and {row.to_host} has never seen it", now)
-        return self._outbox.lost(row, LOST, f"{row.to_host} has never seen it", now)
+        if ask := self._asks.get(key):
+            return self._end(ask, LOST, f"the broker link dropped and {row.to_host} never received it", now)
+        return self._outbox.lost(row, LOST, f"{row.to_host} never received it", now)
 
-    # --- ends
+    # --- ending an ask
 
     def start(self, rows: Iterable[SentRow], now: Now) -> list[Action]:
-        """The last process asked these: its turns are over."""
+        """Abandon the asks of the previous process and resend its unconfirmed ABANDONED messages."""
         actions: list[Action] = []
         for row in rows:
             if row.owes == ABANDONED:
                 actions += self._abandon_notifier.owe(row, now)
             elif row.kind == Kind.ANSWER and is_open(row):
-                self._lost.add(row.key)
+                self._maybe_lost.add(row.key)
             elif row.kind == Kind.ASK and is_open(row):
                 actions += self._close(self._outbox.get(row.key) or row, ABANDONED, "restarted", now)
         return actions
 
     def session_closed(self) -> None:
-        """What is open was handed to a broker that may have lost it."""
-        live = (Kind.ASK, Kind.ANSWER)
-        self._lost = {row.key for row in self._outbox.open_rows() if row.kind in live and row.to_host != self._me.host}
+        """Mark all open questions and answers to other hosts as possibly lost."""
+        kinds = (Kind.ASK, Kind.ANSWER)
+        self._maybe_lost = {
+            row.key for row in self._outbox.open_rows() if row.kind in kinds and row.to_host != self._me.host
+        }
 
     def seen(self, before: Entity, event: AgentSeen, now: Now) -> list[Action]:
-        """An agent was seen: idle after work, or gone, its turn is over. Who has a call to wait in has better proof."""
-        was_at_work = before.shown and before.status == "working"  # and not only thought to be
-        is_idle = was_at_work and event.status == "idle"
+        """Abandon an agent's asks when its turn or session ends, except those that wait in a call (rule 4)."""
+        was_working = before.shown and before.status == "working"  # observed, not merely assumed
+        is_idle = was_working and event.status == "idle"
         is_over = is_idle or event.status in ("away", "stopping", "gone")
-        turns = [turn for turn in self._turns.values() if is_over and turn.gid == before.gid and not turn.has_call]
-        return [action for turn in turns for action in self._end(turn, ABANDONED, "its turn is over", now)]
+        asks = [ask for ask in self._asks.values() if is_over and ask.gid == before.gid and not ask.has_call]
+        return [action for ask in asks for action in self._end(ask, ABANDONED, "the asker's turn ended", now)]
 
     def cancel(self, event: CancelRequested, now: Now) -> list[Action]:
-        """Whoever asked wants no answer any more."""
+        """Abandon an ask at the asker's request."""
         key = event.row.key
-        turn = self._turns.get(key)
-        ended = self._end(turn, ABANDONED, "", now) if turn else []
+        ask = self._asks.get(key)
+        ended = self._end(ask, ABANDONED, "", now) if ask else []
         return [*ended, Resolve(event.call, Accepted((self._outbox.get(key) or event.row,)))]
 
     def due(self, name: tuple[str, ...], now: Now) -> list[Action]:
-        """The timer of a turn went off."""
-        turn = self._turns.get((MsgId(name[0]), Gid(name[1])))
-        if turn is None:
+        """End an ask that has expired or whose client has stopped polling. Otherwise restart its timer."""
+        ask = self._asks.get((MsgId(name[0]), Gid(name[1])))
+        if ask is None:
             return []
-        if turn.expires_at <= now.wall:
-            return self._end(turn, "", "", now)
-        if turn.has_call and turn.call is None and turn.until <= now.mono:
-            return self._end(turn, ABANDONED, f"its client did not call again for {POLL_S:.0f} s", now)
-        self._arm(turn, now)
+        if ask.expires_at <= now.wall:
+            return self._end(ask, "", "", now)
+        if ask.has_call and ask.call is None and ask.poll_deadline <= now.mono:
+            return self._end(ask, ABANDONED, f"the client did not poll for {POLL_S:.0f} s", now)
+        self._arm(ask, now)
         return []
 
-    def _arm(self, turn: _Turn, now: Now) -> None:
-        moment = at_wall(turn.expires_at, now)
-        if turn.has_call and turn.call is None:
-            moment = min(moment, turn.until)
-        self._timers.set(("turn", *turn.key), moment)
+    def _arm(self, ask: _PendingAsk, now: Now) -> None:
+        deadline = at_wall(ask.expires_at, now)
+        if ask.has_call and ask.call is None:
+            deadline = min(deadline, ask.poll_deadline)
+        self._timers.set(("turn", *ask.key), deadline)
 
-    def _end(self, turn: _Turn, reason: str, detail: str, now: Now) -> list[Action]:
-        """It waits no longer; without a `reason` its time is over."""
-        del self._turns[turn.key]
-        self._timers.cancel(("turn", *turn.key))
-        if turn.answer is not None:
-            row = self._ledger.rows.get(turn.answer)
+    def _end(self, ask: _PendingAsk, reason: str, detail: str, now: Now) -> list[Action]:
+        """End a pending ask. An empty `reason` means that it expired."""
+        del self._asks[ask.key]
+        self._timers.cancel(("turn", *ask.key))
+        if ask.answer is not None:
+            row = self._ledger.rows.get(ask.answer)
             if row is None or row.state is not InboxState.WAITING:
                 return []
             return self._ledger.finish_undelivered(row, now, InboxState.FAILED, TOO_LATE)
-        asked = self._outbox.get(turn.key)
-        return self._close(asked, reason, detail, now) if asked is not None and is_open(asked) else []
+        question = self._outbox.get(ask.key)
+        return self._close(question, reason, detail, now) if question is not None and is_open(question) else []
 
-    def _close(self, asked: SentRow, reason: str, detail: str, now: Now) -> list[Action]:
+    def _close(self, question: SentRow, reason: str, detail: str, now: Now) -> list[Action]:
         if not reason:
-            return self._outbox.turn_over(asked, SentState.EXPIRED, "", "", now)
-        closed = self._outbox.turn_over(asked, SentState.FAILED, reason, detail, now, owes=ABANDONED)
-        return [*closed, *self._abandon_notifier.owe(self._outbox.get(asked.key) or asked, now)]
+            return self._outbox.turn_over(question, SentState.EXPIRED, "", "", now)
+        closed = self._outbox.turn_over(question, SentState.FAILED, reason, detail, now, owes=ABANDONED)
+        return [*closed, *self._abandon_notifier.owe(self._outbox.get(question.key) or question, now)]
 
 
 class Asker:
+    """Validates and sends the questions of local clients.
+
+    The recipient must be able to answer now: it cannot be the asker itself, and its host must be online. A question to
+    a full inbox fails without being sent, because it would sit unseen behind the backlog.
+    """
+
     def __init__(
         self,
         me: GatewayIdentity,
@@ -297,16 +308,18 @@ class Asker:
         self._deliver_locally = deliver_locally
 
     def ask(self, event: AskRequested, now: Now) -> list[Action]:
+        """Send a question and register it as pending, or fail the call."""
         sender = self._roster.entities.get(event.sender)
         if sender is None:
-            return [Fail(event.call, FAILED, "no-identity", "you are not attached any more", "fleettrio attach")]
+            return [Fail(event.call, FAILED, "no-identity", "you are no longer attached", "fleettrio attach")]
         target = self._roster.resolve(event.to)
         if isinstance(target, UnknownRecipient):
             return [Fail(event.call, FAILED, "no-such-recipient", target.message, target.hint)]
         if target.gid == sender.gid:
-            text = "you cannot ask yourself: nobody else would answer"
-            return [Fail(event.call, USAGE, "own-question", text, "`fleettrio list` shows whom you can ask")]
-        if refused := self._why_not(event) or self._immediate.refuse(event.call, Kind.ASK, target.host, now):
+            text = "you cannot send a question to yourself"
+            hint, tool_hint = "run `fleettrio list` to find a recipient", "call fleet_list to find a recipient"
+            return [Fail(event.call, USAGE, "own-question", text, hint, tool_hint=tool_hint)]
+        if refused := self._validate(event) or self._immediate.refuse(event.call, Kind.ASK, target.host, now):
             return [refused]
         step = self._step(sender)
         envelope = message(
@@ -334,15 +347,17 @@ class Asker:
             event.body,
             target.gid,
             target.host,
-            lambda asked, now: self._deliver_locally(asked, target.gid, now),
+            lambda question, now: self._deliver_locally(question, target.gid, now),
             now,
         )
 
-    def _why_not(self, event: AskRequested) -> Action | None:
-        most = longest_lifetime_ms(Kind.ASK)
-        if event.expires_in_ms is not None and not 0 < event.expires_in_ms <= most:
-            text = f"a question may wait for at most {span_text(most)}"
-            return Fail(event.call, USAGE, "lifetime", text, "give a shorter --timeout")
+    def _validate(self, event: AskRequested) -> Action | None:
+        max_ms = longest_lifetime_ms(Kind.ASK)
+        if event.expires_in_ms is not None and not 0 < event.expires_in_ms <= max_ms:
+            text = f"the timeout of a question must be positive and at most {span_text(max_ms)}"
+            return Fail(
+                event.call, USAGE, "lifetime", text, "use a shorter --timeout", tool_hint="use a shorter timeout_s"
+            )
         return unfit(event.call, event.body, self._body_limit, "question")
 
     def _is_full(self, gid: Gid) -> bool:

@@ -1,10 +1,11 @@
-"""Calls of local clients that wait: they begin, take what is there for them, are given up, come again.
+"""Life cycle of the client calls that wait for messages, answers or delivery outcomes.
 
-What is there for a call: the answers to what it waits for, then questions that were asked of it meanwhile, then the
-news that nothing can come any more.
+A new wait completes with the first of these that is available: an answer, a final outcome that rules out an answer, or
+a question addressed to the caller.
 
-Whether a call has a result is known here alone: what is decided for it is recorded first, and its time may be over
-meanwhile. So whoever made it says that its time is over, and is told how it ended, by a `Resolve` in every case.
+Only the core knows whether a call has a result, because the result is stored before it is returned and the call can
+time out in between. The caller therefore reports a timeout as an event (`CallTimedOut`), and always learns how the call
+ended from a `Resolve`.
 """
 
 from __future__ import annotations
@@ -26,6 +27,8 @@ __all__ = ("LongPolls",)
 
 
 class LongPolls:
+    """Registers waiting calls and routes their life cycle events to the components that serve them."""
+
     def __init__(
         self,
         calls: CallRegistry,
@@ -50,10 +53,11 @@ class LongPolls:
             Confirmed: self.confirmed,
             CallEnded: self.ended,
             CallTimedOut: self.timed_out,
-            CallAgain: self.again,
+            CallAgain: self.call_again,
         }
 
     def wait(self, event: WaitRequested, now: Now) -> list[Action]:
+        """Start waiting for the delivery of sent messages, or for their answers."""
         rows = {r.key: self._outbox.get(r.key) or r for r in event.rows}
         wait = WaitCall(event.call, rows, event.session, event.gid, event.until)
         self._calls.add_wait(wait)
@@ -70,6 +74,7 @@ class LongPolls:
         return actions
 
     def pull(self, event: PullRequested, now: Now) -> list[Action]:
+        """Offer queued messages to a client, or wait for some if the request asks for it."""
         pull = PullCall(event.call, event.session, event.gid, event.limit, event.sender, event.wait)
         self._calls.add_pull(pull)
         if pull.wait:
@@ -77,27 +82,31 @@ class LongPolls:
         return [*self._inbox.pull(pull, now), *self._inbox.selector.not_waiting(pull)]
 
     def confirmed(self, event: Confirmed, now: Now) -> list[Action]:
+        """Apply a client's acknowledgement of the messages that it received."""
         session, cursor = event.session, event.cursor
-        taken = self._inbox.hook_delivery.confirmed(session, cursor, now)
-        return [*self._inbox.pull_delivery.confirmed(session, cursor, now), *taken, Resolve(event.call, None)]
+        acknowledged = self._inbox.hook_delivery.confirmed(session, cursor, now)
+        return [*self._inbox.pull_delivery.confirmed(session, cursor, now), *acknowledged, Resolve(event.call, None)]
 
     def ended(self, event: CallEnded, now: Now) -> list[Action]:
+        """Release everything held by a cancelled call or a disconnected client."""
         if event.call is not None:
             self._calls.end(event.call)
             self._pings.end(event.call)
-        back = self._inbox.session_gone(event.session, now) if event.gone else []
-        back += self._inbox.pull_delivery.call_ended(event.call, now) if event.call is not None else []
-        back += self._inbox.hook_delivery.call_ended(event, now)
+        actions = self._inbox.session_gone(event.session, now) if event.gone else []
+        actions += self._inbox.pull_delivery.call_ended(event.call, now) if event.call is not None else []
+        actions += self._inbox.hook_delivery.call_ended(event, now)
         for end in self._on_call_ended:
-            back += end(event, now)
-        return [*back, *self._pending_asks.call_ended(event, now)]
+            actions += end(event, now)
+        return [*actions, *self._pending_asks.call_ended(event, now)]
 
     def timed_out(self, event: CallTimedOut, now: Now) -> list[Action]:
+        """Complete a call with None, unless it already has a result."""
         if not self._calls.is_open(event.call):
             return []
         return [*self.ended(CallEnded(event.call, event.session, gone=False), now), Resolve(event.call, None)]
 
-    def again(self, event: CallAgain, now: Now) -> list[Action]:
+    def call_again(self, event: CallAgain, now: Now) -> list[Action]:
+        """Record that a client was told to poll again, so that it still counts as waiting."""
         self._responder.call_again(event, now)
         self._pending_asks.call_again(event)
         return []

@@ -1,19 +1,19 @@
-"""Questions asked of the entities here: the recipient's side of ask and answer.
+"""The answering side of ASK and ANSWER: deliver questions to local entities and send their answers.
 
-    (nothing) ──ASK, somebody listens──► waiting ──a call takes it──► offered ──answer──► drained
-        │                                   ▲                            │
-        │                                   └──its client died───────────┘   (marked: may be a repeat)
-        ├──ASK, nobody listens──► failed(no-waiter)
-        └──ABANDONED overtook it──► tombstone ──ASK──► recalled(abandoned)
-    waiting, offered ──expiresAt──► expired · ──ABANDONED──► recalled · ──this process ended──► failed(no-waiter)
+    (nothing) ──ASK, with a listener───► waiting ──a call fetches it──► offered ──answer──► drained
+        │                                   ▲                              │
+        │                                   └──the client disconnects──────┘   (marked `repeat`)
+        ├──ASK, no listener──► failed(no-waiter)
+        └──ABANDONED arrives first──► tombstone ──ASK──► recalled(abandoned)
+    waiting, offered ──expiresAt──► expired · ──ABANDONED──► recalled · ──daemon restarts──► failed(no-waiter)
 
 Rules:
-1. Only a call takes a question: one that waits now, or the next one of a client whose last call ended with "call again"
-   less than 90 s ago. It is never put into an agent, and not kept for anybody who may come later.
-2. A question that its client has stays `offered` until its answer. Only the one who was asked answers.
-3. Which answer is the first, and whether its turn still waits, is decided where the question came from. So a second one
-   goes out, too: the first may be lost.
-4. Whoever asked is told at once that nobody listens (NO_WAITER); what ends in another way it knows by itself.
+1. A question is delivered only to a listener: a call that is waiting now, or the next call of a client that was told to
+   poll again less than 90 s ago. It is never injected into an agent or kept for a later client.
+2. A delivered question stays `offered` until it is answered. Only its recipient can answer it.
+3. The asker's host decides which answer came first and whether the asker is still waiting. A second answer is therefore
+   sent as well, since the first may have been lost.
+4. If there is no listener, the asker gets NO_WAITER immediately. The asker detects the other endings by itself.
 """
 
 from __future__ import annotations
@@ -45,16 +45,18 @@ from fleettrio.wire.signing import VerifiedEnvelope
 
 __all__ = ("Responder",)
 
-AGAIN_S = 90.0
-"""So long a client that was told to call again may take."""
-MOST_OPEN = 100
-"""Questions to one entity at a time."""
+REPOLL_GRACE_S = 90.0
+"""How long a client that was told to poll again still counts as listening."""
+MAX_OPEN_QUESTIONS = 100
+"""Maximum number of open questions per entity."""
 
 PAUSED = "paused"
-"""Why a question is not put to an agent that listens."""
+"""Detail of a `no-waiter` failure when the recipient is listening but delivery to it is paused."""
 
 
 class Responder:
+    """Delivers incoming questions to listening clients and sends their answers."""
+
     def __init__(
         self,
         me: GatewayIdentity,
@@ -79,11 +81,11 @@ class Responder:
         self._timers = timers
         self._pending_asks = pending_asks
         self._body_limit = body_limit
-        self._again: dict[str, tuple[Gid, Seconds]] = {}
-        """Sessions that were told to call again: who, and when."""
+        self._between_polls: dict[str, tuple[Gid, Seconds]] = {}
+        """Client sessions that are expected to poll again, with their entity and the time their last call ended."""
 
     def start(self, rows: Iterable[InboxRow], now: Now) -> list[Action]:
-        """Questions and answers that the last process left: their calls are gone."""
+        """Close the questions and answers that the previous process left open, since their calls no longer exist."""
         actions: list[Action] = []
         for row in rows:
             if row.state.is_open and row.kind == Kind.ASK:
@@ -97,170 +99,175 @@ class Responder:
                 actions += self._receipts.owe(row, now)
         return actions
 
-    # --- a question comes
+    # --- incoming questions
 
     def arrive(self, message: VerifiedEnvelope, gid: Gid, now: Now) -> list[Action]:
-        """Show it to somebody who listens, or tell its host that nobody does."""
+        """Offer a question to a listener, or fail it with NO_WAITER."""
         row = msgspec.structs.replace(
             self._inbox.intake.control_row(message, gid, now),
             when=CALL,
             notified=not self._receipts.is_owed(message.envelope.host),
         )
         commit = StoreMessage(row, message.header, message.body, message.sig, message.proof)
-        if self._ledger.is_full(gid) or sum(1 for _ in self.open_of(gid)) >= MOST_OPEN:
+        if self._ledger.is_full(gid) or sum(1 for _ in self.open_of(gid)) >= MAX_OPEN_QUESTIONS:
             return [commit, *self._no_waiter(row, BACKLOG, now)]
-        if said := self._inbox.loop_guard.too_deep(row):
-            return [commit, *said, *self._no_waiter(row, LOOP, now)]
-        if not self._listens(gid, row.sender, now):
+        if alerts := self._inbox.loop_guard.too_deep(row):
+            return [commit, *alerts, *self._no_waiter(row, LOOP, now)]
+        if not self._is_listening(gid, row.sender, now):
             return [commit, *self._no_waiter(row, "", now)]
         match self._inbox.gate.judge(row, now):
-            case Hold(until=None):  # a question does not wait: its asker is told why it cannot be put
+            case Hold(until=None):  # questions are not held indefinitely; report the reason to the asker
                 return [commit, *self._no_waiter(row, PAUSED, now)]
         self._ledger.wait(row, now)
-        shown = self._show(row, now)
+        offered = self._offer(row, now)
         current = self._ledger.rows.get((row.msg_id, gid), row)
         self._arm(current, now)
-        return [commit, *shown, *self._receipts.owe(current, now)]
+        return [commit, *offered, *self._receipts.owe(current, now)]
 
     def open_of(self, gid: Gid) -> Iterable[InboxRow]:
-        """The questions to `gid` that have no answer yet."""
+        """Iterate over the unanswered questions addressed to `gid`."""
         return (row for row in self._ledger.rows.values() if row.gid == gid and row.kind == Kind.ASK)
 
-    def _listens(self, gid: Gid, sender: Gid, now: Now) -> bool:
+    def _is_listening(self, gid: Gid, sender: Gid, now: Now) -> bool:
         if self._calls.listener(gid, sender) or self._calls.pull_for(gid, sender):
             return True
-        return self._last_again(gid) + AGAIN_S > now.mono
+        return self._last_poll_end(gid) + REPOLL_GRACE_S > now.mono
 
-    def _last_again(self, gid: Gid) -> float:
-        return max((at for who, at in self._again.values() if who == gid), default=float("-inf"))
+    def _last_poll_end(self, gid: Gid) -> float:
+        return max((at for listener, at in self._between_polls.values() if listener == gid), default=float("-inf"))
 
-    def _show(self, row: InboxRow, now: Now) -> list[Action]:
+    def _offer(self, row: InboxRow, now: Now) -> list[Action]:
         if wait := self._calls.listener(row.gid, row.sender):
-            return self._show_to(wait, now)
+            return self._offer_to(wait, now)
         pull = self._calls.pull_for(row.gid, row.sender)
         return self._inbox.pull_delivery.pull(pull, now) if pull else []
 
-    def _show_to(self, wait: WaitCall, now: Now) -> list[Action]:
+    def _offer_to(self, wait: WaitCall, now: Now) -> list[Action]:
         actions = self._inbox.pull_delivery.ask(wait, now)
-        if not self._calls.is_waiting(wait.call):  # it has the question and is about to call again
-            self._again[wait.session] = (wait.gid, now.mono)
+        if not self._calls.is_waiting(wait.call):  # the call returned the question; its client will poll again
+            self._between_polls[wait.session] = (wait.gid, now.mono)
             self._pending_asks.poll_over(wait, now)
         return actions
 
-    # --- the calls of whoever may be asked
+    # --- the recipient's calls
 
     def call_began(self, call: WaitCall | PullCall, now: Now) -> list[Action]:
-        """A call waits: it is shown what was asked while its client was on its way back."""
-        self._again.pop(call.session, None)
+        """Offer a new call the questions that arrived between its client's polls."""
+        self._between_polls.pop(call.session, None)
         is_pending = any(row.state is InboxState.WAITING for row in self.open_of(call.gid))
-        return self._show_to(call, now) if is_pending and isinstance(call, WaitCall) else []
+        return self._offer_to(call, now) if is_pending and isinstance(call, WaitCall) else []
 
     def call_again(self, event: CallAgain, now: Now) -> None:
-        self._again = {name: (gid, at) for name, (gid, at) in self._again.items() if at + AGAIN_S > now.mono}
-        self._again[event.session] = (event.gid, now.mono)
+        """Count a client as listening for the next `REPOLL_GRACE_S` seconds."""
+        self._between_polls = {
+            name: (gid, at) for name, (gid, at) in self._between_polls.items() if at + REPOLL_GRACE_S > now.mono
+        }
+        self._between_polls[event.session] = (event.gid, now.mono)
 
     # --- answering
 
     def answer(self, event: AnswerRequested, now: Now) -> list[Action]:
+        """Validate and send a local client's answer to a question."""
         key = event.question.key
-        asked = self._ledger.get(key) or event.question
-        if refused := self._why_not(event, asked, now):
+        question = self._ledger.get(key) or event.question
+        if refused := self._validate(event, question, now):
             return [refused]
-        if asked.from_host != self._me.host:
-            return self._answer(event, asked, None, now)
+        if question.from_host != self._me.host:
+            return self._answer(event, question, None, now)
 
-        def then(_: Sequence[InboxRow | None], sent: Sequence[SentRow | None], now: Now) -> list[Action]:
-            return self._answer(event, asked, sent[0], now)
+        def on_loaded(_: Sequence[InboxRow | None], sent: Sequence[SentRow | None], now: Now) -> list[Action]:
+            return self._answer(event, question, sent[0], now)
 
-        return self._loader.look_up((), (key,), then, now)
+        return self._loader.look_up((), (key,), on_loaded, now)
 
-    def _answer(self, event: AnswerRequested, asked: InboxRow, sent: SentRow | None, now: Now) -> list[Action]:
+    def _answer(self, event: AnswerRequested, question: InboxRow, sent: SentRow | None, now: Now) -> list[Action]:
         envelope = message(
             self._me,
             Kind.ANSWER,
             self._roster.entities[event.sender],
-            asked.sender,
+            question.sender,
             msg_id=event.msg_id,
-            trace_id=asked.trace_id,
+            trace_id=question.trace_id,
             expires_in_ms=default_lifetime_ms(Kind.ANSWER),
             now=now,
-            re=asked.msg_id,
-            turn_id=TurnId(asked.turn_id),
-            depth=asked.depth + 1,
+            re=question.msg_id,
+            turn_id=TurnId(question.turn_id),
+            depth=question.depth + 1,
         )
-        given = self._immediate.give(
+        actions = self._immediate.give(
             event.call,
             envelope,
             event.body,
-            asked.sender,
-            asked.from_host,
-            lambda answer, now: self._pending_asks.take(answer, asked.sender, sent, now),
+            question.sender,
+            question.from_host,
+            lambda answer, now: self._pending_asks.take(answer, question.sender, sent, now),
             now,
         )
-        return [*self._end(asked, InboxState.DRAINED, "", now, via="answer"), *given]
+        return [*self._end(question, InboxState.DRAINED, "", now, via="answer"), *actions]
 
-    def _why_not(self, event: AnswerRequested, asked: InboxRow, now: Now) -> Fail | None:
+    def _validate(self, event: AnswerRequested, question: InboxRow, now: Now) -> Fail | None:
         call = event.call
-        if asked.kind != Kind.ASK:
-            return Fail(call, USAGE, "not-a-question", "that is not a question", "fleettrio reply ID 'TEXT'")
-        if asked.gid != event.sender or event.sender not in self._roster.entities:
-            name = self._roster.address(asked.gid, self._me.host)
-            return Fail(call, FAILED, "not-yours", f"it was asked of {name}, and only {name} can answer it")
-        if asked.state.is_final and asked.state is not InboxState.DRAINED:
-            why = asked.reason or str(asked.state)
-            text = f"too late: whoever asked does not wait any more ({why})"
-            return Fail(call, EXPIRED if asked.state is InboxState.EXPIRED else FAILED, TOO_LATE, text)
+        if question.kind != Kind.ASK:
+            hint, tool_hint = "fleettrio reply ID 'TEXT'", "use fleet_reply with the same id"
+            return Fail(call, USAGE, "not-a-question", "that message is not a question", hint, tool_hint=tool_hint)
+        if question.gid != event.sender or event.sender not in self._roster.entities:
+            name = self._roster.address(question.gid, self._me.host)
+            return Fail(call, FAILED, "not-yours", f"only the question's recipient, {name}, can answer it")
+        if question.state.is_final and question.state is not InboxState.DRAINED:
+            detail = question.reason or str(question.state)
+            text = f"too late to answer: the asker is no longer waiting ({detail})"
+            return Fail(call, EXPIRED if question.state is InboxState.EXPIRED else FAILED, TOO_LATE, text)
         if failed := unfit(call, event.body, self._body_limit, "answer"):
             return failed
-        if asked.from_host == self._me.host and asked.sender not in self._roster.entities:
-            return Fail(call, FAILED, "recipient-gone", "the one who asked is not on this host any more")
-        return self._immediate.refuse(call, Kind.ANSWER, asked.from_host, now)
+        if question.from_host == self._me.host and question.sender not in self._roster.entities:
+            return Fail(call, FAILED, "recipient-gone", "cannot answer: the asker is no longer on this host")
+        return self._immediate.refuse(call, Kind.ANSWER, question.from_host, now)
 
-    # --- ends
+    # --- ending a question
 
     def abandoned(self, tag: Tag, message: VerifiedEnvelope, now: Now) -> list[Action]:
-        """The host that asked says that its turn is over. It counts for what that host asked, and nothing else."""
+        """Withdraw a question on ABANDONED. A host can abandon only its own questions."""
         envelope = message.envelope
-        told = TurnNotice.from_bytes(message.body)
-        key = (envelope.re or MsgId(""), Gid(told.gid))
+        body = TurnNotice.from_bytes(message.body)
+        key = (envelope.re or MsgId(""), Gid(body.gid))
 
-        def then(rows: Sequence[InboxRow | None], _: Sequence[SentRow | None], now: Now) -> list[Action]:
+        def on_loaded(rows: Sequence[InboxRow | None], _: Sequence[SentRow | None], now: Now) -> list[Action]:
             row = self._ledger.get(key) or rows[0]
             if row is None and key[1] in self._roster.entities:
-                grave = of_abandoned(key, envelope, ABANDONED, now)
-                self._ledger.recent.put(key, grave)
-                return [RecordInbox(grave), Ack(tag)]
+                tombstone = of_abandoned(key, envelope, ABANDONED, now)
+                self._ledger.recent.put(key, tombstone)
+                return [RecordInbox(tombstone), Ack(tag)]
             if row is None or row.from_host != envelope.host or row.turn_id != envelope.turn_id:
                 note = AppendJournal("not-party", key[0], key[1], envelope.trace_id, envelope.host, ABANDONED)
                 return [note, Reject(tag)]
             return [*self._end(row, InboxState.RECALLED, ABANDONED, now), Ack(tag)]
 
-        return self._loader.look_up((key,), (), then, now)
+        return self._loader.look_up((key,), (), on_loaded, now)
 
-    def abandoned_here(self, asked: SentRow, now: Now) -> list[Action]:
-        """A neighbour's turn is over."""
-        row = self._ledger.rows.get(asked.key)
+    def abandoned_here(self, question: SentRow, now: Now) -> list[Action]:
+        """Withdraw a question that an asker on this host has abandoned."""
+        row = self._ledger.rows.get(question.key)
         return self._end(row, InboxState.RECALLED, ABANDONED, now) if row else []
 
     def due(self, name: tuple[str, ...], now: Now) -> list[Action]:
-        """The timer of a question went off."""
+        """End a question that has expired or lost its listener. Otherwise restart its timer."""
         row = self._ledger.rows.get((MsgId(name[0]), Gid(name[1])))
         if row is None:
             return []
         if row.expires_at <= now.wall:
             return self._end(row, InboxState.EXPIRED, "", now)
-        if row.state is InboxState.WAITING and not self._listens(row.gid, row.sender, now):
+        if row.state is InboxState.WAITING and not self._is_listening(row.gid, row.sender, now):
             return self._no_waiter(row, "", now)
         self._arm(row, now)
         return []
 
     def _arm(self, row: InboxRow, now: Now) -> None:
-        again = self._last_again(row.gid) + AGAIN_S
-        look = again if row.state is InboxState.WAITING and again > now.mono else now.mono + AGAIN_S
-        self._timers.set(("question", row.msg_id, row.gid), min(at_wall(row.expires_at, now), Seconds(look)))
+        grace_end = self._last_poll_end(row.gid) + REPOLL_GRACE_S
+        check_at = grace_end if row.state is InboxState.WAITING and grace_end > now.mono else now.mono + REPOLL_GRACE_S
+        self._timers.set(("question", row.msg_id, row.gid), min(at_wall(row.expires_at, now), Seconds(check_at)))
 
-    def _no_waiter(self, row: InboxRow, why: str, now: Now) -> list[Action]:
-        return self._end(row, InboxState.FAILED, NO_WAITER, now, detail=why, tell=True)
+    def _no_waiter(self, row: InboxRow, detail: str, now: Now) -> list[Action]:
+        return self._end(row, InboxState.FAILED, NO_WAITER, now, detail=detail, notify=True)
 
     def _end(
         self,
@@ -271,11 +278,11 @@ class Responder:
         *,
         detail: str = "",
         via: str = "",
-        tell: bool = False,
+        notify: bool = False,
     ) -> list[Action]:
         if not row.state.is_open:
             return []
         self._inbox.pull_delivery.forget(row)
         self._timers.cancel(("question", row.msg_id, row.gid))
-        ended = self._ledger.finish(row, now, state, reason=reason, detail=detail, via=via, tell=tell)
+        ended = self._ledger.finish(row, now, state, reason=reason, detail=detail, via=via, tell=notify)
         return [*ended, *self._ledger.check_full(row.gid, now)]

@@ -1,4 +1,4 @@
-"""Ask and answer between two hosts: live only, and every question ends in one stated outcome at both."""
+"""ASK and ANSWER between two hosts. Every question must reach a definite outcome on both."""
 
 from __future__ import annotations
 
@@ -16,17 +16,17 @@ from tests.support.core.asks import again, answering, answers, asking, beating, 
 from tests.support.core.builders import Host, World, agent, pair, told
 
 
-def asked(world: World, alpha: Host, beta: Host) -> tuple[ask.CallId, MsgId]:
-    """The lead listens, the worker asked and waits, and the lead has the question: the worker's call, the question."""
-    ear = listening(alpha)
+def open_question(world: World, alpha: Host, beta: Host) -> tuple[ask.CallId, MsgId]:
+    """Deliver the worker's question to the listening lead. Return the worker's waiting call and the question's id."""
+    pull = listening(alpha)
     question = asking(beta)
     world.settle()
     call = waiting(beta, question)
-    assert heard(alpha, ear) == [question]
+    assert heard(alpha, pull) == [question]
     return call, question
 
 
-def test_a_question_to_nobody_who_listens_ends_at_once_and_says_so() -> None:
+def test_question_without_listener_fails_immediately() -> None:
     world, alpha, beta = pair()
     question = asking(beta)
     world.settle()
@@ -35,7 +35,7 @@ def test_a_question_to_nobody_who_listens_ends_at_once_and_says_so() -> None:
     assert alpha.take("lead") == []
 
 
-def test_nobody_listens_is_told_by_a_notice_of_its_own_until_it_is_confirmed() -> None:
+def test_no_waiter_receipt_is_resent_until_confirmed() -> None:
     _world, alpha, beta = pair()
     asking(beta)
     (publish,) = beta.taken()
@@ -52,12 +52,12 @@ def test_nobody_listens_is_told_by_a_notice_of_its_own_until_it_is_confirmed() -
     assert "publish NO_WAITER beta" in told(alpha.open())
 
 
-def test_a_question_is_shown_to_a_pull_that_waits_and_its_answer_is_the_result_of_the_call_that_asked() -> None:
+def test_waiting_pull_gets_question_and_asking_call_gets_answer() -> None:
     world, alpha, beta = pair()
-    ear = listening(alpha)
+    pull = listening(alpha)
     question = asking(beta)
     world.settle()
-    assert heard(alpha, ear) == [question]
+    assert heard(alpha, pull) == [question]
     assert beta.fate(question) == "held"
     call = waiting(beta, question)
     reply, _ = answering(alpha, question)
@@ -73,42 +73,42 @@ def test_a_question_is_shown_to_a_pull_that_waits_and_its_answer_is_the_result_o
     assert (beta.state(reply, "worker"), alpha.fate(reply)) == ("drained", "drained")
 
 
-def test_a_waiting_send_is_shown_the_question_and_goes_on_waiting() -> None:
+def test_sender_waiting_for_reply_gets_question_then_reply() -> None:
     world, alpha, beta = pair()
-    brief = alpha.send("worker@beta", sender="lead")
+    task = alpha.send("worker@beta", sender="lead")
     world.settle()
-    beta.put_in(brief, "worker")
+    beta.put_in(task, "worker")
     world.settle()
-    call = alpha.await_answer(brief, "lead")
+    call = alpha.await_answer(task, "lead")
     question = asking(beta)
     world.settle()
     result = alpha.results[call]
     assert isinstance(result, WaitResult)
     assert ([key[0] for key in result.questions], result.answers) == ([question], ())
     alpha.confirm(result.cursor)
-    again_call = alpha.await_answer(brief, "lead")
-    reply = beta.reply(brief, "worker")
+    next_call = alpha.await_answer(task, "lead")
+    reply = beta.reply(task, "worker")
     world.settle()
-    assert answers(alpha, again_call) == [reply]
-    assert alpha.state(question, "lead") == "offered", "it waits for its answer, whoever has seen it"
+    assert answers(alpha, next_call) == [reply]
+    assert alpha.state(question, "lead") == "offered", "a question stays offered until it is answered"
 
 
-def test_between_two_calls_of_a_waiting_send_a_question_waits_for_the_next_one() -> None:
+def test_question_between_polls_is_delivered_to_next_poll() -> None:
     world, alpha, beta = pair()
-    brief = alpha.send("worker@beta", sender="lead")
+    task = alpha.send("worker@beta", sender="lead")
     world.settle()
-    again(alpha, "lead", alpha.await_answer(brief, "lead"), "s")
+    again(alpha, "lead", alpha.await_answer(task, "lead"), "s")
     beating(world, 80)
     question = asking(beta)
     world.settle()
     assert alpha.state(question, "lead") == "waiting"
-    call = alpha.await_answer(brief, "lead")
+    call = alpha.await_answer(task, "lead")
     result = alpha.results[call]
     assert isinstance(result, WaitResult)
     assert [key[0] for key in result.questions] == [question]
 
 
-def test_whoever_was_told_to_call_again_and_does_not_is_no_waiter_after_90_seconds() -> None:
+def test_client_stops_counting_as_listener_90_seconds_after_last_poll() -> None:
     world, alpha, beta = pair()
     again(alpha, "lead", listening(alpha), "ear")
     beating(world, 60)
@@ -122,7 +122,7 @@ def test_whoever_was_told_to_call_again_and_does_not_is_no_waiter_after_90_secon
     assert beta.fate(question) == "failed(no-waiter)"
 
 
-def test_a_call_that_was_given_up_is_no_waiter() -> None:
+def test_cancelled_call_is_not_a_listener() -> None:
     world, alpha, beta = pair()
     call = listening(alpha)
     alpha.run(ask.CallEnded(call, "ear", gone=False), ask.CallEnded(None, "ear", gone=True))
@@ -131,7 +131,7 @@ def test_a_call_that_was_given_up_is_no_waiter() -> None:
     assert beta.fate(question) == "failed(no-waiter)"
 
 
-def test_a_pull_for_another_senders_mail_does_not_listen() -> None:
+def test_pull_filtered_to_another_sender_is_not_a_listener() -> None:
     world, alpha, beta = pair()
     alpha.pull("lead", wait=True, sender=alpha.gid("human"))
     question = asking(beta)
@@ -139,16 +139,16 @@ def test_a_pull_for_another_senders_mail_does_not_listen() -> None:
     assert beta.fate(question) == "failed(no-waiter)"
 
 
-def test_a_question_whose_client_died_before_it_said_that_it_has_it_is_shown_to_the_next_one_as_a_repeat() -> None:
+def test_unacknowledged_question_is_redelivered_as_repeat() -> None:
     world, alpha, beta = pair()
-    _, question = asked(world, alpha, beta)
+    _, question = open_question(world, alpha, beta)
     alpha.run(ask.CallEnded(None, "ear", gone=True))
     assert alpha.state(question, "lead") == "waiting"
     assert heard(alpha, listening(alpha, session="other")) == [question]
     assert alpha.row(question, "lead").repeat
 
 
-def test_questions_come_first_in_a_pull_and_past_a_message_that_is_ahead() -> None:
+def test_pull_returns_questions_before_earlier_messages() -> None:
     world, alpha, beta = pair()
     again(alpha, "lead", listening(alpha), "ear")
     first = beta.send("lead@alpha", sender="worker")
@@ -157,7 +157,7 @@ def test_questions_come_first_in_a_pull_and_past_a_message_that_is_ahead() -> No
     assert heard(alpha, listening(alpha, session="other")) == [question, first]
 
 
-def test_a_full_inbox_ends_a_question_at_the_askers_own_gateway() -> None:
+def test_question_to_inbox_known_to_be_full_fails_at_sender() -> None:
     world, alpha, beta = pair(limits=InboxLimits(messages=2))
     for _ in range(2):
         beta.send("lead@alpha", sender="worker")
@@ -169,7 +169,7 @@ def test_a_full_inbox_ends_a_question_at_the_askers_own_gateway() -> None:
     assert beta.sent(question).detail == "backlog"
 
 
-def test_a_question_that_meets_a_full_inbox_nobody_told_of_ends_the_same_way() -> None:
+def test_question_to_unannounced_full_inbox_fails_at_recipient() -> None:
     world, _alpha, beta = pair(limits=InboxLimits(messages=2))
     for _ in range(2):
         beta.send("lead@alpha", sender="worker")
@@ -179,9 +179,9 @@ def test_a_question_that_meets_a_full_inbox_nobody_told_of_ends_the_same_way() -
     assert (beta.fate(question), beta.sent(question).detail) == ("failed(no-waiter)", "backlog")
 
 
-def test_the_first_answer_wins_and_the_second_is_told_that_it_is_too_late() -> None:
+def test_first_answer_wins_and_second_is_too_late() -> None:
     world, alpha, beta = pair()
-    call, question = asked(world, alpha, beta)
+    call, question = open_question(world, alpha, beta)
     first, _ = answering(alpha, question)
     world.settle()
     second, _ = answering(alpha, question, body=b"no, 4712")
@@ -189,13 +189,13 @@ def test_the_first_answer_wins_and_the_second_is_told_that_it_is_too_late() -> N
     assert answers(beta, call) == [first]
     assert (alpha.fate(second), beta.state(second, "worker")) == ("failed(too-late)", "failed(too-late)")
     assert not beta.asked
-    alpha.await_answer(second, "lead", until="delivered")  # the command that answered asks, and says it
+    alpha.await_answer(second, "lead", until="delivered")  # `fleettrio answer` reports the failure itself
     assert alpha.gateway.unreported_failures(alpha.gid("lead")) == []
 
 
-def test_an_answer_that_comes_between_two_polls_waits_for_the_next_one_and_is_never_typed() -> None:
+def test_answer_between_polls_waits_for_next_poll_and_is_not_injected() -> None:
     world, alpha, beta = pair()
-    call, question = asked(world, alpha, beta)
+    call, question = open_question(world, alpha, beta)
     again(beta, "worker", call, "asker")
     reply, _ = answering(alpha, question)
     world.settle()
@@ -205,9 +205,9 @@ def test_an_answer_that_comes_between_two_polls_waits_for_the_next_one_and_is_ne
     assert answers(beta, waiting(beta, question)) == [reply]
 
 
-def test_a_turn_that_is_not_polled_for_90_seconds_is_over_and_the_question_disappears() -> None:
+def test_ask_is_abandoned_after_90_seconds_without_poll() -> None:
     world, alpha, beta = pair()
-    call, question = asked(world, alpha, beta)
+    call, question = open_question(world, alpha, beta)
     again(beta, "worker", call, "asker")
     beta.wait(89)
     assert beta.fate(question) == "held"
@@ -219,9 +219,9 @@ def test_a_turn_that_is_not_polled_for_90_seconds_is_over_and_the_question_disap
     assert beta.sent(question).owes == ""
 
 
-def test_a_turn_whose_client_died_in_its_call_is_over_at_once() -> None:
+def test_ask_is_abandoned_when_client_disconnects() -> None:
     world, alpha, beta = pair()
-    call, question = asked(world, alpha, beta)
+    call, question = open_question(world, alpha, beta)
     beta.run(ask.CallEnded(call, "asker", gone=False))
     beta.run(ask.CallEnded(None, "asker", gone=True))
     world.settle()
@@ -229,9 +229,9 @@ def test_a_turn_whose_client_died_in_its_call_is_over_at_once() -> None:
     assert alpha.state(question, "lead") == "recalled(abandoned)"
 
 
-def test_an_answer_to_a_turn_that_is_over_is_dropped_and_told() -> None:
+def test_answer_to_abandoned_ask_is_too_late() -> None:
     world, alpha, beta = pair()
-    call, question = asked(world, alpha, beta)
+    call, question = open_question(world, alpha, beta)
     reply, _ = answering(alpha, question)
     beta.run(ask.CallEnded(call, "asker", gone=False), ask.CallEnded(None, "asker", gone=True))
     world.settle()
@@ -239,9 +239,9 @@ def test_an_answer_to_a_turn_that_is_over_is_dropped_and_told() -> None:
     assert not beta.asked
 
 
-def test_an_answer_that_nobody_fetched_before_its_turn_ended_is_too_late() -> None:
+def test_answer_not_fetched_before_ask_ends_is_too_late() -> None:
     world, alpha, beta = pair()
-    call, question = asked(world, alpha, beta)
+    call, question = open_question(world, alpha, beta)
     again(beta, "worker", call, "asker")
     reply, _ = answering(alpha, question)
     world.settle()
@@ -250,9 +250,9 @@ def test_an_answer_that_nobody_fetched_before_its_turn_ended_is_too_late() -> No
     assert alpha.fate(reply) == "failed(too-late)"
 
 
-def test_an_answer_whose_client_died_with_it_may_have_been_seen() -> None:
+def test_answer_is_unconfirmed_if_client_disconnects_before_acknowledging() -> None:
     world, alpha, beta = pair()
-    call, question = asked(world, alpha, beta)
+    call, question = open_question(world, alpha, beta)
     reply, _ = answering(alpha, question)
     world.settle()
     assert answers(beta, call) == [reply]
@@ -261,9 +261,9 @@ def test_an_answer_whose_client_died_with_it_may_have_been_seen() -> None:
     assert alpha.fate(reply) == "unconfirmed(offered)"
 
 
-def test_the_one_who_asks_may_take_the_question_back() -> None:
+def test_asker_can_cancel_question() -> None:
     world, alpha, beta = pair()
-    call, question = asked(world, alpha, beta)
+    call, question = open_question(world, alpha, beta)
     beta.cancel(question)
     assert isinstance(beta.results[call], WaitResult)
     world.settle()
@@ -274,23 +274,23 @@ def test_the_one_who_asks_may_take_the_question_back() -> None:
     assert failed.reason == "too-late"
 
 
-def test_a_question_expires_at_both_hosts_by_their_own_clocks() -> None:
+def test_question_expires_independently_on_both_hosts() -> None:
     world, alpha, beta = pair()
-    ear = listening(alpha)
+    pull = listening(alpha)
     question = asking(beta, expires_in_ms=60_000)
     world.settle()
     call = waiting(beta, question)
     alpha.wait(61)
     beta.expire()
-    assert heard(alpha, ear) == [question]
+    assert heard(alpha, pull) == [question]
     assert (beta.fate(question), alpha.state(question, "lead")) == ("expired", "expired")
     assert isinstance(beta.results[call], WaitResult)
     assert not [publish for publish in beta.out if publish.envelope.kind == Kind.ABANDONED]
 
 
-def test_after_a_restart_the_open_questions_of_a_host_end_as_not_listened_to() -> None:
+def test_recipient_restart_fails_open_questions_as_no_waiter() -> None:
     world, alpha, beta = pair()
-    _, question = asked(world, alpha, beta)
+    _, question = open_question(world, alpha, beta)
     alpha.start()
     alpha.open()
     world.settle()
@@ -300,9 +300,9 @@ def test_after_a_restart_the_open_questions_of_a_host_end_as_not_listened_to() -
     )
 
 
-def test_after_a_restart_of_the_asker_its_turn_is_over_and_the_notice_is_owed_until_it_is_confirmed() -> None:
+def test_asker_restart_sends_abandoned_until_confirmed() -> None:
     world, alpha, beta = pair()
-    _, question = asked(world, alpha, beta)
+    _, question = open_question(world, alpha, beta)
     beta.start()
     assert beta.fate(question) == "failed(abandoned)"
     beta.start()
@@ -313,7 +313,7 @@ def test_after_a_restart_of_the_asker_its_turn_is_over_and_the_notice_is_owed_un
     assert "publish ABANDONED alpha" not in told(beta.open())
 
 
-def test_a_question_that_was_lost_with_the_broker_ends_loudly() -> None:
+def test_question_lost_by_broker_fails() -> None:
     world, alpha, beta = pair()
     listening(alpha)
     question = asking(beta)
@@ -327,12 +327,12 @@ def test_a_question_that_was_lost_with_the_broker_ends_loudly() -> None:
     assert beta.fate(question) == "failed(lost-with-broker)"
     assert isinstance(beta.results[call], WaitResult)
     assert alpha.ledger[question, alpha.gid("lead")].reason == "abandoned", (
-        "if it comes all the same, nobody is shown it"
+        "a tombstone suppresses the question if it arrives late"
     )
 
 
 @pytest.mark.parametrize("lost", [Kind.QUERY, Kind.OUTCOME])
-def test_a_lost_question_ends_loudly_though_the_word_about_it_is_lost_too(lost: Kind) -> None:
+def test_lost_question_fails_even_if_first_reconciliation_is_lost(lost: Kind) -> None:
     world, alpha, beta = pair()
     listening(alpha)
     question = asking(beta)
@@ -343,24 +343,24 @@ def test_a_lost_question_ends_loudly_though_the_word_about_it_is_lost_too(lost: 
         host.run(ev.SessionClosed(1, "the broker went"))
     for host in (alpha, beta):
         host.open()
-    lost_ones = []
+    dropped = []
     while any(host.out for host in world.hosts):
         for host in world.hosts:
             for publish in host.taken():
                 if publish.envelope.kind == lost:
-                    lost_ones.append(publish)
+                    dropped.append(publish)
                 else:
                     world.carry(host, publish)
-    assert lost_ones
+    assert dropped
     assert beta.fate(question) == "confirmed"
     beta.wait(6)
     world.settle()
     assert beta.fate(question) == "failed(lost-with-broker)"
 
 
-def test_an_answer_that_was_lost_with_the_broker_ends_loudly_and_can_be_given_again() -> None:
+def test_answer_lost_by_broker_fails_and_can_be_resent() -> None:
     world, alpha, beta = pair()
-    call, question = asked(world, alpha, beta)
+    call, question = open_question(world, alpha, beta)
     lost, _ = answering(alpha, question)
     (publish,) = alpha.taken()
     alpha.hand(publish)
@@ -374,9 +374,9 @@ def test_an_answer_that_was_lost_with_the_broker_ends_loudly_and_can_be_given_ag
     assert answers(beta, call) == [reply]
 
 
-def test_a_question_that_its_host_has_is_not_lost_with_the_broker() -> None:
+def test_received_question_survives_broker_outage() -> None:
     world, alpha, beta = pair()
-    call, question = asked(world, alpha, beta)
+    call, question = open_question(world, alpha, beta)
     for host in (alpha, beta):
         host.run(ev.SessionClosed(1, "the broker went"))
     world.open()
@@ -385,7 +385,7 @@ def test_a_question_that_its_host_has_is_not_lost_with_the_broker() -> None:
     assert answers(beta, call) == [reply]
 
 
-def test_a_question_without_a_link_or_to_a_silent_host_fails_at_once() -> None:
+def test_invalid_or_undeliverable_question_fails_immediately() -> None:
     _world, _alpha, beta = pair()
     asking(beta, to="nobody@alpha")
     assert told(beta.last) == ["fail 3 no-such-recipient"]
@@ -400,7 +400,7 @@ def test_a_question_without_a_link_or_to_a_silent_host_fails_at_once() -> None:
     assert not [row for row in beta.outbox.values() if row.kind == Kind.ASK]
 
 
-def test_an_asker_with_no_call_gets_the_answer_put_in_while_its_turn_waits() -> None:
+def test_answer_is_injected_if_asker_has_no_call() -> None:
     world, alpha, beta = pair()
     listening(alpha)
     beta.run(ev.AgentSeen(beta.gid("worker"), "working"))
@@ -414,7 +414,7 @@ def test_an_asker_with_no_call_gets_the_answer_put_in_while_its_turn_waits() -> 
     assert alpha.fate(reply) == "injected"
 
 
-def test_an_asker_with_no_call_whose_turn_ended_gets_nothing_put_in() -> None:
+def test_answer_is_not_injected_after_askers_turn_ends() -> None:
     world, alpha, beta = pair()
     listening(alpha)
     beta.run(ev.AgentSeen(beta.gid("worker"), "working", looked=True))
@@ -430,7 +430,7 @@ def test_an_asker_with_no_call_whose_turn_ended_gets_nothing_put_in() -> None:
     assert not beta.injected
 
 
-def test_an_asker_that_was_only_thought_to_work_goes_on_waiting_when_it_is_seen_idle() -> None:
+def test_idle_does_not_end_ask_unless_asker_was_seen_working() -> None:
     world, alpha, beta = pair()
     listening(alpha)
     beta.run(ev.AgentSeen(beta.gid("worker"), "working"))
@@ -444,15 +444,15 @@ def test_an_asker_that_was_only_thought_to_work_goes_on_waiting_when_it_is_seen_
     assert alpha.fate(reply) == "injected"
 
 
-def test_neighbours_ask_and_answer_by_the_same_rules_without_a_broker() -> None:
+def test_local_ask_follows_same_rules_without_broker() -> None:
     world = World("alpha")
     (alpha,) = world.hosts
     alpha.run(AttachRequested(alpha.call(), agent("worker", "alpha")))
     refused = asking(alpha, to="lead")
     assert alpha.fate(refused) == "failed(no-waiter)"
-    ear = listening(alpha)
+    pull = listening(alpha)
     question = asking(alpha, to="lead")
-    assert heard(alpha, ear) == [question]
+    assert heard(alpha, pull) == [question]
     call = waiting(alpha, question)
     reply, answer_call = answering(alpha, question)
     assert answers(alpha, call) == [reply]
@@ -468,8 +468,8 @@ def test_neighbours_ask_and_answer_by_the_same_rules_without_a_broker() -> None:
     assert not alpha.out
 
 
-def test_what_is_due_to_a_host_is_told_apart_from_questions() -> None:
-    """NO_WAITER waits for no list: it goes by itself, before what else is owed."""
+def test_no_waiter_is_sent_separately_from_other_receipts() -> None:
+    """NO_WAITER is a message of its own, never an entry in an OUTCOME batch."""
     _world, alpha, beta = pair()
     beta.send("lead@alpha", sender="worker")
     question = asking(beta)
@@ -485,15 +485,15 @@ def test_what_is_due_to_a_host_is_told_apart_from_questions() -> None:
     assert question
 
 
-def test_a_notice_told_twice_changes_nothing() -> None:
+def test_duplicate_no_waiter_is_ignored() -> None:
     world, alpha, beta = pair()
     question = asking(beta)
     world.settle()
-    told_again = notice(Kind.NO_WAITER, alpha, beta, question, alpha.gid("lead"))
-    assert told(beta.get(told_again)) == ["ack"]
+    duplicate = notice(Kind.NO_WAITER, alpha, beta, question, alpha.gid("lead"))
+    assert told(beta.get(duplicate)) == ["ack"]
 
 
-def test_nobody_asks_itself() -> None:
+def test_agent_cannot_ask_itself() -> None:
     _, alpha, _ = pair()
     listening(alpha)
     asking(alpha, to="lead", sender="lead")

@@ -1,4 +1,4 @@
-"""Ask and answer in every wrong order, and from those who have no say: each ends in a stated outcome."""
+"""ASK and ANSWER traffic that is out of order, duplicated or sent by a third party."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.support.core.builders import Host, World, told
 from tests.support.core.messages import failed, outcome
 
 
-def three() -> tuple[World, Host, Host, Host]:
+def three_hosts() -> tuple[World, Host, Host, Host]:
     world = World("alpha", "beta", "gamma")
     world.open()
     for host in world.hosts:
@@ -24,14 +24,14 @@ def three() -> tuple[World, Host, Host, Host]:
     return world, alpha, beta, gamma
 
 
-def test_an_answer_without_its_question_is_refused() -> None:
-    _world, alpha, beta, _ = three()
+def test_answer_to_unknown_question_is_refused() -> None:
+    _world, alpha, beta, _ = three_hosts()
     parsed = answer_by_hand(alpha, "lead", beta.gid("worker"), alpha.new_id())
     assert told(beta.get(parsed)) == ["load", "note refused not-party", "publish FAILED alpha", "reject"]
 
 
-def test_an_answer_by_another_host_than_the_one_asked_is_refused() -> None:
-    world, alpha, beta, gamma = three()
+def test_answer_from_third_host_is_refused() -> None:
+    world, alpha, beta, gamma = three_hosts()
     listening(alpha)
     question = asking(beta)
     world.settle()
@@ -41,10 +41,10 @@ def test_an_answer_by_another_host_than_the_one_asked_is_refused() -> None:
     assert call not in beta.results
 
 
-def test_a_question_that_was_refused_once_is_over_though_a_good_copy_of_it_was_taken() -> None:
-    """A spoilt copy came first; what is said of the good one behind it comes to nobody."""
-    world, alpha, beta, _ = three()
-    ear = listening(alpha)
+def test_refused_question_stays_failed_when_valid_copy_is_accepted() -> None:
+    """The refusal of a corrupt copy ends the asker's call, so a receipt for the valid copy is too late."""
+    world, alpha, beta, _ = three_hosts()
+    pull = listening(alpha)
     question = asking(beta)
     world.settle()
     call = waiting(beta, question)
@@ -53,22 +53,22 @@ def test_a_question_that_was_refused_once_is_over_though_a_good_copy_of_it_was_t
     assert call in beta.results
     beta.get(outcome(alpha, beta, (question, row.gid, row.leaf, "held")))
     assert beta.fate(question) == "failed(refused: signature at alpha)"
-    assert heard(alpha, ear) == [question]
+    assert heard(alpha, pull) == [question]
     reply, _ = answering(alpha, question)
     world.settle()
     assert alpha.fate(reply) == "failed(too-late)"
 
 
-def test_an_answer_by_a_neighbour_of_the_one_asked_is_refused() -> None:
-    world, alpha, beta, _ = three()
+def test_answer_from_other_entity_on_recipients_host_is_refused() -> None:
+    world, alpha, beta, _ = three_hosts()
     listening(alpha)
     question = asking(beta)
     world.settle()
     assert "note refused not-party" in told(beta.get(answer_by_hand(alpha, "human", beta.gid("worker"), question)))
 
 
-def test_an_answer_of_another_turn_is_refused() -> None:
-    world, alpha, beta, _ = three()
+def test_answer_with_wrong_turn_id_is_refused() -> None:
+    world, alpha, beta, _ = three_hosts()
     listening(alpha)
     question = asking(beta)
     world.settle()
@@ -76,15 +76,15 @@ def test_an_answer_of_another_turn_is_refused() -> None:
     assert "note refused not-party" in told(beta.get(parsed))
 
 
-def test_an_answer_to_a_message_that_is_no_question_is_refused() -> None:
-    world, alpha, beta, _ = three()
+def test_incoming_answer_to_ordinary_message_is_refused() -> None:
+    world, alpha, beta, _ = three_hosts()
     sent = beta.send("lead@alpha", sender="worker")
     world.settle()
     assert "note refused not-party" in told(beta.get(answer_by_hand(alpha, "lead", beta.gid("worker"), sent)))
 
 
-def test_an_answer_that_overtakes_the_word_about_its_question_counts() -> None:
-    _world, alpha, beta, _ = three()
+def test_answer_arriving_before_publish_confirm_is_accepted() -> None:
+    _world, alpha, beta, _ = three_hosts()
     listening(alpha)
     question = asking(beta)
     (publish,) = beta.taken()
@@ -100,8 +100,8 @@ def test_an_answer_that_overtakes_the_word_about_its_question_counts() -> None:
     assert beta.sent(question).answered_by == reply
 
 
-def test_the_same_answer_twice_is_acknowledged_and_lands_once() -> None:
-    world, alpha, beta, _ = three()
+def test_duplicate_answer_is_acknowledged_and_delivered_once() -> None:
+    world, alpha, beta, _ = three_hosts()
     listening(alpha)
     question = asking(beta)
     world.settle()
@@ -114,9 +114,9 @@ def test_the_same_answer_twice_is_acknowledged_and_lands_once() -> None:
     assert beta.resolved[call] == 1
 
 
-def test_an_abandoned_that_overtakes_its_question_leaves_a_tombstone() -> None:
-    world, alpha, beta, _ = three()
-    ear = listening(alpha)
+def test_abandoned_before_question_leaves_tombstone() -> None:
+    world, alpha, beta, _ = three_hosts()
+    pull = listening(alpha)
     question = asking(beta)
     (publish,) = beta.taken()
     beta.hand(publish)
@@ -124,12 +124,12 @@ def test_an_abandoned_that_overtakes_its_question_leaves_a_tombstone() -> None:
     beta.cancel(question)
     world.settle()
     assert told(alpha.get(beta.signed(publish))) == ["record recalled(abandoned)", "ack"]
-    assert ear not in alpha.results
+    assert pull not in alpha.results
     assert beta.fate(question) == "failed(abandoned)"
 
 
-def test_the_tombstone_outlives_a_restart() -> None:
-    world, alpha, beta, _ = three()
+def test_tombstone_survives_restart() -> None:
+    world, alpha, beta, _ = three_hosts()
     question = asking(beta)
     (publish,) = beta.taken()
     beta.hand(publish)
@@ -142,19 +142,19 @@ def test_the_tombstone_outlives_a_restart() -> None:
     assert "record recalled(abandoned)" in told(alpha.get(beta.signed(publish)))
 
 
-def test_a_tombstone_of_another_host_stands_in_nobodys_way() -> None:
-    world, alpha, beta, gamma = three()
-    ear = listening(alpha)
+def test_tombstone_from_third_host_does_not_block_question() -> None:
+    world, alpha, beta, gamma = three_hosts()
+    pull = listening(alpha)
     question = asking(beta)
     alpha.get(notice(Kind.ABANDONED, gamma, alpha, question, alpha.gid("lead")))
     world.settle()
-    assert ear in alpha.results
+    assert pull in alpha.results
     assert beta.fate(question) == "held"
 
 
 @pytest.mark.parametrize("by", ["beta", "gamma"])
-def test_a_question_is_abandoned_by_the_host_that_asked_and_for_that_turn_alone(by: str) -> None:
-    world, alpha, beta, gamma = three()
+def test_abandoned_with_wrong_host_or_turn_id_is_rejected(by: str) -> None:
+    world, alpha, beta, gamma = three_hosts()
     listening(alpha)
     question = asking(beta)
     world.settle()
@@ -164,25 +164,25 @@ def test_a_question_is_abandoned_by_the_host_that_asked_and_for_that_turn_alone(
     assert alpha.state(question, "lead") == "offered"
 
 
-def test_an_abandoned_about_a_question_that_is_over_changes_nothing() -> None:
-    world, alpha, beta, _ = three()
+def test_abandoned_for_finished_question_is_ignored() -> None:
+    world, alpha, beta, _ = three_hosts()
     question = asking(beta)
     world.settle()
     assert told(alpha.get(notice(Kind.ABANDONED, beta, alpha, question, alpha.gid("lead")))) == ["ack"]
     assert alpha.state(question, "lead") == "failed(no-waiter)"
 
 
-def test_an_abandoned_for_somebody_who_does_not_live_here_is_refused() -> None:
-    _world, alpha, beta, gamma = three()
+def test_abandoned_for_non_local_entity_is_rejected() -> None:
+    _world, alpha, beta, gamma = three_hosts()
     parsed = notice(Kind.ABANDONED, beta, alpha, beta.new_id(), gamma.gid("human"))
     assert told(alpha.get(parsed)) == ["load", "note not-party abandoned", "reject"]
 
 
 @pytest.mark.parametrize("kind", [Kind.NO_WAITER, Kind.TOO_LATE])
-def test_a_notice_about_a_question_counts_from_the_host_that_was_asked_about_that_turn_and_kind_alone(
+def test_receipt_must_match_host_turn_id_and_message_kind(
     kind: Kind,
 ) -> None:
-    world, alpha, beta, gamma = three()
+    world, alpha, beta, gamma = three_hosts()
     listening(alpha)
     question, sent = asking(beta), beta.send("lead@alpha", sender="worker")
     world.settle()
@@ -193,12 +193,12 @@ def test_a_notice_about_a_question_counts_from_the_host_that_was_asked_about_tha
         notice(kind, alpha, beta, sent, lead),
         notice(kind, alpha, beta, alpha.new_id(), lead),
     ):
-        assert [word for word in told(beta.get(parsed)) if word.startswith(("note not-party", "reject"))]
+        assert [line for line in told(beta.get(parsed)) if line.startswith(("note not-party", "reject"))]
     assert beta.fate(question) == "held"
 
 
-def test_too_late_is_said_of_answers_and_not_of_questions() -> None:
-    world, alpha, beta, _ = three()
+def test_too_late_for_a_question_is_rejected() -> None:
+    world, alpha, beta, _ = three_hosts()
     listening(alpha)
     question = asking(beta)
     world.settle()
@@ -206,8 +206,8 @@ def test_too_late_is_said_of_answers_and_not_of_questions() -> None:
     assert beta.fate(question) == "held"
 
 
-def test_only_the_one_who_was_asked_answers() -> None:
-    world, alpha, beta, _ = three()
+def test_only_recipient_can_answer() -> None:
+    world, alpha, beta, _ = three_hosts()
     listening(alpha)
     question = asking(beta)
     world.settle()
@@ -219,8 +219,8 @@ def test_only_the_one_who_was_asked_answers() -> None:
     assert failed.reason == "not-yours"
 
 
-def test_what_is_no_question_is_not_answered() -> None:
-    world, alpha, beta, _ = three()
+def test_answering_ordinary_message_is_usage_error() -> None:
+    world, alpha, beta, _ = three_hosts()
     sent = beta.send("lead@alpha", sender="worker")
     world.settle()
     _, call = answering(alpha, sent)
@@ -229,8 +229,8 @@ def test_what_is_no_question_is_not_answered() -> None:
     assert (failed.code, failed.reason) == (2, "not-a-question")
 
 
-def test_an_answer_without_a_link_fails_at_once_and_the_question_stays_open() -> None:
-    world, alpha, beta, _ = three()
+def test_answer_without_broker_fails_and_question_stays_open() -> None:
+    world, alpha, beta, _ = three_hosts()
     listening(alpha)
     question = asking(beta)
     world.settle()
@@ -240,8 +240,8 @@ def test_an_answer_without_a_link_fails_at_once_and_the_question_stays_open() ->
     assert alpha.state(question, "lead") == "offered"
 
 
-def test_questions_to_one_entity_are_bounded() -> None:
-    world, alpha, beta, _ = three()
+def test_open_questions_per_entity_are_limited() -> None:
+    world, alpha, beta, _ = three_hosts()
     for number in range(101):
         listening(alpha, session=f"ear-{number}")
         question = asking(beta)
@@ -249,16 +249,16 @@ def test_questions_to_one_entity_are_bounded() -> None:
     assert (beta.fate(question), beta.sent(question).detail) == ("failed(no-waiter)", "backlog")
 
 
-def test_what_is_live_is_not_retried() -> None:
-    world, _alpha, beta, _ = three()
+def test_question_cannot_be_retried() -> None:
+    world, _alpha, beta, _ = three_hosts()
     question = asking(beta)
     world.settle()
-    told_words = told(beta.run(ask.RetryRequested(beta.call(), beta.sent(question), b"which port?")))
-    assert told_words == ["fail 2 not-retryable"]
+    summary = told(beta.run(ask.RetryRequested(beta.call(), beta.sent(question), b"which port?")))
+    assert summary == ["fail 2 not-retryable"]
 
 
-def test_an_agent_that_is_gone_takes_its_questions_with_it() -> None:
-    world, alpha, beta, _ = three()
+def test_removing_agent_fails_its_open_questions() -> None:
+    world, alpha, beta, _ = three_hosts()
     listening(alpha)
     question = asking(beta)
     world.settle()
