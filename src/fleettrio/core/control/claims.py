@@ -1,32 +1,25 @@
-"""Claims: who works on what. The first who asks for a key has it, everybody else learns who that is.
+"""Claims: exclusive leases on work keys, so that two agents do not do the same work.
+
+The first entity to claim a key holds it. Later claimants are told who the holder is.
 
     free ──claim──► held ──release, holder gone──► free
                      │ ▲
-      10 min without │ │ claim by the same holder
-      its holder     ▼ │
-                   lapsed ──claim --lapsed──► held by another, with the next fence
+       holder absent │ │ claim by the same holder
+       for 10 min    ▼ │
+                   lapsed ──claim --lapsed──► held by another entity, with the next fence
 
 Rules:
-1. One arbiter a key: the host named in it (`beta:issue-149`), else the host whose message carries the claim, else the
-   host where it is asked. Only the arbiter decides; one that cannot be reached is an error, never a guess.
-2. A claim is renewed by its holder being there: idle, working or blocked. It lapses 10 minutes after that last was.
-   Nobody gets a lapsed key by itself: somebody must say so.
-3. Every grant has a fence, higher than all before it on this host. Acts of an old holder, or with an old fence, fail.
-4. A claim is recorded before anybody is told of it.
-5. A grant whose asker no longer waits for the answer is taken back: nobody holds a key without knowing it.
-6. A message that carries a claim lands only with the one who has it; for the others it ends `claimed-by`. Nobody can
-   have a key of a host that is not in the fleet: such a message is not sent, and one that comes ends `claim-undecided`.
-
-Messages that carry a claim: each lands only with the agent that has the key, and asks for it when it could land.
-
-Rules:
-1. The question is put when the agent is ready for the message, not before: a busy agent must not keep others from work
-   that it does not begin.
-2. An arbiter on another host is asked once an opportunity; what it said is remembered until the message has landed or
-   ended. Until it first answers, or does not, what came later from the same sender waits behind the message.
-3. An arbiter that does not answer is asked again; the message waits, and what came later passes it: order is about
-   messages that can land.
-4. An arbiter that is not in the fleet can never decide: the message ends `claim-undecided`.
+1. Each key has one arbiter, the host that grants it: the host named in the key (`beta:issue-149`), else the host whose
+   message carries the claim, else the host where the claim is made. An unreachable arbiter is an error; no other host
+   decides in its place.
+2. A claim stays valid while its holder is idle, working or blocked, and lapses 10 minutes after that. A lapsed key
+   changes hands only on explicit request.
+3. Every grant has a fence (a fencing token) higher than all earlier ones on this host. Operations by a former holder or
+   with an old fence fail.
+4. A claim is stored before it is reported.
+5. A grant is revoked if the claimant stopped waiting for the result, so that no entity holds a key unknowingly.
+6. A message that carries a claim is delivered only to the holder, and fails as `claimed-by` for other recipients. If
+   the arbiter is not in the fleet, the message is not sent, and one that arrives anyway fails as `claim-undecided`.
 """
 
 from __future__ import annotations
@@ -54,91 +47,96 @@ __all__ = ("LEASE_MS", "ClaimGate", "Claims", "key_problem", "no_such_arbiter", 
 
 LEASE_MS = 10 * 60 * 1000
 ANNOUNCED_MS = 15_000
-"""By then an entity has been heard of wherever its host is heard."""
-MOST_CLAIMS = 100_000
-MOST_LISTED = 200
-KEY_MOST = 200
+"""Time within which a new entity's presence reaches every host that gets its gateway's heartbeats."""
+MAX_CLAIMS = 100_000
+MAX_LISTED = 200
+MAX_KEY_LENGTH = 200
 
-ASK_AGAIN_S = 5.0
-MOST_ASKED = 1_000
+RETRY_S = 5.0
+MAX_CACHED_DECISIONS = 1_000
 CLAIMED_BY, CLAIM_UNDECIDED = "claimed-by", "claim-undecided"
 
 
 def split_key(key: str) -> tuple[HostId | None, str]:
-    """The host that a key names as its arbiter, if it does, and the key as that host knows it."""
+    """Split `host:key` into the arbiter and the bare key. The arbiter is None if there is no prefix."""
     host, colon, bare = key.partition(":")
     return (HostId(host), bare) if colon and bare else (None, key)
 
 
 def no_such_arbiter(host: HostId) -> str:
-    """What is wrong with a key that names `host`, which is not in the fleet."""
-    return f"no host {host!r} is in the fleet: what stands before a colon names the host that decides"
+    """Return the error text for a key whose arbiter is not in the fleet."""
+    return f"host {host!r} is not in the fleet; the part of a key before the colon names the host that grants it"
 
 
 def key_problem(key: str) -> str:
-    """What is wrong with a key, its arbiter's name taken off, that somebody here wants; empty when nothing is."""
-    if not 0 < len(key) <= KEY_MOST or not key.isprintable() or key != key.strip():
-        return f"a key is 1 to {KEY_MOST} printable characters, without blanks around it"
-    return f"{key!r} names a host and no key" if key.endswith(":") else ""
+    """Return why a bare key from a local client is invalid, or "" if it is valid."""
+    if not 0 < len(key) <= MAX_KEY_LENGTH or not key.isprintable() or key != key.strip():
+        return f"a key must be 1 to {MAX_KEY_LENGTH} printable characters, with no leading or trailing whitespace"
+    return f"{key!r} has no key after the colon" if key.endswith(":") else ""
 
 
 class Claims:
-    def __init__(self, me: GatewayIdentity, roster: Roster, rpc: Rpc, kept: Iterable[Claim]) -> None:
+    """The arbiter for this host's keys. Serves the RPC procedures `claim`, `release` and `claims`."""
+
+    def __init__(self, me: GatewayIdentity, roster: Roster, rpc: Rpc, restored: Iterable[Claim]) -> None:
         self._me = me
         self._roster = roster
-        self.rows: dict[str, Claim] = {claim.key: claim for claim in kept}
+        self.rows: dict[str, Claim] = {claim.key: claim for claim in restored}
         self._fence = max((claim.fence for claim in self.rows.values()), default=0)
         rpc.register("claim", self._on_claim, self._undo_claim)
         rpc.register("release", self._on_release)
         rpc.register("claims", self._on_list)
 
-    # --- deciding
+    # --- granting and releasing
 
     def claim(
         self, key: str, gid: Gid, host: HostId, now: Now, *, take_lapsed: bool = False
     ) -> tuple[Claim, list[Action]]:
-        """The claim as it is after `gid` asked for it: its own or another's. Raises `Failure`: there are too many."""
+        """Try to claim `key` for `gid`, and return the resulting claim, which may have another holder.
+
+        Raises `ProcedureError` if the key is new and this host already has `MAX_CLAIMS` claims.
+        """
         known = self.rows.get(key)
         if known is not None and known.holder and not self._is_gone(known, now):
             if known.holder != gid and not (take_lapsed and self.is_lapsed(known, now)):
                 return known, []
             if known.holder == gid:
                 return self._record(msgspec.structs.replace(known, lease=_lease(now)), known)
-        elif known is None and len(self.rows) >= MOST_CLAIMS:
-            raise Failure(f"{self._me.host} has {MOST_CLAIMS} claims: release some")
+        elif known is None and len(self.rows) >= MAX_CLAIMS:
+            raise Failure(f"{self._me.host} has reached its limit of {MAX_CLAIMS} claims; release some first")
         self._fence += 1
         granted = Claim(key=key, holder=gid, host=host, fence=self._fence, at=now.wall, lease=_lease(now))
         return self._record(granted, known)
 
     def release(self, key: str, gid: Gid, fence: int | None, now: Now) -> list[Action]:
-        """Let go of it. Raises `Failure` for whoever does not hold it (any more)."""
+        """Release a claim. Raises `ProcedureError` if `gid` does not hold it or `fence` is out of date."""
         known = self.rows.get(key)
         if known is None or not known.holder:
-            raise Failure(f"nobody holds {key!r}")
+            raise Failure(f"{key!r} is not claimed")
         if known.holder != gid:
             raise Failure(f"{key!r} is held by {self._address(known)} (fence {known.fence})")
         if fence is not None and fence != known.fence:
-            raise Failure(f"{key!r} was granted anew since: its fence is {known.fence}, not {fence}")
+            raise Failure(f"{key!r} has been granted again: the current fence is {known.fence}, not {fence}")
         return self._free(known, now)
 
     def gone(self, gid: Gid, now: Now) -> list[Action]:
-        """An entity of this host is gone for good: what it held is free."""
+        """Release all claims of a local entity that has been removed."""
         held = [claim for claim in self.rows.values() if claim.holder == gid]
         return [action for claim in held for action in self._free(claim, now)]
 
     def is_lapsed(self, claim: Claim, now: Now) -> bool:
-        """Nobody has seen its holder at work for 10 minutes."""
-        seen = self._seen_until(claim, now)
+        """Return whether the claim's holder has been absent for longer than `LEASE_MS`."""
+        seen = self._last_seen(claim, now)
         return now.wall > max(claim.lease, 0 if seen is None else seen + LEASE_MS)
 
     def undo(self, action: RecordClaim, _: Now) -> None:
-        """The store could not record it: it is as it was."""
+        """Roll back a change that the store failed to write."""
         if action.before is None:
             self.rows.pop(action.claim.key, None)
         else:
             self.rows[action.claim.key] = action.before
 
-    # --- inside
+    # --- helpers
 
     def _record(self, claim: Claim, before: Claim | None) -> tuple[Claim, list[Action]]:
         self.rows[claim.key] = claim
@@ -148,8 +146,8 @@ class Claims:
         free = msgspec.structs.replace(claim, holder=Gid(""), at=now.wall, lease=now.wall)
         return self._record(free, claim)[1]
 
-    def _seen_until(self, claim: Claim, now: Now) -> WallMs | None:
-        """When its holder was last there."""
+    def _last_seen(self, claim: Claim, now: Now) -> WallMs | None:
+        """Return when the holder was last present, or None if the holder is unknown."""
         if entity := self._roster.entities.get(claim.holder):
             return entity.since if entity.status in CLOSED else now.wall
         other, peer = self._roster.others.get(claim.holder), self._roster.peers.get(claim.host)
@@ -158,9 +156,10 @@ class Claims:
         return min(other.since, peer.heard_at) if other.status in CLOSED else peer.heard_at
 
     def _is_gone(self, claim: Claim, now: Now) -> bool:
-        """Its holder is known not to exist any more: its host's roster, known whole, does not have it.
+        """Return whether the holder is missing from the complete roster of its host.
 
-        An agent may claim before its first presence is here: right after the grant that proves nothing.
+        A remote agent's claim can arrive before its first presence message, so its absence counts only from
+        `ANNOUNCED_MS` after the grant.
         """
         if claim.host == self._me.host:
             return claim.holder not in self._roster.entities
@@ -172,44 +171,44 @@ class Claims:
     def _address(self, claim: Claim) -> str:
         return self._roster.address(claim.holder, claim.host)
 
-    # --- asked by a host (this one included)
+    # --- RPC procedures, for remote and local callers
 
     def _on_claim(self, host: HostId, args: Mapping[str, Any], now: Now) -> tuple[Any, list[Action]]:
-        key, gid = self._who(host, args)
+        key, gid = self._parse_args(host, args)
         newest = self._fence
         claim, actions = self.claim(key, gid, host, now, take_lapsed=args.get("lapsed") is True)
-        return self._described(claim, now) | {"granted": claim.holder == gid, "new": claim.fence > newest}, actions
+        return self._describe(claim, now) | {"granted": claim.holder == gid, "new": claim.fence > newest}, actions
 
-    def _undo_claim(self, said: Any, now: Now) -> list[Action]:
-        """Of a grant that was new and was not asked for again. `said` is the result of `_on_claim`."""
-        known = self.rows.get(said["key"])
-        if not said["new"] or known is None or not known.holder or known.fence != said["fence"]:
+    def _undo_claim(self, result: Any, now: Now) -> list[Action]:
+        """Revoke a new grant unless it has been renewed since. `result` is the value that `_on_claim` returned."""
+        known = self.rows.get(result["key"])
+        if not result["new"] or known is None or not known.holder or known.fence != result["fence"]:
             return []
         return self._free(known, now) if known.lease == known.at + LEASE_MS else []
 
     def _on_release(self, host: HostId, args: Mapping[str, Any], now: Now) -> tuple[Any, list[Action]]:
-        key, gid = self._who(host, args)
+        key, gid = self._parse_args(host, args)
         fence = args.get("fence")
         actions = self.release(key, gid, fence if isinstance(fence, int) else None, now)
         return {"key": key}, actions
 
     def _on_list(self, host: HostId, args: Mapping[str, Any], now: Now) -> tuple[Any, list[Action]]:
         held = [claim for claim in self.rows.values() if claim.holder and not self._is_gone(claim, now)]
-        listed = sorted(held, key=lambda claim: claim.key)[:MOST_LISTED]
-        return {"claims": [self._described(claim, now) for claim in listed], "cut": len(held) > len(listed)}, []
+        listed = sorted(held, key=lambda claim: claim.key)[:MAX_LISTED]
+        return {"claims": [self._describe(claim, now) for claim in listed], "cut": len(held) > len(listed)}, []
 
-    def _who(self, host: HostId, args: Mapping[str, Any]) -> tuple[str, Gid]:
-        """The key, and the asking entity, which must live on the asking host."""
+    def _parse_args(self, host: HostId, args: Mapping[str, Any]) -> tuple[str, Gid]:
+        """Return the validated key and claimant. The claimant must belong to the calling host."""
         key, gid, salt = args.get("key"), args.get("gid"), args.get("salt")
-        if not isinstance(key, str) or not 0 < len(key) <= KEY_MOST or not key.isprintable():
-            raise Failure(f"a key is 1 to {KEY_MOST} printable characters")
+        if not isinstance(key, str) or not 0 < len(key) <= MAX_KEY_LENGTH or not key.isprintable():
+            raise Failure(f"a key must be 1 to {MAX_KEY_LENGTH} printable characters")
         if not isinstance(gid, str) or not isinstance(salt, bytes) or not is_gid(gid) or len(salt) != 16:
-            raise Failure("a claim names who claims: `gid` and `salt`")
+            raise Failure("a claim must identify the claimant with `gid` and `salt`")
         if derive_gid(self._me.fleet_id, host, salt) != gid:
-            raise Failure(f"that entity does not live on {host}")
+            raise Failure(f"the claimant does not belong to host {host}")
         return key, Gid(gid)
 
-    def _described(self, claim: Claim, now: Now) -> dict[str, Any]:
+    def _describe(self, claim: Claim, now: Now) -> dict[str, Any]:
         return {
             "key": claim.key,
             "holder": str(claim.holder),
@@ -225,6 +224,18 @@ def _lease(now: Now) -> WallMs:
 
 
 class ClaimGate:
+    """Acquires a message's claim at delivery time, so that only the key's holder receives the message.
+
+    Rules:
+    1. The claim is requested only when the agent is ready for the message. A busy agent must not reserve work that
+       others could start.
+    2. A remote arbiter is called once per delivery attempt, and its decision is cached until the message is delivered
+       or ends. Later messages from the same sender wait until the first call returns or fails.
+    3. An unresponsive arbiter is retried. The message stays queued and later messages overtake it, since ordering
+       applies only to deliverable messages.
+    4. If the arbiter is not in the fleet, the message fails as `claim-undecided`.
+    """
+
     def __init__(
         self, me: GatewayIdentity, roster: Roster, inbox: Inbox, claims: Claims, rpc: Rpc, timers: Timers
     ) -> None:
@@ -234,82 +245,85 @@ class ClaimGate:
         self._claims = claims
         self._rpc = rpc
         self._timers = timers
-        self._said: dict[Key, Decision | None] = {}
-        """What a remote arbiter said of a message; None: it has its key. While it is asked, why it waits."""
-        self._silent: set[Key] = set()
-        """Messages whose arbiter did not answer when it was last asked (rule 3)."""
-        self._asked = 0
-        self.timer_handlers: TimerHandlers = {"claim": self._ask_again}
+        self._decisions: dict[Key, Decision | None] = {}
+        """Per message with a remote arbiter: None if granted, `End` if denied, `Hold` while undecided."""
+        self._unanswered: set[Key] = set()
+        """Messages whose latest call to the arbiter failed (rule 3)."""
+        self._call_count = 0
+        self.timer_handlers: TimerHandlers = {"claim": self._retry}
 
     def judge(self, row: InboxRow, _now: Now) -> Decision | None:
-        """While its arbiter is asked it stays; once another has its key, or nobody ever can, it ends."""
+        """Hold a message while its claim is undecided, and fail it if the claim was denied or has no arbiter."""
         if not row.claim:
             return None
         arbiter, _ = _arbiter_of(row)
         if not self._roster.is_of_fleet(arbiter):
-            return End(InboxState.FAILED, CLAIM_UNDECIDED, f"no host {arbiter!r} is in the fleet")
-        return self._said.get(row.key)
+            return End(InboxState.FAILED, CLAIM_UNDECIDED, f"host {arbiter!r} is not in the fleet")
+        return self._decisions.get(row.key)
 
     def take(self, row: InboxRow, now: Now) -> tuple[Decision | None, list[Action]]:
+        """Claim the key of a message that is about to be delivered. A decision of None allows the delivery."""
         if not row.claim:
             return None, []
         arbiter, key = _arbiter_of(row)
         if arbiter == self._me.host:
-            return self._decide(row, key, now)
-        at = row.key
-        if at in self._said:  # ours: `judge` has let it pass
-            self._forget(at)
+            return self._claim_locally(row, key, now)
+        row_key = row.key
+        if row_key in self._decisions:  # granted, or the gate would have stopped the message
+            self._forget(row_key)
             return None, []
-        if len(self._said) > MOST_ASKED:
-            for gone in self._said.keys() - self._inbox.rows.keys():  # of messages that ended meanwhile
+        if len(self._decisions) > MAX_CACHED_DECISIONS:
+            for gone in self._decisions.keys() - self._inbox.rows.keys():  # messages that have since ended
                 self._forget(gone)
-        self._said[at] = Hold(f"asking {arbiter} who has {key!r}", passes=at in self._silent)
-        actions = self._ask(row, arbiter, key, now)
-        return self._said[at], actions  # where it cannot even be asked, that is known by now
+        self._decisions[row_key] = Hold(
+            f"waiting for {arbiter} to decide the claim on {key!r}", passes=row_key in self._unanswered
+        )
+        actions = self._call_arbiter(row, arbiter, key, now)
+        return self._decisions[row_key], actions  # already updated if the call failed immediately
 
-    def _forget(self, at: Key) -> None:
-        self._said.pop(at, None)
-        self._silent.discard(at)
+    def _forget(self, row_key: Key) -> None:
+        self._decisions.pop(row_key, None)
+        self._unanswered.discard(row_key)
 
-    def _decide(self, row: InboxRow, key: str, now: Now) -> tuple[Decision | None, list[Action]]:
+    def _claim_locally(self, row: InboxRow, key: str, now: Now) -> tuple[Decision | None, list[Action]]:
         try:
             claim, actions = self._claims.claim(key, row.gid, self._me.host, now)
         except Failure as failure:
             return Hold(str(failure)), []
         if claim.holder == row.gid:
             return None, actions
-        return self._taken(self._roster.address(claim.holder, claim.host)), actions
+        return self._denied(self._roster.address(claim.holder, claim.host)), actions
 
     @staticmethod
-    def _taken(holder: str) -> End:
+    def _denied(holder: str) -> End:
         return End(InboxState.FAILED, CLAIMED_BY, holder)
 
-    def _ask(self, row: InboxRow, arbiter: HostId, key: str, now: Now) -> list[Action]:
-        entity, at = self._roster.entities[row.gid], row.key
-        self._asked += 1
-        seed = hashlib.blake2b(f"{row.msg_id} {row.gid} {self._asked}".encode(), digest_size=10).digest()
+    def _call_arbiter(self, row: InboxRow, arbiter: HostId, key: str, now: Now) -> list[Action]:
+        entity, row_key = self._roster.entities[row.gid], row.key
+        self._call_count += 1
+        seed = hashlib.blake2b(f"{row.msg_id} {row.gid} {self._call_count}".encode(), digest_size=10).digest()
 
-        def then(answer: Answer, now: Now) -> list[Action]:
-            if answer.error or not isinstance(answer.value, dict):
-                why = answer.error or f"{arbiter} gave an answer that is not understood"
-                self._silent.add(at)
-                self._said[at] = Hold(f"{arbiter} decides who has {key!r}: {why}", passes=True)
-                self._timers.set(("claim", row.msg_id, row.gid), Seconds(now.mono + ASK_AGAIN_S))
+        def on_result(response: Answer, now: Now) -> list[Action]:
+            if response.error or not isinstance(response.value, dict):
+                error = response.error or f"{arbiter} sent a malformed response"
+                self._unanswered.add(row_key)
+                self._decisions[row_key] = Hold(f"{arbiter} has not decided the claim on {key!r}: {error}", passes=True)
+                self._timers.set(("claim", row.msg_id, row.gid), Seconds(now.mono + RETRY_S))
                 return []
-            said = answer.value
-            is_ours = said.get("granted") is True
-            self._said[at] = None if is_ours else self._taken(str(said.get("name", "another"))[:96])
-            self._silent.discard(at)
+            result = response.value
+            is_granted = result.get("granted") is True
+            self._decisions[row_key] = None if is_granted else self._denied(str(result.get("name", "another"))[:96])
+            self._unanswered.discard(row_key)
             return self._inbox.intake.let_go([row.gid], now)
 
         args = {"key": key, "gid": str(row.gid), "salt": entity.salt}
         msg_id = new_msg_id(now.wall, seed)
-        return self._rpc.call(arbiter, "claim", args, then, now, msg_id=msg_id, trace_id=row.trace_id)
+        return self._rpc.call(arbiter, "claim", args, on_result, now, msg_id=msg_id, trace_id=row.trace_id)
 
-    def _ask_again(self, name: tuple[str, ...], now: Now) -> list[Action]:
-        """The arbiter did not answer: the message is judged anew."""
+    def _retry(self, name: tuple[str, ...], now: Now) -> list[Action]:
+        """Drop the cached failure, so that the next delivery attempt calls the arbiter again."""
         msg_id, gid = MsgId(name[0]), Gid(name[1])
-        self._said.pop((msg_id, gid), None)
+        self._decisions.pop((msg_id, gid), None)
         return self._inbox.intake.let_go([gid], now)
 
 

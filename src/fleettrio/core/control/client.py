@@ -1,12 +1,10 @@
-"""Control kinds that this host asks of another one, or of itself, for an entity here: SPAWN, STOP, PAUSE.
+"""Send fail-fast messages: ASK, ANSWER and the control requests SPAWN, STOP and PAUSE.
 
-An order is sent and tracked like a message: it has a row in the outbox, addressed to the gateway of its host, and ends
-in the word of that host (`ready`, `done`, `failed`). Orders are live, but for PAUSE.
+These are published immediately, to an online host that supports the kind, or the client's call fails. PAUSE alone can
+also be queued at the broker for an offline host. Messages for this host bypass the broker.
 
-What is done at once or not at all: ASK, ANSWER, and what one host asks of another (`orders`).
-
-It goes out now, to a host that is heard and knows the kind, or its call fails. For this host itself it never touches
-the broker.
+A control request is tracked like any message. It has an outbox row addressed to the target host's gateway, and ends
+with a receipt from that host: `ready`, `done` or `failed`.
 """
 
 from __future__ import annotations
@@ -33,11 +31,13 @@ from fleettrio.wire.signing import VerifiedEnvelope
 __all__ = ("ControlClient", "ControlRequest", "ImmediateSender")
 
 
-TakeHere = Callable[[VerifiedEnvelope, Now], list[Action]]
-"""What this host does with it as its recipient. Raises `Refused`, `MalformedEnvelope` before anything is recorded."""
+LocalHandler = Callable[[VerifiedEnvelope, Now], list[Action]]
+"""Receives a message addressed to this host. May raise `Refused` or `MalformedEnvelope` before storing anything."""
 
 
 class ImmediateSender:
+    """Publishes a fail-fast message, or passes it straight to a handler if its recipient is local."""
+
     def __init__(
         self, me: GatewayIdentity, roster: Roster, link: BrokerLink, outbox: Outbox, calls: CallRegistry
     ) -> None:
@@ -48,27 +48,38 @@ class ImmediateSender:
         self._calls = calls
 
     def refuse(self, call: int, kind: str, host: HostId, now: Now, *, is_live: bool = True) -> Fail | None:
-        """The end of `call`, which asks for `kind` at `host`; None when it may go out. What is not `is_live` may go to
-        a host that is not heard."""
+        """Return the failure for `call` if `kind` cannot be sent to `host` now, otherwise None.
+
+        If `is_live` is false, the host may be offline.
+        """
         if host == self._me.host:
             return None
-        if why := self._link.why_not():
-            return Fail(call, NO_BROKER, why[0], why[1], "`fleettrio status` shows the broker")
+        if problem := self._link.why_not():
+            return Fail(
+                call, NO_BROKER, problem[0], problem[1], "run `fleettrio status` to check the broker connection"
+            )
         if is_live and not self._link.is_settling(now) and self._roster.is_silent(host, now.wall):
-            text = f"{host} is not heard: {kind} is done at once or not at all"
+            text = f"{host} is not responding, and {kind} cannot be queued for an offline host"
             return Fail(call, NO_BROKER, "host-silent", text, f"`fleettrio ping {host}`")
         if text := self._roster.why_not_spoken(host, kind):
             return Fail(call, FAILED, "unknown-kind", text, f"update fleettrio on {host}")
         return None
 
     def give(
-        self, call: int, envelope: Envelope, body: bytes, gid: Gid, host: HostId, here: TakeHere, now: Now
+        self,
+        call: int,
+        envelope: Envelope,
+        body: bytes,
+        gid: Gid,
+        host: HostId,
+        deliver_locally: LocalHandler,
+        now: Now,
     ) -> list[Action]:
-        """Send it to `gid` on `host`, or let this host take it; `call` ends with the verdict (`Accepted`)."""
+        """Send a message to `gid` on `host`. `call` completes with the publish result (`Accepted`)."""
         header = encode_envelope(envelope)
         row, key = sent_row(envelope, header, body, gid, host), (envelope.msg_id, gid)
-        if words := order_words(envelope.kind, body, self._roster):
-            row = msgspec.structs.replace(row, about=words)
+        if summary := order_words(envelope.kind, body, self._roster):
+            row = msgspec.structs.replace(row, about=summary)
         if host != self._me.host:
             self._outbox.accept(row, now)
             publish = self._link.publish_sent((row,), envelope, body)
@@ -77,18 +88,18 @@ class ImmediateSender:
         row = msgspec.structs.replace(row, state=SentState.CONFIRMED)
         self._outbox.accept(row, now)
         try:
-            acted = here(VerifiedEnvelope.of_neighbour(envelope, header, body), now)
+            actions = deliver_locally(VerifiedEnvelope.of_neighbour(envelope, header, body), now)
         except (Refused, MalformedEnvelope) as refused:
             self._outbox.forget(key)
             reason = refused.reason if isinstance(refused, Refused) else "malformed"
             return [Fail(call, FAILED, reason, str(refused))]
         latest = self._outbox.get(key) or row
         self._calls.add_send(SendCall(call, {key: latest}))
-        return [RecordSent(row), *acted]
+        return [RecordSent(row), *actions]
 
 
 class ControlRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """What is asked: `kind` of `host`, for `sender`. `fields`: further ones of the envelope (`spawn_id`)."""
+    """A request from `sender` to the gateway of `host`. `fields` are extra envelope fields, such as `spawn_id`."""
 
     kind: str
     host: HostId
@@ -98,29 +109,31 @@ class ControlRequest(msgspec.Struct, frozen=True, kw_only=True):
     trace_id: TraceId
     fields: tuple[tuple[str, object], ...] = ()
     is_live: bool = True
-    """False: it waits at the broker for a host that sleeps."""
+    """Whether the host must be online. If false, the broker queues the request."""
 
 
 class ControlClient:
+    """Sends control requests to any gateway, including this one."""
+
     def __init__(self, me: GatewayIdentity, immediate: ImmediateSender, control_server: ControlServer) -> None:
         self._me = me
         self._immediate = immediate
         self._control_server = control_server
 
-    def give(self, call: int, order: ControlRequest, now: Now) -> list[Action]:
-        """Send it; `call` ends with the verdict (`Accepted`), as a send does. Its word comes to the outbox."""
-        if refused := self._immediate.refuse(call, order.kind, order.host, now, is_live=order.is_live):
+    def give(self, call: int, request: ControlRequest, now: Now) -> list[Action]:
+        """Send a request. `call` completes with the publish result; the receipt later updates the outbox."""
+        if refused := self._immediate.refuse(call, request.kind, request.host, now, is_live=request.is_live):
             return [refused]
         envelope = message(
             self._me,
-            order.kind,
-            order.sender,
-            order.host,
-            msg_id=order.msg_id,
-            trace_id=order.trace_id,
-            expires_in_ms=default_lifetime_ms(order.kind),
+            request.kind,
+            request.sender,
+            request.host,
+            msg_id=request.msg_id,
+            trace_id=request.trace_id,
+            expires_in_ms=default_lifetime_ms(request.kind),
             now=now,
-            **dict(order.fields),
+            **dict(request.fields),
         )
-        gid = gateway_of(self._me.fleet_id, order.host)
-        return self._immediate.give(call, envelope, order.body, gid, order.host, self._control_server.take, now)
+        gid = gateway_of(self._me.fleet_id, request.host)
+        return self._immediate.give(call, envelope, request.body, gid, request.host, self._control_server.take, now)

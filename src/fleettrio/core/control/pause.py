@@ -1,15 +1,15 @@
-"""The red button: `pause` holds what would land, `resume` lets it go on; PAUSE does both at another host.
+"""Pause and resume delivery. A PAUSE request does either, on this host or another.
 
     waiting ──pause: an agent, a host, a trace, all──► waiting(paused) ──resume──► waiting
-                                                          └── expires, is called back: as any message
+                                                          └── expires or is recalled like any message
 
 Rules:
-1. Nothing that is paused lands; all of it is still taken in and recorded. What was handed out before stays there.
-2. A pause of an agent holds what comes for it and what it said; of this host, or `all`, everything here; of another
-   host, what comes from there; of a trace, what belongs to it.
-3. Pauses are kept, and outlive restarts. Only a person resumes, and only a person pauses a host or all. The grant that
-   PAUSE needs was judged when it was verified.
-4. To resume is also to let go what the loop guard holds of the same target. `all` ends every pause.
+1. Paused messages are still accepted and stored, but not delivered. Deliveries already made are unaffected.
+2. Pausing an agent holds messages to and from it. Pausing this host or `all` holds every message here. Pausing another
+   host holds messages from it, and pausing a trace holds the messages in that trace.
+3. Pauses survive restarts. Only an operator can resume, or pause a host or `all`. The grant that PAUSE requires has
+   already been checked during verification.
+4. Resuming a target also releases its messages from the loop guard. Resuming `all` removes every pause.
 """
 
 from __future__ import annotations
@@ -38,16 +38,17 @@ from fleettrio.wire.envelope import Kind
 from fleettrio.wire.gids import is_gid, is_name, is_trace_id
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("ALL", "PAUSED", "SETTING", "Pause", "Pauses")
+__all__ = ("ALL", "NOTHING_TO_RESUME", "PAUSED", "SETTING", "Pause", "Pauses")
 
 PAUSED = "paused"
 SETTING = "paused"
-"""Under which the store keeps them."""
-MOST = 256
+"""Key of the store setting that holds the active pauses."""
+MAX_PAUSES = 256
+NOTHING_TO_RESUME = "nothing was paused or held"
 
 
 class Pause(msgspec.Struct, frozen=True):
-    """`target` is a gid, a host, a trace id or `all`; `by` whom, for showing."""
+    """An active pause. `target` is a gid, host, trace id or `all`; `by` is the requester's address, for display."""
 
     target: str
     by: str
@@ -55,6 +56,8 @@ class Pause(msgspec.Struct, frozen=True):
 
 
 class Pauses:
+    """The active pauses on this host. Also sends and serves PAUSE requests."""
+
     def __init__(
         self,
         me: GatewayIdentity,
@@ -63,7 +66,7 @@ class Pauses:
         loop_guard: LoopGuard,
         control_server: ControlServer,
         control_client: ControlClient,
-        kept: str,
+        stored: str,
     ) -> None:
         self._me = me
         self._roster = roster
@@ -71,41 +74,42 @@ class Pauses:
         self._loop_guard = loop_guard
         self._control_server = control_server
         self._control_client = control_client
-        self._pauses = {target: Pause(target, by, WallMs(at)) for target, by, at in json.loads(kept or "[]")}
-        control_server.add(Kind.PAUSE, self._asked, lambda row, now: control_server.finish(row, now, InboxState.DONE))
-        self.handlers: Handlers = {PauseRequested: self._order}
+        self._pauses = {target: Pause(target, by, WallMs(at)) for target, by, at in json.loads(stored or "[]")}
+        control_server.add(
+            Kind.PAUSE, self._on_request, lambda row, now: control_server.finish(row, now, InboxState.DONE)
+        )
+        self.handlers: Handlers = {PauseRequested: self._send_request}
 
     def __iter__(self) -> Iterator[Pause]:
         return iter(self._pauses.values())
 
     def of(self, row: InboxRow) -> Pause | None:
-        """What holds this message; None when nothing does."""
+        """Return the pause that holds this message, if any."""
         if not self._pauses:
             return None
         names = (ALL, self._me.host, row.gid, row.sender, row.from_host, row.trace_id)
         return next((pause for name in names if (pause := self._pauses.get(name))), None)
 
     def word(self, row: InboxRow) -> str:
-        """Why it waits although its agent could take it, in one word; empty when it does not."""
+        """Return the reason code for which this message is held, or "" if it is not held."""
         return PAUSED if self.of(row) else row.held
 
     def of_agent(self, gid: Gid) -> Pause | None:
-        """What keeps everything from landing in an agent of this host."""
+        """Return the pause that blocks all delivery to a local agent, if any."""
         return next((pause for name in (ALL, self._me.host, gid) if (pause := self._pauses.get(name))), None)
 
     def of_host(self) -> Pause | None:
-        """What keeps everything from landing on this host."""
+        """Return the pause that blocks all delivery on this host, if any."""
         return self._pauses.get(ALL) or self._pauses.get(self._me.host)
 
-    # --- inside
-
     def judge(self, row: InboxRow, now: Now) -> Hold | None:
+        """Hold a paused message. This is a delivery policy for `core.inbound.gate`."""
         pause = self.of(row)
         return Hold(f"paused by {pause.by}", passes=True) if pause else None
 
-    def _order(self, event: PauseRequested, now: Now) -> list[Action]:
-        """Of this host or of another one: a PAUSE like any other."""
-        order = ControlRequest(
+    def _send_request(self, event: PauseRequested, now: Now) -> list[Action]:
+        """Send a PAUSE request. A pause on this host takes the same path as a remote one."""
+        request = ControlRequest(
             kind=Kind.PAUSE,
             host=event.host,
             sender=self._roster.entities[event.sender],
@@ -114,35 +118,35 @@ class Pauses:
             trace_id=event.trace_id,
             is_live=False,
         )
-        return self._control_client.give(event.call, order, now)
+        return self._control_client.give(event.call, request, now)
 
-    def _asked(self, message: VerifiedEnvelope, row: InboxRow, now: Now) -> list[Action]:
+    def _on_request(self, message: VerifiedEnvelope, row: InboxRow, now: Now) -> list[Action]:
         body = PauseBody.from_bytes(message.body)
         is_agent, is_trace = is_gid(body.target), is_trace_id(body.target)
         if not (is_agent or is_trace or is_name(body.target) or body.target == ALL):
             raise Refused("malformed", f"{body.target!a} is not an agent, host or trace")
         if not self._loop_guard.is_person(row.sender, row.from_host) and not (body.on and (is_agent or is_trace)):
-            raise Refused("not-a-person", "only a person resumes, or pauses a host or everything")
+            raise Refused("not-a-person", "only an operator can resume delivery, or pause a host or all agents")
         by = self._roster.address(row.sender, row.from_host)
         if self._loop_guard.is_person(row.sender, row.from_host):
             by = f"human@{row.from_host}"
         if body.on:
-            acted = self._pause(Pause(body.target, by, now.wall))
+            actions = self._pause(Pause(body.target, by, now.wall))
             detail = ""
         else:
             is_held = bool(self._held(body.target)) or self._is_paused(body.target)
-            acted, count = self._resume(body.target, now)
-            goes_on = "1 message goes on" if count == 1 else f"{count} messages go on"
-            detail = goes_on if is_held else "nothing of it was paused or held"
-        word = "pause" if body.on else "resume"
+            actions, count = self._resume(body.target, now)
+            released = "1 message released" if count == 1 else f"{count} messages released"
+            detail = released if is_held else NOTHING_TO_RESUME
+        step = "pause" if body.on else "resume"
         note = AppendJournal(
-            word, row.msg_id, row.gid, row.trace_id, row.from_host, body.target[:64], f"by {by}", alarm=True
+            step, row.msg_id, row.gid, row.trace_id, row.from_host, body.target[:64], f"by {by}", alarm=True
         )
-        return [note, *acted, *self._control_server.finish(row, now, InboxState.DONE, detail=detail)]
+        return [note, *actions, *self._control_server.finish(row, now, InboxState.DONE, detail=detail)]
 
     def _pause(self, pause: Pause) -> list[Action]:
-        if pause.target not in self._pauses and len(self._pauses) >= MOST:
-            raise Refused("too-many", f"{MOST} pauses are in force here already")
+        if pause.target not in self._pauses and len(self._pauses) >= MAX_PAUSES:
+            raise Refused("too-many", f"this host has reached its limit of {MAX_PAUSES} pauses; resume some first")
         self._pauses.setdefault(pause.target, pause)
         return [self._record()]
 
@@ -151,8 +155,8 @@ class Pauses:
         if target == ALL:
             self._pauses.clear()
         self._pauses.pop(target, None)
-        is_whole = not (is_gid(target) or is_trace_id(target))
-        released = self._loop_guard.resume(held, now, *(() if is_whole else (target,)))
+        is_host_wide = not (is_gid(target) or is_trace_id(target))
+        released = self._loop_guard.resume(held, now, *(() if is_host_wide else (target,)))
         gids = dict.fromkeys(row.gid for row in held)
         free = [row for row in held if self.of(row) is None]
         return [self._record(), *released, *self._inbox.intake.let_go(gids, now)], len(free)

@@ -1,18 +1,18 @@
-"""Calls between gateways (RPC): one host has another do something by name, and gets its result.
+"""Remote procedure calls between gateways.
 
-    caller:  asked ──result or error──► over     (too late, client gone: cancel is told, a late answer dropped)
-    callee:  call ──recorded, done──► answered    (the same call again: the same answer, nothing is done again)
-                                       │ cancel
-                                       ▼
-                                      undone, where there is something to undo
+    caller:  pending ──result or error──► done    (timeout, client gone: send a cancel, drop a late response)
+    callee:  call ──stored, executed──► answered  (duplicate call: same response, not executed again)
+                                           │ cancel
+                                           ▼
+                                         undone, if the procedure has an undo function
 
 Rules:
-1. One event a call, no polling. Every call ends: by its answer, or by its deadline with an error. Nothing is guessed
-   about a host that does not answer.
-2. An answer counts only from the host that was called.
-3. A call to this host itself is the same procedure, without a broker.
-4. What nobody waits for any more is not left done: a cancel takes it back, or stops it when it comes first. It is not
-   told again: with the connection it can be lost.
+1. Every call completes once, without polling: with its response, or with an error at its deadline. No result is assumed
+   for a host that does not respond.
+2. A response is accepted only from the host that was called.
+3. A call to this host runs the same procedure without the broker.
+4. A cancel undoes a completed call, or prevents the call if it arrives first. Cancels are not resent, so one can be
+   lost with the connection.
 """
 
 from __future__ import annotations
@@ -42,17 +42,17 @@ __all__ = ("Answer", "Failure", "Procedure", "Rpc", "RpcAnswer", "Undo")
 
 K = TypeVar("K")
 V = TypeVar("V")
-LIMIT_S = 30.0
-ANSWERS_KEPT = 1_024
-"""For calls that come again, or are cancelled: far more than can be under way."""
+DEFAULT_TIMEOUT_S = 30.0
+MAX_CACHED = 1_024
+"""Number of responses kept for duplicate and cancelled calls. Far more than can be in flight."""
 
 
 class Failure(Exception):
-    """A procedure says no; `str()` is the sentence for the caller. Never leaves the core."""
+    """Raised by a procedure to reject a call. The caller gets the message; the exception never leaves the core."""
 
 
 class Answer(msgspec.Struct, frozen=True):
-    """What came of a call: `value`, or the `error` in words; `reached` is false when its host never answered."""
+    """The outcome of a call: a `value` or an `error` message. `reached` is false if the host never responded."""
 
     value: Any = None
     error: str = ""
@@ -66,26 +66,28 @@ class RpcAnswer(msgspec.Struct, frozen=True):
 
 
 Procedure = Callable[[HostId, Mapping[str, Any], Now], tuple[Any, list[Action]]]
-"""Does something for a host; returns the result (a plain value, not None) and the actions. Raises `Failure`."""
+"""Runs a call from a host and returns its result (a plain value, not None) and actions. May raise `ProcedureError`."""
 Undo = Callable[[Any, Now], list[Action]]
-"""Takes back what a procedure did, given its result. Does nothing where something came in between."""
-Then = Callable[[Answer, Now], list[Action]]
+"""Reverts a procedure, given its result. Does nothing if the state has changed since."""
+Callback = Callable[[Answer, Now], list[Action]]
 
 
-class _Open(msgspec.Struct, frozen=True):
+class _PendingCall(msgspec.Struct, frozen=True):
     host: HostId
-    then: Then
+    callback: Callback
     trace_id: TraceId
     call: int | None
 
 
-class _Done(msgspec.Struct, frozen=True):
+class _CompletedCall(msgspec.Struct, frozen=True):
     host: HostId
     name: str
-    answer: bytes
+    response: bytes
 
 
 class Rpc:
+    """Calls procedures on other gateways and serves the procedures registered here."""
+
     def __init__(
         self,
         me: GatewayIdentity,
@@ -99,48 +101,48 @@ class Rpc:
         self._immediate = immediate
         self._timers = timers
         self._control_server = control_server
-        self._open: dict[MsgId, _Open] = {}
-        self._done: OrderedDict[MsgId, _Done] = OrderedDict()
+        self._pending: dict[MsgId, _PendingCall] = {}
+        self._completed: OrderedDict[MsgId, _CompletedCall] = OrderedDict()
         self._cancelled: OrderedDict[tuple[HostId, MsgId], None] = OrderedDict()
-        """Cancels that came before their calls."""
+        """Cancels that arrived before their calls."""
         self._procedures: dict[str, Procedure] = {}
-        self._undoing: dict[str, Undo] = {}
+        self._undo_functions: dict[str, Undo] = {}
         self.counts: Counter[str] = Counter()
-        """`late`: answers that nobody waited for any more."""
-        control_server.add(Kind.RPC, self._act, self._cut_off, self._repeat)
-        self.handlers: Handlers = {RpcRequested: self._asked}
-        self.timer_handlers: TimerHandlers = {"rpc": self._too_late}
+        """Counts of `late` responses, which no call was waiting for, and of calls `cancelled` by their caller."""
+        control_server.add(Kind.RPC, self._serve, self._fail_interrupted, self._resend_response)
+        self.handlers: Handlers = {RpcRequested: self._on_client_call}
+        self.timer_handlers: TimerHandlers = {"rpc": self._on_timeout}
 
     def register(self, name: str, procedure: Procedure, undo: Undo | None = None) -> None:
         """Serve calls of `name`. `undo` reverts a completed call that the caller has cancelled."""
         self._procedures[name] = procedure
         if undo is not None:
-            self._undoing[name] = undo
+            self._undo_functions[name] = undo
 
-    # --- calling
+    # --- outgoing calls
 
     def call(
         self,
         host: HostId,
         name: str,
         args: Mapping[str, Any],
-        then: Then,
+        callback: Callback,
         now: Now,
         *,
         msg_id: MsgId,
         trace_id: TraceId,
-        limit_s: float = LIMIT_S,
+        limit_s: float = DEFAULT_TIMEOUT_S,
         call: int | None = None,
     ) -> list[Action]:
-        """Have `host` do it and go on with `then`."""
+        """Call the procedure `name` on `host` and pass the response to `callback`."""
         if host == self._me.host:
-            value, error, actions = self._do(host, name, args, now)
-            return [*actions, *then(Answer(value, error), now)]
+            value, error, actions = self._execute(host, name, args, now)
+            return [*actions, *callback(Answer(value, error), now)]
         if refused := self._immediate.refuse(0, Kind.RPC, host, now):
-            return then(
-                Answer(error=f"{host} cannot be asked: {refused.message}", reached=refused.code != NO_BROKER), now
+            return callback(
+                Answer(error=f"cannot call {host}: {refused.message}", reached=refused.code != NO_BROKER), now
             )
-        self._open[msg_id] = _Open(host, then, trace_id, call)
+        self._pending[msg_id] = _PendingCall(host, callback, trace_id, call)
         self._timers.set(("rpc", msg_id), Seconds(now.mono + limit_s))
         envelope = control(self._me, Kind.RPC, host, trace_id=trace_id, now=now)
         envelope = msgspec.structs.replace(envelope, msg_id=msg_id)
@@ -148,23 +150,25 @@ class Rpc:
         return [self._link.publish(ForControl(), envelope, body)]
 
     def call_ended(self, event: CallEnded, now: Now) -> list[Action]:
-        """The client went away: its host need not answer any more."""
-        gone = [msg_id for msg_id, entry in self._open.items() if entry.call is not None and entry.call == event.call]
+        """Cancel the remote calls made for a client call that has ended."""
+        gone = [
+            msg_id for msg_id, entry in self._pending.items() if entry.call is not None and entry.call == event.call
+        ]
         return [action for msg_id in gone for action in self._cancel(msg_id, now)]
 
-    def _asked(self, event: RpcRequested, now: Now) -> list[Action]:
-        def then(answer: Answer, _: Now) -> list[Action]:
-            if answer.error:
-                code, reason = (FAILED, "refused") if answer.reached else (NO_BROKER, "host-silent")
-                hint = "" if answer.reached else f"`fleettrio ping {event.host}`"
-                return [Fail(event.call, code, reason, answer.error, hint)]
-            return [Resolve(event.call, RpcAnswer(answer.value))]
+    def _on_client_call(self, event: RpcRequested, now: Now) -> list[Action]:
+        def callback(response: Answer, _: Now) -> list[Action]:
+            if response.error:
+                code, reason = (FAILED, "refused") if response.reached else (NO_BROKER, "host-silent")
+                hint = "" if response.reached else f"`fleettrio ping {event.host}`"
+                return [Fail(event.call, code, reason, response.error, hint)]
+            return [Resolve(event.call, RpcAnswer(response.value))]
 
         return self.call(
             event.host,
             event.name,
             event.args,
-            then,
+            callback,
             now,
             msg_id=event.msg_id,
             trace_id=event.trace_id,
@@ -172,90 +176,90 @@ class Rpc:
             call=event.call,
         )
 
-    def _too_late(self, name: tuple[str, ...], now: Now) -> list[Action]:
-        entry = self._open.get(MsgId(name[0]))
+    def _on_timeout(self, name: tuple[str, ...], now: Now) -> list[Action]:
+        entry = self._pending.get(MsgId(name[0]))
         if entry is None:
             return []
         cancelled = self._cancel(MsgId(name[0]), now)
-        return [*cancelled, *entry.then(Answer(error=f"{entry.host} did not answer in time", reached=False), now)]
+        return [*cancelled, *entry.callback(Answer(error=f"{entry.host} did not respond in time", reached=False), now)]
 
     def _cancel(self, msg_id: MsgId, now: Now) -> list[Action]:
-        entry = self._open.pop(msg_id)
+        entry = self._pending.pop(msg_id)
         self._timers.cancel(("rpc", msg_id))
         if not self._link.is_open:
             return []
-        return [self._tell(entry.host, msg_id, entry.trace_id, RpcBody(cancel=True), now)]
+        return [self._publish(entry.host, msg_id, entry.trace_id, RpcBody(cancel=True), now)]
 
-    # --- being called, being answered
+    # --- incoming calls, cancels and responses
 
     def arrive(self, message: VerifiedEnvelope, now: Now) -> list[Action]:
-        """An RPC of another host. Raises `MalformedEnvelope`."""
+        """Handle a call, cancel or response from another host. Raises `MalformedEnvelope` for an invalid body."""
         body, re = RpcBody.from_bytes(message.body), message.envelope.re
         if body.call is not None:
             return self._control_server.take(message, now)
         if body.cancel:
             self.counts["cancelled"] += 1
             return self._undo(message.envelope.host, re, now) if re is not None else []
-        entry = self._open.get(re) if re is not None else None
+        entry = self._pending.get(re) if re is not None else None
         if entry is None or re is None or entry.host != message.envelope.host:
             self.counts["late"] += 1
             return []
-        del self._open[re]
+        del self._pending[re]
         self._timers.cancel(("rpc", re))
         if body.error is not None:
-            return entry.then(Answer(error=f"{entry.host}: {body.error}"), now)
-        return entry.then(Answer(value=body.result), now)
+            return entry.callback(Answer(error=f"{entry.host}: {body.error}"), now)
+        return entry.callback(Answer(value=body.result), now)
 
     def _undo(self, host: HostId, msg_id: MsgId, now: Now) -> list[Action]:
-        done = self._done.get(msg_id)
+        done = self._completed.get(msg_id)
         if done is None:
-            _keep(self._cancelled, (host, msg_id), None)
+            _cache(self._cancelled, (host, msg_id), None)
             return []
-        undo, answer = self._undoing.get(done.name), RpcBody.from_bytes(done.answer)
-        if undo is None or done.host != host or answer.error is not None:
+        undo, response = self._undo_functions.get(done.name), RpcBody.from_bytes(done.response)
+        if undo is None or done.host != host or response.error is not None:
             return []
-        return undo(answer.result, now)
+        return undo(response.result, now)
 
-    def _act(self, message: VerifiedEnvelope, row: InboxRow, now: Now) -> list[Action]:
+    def _serve(self, message: VerifiedEnvelope, row: InboxRow, now: Now) -> list[Action]:
         call = RpcBody.from_bytes(message.body).call
         assert call is not None
         if (row.from_host, row.msg_id) in self._cancelled:
             return self._control_server.finish(row, now, InboxState.DONE, reason="cancelled", tell=False)
-        value, error, actions = self._do(row.from_host, call.name, call.args, now)
-        answer = RpcBody(error=error) if error else RpcBody(result=value)
-        _keep(self._done, row.msg_id, _Done(row.from_host, call.name, answer.to_bytes()))
+        value, error, actions = self._execute(row.from_host, call.name, call.args, now)
+        response = RpcBody(error=error) if error else RpcBody(result=value)
+        _cache(self._completed, row.msg_id, _CompletedCall(row.from_host, call.name, response.to_bytes()))
         done = self._control_server.finish(row, now, InboxState.DONE, reason=call.name, tell=False)
-        return [*actions, *done, self._tell(row.from_host, row.msg_id, row.trace_id, answer, now)]
+        return [*actions, *done, self._publish(row.from_host, row.msg_id, row.trace_id, response, now)]
 
-    def _do(self, host: HostId, name: str, args: Mapping[str, Any], now: Now) -> tuple[Any, str, list[Action]]:
-        """Result, error, actions."""
+    def _execute(self, host: HostId, name: str, args: Mapping[str, Any], now: Now) -> tuple[Any, str, list[Action]]:
+        """Run a procedure and return its result, error message and actions."""
         procedure = self._procedures.get(name)
         if procedure is None:
-            return None, f"no procedure {name[:64]!r} here", []
+            return None, f"unknown procedure {name[:64]!r}", []
         try:
             value, actions = procedure(host, args, now)
         except Failure as failure:
             return None, str(failure), []
         return value, "", actions
 
-    def _repeat(self, row: InboxRow, now: Now) -> list[Action]:
-        kept = self._done.get(row.msg_id)
-        answer = RpcBody(error="it was answered before; its answer is not kept")
-        if kept is not None and kept.host == row.from_host:
-            answer = RpcBody.from_bytes(kept.answer)
-        return [self._tell(row.from_host, row.msg_id, row.trace_id, answer, now)]
+    def _resend_response(self, row: InboxRow, now: Now) -> list[Action]:
+        cached = self._completed.get(row.msg_id)
+        response = RpcBody(error="duplicate call; the original response is no longer available")
+        if cached is not None and cached.host == row.from_host:
+            response = RpcBody.from_bytes(cached.response)
+        return [self._publish(row.from_host, row.msg_id, row.trace_id, response, now)]
 
-    def _cut_off(self, row: InboxRow, now: Now) -> list[Action]:
-        """Recorded by a process that died before it was done: a call is done and recorded in one transaction."""
+    def _fail_interrupted(self, row: InboxRow, now: Now) -> list[Action]:
+        """Fail a call that a crash left open. It had no effect, since effects and completion share a transaction."""
         return self._control_server.finish(row, now, InboxState.FAILED, reason="crashed", tell=False)
 
-    def _tell(self, host: HostId, re: MsgId, trace_id: TraceId, body: RpcBody, now: Now) -> Action:
+    def _publish(self, host: HostId, re: MsgId, trace_id: TraceId, body: RpcBody, now: Now) -> Action:
         envelope = control(self._me, Kind.RPC, host, trace_id=trace_id, now=now, re=re)
         return self._link.publish(ForControl(), envelope, body.to_bytes())
 
 
-def _keep(kept: OrderedDict[K, V], key: K, value: V) -> None:
-    """At most `ANSWERS_KEPT` of them, the newest."""
-    kept[key] = value
-    if len(kept) > ANSWERS_KEPT:
-        kept.popitem(last=False)
+def _cache(cache: OrderedDict[K, V], key: K, value: V) -> None:
+    """Add an entry to a cache, evicting the oldest one beyond `MAX_CACHED`."""
+    cache[key] = value
+    if len(cache) > MAX_CACHED:
+        cache.popitem(last=False)

@@ -1,14 +1,13 @@
-"""Control kinds that act on this host (SPAWN STOP PAUSE RPC): done once, and answered from their row ever after.
+"""Execute incoming control requests (SPAWN, STOP, PAUSE, RPC) at most once.
 
-    (nothing) ──arrival──► waiting ──done──► ready | done | failed
+    (nothing) ──arrival──► waiting ──completion──► ready | done | failed
 
 Rules:
-1. The row `(msgId, own gateway)` is recorded before the acknowledgement; what is slow goes on behind it.
-2. The same bytes again do nothing; the word about them is told once more.
-3. The word about it is owed to the host that asked, as for any message (`notices`); a request from this host itself is
-   told without a broker.
-4. Whoever acts registers its kind here, says `finish` when it is over, and is asked at start-up about what it left
-   behind.
+1. The ledger row `(msgId, this gateway)` is stored before the request is acknowledged. Slow work happens afterwards.
+2. A duplicate is not executed. Its receipt is resent from the stored row.
+3. The requester gets a receipt, as for any message (`core.state.receipt_queue`). Local receipts bypass the broker.
+4. A component registers handlers for its kind and calls `finish` when a request completes. At start-up it is given the
+   requests that it left open.
 """
 
 from __future__ import annotations
@@ -33,84 +32,93 @@ from fleettrio.wire.signing import VerifiedEnvelope
 
 __all__ = ("ControlServer",)
 
-Act = Callable[[VerifiedEnvelope, InboxRow, Now], list[Action]]
-"""Do it, or begin to. Raises `Refused` before anything is recorded; calls `ControlServer.finish` when it is over."""
-OnRow = Callable[[InboxRow, Now], list[Action]]
+RequestHandler = Callable[[VerifiedEnvelope, InboxRow, Now], list[Action]]
+"""Starts a request. May raise `Refused` before storing anything, and calls `ControlServer.finish` on completion."""
+RowHandler = Callable[[InboxRow, Now], list[Action]]
 
 
-class _Acts(msgspec.Struct, frozen=True):
-    act: Act
-    resume: OnRow
-    repeat: OnRow
+class _KindHandlers(msgspec.Struct, frozen=True):
+    execute: RequestHandler
+    resume: RowHandler
+    repeat: RowHandler
 
 
 class ControlServer:
+    """Stores control requests in the ledger and dispatches them to the handlers for their kind."""
+
     def __init__(self, me: GatewayIdentity, inbox: Inbox, receipts: ReceiptQueue, loader: RowLoader) -> None:
         self._me = me
         self._inbox = inbox
         self._ledger: Ledger = inbox.ledger
         self._receipts = receipts
         self._loader = loader
-        self._acts: dict[str, _Acts] = {}
+        self._handlers: dict[str, _KindHandlers] = {}
 
-    def add(self, kind: str, act: Act, resume: OnRow, repeat: OnRow | None = None) -> None:
-        """Who does `kind`, who goes on with what the last process left, who answers what comes again (default: the
-        word about it is told once more)."""
-        self._acts[kind] = _Acts(act, resume, repeat or self._tell_again)
+    def add(self, kind: str, execute: RequestHandler, resume: RowHandler, repeat: RowHandler | None = None) -> None:
+        """Register the handlers for a request kind.
+
+        `execute` handles a new request, `resume` one that the previous process left open, and `repeat` a duplicate of a
+        completed one. By default a duplicate gets its receipt again.
+        """
+        self._handlers[kind] = _KindHandlers(execute, resume, repeat or self._resend_receipt)
 
     def knows(self, kind: str) -> bool:
-        return kind in self._acts
+        return kind in self._handlers
 
     def start(self, rows: Iterable[InboxRow], now: Now) -> list[Action]:
-        """What the store holds: what is not over goes on, what is owed is told."""
+        """Resume the stored requests that are still open, and queue the unconfirmed receipts of the others."""
         actions: list[Action] = []
         for row in rows:
             if row.state.is_open:
                 self._ledger.rows[row.key] = row
-                actions += self._acts[row.kind].resume(row, now) if row.kind in self._acts else self._orphan(row, now)
+                actions += (
+                    self._handlers[row.kind].resume(row, now)
+                    if row.kind in self._handlers
+                    else self._fail_unsupported(row, now)
+                )
             elif not row.notified:
                 actions += self._receipts.owe(row, now)
         return actions
 
     def take(self, message: VerifiedEnvelope, now: Now) -> list[Action]:
-        """A verified request that the store does not know. Raises `Refused`, `MalformedEnvelope`."""
+        """Store and start a new, verified request. Raises `Refused` or `MalformedEnvelope` if it is rejected."""
         envelope = message.envelope
         key = (envelope.msg_id, self._me.gid)
         known = self._ledger.get(key)
-        if known is not None and is_duplicate(message, known.leaf):  # twice in one batch
+        if known is not None and is_duplicate(message, known.leaf):  # a duplicate within one batch
             return []
         row = self._inbox.intake.control_row(message, self._me.gid, now)
         commit = StoreMessage(row, message.header, message.body, message.sig, message.proof)
-        if row.repeat:  # older than this store: it may have been done already
+        if row.repeat:  # the request predates this store, so it may already have been executed
             return [commit, *self._ledger.finish(row, now, InboxState.UNCONFIRMED, reason=LEDGER_LOST)]
         self._ledger.rows[key] = row
         try:
-            acted = self._acts[envelope.kind].act(message, row, now)
+            actions = self._handlers[envelope.kind].execute(message, row, now)
         except (Refused, MalformedEnvelope):
             self._ledger.rows.pop(key, None)
             raise
-        return [commit, *acted]
+        return [commit, *actions]
 
     def finish(
         self, row: InboxRow, now: Now, state: InboxState, *, reason: str = "", detail: str = "", tell: bool = True
     ) -> list[Action]:
-        """It is over; the host that asked is told."""
+        """Complete a request and, by default, send a receipt to the requester."""
         row = self._ledger.rows.get(row.key, row)
         return self._ledger.finish(row, now, state, reason=reason, detail=detail, tell=tell)
 
     def again(self, key: Key, now: Now) -> list[Action]:
-        """The same request once more: its word, if it has one, is told once more."""
+        """Resend the outcome of a duplicate request, if the original has completed."""
 
-        def then(rows: Sequence[InboxRow | None], _: Sequence[SentRow | None], now: Now) -> list[Action]:
+        def on_loaded(rows: Sequence[InboxRow | None], _: Sequence[SentRow | None], now: Now) -> list[Action]:
             row = rows[0]
-            if row is None or row.state.is_open or row.kind not in self._acts:
+            if row is None or row.state.is_open or row.kind not in self._handlers:
                 return []
-            return self._acts[row.kind].repeat(row, now)
+            return self._handlers[row.kind].repeat(row, now)
 
-        return self._loader.look_up((key,), (), then, now)
+        return self._loader.look_up((key,), (), on_loaded, now)
 
-    def _tell_again(self, row: InboxRow, now: Now) -> list[Action]:
+    def _resend_receipt(self, row: InboxRow, now: Now) -> list[Action]:
         return self._receipts.owe(row, now) if self._receipts.is_owed(row.from_host) else []
 
-    def _orphan(self, row: InboxRow, now: Now) -> list[Action]:
-        return self.finish(row, now, InboxState.FAILED, reason="unknown-kind", detail=f"{row.kind} is not spoken here")
+    def _fail_unsupported(self, row: InboxRow, now: Now) -> list[Action]:
+        return self.finish(row, now, InboxState.FAILED, reason="unknown-kind", detail=f"{row.kind} is not supported")

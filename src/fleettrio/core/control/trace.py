@@ -1,14 +1,14 @@
-"""What belongs to one trace, asked of every host of the fleet and told to every host that asks.
+"""Collect the records of a trace from every host in the fleet, and serve the same request for other hosts.
 
-    asked ──► TRACE to each host that is heard ──► all have answered, or 2 s are over ──► told, silent hosts named
+    requested ──► TRACE to each online host ──► all responded, or 2 s passed ──► result, with unresponsive hosts
 
 Rules:
-1. TRACE carries the trace in its `traceId` and has no body. The answer (TRACED) has what that host knows: its rows of
-   the messages and its journal; never a body. Any trusted host may ask.
-2. An answer has at most 200 rows, messages first; `cut` says that there are more.
-3. Only a host that was asked answers, once. Who has not by the end is named as silent; so is, at once, a host that is
-   not heard or does not speak TRACE.
-4. Nothing of it is recorded: it changes nothing, and who asks waits.
+1. TRACE names the trace in its `traceId` and has no body. The response, TRACED, contains the host's message rows and
+   journal entries, but never a message body. Any trusted host may send TRACE.
+2. A response has at most 200 rows, messages first. `cut` is set if rows were omitted.
+3. One response is accepted from each queried host. Hosts that miss the deadline are listed as `silent`. Hosts that are
+   offline or do not support TRACE are listed there without being queried.
+4. Nothing is stored, because the request is read-only and its client waits for the result.
 """
 
 from __future__ import annotations
@@ -35,26 +35,29 @@ from fleettrio.wire.envelope import Kind
 from fleettrio.wire.kinds import MESSAGE_KINDS
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("MOST_ROWS", "Traces", "told_inbox", "told_sent", "told_step")
+__all__ = ("MOST_ROWS", "Traces", "describe_journal_entry", "describe_received", "describe_sent")
 
 WAIT_S = 2.0
 MOST_ROWS = 200
-MOST_READS = 64
-"""Questions of others that wait for the store at a time; more are not answered."""
-_DETAIL = 120
+MAX_READS = 64
+"""Maximum number of TRACE requests waiting for the store. Further requests are ignored."""
+_MAX_DETAIL_LENGTH = 120
+_REQUIRED_KEYS = ("at", "ts")
 
-Told = Mapping[str, Any]
-"""One row of an answer: plain values, names in camel case, what is empty is absent."""
+TraceRow = Mapping[str, Any]
+"""One row of a TRACED response: plain values under camelCase keys, with empty values omitted."""
 
 
 class _Call(msgspec.Struct):
     trace_id: TraceId
-    waits_for: set[HostId]
+    pending_hosts: set[HostId]
     silent: list[HostId]
-    answers: dict[HostId, tuple[tuple[Told, ...], bool]] = msgspec.field(default_factory=dict)
+    answers: dict[HostId, tuple[tuple[TraceRow, ...], bool]] = msgspec.field(default_factory=dict)
 
 
 class Traces:
+    """Sends TRACE requests, gathers their responses, and answers the TRACE requests of other hosts."""
+
     def __init__(self, me: GatewayIdentity, roster: Roster, link: BrokerLink, timers: Timers) -> None:
         self._me = me
         self._roster = roster
@@ -63,104 +66,109 @@ class Traces:
         self._calls: dict[int, _Call] = {}
         self._reads: dict[int, tuple[HostId, MsgId, TraceId]] = {}
         self._next_read = 1
-        self.handlers: Handlers = {TraceRequested: self._asked, TraceRead: self._read}
-        self.timer_handlers: TimerHandlers = {"trace": lambda name, _: self._over(int(name[0]))}
+        self.handlers: Handlers = {TraceRequested: self._on_client_call, TraceRead: self._read}
+        self.timer_handlers: TimerHandlers = {"trace": lambda name, _: self._complete(int(name[0]))}
 
     def call_ended(self, event: CallEnded, _: Now) -> list[Action]:
-        """Nobody waits for the answers any more."""
+        """Stop collecting responses for a client call that has ended."""
         if event.call is not None:
             self._end(event.call)
         return []
 
-    # --- asking
+    # --- outgoing requests
 
-    def _asked(self, event: TraceRequested, now: Now) -> list[Action]:
+    def _on_client_call(self, event: TraceRequested, now: Now) -> list[Action]:
         others = sorted(self._roster.fleet_hosts - {self._me.host})
-        asked = [host for host in others if self._link.is_open and self._can_answer(host, now)]
-        call = _Call(event.trace_id, set(asked), [host for host in others if host not in asked])
+        queried = [host for host in others if self._link.is_open and self._can_answer(host, now)]
+        call = _Call(event.trace_id, set(queried), [host for host in others if host not in queried])
         self._calls[event.call] = call
-        if not asked:
-            return self._over(event.call)
+        if not queried:
+            return self._complete(event.call)
         self._timers.set(("trace", str(event.call)), Seconds(now.mono + WAIT_S))
-        questions = [control(self._me, Kind.TRACE, host, trace_id=event.trace_id, now=now) for host in asked]
-        return [self._link.publish(ForControl(), envelope, b"") for envelope in questions]
+        requests = [control(self._me, Kind.TRACE, host, trace_id=event.trace_id, now=now) for host in queried]
+        return [self._link.publish(ForControl(), envelope, b"") for envelope in requests]
 
     def _can_answer(self, host: HostId, now: Now) -> bool:
         peer = self._roster.peers.get(host)
-        speaks = peer is None or not peer.kinds or Kind.TRACE in peer.kinds
-        return speaks and (self._link.is_settling(now) or not self._roster.is_silent(host, now.wall))
+        is_supported = peer is None or not peer.kinds or Kind.TRACE in peer.kinds
+        return is_supported and (self._link.is_settling(now) or not self._roster.is_silent(host, now.wall))
 
     def on_traced(self, message: VerifiedEnvelope, _: Now) -> list[Action]:
+        """Add a host's response to the calls that wait for it, and complete those that have all responses."""
         body, envelope = TracedBody.from_bytes(message.body), message.envelope
         actions: list[Action] = []
         for number, call in list(self._calls.items()):
-            if call.trace_id == envelope.trace_id and envelope.host in call.waits_for:
-                call.waits_for.discard(envelope.host)
+            if call.trace_id == envelope.trace_id and envelope.host in call.pending_hosts:
+                call.pending_hosts.discard(envelope.host)
                 call.answers[envelope.host] = (body.rows[:MOST_ROWS], body.cut)
-                actions += [] if call.waits_for else self._over(number)
+                actions += [] if call.pending_hosts else self._complete(number)
         return actions
 
     def _end(self, call: int) -> None:
         self._calls.pop(call, None)
         self._timers.cancel(("trace", str(call)))
 
-    def _over(self, number: int) -> list[Action]:
+    def _complete(self, number: int) -> list[Action]:
         call = self._calls.get(number)
         if call is None:
             return []
         self._end(number)
-        silent = tuple(sorted({*call.silent, *call.waits_for}))
+        silent = tuple(sorted({*call.silent, *call.pending_hosts}))
         return [Resolve(number, TraceCollected(call.answers, silent))]
 
-    # --- being asked
+    # --- incoming requests
 
     def on_trace(self, message: VerifiedEnvelope, _: Now) -> list[Action]:
+        """Start loading the records that another host has requested."""
         envelope = message.envelope
-        if len(self._reads) >= MOST_READS:
+        if len(self._reads) >= MAX_READS:
             return []
         read, self._next_read = self._next_read, self._next_read + 1
         self._reads[read] = (envelope.host, envelope.msg_id, envelope.trace_id)
         return [LoadTrace(read, envelope.trace_id)]
 
     def _read(self, event: TraceRead, now: Now) -> list[Action]:
-        asked = self._reads.pop(event.ask, None)
-        if asked is None or not self._link.is_open:
+        request = self._reads.pop(event.ask, None)
+        if request is None or not self._link.is_open:
             return []
-        host, msg_id, trace_id = asked
+        host, msg_id, trace_id = request
         rows = [
-            *(told_sent(row, self._roster.address(row.sender, self._me.host)) for row in event.sent),
-            *(told_inbox(row, self._roster.address(row.gid, self._me.host)) for row in event.inbox),
-            *(told_step(step, self._roster) for step in event.steps),
+            *(describe_sent(row, self._roster.address(row.sender, self._me.host)) for row in event.sent),
+            *(describe_received(row, self._roster.address(row.gid, self._me.host)) for row in event.inbox),
+            *(describe_journal_entry(step, self._roster) for step in event.steps),
         ]
         envelope = control(self._me, Kind.TRACED, host, trace_id=trace_id, now=now, re=msg_id)
-        return [self._link.publish(ForControl(), envelope, _fitting(rows))]
+        return [self._link.publish(ForControl(), envelope, _encode_response(rows))]
 
 
-def _fitting(rows: Sequence[Told]) -> bytes:
-    """An answer with as many rows as go into one body: other hosts have a say in how long a row is."""
-    most = MOST_ROWS
+def _encode_response(rows: Sequence[TraceRow]) -> bytes:
+    """Encode a response, halving the row count until it fits. Rows contain text from peers, so their size varies."""
+    limit = MOST_ROWS
     while True:
         try:
-            return TracedBody(rows=tuple(rows[:most]), cut=len(rows) > most).to_bytes()
+            return TracedBody(rows=tuple(rows[:limit]), cut=len(rows) > limit).to_bytes()
         except MalformedEnvelope:
-            if most == 0:
+            if limit == 0:
                 raise
-            most //= 2
+            limit //= 2
 
 
-def told_inbox(row: InboxRow, name: str) -> Told:
-    """A message that came to an entity of this host; `name` is its address."""
-    return _plain(row, "in", name, fromHost=row.from_host, arrivedAt=row.arrived_at, size=row.size, held=row.held)
+def describe_received(row: InboxRow, name: str) -> TraceRow:
+    """Describe a message received by the local entity whose address is `name`."""
+    return _describe_message(
+        row, "in", name, fromHost=row.from_host, arrivedAt=row.arrived_at, size=row.size, held=row.held
+    )
 
 
-def told_sent(row: SentRow, name: str) -> Told:
-    """A message that an entity of this host sent; `name` is its address."""
-    return _plain(row, "out", name, toHost=row.to_host, answeredBy=row.answered_by or "", late=row.late)
+def describe_sent(row: SentRow, name: str) -> TraceRow:
+    """Describe a message sent by the local entity whose address is `name`."""
+    return _describe_message(row, "out", name, toHost=row.to_host, answeredBy=row.answered_by or "", late=row.late)
 
 
-def told_step(step: JournalRow, roster: Roster) -> Told:
+def describe_journal_entry(step: JournalRow, roster: Roster) -> TraceRow:
+    """Describe a journal entry."""
     known = step.gid is not None and step.gid in roster.entities
-    return _present(
+    return _without_empty(
         row="step",
         at=step.at,
         what=step.what,
@@ -169,13 +177,13 @@ def told_step(step: JournalRow, roster: Roster) -> Told:
         name=roster.entities[step.gid].name if step.gid and known else "",
         peer=step.peer,
         reason=step.reason,
-        detail=step.detail[:_DETAIL],
+        detail=step.detail[:_MAX_DETAIL_LENGTH],
         ms=step.ms,
     )
 
 
-def _plain(row: InboxRow | SentRow, side: str, name: str, **more: str | int) -> Told:
-    return _present(
+def _describe_message(row: InboxRow | SentRow, side: str, name: str, **extra: str | int) -> TraceRow:
+    return _without_empty(
         row=side,
         name=name,
         msgId=row.msg_id,
@@ -184,20 +192,17 @@ def _plain(row: InboxRow | SentRow, side: str, name: str, **more: str | int) -> 
         kind=str(row.kind),
         state=str(row.state),
         reason=row.reason,
-        detail=row.detail[:_DETAIL],
+        detail=row.detail[:_MAX_DETAIL_LENGTH],
         via=row.via,
         ts=row.ts,
         at=row.at,
         expiresAt=row.expires_at,
         re=row.re or "",
         to=row.to,
-        about="" if row.kind in MESSAGE_KINDS else row.about,  # how a message begins is its two ends' own
-        **more,
+        about="" if row.kind in MESSAGE_KINDS else row.about,  # a body preview is private to sender and recipient
+        **extra,
     )
 
 
-def _present(**values: str | int) -> Told:
-    return {name: value for name, value in values.items() if value or name in _ALWAYS}
-
-
-_ALWAYS: Sequence[str] = ("at", "ts")
+def _without_empty(**values: str | int) -> TraceRow:
+    return {name: value for name, value in values.items() if value or name in _REQUIRED_KEYS}

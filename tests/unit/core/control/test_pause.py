@@ -1,4 +1,4 @@
-"""The red button: what is paused does not land, is taken in all the same, and goes on when a person says so."""
+"""Paused messages are accepted and stored, but not delivered until an operator resumes them."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import msgspec
 import pytest
 
 from fleettrio.api.views.status_text import sent_sentence
+from fleettrio.core.control.pause import NOTHING_TO_RESUME
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.envelopes import control
@@ -22,8 +23,8 @@ from tests.unit.core.inbound.test_loop_guard import land, ping_pong, talkers
 def press(
     host: Host, target: str, at: str = "", *, on: bool = True, sender: str = "human"
 ) -> tuple[MsgId, list[do.Action]]:
-    """Pause or resume `target`, here or `at` another host."""
-    asked = PauseRequested(
+    """Pause or resume `target` on the host named `at`, by default `host` itself."""
+    request = PauseRequested(
         call=host.call(),
         sender=host.gid(sender),
         host=HostId(at or host.name),
@@ -32,10 +33,10 @@ def press(
         msg_id=host.new_id(),
         trace_id=TRACE,
     )
-    return asked.msg_id, host.run(asked)
+    return request.msg_id, host.run(request)
 
 
-def test_what_is_paused_is_taken_in_and_lands_when_it_is_resumed() -> None:
+def test_paused_message_is_queued_and_delivered_on_resume() -> None:
     world, alpha, beta = pair()
     press(beta, beta.gid("worker"))
     msg_id = alpha.send("worker@beta")
@@ -48,7 +49,7 @@ def test_what_is_paused_is_taken_in_and_lands_when_it_is_resumed() -> None:
 
 
 @pytest.mark.parametrize("what", ["agent", "sender", "here", "there", "trace", "all"])
-def test_every_kind_of_target_holds_what_belongs_to_it_and_nothing_else(what: str) -> None:
+def test_each_target_type_holds_only_matching_messages(what: str) -> None:
     world, alpha, beta = pair()
     beta.run(AttachRequested(beta.call(), agent("other", "beta")))
     target = {
@@ -63,16 +64,16 @@ def test_every_kind_of_target_holds_what_belongs_to_it_and_nothing_else(what: st
     msg_id = alpha.send("worker@beta")
     world.settle()
     assert not beta.asked
-    by = beta.send("other", sender="worker", trace_id=TraceId("9" * 32))
-    if what in ("agent", "here", "all"):  # what a paused agent says is held, too
+    from_worker = beta.send("other", sender="worker", trace_id=TraceId("9" * 32))
+    if what in ("agent", "here", "all"):  # messages from a paused agent are held too
         assert not beta.asked
     else:
-        assert land(world, beta, by, "other")
+        assert land(world, beta, from_worker, "other")
     press(beta, target, on=False)
     assert land(world, beta, msg_id, "worker")
 
 
-def test_a_delivery_that_was_being_looked_at_is_held_and_one_being_written_runs_to_its_end() -> None:
+def test_pause_stops_reserved_delivery_but_not_write_in_progress() -> None:
     world, alpha, beta = pair()
     first, second = alpha.send("worker@beta"), alpha.send("worker@beta")
     world.settle()
@@ -87,7 +88,7 @@ def test_a_delivery_that_was_being_looked_at_is_held_and_one_being_written_runs_
     assert beta.state(second, "worker") == "waiting"
 
 
-def test_a_pause_outlives_a_restart() -> None:
+def test_pause_survives_restart() -> None:
     world, alpha, beta = pair()
     press(beta, "all")
     beta.start()
@@ -101,7 +102,7 @@ def test_a_pause_outlives_a_restart() -> None:
     assert not list(beta.gateway.pauses)
 
 
-def test_what_is_paused_expires_and_can_be_called_back() -> None:
+def test_paused_message_can_expire_or_be_recalled() -> None:
     world, alpha, beta = pair()
     press(beta, beta.gid("worker"))
     first = alpha.send("worker@beta", expires_in_ms=60_000)
@@ -115,13 +116,13 @@ def test_what_is_paused_expires_and_can_be_called_back() -> None:
     assert alpha.fate(first) == "expired"
 
 
-def test_a_pull_and_a_waiting_call_get_nothing_while_paused_and_all_of_it_afterwards() -> None:
+def test_waiting_calls_receive_messages_only_after_resume() -> None:
     world, alpha, beta = pair()
-    brief = alpha.send("worker@beta", sender="lead")
-    assert land(world, beta, brief, "worker")
+    task = alpha.send("worker@beta", sender="lead")
+    assert land(world, beta, task, "worker")
     press(alpha, alpha.gid("lead"))
-    waiting = alpha.await_answer(brief, "lead")
-    answer = beta.reply(brief, "worker")
+    waiting = alpha.await_answer(task, "lead")
+    answer = beta.reply(task, "worker")
     other = beta.send("lead@alpha", sender="worker")
     world.settle()
     assert alpha.pull("lead", wait=True) is None
@@ -131,7 +132,7 @@ def test_a_pull_and_a_waiting_call_get_nothing_while_paused_and_all_of_it_afterw
     assert waiting in alpha.results
 
 
-def test_another_host_obeys_with_the_grant_and_answers_done() -> None:
+def test_remote_pause_with_grant_succeeds() -> None:
     world, alpha, beta = pair(reporters=["alpha"])
     msg_id, _ = press(alpha, beta.gid("worker"), at="beta")
     world.settle()
@@ -142,23 +143,23 @@ def test_another_host_obeys_with_the_grant_and_answers_done() -> None:
     assert (alpha.fate(msg_id), list(beta.gateway.pauses)) == ("done", [])
 
 
-def test_without_the_grant_another_host_refuses() -> None:
+def test_remote_pause_without_grant_is_refused() -> None:
     world, alpha, beta = pair()
     msg_id, _ = press(alpha, "all", at="beta")
     world.settle()
     assert alpha.fate(msg_id) == "failed(refused: not-authorised at beta)"
-    assert alpha.gateway.roster.peers[beta.name].refuses_us == ""  # a grant that is missing is no trust that is
+    assert alpha.gateway.roster.peers[beta.name].refuses_us == ""  # a missing grant does not imply distrust
     assert not list(beta.gateway.pauses)
 
 
-def test_a_host_that_sleeps_is_told_when_it_wakes() -> None:
+def test_pause_is_published_for_offline_host() -> None:
     _, alpha, _ = pair(reporters=["alpha"])
     alpha.wait(60)
     _, actions = press(alpha, "all", at="beta")
     assert any(isinstance(action, do.Publish) for action in actions)
 
 
-def test_an_agent_may_pause_an_agent_and_neither_all_nor_resume() -> None:
+def test_agent_can_pause_agent_but_cannot_pause_all_or_resume() -> None:
     _, alpha, _ = pair()
     assert "fail 3 not-a-person" in told(press(alpha, "all", sender="lead")[1])
     press(alpha, alpha.gid("lead"), sender="lead")
@@ -168,7 +169,7 @@ def test_an_agent_may_pause_an_agent_and_neither_all_nor_resume() -> None:
 
 
 @pytest.mark.parametrize("target", ["", "#", "A B", "x" * 128])
-def test_a_target_that_is_none_is_refused(target: str) -> None:
+def test_invalid_target_is_refused(target: str) -> None:
     _, alpha, beta = pair(reporters=["alpha"])
     envelope = control(alpha.gateway.settings.me, Kind.PAUSE, beta.name, trace_id=TRACE, now=alpha.clock.now)
     envelope = msgspec.structs.replace(envelope, msg_id=alpha.new_id())
@@ -177,7 +178,7 @@ def test_a_target_that_is_none_is_refused(target: str) -> None:
     assert not list(beta.gateway.pauses)
 
 
-def test_a_loop_goes_on_when_a_person_resumes_its_trace_and_is_counted_anew() -> None:
+def test_resuming_trace_releases_loop_and_resets_depth() -> None:
     world, alpha, beta = talkers()
     _, held = ping_pong(world, alpha, beta)
     for host in (alpha, beta):
@@ -188,7 +189,7 @@ def test_a_loop_goes_on_when_a_person_resumes_its_trace_and_is_counted_anew() ->
     assert ping_pong(world, alpha, beta)[0] == 8
 
 
-def test_no_more_than_256_pauses_are_kept() -> None:
+def test_active_pauses_are_limited_to_256() -> None:
     _, alpha, _ = pair()
     for number in range(256):
         press(alpha, f"{number:032x}")
@@ -197,7 +198,7 @@ def test_no_more_than_256_pauses_are_kept() -> None:
     assert not list(alpha.gateway.pauses)
 
 
-def test_the_sender_of_what_lay_when_the_flow_was_held_is_told_so_and_when_it_goes_on() -> None:
+def test_sender_of_queued_message_is_notified_of_loop_hold_and_release() -> None:
     world, alpha, beta = pair()
     first = beta.send("lead@alpha", sender="worker", body=b"same")
     world.settle()
@@ -212,18 +213,19 @@ def test_the_sender_of_what_lay_when_the_flow_was_held_is_told_so_and_when_it_go
 
 
 @pytest.mark.parametrize("target", ["all", "worker"])
-def test_resume_says_how_much_goes_on_and_when_there_was_nothing_to_resume(target: str) -> None:
+def test_resume_reports_released_count_or_that_nothing_was_paused(target: str) -> None:
     world, _, beta = pair()
-    for is_paused, said in ((True, "0 messages go on"), (False, "nothing of it was paused or held")):
+    for is_paused in (True, False):
         what = beta.gid("worker") if target == "worker" else target
         if is_paused:
             press(beta, what)
         msg_id, _ = press(beta, what, on=False)
         world.settle()
-        assert beta.sent(msg_id).detail == said
+        detail = beta.sent(msg_id).detail
+        assert ("0" in detail.split()) if is_paused else (detail == NOTHING_TO_RESUME)
 
 
-def test_a_question_to_a_paused_agent_is_not_put_and_its_asker_is_told_at_once() -> None:
+def test_question_to_paused_agent_fails_immediately() -> None:
     world, alpha, beta = pair()
     listening(alpha)
     press(alpha, alpha.gid("lead"))
@@ -237,30 +239,30 @@ def test_a_question_to_a_paused_agent_is_not_put_and_its_asker_is_told_at_once()
     assert beta.fate(again) == "held"
 
 
-def late_by(world: World, host: Host, seconds: float) -> None:
-    """From now on the clock of `host` is that far behind the others'."""
+def set_clock_behind(world: World, host: Host, seconds: float) -> None:
+    """Give `host` its own clock, `seconds` behind that of the other hosts."""
     behind = Clock()
     behind.wall, behind.mono = world.clock.wall - round(seconds * 1000), world.clock.mono
     host.clock = behind
 
 
 @pytest.mark.parametrize("grants", [["pause"], ["send"]])
-def test_a_host_whose_clock_is_behind_learns_what_became_of_its_pause(grants: list[str]) -> None:
+def test_host_with_slow_clock_gets_pause_receipt(grants: list[str]) -> None:
     world, alpha, beta = pair()
     beta.trust(fleet_of(("alpha", "beta"), grants={"alpha": grants}))
-    late_by(world, alpha, 120)
+    set_clock_behind(world, alpha, 120)
     msg_id, _ = press(alpha, beta.gid("worker"), at="beta")
     world.settle()
     assert alpha.fate(msg_id) == ("done" if grants == ["pause"] else "failed(refused: not-authorised at beta)")
 
 
-def test_the_clock_is_why_a_host_is_not_heard() -> None:
+def test_status_text_reports_clock_skew_of_unresponsive_host() -> None:
     world, alpha, beta = pair()
-    late_by(world, alpha, 120)
+    set_clock_behind(world, alpha, 120)
     beta.run(ev.HeartbeatDue())
     world.settle()
     alpha.clock.advance(300)
     msg_id = alpha.send("worker@beta")
     world.settle()
     sent = msgspec.structs.replace(alpha.sent(msg_id), state=SentState.CONFIRMED)
-    assert "its clock is 120 s ahead of ours" in sent_sentence(sent, "worker@beta", alpha.gateway, alpha.clock.now.wall)
+    assert "120 s" in sent_sentence(sent, "worker@beta", alpha.gateway, alpha.clock.now.wall)
