@@ -1,4 +1,4 @@
-"""Steps of ask and answer: beta's worker asks alpha's lead, which listens or does not."""
+"""Helpers for ASK and ANSWER tests. By default worker@beta asks lead@alpha."""
 
 from __future__ import annotations
 
@@ -21,17 +21,17 @@ TURN = TurnId("turn-1")
 def asking(
     host: Host, to: str = "lead@alpha", sender: str = "worker", body: bytes = b"which port?", **fields: object
 ) -> MsgId:
-    """The msgId of a question; what came of it is in `results` under the last call."""
+    """Send a question and return its msgId. The call's result is in `host.results`."""
     msg_id = host.new_id()
-    asked = ask.AskRequested(
+    request = ask.AskRequested(
         call=host.call(), sender=host.gid(sender), to=to, body=body, msg_id=msg_id, trace_id=TRACE, turn_id=TURN
     )
-    host.last = host.run(msgspec.structs.replace(asked, **fields))
+    host.last = host.run(msgspec.structs.replace(request, **fields))
     return msg_id
 
 
 def answering(host: Host, question: MsgId, sender: str = "lead", body: bytes = b"4711") -> tuple[MsgId, int]:
-    """The msgId of an answer, and its call."""
+    """Answer a question and return the answer's msgId and call id."""
     row = host.row(question, sender)
     event = ask.AnswerRequested(
         call=host.call(), sender=host.gid(sender), question=row, body=body, msg_id=host.new_id()
@@ -41,14 +41,14 @@ def answering(host: Host, question: MsgId, sender: str = "lead", body: bytes = b
 
 
 def listening(host: Host, name: str = "lead", session: str = "ear") -> int:
-    """A pull that waits."""
+    """Start a waiting pull and return its call id."""
     call = host.call()
     host.last = host.run(ask.PullRequested(call, session, host.gid(name), 50, True, None))
     return call
 
 
 def waiting(host: Host, question: MsgId, sender: str = "worker", session: str = "asker") -> int:
-    """The call in which whoever asked waits."""
+    """Start waiting for the answer to a question and return the call id."""
     rows = tuple(row for row in host.outbox.values() if row.msg_id == question)
     call = host.call()
     host.last = host.run(ask.WaitRequested(call, session, host.gid(sender), rows, "answer"))
@@ -56,24 +56,24 @@ def waiting(host: Host, question: MsgId, sender: str = "worker", session: str = 
 
 
 def heard(host: Host, call: int) -> list[MsgId]:
-    """What a pull was given."""
+    """Return the ids of the messages that a pull received."""
     result = host.results.get(call)
     return [msg_id for msg_id, _ in result.keys] if isinstance(result, Offered) else []
 
 
 def answers(host: Host, call: int) -> list[MsgId]:
-    """What a waiting call was given as its result."""
+    """Return the ids of the answers that a waiting call received."""
     result = host.results.get(call)
     return [msg_id for msg_id, _ in result.answers] if isinstance(result, WaitResult) else []
 
 
 def again(host: Host, name: str, call: int, session: str) -> list[do.Action]:
-    """A call's time is over: nothing yet, call again."""
+    """Time out a call and tell its client to poll again."""
     return host.run(ask.CallTimedOut(call, session), ask.CallAgain(session, host.gid(name)))
 
 
 def beating(world: World, seconds: int) -> None:
-    """Time passes, and every host is heard meanwhile."""
+    """Advance the clock while all hosts exchange heartbeats."""
     for _ in range(seconds // 5):
         for host in world.hosts:
             host.run(ev.HeartbeatDue())
@@ -88,7 +88,7 @@ def beating(world: World, seconds: int) -> None:
 
 
 def notice(kind: Kind, sender: Host, to: Host, re: MsgId, gid: Gid, turn_id: TurnId = TURN, reason: str = "") -> Parsed:
-    """A notice about a question or an answer, signed by `sender`."""
+    """Build a NO_WAITER, TOO_LATE or ABANDONED message signed by `sender`."""
     body = TurnNotice(gid=gid, reason=reason, at=WallMs(sender.clock.wall))
     envelope = control(sender.gateway.settings.me, kind, to.name, trace_id=TRACE, now=sender.clock.now, re=re)
     envelope = msgspec.structs.replace(envelope, turn_id=turn_id, msg_id=sender.new_id())
@@ -96,7 +96,7 @@ def notice(kind: Kind, sender: Host, to: Host, re: MsgId, gid: Gid, turn_id: Tur
 
 
 def answer_by_hand(sender: Host, name: str, to: Gid, re: MsgId, turn_id: TurnId = TURN) -> Parsed:
-    """An ANSWER that the sender's own core knows nothing of."""
+    """Build a signed ANSWER without going through the sender's core."""
     envelope = message(
         sender.gateway.settings.me,
         Kind.ANSWER,

@@ -1,8 +1,8 @@
-"""Real cores without a shell: hosts whose envelopes are really signed and verified, and whose rows are kept.
+"""In-memory hosts that run a real gateway core, with real signatures, but no I/O.
 
-A `Host` performs what its core decides as plainly as it can be: rows go into dictionaries, a question to the store is
-answered at once, publishes are kept in `out` until somebody carries them. `told()` says a list of actions in words, one
-string each, in order: that is what scenarios compare.
+A `Host` executes its core's actions in the simplest way: rows go into dictionaries, store reads complete immediately,
+and publishes collect in `out` until a test or `World` routes them. `summarise()` turns a list of actions into one short
+string each, for tests to compare.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ Key = tuple[MsgId, Gid]
 
 
 class Clock:
-    """Both clocks of a world; `back` turns the wall clock alone."""
+    """A manual wall clock and monotonic clock. `advance` moves both; `shift_wall` moves only the wall clock."""
 
     def __init__(self) -> None:
         self.wall, self.mono = int(START), 1_000.0
@@ -80,7 +80,7 @@ def fleet_of(
     rev: int = 1,
     grants: Mapping[str, Iterable[str]] | None = None,
 ) -> Fleet:
-    """A fleet in which the named hosts trust each other; `grants` has further ones by host."""
+    """Build a fleet of hosts that trust each other. `grants` adds grants per host."""
     hosts = {}
     for name in names:
         key = HostKey(HostId(name), 1, Signer(FLEET, HostId(name), 1, seed_of(name)).public_key)
@@ -103,9 +103,9 @@ def gid_of(name: str, host: str) -> Gid:
 
 
 def agent(name: str, host: str, **changes: object) -> Entity:
-    """An agent that messages are pushed into, unless `takes` says otherwise."""
+    """Build an agent, which uses push delivery unless `takes` is overridden."""
     entity = Entity(gid=gid_of(name, host), name=name, salt=salt_of(name), takes="push", transport="tmux", target="%1")
-    if changes.get("takes") == "pull":  # and in no pane
+    if changes.get("takes") == "pull":  # pull clients have no pane by default
         changes = {"target": "", **changes}
     return msgspec.structs.replace(entity, **changes)
 
@@ -115,7 +115,7 @@ def person(host: str) -> Entity:
 
 
 class Host:
-    """One gateway, and the store beneath it."""
+    """A gateway core with an in-memory store."""
 
     def __init__(
         self,
@@ -128,14 +128,14 @@ class Host:
         born: WallMs = BORN,
         standalone: bool = False,
         profiles: Sequence[Spawnable] = (),
-        news: Sequence[str] = (),
+        notify_on: Sequence[str] = (),
     ) -> None:
         self.name, self.clock, self.fleet = HostId(name), clock, fleet
         self.signer = Signer(FLEET, self.name, 1, seed_of(name))
         self.verifier = Verifier(fleet)
         self.limits, self.born, self.standalone = limits or InboxLimits(), born, standalone
         self.coordinator: CoordinatorSettings | None = None
-        self.news, self.notified = tuple(news), list[do.Notify]()
+        self.news, self.notified = tuple(notify_on), list[do.Notify]()
         self.profiles, self.spawns = tuple(profiles), dict[Gid, SpawnRow]()
         self.entities: dict[Gid, Entity] = {e.gid: e for e in (person(name), *entities)}
         self.ledger: dict[Key, InboxRow] = {}
@@ -151,11 +151,11 @@ class Host:
         self.journal: list[do.AppendJournal] = []
         self.out: list[do.Publish] = []
         self.abroad: list[do.Publish] = []
-        """What is to be published at the coordinator's broker."""
+        """Pending publishes for the coordinator's broker."""
         self.injected: list[Key] = []
         self.looks: list[do.CheckDrift] = []
         self.asked: list[do.Reserve | do.Inject] = []
-        """What the agents' tasks have to do."""
+        """Actions dispatched to the agents' delivery workers."""
         self.results: dict[int, object] = {}
         self.resolved: Counter[int] = Counter()
         self.broken = False
@@ -165,10 +165,10 @@ class Host:
         self.epoch = 0
         self.start()
 
-    # --- the life of a process
+    # --- process life cycle
 
     def start(self) -> list[do.Action]:
-        """A new process on the same store: what the core knew and did not record is gone."""
+        """Start or restart the daemon on the same store. Any state that the core did not store is lost."""
         me = GatewayIdentity(
             self.name, FLEET, derive_gid(FLEET, self.name, GATEWAY_SALT), human_of(FLEET, self.name), 1
         )
@@ -190,10 +190,10 @@ class Host:
             person_seen=WallMs(int(self.settings.get("person-seen", "0"))),
         )
         rows = [r for r in self.ledger.values() if r.state.is_open or not r.notified or _is_unanswered(r)]
-        kept = RestoredState(
+        restored = RestoredState(
             entities=tuple(self.entities.values()),
             inbox=tuple(rows),
-            landed=tuple(self._landed()),
+            landed=tuple(self._last_delivered()),
             sent=tuple(self.outbox.values()),
             peers=tuple(self.peers.values()),
             others=tuple(self.others.values()),
@@ -201,57 +201,57 @@ class Host:
             claims=tuple(self.claims.values()),
             dues=tuple(self.dues.values()),
             owed=self.owed,
-            untold=tuple(self._untold()),
+            untold=tuple(self._unreported_failures()),
             seq=max((r.seq for r in self.ledger.values()), default=0),
         )
         self.out, self.asked, self.results = [], [], {}
-        self.gateway = Gateway(settings, kept)
+        self.gateway = Gateway(settings, restored)
         return self.perform(self.gateway.start(self.clock.now))
 
     def open(self) -> list[do.Action]:
         return self.run(ev.SessionOpened(1))
 
-    def _landed(self) -> list[InboxRow]:
-        """The newest two that were put into each entity, as the store reads them."""
-        rows = sorted((r for r in self.ledger.values() if r.state in _PUT_IN), key=lambda r: (r.at, r.seq))
+    def _last_delivered(self) -> list[InboxRow]:
+        """Return the last two messages delivered to each entity, as the real store does."""
+        rows = sorted((r for r in self.ledger.values() if r.state in _DELIVERED), key=lambda r: (r.at, r.seq))
         return [row for gid in self.entities for row in [r for r in rows if r.gid == gid][-2:]]
 
-    def _untold(self) -> list[SentRow]:
-        """What failed and its sender was not told of, as the store reads it."""
+    def _unreported_failures(self) -> list[SentRow]:
+        """Return the failed sends not yet reported to their senders, as the real store does."""
         until = {gid: int(self.settings.get(f"failures-told.{gid}", "0")) for gid in self.entities}
         failed = [r for r in self.outbox.values() if r.state in (SentState.FAILED, SentState.EXPIRED)]
         return [row for row in failed if row.at > until.get(row.sender, 0)]
 
-    # --- facts in, actions out
+    # --- events and actions
 
     def run(self, *events: ev.Event) -> list[do.Action]:
-        """Decide about the events as one list and perform it. The actions of what follows at once come after it."""
-        listed: list[do.Action] = []
+        """Process the events as one batch, and return its actions followed by those of any follow-up events."""
+        actions: list[do.Action] = []
         for event in events:
-            listed += self.gateway.decide(event, self.clock.now)
-        return self.perform(self.gateway.settle(listed, self.clock.now))
+            actions += self.gateway.decide(event, self.clock.now)
+        return self.perform(self.gateway.settle(actions, self.clock.now))
 
     def expire(self) -> list[do.Action]:
         return self.perform(self.gateway.expire(self.clock.now))
 
     def wait(self, seconds: float) -> list[do.Action]:
-        """Let the time pass, deadline by deadline."""
-        end, listed = self.clock.mono + seconds, []
+        """Advance the clock, firing each timer at its deadline."""
+        end, actions = self.clock.mono + seconds, []
         while (due := self.gateway.next_deadline()) is not None and due <= end:
             self.clock.advance(max(0.0, due - self.clock.mono))
-            listed += self.expire()
+            actions += self.expire()
         self.clock.advance(end - self.clock.mono)
-        return listed
+        return actions
 
-    def perform(self, listed: Sequence[do.Action]) -> list[do.Action]:  # noqa: C901 - a table
-        records = [a for a in listed if isinstance(a, _RECORDED)]
-        assert [a for a in listed if isinstance(a, _RECORDED)] == list(listed[: len(records)]), "store actions first"
+    def perform(self, actions: Sequence[do.Action]) -> list[do.Action]:  # noqa: C901 - one case per action
+        records = [a for a in actions if isinstance(a, _RECORDED)]
+        assert [a for a in actions if isinstance(a, _RECORDED)] == list(actions[: len(records)]), "store actions first"
         if self.broken and records:
-            return [*listed, *self._not_recorded(listed)]
+            return [*actions, *self._not_recorded(actions)]
         for record in records:
             self._record(record)
         follow: list[ev.Event] = []
-        for action in listed[len(records) :]:
+        for action in actions[len(records) :]:
             match action:
                 case do.Publish():
                     self.out.append(action)
@@ -276,10 +276,10 @@ class Host:
                 case do.Load(ask, inbox, sent):
                     rows = tuple(self.ledger.get(k) for k in inbox)
                     follow.append(ev.Loaded(ask, rows, tuple(self.outbox.get(k) for k in sent)))
-        return [*listed, *(self.run(*follow) if follow else [])]
+        return [*actions, *(self.run(*follow) if follow else [])]
 
     def _trace_read(self, ask: int, trace_id: TraceId) -> ev.TraceRead:
-        """What this host's store would say; of its journal only the notes."""
+        """Read a trace from the store. The journal has only the explicit `AppendJournal` entries."""
         inbox = tuple(row for row in self.ledger.values() if row.trace_id == trace_id)
         sent = tuple(row for row in self.outbox.values() if row.trace_id == trace_id)
         steps = tuple(
@@ -289,13 +289,13 @@ class Host:
         )
         return ev.TraceRead(ask, inbox, sent, steps)
 
-    def _not_recorded(self, listed: Sequence[do.Action]) -> list[do.Action]:
-        records = [a for a in listed if isinstance(a, _RECORDED)]
-        calls = tuple(a.call for a in listed if isinstance(a, do.Resolve | do.Fail))
+    def _not_recorded(self, actions: Sequence[do.Action]) -> list[do.Action]:
+        records = [a for a in actions if isinstance(a, _RECORDED)]
+        calls = tuple(a.call for a in actions if isinstance(a, do.Resolve | do.Fail))
         failed = ev.StoreFailed(FULL, tuple(reversed(records)), calls)
-        return self.run(failed, *(event for action in listed for event in _not_done(action)))
+        return self.run(failed, *(event for action in actions for event in _skipped_events(action)))
 
-    def _record(self, action: do.Action) -> None:  # noqa: C901 - a table
+    def _record(self, action: do.Action) -> None:  # noqa: C901 - one case per action
         match action:
             case do.StoreMessage(row=row, body=body):
                 self.ledger[row.msg_id, row.gid], self.bodies[row.msg_id, row.gid] = row, body
@@ -317,10 +317,10 @@ class Host:
                 self.spawns[spawn.spawn_id] = spawn
             case do.RecordClaim(claim):
                 self.claims[claim.key] = claim
-            case do.RecordJob(due):
-                self.dues[due.id] = due
-            case do.DropJob(due):
-                self.dues.pop(due.id, None)
+            case do.RecordJob(job):
+                self.dues[job.id] = job
+            case do.DropJob(job):
+                self.dues.pop(job.id, None)
             case do.RecordPeer(peer):
                 self.peers[peer.host] = peer
             case do.RecordPeerEntities(host, entities, replace):
@@ -336,7 +336,7 @@ class Host:
             case do.AppendJournal():
                 self.journal.append(action)
 
-    # --- what clients do
+    # --- client requests
 
     def call(self) -> int:
         return next(self._calls)
@@ -348,22 +348,22 @@ class Host:
         return new_msg_id(self.clock.wall, next(self._entropy).to_bytes(6, "big") + self.name.encode().ljust(4)[:4])
 
     def send(self, *to: str, body: bytes | None = None, sender: str = "human", **fields: object) -> MsgId:
-        """Ask to send; the msgId of the first message. What came of it is in `results` and `outbox`.
+        """Send a message and return the msgId for the first recipient. The outcome is in `results` and `outbox`.
 
-        Without a `body` each of an agent's has its own: the same words twice are a loop.
+        An agent's default body is unique, because repeating a body would trigger the loop guard.
         """
         ids = tuple(self.new_id() for _ in to)
         if body is None:
             body = b"do it" if sender == "human" else f"do it {ids[0]}".encode()
-        asked = ask.SendRequested(
+        request = ask.SendRequested(
             call=self.call(), sender=self.gid(sender), to=to, body=body, msg_ids=ids, trace_id=TRACE
         )
-        self.last = self.run(msgspec.structs.replace(asked, **fields))
+        self.last = self.run(msgspec.structs.replace(request, **fields))
         return ids[0]
 
     def broadcast(self, group: str = "all", *, body: bytes = b"hear", sender: str = "human", **fields: object) -> MsgId:
-        """Ask to broadcast; its msgId. What came of it is in `results` and, member by member, in `outbox`."""
-        asked = ask.BroadcastRequested(
+        """Broadcast a message and return its msgId. The outcome is in `results` and, per member, in `outbox`."""
+        request = ask.BroadcastRequested(
             call=self.call(),
             sender=self.gid(sender),
             group=group,
@@ -371,20 +371,20 @@ class Host:
             msg_id=self.new_id(),
             trace_id=TRACE,
         )
-        asked = msgspec.structs.replace(asked, **fields)
-        self.last = self.run(asked)
-        return asked.msg_id
+        request = msgspec.structs.replace(request, **fields)
+        self.last = self.run(request)
+        return request.msg_id
 
     def reply(self, original: MsgId, sender: str, body: bytes = b"done", **fields: object) -> MsgId:
         row = self.row(original, sender)
-        asked = ask.ReplyRequested(
+        request = ask.ReplyRequested(
             call=self.call(), sender=self.gid(sender), original=row, body=body, msg_id=self.new_id()
         )
-        self.last = self.run(msgspec.structs.replace(asked, **fields))
-        return asked.msg_id
+        self.last = self.run(msgspec.structs.replace(request, **fields))
+        return request.msg_id
 
     def pull(self, name: str, session: str = "s", *, wait: bool = False, sender: Gid | None = None) -> object:
-        """Pull; the result, None while the call is open."""
+        """Pull messages and return the result, or None if the call is still waiting."""
         call = self.last_call = self.call()
         self.last = self.run(ask.PullRequested(call, session, self.gid(name), 50, wait, sender))
         return self.results.get(call)
@@ -393,7 +393,7 @@ class Host:
         return self.run(ask.Confirmed(self.call(), session, cursor))
 
     def take(self, name: str) -> list[MsgId]:
-        """Pull and confirm at once; the ids that came."""
+        """Pull and acknowledge messages, and return their ids."""
         offered = self.pull(name)
         assert isinstance(offered, Offered)
         self.confirm(offered.cursor)
@@ -408,31 +408,33 @@ class Host:
     def cancel(self, msg_id: MsgId) -> list[do.Action]:
         return self.run(ask.CancelRequested(self.call(), self.sent(msg_id)))
 
-    # --- what the agent does
+    # --- transport events
 
     def ready(self, msg_id: MsgId, name: str, drift: Drift | None = None) -> list[do.Action]:
-        """The transport looked and would write now."""
+        """Report that the agent is ready for the message to be written."""
         return self.run(ev.AgentReserved(self.gid(name), msg_id, drift))
 
     def looked(self, drift: Drift | None = None) -> list[do.Action]:
-        """The oldest look that was asked for is over; it found the same for all its messages."""
-        look = self.looks.pop(0)
-        return self.run(ev.DriftChecked(look.gid, tuple(((row.msg_id, row.gid), drift) for row in look.rows)))
+        """Complete the oldest pending drift check, with the same result for all its messages."""
+        check = self.looks.pop(0)
+        return self.run(ev.DriftChecked(check.gid, tuple(((row.msg_id, row.gid), drift) for row in check.rows)))
 
     def typed(self, msg_id: MsgId, name: str, outcome: str = "submitted", detail: str = "") -> list[do.Action]:
+        """Report the outcome of writing the message to the agent."""
         return self.run(ev.Injected(self.gid(name), msg_id, outcome, "tmux", detail))
 
     def put_in(self, msg_id: MsgId, name: str) -> list[do.Action]:
-        """Look and write: it goes well."""
+        """Run a successful push delivery: the readiness check, then the write."""
         self.ready(msg_id, name)
         return self.typed(msg_id, name)
 
-    # --- what is known
+    # --- inspection
 
     def row(self, msg_id: MsgId, name: str) -> InboxRow:
         return self.ledger[msg_id, self.gid(name)]
 
     def state(self, msg_id: MsgId, name: str) -> str:
+        """Return the state of a received message as `state` or `state(reason)`."""
         row = self.row(msg_id, name)
         return f"{row.state}({row.reason})" if row.reason else str(row.state)
 
@@ -440,18 +442,19 @@ class Host:
         return next(r for r in self.outbox.values() if r.msg_id == msg_id)
 
     def fate(self, msg_id: MsgId) -> str:
+        """Return the state of a sent message as `state` or `state(reason)`."""
         row = self.gateway.outbox.get((msg_id, self.sent(msg_id).gid)) or self.sent(msg_id)
         return f"{row.state}({row.reason})" if row.reason else str(row.state)
 
     # --- the broker
 
     def taken(self) -> list[do.Publish]:
-        """What is to be published, taken away."""
+        """Remove and return the pending publishes."""
         out, self.out = self.out, []
         return out
 
     def hand(self, publish: do.Publish) -> list[do.Action]:
-        """As the publisher does: the row is recorded, then the bytes are handed over."""
+        """Store a publish's rows and report it written to the socket, as the real publisher does."""
         for row in publish.sent:
             self._record(do.RecordSent(row))
         if publish.keyed:
@@ -459,10 +462,11 @@ class Host:
         return self.run(ev.PublishWritten((publish.id,)))
 
     def verdict(self, publish: do.Publish, verdict: str = "confirmed") -> list[do.Action]:
+        """Report the broker's result for a publish."""
         return self.run(ev.PublishSettled(publish.id, verdict, ""))
 
     def signed(self, publish: do.Publish) -> Parsed:
-        """The publish as its bytes are on the wire."""
+        """Sign a publish and return it as a recipient would parse it."""
         envelope = publish.envelope
         if not envelope.msg_id:
             envelope = msgspec.structs.replace(envelope, msg_id=self.new_id())
@@ -476,7 +480,7 @@ class Host:
         return parsed
 
     def owner(self, envelope: Envelope) -> QueueOwner | None:
-        """The queue of this host that takes the envelope."""
+        """Return the queue of this host that the envelope is routed to, if any."""
         if envelope.to.startswith("roster."):
             return RosterQueue(self.name)
         if envelope.to == self.name:
@@ -485,7 +489,7 @@ class Host:
         return queue_owner(entity) if entity else None
 
     def owners(self, envelope: Envelope) -> list[QueueOwner]:
-        """All queues of this host that take the envelope: a broadcast goes into several."""
+        """Return all queues of this host that the envelope is routed to. A broadcast can match several."""
         if envelope.to.startswith("broadcast."):
             inboxes = [queue_owner(entity) for entity in self.gateway.roster.entities.values()]
             return [inbox for inbox in inboxes if inbox.takes(envelope.to)]
@@ -493,23 +497,23 @@ class Host:
         return [owner] if owner else []
 
     def arrival(self, parsed: Parsed, owner: QueueOwner | None = None) -> ev.Event:
-        """The event of a delivery from one of this host's queues, judged as the consumer judges it."""
+        """Verify a delivery as the real consumer does, and return the resulting event."""
         owner = owner or self.owner(parsed.envelope)
         assert owner is not None, f"{self.name} has no queue for {parsed.envelope.to}"
-        acts = self.gateway.is_control_request(parsed.envelope.kind)
-        gid = owner.gid if isinstance(owner, InboxQueue) else self.gateway.settings.me.gid if acts else None
+        is_control = self.gateway.is_control_request(parsed.envelope.kind)
+        gid = owner.gid if isinstance(owner, InboxQueue) else self.gateway.settings.me.gid if is_control else None
         known = self.ledger.get((parsed.envelope.msg_id, gid)) if gid else None
         tag = Tag(1, 1, next(self._tags))
         leaf = None if known is None else known_leaf(known, parsed.envelope.host)
-        (judged,) = self.verifier.judge([parsed], [owner], [leaf], self.clock.now.wall)
-        if isinstance(judged, Duplicate):
-            return ev.DuplicateArrived(tag, (parsed.envelope.msg_id, gid) if gid and acts else None)
-        if isinstance(judged, Refusal):
-            return ev.RefusedArrival(tag, owner, judged)
-        return ev.Arrived(tag, owner, judged, known)
+        (verified,) = self.verifier.judge([parsed], [owner], [leaf], self.clock.now.wall)
+        if isinstance(verified, Duplicate):
+            return ev.DuplicateArrived(tag, (parsed.envelope.msg_id, gid) if gid and is_control else None)
+        if isinstance(verified, Refusal):
+            return ev.RefusedArrival(tag, owner, verified)
+        return ev.Arrived(tag, owner, verified, known)
 
     def get(self, parsed: Parsed, owner: QueueOwner | None = None) -> list[do.Action]:
-        """One delivery."""
+        """Process one delivery from the broker."""
         return self.run(self.arrival(parsed, owner))
 
     def trust(self, fleet: Fleet) -> list[do.Action]:
@@ -522,8 +526,8 @@ def _is_unanswered(row: InboxRow) -> bool:
     return row.state is InboxState.INJECTED and row.wants_reply and not row.answer
 
 
-def _not_done(action: do.Action) -> list[ev.Event]:
-    """What the core is told of a hand-over behind a list that could not be recorded."""
+def _skipped_events(action: do.Action) -> list[ev.Event]:
+    """Return the events that the core gets for a side effect that was skipped because its batch was not stored."""
     match action:
         case do.Publish():
             return [ev.PublishNotWritten(action.id, "store", FULL)]
@@ -539,7 +543,7 @@ def _not_done(action: do.Action) -> list[ev.Event]:
 
 
 class World:
-    """Hosts that share a broker and trust each other. `settle` carries everything until all is quiet."""
+    """Hosts that share a clock and a simulated broker, and trust each other."""
 
     def __init__(self, *names: str, reporters: Iterable[str] = (), **options: object) -> None:
         self.clock = Clock()
@@ -551,7 +555,7 @@ class World:
         self.hosts = [Host(n, self.clock, self.fleet, agents.get(n, ()), **options) for n in names]  # type: ignore[arg-type]
 
     def open(self) -> None:
-        """Every host has its session and has heard of every other."""
+        """Connect every host and exchange presence until all know each other."""
         for host in self.hosts:
             host.open()
         self.settle()
@@ -566,13 +570,14 @@ class World:
         self.settle()
 
     def settle(self) -> None:
+        """Route publishes until none are pending."""
         while any(host.out for host in self.hosts):
             for host in self.hosts:
                 for publish in host.taken():
                     self.carry(host, publish)
 
     def carry(self, sender: Host, publish: do.Publish) -> None:
-        """Hand over, confirm, deliver to everybody whom it is for."""
+        """Write and confirm a publish, then deliver it to every matching queue."""
         sender.hand(publish)
         parsed = sender.signed(publish)
         targets = [(host, owner) for host in self.hosts for owner in host.owners(parsed.envelope)]
@@ -583,7 +588,7 @@ class World:
 
 
 def pair(**options: object) -> tuple[World, Host, Host]:
-    """alpha with a lead that pulls, beta with a worker that is pushed into; both know each other."""
+    """Return a connected world with hosts alpha (pull client `lead`) and beta (push agent `worker`)."""
     world = World("alpha", "beta", **options)  # type: ignore[arg-type]
     world.open()
     alpha, beta = world.hosts
@@ -592,20 +597,20 @@ def pair(**options: object) -> tuple[World, Host, Host]:
     return world, alpha, beta
 
 
-# --- actions in words ---------------------------------------------------------------------------
+# --- action summaries
 
 
 def told(actions: Iterable[do.Action]) -> list[str]:
-    """Each action in words. The highest wall time, recorded now and then, and what senders know, are left out."""
-    words = [_word(action) for action in actions]
-    return [word for word in words if word not in ("setting highest-wall", "setting failures-told")]
+    """Summarise each action as a string, omitting updates of the clock and reported-failure high-water marks."""
+    summaries = [_summary(action) for action in actions]
+    return [summary for summary in summaries if summary not in ("setting highest-wall", "setting failures-told")]
 
 
 def _state(row: InboxRow | SentRow) -> str:
     return f"{row.state}({row.reason})" if row.reason else str(row.state)
 
 
-def _word(action: do.Action) -> str:  # noqa: C901 - a table
+def _summary(action: do.Action) -> str:  # noqa: C901 - one case per action
     match action:
         case do.StoreMessage(row=row):
             return f"commit {_state(row)}" + (" repeat" if row.repeat else "")
@@ -640,9 +645,9 @@ def _word(action: do.Action) -> str:  # noqa: C901 - a table
         case do.Ack() | do.Reject():
             return type(action).__name__.lower()
         case do.Publish():
-            return _publish_word(action)
-        case do.AtCoordinator(abroad):
-            return f"coordinator: {_word(abroad)}"
+            return _publish_summary(action)
+        case do.AtCoordinator(inner):
+            return f"coordinator: {_summary(inner)}"
         case do.OpenInbox():
             return "open inbox"
         case do.CloseInbox():
@@ -652,7 +657,7 @@ def _word(action: do.Action) -> str:  # noqa: C901 - a table
         case do.WatchEntity(entity, present):
             return f"watch {entity.name}" if present else f"unwatch {entity.name}"
         case do.Resolve(_, result):
-            return f"resolve {_result_word(result)}".rstrip()
+            return f"resolve {_result_summary(result)}".rstrip()
         case do.Fail():
             return f"fail {action.code} {action.reason}"
         case do.Notify():
@@ -661,18 +666,18 @@ def _word(action: do.Action) -> str:  # noqa: C901 - a table
             return type(action).__name__.lower()
 
 
-def _publish_word(action: do.Publish) -> str:
+def _publish_summary(action: do.Publish) -> str:
     envelope = action.envelope
-    word = f"publish {envelope.kind}"
+    summary = f"publish {envelope.kind}"
     if envelope.kind == Kind.OUTCOME:
-        fates = [f.state + (f"({f.reason})" if f.reason else "") for f in Outcome.from_bytes(action.body).fates]
-        return f"{word} {envelope.to} {' '.join(fates)}"
+        outcomes = [f.state + (f"({f.reason})" if f.reason else "") for f in Outcome.from_bytes(action.body).fates]
+        return f"{summary} {envelope.to} {' '.join(outcomes)}"
     if envelope.kind == Kind.PRESENCE:
-        return f"{word} {'gateway' if envelope.to.endswith('_gateway') else 'agent'}"
-    return word if action.sent else f"{word} {envelope.to}"
+        return f"{summary} {'gateway' if envelope.to.endswith('_gateway') else 'agent'}"
+    return summary if action.sent else f"{summary} {envelope.to}"
 
 
-def _result_word(result: object) -> str:
+def _result_summary(result: object) -> str:
     match result:
         case Accepted(rows):
             return " ".join(_state(row) for row in rows)
@@ -688,6 +693,6 @@ def _result_word(result: object) -> str:
             return ""
 
 
-_PUT_IN = (InboxState.INJECTED, InboxState.DRAINED, InboxState.OFFERED)
+_DELIVERED = (InboxState.INJECTED, InboxState.DRAINED, InboxState.OFFERED)
 _RECORDED = tuple(do.RECORDED)
 WAITING = InboxState.WAITING

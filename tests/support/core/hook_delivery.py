@@ -1,4 +1,4 @@
-"""Agents that take messages by a call of their own: hooks, a call left waiting, polls."""
+"""A fake agent that fetches its messages through hooks, wake-up calls and polls."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ ALL = frozenset({"idle", "turn", "now"})
 
 
 class Hand:
-    """The calls of one agent; `last` is what its host decided about the latest of them."""
+    """Makes the calls of one agent. `last` holds the actions caused by the latest call."""
 
     def __init__(self, host: Host, name: str = "worker") -> None:
         self.host, self.name = host, name
@@ -31,7 +31,7 @@ class Hand:
         wait: bool = False,
         session: str = "h",
     ) -> int:
-        """A hook asks what there is for its agent; the number of its call."""
+        """Request messages from a hook and return the call id."""
         call, gid = self.host.call(), self.host.gid(self.name)
         self._hooks.append(call)
         self.last = self.host.run(
@@ -42,30 +42,30 @@ class Hand:
         return call
 
     def rewake(self) -> int:
-        """A call waits to wake the agent."""
+        """Start a call that waits to wake the agent, and return its id."""
         return self.hook(via="rewake", wait=True, session="r")
 
     def got(self, call: int) -> list[MsgId] | None:
-        """What a call took; None while it is open."""
+        """Return the ids of the messages that a call received, or None if it is still waiting."""
         result = self.host.results.get(call)
         assert result is None or isinstance(result, Offered)
         return None if result is None else [msg_id for msg_id, _ in result.keys]
 
     def takes(self, **options: object) -> list[MsgId] | None:
-        """What a hook takes at once."""
+        """Run a hook and return the ids of the messages that it received immediately."""
         return self.got(self.hook(**options))  # type: ignore[arg-type]
 
     def poll(self, session: str = "p", *, wait: bool = False) -> int:
-        """The agent polls."""
+        """Poll for messages and return the call id."""
         call = self.host.call()
         self.last = self.host.run(ask.PullRequested(call, session, self.host.gid(self.name), 50, wait))
         return call
 
     def seen(self, *ids: MsgId) -> list[do.Action]:
-        """Its harness shows that these are in it; none named: all that its hooks took."""
+        """Report that the harness received these messages, by default all that the hooks fetched."""
         shown = ids or tuple(msg_id for call in self._hooks for msg_id in self.got(call) or ())
         return self.host.run(HookDeliveryObserved(self.host.gid(self.name), shown))
 
     def ended(self, call: int | None, session: str = "p", *, gone: bool = False) -> list[do.Action]:
-        """A call was broken off, or its client is gone."""
+        """Report that a call was cancelled or its client disconnected."""
         return self.host.run(ask.CallEnded(call, session, gone))

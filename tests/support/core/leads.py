@@ -1,4 +1,4 @@
-"""Leads of hosts that have nothing in common but a coordinator: its vhost, and its fleet file."""
+"""Hosts in separate fleets whose leads share only a coordinator's vhost and fleet file."""
 
 from __future__ import annotations
 
@@ -27,9 +27,9 @@ LEADS = FleetId("leads")
 def leads_fleet(
     coord_ids: dict[str, str], *, revoked: Iterable[str] = (), rev: int = 1, reporters: Iterable[str] | None = None
 ) -> Fleet:
-    """The coordinator's fleet file: host to coordId; an empty one is of a host without a lead.
+    """Build the coordinator's fleet from a mapping of host to coordId. A host without a lead has an empty id.
 
-    Everybody has every grant, except that with `reporters` nobody else reports.
+    Every host has every grant, except that `reporters`, if given, lists the only hosts with `report`.
     """
     hosts = {
         HostId(name): FleetHost(
@@ -46,12 +46,12 @@ def leads_fleet(
 
 
 class Lead(Host):
-    """A host whose agent `lead` talks to other leads."""
+    """A host whose agent `lead` exchanges messages with other leads."""
 
     def __init__(
         self, name: str, clock: Clock, leads: Fleet, entities: Iterable[Entity] = (), **options: object
     ) -> None:
-        self._given = leads
+        self._leads_fleet = leads
         self.leads_signer = Signer(LEADS, HostId(name), 1, seed_of(name))
         self.leads_verifier = Verifier(leads)
         super().__init__(name, clock, fleet_of((name,)), tuple(entities), **options)  # type: ignore[arg-type]
@@ -59,8 +59,8 @@ class Lead(Host):
     def start(self) -> list[do.Action]:
         host = self.name
         me = GatewayIdentity(host, LEADS, gateway_of(LEADS, host), human_of(LEADS, host), 1)
-        coord_id = self._given.coord_id(host) or "nobody"
-        self.coordinator = CoordinatorSettings(me=me, coord_id=coord_id, lead="lead", fleet=self._given)
+        coord_id = self._leads_fleet.coord_id(host) or "nobody"
+        self.coordinator = CoordinatorSettings(me=me, coord_id=coord_id, lead="lead", fleet=self._leads_fleet)
         self.abroad: list[do.Publish] = []
         return super().start()
 
@@ -73,14 +73,14 @@ class Lead(Host):
         return LeadQueue(self.gid("lead"), coord_id=self.coord_id)
 
     def at_leads(self, event: ev.Event) -> list[do.Action]:
-        """Something happened in the session at the coordinator's broker."""
+        """Process an event from the coordinator's broker session."""
         return self.run(ev.FromCoordinator(event))
 
     def open_leads(self) -> list[do.Action]:
         return self.at_leads(ev.SessionOpened(1))
 
     def coord(self, coord_id: str, body: bytes = b"we take src/ui", sender: str = "lead", **fields: object) -> MsgId:
-        asked = ask.CoordRequested(
+        request = ask.CoordRequested(
             call=self.call(),
             sender=self.gid(sender),
             coord_id=coord_id,
@@ -88,15 +88,15 @@ class Lead(Host):
             msg_id=self.new_id(),
             trace_id=TRACE,
         )
-        self.last = self.run(msgspec.structs.replace(asked, **fields))
-        return asked.msg_id
+        self.last = self.run(msgspec.structs.replace(request, **fields))
+        return request.msg_id
 
     def taken_abroad(self) -> list[do.Publish]:
         out, self.abroad = self.abroad, []
         return out
 
     def hand_abroad(self, publish: do.Publish, verdict: str = "confirmed") -> Parsed:
-        """As the publisher of that session does it, to the verdict."""
+        """Write a publish to the coordinator's broker, report its result and return it signed."""
         for row in publish.sent:
             self._record(do.RecordSent(row))
         if publish.keyed:
@@ -117,26 +117,26 @@ class Lead(Host):
         return parsed
 
     def get_abroad(self, parsed: Parsed, owner: QueueOwner | None = None) -> list[do.Action]:
-        """One delivery from a queue of this host in the coordinator's vhost."""
+        """Process one delivery from this host's queue in the coordinator's vhost."""
         owner = owner or (ControlQueue(self.name) if parsed.envelope.to == self.name else self.mailbox)
         known = None
         if isinstance(owner, LeadQueue):
             known = self.ledger.get((parsed.envelope.msg_id, owner.gid))
         tag = Tag(1, 1, next(self._tags))
         leaf = known.leaf if known else None
-        (judged,) = self.leads_verifier.judge([parsed], [owner], [leaf], self.clock.now.wall)
-        if isinstance(judged, Duplicate):
+        (verified,) = self.leads_verifier.judge([parsed], [owner], [leaf], self.clock.now.wall)
+        if isinstance(verified, Duplicate):
             return self.at_leads(ev.DuplicateArrived(tag))
-        if isinstance(judged, Refusal):
-            return self.at_leads(ev.RefusedArrival(tag, owner, judged))
-        return self.at_leads(ev.Arrived(tag, owner, judged, known))
+        if isinstance(verified, Refusal):
+            return self.at_leads(ev.RefusedArrival(tag, owner, verified))
+        return self.at_leads(ev.Arrived(tag, owner, verified, known))
 
     def trust_leads(self, leads: Fleet) -> list[do.Action]:
         self.leads_verifier.set_fleet(leads)
         return self.at_leads(ev.TrustChanged(leads))
 
     def by_hand(self, kind: Kind, to: str, body: bytes = b"by hand", **fields: object) -> Parsed:
-        """Anything in the name of this host's lead, signed for the coordinator's fleet."""
+        """Build an arbitrary message from this host, signed for the coordinator's fleet."""
         lead = Entity(gid=derive_gid(LEADS, self.name, salt_of("lead")), name="lead", salt=salt_of("lead"))
         if kind not in (Kind.COORD, Kind.SEND, Kind.ASK, Kind.BROADCAST):
             lead = Entity(gid=gateway_of(LEADS, self.name), name="_gateway", salt=GATEWAY_SALT)
@@ -157,22 +157,22 @@ class Lead(Host):
 
 
 def mailbox_gid(host: str) -> Gid:
-    """By which the lead on `host` is known in the rows of others."""
+    """Return the gid under which other hosts store the lead of `host`."""
     return gateway_of(LEADS, HostId(host))
 
 
 def carry(sender: Lead, recipient: Lead) -> list[do.Action]:
-    """Everything that `sender` has for the coordinator's broker: confirmed, and delivered; what `recipient` decided."""
-    listed: list[do.Action] = []
+    """Confirm and deliver the sender's pending coordinator publishes, and return the recipient's actions."""
+    actions: list[do.Action] = []
     for publish in sender.taken_abroad():
         parsed = sender.hand_abroad(publish)
         assert parsed.envelope.to in (recipient.name, lead_key(recipient.coord_id))
-        listed += recipient.get_abroad(parsed)
-    return listed
+        actions += recipient.get_abroad(parsed)
+    return actions
 
 
 def two_leads(*, takes: str = "pull", third: str = "") -> tuple[Lead, Lead, Lead]:
-    """alpha's lead-a pulls; beta's lead-b too, or it `takes` pushes; gamma has the coordId `third`, or none."""
+    """Return alpha (lead-a, pull), beta (lead-b, with the given delivery mode) and gamma (coordId `third`, if any)."""
     clock = Clock()
     fleet = leads_fleet({"alpha": "lead-a", "beta": "lead-b", "gamma": third})
     puller = {"takes": "pull", "transport": "pull"}

@@ -1,4 +1,4 @@
-"""Steps that many scenarios begin with, and envelopes that no honest host would send."""
+"""A common first step for scenarios, and builders for signed messages that bypass the sender's core."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.support.core.builders import TRACE, Host
 
 
 def brief(alpha: Host, beta: Host, to: str = "worker@beta", **fields: object) -> tuple[MsgId, list[do.Action]]:
-    """alpha sends and beta has it: the msgId and what beta decided."""
+    """Send a message from alpha to beta's gateway, and return its msgId and beta's actions."""
     msg_id = alpha.send(to, **fields)  # type: ignore[arg-type]
     (publish,) = alpha.taken()
     alpha.hand(publish)
@@ -23,7 +23,7 @@ def brief(alpha: Host, beta: Host, to: str = "worker@beta", **fields: object) ->
 
 
 def by_hand(sender: Host, name: str, to: Gid, body: bytes = b"by hand", msg_id: MsgId | None = None) -> Parsed:
-    """A SEND that the sender's own core knows nothing of."""
+    """Build a signed SEND without going through the sender's core."""
     envelope = message(
         sender.gateway.settings.me,
         Kind.SEND,
@@ -38,30 +38,30 @@ def by_hand(sender: Host, name: str, to: Gid, body: bytes = b"by hand", msg_id: 
     return sender.sign(envelope, body)
 
 
-def question(kind: Kind, sender: Host, to: Host, *asked: tuple[MsgId, Gid, Leaf]) -> Parsed:
-    """QUERY or RECALL, signed by `sender`."""
+def question(kind: Kind, sender: Host, to: Host, *messages: tuple[MsgId, Gid, Leaf]) -> Parsed:
+    """Build a QUERY or RECALL signed by `sender`."""
     expires_at = WallMs(sender.clock.wall + 3_600_000)
-    items = tuple(QuestionItem(msg_id=m, gid=g, leaf=leaf, expires_at=expires_at) for m, g, leaf in asked)
+    items = tuple(QuestionItem(msg_id=m, gid=g, leaf=leaf, expires_at=expires_at) for m, g, leaf in messages)
     envelope = control(sender.gateway.settings.me, kind, to.name, trace_id=TRACE, now=sender.clock.now)
     return _signed(sender, envelope, Question(items=items).to_bytes())
 
 
-def outcome(sender: Host, to: Host, *fates: tuple[MsgId, Gid, Leaf, str]) -> Parsed:
-    """OUTCOME, signed by `sender`."""
+def outcome(sender: Host, to: Host, *entries: tuple[MsgId, Gid, Leaf, str]) -> Parsed:
+    """Build an OUTCOME signed by `sender`."""
     body = Outcome(
         fates=tuple(
             OutcomeEntry(msg_id=m, gid=g, leaf=leaf, state=state, at=WallMs(sender.clock.wall))
-            for m, g, leaf, state in fates
+            for m, g, leaf, state in entries
         )
     )
     envelope = control(
-        sender.gateway.settings.me, Kind.OUTCOME, to.name, trace_id=TRACE, now=sender.clock.now, re=fates[0][0]
+        sender.gateway.settings.me, Kind.OUTCOME, to.name, trace_id=TRACE, now=sender.clock.now, re=entries[0][0]
     )
     return _signed(sender, envelope, body.to_bytes())
 
 
 def failed(sender: Host, to: Host, msg_id: MsgId, gid: Gid, leaf: Leaf, reason: str = "overflow") -> Parsed:
-    """FAILED, signed by `sender`."""
+    """Build a FAILED receipt signed by `sender`."""
     body = Failed(gid=gid, leaf=leaf, reason=reason, at=WallMs(sender.clock.wall))
     envelope = control(
         sender.gateway.settings.me, Kind.FAILED, to.name, trace_id=TRACE, now=sender.clock.now, re=msg_id
@@ -70,7 +70,7 @@ def failed(sender: Host, to: Host, msg_id: MsgId, gid: Gid, leaf: Leaf, reason: 
 
 
 def injected(sender: Host, to: Host, msg_id: MsgId, gid: Gid, leaf: Leaf) -> Parsed:
-    """INJECTED, signed by `sender`."""
+    """Build an INJECTED receipt signed by `sender`."""
     body = Injected(gid=gid, leaf=leaf, state="confirmed", via="tmux", at=WallMs(sender.clock.wall))
     envelope = control(
         sender.gateway.settings.me, Kind.INJECTED, to.name, trace_id=TRACE, now=sender.clock.now, re=msg_id

@@ -1,4 +1,4 @@
-"""alpha, which was granted a profile of beta, and the steps of a start and an end."""
+"""Helpers for SPAWN and STOP tests, in which alpha starts and stops agents on beta."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ PROFILES = (
 
 
 def hosts(*grants: str, standalone: bool = False) -> tuple[World, Host, Host]:
-    """alpha and beta know each other; beta has the profiles, alpha was granted `grants` (by default `spawn:coder`)."""
+    """Return a world whose hosts have `PROFILES`, and in which alpha has `grants` (by default `spawn:coder`)."""
     world = World("alpha", "beta", profiles=PROFILES, standalone=standalone)
     fleet = fleet_of(("alpha", "beta"), grants={"alpha": grants or ("spawn:coder",)})
     for host in world.hosts:
@@ -39,8 +39,8 @@ def hosts(*grants: str, standalone: bool = False) -> tuple[World, Host, Host]:
 def spawn(
     host: Host, to: str = "beta", profile: str = "coder", sender: str = "human", new: str = "new", **fields: object
 ) -> MsgId:
-    """Ask for an agent whose salt is that of `new`. What comes of it is in `results` and `outbox`."""
-    asked: dict[str, object] = {"brief": None, **fields}
+    """Request an agent whose salt is derived from `new`. The outcome is in `host.results` and `host.outbox`."""
+    options: dict[str, object] = {"brief": None, **fields}
     msg_id = host.new_id()
     host.last = host.run(
         ask.SpawnRequested(
@@ -52,7 +52,7 @@ def spawn(
             msg_id=msg_id,
             trace_id=TRACE,
             brief_id=host.new_id(),
-            **asked,  # type: ignore[arg-type]
+            **options,  # type: ignore[arg-type]
         )
     )
     return msg_id
@@ -82,7 +82,7 @@ def launched(host: Host, new: str = "new") -> list[do.Action]:
 
 
 def ready(host: Host, new: str = "new", *, bound: bool = True) -> list[do.Action]:
-    """It runs, is ready, and its inbox is open."""
+    """Report the agent launched and ready and, if `bound`, its inbox open."""
     launched(host, new)
     actions = host.run(ev.SpawnReady(spawned(host, new)))
     return [*actions, *(host.run(ev.InboxBound(spawned(host, new))) if bound else [])]
@@ -99,16 +99,18 @@ def spawn_by_hand(
     depth: int = 0,
     **body: object,
 ) -> Parsed:
-    """A SPAWN that its sender's own core knows nothing of."""
-    made = SpawnBody(profile=profile, salt=salt_of(new), **body)  # type: ignore[arg-type]
-    return _by_hand(sender, to, Kind.SPAWN, made.to_bytes(), spawn_id or spawned(to, new), msg_id, depth=depth)
+    """Build a signed SPAWN without going through the sender's core."""
+    request = SpawnBody(profile=profile, salt=salt_of(new), **body)  # type: ignore[arg-type]
+    return _signed_request(
+        sender, to, Kind.SPAWN, request.to_bytes(), spawn_id or spawned(to, new), msg_id, depth=depth
+    )
 
 
 def stop_by_hand(sender: Host, to: Host, gid: Gid, spawn_id: Gid | None = None) -> Parsed:
-    return _by_hand(sender, to, Kind.STOP, StopBody(gid=gid).to_bytes(), spawn_id or gid, None)
+    return _signed_request(sender, to, Kind.STOP, StopBody(gid=gid).to_bytes(), spawn_id or gid, None)
 
 
-def _by_hand(
+def _signed_request(
     sender: Host, to: Host, kind: Kind, body: bytes, spawn_id: Gid, msg_id: MsgId | None, **fields: object
 ) -> Parsed:
     envelope = message(
@@ -127,6 +129,6 @@ def _by_hand(
 
 
 def control_state(host: Host, msg_id: MsgId) -> str:
-    """What `host` has of a request to it."""
+    """Return the state of a control request in the ledger of the host that received it."""
     row = host.ledger[msg_id, gateway_of(FLEET, host.name)]
     return f"{row.state}({row.reason})" if row.reason else str(row.state)

@@ -1,12 +1,12 @@
-"""What failed of an agent's messages, until the agent was told: the first lines of its next pull, hook or session.
+"""Remember failed sends until they are reported at the top of the sender's next pull, hook output or session.
 
-    failed, expired ──a call of its sender waited for it──► told
-          └── kept ──its sender's next pull, hook or session start──► told
+    failed, expired ──a call of the sender was waiting for the outcome──► reported
+          └── unreported ──the sender's next pull, hook or session start──► reported
 
 Rules:
-1. What a call was answered with is told, also where the call came after the failure.
-2. At most 32 are kept of one agent, the newest; older ones are still in what it sent (`inbox --sent --all`).
-3. Told is told once, over restarts too: what is kept in the store is until when.
+1. A failure returned by any call counts as reported, even if the call began after the failure.
+2. Only the newest 32 failures per sender are kept. Older ones still appear in `inbox --sent --all`.
+3. Each failure is reported once, even across restarts: the store holds the time of the newest one reported.
 """
 
 from __future__ import annotations
@@ -24,64 +24,66 @@ from fleettrio.ids import Gid, Now, WallMs
 __all__ = ("TOLD", "Failures", "FailuresReported")
 
 TOLD = "failures-told."
-"""The beginning of its key in the store's `setting`, before the agent's gid."""
-MOST = 32
+"""Prefix of the store setting that holds the time of a sender's newest reported failure. The gid follows it."""
+MAX_PER_SENDER = 32
 
 
 class FailuresReported(Event, frozen=True):
-    """An agent was shown what failed of its messages."""
+    """An agent has been shown its unreported failures."""
 
     gid: Gid
 
 
 class Failures:
-    def __init__(self, outbox: Outbox, kept: Iterable[SentRow]) -> None:
+    """Tracks the failed and expired sends that have not been reported to their senders."""
+
+    def __init__(self, outbox: Outbox, restored: Iterable[SentRow]) -> None:
         self._outbox = outbox
         self._rows: dict[Gid, dict[Key, SentRow]] = {}
-        self._until: dict[Gid, WallMs] = {}
-        """When the newest failed that was told, of senders of which others are kept."""
-        for row in sorted(kept, key=lambda row: row.at):
-            self._keep(row)
-        self.handlers: Handlers = {FailuresReported: self._told}
+        self._reported_until: dict[Gid, WallMs] = {}
+        """Time of the newest reported failure, for senders that still have unreported ones."""
+        for row in sorted(restored, key=lambda row: row.at):
+            self._track(row)
+        self.handlers: Handlers = {FailuresReported: self._on_reported}
 
     def of(self, sender: Gid) -> list[SentRow]:
-        """What failed and its sender does not know, oldest first."""
-        kept = self._rows.get(sender, {})
-        rows = [self._outbox.get(key) or row for key, row in kept.items()]
+        """Return a sender's unreported failures, oldest first."""
+        tracked = self._rows.get(sender, {})
+        rows = [self._outbox.get(key) or row for key, row in tracked.items()]
         return [row for row in rows if row.state in (SentState.FAILED, SentState.EXPIRED) and not row.answered_by]
 
-    def follow(self, records: Sequence[StoreAction], hand_overs: Sequence[Action]) -> list[Action]:
-        """Note what failed with these actions."""
+    def follow(self, records: Sequence[StoreAction], effects: Sequence[Action]) -> list[Action]:
+        """Track the failures in a batch of actions, and mark those that the batch returns to a call as reported."""
         failed = [action.row for action in records if type(action) is RecordSent and has_failed(action)]
         if not failed and not self._rows:
             return []
-        told = told_fates(hand_overs)
+        reported = told_fates(effects)
         for row in failed:
-            if row.key not in told:
-                self._keep(row)
-        kept = [row for rows in self._rows.values() for key, row in rows.items() if key in told]
-        return self._tell([*(row for row in failed if row.key in told), *kept]) if told else []
+            if row.key not in reported:
+                self._track(row)
+        tracked = [row for rows in self._rows.values() for key, row in rows.items() if key in reported]
+        return self._mark_reported([*(row for row in failed if row.key in reported), *tracked]) if reported else []
 
-    def _tell(self, rows: Sequence[SentRow]) -> list[Action]:
-        """These were told; once nothing is kept of their sender, the store has until when."""
+    def _mark_reported(self, rows: Sequence[SentRow]) -> list[Action]:
+        """Mark failures as reported. Store a sender's high-water mark once it has no unreported failures left."""
         for row in rows:
             self._rows.get(row.sender, {}).pop(row.key, None)
-            self._until[row.sender] = max(row.at, self._until.get(row.sender, row.at))
-        over = [sender for sender in dict.fromkeys(row.sender for row in rows) if not self._rows.get(sender)]
-        for sender in over:
+            self._reported_until[row.sender] = max(row.at, self._reported_until.get(row.sender, row.at))
+        caught_up = [sender for sender in dict.fromkeys(row.sender for row in rows) if not self._rows.get(sender)]
+        for sender in caught_up:
             self._rows.pop(sender, None)
-        return [_mark(sender, self._until.pop(sender)) for sender in over]
+        return [_high_water_mark(sender, self._reported_until.pop(sender)) for sender in caught_up]
 
-    def _keep(self, row: SentRow) -> None:
+    def _track(self, row: SentRow) -> None:
         rows = self._rows.setdefault(row.sender, {})
         rows[row.key] = row
-        if len(rows) > MOST:
+        if len(rows) > MAX_PER_SENDER:
             del rows[next(iter(rows))]
 
-    def _told(self, event: FailuresReported, _: Now) -> list[Action]:
-        return self._tell([*self._rows.get(event.gid, {}).values()])
+    def _on_reported(self, event: FailuresReported, _: Now) -> list[Action]:
+        return self._mark_reported([*self._rows.get(event.gid, {}).values()])
 
 
-def _mark(sender: Gid, until: WallMs) -> RecordSetting:
-    """What failed until then, it was told."""
+def _high_water_mark(sender: Gid, until: WallMs) -> RecordSetting:
+    """Return the action that records a sender's failures up to `until` as reported."""
     return RecordSetting(f"{TOLD}{sender}", str(until))

@@ -1,19 +1,4 @@
-"""What a person is told of as it happens: a blocked agent, a loop, a failure, mail for the person, a host gone.
-
-Rules:
-1. News is read off what was decided, and changes nothing of it.
-2. Each subject (an agent, a flow, a host) is told of once in 10 minutes, whatever happens to it meanwhile; only the
-   kinds of news that the person wants.
-3. What a waiting call of the person gets at once is no news: the person is there.
-4. A host is gone when it was not heard for 3 beats, while the broker was there to hear it by. Without the broker that
-   itself is the news, and nothing is said of hosts. What becomes of hosts also goes into the journal.
-
-The person beside the agents: when the last command came from a terminal.
-
-Whoever was away for more than 15 minutes is told, with the first look at the fleet, what happened meanwhile. Being
-there is a command from a terminal; what a script does with the operator's token is not, nor what is typed into an
-agent.
-"""
+"""Notify the operator of events that need attention, and track when the operator was last active."""
 
 from __future__ import annotations
 
@@ -44,29 +29,32 @@ from fleettrio.core.model.timers import Timers, at_wall
 from fleettrio.ids import Gid, HostId, Now, Seconds, WallMs, short_id
 from fleettrio.wire.envelope import Kind
 
-__all__ = ("HOST", "NEWS", "SETTING", "OperatorActed", "OperatorActivity", "OperatorAlerts", "has_failed", "told_fates")
+__all__ = ("HOST", "SETTING", "OperatorActed", "OperatorActivity", "OperatorAlerts", "has_failed", "told_fates")
 
-NEWS = ("blocked", "loop", "failed", "reply", "host")
-"""The kinds of news, as a person asks for them."""
 HOST = "host"
-"""`AppendJournal.what` of what became of another host; its reason says what."""
-ONCE_IN_S = 600.0
-SUBJECTS = 1_024
+"""Notification kind and journal step (`AppendJournal.what`) for a peer that leaves, stops responding or returns."""
+MIN_INTERVAL_S = 600.0
+MAX_SUBJECTS = 1_024
 _FAILED = frozenset({SentState.FAILED, SentState.EXPIRED})
-_SUBJECTS = frozenset({RecordEntity, AppendJournal, RecordPeer})
-_WORDS = {Kind.REPLY: "answered", Kind.ASK: "asks", Kind.ANSWER: "answered", Kind.BROADCAST: "announced something"}
+_WATCHED_ACTIONS = frozenset({RecordEntity, AppendJournal, RecordPeer})
+_VERBS = {
+    Kind.REPLY: "replied",
+    Kind.ASK: "asked a question",
+    Kind.ANSWER: "answered",
+    Kind.BROADCAST: "sent a broadcast",
+}
 
 SETTING = "person-seen"
 RECORD_EVERY_MS = 60_000
 
 
 def has_failed(action: RecordSent) -> bool:
-    """True when a message of ours gets its word just now, and it was not, and will not be, delivered."""
+    """Return whether this action newly marks a sent message as failed or expired."""
     return action.row.state in _FAILED and (action.before is None or action.before.state not in _FAILED)
 
 
 def told_fates(actions: Iterable[Action]) -> set[Key]:
-    """The messages sent from here whose fate a waiting call gets with these actions."""
+    """Return the keys of the sent messages whose status these actions return to a waiting call."""
     keys: set[Key] = set()
     for action in actions:
         match action:
@@ -75,19 +63,29 @@ def told_fates(actions: Iterable[Action]) -> set[Key]:
     return keys
 
 
-def _handed(actions: Iterable[Action]) -> set[Key]:
-    """The messages that came here and that a waiting call gets with these actions."""
+def _delivered_keys(actions: Iterable[Action]) -> set[Key]:
+    """Return the keys of the received messages that these actions deliver to a waiting call."""
     keys: set[Key] = set()
     for action in actions:
         match action:
-            case Resolve(result=WaitResult() as over):
-                keys.update((*over.answers, *over.questions))
+            case Resolve(result=WaitResult() as result):
+                keys.update((*result.answers, *result.questions))
             case Resolve(result=Offered(offered)):
                 keys.update(offered)
     return keys
 
 
 class OperatorAlerts:
+    """Notifies the operator of blocked agents, message loops, failed sends, new messages and offline hosts.
+
+    Rules:
+    1. Notifications are derived from the core's actions and never alter them.
+    2. Only the configured kinds are sent, each at most once per subject (agent, trace or host) in 10 minutes.
+    3. There is no notification for a message or failure that a waiting call returns directly.
+    4. A host is offline after 3 missed heartbeats while the broker is connected. If the broker is unreachable, that is
+       reported instead of the individual hosts. Changes in a host's availability are also journalled.
+    """
+
     def __init__(
         self, me: GatewayIdentity, roster: Roster, link: BrokerLink, timers: Timers, wanted: Iterable[str]
     ) -> None:
@@ -96,126 +94,139 @@ class OperatorAlerts:
         self._link = link
         self._timers = timers
         self._wanted = frozenset(wanted)
-        self._told: OrderedDict[tuple[str, str], Seconds] = OrderedDict()
+        self._notified_at: OrderedDict[tuple[str, str], Seconds] = OrderedDict()
         self._blocked = {e.gid for e in roster.entities.values() if e.status == "blocked"}
-        self._gone = {p.host for p in roster.peers.values() if p.has_left}
-        self.timer_handlers: TimerHandlers = {"silent": lambda name, now: self._silent(HostId(name[0]), now)}
+        self._offline = {p.host for p in roster.peers.values() if p.has_left}
+        self.timer_handlers: TimerHandlers = {"silent": lambda name, now: self._on_timeout(HostId(name[0]), now)}
 
     def start(self, now: Now) -> list[Action]:
-        """Hosts that were there when the last process ended may be gone."""
+        """Start the heartbeat timeout of each host that was online when the previous process ended."""
         for peer in self._roster.peers.values():
             if peer.heard_at and not peer.has_left:
-                self._expect(peer.host, now.wall, now)
+                self._expect_heartbeat(peer.host, now.wall, now)
         return []
 
-    def follow(self, records: Sequence[StoreAction], hand_overs: Sequence[Action], now: Now) -> list[Action]:
-        """What a person is to be told of what was decided; with it what goes into the journal."""
-        subjects = [action for action in records if self._may_be_news(action)]
-        if not subjects:
+    def follow(self, records: Sequence[StoreAction], effects: Sequence[Action], now: Now) -> list[Action]:
+        """Return the notifications and journal entries caused by a batch of actions."""
+        relevant = [action for action in records if self._is_relevant(action)]
+        if not relevant:
             return []
-        told, handed = told_fates(hand_overs), _handed(hand_overs)
-        return [found for action in subjects for found in self._about(action, told, handed, now)]
+        reported, delivered = told_fates(effects), _delivered_keys(effects)
+        return [found for action in relevant for found in self._alerts_for(action, reported, delivered, now)]
 
-    def _may_be_news(self, action: StoreAction) -> bool:
+    def _is_relevant(self, action: StoreAction) -> bool:
         if type(action) is RecordSent:
             return has_failed(action)
         if type(action) is StoreMessage:
             return action.row.gid == self._me.human
-        return type(action) in _SUBJECTS
+        return type(action) in _WATCHED_ACTIONS
 
-    def _about(self, action: Action, told: set[Key], handed: set[Key], now: Now) -> Iterator[Action]:
+    def _alerts_for(self, action: Action, reported: set[Key], delivered: set[Key], now: Now) -> Iterator[Action]:
         match action:
             case RecordEntity(entity):
-                yield from self._agent(entity, now)
+                yield from self._agent_changed(entity, now)
             case AppendJournal(what="loop", reason="held") as note:
-                yield from self._tell(LOOP, note.trace_id or "", f"{note.detail}; held until you resume it", now)
-            case RecordSent(row=row) if row.key not in told:
-                yield from self._tell("failed", row.gid, self._failure(row), now)
-            case StoreMessage(row=mail) if mail.key not in handed:
-                yield from self._tell("reply", mail.sender, self._mail(mail), now, about=mail.key)
+                yield from self._notify(
+                    LOOP, note.trace_id or "", f"{note.detail}; held until you resume delivery", now
+                )
+            case RecordSent(row=row) if row.key not in reported:
+                yield from self._notify("failed", row.gid, self._failure_text(row), now)
+            case StoreMessage(row=message) if message.key not in delivered:
+                yield from self._notify("reply", message.sender, self._message_text(message), now, about=message.key)
             case RecordPeer(peer):
-                yield from self._peer(peer, now)
+                yield from self._peer_changed(peer, now)
 
     # --- agents and messages
 
-    def _agent(self, entity: Entity, now: Now) -> Iterator[Action]:
+    def _agent_changed(self, entity: Entity, now: Now) -> Iterator[Action]:
         if entity.status != "blocked":
             self._blocked.discard(entity.gid)
         elif entity.gid not in self._blocked:
             self._blocked.add(entity.gid)
-            yield from self._tell("blocked", entity.gid, f"{entity.name} waits at a dialog for a person's answer", now)
+            yield from self._notify(
+                "blocked", entity.gid, f"{entity.name} is blocked on a dialog and needs your input", now
+            )
 
-    def _failure(self, row: SentRow) -> str:
-        who, to = self._roster.address(row.sender, self._me.host), self._roster.address(row.gid, row.to_host)
-        why = ": ".join(part for part in (row.reason, row.detail) if part)
-        return f"{short_id(row.msg_id)} of {who} to {to} {row.state}" + (f": {why}" if why else "")
+    def _failure_text(self, row: SentRow) -> str:
+        sender, to = self._roster.address(row.sender, self._me.host), self._roster.address(row.gid, row.to_host)
+        cause = ": ".join(part for part in (row.reason, row.detail) if part)
+        return f"{short_id(row.msg_id)} from {sender} to {to} {row.state}" + (f": {cause}" if cause else "")
 
-    def _mail(self, row: InboxRow) -> str:
-        who = self._roster.address(row.sender, row.from_host)
+    def _message_text(self, row: InboxRow) -> str:
+        sender = self._roster.address(row.sender, row.from_host)
         command = "answer" if row.kind == Kind.ASK else "show"
-        return f"{who} {_WORDS.get(Kind(row.kind), 'wrote to you')}: fleettrio {command} {short_id(row.msg_id)}"
+        return (
+            f"{sender} {_VERBS.get(Kind(row.kind), 'sent you a message')}: fleettrio {command} {short_id(row.msg_id)}"
+        )
 
     # --- hosts
 
-    def _peer(self, peer: Peer, now: Now) -> Iterator[Action]:
+    def _peer_changed(self, peer: Peer, now: Now) -> Iterator[Action]:
         if not peer.heard_at:
             return
         if peer.has_left:
             self._timers.cancel(("silent", peer.host))
-            if peer.host not in self._gone:
-                yield from self._host_gone(peer.host, "left", f"{peer.host} has left: its daemon was ended", now)
+            if peer.host not in self._offline:
+                yield from self._host_offline(peer.host, "left", f"{peer.host} is offline: its daemon was stopped", now)
             return
-        if peer.host in self._gone:
-            self._gone.discard(peer.host)
+        if peer.host in self._offline:
+            self._offline.discard(peer.host)
             yield AppendJournal(HOST, None, None, None, peer.host, "back")
-        self._expect(peer.host, peer.heard_at, now)
+        self._expect_heartbeat(peer.host, peer.heard_at, now)
 
-    def _expect(self, host: HostId, heard_at: WallMs, now: Now) -> None:
+    def _expect_heartbeat(self, host: HostId, heard_at: WallMs, now: Now) -> None:
         self._timers.set(("silent", host), at_wall(WallMs(heard_at + SILENT_MS + 1), now))
 
-    def _silent(self, host: HostId, now: Now) -> list[Action]:
+    def _on_timeout(self, host: HostId, now: Now) -> list[Action]:
         peer = self._roster.peers.get(host)
         if peer is None or not self._roster.is_silent(host, now.wall):
             if peer is not None and not peer.has_left:
-                self._expect(host, peer.heard_at, now)
+                self._expect_heartbeat(host, peer.heard_at, now)
             return []
         if not self._link.is_open or self._link.is_settling(now):
             self._timers.set(("silent", host), Seconds(now.mono + SETTLING_S + SILENT_MS / 1000))
-            text = f"no other host is heard: {self._link.detail or 'the broker is not reached'}"
-            return [] if self._link.is_open else list(self._tell(HOST, "", text, now))
-        return list(self._host_gone(host, "silent", f"{host} is not heard any more: asleep, off, or cut off", now))
+            text = f"cannot reach other hosts: {self._link.detail or 'the broker is unreachable'}"
+            return [] if self._link.is_open else list(self._notify(HOST, "", text, now))
+        text = f"{host} stopped responding; it may be asleep, powered off or disconnected"
+        return list(self._host_offline(host, "silent", text, now))
 
-    def _host_gone(self, host: HostId, how: str, text: str, now: Now) -> Iterator[Action]:
-        self._gone.add(host)
-        yield AppendJournal(HOST, None, None, None, host, how)
-        yield from self._tell(HOST, host, text, now)
+    def _host_offline(self, host: HostId, reason: str, text: str, now: Now) -> Iterator[Action]:
+        self._offline.add(host)
+        yield AppendJournal(HOST, None, None, None, host, reason)
+        yield from self._notify(HOST, host, text, now)
 
-    # --- once in 10 minutes
+    # --- rate limiting
 
-    def _tell(self, what: str, subject: Gid | str, text: str, now: Now, about: Key | None = None) -> Iterator[Action]:
-        last = self._told.get((what, subject))
-        if what not in self._wanted or (last is not None and now.mono < last + ONCE_IN_S):
+    def _notify(self, what: str, subject: Gid | str, text: str, now: Now, about: Key | None = None) -> Iterator[Action]:
+        last = self._notified_at.get((what, subject))
+        if what not in self._wanted or (last is not None and now.mono < last + MIN_INTERVAL_S):
             return
-        self._told[what, subject] = now.mono
-        self._told.move_to_end((what, subject))
-        if len(self._told) > SUBJECTS:
-            self._told.popitem(last=False)
+        self._notified_at[what, subject] = now.mono
+        self._notified_at.move_to_end((what, subject))
+        if len(self._notified_at) > MAX_SUBJECTS:
+            self._notified_at.popitem(last=False)
         yield Notify(what=what, text=text, about=about)
 
 
 class OperatorActed(Event, frozen=True):
-    """The person at this host gave a command at a terminal."""
+    """The operator ran a command from a terminal on this host."""
 
 
 class OperatorActivity:
+    """Tracks when the operator last ran a command from a terminal.
+
+    After more than 15 minutes away, the operator's first view of the fleet includes a summary of what happened. Scripts
+    that use the operator's token and prompts typed into an agent do not count as activity.
+    """
+
     def __init__(self, seen_at: WallMs) -> None:
         self.seen_at = seen_at
-        """When the person was last there; 0: never, as far as is known."""
+        """Time of the operator's last command, or 0 if none is known."""
         self._recorded = seen_at
         self.handlers: Handlers = {OperatorActed: self._acted}
 
     def _acted(self, _: OperatorActed, now: Now) -> list[Action]:
-        """Recorded once a minute at most: a minute more or less does not matter."""
+        """Update the time of the last command. It is stored at most once a minute, which is precise enough."""
         self.seen_at = now.wall
         if abs(now.wall - self._recorded) < RECORD_EVERY_MS:
             return []

@@ -1,257 +1,266 @@
-"""What a person is told of, once in ten minutes; what failed, until its sender knows; when the person was there."""
+"""Operator notifications, unreported send failures and operator activity."""
 
 from __future__ import annotations
 
+from fleettrio.config.settings import NotifySection
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.requests import AttachRequested, DetachRequested
 from fleettrio.core.notify.failures import FailuresReported
-from fleettrio.core.notify.operator import NEWS, OperatorActed
+from fleettrio.core.notify.operator import OperatorActed
 from fleettrio.ids import MsgId
 from tests.support.core.builders import Host, World, agent, pair
 
 
-def watched() -> tuple[World, Host, Host]:
-    """alpha with a lead, beta with a worker; both persons want to be told of everything."""
-    world, alpha, beta = pair(news=NEWS)
+def notifying_pair() -> tuple[World, Host, Host]:
+    """Return `pair()` with the default notification kinds, which is all of them."""
+    world, alpha, beta = pair(notify_on=NotifySection().on)
     for host in (alpha, beta):
         host.notified.clear()
     return world, alpha, beta
 
 
-def news(host: Host) -> list[tuple[str, str]]:
-    """What the person was told since the last look."""
-    told = [(notice.what, notice.text) for notice in host.notified]
+def pop_alerts(host: Host) -> list[tuple[str, str]]:
+    """Remove and return the host's notifications as `(kind, text)`."""
+    alerts = [(alert.what, alert.text) for alert in host.notified]
     host.notified.clear()
-    return told
+    return alerts
 
 
 def kinds(host: Host) -> list[str]:
-    return [what for what, _ in news(host)]
+    return [what for what, _ in pop_alerts(host)]
 
 
-def seen(host: Host, name: str, status: str) -> None:
+def assert_alert(host: Host, kind: str, *parts: str) -> None:
+    """Check that there is exactly one new notification, of this kind and containing all `parts`."""
+    ((actual, text),) = pop_alerts(host)
+    assert actual == kind
+    assert [part for part in parts if part not in text] == []
+
+
+def observe(host: Host, name: str, status: str) -> None:
     host.run(ev.AgentSeen(host.gid(name), status, looked=True))
 
 
-def test_a_blocked_agent_is_told_once_in_ten_minutes_however_often_it_is_blocked() -> None:
-    _, _, beta = watched()
-    seen(beta, "worker", "blocked")
-    assert news(beta) == [("blocked", "worker waits at a dialog for a person's answer")]
+def test_blocked_agent_notifies_at_most_once_in_ten_minutes() -> None:
+    _, _, beta = notifying_pair()
+    observe(beta, "worker", "blocked")
+    assert_alert(beta, "blocked", "worker")
     for _ in range(3):
-        seen(beta, "worker", "working")
+        observe(beta, "worker", "working")
         beta.wait(60)
-        seen(beta, "worker", "blocked")
+        observe(beta, "worker", "blocked")
     assert "blocked" not in kinds(beta)
-    seen(beta, "worker", "idle")
+    observe(beta, "worker", "idle")
     beta.wait(600)
-    seen(beta, "worker", "blocked")
+    observe(beta, "worker", "blocked")
     assert "blocked" in kinds(beta)
 
 
-def test_each_agent_is_a_subject_of_its_own() -> None:
-    _, _, beta = watched()
+def test_rate_limit_is_per_agent() -> None:
+    _, _, beta = notifying_pair()
     beta.run(AttachRequested(beta.call(), agent("other", "beta")))
-    seen(beta, "worker", "blocked")
-    seen(beta, "other", "blocked")
+    observe(beta, "worker", "blocked")
+    observe(beta, "other", "blocked")
     assert kinds(beta) == ["blocked", "blocked"]
 
 
-def test_only_what_the_person_wants_is_told() -> None:
-    world, alpha, beta = pair(news=("reply",))
-    seen(beta, "worker", "blocked")
+def test_only_configured_kinds_notify() -> None:
+    world, alpha, beta = pair(notify_on=("reply",))
+    observe(beta, "worker", "blocked")
     beta.send("human@alpha", sender="worker")
     world.settle()
     assert (kinds(beta), kinds(alpha)) == ([], ["reply"])
 
 
-def test_an_agent_that_was_blocked_when_the_daemon_ended_is_not_told_again() -> None:
-    _, _, beta = watched()
-    seen(beta, "worker", "blocked")
+def test_agent_blocked_before_restart_does_not_notify_again() -> None:
+    _, _, beta = notifying_pair()
+    observe(beta, "worker", "blocked")
     beta.notified.clear()
     beta.start()
-    seen(beta, "worker", "blocked")
-    assert news(beta) == []
+    observe(beta, "worker", "blocked")
+    assert pop_alerts(beta) == []
 
 
-def test_a_reply_for_the_person_is_told_with_the_command_that_shows_it() -> None:
-    world, alpha, beta = watched()
-    brief = alpha.send("worker@beta")
+def test_reply_notification_includes_show_command() -> None:
+    world, alpha, beta = notifying_pair()
+    task = alpha.send("worker@beta")
     world.settle()
-    beta.put_in(brief, "worker")
-    answer = beta.reply(brief, "worker")
+    beta.put_in(task, "worker")
+    answer = beta.reply(task, "worker")
     world.settle()
-    assert news(alpha) == [("reply", f"worker@beta answered: fleettrio show {answer[-8:]}")]
+    assert_alert(alpha, "reply", "worker@beta", f"fleettrio show {answer[-8:]}")
 
 
-def test_what_a_waiting_call_of_the_person_gets_is_no_news() -> None:
-    world, alpha, beta = watched()
-    brief = alpha.send("worker@beta")
+def test_message_delivered_to_waiting_call_does_not_notify() -> None:
+    world, alpha, beta = notifying_pair()
+    task = alpha.send("worker@beta")
     world.settle()
-    beta.put_in(brief, "worker")
-    alpha.await_answer(brief)
-    beta.reply(brief, "worker")
+    beta.put_in(task, "worker")
+    alpha.await_answer(task)
+    beta.reply(task, "worker")
     world.settle()
     alpha.pull("human", wait=True)
     beta.send("human@alpha", sender="worker")
     world.settle()
-    assert news(alpha) == []
+    assert pop_alerts(alpha) == []
 
 
-def test_what_an_agent_of_this_host_writes_to_the_person_is_told() -> None:
-    _, _, beta = watched()
+def test_message_from_local_agent_notifies() -> None:
+    _, _, beta = notifying_pair()
     short = beta.send("human", sender="worker")[-8:]
-    assert news(beta) == [("reply", f"worker@beta wrote to you: fleettrio show {short}")]
+    assert_alert(beta, "reply", "worker@beta", f"fleettrio show {short}")
 
 
-def test_mail_for_an_agent_is_no_news_for_the_person() -> None:
-    world, alpha, beta = watched()
+def test_message_for_agent_does_not_notify() -> None:
+    world, alpha, beta = notifying_pair()
     beta.send("lead@alpha", sender="worker")
     world.settle()
-    assert news(alpha) == []
+    assert pop_alerts(alpha) == []
 
 
-def test_a_failure_is_told_unless_the_call_that_waits_for_it_says_so() -> None:
-    world, alpha, beta = watched()
-    brief = alpha.send("worker@beta", sender="lead")
+def test_failure_notifies_unless_returned_by_a_call() -> None:
+    world, alpha, beta = notifying_pair()
+    task = alpha.send("worker@beta", sender="lead")
     world.settle()
     beta.run(DetachRequested(beta.call(), beta.gid("worker"), forget=True))
     world.settle()
-    ((what, text),) = news(alpha)
-    assert what == "failed"
-    assert text == f"{brief[-8:]} of lead@alpha to worker@beta failed: recipient-gone"
+    assert_alert(alpha, "failed", task[-8:], "lead@alpha", "worker@beta", "recipient-gone")
     alpha.run(ev.SessionClosed(1, "link lost"))
-    alpha.send("human@beta", sender="lead")  # fails at once: its call says so
-    assert news(alpha) == []
+    alpha.send("human@beta", sender="lead")  # the call itself returns the failure
+    assert pop_alerts(alpha) == []
 
 
-def test_a_loop_is_told() -> None:
-    world, alpha, beta = watched()
+def test_loop_notifies_once() -> None:
+    world, alpha, beta = notifying_pair()
     for _ in range(12):
         msg = alpha.send("worker@beta", sender="lead")
         world.settle()
         if beta.row(msg, "worker").held:
             break
         beta.put_in(msg, "worker")
-        seen(beta, "worker", "idle")
+        observe(beta, "worker", "idle")
         beta.send("lead@alpha", sender="worker")
         world.settle()
         alpha.take("lead")
-    told = [text for what, text in news(beta) if what == "loop"] + [t for w, t in news(alpha) if w == "loop"]
-    assert len(told) == 1
-    assert "go round in circles" in told[0]
-    assert "resume" in told[0]
+    alerts = [text for what, text in pop_alerts(beta) if what == "loop"] + [
+        t for w, t in pop_alerts(alpha) if w == "loop"
+    ]
+    assert len(alerts) == 1
+    assert "lead@alpha" in alerts[0]
+    assert "worker@beta" in alerts[0]
+    assert "resume" in alerts[0]
 
 
-def test_a_host_that_falls_silent_is_told_after_three_beats_and_its_return_is_noted() -> None:
-    _, alpha, beta = watched()
+def test_three_missed_heartbeats_notify_and_return_is_journalled() -> None:
+    _, alpha, beta = notifying_pair()
     alpha.wait(10)
-    assert news(alpha) == []
+    assert pop_alerts(alpha) == []
     alpha.wait(6)
-    assert news(alpha) == [("host", "beta is not heard any more: asleep, off, or cut off")]
+    assert_alert(alpha, "host", "beta")
     beta.open()
-    beats = [publish for publish in beta.taken() if publish.envelope.kind == "PRESENCE"]
-    for publish in beats:
+    heartbeats = [publish for publish in beta.taken() if publish.envelope.kind == "PRESENCE"]
+    for publish in heartbeats:
         alpha.get(beta.signed(publish))
-    noted = [(note.peer, note.reason) for note in alpha.journal if note.what == "host"]
-    assert noted == [("beta", "silent"), ("beta", "back")]
+    entries = [(note.peer, note.reason) for note in alpha.journal if note.what == "host"]
+    assert entries == [("beta", "silent"), ("beta", "back")]
 
 
-def test_a_host_that_says_that_it_leaves_is_told_at_once_and_not_again_as_silent() -> None:
-    world, alpha, beta = watched()
+def test_leaving_host_notifies_immediately_and_only_once() -> None:
+    world, alpha, beta = notifying_pair()
     beta.run(ev.Leaving())
     world.settle()
-    assert news(alpha) == [("host", "beta has left: its daemon was ended")]
+    assert_alert(alpha, "host", "beta")
+    assert [(note.peer, note.reason) for note in alpha.journal if note.what == "host"] == [("beta", "left")]
     alpha.wait(700)
-    assert [text for _, text in news(alpha) if "beta" in text] == []
+    assert [text for _, text in pop_alerts(alpha) if "beta" in text] == []
 
 
-def test_without_the_broker_that_is_the_news_and_nothing_is_said_of_hosts() -> None:
-    _, alpha, _ = watched()
+def test_broker_outage_is_reported_instead_of_individual_hosts() -> None:
+    _, alpha, _ = notifying_pair()
     alpha.run(ev.SessionClosed(1, "link lost"))
     alpha.wait(60)
-    ((what, text),) = news(alpha)
-    assert (what, text.startswith("no other host is heard")) == ("host", True)
+    assert_alert(alpha, "host", "link lost")
     assert [note for note in alpha.journal if note.what == "host"] == []
 
 
-# --- what failed, for its sender
+# --- unreported failures
 
 
-def failed(host: Host, name: str) -> list[str]:
+def unreported(host: Host, name: str) -> list[str]:
     return [row.msg_id for row in host.gateway.unreported_failures(host.gid(name))]
 
 
-def gone_for_good(world: World, alpha: Host, beta: Host) -> MsgId:
-    """A brief of alpha's lead that fails after its call was over."""
-    brief = alpha.send("worker@beta", sender="lead")
+def send_then_fail(world: World, alpha: Host, beta: Host) -> MsgId:
+    """Send a message from lead@alpha that fails after its call has returned."""
+    task = alpha.send("worker@beta", sender="lead")
     world.settle()
     beta.run(DetachRequested(beta.call(), beta.gid("worker"), forget=True))
     world.settle()
-    return brief
+    return task
 
 
-def test_what_failed_is_kept_for_its_sender_until_it_was_told() -> None:
+def test_failure_is_kept_until_reported_to_sender() -> None:
     world, alpha, beta = pair()
-    brief = gone_for_good(world, alpha, beta)
-    assert failed(alpha, "lead") == [brief]
-    assert failed(alpha, "human") == []
+    task = send_then_fail(world, alpha, beta)
+    assert unreported(alpha, "lead") == [task]
+    assert unreported(alpha, "human") == []
     alpha.run(FailuresReported(alpha.gid("lead")))
-    assert failed(alpha, "lead") == []
+    assert unreported(alpha, "lead") == []
 
 
-def test_what_failed_is_told_once_over_a_restart_too() -> None:
+def test_failure_is_reported_once_across_restarts() -> None:
     world, alpha, beta = pair()
-    brief = gone_for_good(world, alpha, beta)
+    task = send_then_fail(world, alpha, beta)
     alpha.start()
-    assert failed(alpha, "lead") == [brief]
+    assert unreported(alpha, "lead") == [task]
     alpha.run(FailuresReported(alpha.gid("lead")))
     alpha.start()
-    assert failed(alpha, "lead") == []
+    assert unreported(alpha, "lead") == []
 
 
-def test_what_its_own_call_said_is_not_told_again_after_a_restart_either() -> None:
+def test_failure_returned_by_send_call_stays_reported_after_restart() -> None:
     _, alpha, _ = pair()
     alpha.run(ev.SessionClosed(1, "link lost"))
     alpha.send("worker@beta", sender="lead")
-    assert failed(alpha, "lead") == []
+    assert unreported(alpha, "lead") == []
     alpha.start()
-    assert failed(alpha, "lead") == []
+    assert unreported(alpha, "lead") == []
 
 
-def test_what_a_later_call_said_is_not_told_again() -> None:
+def test_failure_returned_by_later_call_counts_as_reported() -> None:
     world, alpha, beta = pair()
-    brief = gone_for_good(world, alpha, beta)
-    alpha.await_answer(brief, "lead", until="delivered")
-    assert failed(alpha, "lead") == []
+    task = send_then_fail(world, alpha, beta)
+    alpha.await_answer(task, "lead", until="delivered")
+    assert unreported(alpha, "lead") == []
     alpha.start()
-    assert failed(alpha, "lead") == []
+    assert unreported(alpha, "lead") == []
 
 
-def test_what_a_call_said_while_others_are_kept_is_told_once_over_a_restart() -> None:
+def test_failures_reported_out_of_order_stay_reported_after_restart() -> None:
     world, alpha, beta = pair()
-    kept = gone_for_good(world, alpha, beta)
+    earlier = send_then_fail(world, alpha, beta)
     alpha.run(ev.SessionClosed(1, "link lost"))
     alpha.wait(1)
-    alpha.send("human@beta", sender="lead")  # fails at once: its call says so
-    assert failed(alpha, "lead") == [kept]
+    alpha.send("human@beta", sender="lead")  # the call itself returns the failure
+    assert unreported(alpha, "lead") == [earlier]
     alpha.run(FailuresReported(alpha.gid("lead")))
     alpha.start()
-    assert failed(alpha, "lead") == []
+    assert unreported(alpha, "lead") == []
 
 
-def test_a_failure_that_an_answer_disproved_is_not_told() -> None:
+def test_failure_disproved_by_reply_is_not_reported() -> None:
     world, alpha, beta = pair()
-    brief = gone_for_good(world, alpha, beta)
+    task = send_then_fail(world, alpha, beta)
     beta.run(AttachRequested(beta.call(), agent("worker", "beta")))
-    row = alpha.sent(brief)
-    alpha.gateway.outbox.answered(row, brief, alpha.clock.now)
-    assert failed(alpha, "lead") == []
+    row = alpha.sent(task)
+    alpha.gateway.outbox.answered(row, task, alpha.clock.now)
+    assert unreported(alpha, "lead") == []
 
 
-# --- the person
+# --- operator activity
 
 
-def test_when_the_person_was_last_there_is_kept_over_a_restart() -> None:
+def test_operator_activity_survives_restart() -> None:
     _, alpha, _ = pair()
     alpha.run(OperatorActed())
     at = alpha.gateway.operator_seen_at
