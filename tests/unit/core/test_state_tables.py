@@ -1,4 +1,4 @@
-"""`docs/states.md` says what the core does: every cell of every table is driven with a real core. So do the kinds."""
+"""Check the documented state tables and message kinds against a real core."""
 
 from __future__ import annotations
 
@@ -14,47 +14,49 @@ ROWS = [(name, event) for name, table in TABLES.items() for event in table.event
 
 
 @pytest.mark.parametrize(("name", "event"), ROWS, ids=[f"{name}: {event}" for name, event in ROWS])
-def test_the_page_says_what_the_core_makes_of(name: str, event: str) -> None:
+def test_documented_transitions_match_core(name: str, event: str) -> None:
     page, table = cells(name), TABLES[name]
     assert {state: page.get((event, state)) for state in table.states} == {
         state: walk(table, event, state) for state in table.states
-    }, "`make docs` draws the page anew; say in the change why it differs"
+    }, "if this change is intended, run `make docs` and explain it in the commit message"
 
 
 @pytest.mark.parametrize("name", TABLES)
-def test_the_page_has_no_cell_that_the_core_does_not_know(name: str) -> None:
+def test_documented_table_has_exactly_the_defined_cells(name: str) -> None:
     table = TABLES[name]
     assert set(cells(name)) == {(event, state) for event in table.events for state in table.states}
 
 
-def _words(*names: str) -> set[str]:
+def _documented_states(*names: str) -> set[str]:
     columns = {word for name in names for state in TABLES[name].states for word in state.replace(",", " ").split()}
     return columns | {
         word for name in names for cell in cells(name).values() for word in cell.replace("(", " ").split()
     }
 
 
-def test_no_state_of_a_recipients_row_is_left_out() -> None:
-    assert {str(state) for state in InboxState} <= _words("recipient-push", "recipient-pull", "request", "spawn")
+def test_every_inbox_state_is_documented() -> None:
+    assert {str(state) for state in InboxState} <= _documented_states(
+        "recipient-push", "recipient-pull", "request", "spawn"
+    )
 
 
-def test_no_state_of_a_senders_row_is_left_out() -> None:
-    of_requests = {SentState.READY, SentState.DONE}
-    assert {str(state) for state in set(SentState) - of_requests} <= _words("sender")
+def test_every_outbox_state_is_documented() -> None:
+    control_only = {SentState.READY, SentState.DONE}
+    assert {str(state) for state in set(SentState) - control_only} <= _documented_states("sender")
 
 
-def test_no_state_of_a_started_agent_is_left_out() -> None:
-    assert {str(state) for state in SpawnState} <= _words("spawn")
+def test_every_spawn_state_is_documented() -> None:
+    assert {str(state) for state in SpawnState} <= _documented_states("spawn")
 
 
 @pytest.mark.parametrize("first", sorted(WORDS - {SentState.READY, SentState.DONE}))
-def test_the_steps_between_words_of_a_recipient_are_those_of_the_core(first: SentState) -> None:
+def test_documented_receipt_transitions_match_allowed_transitions(first: SentState) -> None:
     column = next(state for state in TABLES["sender"].states if first in state.split())
     page = cells("sender")
     allowed = PEER_STEPS.get(first, frozenset())
-    for word in FINAL_WORDS - {first, SentState.READY, SentState.DONE}:
-        assert (page[f"word: {word}", column] == word) is (word in allowed), word
+    for receipt in FINAL_WORDS - {first, SentState.READY, SentState.DONE}:
+        assert (page[f"receipt: {receipt}", column] == receipt) is (receipt in allowed), receipt
 
 
-def test_the_page_has_the_kinds_as_they_are() -> None:
-    assert kinds_on_page() == kinds.draw(), "`make docs` draws it anew"
+def test_documented_kinds_match_code() -> None:
+    assert kinds_on_page() == kinds.render(), "run `make docs` to regenerate the table"

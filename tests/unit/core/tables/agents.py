@@ -1,4 +1,4 @@
-"""Agents of a host, agents that a host starts, and what is asked of a host: their states, and what moves them."""
+"""State tables for agents, spawns and control requests."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from tests.unit.core.tables.walk import Table
 __all__ = ("AGENT", "REQUEST", "SPAWN")
 
 Case = tuple[World, Host, Host]
-"""alpha, which was granted much, and beta, which has the agents."""
+"""The world, alpha (which has the spawn and stop grants) and beta (which runs the agents)."""
 
 
 def _case(*steps: Callable[[Case], object]) -> Callable[[], Case]:
@@ -42,7 +42,7 @@ def _restarted(case: Case) -> None:
     case[2].open()
 
 
-# --- an agent: beta's worker
+# --- agent status, for worker@beta
 
 
 def _agent_state(case: Case) -> str:
@@ -51,11 +51,11 @@ def _agent_state(case: Case) -> str:
     return entity.status if entity else "gone"
 
 
-def _seen(status: str, case: Case) -> None:
+def _observe(status: str, case: Case) -> None:
     case[2].run(ev.AgentSeen(case[2].gid("worker"), status))
 
 
-def _not_there(case: Case) -> None:
+def _pane_missing(case: Case) -> None:
     case[2].run(ev.AgentNotReady(case[2].gid("worker"), MsgId(""), "no pane", "away", gone=True))
 
 
@@ -69,12 +69,12 @@ def _detached(case: Case, *, forget: bool) -> None:
     case[2].run(DetachRequested(case[2].call(), case[2].gid("worker"), forget))
 
 
-def _being_written_to(case: Case) -> None:
+def _start_write(case: Case) -> None:
     msg_id, _ = brief(case[1], case[2])
     case[2].ready(msg_id, "worker")
 
 
-def _write_over(case: Case) -> None:
+def _finish_write(case: Case) -> None:
     for (msg_id, _), row in list(case[2].ledger.items()):
         if row.state is InboxState.INJECTING:
             case[2].typed(msg_id, "worker")
@@ -85,7 +85,7 @@ def _stopped(case: Case) -> None:
 
 
 _forgotten = functools.partial(_detached, forget=True)
-_idle, _working, _blocked, _away = (functools.partial(_seen, s) for s in ("idle", "working", "blocked", "away"))
+_idle, _working, _blocked, _away = (functools.partial(_observe, s) for s in ("idle", "working", "blocked", "away"))
 
 AGENT = Table(
     "agent",
@@ -94,30 +94,30 @@ AGENT = Table(
         "working": [_case(_working)],
         "blocked": [_case(_blocked)],
         "away": [_case(_away)],
-        "stopping": [_case(_being_written_to, _stopped)],
+        "stopping": [_case(_start_write, _stopped)],
         "gone": [_case(_forgotten)],
     },
     events={
-        "it is seen idle": _idle,
-        "it is seen working": _working,
-        "it is seen blocked": _blocked,
-        "its pane or program is not there": _not_there,
-        "`attach` by the same name": _attached,
+        "observed idle": _idle,
+        "observed working": _working,
+        "observed blocked": _blocked,
+        "pane or program is missing": _pane_missing,
+        "`attach` with the same name": _attached,
         "`detach`": functools.partial(_detached, forget=False),
         "`detach --forget`": _forgotten,
         "STOP": _stopped,
-        "the write in hand is over": _write_over,
-        "the daemon starts again": _restarted,
+        "in-flight write completes": _finish_write,
+        "daemon restarts": _restarted,
     },
-    say=_agent_state,
+    describe=_agent_state,
     impossible=frozenset(
         (event, state)
-        for event in ("`attach` by the same name", "`detach`", "`detach --forget`")
+        for event in ("`attach` with the same name", "`detach`", "`detach --forget`")
         for state in ("stopping", "gone")
     ),
 )
 
-# --- an agent that beta starts for alpha
+# --- an agent that alpha spawns on beta
 
 
 def _spawn_state(case: Case) -> str:
@@ -125,12 +125,12 @@ def _spawn_state(case: Case) -> str:
     row = beta.spawns.get(spawned(beta))
     if row is None:
         return "none"
-    words = [r for (_, gid), r in beta.ledger.items() if gid == gateway_of(FLEET, beta.name) and r.kind == "SPAWN"]
-    told = f", told {words[0].state}" if words and words[0].state is not InboxState.WAITING else ""
-    return f"{row.state}" + (f"({row.reason})" if row.reason else "") + told
+    requests = [r for (_, gid), r in beta.ledger.items() if gid == gateway_of(FLEET, beta.name) and r.kind == "SPAWN"]
+    reported = f", reported {requests[0].state}" if requests and requests[0].state is not InboxState.WAITING else ""
+    return f"{row.state}" + (f"({row.reason})" if row.reason else "") + reported
 
 
-def _asked(case: Case) -> None:
+def _spawn(case: Case) -> None:
     _, alpha, beta = case
     beta.get(spawn_by_hand(alpha, beta))
 
@@ -155,10 +155,6 @@ def _not_ready(case: Case) -> None:
     case[2].run(ev.SpawnFailed(spawned(case[2]), "limit", "Loading…"))
 
 
-def _found(case: Case, *, alive: bool) -> None:
-    case[2].run(ev.Adopted(spawned(case[2]), alive))
-
-
 def _stop(case: Case) -> None:
     case[2].get(stop_by_hand(case[1], case[2], spawned(case[2])))
 
@@ -171,94 +167,93 @@ SPAWN = Table(
     "spawn",
     states={
         "none": [_case()],
-        "starting": [_case(_asked)],
-        "ready, its inbox not open yet": [_case(_asked, _runs, _ready)],
-        "ready": [_case(_asked, _all_ready)],
-        "stopping": [_case(_asked, _all_ready, _stop)],
-        "stopping, never ready": [_case(_asked, _stop)],
-        "ended": [_case(_asked, _not_ready), _case(_asked, _all_ready, _stop, _ended)],
+        "starting": [_case(_spawn)],
+        "ready, inbox not open": [_case(_spawn, _runs, _ready)],
+        "ready": [_case(_spawn, _all_ready)],
+        "stopping": [_case(_spawn, _all_ready, _stop)],
+        "stopping, never ready": [_case(_spawn, _stop)],
+        "ended": [_case(_spawn, _not_ready), _case(_spawn, _all_ready, _stop, _ended)],
     },
     events={
-        "SPAWN": _asked,
-        "its program runs": _runs,
-        "it is ready": _ready,
-        "its inbox is open": _bound,
-        "not ready in time, or its program ended": _not_ready,
+        "SPAWN": _spawn,
+        "program is launched": _runs,
+        "agent becomes ready": _ready,
+        "inbox opens at the broker": _bound,
+        "start-up times out or program exits": _not_ready,
         "STOP": _stop,
-        "its program is ended": _ended,
-        "the daemon starts again": _restarted,
+        "program is terminated": _ended,
+        "daemon restarts": _restarted,
     },
-    say=_spawn_state,
+    describe=_spawn_state,
     impossible=frozenset(
-        ("its program is ended", state)
-        for state in ("none", "starting", "ready, its inbox not open yet", "ready", "ended")
+        ("program is terminated", state) for state in ("none", "starting", "ready, inbox not open", "ready", "ended")
     ),
 )
 
-# --- a request to a host: alpha wants beta's worker ended, which is being written to
+# --- a control request: alpha stops worker@beta during a write
 
 
 @dataclasses.dataclass(slots=True)
-class _Asked:
+class _Request:
     case: Case
     parsed: Parsed
 
 
-def _request_state(asked: _Asked) -> str:
-    beta = asked.case[2]
-    row = beta.ledger.get((asked.parsed.envelope.msg_id, gateway_of(FLEET, beta.name)))
+def _request_state(request: _Request) -> str:
+    beta = request.case[2]
+    row = beta.ledger.get((request.parsed.envelope.msg_id, gateway_of(FLEET, beta.name)))
     return "none" if row is None else f"{row.state}({row.reason})" if row.reason else str(row.state)
 
 
-def _request(*steps: Callable[[_Asked], object], name: str = "worker") -> Callable[[], _Asked]:
-    def reach() -> _Asked:
-        case = _case(_being_written_to)()
-        asked = _Asked(case, stop_by_hand(case[1], case[2], case[2].gid(name)))
+def _request(*steps: Callable[[_Request], object], name: str = "worker") -> Callable[[], _Request]:
+    def reach() -> _Request:
+        case = _case(_start_write)()
+        request = _Request(case, stop_by_hand(case[1], case[2], case[2].gid(name)))
         for step in steps:
-            step(asked)
+            step(request)
             case[0].settle()
-        return asked
+        return request
 
     return reach
 
 
-def _comes(asked: _Asked) -> None:
-    asked.case[2].get(asked.parsed)
+def _arrives(request: _Request) -> None:
+    request.case[2].get(request.parsed)
 
 
-def _done(asked: _Asked) -> None:
-    _write_over(asked.case)
+def _done(request: _Request) -> None:
+    _finish_write(request.case)
 
 
-def _called_back(asked: _Asked) -> None:
-    _, alpha, beta = asked.case
-    about = (asked.parsed.envelope.msg_id, gateway_of(FLEET, beta.name), Leaf(asked.parsed.leaf))
+def _recalled(request: _Request) -> None:
+    _, alpha, beta = request.case
+    about = (request.parsed.envelope.msg_id, gateway_of(FLEET, beta.name), Leaf(request.parsed.leaf))
     beta.get(question(Kind.RECALL, alpha, beta, about))
 
 
-def _expires(asked: _Asked) -> None:
-    asked.case[2].wait(3_601)
+def _expires(request: _Request) -> None:
+    request.case[2].wait(3_601)
 
 
-def _starts_again(asked: _Asked) -> None:
-    """In the middle of the write: its row is closed, and the end goes on."""
-    asked.case[2].start()
+def _restart_during_write(request: _Request) -> None:
+    """Restart during the write, which closes the message's row and lets the stop finish."""
+    request.case[2].start()
 
 
 REQUEST = Table(
     "request",
     states={
         "none": [_request()],
-        "waiting": [_request(_comes)],
-        "done": [_request(_comes, _done)],
-        "failed": [_request(_comes, name="nobody")],
+        "waiting": [_request(_arrives)],
+        "done": [_request(_arrives, _done)],
+        "failed": [_request(_arrives, name="nobody")],
     },
     events={
-        "it comes, or comes again": _comes,
-        "what it asks for is done": _done,
-        "RECALL by the host that asked": _called_back,
+        "message or duplicate arrives": _arrives,
+        "request completes": _done,
+        "RECALL from the requester": _recalled,
         "`expiresAt` passes": _expires,
-        "the daemon starts again": _starts_again,
+        "daemon restarts": _restart_during_write,
     },
-    say=_request_state,
+    describe=_request_state,
 )

@@ -1,4 +1,4 @@
-"""A question, on the host that asks and on the host that is asked: beta's worker asks alpha's lead."""
+"""State tables for a question from worker@beta to lead@alpha, on both hosts."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.support.core.builders import Host, World, pair
 from tests.support.core.messages import outcome
 from tests.unit.core.tables.walk import Table
 
-__all__ = ("ASKED", "ASKER")
+__all__ = ("ASKER", "RESPONDER")
 
 LIFETIME_S = 600.0
 
@@ -26,13 +26,13 @@ LIFETIME_S = 600.0
 class _Case:
     world: World
     alpha: Host
-    """Where the lead is asked."""
+    """The recipient's host."""
     beta: Host
-    """Where the worker asks."""
+    """The asker's host."""
     question: MsgId
     parsed: Parsed
     call: int = 0
-    """The asker's, or the listener's."""
+    """Id of the asker's or the listener's waiting call."""
 
     @property
     def sent(self) -> SentRow:
@@ -45,7 +45,7 @@ class _Case:
 
 
 def _asks() -> _Case:
-    """The worker asks and waits in a call; the question is on its way."""
+    """Build a case in which the question is in transit and the worker is waiting for the answer."""
     world, alpha, beta = pair()
     question = asking(beta, expires_in_ms=int(LIFETIME_S * 1000))
     (publish,) = beta.taken()
@@ -56,7 +56,7 @@ def _asks() -> _Case:
     return case
 
 
-def _way(*steps: Callable[[_Case], object]) -> Callable[[], _Case]:
+def _after(*steps: Callable[[_Case], object]) -> Callable[[], _Case]:
     def reach() -> _Case:
         case = _asks()
         for step in steps:
@@ -68,13 +68,13 @@ def _way(*steps: Callable[[_Case], object]) -> Callable[[], _Case]:
     return reach
 
 
-# --- the host that asks
+# --- the asker's host
 
 
 def _sent_state(case: _Case) -> str:
     row = case.sent
-    words = f"{row.state}({row.reason})" if row.reason else str(row.state)
-    return ("waits" if words in ("confirmed", "unknown") else words) + (", answered" if row.answered_by else "")
+    state = f"{row.state}({row.reason})" if row.reason else str(row.state)
+    return ("pending" if state in ("confirmed", "unknown") else state) + (", answered" if row.answered_by else "")
 
 
 def _answer(case: _Case) -> None:
@@ -89,8 +89,8 @@ def _call_again(case: _Case) -> None:
     again(case.beta, "worker", case.call, "asker")
 
 
-def _silent(case: _Case) -> None:
-    """Its call is told "nothing yet, call again", and no other comes."""
+def _stops_polling(case: _Case) -> None:
+    """Tell the client to poll again, and let its deadline pass."""
     _call_again(case)
     case.beta.wait(91)
 
@@ -103,12 +103,12 @@ def _cancels(case: _Case) -> None:
     case.beta.cancel(case.question)
 
 
-def _time_over(case: _Case) -> None:
+def _expires(case: _Case) -> None:
     case.beta.wait(LIFETIME_S + 1)
 
 
 def _lost(case: _Case) -> None:
-    """A new session, and the host asked has never seen the question."""
+    """Reconnect, and have the recipient's host report that it never received the question."""
     case.beta.run(ev.SessionClosed(1, "gone"), ev.SessionOpened(2))
     row = case.sent
     case.beta.get(outcome(case.alpha, case.beta, (row.msg_id, row.gid, row.leaf, "absent")))
@@ -121,28 +121,28 @@ def _asker_restarts(case: _Case) -> None:
 ASKER = Table(
     "asker",
     states={
-        "waits": [_way()],
-        "answered": [_way(_answer)],
-        "failed(no-waiter)": [_way(_no_waiter)],
-        "expired": [_way(_time_over)],
-        "failed(abandoned)": [_way(_cancels)],
-        "failed(lost-with-broker)": [_way(_lost)],
+        "pending": [_after()],
+        "answered": [_after(_answer)],
+        "failed(no-waiter)": [_after(_no_waiter)],
+        "expired": [_after(_expires)],
+        "failed(abandoned)": [_after(_cancels)],
+        "failed(lost-with-broker)": [_after(_lost)],
     },
     events={
         "ANSWER": _answer,
         "NO_WAITER": _no_waiter,
-        "`expiresAt`": _time_over,
-        "its client is told to call again": _call_again,
-        "… and does not for 90 s": _silent,
-        "its client dies": _client_dies,
-        "Ctrl-C, or `cancel`": _cancels,
-        "the link was lost, and the other host has never seen it": _lost,
-        "the daemon starts again": _asker_restarts,
+        "`expiresAt` passes": _expires,
+        "poll times out": _call_again,
+        "no new poll for 90 s": _stops_polling,
+        "client disconnects": _client_dies,
+        "Ctrl-C or `cancel`": _cancels,
+        "receipt `absent` after a reconnect": _lost,
+        "daemon restarts": _asker_restarts,
     },
-    say=_sent_state,
+    describe=_sent_state,
 )
 
-# --- the host that is asked
+# --- the recipient's host
 
 
 def _row_state(case: _Case) -> str:
@@ -153,7 +153,7 @@ def _row_state(case: _Case) -> str:
     return f"{row.state}{reason}" + (", repeat" if row.repeat and row.state.is_open else "")
 
 
-def _comes(case: _Case) -> None:
+def _arrives(case: _Case) -> None:
     case.alpha.get(case.parsed)
 
 
@@ -161,8 +161,8 @@ def _listens(case: _Case) -> None:
     case.call = listening(case.alpha)
 
 
-def _told_again(case: _Case) -> None:
-    """Somebody listened, and is on the way back."""
+def _between_polls(case: _Case) -> None:
+    """Leave the listener between two polls."""
     again(case.alpha, "lead", listening(case.alpha), "ear")
 
 
@@ -179,20 +179,20 @@ def _abandoned(case: _Case) -> None:
     case.alpha.get(notice(Kind.ABANDONED, case.beta, case.alpha, case.question, case.alpha.gid("lead")))
 
 
-def _has_it(case: _Case) -> None:
-    """The client says that the question is there: what ends it from now on is its answer."""
+def _acknowledges(case: _Case) -> None:
+    """Acknowledge the question, which then stays open until it is answered."""
     result = case.alpha.results[case.call]
     assert isinstance(result, Offered)
     case.alpha.confirm(result.cursor, "ear")
 
 
-def _asked_too_late(case: _Case) -> None:
-    """Its time is over before anything else happens."""
+def _jump_past_expiry(case: _Case) -> None:
+    """Jump past the expiry time without firing earlier timers first."""
     case.world.clock.advance(LIFETIME_S + 1)
     case.alpha.expire()
 
 
-def _nobody_back(case: _Case) -> None:
+def _listener_times_out(case: _Case) -> None:
     case.alpha.wait(91)
 
 
@@ -200,37 +200,37 @@ def _restarts(case: _Case) -> None:
     case.alpha.start()
 
 
-_NOT_OFFERED = ("none, nobody listens", "none, somebody listens", "waiting", "failed(no-waiter)")
+_NOT_OFFERED = ("none, no listener", "none, with listener", "waiting", "failed(no-waiter)")
 
-ASKED = Table(
-    "asked",
+RESPONDER = Table(
+    "responder",
     states={
-        "none, nobody listens": [_way()],
-        "none, somebody listens": [_way(_listens)],
-        "waiting": [_way(_told_again, _comes)],
-        "offered": [_way(_listens, _comes)],
-        "offered, its client has it": [_way(_listens, _comes, _has_it)],
-        "drained": [_way(_listens, _comes, _has_it, _answers)],
-        "failed(no-waiter)": [_way(_comes)],
-        "recalled(abandoned)": [_way(_listens, _comes, _abandoned)],
-        "expired": [_way(_listens, _comes, _asked_too_late)],
+        "none, no listener": [_after()],
+        "none, with listener": [_after(_listens)],
+        "waiting": [_after(_between_polls, _arrives)],
+        "offered": [_after(_listens, _arrives)],
+        "offered, acknowledged": [_after(_listens, _arrives, _acknowledges)],
+        "drained": [_after(_listens, _arrives, _acknowledges, _answers)],
+        "failed(no-waiter)": [_after(_arrives)],
+        "recalled(abandoned)": [_after(_listens, _arrives, _abandoned)],
+        "expired": [_after(_listens, _arrives, _jump_past_expiry)],
     },
     events={
-        "ASK": _comes,
-        "its client fetches, or waits in a call": _listens,
-        "its client says that it has it": _has_it,
-        "90 s without a call": _nobody_back,
-        "its client dies": _listener_dies,
+        "ASK": _arrives,
+        "client pulls or waits": _listens,
+        "client acknowledges": _acknowledges,
+        "no poll for 90 s": _listener_times_out,
+        "client disconnects": _listener_dies,
         "`answer`": _answers,
         "ABANDONED": _abandoned,
-        "`expiresAt`": _asked_too_late,
-        "the daemon starts again": _restarts,
+        "`expiresAt` passes": _jump_past_expiry,
+        "daemon restarts": _restarts,
     },
-    say=_row_state,
+    describe=_row_state,
     impossible=frozenset(
         {
-            *(("`answer`", state) for state in ("none, nobody listens", "none, somebody listens")),
-            *(("its client says that it has it", state) for state in _NOT_OFFERED),
+            *(("`answer`", state) for state in ("none, no listener", "none, with listener")),
+            *(("client acknowledges", state) for state in _NOT_OFFERED),
         }
     ),
 )

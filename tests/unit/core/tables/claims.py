@@ -1,4 +1,4 @@
-"""A claim at its arbiter: alpha, whose lead claims first, and whose person claims then."""
+"""State table for a claim at its arbiter, alpha. Claimant A is the lead and B is the operator."""
 
 from __future__ import annotations
 
@@ -24,17 +24,17 @@ class _Case:
     host: Host
 
 
-def _say(case: _Case) -> str:
+def _describe(case: _Case) -> str:
     host = case.host
     claim = host.gateway.components.claims.rows.get(KEY)
     if claim is None or not claim.holder:
         return "free"
     who = {host.gid("lead"): "A", host.gid("human"): "B"}[claim.holder]
     lapsed = "lapsed, " if host.gateway.components.claims.is_lapsed(claim, host.clock.now) else ""
-    return f"{lapsed}{who}'s, fence {claim.fence}"
+    return f"{lapsed}held by {who}, fence {claim.fence}"
 
 
-def _way(*steps: Callable[[_Case], object]) -> Callable[[], _Case]:
+def _after(*steps: Callable[[_Case], object]) -> Callable[[], _Case]:
     def reach() -> _Case:
         case = _Case(pair()[1])
         for step in steps:
@@ -46,11 +46,11 @@ def _way(*steps: Callable[[_Case], object]) -> Callable[[], _Case]:
 
 def _call(name: str, who: str, case: _Case, **args: object) -> None:
     host = case.host
-    given = {"key": KEY, "gid": str(host.gid(who)), "salt": salt_of(who), **args}
-    asked = ask.RpcRequested(
-        call=host.call(), host=HostId("alpha"), name=name, args=given, msg_id=host.new_id(), trace_id=TRACE
+    params = {"key": KEY, "gid": str(host.gid(who)), "salt": salt_of(who), **args}
+    request = ask.RpcRequested(
+        call=host.call(), host=HostId("alpha"), name=name, args=params, msg_id=host.new_id(), trace_id=TRACE
     )
-    host.run(asked)
+    host.run(request)
 
 
 _claims_a, _claims_b = (functools.partial(_call, "claim", who) for who in ("lead", "human"))
@@ -90,11 +90,11 @@ def _restarted(case: _Case) -> None:
 CLAIM = Table(
     "claim",
     states={
-        "free": [_way()],
-        "A's": [_way(_claims_a)],
-        "A's, lapsed": [_way(_claims_a, _away_long)],
-        "B's": [_way(_claims_b)],
-        "free again": [_way(_claims_a, _releases_a)],
+        "free": [_after()],
+        "held by A": [_after(_claims_a)],
+        "held by A, lapsed": [_after(_claims_a, _away_long)],
+        "held by B": [_after(_claims_b)],
+        "released": [_after(_claims_a, _releases_a)],
     },
     events={
         "A claims": _claims_a,
@@ -103,11 +103,11 @@ CLAIM = Table(
         "A releases": _releases_a,
         "A releases with an old fence": _old_fence,
         "B releases": _releases_b,
-        "A is there for 10 min": _here_long,
+        "A is present for 10 min": _here_long,
         "A is away for 10 min": _away_long,
-        "A is back": _back,
-        "A is gone for good": _gone,
-        "the daemon starts again": _restarted,
+        "A returns": _back,
+        "A is removed": _gone,
+        "daemon restarts": _restarted,
     },
-    say=_say,
+    describe=_describe,
 )

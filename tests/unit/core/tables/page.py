@@ -1,6 +1,6 @@
-"""Pages with tables out of the code: their text is written by hand, what stands between marks is what the code says.
+"""Read and regenerate the tables between `<!-- table: NAME -->` markers in the documentation.
 
-`docs/states.md` has what the core does, state by state; `docs/flows.md` the kinds.
+`docs/states.md` contains the state tables and `docs/flows.md` the table of message kinds.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ TABLES: dict[str, Table] = {
     table.name: table
     for table in (
         recipient.PUSH,
-        recipient.TAKEN,
+        recipient.HOOK,
         recipient.PULL,
         sender.SENT,
         asks.ASKER,
-        asks.ASKED,
+        asks.RESPONDER,
         agents.AGENT,
         agents.SPAWN,
         agents.REQUEST,
@@ -35,24 +35,24 @@ _MARKED = re.compile(r"<!-- table: ([a-z-]+) -->\n(.*?)<!-- end -->\n", re.DOTAL
 
 
 def cells(name: str) -> dict[tuple[str, str], str]:
-    """`(event, state)` → what the page says that comes of it."""
-    lines = [[cell.strip() for cell in line.split("|")[1:-1]] for line in _between(STATES)[name].splitlines()]
+    """Parse a documented state table into a mapping from `(event, state)` to the cell's text."""
+    lines = [[cell.strip() for cell in line.split("|")[1:-1]] for line in _tables_in(STATES)[name].splitlines()]
     states = lines[0][1:]
     return {(line[0], state): cell for line in lines[2:] for state, cell in zip(states, line[1:], strict=True)}
 
 
 def kinds_on_page() -> str:
-    return _between(FLOWS)["kinds"]
+    return _tables_in(FLOWS)["kinds"]
 
 
 def draw() -> None:
-    """Write every table anew."""
-    drawn = {name: render(table) for name, table in TABLES.items()} | {"kinds": kinds.draw()}
+    """Regenerate every table in place."""
+    rendered = {name: render(table) for name, table in TABLES.items()} | {"kinds": kinds.render()}
     for page in (STATES, FLOWS):
         text = page.read_text(encoding="utf-8")
-        filled = _MARKED.sub(lambda found: f"<!-- table: {found[1]} -->\n{drawn[found[1]]}<!-- end -->\n", text)
+        filled = _MARKED.sub(lambda found: f"<!-- table: {found[1]} -->\n{rendered[found[1]]}<!-- end -->\n", text)
         page.write_text(filled, encoding="utf-8")
 
 
-def _between(page: Path) -> dict[str, str]:
+def _tables_in(page: Path) -> dict[str, str]:
     return dict(_MARKED.findall(page.read_text(encoding="utf-8")))

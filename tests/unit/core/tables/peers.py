@@ -1,4 +1,4 @@
-"""Another host, as this one knows it: alpha hears beta, or does not."""
+"""State table for a peer: beta as seen from alpha."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.unit.core.tables.walk import Table
 
 __all__ = ("PEER",)
 
-BEAT_S = 5
+HEARTBEAT_S = 5
 DAY_S = 86_400.0
 
 
@@ -23,29 +23,29 @@ class _Case:
     alpha: Host
     beta: Host
     older: Parsed
-    """A beat that alpha has heard."""
+    """A heartbeat that alpha has already received."""
 
 
-def _say(case: _Case) -> str:
+def _describe(case: _Case) -> str:
     peer = case.alpha.peers.get(case.beta.name)
     if peer is None:
-        return "not known"
+        return "not in roster"
     if peer.has_left:
         return "left"
     return "unknown" if case.alpha.gateway.roster.is_silent(case.beta.name, case.alpha.clock.now.wall) else "up"
 
 
-def _said(beta: Host, event: ev.Event) -> Parsed:
+def _presence_after(beta: Host, event: ev.Event) -> Parsed:
     beta.run(event)
-    (beat,) = [p for p in beta.taken() if p.envelope.kind == Kind.PRESENCE and p.envelope.to.endswith("_gateway")]
-    return beta.signed(beat)
+    (presence,) = [p for p in beta.taken() if p.envelope.kind == Kind.PRESENCE and p.envelope.to.endswith("_gateway")]
+    return beta.signed(presence)
 
 
-def _way(*steps: Callable[[_Case], object]) -> Callable[[], _Case]:
+def _after(*steps: Callable[[_Case], object]) -> Callable[[], _Case]:
     def reach() -> _Case:
         _, alpha, beta = pair()
-        beta.clock.advance(BEAT_S)
-        older = _said(beta, ev.HeartbeatDue())
+        beta.clock.advance(HEARTBEAT_S)
+        older = _presence_after(beta, ev.HeartbeatDue())
         alpha.get(older)
         case = _Case(alpha, beta, older)
         for step in steps:
@@ -55,13 +55,13 @@ def _way(*steps: Callable[[_Case], object]) -> Callable[[], _Case]:
     return reach
 
 
-def _beats(case: _Case) -> None:
-    """It is up, or up again, and says so."""
+def _heartbeat(case: _Case) -> None:
+    """Restart beta and deliver a new heartbeat from it."""
     case.beta.clock.advance(1)
     case.beta.start()
     case.beta.run(ev.SessionOpened(1))
     case.beta.taken()
-    case.alpha.get(_said(case.beta, ev.HeartbeatDue()))
+    case.alpha.get(_presence_after(case.beta, ev.HeartbeatDue()))
 
 
 def _replayed(case: _Case) -> None:
@@ -69,12 +69,12 @@ def _replayed(case: _Case) -> None:
 
 
 def _leaves(case: _Case) -> None:
-    _beats(case)
-    case.alpha.get(_said(case.beta, ev.Leaving()))
+    _heartbeat(case)
+    case.alpha.get(_presence_after(case.beta, ev.Leaving()))
 
 
 def _silent(case: _Case) -> None:
-    case.alpha.wait(3 * BEAT_S + 1)
+    case.alpha.wait(3 * HEARTBEAT_S + 1)
 
 
 def _month(case: _Case) -> None:
@@ -92,19 +92,19 @@ def _restarted(case: _Case) -> None:
 PEER = Table(
     "peer",
     states={
-        "up": [_way()],
-        "unknown": [_way(_silent)],
-        "left": [_way(_leaves)],
-        "not known": [_way(_forgotten)],
+        "up": [_after()],
+        "unknown": [_after(_silent)],
+        "left": [_after(_leaves)],
+        "not in roster": [_after(_forgotten)],
     },
     events={
-        "a beat": _beats,
-        "a beat that was heard before": _replayed,
-        "its last beat, which says that it leaves": _leaves,
-        "three beats without one": _silent,
-        "31 days without one": _month,
+        "new heartbeat": _heartbeat,
+        "replayed heartbeat": _replayed,
+        "shutdown announcement": _leaves,
+        "three missed heartbeats": _silent,
+        "no heartbeat for 31 days": _month,
         "`host forget`": _forgotten,
-        "the daemon here starts again": _restarted,
+        "local daemon restarts": _restarted,
     },
-    say=_say,
+    describe=_describe,
 )

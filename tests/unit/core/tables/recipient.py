@@ -1,4 +1,4 @@
-"""The recipient's row: what becomes of a message at the host that it went to, for agents and for clients."""
+"""State tables for a message on its recipient's host, under push, hook and pull delivery."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.support.core.hook_delivery import Hand
 from tests.support.core.messages import question
 from tests.unit.core.tables.walk import Table
 
-__all__ = ("PULL", "PUSH", "TAKEN")
+__all__ = ("HOOK", "PULL", "PUSH")
 
 MINUTE = 60.0
 LIFETIME_MS = 600_000
@@ -43,7 +43,7 @@ class _Case:
         return row.state if row else None
 
 
-def _say(case: _Case) -> str:
+def _describe(case: _Case) -> str:
     row = case.host.ledger.get((case.msg_id, case.host.gid(case.name)))
     if row is None:
         return "none"
@@ -52,7 +52,7 @@ def _say(case: _Case) -> str:
     return f"{row.state}{reason}" + (", repeat" if row.repeat and row.state.is_open else "") + answer
 
 
-# --- into a state
+# --- reaching a state
 
 
 def _none(*, push: bool) -> _Case:
@@ -66,7 +66,7 @@ def _none(*, push: bool) -> _Case:
 
 
 def _reached(*steps: Callable[[_Case], object], push: bool) -> _Case:
-    """A state, and every notice about it told."""
+    """Run the steps on a new case, delivering all receipts after each one."""
     case = _none(push=push)
     for step in steps:
         step(case)
@@ -77,7 +77,7 @@ def _reached(*steps: Callable[[_Case], object], push: bool) -> _Case:
 # --- events
 
 
-def _comes(case: _Case) -> None:
+def _arrives(case: _Case) -> None:
     case.host.get(case.parsed)
 
 
@@ -89,15 +89,15 @@ def _written(outcome: str, case: _Case) -> None:
     case.host.typed(case.msg_id, case.name, outcome)
 
 
-def _takes(case: _Case) -> None:
+def _hook_fetches(case: _Case) -> None:
     Hand(case.host, case.name).hook()
 
 
-def _shows(case: _Case) -> None:
+def _observed(case: _Case) -> None:
     Hand(case.host, case.name).seen(case.msg_id)
 
 
-def _shows_nothing(case: _Case) -> None:
+def _not_observed(case: _Case) -> None:
     case.host.wait(EVIDENCE_S + 1)
 
 
@@ -123,12 +123,12 @@ def _client_dies(case: _Case) -> None:
     case.host.run(ask.CallEnded(None, "s", gone=True))
 
 
-def _called_back(case: _Case) -> None:
+def _recalled(case: _Case) -> None:
     about = (case.msg_id, case.host.gid(case.name), case.sender.sent(case.msg_id).leaf)
     case.host.get(question(Kind.RECALL, case.sender, case.host, about))
 
 
-def _replaced(case: _Case) -> None:
+def _superseded(case: _Case) -> None:
     case.sender.send(f"{case.name}@{case.host.name}", body=b"rather this", supersedes=case.msg_id)
     (publish,) = [p for p in case.sender.taken() if p.envelope.kind == Kind.SEND]
     case.host.get(case.sender.signed(publish))
@@ -138,21 +138,21 @@ def _expires(case: _Case) -> None:
     case.host.wait(LIFETIME_MS / 1000 + 1)
 
 
-def _too_late(case: _Case) -> None:
-    """Its time is over before anything else happens: a lease that runs meanwhile ends, too."""
+def _jump_past_expiry(case: _Case) -> None:
+    """Jump past the expiry time without firing earlier timers first. Any lease expires too."""
     case.world.clock.advance(LIFETIME_MS / 1000 + 1)
     case.host.expire()
 
 
-def _lease_over(case: _Case) -> None:
+def _lease_expires(case: _Case) -> None:
     case.host.wait(LEASE_S)
 
 
 def _with_lease(event: Callable[[_Case], object], case: _Case) -> None:
-    """What is offered is decided when its client had its time."""
+    """Apply an event and let the lease expire, since an offered message does not change until then."""
     event(case)
     if case.state is InboxState.OFFERED:
-        _lease_over(case)
+        _lease_expires(case)
 
 
 def _forgotten(case: _Case) -> None:
@@ -172,15 +172,15 @@ def _failed(case: _Case) -> None:
     case.host.trust(fleet_of(("alpha", "beta"), rev=3))
 
 
-def _ways(*, push: bool, **steps: tuple[Callable[[_Case], object], ...]) -> dict[str, list[Callable[[], _Case]]]:
+def _columns(*, push: bool, **steps: tuple[Callable[[_Case], object], ...]) -> dict[str, list[Callable[[], _Case]]]:
     return {name: [functools.partial(_reached, *done, push=push)] for name, done in steps.items()}
 
 
 _FINAL = (
-    (_comes, _called_back),
-    (_comes, _replaced),
-    (_comes, _expires),
-    (_comes, _failed),
+    (_arrives, _recalled),
+    (_arrives, _superseded),
+    (_arrives, _expires),
+    (_arrives, _failed),
 )
 _submitted, _nothing, _unseen = (
     functools.partial(_written, w) for w in ("submitted", "nothing-written", "not-observed")
@@ -189,76 +189,80 @@ _submitted, _nothing, _unseen = (
 PUSH = Table(
     "recipient-push",
     states={
-        **_ways(push=True, none=()),
-        **_ways(push=True, waiting=(_comes,), injecting=(_comes, _ready)),
-        **_ways(push=True, unconfirmed=(_comes, _ready, _unseen), injected=(_comes, _ready, _submitted)),
-        "injected, ended": [functools.partial(_reached, _comes, _ready, _submitted, _turn_ends, push=True)],
-        "injected, answered": [functools.partial(_reached, _comes, _ready, _submitted, _answers, push=True)],
+        **_columns(push=True, none=()),
+        **_columns(push=True, waiting=(_arrives,), injecting=(_arrives, _ready)),
+        **_columns(push=True, unconfirmed=(_arrives, _ready, _unseen), injected=(_arrives, _ready, _submitted)),
+        "injected, ended": [functools.partial(_reached, _arrives, _ready, _submitted, _turn_ends, push=True)],
+        "injected, answered": [functools.partial(_reached, _arrives, _ready, _submitted, _answers, push=True)],
         "final": [functools.partial(_reached, *steps, push=True) for steps in _FINAL],
     },
     events={
-        "it comes, or comes again": _comes,
-        "its agent is ready for it": _ready,
-        "the write: taken, the turn was seen": _submitted,
-        "the write: not one byte went in": _nothing,
-        "the write: nobody saw what came of it": _unseen,
-        "the agent answers it": _answers,
-        "the agent's turn ends": _turn_ends,
-        "RECALL by its sender's host": _called_back,
-        "its sender replaces it": _replaced,
+        "message or duplicate arrives": _arrives,
+        "agent is ready": _ready,
+        "write: submission observed": _submitted,
+        "write: nothing written": _nothing,
+        "write: result not observed": _unseen,
+        "agent replies": _answers,
+        "agent's turn ends": _turn_ends,
+        "RECALL from the sender's host": _recalled,
+        "sender supersedes the message": _superseded,
         "`expiresAt` passes": _expires,
-        "the agent is stopped or forgotten": _forgotten,
-        "its sender's host is revoked": _revoked,
-        "the daemon starts again": _restarted,
+        "agent is stopped or removed": _forgotten,
+        "sender's host is revoked": _revoked,
+        "daemon restarts": _restarted,
     },
-    say=_say,
-    impossible=frozenset({("the agent answers it", "none")}),
+    describe=_describe,
+    impossible=frozenset({("agent replies", "none")}),
 )
 
-TAKEN = Table(
-    "recipient-takes",
+HOOK = Table(
+    "recipient-hook",
     states={
-        **_ways(push=True, none=(), waiting=(_comes,), injecting=(_comes, _takes)),
-        **_ways(push=True, unconfirmed=(_comes, _takes, _shows_nothing), injected=(_comes, _takes, _shows)),
+        **_columns(push=True, none=(), waiting=(_arrives,), injecting=(_arrives, _hook_fetches)),
+        **_columns(
+            push=True,
+            unconfirmed=(_arrives, _hook_fetches, _not_observed),
+            injected=(_arrives, _hook_fetches, _observed),
+        ),
         "final": [functools.partial(_reached, *steps, push=True) for steps in _FINAL],
     },
     events={
-        "a hook of the agent, or its poll, takes it": _takes,
-        "its harness shows that it went in": _shows,
-        "10 s without a sign of it": _shows_nothing,
-        "the agent answers it": _answers,
-        "RECALL by its sender's host": _called_back,
-        "its sender replaces it": _replaced,
-        "`expiresAt` passes": _too_late,
-        "the agent is stopped or forgotten": _forgotten,
-        "its sender's host is revoked": _revoked,
-        "the daemon starts again": _restarted,
+        "hook or poll fetches the message": _hook_fetches,
+        "harness confirms delivery": _observed,
+        "no confirmation for 10 s": _not_observed,
+        "agent replies": _answers,
+        "RECALL from the sender's host": _recalled,
+        "sender supersedes the message": _superseded,
+        "`expiresAt` passes": _jump_past_expiry,
+        "agent is stopped or removed": _forgotten,
+        "sender's host is revoked": _revoked,
+        "daemon restarts": _restarted,
     },
-    say=_say,
-    impossible=frozenset({("the agent answers it", "none")}),
+    describe=_describe,
+    impossible=frozenset({("agent replies", "none")}),
 )
 
 PULL = Table(
     "recipient-pull",
     states={
-        **_ways(push=False, none=(), waiting=(_comes,), offered=(_comes, _pulls)),
-        "waiting, repeat": [functools.partial(_reached, _comes, _pulls, _lease_over, push=False)],
-        "unconfirmed": [functools.partial(_reached, _comes, _pulls, _lease_over, _called_back, push=False)],
-        "drained": [functools.partial(_reached, _comes, _pulls, _confirms, push=False)],
+        **_columns(push=False, none=(), waiting=(_arrives,), offered=(_arrives, _pulls)),
+        "waiting, repeat": [functools.partial(_reached, _arrives, _pulls, _lease_expires, push=False)],
+        "unconfirmed": [functools.partial(_reached, _arrives, _pulls, _lease_expires, _recalled, push=False)],
+        "drained": [functools.partial(_reached, _arrives, _pulls, _confirms, push=False)],
         "final": [functools.partial(_reached, *steps, push=False) for steps in _FINAL],
     },
     events={
-        "it comes, or comes again": _comes,
-        "its client fetches": _pulls,
-        "its client says that it has it": _confirms,
-        "two minutes without that word": _lease_over,
-        "its client's connection dies": _client_dies,
-        "RECALL by its sender's host": functools.partial(_with_lease, _called_back),
-        "its sender replaces it": functools.partial(_with_lease, _replaced),
-        "`expiresAt` passes": _too_late,
-        "the client is forgotten": _forgotten,
-        "its sender's host is revoked": _revoked,
-        "the daemon starts again": _restarted,
+        "message or duplicate arrives": _arrives,
+        "client pulls": _pulls,
+        "client acknowledges": _confirms,
+        "lease expires (2 min)": _lease_expires,
+        "client disconnects": _client_dies,
+        "RECALL from the sender's host": functools.partial(_with_lease, _recalled),
+        "sender supersedes the message": functools.partial(_with_lease, _superseded),
+        "`expiresAt` passes": _jump_past_expiry,
+        "client is removed": _forgotten,
+        "sender's host is revoked": _revoked,
+        "daemon restarts": _restarted,
     },
-    say=_say,
+    describe=_describe,
 )

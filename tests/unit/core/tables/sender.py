@@ -1,4 +1,4 @@
-"""The sender's row: what one host knows of a message that went to another one, and by whose word."""
+"""State table for a message to another host, as recorded in the sender's outbox."""
 
 from __future__ import annotations
 
@@ -28,11 +28,11 @@ BODY = b"do it"
 @dataclasses.dataclass(slots=True)
 class _Case:
     alpha: Host
-    """Its sender's host."""
+    """The sender's host."""
     beta: Host
-    """Where it goes."""
+    """The recipient's host."""
     gamma: Host
-    """The reporter of dead letters."""
+    """The dead-letter reporter."""
     publish: do.Publish
 
     @property
@@ -48,27 +48,28 @@ class _Case:
         return (*self.key, self.row.leaf)
 
 
-def _say(case: _Case) -> str:
+def _describe(case: _Case) -> str:
     row = case.row
-    reason = row.reason.replace(" at beta", "").replace("no word from beta", "no word")
-    words = f"{row.state}({reason})" if reason else str(row.state)
-    words += ", recalling" if row.recalling else ""
-    return words + (", answered" if row.answered_by else f", {row.answer}" if row.answer else "")
+    is_free_text = row.state in ("unknown", "outcome-unknown") and " " in row.reason
+    reason = "…" if is_free_text else row.reason.removesuffix(" at beta")
+    text = f"{row.state}({reason})" if reason else str(row.state)
+    text += ", recalling" if row.recalling else ""
+    return text + (", answered" if row.answered_by else f", {row.answer}" if row.answer else "")
 
 
 def _accepted() -> _Case:
     world, alpha, beta = pair()
     fleet = fleet_of(("alpha", "beta", "gamma"), reporters=("gamma",), rev=2)
-    gamma = Host("gamma", world.clock, fleet)  # it only signs
+    gamma = Host("gamma", world.clock, fleet)  # used only for signing
     alpha.trust(fleet)
     alpha.taken()
     alpha.send("worker@beta", body=BODY, expires_in_ms=int(LIFETIME_S * 1000))
     (publish,) = alpha.taken()
-    alpha.outbox.update({(row.msg_id, row.gid): row for row in publish.sent})  # on disk before a byte goes out
+    alpha.outbox.update({(row.msg_id, row.gid): row for row in publish.sent})  # stored before it is published
     return _Case(alpha, beta, gamma, publish)
 
 
-def _way(*steps: Callable[[_Case], object]) -> Callable[[], _Case]:
+def _after(*steps: Callable[[_Case], object]) -> Callable[[], _Case]:
     def reach() -> _Case:
         case = _accepted()
         for step in steps:
@@ -79,33 +80,33 @@ def _way(*steps: Callable[[_Case], object]) -> Callable[[], _Case]:
     return reach
 
 
-# --- the publish
+# --- publishing
 
 
-def _handed(case: _Case) -> None:
+def _written(case: _Case) -> None:
     case.alpha.hand(case.publish)
 
 
-def _not_handed(case: _Case) -> None:
+def _not_written(case: _Case) -> None:
     case.alpha.run(ev.PublishNotWritten(case.publish.id, "broker-blocked", ""))
 
 
-def _verdict(verdict: str, case: _Case) -> None:
-    case.alpha.verdict(case.publish, verdict)
+def _settled(result: str, case: _Case) -> None:
+    case.alpha.verdict(case.publish, result)
 
 
 def _link_lost(case: _Case) -> None:
     case.alpha.run(ev.SessionClosed(1, "gone"))
 
 
-def _again(case: _Case) -> None:
+def _retried(case: _Case) -> None:
     case.alpha.run(ask.RetryRequested(case.alpha.call(), case.row, BODY))
 
 
-# --- words
+# --- receipts
 
 
-def _told(state: str, case: _Case) -> None:
+def _receipt(state: str, case: _Case) -> None:
     case.alpha.get(outcome(case.beta, case.alpha, (*case.about, state)))
 
 
@@ -133,10 +134,10 @@ def _replied(case: _Case) -> None:
     case.alpha.get(case.beta.sign(envelope, b"done"))
 
 
-# --- time, and the person
+# --- expiry, cancellation and restart
 
 
-def _bound(case: _Case) -> None:
+def _grace_expires(case: _Case) -> None:
     case.alpha.wait(LIFETIME_S + GRACE_MS / 1000 + 1)
 
 
@@ -149,48 +150,48 @@ def _restarted(case: _Case) -> None:
 
 
 _confirmed, _unroutable, _nacked, _late = (
-    functools.partial(_verdict, word) for word in ("confirmed", "unroutable", "nacked", "outcome-unknown")
+    functools.partial(_settled, name) for name in ("confirmed", "unroutable", "nacked", "outcome-unknown")
 )
-_WORDS = "held unconfirmed injected drained expired recalled superseded failed ended waiting absent"
-_word = {word: functools.partial(_told, word) for word in re.findall(r"\w+", _WORDS)}
-_dead = functools.partial(_reported, "overflow")
-_out = (_handed, _confirmed)
+_RECEIPT_STATES = "held unconfirmed injected drained expired recalled superseded failed ended waiting absent"
+_receipts = {name: functools.partial(_receipt, name) for name in re.findall(r"\w+", _RECEIPT_STATES)}
+_dead_lettered = functools.partial(_reported, "overflow")
+_published = (_written, _confirmed)
 
 SENT = Table(
     "sender",
     states={
-        "accepted": [_way()],
-        "written": [_way(_handed)],
-        "outcome-unknown": [_way(_handed, _late)],
-        "confirmed": [_way(*_out)],
-        "unknown": [_way(*_out, _bound)],
-        "held": [_way(*_out, _word["held"])],
-        "unconfirmed": [_way(*_out, _word["unconfirmed"])],
-        "injected": [_way(*_out, _word["injected"])],
-        "drained": [_way(*_out, _word["drained"])],
+        "accepted": [_after()],
+        "written": [_after(_written)],
+        "outcome-unknown": [_after(_written, _late)],
+        "confirmed": [_after(*_published)],
+        "unknown": [_after(*_published, _grace_expires)],
+        "held": [_after(*_published, _receipts["held"])],
+        "unconfirmed": [_after(*_published, _receipts["unconfirmed"])],
+        "injected": [_after(*_published, _receipts["injected"])],
+        "drained": [_after(*_published, _receipts["drained"])],
         "expired recalled superseded failed": [
-            _way(*_out, _word[word]) for word in ("expired", "recalled", "superseded", "failed")
+            _after(*_published, _receipts[name]) for name in ("expired", "recalled", "superseded", "failed")
         ],
-        "failed, by this host": [_way(_handed, _unroutable)],
-        "failed, by a reporter": [_way(*_out, _dead)],
-        "failed, refused": [_way(*_out, _refused)],
+        "failed, locally": [_after(_written, _unroutable)],
+        "failed, dead-lettered": [_after(*_published, _dead_lettered)],
+        "failed, refused": [_after(*_published, _refused)],
     },
     events={
-        "it is handed to the socket": _handed,
-        "it cannot be handed over": _not_handed,
+        "written to the socket": _written,
+        "cannot be written": _not_written,
         "broker: confirmed": _confirmed,
         "broker: unroutable": _unroutable,
         "broker: nacked": _nacked,
-        "4 s without its verdict": _late,
-        "the link is lost": _link_lost,
-        **{f"word: {word}": event for word, event in _word.items()},
-        "a refusal": _refused,
-        "a reporter: overflow": _dead,
-        "a REPLY to it": _replied,
-        "`expiresAt` + 30 s": _bound,
+        "no publish result for 4 s": _late,
+        "broker connection lost": _link_lost,
+        **{f"receipt: {name}": event for name, event in _receipts.items()},
+        "recipient's host refuses": _refused,
+        "dead-letter report: overflow": _dead_lettered,
+        "REPLY arrives": _replied,
+        "`expiresAt` + 30 s": _grace_expires,
         "`cancel`": _cancelled,
-        "`send --retry`": _again,
-        "the daemon starts again": _restarted,
+        "`send --retry`": _retried,
+        "daemon restarts": _restarted,
     },
-    say=_say,
+    describe=_describe,
 )

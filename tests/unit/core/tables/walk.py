@@ -1,7 +1,7 @@
-"""State tables, walked: each cell is a fresh real core brought into a state, and one event.
+"""Compute state tables by experiment: for each cell, drive a new core into a state and apply one event.
 
-A table lists how a state is reached and how an event is made; what comes of it is what the core says. `render` draws it
-for `docs/states.md`, which a test compares with the core of today.
+A `Table` defines only how to reach each state and trigger each event; the results come from the core. `render` formats
+them for `docs/states.md`.
 """
 
 from __future__ import annotations
@@ -10,45 +10,45 @@ import dataclasses
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-__all__ = ("STAYS", "Table", "render", "walk")
+__all__ = ("UNCHANGED", "Table", "render", "walk")
 
-STAYS = "·"
-"""The row is as it was, but for what follows."""
+UNCHANGED = "·"
+"""Cell text for an unchanged state. Newly set flags may follow it."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Table:
-    """`Case` is whatever `states` make, `events` drive and `say` reads."""
+    """A state table. `states` build a case object, `events` act on it and `describe` returns its current state."""
 
     name: str
     states: Mapping[str, Sequence[Callable[[], Any]]]
-    """Column → ways into it. All of a column's ways must end alike: final states share one."""
+    """The set-up functions for each column. If a column has several, all must give the same results."""
     events: Mapping[str, Callable[[Any], object]]
-    say: Callable[[Any], str]
+    describe: Callable[[Any], str]
     impossible: frozenset[tuple[str, str]] = frozenset()
-    """`(event, state)` that cannot be: nobody can do that to what is not there."""
+    """The `(event, state)` pairs that cannot occur."""
 
 
 def walk(table: Table, event: str, state: str) -> str:
-    """What the event makes of the state: the new state, or `STAYS`."""
+    """Return the cell for `event` in `state`: the new state, `UNCHANGED`, or "" if it is impossible."""
     if (event, state) in table.impossible:
         return ""
-    ends = {_end(table, reach, table.events[event]) for reach in table.states[state]}
-    assert len(ends) == 1, f"{table.name}: {event!r} ends states in the column {state!r} differently: {sorted(ends)}"
-    return ends.pop()
+    results = {_transition(table, reach, table.events[event]) for reach in table.states[state]}
+    assert len(results) == 1, f"{table.name}: {event!r} has several results in column {state!r}: {sorted(results)}"
+    return results.pop()
 
 
-def _end(table: Table, reach: Callable[[], Any], event: Callable[[Any], object]) -> str:
+def _transition(table: Table, reach: Callable[[], Any], event: Callable[[Any], object]) -> str:
     case = reach()
-    before = table.say(case)
+    before = table.describe(case)
     event(case)
-    after = table.say(case)
-    return STAYS + after.removeprefix(before) if after.startswith(before) else after
+    after = table.describe(case)
+    return UNCHANGED + after.removeprefix(before) if after.startswith(before) else after
 
 
 def render(table: Table) -> str:
-    """The table in Markdown: events down, states across."""
-    lines = [_line("", *table.states), "|" + "---|" * (len(table.states) + 1)]
+    """Render the table as Markdown, with events as rows and states as columns."""
+    lines = [_line("Event", *table.states), "|" + "---|" * (len(table.states) + 1)]
     lines += [_line(event, *(walk(table, event, state) for state in table.states)) for event in table.events]
     return "\n".join(lines) + "\n"
 
