@@ -314,7 +314,7 @@ class Asker:
             return [Fail(event.call, FAILED, "no-identity", "you are no longer attached", "fleettrio attach")]
         target = self._roster.resolve(event.to)
         if isinstance(target, UnknownRecipient):
-            return [Fail(event.call, FAILED, "no-such-recipient", target.message, target.hint)]
+            return [Fail(event.call, FAILED, "no-such-recipient", target.message, target.hint, target.tool_hint)]
         if target.gid == sender.gid:
             text = "you cannot send a question to yourself"
             hint, tool_hint = "run `fleettrio list` to find a recipient", "call fleet_list to find a recipient"
