@@ -1,4 +1,12 @@
-"""What this host remembers, in one SQLite file."""
+"""The host's persistent state, in one SQLite file.
+
+`open_store` returns a `Store`, through which the daemon reads and writes. Behind it:
+
+- `schema` and `tables` define the tables, migrations and row codecs.
+- `writer` and `statements` commit changes in groups; `retention` deletes old rows.
+- `reader`, `queries`, `snapshot` and `journal` read; `cache` avoids reading recent writes.
+- `lock` keeps out a second daemon, `crash_guard` detects poison messages, and `errors` translates SQLite errors.
+"""
 
 from __future__ import annotations
 

@@ -1,10 +1,10 @@
-"""What the store answers without reading: the bodies that it took a moment ago, and that an id is in no row yet.
+"""Cache recent writes, so that most body reads and duplicate checks need no query.
 
-Rules:
-1. A body never changes: what was handed in is what is read, and read most in the moment after.
-2. An id begins with the time of its making. One behind the newest of the file, as it was found, and not among those
-   handed in since, is in no row: that is exact, whatever clocks say. Of any other the file has to be asked.
-3. Both are bounded, and forget the oldest first; no id up to a forgotten one is known to be new.
+Invariants:
+1. Bodies are immutable, so a cached body is always current. Most are read just after they are written.
+2. Message ids start with their creation time. If an id sorts after the greatest id found in the file and has not been
+   submitted since, it has no row. This is exact regardless of clock skew. Any other id requires a query.
+3. Both caches are bounded and evict the oldest entry first. Ids up to an evicted id then require a query.
 """
 
 from __future__ import annotations
@@ -19,55 +19,57 @@ from fleettrio.store.tables import StoredMessage
 
 __all__ = ("WriteCache",)
 
-MOST_BODIES, MOST_BYTES = 8_192, 8 * 1024 * 1024
-MOST_IDS = 65_536
+MAX_BODIES, MAX_BYTES = 8_192, 8 * 1024 * 1024
+MAX_IDS = 65_536
 
 
 class WriteCache:
+    """The bodies and keys of recently stored incoming messages."""
+
     def __init__(self) -> None:
-        self._commits: OrderedDict[Key, StoreMessage] = OrderedDict()
+        self._messages: OrderedDict[Key, StoreMessage] = OrderedDict()
         self._bytes = 0
         self._ids: OrderedDict[Key, None] = OrderedDict()
         self._bound = MsgId("")
-        """Of no id up to this one it is known that it is new."""
+        """Ids up to and including this one may be in the file."""
         self.is_bound = False
-        """True once the newest id of the file was found."""
+        """Whether the greatest id in the file has been read."""
 
     def found(self, newest: MsgId) -> None:
-        """The newest id of the file; empty: it has none. What was handed in before that was read counts as well."""
+        """Set the greatest id in the file, or "" if it has none. Writes cached before this call still count."""
         self._bound, self.is_bound = max(newest, self._bound), True
 
     def took(self, actions: Iterable[StoreAction]) -> None:
-        """These are handed in."""
+        """Cache the keys and bodies of a submitted transaction."""
         ids = self._ids
         for action in actions:
             if type(action) is RecordInbox:
-                if action.before is None:  # else it was handed in, or found, before
+                if action.before is None:  # otherwise the key is already cached or below the bound
                     ids[action.row.msg_id, action.row.gid] = None
             elif type(action) is StoreMessage:
                 key = action.row.msg_id, action.row.gid
                 ids[key] = None
-                if replaced := self._commits.pop(key, None):
+                if replaced := self._messages.pop(key, None):
                     self._bytes -= replaced.row.size
-                self._commits[key] = action
+                self._messages[key] = action
                 self._bytes += action.row.size
-        while len(ids) > MOST_IDS:
+        while len(ids) > MAX_IDS:
             (msg_id, _), _ = ids.popitem(last=False)
             self._bound = max(msg_id, self._bound)
-        while self._bytes > MOST_BYTES or len(self._commits) > MOST_BODIES:
-            _, oldest = self._commits.popitem(last=False)
+        while self._bytes > MAX_BYTES or len(self._messages) > MAX_BODIES:
+            _, oldest = self._messages.popitem(last=False)
             self._bytes -= oldest.row.size
 
     def is_new(self, key: Key) -> bool:
-        """True when certainly no row has this key."""
+        """Return True only if it is certain that no row has this key."""
         return self.is_bound and key[0] > self._bound and key not in self._ids
 
     def messages(self, keys: Sequence[Key]) -> list[StoredMessage] | None:
-        """Them all, in the order of `keys`; None when one of them has to be read."""
-        found = [self._commits.get(key) for key in keys]
+        """Return the messages in the order of `keys`, or None if any of them is not cached."""
+        found = [self._messages.get(key) for key in keys]
         return [StoredMessage(c.header, c.sig, c.proof, c.body) for c in found if c] if all(found) else None
 
     def forget_messages(self) -> None:
-        """Some of them are on the disk no more."""
-        self._commits.clear()
+        """Drop all cached bodies, because pruning may have deleted some of them from the file."""
+        self._messages.clear()
         self._bytes = 0

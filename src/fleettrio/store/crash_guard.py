@@ -1,15 +1,15 @@
-"""What this process has in hand, noted where its death leaves it; and how often processes on this store have died.
+"""Detect poison messages and crash loops by recording in-flight deliveries in a file that survives a crash.
 
-    (nothing) ──taken──► noted ──done──► (nothing)
-                           └──the process dies──► found once ──again──► found twice: it is the suspect
+    (none) ──begin──► in flight ──done──► (none)
+                          └──process crashes──► one crash ──crashes again──► two crashes: suspected poison
 
-Rules:
-1. A delivery is noted before anything looks at it, by a digest of its header. It takes one write of a few bytes for a
-   whole batch, and no fsync: what a process wrote is there when it dies, and a power cut is nobody's fault.
-2. What was found once is taken alone from then on, so that the next death points at one. What was found twice is set
-   aside; found once more, it is not even read to tell its sender.
-3. Three deaths within a minute, none of which points at a suspect: the next process starts *safe*, until a person says
-   that it need not. An end in order is no death.
+Invariants:
+1. A digest of each delivery's header is recorded before the delivery is parsed. This costs one small write per batch
+   and no fsync: written data survives a process crash, and a power cut is not caused by a message.
+2. A delivery that was in flight during one crash is then processed alone, so that another crash identifies it. After
+   two crashes it is dead-lettered. After three it is not even parsed to notify its sender.
+3. After three crashes within a minute that implicate no message, the daemon starts in *safe mode* until the operator
+   clears it. A clean shutdown does not count as a crash.
 """
 
 from __future__ import annotations
@@ -30,144 +30,152 @@ from fleettrio.ids import WallMs
 __all__ = ("HANDS", "CrashGuard", "Hand", "hold_in_hand", "name_of")
 
 HANDS = 4
-"""One for messages and one for control, of the fleet and of the coordinator."""
+"""One slot per consumer: messages and control, for both the fleet and the coordinator."""
 MOST = 256
-WITHIN_MS = 60_000
-MOST_KNOWN = 256
-"""Suspects remembered, the latest."""
-_NAME_BYTES = 16
-_HAND_BYTES = 2 + MOST * _NAME_BYTES
-_RUNS, _ENDED = b"R", b"."
+CRASH_WINDOW_MS = 60_000
+MAX_SUSPECTS = 256
+"""Number of most recent suspects to remember."""
+_DIGEST_BYTES = 16
+_SLOT_BYTES = 2 + MOST * _DIGEST_BYTES
+_RUNNING, _STOPPED = b"R", b"."
 
 
 def name_of(header: bytes | None) -> bytes:
-    """By what a delivery is noted: the header names its message, whatever may be in it."""
-    return hashlib.blake2b(header or b"", digest_size=_NAME_BYTES).digest()
+    """Return the digest that identifies a delivery. The header is not parsed, so it may be malformed."""
+    return hashlib.blake2b(header or b"", digest_size=_DIGEST_BYTES).digest()
 
 
-class _Deaths(msgspec.Struct):
-    """What outlives a process: how often each delivery was in hand when one died; when they died of nothing known."""
+class _CrashHistory(msgspec.Struct):
+    """The contents of the `.deaths` file."""
 
     found: dict[str, int] = {}
+    """Number of crashes during which each delivery was in flight, by hex digest."""
     at: list[int] = []
+    """Times of recent crashes that implicated no message."""
     safe: str = ""
+    """The reason for safe mode, or "" if it is off."""
 
 
 class Hand:
-    """Where one consumer notes what it has."""
+    """The region of the `.in-hand` file in which one consumer records its current batch."""
 
     def __init__(self, file: int, number: int) -> None:
         self._file = file
-        self._offset = len(_RUNS) + number * _HAND_BYTES
+        self._offset = len(_RUNNING) + number * _SLOT_BYTES
 
-    def take(self, names: Sequence[bytes]) -> None:
-        """These are looked at from now on; at most `MOST`."""
-        os.pwrite(self._file, len(names).to_bytes(2, "big") + b"".join(names), self._offset)
+    def take(self, digests: Sequence[bytes]) -> None:
+        """Record up to `MAX_IN_FLIGHT` deliveries as in flight."""
+        os.pwrite(self._file, len(digests).to_bytes(2, "big") + b"".join(digests), self._offset)
 
     def done(self) -> None:
+        """Record that the batch is no longer in flight."""
         os.pwrite(self._file, b"\0\0", self._offset)
 
 
 class CrashGuard:
-    """Made by `hold_in_hand`."""
+    """The crash history and in-flight slots of a store. Create one with `open_crash_guard`."""
 
-    def __init__(self, file: int, path: Path, deaths: _Deaths) -> None:
+    def __init__(self, file: int, path: Path, history: _CrashHistory) -> None:
         self._path = path
-        self._deaths = deaths
+        self._history = history
         self.hands = tuple(Hand(file, number) for number in range(HANDS))
 
     @property
     def safe(self) -> str:
-        """Why this process starts safe; empty when it does not."""
-        return self._deaths.safe
+        """Why the daemon must run in safe mode, or "" if it need not."""
+        return self._history.safe
 
     @property
     def has_suspects(self) -> bool:
-        return bool(self._deaths.found)
+        return bool(self._history.found)
 
-    def times_found(self, name: bytes) -> int:
-        """How often a process died with this one in hand."""
-        return self._deaths.found.get(name.hex(), 0)
+    def times_found(self, digest: bytes) -> int:
+        """Return the number of crashes during which this delivery was in flight."""
+        return self._history.found.get(digest.hex(), 0)
 
-    def cleared(self, name: bytes) -> None:
-        """It was taken alone, and nobody died."""
-        if self._deaths.found.pop(name.hex(), 0):
+    def cleared(self, digest: bytes) -> None:
+        """Stop suspecting a delivery that was processed alone without a crash."""
+        if self._history.found.pop(digest.hex(), 0):
             self._write()
 
     def leave_safe(self) -> None:
-        """A person says that all is well again."""
-        self._deaths.safe, self._deaths.at = "", []
+        """Leave safe mode at the operator's request."""
+        self._history.safe, self._history.at = "", []
         self._write()
 
-    def died(self, names: Sequence[bytes], now: WallMs, limit: int) -> None:
-        """The last process died with these in hand. `limit`: so many deaths within a minute make the next one safe."""
-        deaths = self._deaths
-        for name in dict.fromkeys(names):
-            deaths.found[name.hex()] = deaths.found.pop(name.hex(), 0) + 1
-        deaths.found = dict(list(deaths.found.items())[-MOST_KNOWN:])
-        if any(self.times_found(name) > 1 for name in names):
-            deaths.at = []
+    def record_crash(self, digests: Sequence[bytes], now: WallMs, limit: int) -> None:
+        """Record that the previous process crashed with `digests` in flight.
+
+        `limit` unexplained crashes within a minute turn on safe mode. A limit of 0 disables this.
+        """
+        history = self._history
+        for digest in dict.fromkeys(digests):
+            history.found[digest.hex()] = history.found.pop(digest.hex(), 0) + 1
+        history.found = dict(list(history.found.items())[-MAX_SUSPECTS:])
+        if any(self.times_found(digest) > 1 for digest in digests):
+            history.at = []
         else:
-            deaths.at = [*(at for at in deaths.at if 0 <= now - at < WITHIN_MS), now]
-        if limit and len(deaths.at) >= limit:
-            deaths.safe = f"it ended {len(deaths.at)} times within a minute, and not in order"
+            history.at = [*(at for at in history.at if 0 <= now - at < CRASH_WINDOW_MS), now]
+        if limit and len(history.at) >= limit:
+            history.safe = f"the daemon crashed {len(history.at)} times within a minute"
         self._write()
 
     def _write(self) -> None:
-        with contextlib.suppress(ConfigError, OSError):  # a full disk: the next death knows less
-            write_private(self._path, msgspec.json.encode(self._deaths), replace=True)
+        with contextlib.suppress(ConfigError, OSError):  # best effort: a full disk only loses history
+            write_private(self._path, msgspec.json.encode(self._history), replace=True)
 
 
 @contextlib.contextmanager
 def hold_in_hand(store: Path, now: WallMs, limit: int) -> Iterator[CrashGuard]:
-    """What the last process on this store left, and room for what this one has in hand; `limit` as for `died`.
+    """Record any crash of the previous process, and track this process until the block exits.
 
-    Only for whoever holds the store. Leaving it, but for a bug's exception, is an end in order. Raises `StoreError`.
+    The caller must hold the store's lock. `limit` is passed to `CrashGuard.record_crash`. Leaving the block counts as a
+    clean shutdown unless an unexpected exception caused it. Raise `StoreError` if the file cannot be opened.
     """
-    notes, record = store.with_name(f"{store.name}.in-hand"), store.with_name(f"{store.name}.deaths")
+    slots_path, history_path = store.with_name(f"{store.name}.in-hand"), store.with_name(f"{store.name}.deaths")
     try:
-        file = os.open(notes, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
+        file = os.open(slots_path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
     except OSError as error:
-        hint = "check owner and mode of its folder"
-        raise StoreError(f"{notes} cannot be opened: {error.strerror}", hint=hint) from error
+        hint = "check the owner and permissions of its directory"
+        raise StoreError(f"cannot open {slots_path}: {error.strerror}", hint=hint) from error
     try:
-        left = os.pread(file, len(_RUNS) + HANDS * _HAND_BYTES, 0)
-        in_hand = CrashGuard(file, record, _read(record))
-        if left[:1] == _RUNS:
-            in_hand.died(_names(left), now, limit)
-        os.pwrite(file, _RUNS + bytes(HANDS * _HAND_BYTES), 0)
+        previous = os.pread(file, len(_RUNNING) + HANDS * _SLOT_BYTES, 0)
+        guard = CrashGuard(file, history_path, _read(history_path))
+        if previous[:1] == _RUNNING:
+            guard.record_crash(_parse_digests(previous), now, limit)
+        os.pwrite(file, _RUNNING + bytes(HANDS * _SLOT_BYTES), 0)
         try:
-            yield in_hand
+            yield guard
         except BaseException as error:
-            if not _is_in_order(error):
+            if not _is_clean_exit(error):
                 raise
-            os.pwrite(file, _ENDED, 0)
+            os.pwrite(file, _STOPPED, 0)
             raise
-        os.pwrite(file, _ENDED, 0)
+        os.pwrite(file, _STOPPED, 0)
     finally:
         os.close(file)
 
 
-def _is_in_order(error: BaseException) -> bool:
-    """What a daemon says and ends with, and what it is told to end with, is no death."""
+def _is_clean_exit(error: BaseException) -> bool:
+    """Return whether `error` is an expected way to exit: a reported error, cancellation or Ctrl-C."""
     if isinstance(error, BaseExceptionGroup):
-        return all(map(_is_in_order, error.exceptions))
+        return all(map(_is_clean_exit, error.exceptions))
     return isinstance(error, trio.Cancelled | FleetTrioError | KeyboardInterrupt)
 
 
-def _read(path: Path) -> _Deaths:
-    """What is damaged says nothing: it is a help, and never a reason not to start."""
+def _read(path: Path) -> _CrashHistory:
+    """Load the crash history. A missing or corrupt file counts as empty, so that it never prevents start-up."""
     try:
-        return msgspec.json.decode(path.read_bytes(), type=_Deaths)
+        return msgspec.json.decode(path.read_bytes(), type=_CrashHistory)
     except (OSError, msgspec.MsgspecError):
-        return _Deaths()
+        return _CrashHistory()
 
 
-def _names(left: bytes) -> list[bytes]:
-    names = []
+def _parse_digests(previous: bytes) -> list[bytes]:
+    digests = []
     for number in range(HANDS):
-        begin = len(_RUNS) + number * _HAND_BYTES
-        count = min(int.from_bytes(left[begin : begin + 2], "big"), MOST)
-        rest = left[begin + 2 : begin + 2 + count * _NAME_BYTES]
-        names += [rest[i : i + _NAME_BYTES] for i in range(0, len(rest), _NAME_BYTES)]
-    return names
+        begin = len(_RUNNING) + number * _SLOT_BYTES
+        count = min(int.from_bytes(previous[begin : begin + 2], "big"), MOST)
+        rest = previous[begin + 2 : begin + 2 + count * _DIGEST_BYTES]
+        digests += [rest[i : i + _DIGEST_BYTES] for i in range(0, len(rest), _DIGEST_BYTES)]
+    return digests

@@ -1,4 +1,4 @@
-"""SQLite's errors in the words of fleettrio."""
+"""Translate SQLite errors into `StoreError`, with a reason code and a hint."""
 
 from __future__ import annotations
 
@@ -9,25 +9,27 @@ from fleettrio.errors import StoreError
 __all__ = ("REFUSED", "is_fatal", "store_error")
 
 REFUSED = (sqlite3.Error, OverflowError, UnicodeError)
-"""What a statement may raise: SQLite's own, and Python's for values that SQLite cannot hold."""
+"""Exceptions that a statement can raise: SQLite errors, and Python errors for values that SQLite cannot store."""
 
-_SPACE = "free disk space; fleettrio goes on by itself once there is room"
-_DISK = "look at the disk and its kernel log (dmesg)"
-_DAMAGED = "stop the daemon, keep the file, check it with `sqlite3 FILE 'PRAGMA integrity_check'`, then put back a copy"
+_SPACE = "free some disk space; fleettrio resumes automatically"
+_DISK = "check the disk and the kernel log (dmesg)"
+_DAMAGED = (
+    "stop the daemon, keep the file, check it with `sqlite3 FILE 'PRAGMA integrity_check'`, then restore a backup"
+)
 
-_WORDS: dict[int, tuple[str, str]] = {
+_STORAGE_ERRORS: dict[int, tuple[str, str]] = {
     sqlite3.SQLITE_FULL: ("disk-full", _SPACE),
     sqlite3.SQLITE_IOERR: ("io", _DISK),
-    sqlite3.SQLITE_CANTOPEN: ("io", "check that the folder exists and belongs to you"),
+    sqlite3.SQLITE_CANTOPEN: ("io", "check that the directory exists and that you own it"),
     sqlite3.SQLITE_NOMEM: ("io", "the machine is out of memory"),
     sqlite3.SQLITE_CORRUPT: ("corrupt", _DAMAGED),
     sqlite3.SQLITE_NOTADB: ("corrupt", _DAMAGED),
-    sqlite3.SQLITE_READONLY: ("read-only", "check owner and mode of the store and of its folder"),
-    sqlite3.SQLITE_PERM: ("read-only", "check owner and mode of the store and of its folder"),
+    sqlite3.SQLITE_READONLY: ("read-only", "check the owner and permissions of the store and its directory"),
+    sqlite3.SQLITE_PERM: ("read-only", "check the owner and permissions of the store and its directory"),
     sqlite3.SQLITE_BUSY: ("locked", "close other programs that have the store open"),
     sqlite3.SQLITE_LOCKED: ("locked", "close other programs that have the store open"),
 }
-"""Primary result codes that say something about the disk, not about the rows."""
+"""Reason and hint for each primary result code that indicates a storage problem rather than a bad row."""
 
 
 def _code(error: BaseException) -> int | None:
@@ -36,11 +38,11 @@ def _code(error: BaseException) -> int | None:
 
 
 def is_fatal(error: BaseException) -> bool:
-    """True when the whole transaction is lost, not only the rows of one statement."""
-    return _code(error) in _WORDS
+    """Return whether `error` fails the whole commit rather than a single statement."""
+    return _code(error) in _STORAGE_ERRORS
 
 
-def store_error(error: BaseException, doing: str) -> StoreError:
-    """A `StoreError` that says what was being done ("writing", "reading", "opening PATH") and what came of it."""
-    reason, hint = _WORDS.get(_code(error) or -1, ("refused", ""))
-    return StoreError(f"{doing} failed ({reason}): {error}", reason=reason, hint=hint)
+def store_error(error: BaseException, operation: str) -> StoreError:
+    """Build a `StoreError` for a failed `operation`, such as "reading the store" or "opening PATH"."""
+    reason, hint = _STORAGE_ERRORS.get(_code(error) or -1, ("refused", ""))
+    return StoreError(f"{operation} failed ({reason}): {error}", reason=reason, hint=hint)

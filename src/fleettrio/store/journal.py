@@ -1,17 +1,19 @@
-"""The journal: what happened on this host, without a body.
+"""The journal: a history of events on this host, without message bodies.
 
-What befell a message lies in the message's own row, step by step, in the column `steps`:
+A message's history is kept in the `steps` column of its own row, one JSON array per line:
 
     [1800000000000,"waiting"]
     [1800000003000,"failed","refused: expired","since 14:02"]
     [1800000003100,"told","failed","",100]
 
-A line for each state that it reached, and for what befell it beside: when, what, reason, detail, and the milliseconds
-where they are not those since the message came. Lines are only added. What has no row, or none any more, has rows of
-the journal: a note, an agent, a claim; and, called `steps`, the lines of a message that the ledger forgot.
+Each line records a state change or another event, such as a sent receipt (`told`). The fields are time, name, reason,
+detail and a duration in milliseconds, which defaults to the time since the message arrived. Lines are append-only.
+
+Events without a message row, such as alarms and changes to agents or claims, go into the `journal` table. When a ledger
+row is pruned, its lines move to that table as one entry named `steps`.
 """
 
-# ruff: noqa: S608  (SQL is put together from constants of this package; values are always bound)
+# ruff: noqa: S608  (SQL is built from this package's constants; values are always bound)
 
 from __future__ import annotations
 
@@ -28,7 +30,7 @@ from fleettrio.store.tables import JOURNAL
 __all__ = ("STEPS", "gone_agents", "journal", "step")
 
 STEPS = "steps"
-"""What the journal calls the lines of a message."""
+"""Name of a journal entry that holds all history lines of one message."""
 
 
 class _Step(msgspec.Struct, array_like=True):
@@ -44,16 +46,16 @@ _decode = msgspec.json.Decoder(_Step).decode_lines
 
 
 def step(at: int, what: str, reason: str = "", detail: str = "", ms: int | None = None) -> str:
-    """One line."""
+    """Encode one line of a message's history."""
     if ms is not None:
         return _encode((at, what, reason, detail, ms)).decode() + "\n"
     if reason or detail:
         return _encode((at, what, reason, detail)).decode() + "\n"
-    return f'[{at},"{what}"]\n'  # by far the most: a word of ours needs no escape
+    return f'[{at},"{what}"]\n'  # fast path: event names need no JSON escaping
 
 
-def _steps_of(row: JournalRow) -> Iterator[JournalRow]:
-    """What a row called `steps` stands for: its `detail` has the lines, its `ms` is when the message came."""
+def _expand_steps(row: JournalRow) -> Iterator[JournalRow]:
+    """Expand a `steps` entry, whose `detail` holds the lines and whose `ms` is the message's arrival time."""
     for line in _decode(row.detail):
         ms = max(0, line.at - row.ms) if line.ms is None else line.ms
         at, reason, detail = WallMs(line.at), line.reason, line.detail
@@ -83,29 +85,32 @@ _GONE_AGENTS = (
 
 
 def gone_agents(connection: sqlite3.Connection, limit: int) -> list[Gid]:
-    """Agents of this host that are gone for good, as far back as the journal goes; at most `limit`, the newest."""
+    """Return up to `limit` permanently removed local agents that are still in the journal, newest first."""
     return [Gid(gid) for (gid,) in connection.execute(_GONE_AGENTS, (limit,))]
 
 
 def journal(
     connection: sqlite3.Connection, msg_ids: Sequence[MsgId], trace_id: TraceId | None, limit: int
 ) -> list[JournalRow]:
-    """The newest `limit`, oldest first; of one moment a message is accepted, comes, and goes on in this order."""
-    found: dict[JournalRow, int] = {}
-    for queries, asked in (
+    """Return the newest `limit` entries for the given messages and trace, oldest first.
+
+    Entries with equal timestamps are ordered `accepted`, then `waiting`, then all others.
+    """
+    ranks: dict[JournalRow, int] = {}
+    for queries, parameter in (
         (_JOURNAL_OF_MESSAGES, json.dumps(msg_ids) if msg_ids else ""),
         (_JOURNAL_OF_TRACE, trace_id),
     ):
-        for query in queries if asked else ():
-            rows = [*map(JOURNAL.row, connection.execute(query, (asked, limit)))][::-1]
+        for query in queries if parameter else ():
+            rows = [*map(JOURNAL.row, connection.execute(query, (parameter, limit)))][::-1]
             for row in rows:
-                steps = [*_steps_of(row)] if row.what == STEPS else [row]
-                found.update((step, _GOES_ON) for step in steps)
-                if row.what == STEPS and steps[0].what in _BEGINS:
-                    found[steps[0]] = _BEGINS.index(steps[0].what)
-    return sorted(found, key=lambda step: (step.at, found[step]))[-limit:]
+                steps = [*_expand_steps(row)] if row.what == STEPS else [row]
+                ranks.update((step, _LATER_RANK) for step in steps)
+                if row.what == STEPS and steps[0].what in _FIRST_STEPS:
+                    ranks[steps[0]] = _FIRST_STEPS.index(steps[0].what)
+    return sorted(ranks, key=lambda step: (step.at, ranks[step]))[-limit:]
 
 
-_BEGINS = ("accepted", "waiting")
-"""The first step at its sender, and at its recipient, which may be of one host and one moment."""
-_GOES_ON = len(_BEGINS)
+_FIRST_STEPS = ("accepted", "waiting")
+"""The first entry on the sending and receiving side. For a local message they can share a timestamp."""
+_LATER_RANK = len(_FIRST_STEPS)

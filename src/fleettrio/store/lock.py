@@ -1,4 +1,4 @@
-"""One daemon per store: a lock beside the file that ends with its process, however that ends."""
+"""Allow one daemon per store, using a file lock that the kernel releases however the process exits."""
 
 from __future__ import annotations
 
@@ -23,14 +23,14 @@ def lock_path(path: Path) -> Path:
 
 @contextlib.contextmanager
 def hold_lock(path: Path) -> Iterator[None]:
-    """Hold the lock of the store at `path`. Raises `StoreError` at once when another process has it."""
+    """Hold the lock for the store at `path`. Raise `StoreError` immediately if another process holds it."""
     _refuse_shared(path)
     lock = lock_path(path)
     try:
         handle = os.open(lock, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
     except OSError as error:
-        hint = "check owner and mode of its folder"
-        raise StoreError(f"{lock} cannot be opened: {error.strerror}", hint=hint) from error
+        hint = "check the owner and permissions of its directory"
+        raise StoreError(f"cannot open {lock}: {error.strerror}", hint=hint) from error
     try:
         try:
             fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -39,14 +39,14 @@ def hold_lock(path: Path) -> Iterator[None]:
             raise StoreError(
                 f"another fleettrio daemon (pid {holder}) holds {path}",
                 reason="locked",
-                hint="use the daemon that runs, stop it with `fleettrio down`, or set another FLEETTRIO_HOME",
+                hint="use the running daemon, stop it with `fleettrio down`, or set a different FLEETTRIO_HOME",
             ) from None
-        with contextlib.suppress(OSError):  # the pid is for people: a full disk must not keep the daemon from starting
+        with contextlib.suppress(OSError):  # the pid is informational; a full disk must not prevent start-up
             os.ftruncate(handle, 0)
             os.pwrite(handle, f"{os.getpid()}\n".encode(), 0)
         yield
     finally:
-        # Never unlinked: another process may have opened it already and would lock a file that nobody else sees.
+        # Never unlink the file: a process that has already opened it would lock an inode that no one else can see.
         os.close(handle)
 
 
@@ -55,22 +55,24 @@ def _refuse_shared(path: Path) -> None:
     if kind in _SHARED:
         raise StoreError(
             f"{path} is on a shared filesystem ({kind}), where SQLite can lose or corrupt data",
-            hint="set FLEETTRIO_HOME to a folder on a local disk",
+            hint="set FLEETTRIO_HOME to a directory on a local disk",
         )
 
 
 def filesystem_of(path: Path) -> str:
-    """Type of the filesystem that holds `path`; empty where the system does not tell."""
+    """Return the type of the filesystem that contains `path`, or "" if it cannot be determined."""
     try:
         lines = _MOUNTS.read_text(encoding="utf-8", errors="surrogateescape").splitlines()
     except OSError:
         return ""
-    target, found, kind = path.absolute().resolve(), -1, ""
+    target, best_depth, kind = path.absolute().resolve(), -1, ""
     for line in lines:
         _device, mount, this_kind, *_ = line.split(" ")
         for code, character in (("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")):
             mount = mount.replace(code, character)
         depth = len(Path(mount).parts)
-        if depth >= found and target.is_relative_to(mount):  # the later of two mounts on one folder hides the first
-            found, kind = depth, this_kind
+        if depth >= best_depth and target.is_relative_to(
+            mount
+        ):  # a later mount on the same directory hides an earlier one
+            best_depth, kind = depth, this_kind
     return kind

@@ -1,9 +1,9 @@
-"""The SELECTs of the store: each function reads one thing from a connection and returns rows of `core.model.rows`.
+"""The store's SELECT statements.
 
-What people and agents are told when they come back: what happened meanwhile, and which briefs are open still.
+Each function takes a connection, and most return rows from `core.model.rows`. `Store` runs them in the reader thread.
 """
 
-# ruff: noqa: S608  (SQL is put together from constants of this package; values are always bound)
+# ruff: noqa: S608  (SQL is built from this package's constants; values are always bound)
 
 from __future__ import annotations
 
@@ -42,15 +42,15 @@ __all__ = (
 )
 
 SHORTEST_PART = 4
-"""Characters of an id that are enough to look for it."""
+"""Minimum number of characters needed to search by a partial id."""
 
-_LONGEST_MS = 14 * 86_400_000
+_MAX_LIFETIME_MS = 14 * 86_400_000
 _SENT_SINCE = (
     "SELECT state, coalesce(answered_by, '') <> '', count(*) FROM outbox WHERE ts > ?1 AND at > ?2 GROUP BY 1, 2"
 )
-_CAME = f"SELECT count(*) FROM ledger WHERE {OF_AGENT} AND arrived_at > ?2"
+_RECEIVED_SINCE = f"SELECT count(*) FROM ledger WHERE {OF_AGENT} AND arrived_at > ?2"
 _JOURNAL_FROM = "SELECT coalesce(max(id), 0) FROM journal WHERE at <= ?"
-_AGENTS = "SELECT DISTINCT detail FROM journal WHERE id > ? AND what = 'agent blocked' ORDER BY detail"
+_BLOCKED_AGENTS = "SELECT DISTINCT detail FROM journal WHERE id > ? AND what = 'agent blocked' ORDER BY detail"
 _LOOPS = "SELECT count(*) FROM journal WHERE id > ? AND what = 'loop'"
 _UNANSWERED = (
     f"SELECT {LEDGER.columns} FROM ledger WHERE {OF_AGENT} AND state IN ('injected','unconfirmed','drained')"
@@ -60,26 +60,26 @@ _UNANSWERED = (
 _HOSTS = "SELECT peer, reason FROM journal WHERE id > ? AND what = 'host' ORDER BY id"
 
 
-def _keyed(table: str, columns: str) -> str:
-    """Rows of a JSON list of `[msgId, gid]`, in its order; all NULL where there is none."""
+def _by_keys_sql(table: str, columns: str) -> str:
+    """Build a query that returns one row per `[msgId, gid]` in a JSON list, in order, with NULLs for missing rows."""
     return (
         f"SELECT {columns} FROM json_each(?) AS asked LEFT JOIN {table}"
         " ON msg_id = json_extract(asked.value, '$[0]') AND gid = json_extract(asked.value, '$[1]') ORDER BY asked.key"
     )
 
 
-_KNOWN = _keyed("ledger", LEDGER.columns)
-_SENT = _keyed("outbox", OUTBOX.columns)
-_MESSAGES = _keyed("bus", BUS.columns)
+_RECEIVED = _by_keys_sql("ledger", LEDGER.columns)
+_SENT = _by_keys_sql("outbox", OUTBOX.columns)
+_MESSAGES = _by_keys_sql("bus", BUS.columns)
 
 
 def known(connection: sqlite3.Connection, keys: Sequence[Key]) -> list[InboxRow | None]:
-    found = connection.execute(_KNOWN, (json.dumps(keys),))
+    found = connection.execute(_RECEIVED, (json.dumps(keys),))
     return [None if values[0] is None else LEDGER.row(values) for values in found]
 
 
 def newest(connection: sqlite3.Connection) -> MsgId:
-    """The greatest msgId of the ledger; empty when there is none."""
+    """Return the greatest message id in the ledger, or "" if the ledger is empty."""
     return MsgId(connection.execute("SELECT coalesce(max(msg_id), '') FROM ledger").fetchone()[0])
 
 
@@ -118,7 +118,7 @@ def count_sent(connection: sqlite3.Connection, sender: Gid) -> int:
 
 
 def inbox_rows(connection: sqlite3.Connection, gid: Gid | None, open_only: bool, limit: int) -> list[InboxRow]:
-    """Newest arrival first."""
+    """Return received messages, newest arrival first."""
     return [*map(LEDGER.row, connection.execute(_INBOX[gid is not None, open_only], (gid, limit)))]
 
 
@@ -127,7 +127,7 @@ _SENT_ALL = f"SELECT {OUTBOX.columns} FROM outbox ORDER BY ts DESC, msg_id DESC 
 
 
 def sent_rows(connection: sqlite3.Connection, sender: Gid | None, limit: int) -> list[SentRow]:
-    """Newest first."""
+    """Return sent messages, newest first."""
     found = connection.execute(_SENT_ALL, (limit,)) if sender is None else connection.execute(_SENT_BY, (sender, limit))
     return [*map(OUTBOX.row, found)]
 
@@ -136,69 +136,75 @@ def last_sent(connection: sqlite3.Connection, sender: Gid) -> SentRow | None:
     return next(iter(sent_rows(connection, sender, 1)), None)
 
 
-# What was put in has its word, or is offered just now.
-_PUT_IN = (
+# A message counts as delivered here if it is `injected` or `drained`, or currently `offered`.
+_DELIVERED = (
     f"SELECT {LEDGER.columns} FROM ledger WHERE (msg_id, gid) IN"
     f" (SELECT msg_id, gid FROM ledger WHERE {PUT_IN} AND gid = ?1 ORDER BY at DESC, seq DESC LIMIT {{}})"
 )
 _OFFERED = f" UNION ALL SELECT {LEDGER.columns} FROM ledger WHERE gid = ?1 AND {OPEN} AND state = 'offered'"
-_LAST_IN = f"{_PUT_IN.format(1)}{_OFFERED} ORDER BY at DESC, seq DESC LIMIT 1"
+_LAST_DELIVERED = f"{_DELIVERED.format(1)}{_OFFERED} ORDER BY at DESC, seq DESC LIMIT 1"
 _LAST_TO_REPLY = (
-    f"SELECT {LEDGER.columns} FROM ({_PUT_IN.format(-1)}{_OFFERED}) WHERE kind NOT IN ('{Kind.ASK}','{Kind.ANSWER}')"
+    f"SELECT {LEDGER.columns} FROM ({_DELIVERED.format(-1)}{_OFFERED}) WHERE kind NOT IN ('{Kind.ASK}','{Kind.ANSWER}')"
     f" ORDER BY wants_reply = 1 OR kind = '{Kind.REPLY}' DESC, at DESC, seq DESC LIMIT 1"
 )
 
 
 def last_in(connection: sqlite3.Connection, gid: Gid) -> InboxRow | None:
-    values = connection.execute(_LAST_IN, (gid,)).fetchone()
+    values = connection.execute(_LAST_DELIVERED, (gid,)).fetchone()
     return None if values is None else LEDGER.row(values)
 
 
 def last_to_reply(connection: sqlite3.Connection, gid: Gid) -> InboxRow | None:
-    """The newest that a reply may go to: one that wants it, or is itself a reply, before what was only to be read."""
+    """Return the default target for a reply: the latest delivered message that is not a question or an answer.
+
+    Replies and messages that want a reply take precedence over informational messages.
+    """
     values = connection.execute(_LAST_TO_REPLY, (gid,)).fetchone()
     return None if values is None else LEDGER.row(values)
 
 
-def _part(table: str, columns: str, condition: str) -> str:
-    """Along an index over the time that has the ids, too: by endings, every message would write a page of its own."""
+def _partial_id_sql(table: str, columns: str, condition: str) -> str:
+    """Build a partial-id query that scans a time-ordered covering index.
+
+    An index on id suffixes would make every message write to a different page.
+    """
     return (
         f"SELECT {columns} FROM {table} WHERE (msg_id, gid) IN"
-        f" (SELECT msg_id, gid FROM {table} WHERE {condition} LIMIT {_MOST_FOUND}) ORDER BY ts, msg_id, gid"
+        f" (SELECT msg_id, gid FROM {table} WHERE {condition} LIMIT {_MAX_MATCHES}) ORDER BY ts, msg_id, gid"
     )
 
 
-def _ways(column: str) -> tuple[tuple[str, str], ...]:
-    """By an ending, else by a beginning: the beginning of a msgId is the clock, which many share."""
+def _searches(column: str) -> tuple[tuple[str, str], ...]:
+    """Build the suffix and prefix searches. Suffix comes first, because many ids share their timestamp prefix."""
     conditions = (f"substr({column}, -length(?1)) = ?1", f"{column} >= ?1 AND {column} < ?1 || 'g'")
     return tuple(
-        (_part("ledger", LEDGER.columns, condition), _part("outbox", OUTBOX.columns, condition))
+        (_partial_id_sql("ledger", LEDGER.columns, condition), _partial_id_sql("outbox", OUTBOX.columns, condition))
         for condition in conditions
     )
 
 
-def _whole(table: str, columns: str) -> str:
-    return f"SELECT {columns} FROM {table} WHERE msg_id = ?1 ORDER BY ts, gid LIMIT {_MOST_FOUND}"
+def _full_id_sql(table: str, columns: str) -> str:
+    return f"SELECT {columns} FROM {table} WHERE msg_id = ?1 ORDER BY ts, gid LIMIT {_MAX_MATCHES}"
 
 
-_MOST_FOUND = 1000
-_WHOLE = (_whole("ledger", LEDGER.columns), _whole("outbox", OUTBOX.columns))
-_OF_MESSAGE, _OF_TRACE = _ways("msg_id"), _ways("trace_id")
+_MAX_MATCHES = 1000
+_BY_FULL_ID = (_full_id_sql("ledger", LEDGER.columns), _full_id_sql("outbox", OUTBOX.columns))
+_OF_MESSAGE, _OF_TRACE = _searches("msg_id"), _searches("trace_id")
 
 
 def find(connection: sqlite3.Connection, part: str) -> tuple[list[InboxRow], list[SentRow]]:
-    return _found(connection, part.lower(), (_WHOLE,) if is_msg_id(part.lower()) else _OF_MESSAGE)
+    return _first_match(connection, part.lower(), (_BY_FULL_ID,) if is_msg_id(part.lower()) else _OF_MESSAGE)
 
 
 def by_trace(connection: sqlite3.Connection, part: str) -> tuple[list[InboxRow], list[SentRow]]:
-    return _found(connection, part.lower(), _OF_TRACE)
+    return _first_match(connection, part.lower(), _OF_TRACE)
 
 
-def _found(
-    connection: sqlite3.Connection, part: str, ways: Sequence[tuple[str, str]]
+def _first_match(
+    connection: sqlite3.Connection, part: str, searches: Sequence[tuple[str, str]]
 ) -> tuple[list[InboxRow], list[SentRow]]:
-    """What the first of these ways finds that finds any."""
-    for inbox_sql, outbox_sql in ways if len(part) >= SHORTEST_PART else ():
+    """Return the results of the first search that matches any row."""
+    for inbox_sql, outbox_sql in searches if len(part) >= SHORTEST_PART else ():
         inbox = [*map(LEDGER.row, connection.execute(inbox_sql, (part,)))]
         sent = [*map(OUTBOX.row, connection.execute(outbox_sql, (part,)))]
         if inbox or sent:
@@ -215,7 +221,7 @@ def key(connection: sqlite3.Connection, name: str, sender: Gid) -> tuple[MsgId, 
 
 
 def keyed(connection: sqlite3.Connection, names: Iterable[str], sender: Gid) -> dict[str, tuple[SentRow, ...]]:
-    """The rows of the messages that each of this sender's idempotency keys stands for; a new one has none."""
+    """Return the outbox rows for each of the sender's idempotency keys. An unused key maps to an empty tuple."""
     found = {}
     for name in names:
         ids = key(connection, name, sender) or ()
@@ -232,18 +238,20 @@ def entity_by_token(connection: sqlite3.Connection, token_hash: bytes) -> Entity
 
 
 class Meanwhile(msgspec.Struct, frozen=True, kw_only=True):
+    """A summary of the events since the operator was last active."""
+
     sent: Counter[str]
-    """Messages of this host that came to rest, by `delivered answered failed expired unknown unconfirmed`."""
+    """Sent messages by outcome: `delivered`, `answered`, `failed`, `expired`, `unknown` or `unconfirmed`."""
     came: int
-    """Messages for the person."""
+    """Number of messages received for the operator."""
     blocked: tuple[str, ...]
-    """Names of agents that waited at a dialog at some time."""
+    """Names of agents that were blocked at a dialog at any point."""
     loops: int
     hosts: dict[str, str]
-    """Other hosts by what was last seen of them: `silent`, `left`, `back`."""
+    """The latest presence change of each peer: `silent`, `left` or `back`."""
 
 
-_STATES = {
+_OUTCOMES = {
     "injected": "delivered",
     "drained": "delivered",
     "held": "delivered",
@@ -256,28 +264,28 @@ _STATES = {
 }
 
 
-def since(connection: sqlite3.Connection, moment: WallMs, person: str) -> Meanwhile:
-    """What happened after `moment`; at most 14 days count."""
+def since(connection: sqlite3.Connection, start: WallMs, operator: str) -> Meanwhile:
+    """Summarise the events after `start`. Messages sent more than 14 days before it are not counted."""
     run = connection.execute
-    (first,) = run(_JOURNAL_FROM, (moment,)).fetchone()
+    (first,) = run(_JOURNAL_FROM, (start,)).fetchone()
     return Meanwhile(
-        sent=_counted(run(_SENT_SINCE, (moment - _LONGEST_MS, moment))),
-        came=run(_CAME, (person, moment)).fetchone()[0],
-        blocked=tuple(name for (name,) in run(_AGENTS, (first,))),
+        sent=_count_outcomes(run(_SENT_SINCE, (start - _MAX_LIFETIME_MS, start))),
+        came=run(_RECEIVED_SINCE, (operator, start)).fetchone()[0],
+        blocked=tuple(name for (name,) in run(_BLOCKED_AGENTS, (first,))),
         loops=run(_LOOPS, (first,)).fetchone()[0],
         hosts=dict(run(_HOSTS, (first,))),
     )
 
 
 def unanswered(connection: sqlite3.Connection, gid: Gid, now: WallMs) -> list[InboxRow]:
-    """Briefs that `gid` has taken, that want an answer and got none; the newest first."""
+    """Return the messages delivered to `gid` that are still waiting for its reply, newest first."""
     return [*map(LEDGER.row, connection.execute(_UNANSWERED, (gid, now)))]
 
 
-def _counted(rows: Iterable[tuple[str, int, int]]) -> Counter[str]:
-    counted: Counter[str] = Counter()
+def _count_outcomes(rows: Iterable[tuple[str, int, int]]) -> Counter[str]:
+    counts: Counter[str] = Counter()
     for state, is_answered, count in rows:
-        word = "answered" if is_answered else _STATES.get(state)
-        if word:
-            counted[word] += count
-    return counted
+        outcome = "answered" if is_answered else _OUTCOMES.get(state)
+        if outcome:
+            counts[outcome] += count
+    return counts

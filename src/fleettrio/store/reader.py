@@ -1,7 +1,7 @@
-"""Reads, on a connection of their own that cannot write: they never wait for the writer, nor it for them.
+"""Run queries on a separate read-only connection, so that reads and writes never block each other.
 
-Every query is short and bounded. They run one after the other in a worker thread and see every transaction whose
-ticket was done before they began.
+Queries are short and bounded, and run one at a time in a worker thread. A query sees every transaction whose ticket
+completed before the query began.
 """
 
 from __future__ import annotations
@@ -21,16 +21,16 @@ T = TypeVar("T")
 
 
 class Reader:
-    """Owns the reading connection until `close`."""
+    """Owns the read-only connection until `close` is called."""
 
     def __init__(self, connection: sqlite3.Connection) -> None:
         self._connection = connection
-        self._turn = trio.CapacityLimiter(1)
+        self._limiter = trio.CapacityLimiter(1)
         self._closed = False
 
     async def read(self, query: Callable[[sqlite3.Connection], T]) -> T:
-        """Run `query` in the thread. Raises `StoreError`. A cancelled caller leaves when it has run."""
-        return await trio.to_thread.run_sync(self._run, query, limiter=self._turn)
+        """Run `query` in a worker thread. Raise `StoreError` on failure. A running query is not cancellable."""
+        return await trio.to_thread.run_sync(self._run, query, limiter=self._limiter)
 
     def _run(self, query: Callable[[sqlite3.Connection], T]) -> T:
         if self._closed:
@@ -41,10 +41,10 @@ class Reader:
             raise store_error(error, "reading the store") from error
 
     async def close(self) -> None:
-        """Waits for the query that runs, though cancelled: the longest takes well under a second."""
+        """Close the connection after the running query, even if cancelled. Queries take well under a second."""
         with trio.move_on_after(5) as scope:
             scope.shield = True
-            await trio.to_thread.run_sync(self._close, limiter=self._turn)
+            await trio.to_thread.run_sync(self._close, limiter=self._limiter)
 
     def _close(self) -> None:
         self._closed = True

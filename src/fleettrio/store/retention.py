@@ -1,15 +1,15 @@
-"""What the store forgets, and when.
+"""Delete old rows from the store.
 
-- A ledger row guards against a second delivery until `expiresAt` + 60 s, and 48 h at least. Its body goes with it; its
-  steps go into the journal.
-  An open row is never forgotten; one whose notice is still owed is kept 31 days more.
-- A sent row goes 14 days after its last word, one without a last word after 31 days, none before it expired.
-- An idempotency key goes 14 days after it was used, never before its messages.
-- A claim that is free goes 31 days after it was released.
-- The journal has 14 days and at most `JOURNAL_LIMIT` rows.
+- A ledger row prevents duplicate delivery until `expiresAt` + 60 s, and for at least 48 h. It is then deleted with its
+  body, and its history moves to the journal. An open row is never deleted, and a row with a pending receipt is kept 31
+  days longer.
+- An outbox row is deleted 14 days after its terminal status, or after 31 days without one, but never before it expires.
+- An idempotency key is deleted 14 days after its use, but never before its messages.
+- A released claim is deleted 31 days after its release.
+- The journal keeps 14 days and at most `JOURNAL_LIMIT` rows.
 """
 
-# ruff: noqa: S608  (SQL is put together from constants of this package; values are always bound)
+# ruff: noqa: S608  (SQL is built from this package's constants; values are always bound)
 
 from __future__ import annotations
 
@@ -27,13 +27,13 @@ DAY_MS = 86_400_000
 FINAL_MS = 14 * DAY_MS
 UNKNOWN_MS = 31 * DAY_MS
 JOURNAL_LIMIT = 500_000
-"""Rows."""
+"""Maximum number of journal rows."""
 BATCH = 256
-"""Rows of a table removed in one transaction: a delivery never waits long behind it."""
+"""Rows deleted per table in one transaction. Small, so that pruning never delays a delivery for long."""
 
 
 class Pruned(msgspec.Struct, frozen=True):
-    """Rows removed."""
+    """The number of rows deleted from each table."""
 
     inbox: int = 0
     sent: int = 0
@@ -71,11 +71,11 @@ _DROP_KEYS = (
     f" WHERE at < ?1 - {FINAL_MS} AND NOT EXISTS (SELECT 1 FROM json_each(old.msg_ids) AS one"
     f" JOIN outbox ON outbox.msg_id = one.value) LIMIT {BATCH})"
 )
-# The newest of all stays, so that fences go on growing.
+# Keep the claim with the highest fencing token, so that tokens keep increasing.
 _DROP_CLAIMS = (
     f"DELETE FROM claim WHERE holder = '' AND at < ?1 - {UNKNOWN_MS} AND fence < (SELECT max(fence) FROM claim)"
 )
-# Rows lie in the order in which they were written: everything before the first young one is old.
+# Ids follow insertion order, so every row before the first recent one is old.
 _DROP_JOURNAL = (
     "DELETE FROM journal WHERE id IN (SELECT id FROM journal WHERE id < max("
     f" coalesce((SELECT id FROM journal WHERE at >= ?1 - {FINAL_MS} ORDER BY id LIMIT 1),"
@@ -85,7 +85,7 @@ _DROP_JOURNAL = (
 
 
 def prune_batch(connection: sqlite3.Connection, now: WallMs) -> Pruned:
-    """Remove up to `BATCH` rows of each table; empty when there is nothing left to remove."""
+    """Delete up to `BATCH` rows from each table. An empty result means that pruning is complete."""
     old = connection.execute(_OLD_INBOX, (now,)).fetchall()
     connection.executemany(_KEEP_STEPS, [(now, *key) for key in old])
     connection.executemany(_DROP_INBOX, old)

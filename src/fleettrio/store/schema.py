@@ -1,7 +1,7 @@
-"""The tables, and how a file made by an older fleettrio becomes a newer one.
+"""The database schema and its migrations.
 
-Rules: a migration only goes forward and is never edited once released; step *n* of `MIGRATIONS` takes a file from
-version *n* to *n + 1*; a file with rows in it is copied before it is changed; a file of a newer fleettrio is refused.
+Migrations only go forward and are never edited once released. Entry *n* of `MIGRATIONS` upgrades a file from version
+*n* to *n + 1*. An existing store is backed up before it is migrated, and one from a newer fleettrio is refused.
 """
 
 from __future__ import annotations
@@ -31,19 +31,19 @@ __all__ = (
 )
 
 Migration = tuple[str, ...]
-"""Statements, run in one transaction."""
+"""SQL statements that run in one transaction."""
 
-# Conditions of partial and expression indexes: SQLite uses such an index only where a query repeats its words exactly.
-# They are evaluated at every change of a row: of a list of more than two words SQLite makes a table each time, of ORs
-# it makes none.
+# Conditions for partial and expression indexes. SQLite uses such an index only if the query repeats its text exactly.
+# They are evaluated on every row change, so they use OR: an IN list of more than two values would build a temporary
+# table each time.
 OPEN = "(state = 'waiting' OR state = 'injecting' OR state = 'offered')"
 PUT_IN = "(state = 'injected' OR state = 'drained')"
 UNANSWERED = "wants_reply = 1 AND answer = '' AND state = 'injected'"
-"""Put into an agent whose turn may still go on."""
-UNFINISHED = " AND ".join(f"state <> '{word}'" for word in ("drained", "expired", "recalled", "superseded", "failed"))
-"""Words that may still be followed by another. `ready` and `done` are in it for the index's sake; they are few."""
+"""Messages that want a reply and were injected into an agent whose turn may still be running."""
+UNFINISHED = " AND ".join(f"state <> '{state}'" for state in ("drained", "expired", "recalled", "superseded", "failed"))
+"""Outbox states that may still change. The rare `ready` and `done` rows are included to match the index."""
 KEEP_UNTIL = "max(expires_at + 60000, arrived_at + 172800000)"
-"""A ledger row guards against a second delivery: until `expiresAt` + 60 s, and for 48 h at least."""
+"""How long a ledger row prevents duplicate delivery: until `expiresAt` + 60 s, and for at least 48 h."""
 
 _V1: Migration = (
     "CREATE TABLE setting(key TEXT PRIMARY KEY, value) WITHOUT ROWID",
@@ -160,8 +160,9 @@ _V3: Migration = (
 
 _V4: Migration = ("ALTER TABLE entity ADD COLUMN shown INTEGER NOT NULL DEFAULT 0",)
 
-# The steps of a message lie in its row (`store.journal`). An index over what is random makes every message write a page
-# of its own: endings and traces are looked for along the time, at a tenth of a microsecond a row.
+# Keep each message's history in its own row (`store.journal`). An index on random values makes every message write to a
+# different page, so id suffixes and traces are found by scanning time-ordered indexes, at about 0.1 microseconds per
+# row.
 _V5: Migration = (
     "ALTER TABLE ledger ADD COLUMN steps TEXT NOT NULL DEFAULT ''",
     "ALTER TABLE outbox ADD COLUMN steps TEXT NOT NULL DEFAULT ''",
@@ -179,8 +180,8 @@ _V5: Migration = (
     "CREATE INDEX outbox_ts ON outbox(ts, trace_id)",
 )
 
-# An index that begins with the agent makes what comes together for many agents write a page for each, and split it in
-# the middle: what is an agent's is looked for along the time, too.
+# With an index that starts with the gid, a batch for many agents writes one page per agent and splits pages in the
+# middle. An agent's rows are therefore also found by scanning a time-ordered index.
 _V6: Migration = (
     "DROP INDEX ledger_gid",
     "DROP INDEX ledger_put_in",
@@ -191,27 +192,27 @@ _V6: Migration = (
 MIGRATIONS: tuple[Migration, ...] = (_V1, _V2, _V3, _V4, _V5, _V6)
 
 OF_AGENT = "(msg_id, gid) IN (SELECT msg_id, gid FROM ledger WHERE gid = ?1)"
-"""The rows of one agent, found by an index that has the ids, and no row but theirs is read."""
+"""Selects one agent's rows through a covering index, without reading any other row."""
 
 
 def copy_path(path: Path, version: int) -> Path:
-    """Where the copy of a store of schema `version` is kept before it is migrated."""
+    """Return the path of the backup that is made before migrating a store from schema `version`."""
     return path.with_name(f"{path.name}.v{version}")
 
 
 def newer_schema(path: Path, version: int, newest: int) -> StoreError:
-    """For a file of a later version than the `newest` that is known here."""
+    """Build the error for a store whose schema `version` is higher than `newest`, the latest one supported."""
     return StoreError(
-        f"{path} was written by a newer fleettrio (schema {version}, this one knows {newest})",
+        f"{path} was written by a newer fleettrio (schema {version}; this version supports up to {newest})",
         reason="newer-schema",
-        hint="run the newer fleettrio, or put back the copy that it made beside the file before it migrated",
+        hint="run the newer fleettrio, or restore the backup that it saved next to the store before migrating",
     )
 
 
 def migrate(connection: sqlite3.Connection, path: Path, migrations: Sequence[Migration], at: WallMs) -> None:
-    """Bring the file to the newest schema, all steps in one transaction: they happen together or not at all.
+    """Upgrade the file to the latest schema in a single transaction.
 
-    Raises `StoreError` (`newer-schema`, `foreign`), having changed nothing, and `sqlite3.Error`, having rolled back.
+    Raise `StoreError` (`newer-schema` or `foreign`) before changing anything, or `sqlite3.Error` after rolling back.
     """
     version = int(connection.execute("PRAGMA user_version").fetchone()[0])
     newest = len(migrations)
@@ -220,12 +221,12 @@ def migrate(connection: sqlite3.Connection, path: Path, migrations: Sequence[Mig
     if version == newest:
         return
     if version > 0:
-        _copy(connection, copy_path(path, version))
+        _back_up(connection, copy_path(path, version))
     elif connection.execute("SELECT count(*) FROM sqlite_master").fetchone()[0]:
         raise StoreError(
-            f"{path} is a database of another program",
+            f"{path} is another program's database",
             reason="foreign",
-            hint="move it away, or use another FLEETTRIO_HOME",
+            hint="move the file elsewhere, or set a different FLEETTRIO_HOME",
         )
     connection.execute("BEGIN IMMEDIATE")
     try:
@@ -241,8 +242,8 @@ def migrate(connection: sqlite3.Connection, path: Path, migrations: Sequence[Mig
             connection.execute("ROLLBACK")
 
 
-def _copy(connection: sqlite3.Connection, target: Path) -> None:
-    """A whole and durable copy, or none: written under another name first."""
+def _back_up(connection: sqlite3.Connection, target: Path) -> None:
+    """Back up the database atomically, by writing a temporary file and renaming it."""
     draft = target.with_name(f"{target.name}.draft")
     os.close(os.open(draft, os.O_CREAT | os.O_TRUNC | os.O_WRONLY | os.O_NOFOLLOW, 0o600))
     with contextlib.closing(sqlite3.connect(draft)) as copy:

@@ -1,9 +1,10 @@
-"""What a gateway takes up at its start: all that is open in the store, in one consistent view.
+"""Read the state of a store as a whole.
 
-What would be lost with a store, for whoever is about to throw it away: read beside its daemon, or without one.
+`load_contents` returns a consistent snapshot for a gateway to restore at start-up. `check_store` and `pending_work`
+open the file read-only, so they work whether or not a daemon is running.
 """
 
-# ruff: noqa: S608  (SQL is put together from constants of this package; values are always bound)
+# ruff: noqa: S608  (SQL is built from this package's constants; values are always bound)
 
 from __future__ import annotations
 
@@ -24,46 +25,47 @@ from fleettrio.store.tables import CLAIM, DUE, ENTITY, LEDGER, OUTBOX, PEER, PEE
 
 __all__ = ("PROBE", "Holdings", "StoreContents", "contents_of", "holdings_of", "look_at_store")
 
-UNTOLD_MS = 2 * 86_400_000
-"""What is older is not told any more."""
+REPORT_WINDOW_MS = 2 * 86_400_000
+"""Failures of messages older than this are no longer reported to their sender."""
 PROBE = "probe"
-"""Key in `setting` that the probe writes and removes."""
+"""The key in the `setting` table that `Store.probe` writes and deletes."""
 
 
 class StoreContents(msgspec.Struct, frozen=True, kw_only=True):
-    """What a gateway takes up at its start."""
+    """The state that a gateway restores at start-up."""
 
     entities: tuple[Entity, ...]
     inbox: tuple[InboxRow, ...]
-    """Rows that are open, rows whose sender's host is owed a notice (`notified` is False), and rows put into an agent
-    that has not answered yet; by arrival."""
+    """Rows that are open, have a pending receipt, or were injected and await a reply, in arrival order."""
     landed: tuple[InboxRow, ...]
-    """The newest two that were put into each entity, or handed to it, oldest first."""
+    """The last two messages injected into or offered to each entity, oldest first."""
     sent: tuple[SentRow, ...]
-    """Rows without a last word, and `injected` or `unconfirmed` ones that have not expired, and rows
-    that owe their recipient's host a notice; by sending."""
+    """Rows that have no terminal status or have a pending notice, in send order.
+
+    This includes `injected` and `unconfirmed` rows until they expire.
+    """
     peers: tuple[Peer, ...]
     peer_entities: tuple[PeerEntity, ...]
     spawns: tuple[SpawnRow, ...]
-    """Every agent that was ever started here: their ids are never used again."""
+    """Every agent ever spawned on this host, so that no spawn id is reused."""
     claims: tuple[Claim, ...]
     dues: tuple[ScheduledJob, ...]
     untold: tuple[SentRow, ...]
-    """What failed within two days and its sender was not told of, oldest first."""
+    """Failed or expired messages of the last two days that were not reported to their sender, oldest first."""
     owed: dict[Key, bytes]
-    """Bodies of messages of ours that are to be sent again."""
+    """Bodies of outgoing messages that must be resent."""
     settings: dict[str, str]
     born: WallMs
-    """When this store was created: older messages that it does not know may have been delivered before."""
+    """When the store was created. Older messages that it has no row for may have been delivered already."""
     next_seq: int
-    """Order of the next arrival."""
+    """Sequence number for the next incoming message."""
 
 
 _ENTITIES = f"SELECT {ENTITY.columns} FROM entity ORDER BY name"
 _PEERS = f"SELECT {PEER.columns} FROM peer ORDER BY host"
 _PEER_ENTITIES = f"SELECT {PEER_ENTITY.columns} FROM peer_entity ORDER BY host, name"
 _SPAWNS = f"SELECT {SPAWN.columns} FROM spawn ORDER BY at"
-_DUES = f"SELECT {DUE.columns} FROM due ORDER BY at"
+_JOBS = f"SELECT {DUE.columns} FROM due ORDER BY at"
 _CLAIMS = f"SELECT {CLAIM.columns} FROM claim ORDER BY fence"
 _SETTINGS = "SELECT key, value FROM setting WHERE key <> ?"
 _NEXT_SEQ = "SELECT coalesce(max(seq), 0) + 1 FROM ledger"
@@ -84,15 +86,17 @@ _LAST_TWO = (
     f"  SELECT msg_id, gid, at, seq FROM ledger WHERE {OPEN} AND state = 'offered')"
     " ) WHERE number <= 2) ORDER BY at, seq"
 )
-_UNTOLD = (
+_UNREPORTED = (
     f"SELECT {OUTBOX.columns} FROM outbox WHERE ts > ? AND state IN ('failed','expired') AND at > coalesce("
     "(SELECT CAST(value AS INTEGER) FROM setting WHERE key = ? || outbox.sender), 0) ORDER BY at"
 )
-_OWED = "SELECT bus.msg_id, bus.gid, bus.body FROM outbox JOIN bus USING (msg_id, gid) WHERE outbox.owes <> ''"
+_PENDING_BODIES = (
+    "SELECT bus.msg_id, bus.gid, bus.body FROM outbox JOIN bus USING (msg_id, gid) WHERE outbox.owes <> ''"
+)
 
 
 def contents_of(connection: sqlite3.Connection, now: WallMs) -> StoreContents:
-    """Everything in one consistent view."""
+    """Load the start-up state in one read transaction."""
     run = connection.execute
     run("BEGIN")
     try:
@@ -107,10 +111,10 @@ def contents_of(connection: sqlite3.Connection, now: WallMs) -> StoreContents:
             peers=tuple(map(PEER.row, run(_PEERS))),
             peer_entities=tuple(map(PEER_ENTITY.row, run(_PEER_ENTITIES))),
             spawns=tuple(map(SPAWN.row, run(_SPAWNS))),
-            dues=tuple(map(DUE.row, run(_DUES))),
+            dues=tuple(map(DUE.row, run(_JOBS))),
             claims=tuple(map(CLAIM.row, run(_CLAIMS))),
-            untold=tuple(map(OUTBOX.row, run(_UNTOLD, (now - UNTOLD_MS, TOLD)))),
-            owed={(msg_id, gid): body for msg_id, gid, body in run(_OWED)},
+            untold=tuple(map(OUTBOX.row, run(_UNREPORTED, (now - REPORT_WINDOW_MS, TOLD)))),
+            owed={(msg_id, gid): body for msg_id, gid, body in run(_PENDING_BODIES)},
             settings=settings,
             born=WallMs(int(settings[BORN])),
             next_seq=int(run(_NEXT_SEQ).fetchone()[0]),
@@ -120,12 +124,14 @@ def contents_of(connection: sqlite3.Connection, now: WallMs) -> StoreContents:
 
 
 class Holdings(msgspec.Struct, frozen=True):
+    """The agents and messages that would be lost if the store were deleted."""
+
     agents: tuple[str, ...] = ()
-    """Names of those that are here, not away."""
+    """Names of the agents that are currently attached."""
     waiting: tuple[tuple[str, int], ...] = ()
-    """Whose messages wait, and how many; the name of the person is empty."""
+    """Each recipient's name and number of queued messages. The operator's name is empty."""
     later: int = 0
-    """Messages that were to be sent at a time to come."""
+    """Number of scheduled sends."""
 
 
 _AGENTS = "SELECT name FROM entity WHERE status NOT IN ('away', 'stopping', 'gone') ORDER BY name"
@@ -133,15 +139,15 @@ _WAITING = (
     f"SELECT coalesce(entity.name, ''), count(*) FROM ledger LEFT JOIN entity USING (gid) WHERE {OPEN}"
     " GROUP BY ledger.gid ORDER BY 1"
 )
-_LATER = "SELECT count(*) FROM due WHERE what = 'send'"
+_SCHEDULED = "SELECT count(*) FROM due WHERE what = 'send'"
 
 
 def look_at_store(path: Path) -> None:
-    """Return when a daemon could open the store at `path`, or make it. Raises `StoreError` that says why not."""
+    """Raise `StoreError` if the store at `path` is unreadable or too new. A missing file is not an error."""
     if not path.exists():
         return
     try:
-        with _opened(path) as connection:
+        with _open_read_only(path) as connection:
             version = int(connection.execute("PRAGMA user_version").fetchone()[0])
             connection.execute("SELECT count(*) FROM sqlite_master").fetchone()
     except REFUSED as error:
@@ -150,20 +156,20 @@ def look_at_store(path: Path) -> None:
         raise newer_schema(path, version, len(MIGRATIONS))
 
 
-def _opened(path: Path) -> contextlib.closing[sqlite3.Connection]:
+def _open_read_only(path: Path) -> contextlib.closing[sqlite3.Connection]:
     return contextlib.closing(sqlite3.connect(f"file:{quote(str(path))}?mode=ro", uri=True))
 
 
 def holdings_of(path: Path) -> Holdings:
-    """What the store at `path` holds; nothing where there is no such file. Raises `StoreError`."""
+    """Return the work that deleting the store at `path` would lose. Raise `StoreError` if it is unreadable."""
     if not path.exists():
         return Holdings()
     try:
-        with _opened(path) as connection:
+        with _open_read_only(path) as connection:
             return Holdings(
                 tuple(name for (name,) in connection.execute(_AGENTS)),
                 tuple(connection.execute(_WAITING)),
-                int(connection.execute(_LATER).fetchone()[0]),
+                int(connection.execute(_SCHEDULED).fetchone()[0]),
             )
     except REFUSED as error:
         raise store_error(error, "reading the store") from error

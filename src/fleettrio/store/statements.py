@@ -1,12 +1,11 @@
-"""From store actions to SQL: what one commit writes.
+"""Translate store actions into the SQL statements of one commit.
 
-Rules:
-1. A row that changes twice in one commit is written once, as it is at the end; its steps are all there.
-2. A row that is known is changed where rows change; one that is new, or is about another message than before, is
-   written whole.
-3. Statements on one table keep their order; those on different tables do not depend on each other (there are no
-   triggers and no foreign keys), so those of a whole group are brought together by table, and neighbours of one kind
-   go in one call.
+Invariants:
+1. A row that changes several times in one commit is written once, in its final state and with all its history lines.
+2. An existing row is updated only in the columns that changed. A new row, or one whose leaf hash changed, is written in
+   full.
+3. Statements on one table keep their order. Tables are independent, because there are no triggers or foreign keys, so
+   statements are grouped by table and consecutive identical statements run in one `executemany`.
 """
 
 from __future__ import annotations
@@ -69,8 +68,8 @@ _ENTITY = ENTITY.replacing()
 _DROP_ENTITY = "DELETE FROM entity WHERE gid = ?"
 _SPAWN = SPAWN.replacing()
 _CLAIM = CLAIM.replacing()
-_DUE = DUE.replacing()
-_DROP_DUE = "DELETE FROM due WHERE id = ?"
+_JOB = DUE.replacing()
+_DROP_JOB = "DELETE FROM due WHERE id = ?"
 _PEER = PEER.replacing()
 _FORGET_PEER = "DELETE FROM peer WHERE host = ?"
 _PEER_ENTITY = PEER_ENTITY.replacing()
@@ -82,14 +81,14 @@ _JOURNAL = (
 
 
 class Transaction(NamedTuple):
-    """One submitted list. `at`: when, for what has no time of its own."""
+    """Actions to commit atomically. `at` is the timestamp for those that carry none of their own."""
 
     actions: Sequence[StoreAction]
     at: WallMs
 
 
 class Statements:
-    """All that one commit writes."""
+    """Collects and runs the writes of one commit."""
 
     def __init__(self) -> None:
         self._inbox = _MessageRows(LEDGER)
@@ -98,7 +97,7 @@ class Statements:
 
     def add(self, transaction: Transaction) -> None:
         at = transaction.at
-        for action in transaction.actions:  # by far the most are of messages: those are not matched one by one
+        for action in transaction.actions:  # message actions dominate, so they bypass the slower `match`
             if type(action) is RecordSent:
                 self._sent.put(action.row, action.before, _sent_steps(action.row, action.before, at))
             elif type(action) is RecordInbox:
@@ -119,7 +118,7 @@ class Statements:
         for statements in self._others.values():
             _run_in_order(connection, statements)
 
-    # --- rows that are no message's
+    # --- other tables
 
     def _add_other(self, action: _RowAction | KeepBody | DropBody | RecordKey | RecordSetting, at: WallMs) -> None:
         match action:
@@ -150,13 +149,13 @@ class Statements:
                 self._add("claim", _CLAIM, CLAIM.values(claim))
                 what, who = "claimed" if claim.holder else "released", (None, claim.holder or None, None)
                 self._add_journal(at, what, who, claim.host, claim.key[:64], f"fence {claim.fence}")
-            case RecordJob(row=due):
-                self._add("due", _DUE, DUE.values(due))
-                of_agent = due.what == NUDGE
-                subject_due = (None if of_agent else due.id, due.sender if of_agent else None, None)
-                self._add_journal(at, f"due {due.what}", subject_due, detail=f"at {due.at}")
-            case DropJob(row=due):
-                self._add("due", _DROP_DUE, (due.id,))
+            case RecordJob(row=job):
+                self._add("due", _JOB, DUE.values(job))
+                is_nudge = job.what == NUDGE
+                job_subject = (None if is_nudge else job.id, job.sender if is_nudge else None, None)
+                self._add_journal(at, f"due {job.what}", job_subject, detail=f"at {job.at}")
+            case DropJob(row=job):
+                self._add("due", _DROP_JOB, (job.id,))
             case RecordPeer(peer=peer):
                 self._add("peer", _PEER, PEER.values(peer))
             case RecordPeerEntities(host=host, entities=entities, replace=replace):
@@ -179,7 +178,7 @@ class Statements:
         reason: str = "",
         detail: str = "",
     ) -> None:
-        """`subject`: message, entity, trace."""
+        """Add a journal entry. `subject` is the message id, gid and trace id."""
         self._add("journal", _JOURNAL, (at, what, *subject, peer, reason, detail, 0))
 
     def _add(self, table: str, sql: str, values: _Values) -> None:
@@ -187,61 +186,61 @@ class Statements:
 
 
 class _MessageRows(Generic[M]):
-    """What one commit writes of the rows of messages, sent or received."""
+    """The pending writes to the ledger or outbox within one commit."""
 
     def __init__(self, table: MessageTable[M]) -> None:
         self._table = table
-        self._whole: dict[_Key, tuple[M, str]] = {}
-        self._changed: dict[_Key, tuple[M, M, str]] = {}
+        self._upserts: dict[_Key, tuple[M, str]] = {}
+        self._updates: dict[_Key, tuple[M, M, str]] = {}
 
     def put(self, row: M, before: M | None, steps: str) -> None:
-        """`before`: what the row was, as in `RecordInbox`; without it, nobody knows."""
+        """Queue a write of `row`. `before` is its previous value, or None if that is unknown."""
         key = (row.msg_id, row.gid)
-        if whole := self._whole.get(key):
-            self._whole[key] = self._table.over(whole[0], row), _joined(whole[1], steps)
+        if upsert := self._upserts.get(key):
+            self._upserts[key] = self._table.over(upsert[0], row), _append_steps(upsert[1], steps)
             return
-        changed = self._changed.pop(key, None)
+        changed = self._updates.pop(key, None)
         if changed is not None:
-            steps = _joined(changed[2], steps)
+            steps = _append_steps(changed[2], steps)
             before = before and changed[1]
         if before is not None and before.leaf == row.leaf:
-            self._changed[key] = row, before, steps
+            self._updates[key] = row, before, steps
         else:
-            self._whole[key] = row, steps
+            self._upserts[key] = row, steps
 
     def write(self, connection: sqlite3.Connection) -> None:
         table = self._table
-        if self._whole:
-            connection.executemany(table.whole, [(*table.values(row), steps) for row, steps in self._whole.values()])
-        if self._changed:
+        if self._upserts:
+            connection.executemany(table.whole, [(*table.values(row), steps) for row, steps in self._upserts.values()])
+        if self._updates:
             self._write_changes(connection)
 
     def _write_changes(self, connection: sqlite3.Connection) -> None:
         table = self._table
         by_fields: dict[tuple[bool, ...], list[_Values]] = defaultdict(list)
-        for key, (row, before, steps) in self._changed.items():
-            now = table.changing_values(row)
-            is_other = tuple(map(ne, now, table.changing_values(before)))
-            by_fields[is_other].append((*compress(now, is_other), steps, *key))
-        written = [connection.executemany(table.change(which), rows).rowcount for which, rows in by_fields.items()]
-        if sum(written) < len(self._changed):  # one was forgotten meanwhile
-            missing = [(*table.values(row), steps) for row, _, steps in self._changed.values()]
+        for key, (row, before, steps) in self._updates.items():
+            values = table.changing_values(row)
+            is_changed = tuple(map(ne, values, table.changing_values(before)))
+            by_fields[is_changed].append((*compress(values, is_changed), steps, *key))
+        written = [connection.executemany(table.change(mask), rows).rowcount for mask, rows in by_fields.items()]
+        if sum(written) < len(self._updates):  # a row was pruned in the meantime
+            missing = [(*table.values(row), steps) for row, _, steps in self._updates.values()]
             connection.executemany(table.whole_if_missing, missing)
 
 
-def _joined(steps: str, more: str) -> str:
-    """What was said last is not said again."""
+def _append_steps(steps: str, more: str) -> str:
+    """Append history lines, unless they repeat the last ones."""
     return steps if steps.endswith(more) else steps + more
 
 
 def _run_in_order(connection: sqlite3.Connection, statements: Sequence[tuple[str, _Values]]) -> None:
-    """Neighbours of one kind in one call."""
-    for sql, neighbours in groupby(statements, key=itemgetter(0)):
-        connection.executemany(sql, [values for _, values in neighbours])
+    """Run `statements` in order, batching consecutive ones that have the same SQL."""
+    for sql, batch in groupby(statements, key=itemgetter(0)):
+        connection.executemany(sql, [values for _, values in batch])
 
 
 def _inbox_steps(row: InboxRow, before: InboxRow | None, at: WallMs) -> str:
-    """A row is written again for other things than its state (told, asked to recall): it has each state once."""
+    """Return the history line for a change. A write that leaves the state unchanged does not repeat the state."""
     if before is None or row.at != before.at or row.state is not before.state or row.reason != before.reason:
         return step(row.at or at, row.state, row.reason, row.detail)
     if row.notified and not before.notified:

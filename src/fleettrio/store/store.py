@@ -1,7 +1,8 @@
-"""The store of one host: bus, ledger, outbox, entities, peers, settings and journal in one SQLite file.
+"""The asynchronous interface to a host's SQLite file: messages, entities, peers, settings and journal.
 
-Rules: `submit` hands over at once and in order, one transaction a call; its ticket is done when that is on the disk.
-Reads see every transaction whose ticket was done, and those that may wait. One process has the file.
+Each `submit` call queues one transaction, in order and without blocking. Its ticket completes when the transaction is
+durable. Reads see all completed transactions, and also deferred ones (`may_wait`), which they flush first. Only one
+process can have the store open.
 """
 
 from __future__ import annotations
@@ -40,13 +41,13 @@ __all__ = ("Store", "open_store")
 
 _WRITER_PRAGMAS = (
     "PRAGMA busy_timeout = 2000",
-    "PRAGMA page_size = 8192",  # of a new file: most pages have rows that were written together
+    "PRAGMA page_size = 8192",  # for new files; most pages hold rows that were written together
     "PRAGMA journal_mode = WAL",
     "PRAGMA synchronous = FULL",
-    "PRAGMA wal_autocheckpoint = 2048",  # pages, 16 MiB; when it is idle, the writer empties it before
-    "PRAGMA journal_size_limit = 33554432",  # more than that: a file that was cut has to grow again, which is dear
+    "PRAGMA wal_autocheckpoint = 2048",  # pages (16 MiB); an idle writer checkpoints sooner
+    "PRAGMA journal_size_limit = 33554432",  # above the checkpoint size, as regrowing a truncated WAL is slow
     "PRAGMA cache_size = -16384",
-    "PRAGMA temp_store = MEMORY",  # what a savepoint or a statement may have to undo
+    "PRAGMA temp_store = MEMORY",  # for savepoint and statement rollback data
     "PRAGMA mmap_size = 0",
     "PRAGMA trusted_schema = OFF",
 )
@@ -57,167 +58,172 @@ T = TypeVar("T")
 
 
 class Store:
-    """An open store. Made by `open_store`.
+    """An open store. Create one with `open_store`.
 
-    Every coroutine raises `StoreError`. A cancelled write is carried out all the same.
+    Every coroutine can raise `StoreError`. Cancelling a caller does not cancel its write.
     """
 
-    in_hand: CrashGuard
-    """What this process has in hand; there in an opened store."""
-
-    def __init__(self, path: Path, writer: Writer, reader: Reader) -> None:
+    def __init__(self, path: Path, writer: Writer, reader: Reader, crash_guard: CrashGuard | None = None) -> None:
         self.path = path
         self._writer = writer
         self._reader = reader
-        self._fresh = WriteCache()
+        self._crash_guard = crash_guard
+        self._cache = WriteCache()
+
+    @property
+    def in_hand(self) -> CrashGuard:
+        """The record of in-flight deliveries and earlier crashes. Only a simulated, in-memory store has none."""
+        assert self._crash_guard is not None
+        return self._crash_guard
 
     # --- writing --------------------------------------------------------------------------------
 
     def submit(self, actions: Sequence[StoreAction], at: WallMs, *, may_wait: bool = False) -> Ticket:
-        """Hand over one transaction. Never blocks; the order of calls is the order of commits.
+        """Queue one transaction without blocking. Transactions commit in the order submitted.
 
-        `at` is the wall time now: the journal's for what has no time of its own, and a key's. `may_wait`: the next
-        commit is soon enough for it. Raises `StoreError` (`closed`, `backlog`) when it was not taken.
+        `at` is the current wall time, used for idempotency keys and for journal entries without a timestamp. Set
+        `may_wait` to defer the write to the next commit. Raise `StoreError` (`closed` or `backlog`) if the transaction
+        was not queued.
         """
         ticket = self._writer.submit(Transaction(actions, at), may_wait=may_wait)
-        self._fresh.took(actions)
+        self._cache.took(actions)
         return ticket
 
     async def probe(self) -> None:
-        """Write and remove a small row: returns when the store takes writes, raises `StoreError` when it does not."""
+        """Check that the store is writable by writing and deleting a small row. Raise `StoreError` if it is not."""
         await self._writer.submit(_write_probe).done()
         await self._writer.submit(_remove_probe).done()
 
     async def prune(self, now: WallMs) -> Pruned:
-        """Forget what is old (`store.retention` has the bounds). Small transactions, so deliveries pass in between."""
+        """Delete old rows (see `store.retention`) in small transactions, so that deliveries can commit in between."""
         total = Pruned()
         while True:
             pruned = await self._writer.submit(partial(prune_batch, now=now)).done()
             if not isinstance(pruned, Pruned) or pruned.is_empty:
                 return total
-            self._fresh.forget_messages()
+            self._cache.forget_messages()
             total += pruned
 
     # --- reading --------------------------------------------------------------------------------
 
     async def _read(self, query: Callable[[sqlite3.Connection], T], *, or_older: bool = False) -> T:
         if self._writer.is_waited_with and not or_older:
-            with contextlib.suppress(StoreError):  # what could not be written is not there to be read
+            with contextlib.suppress(StoreError):  # a failed write leaves nothing to read
                 await self.submit((), WallMs(0)).done()
         return await self._reader.read(query)
 
     async def load(self, now: WallMs | None = None) -> StoreContents:
-        """What a gateway takes up at its start. `now`: judges what has expired; default: the clock."""
-        moment = SystemClock().wall() if now is None else now
-        return await self._read(partial(contents_of, now=moment))
+        """Load the state to restore at start-up. `now` decides which rows have expired and defaults to the clock."""
+        at = SystemClock().wall() if now is None else now
+        return await self._read(partial(contents_of, now=at))
 
     async def known(self, keys: Sequence[Key]) -> list[InboxRow | None]:
-        """The recipient's rows, in the order of `keys`."""
-        if not self._fresh.is_bound:
-            self._fresh.found(await self._read(queries.newest))
-        asked = [key for key in keys if not self._fresh.is_new(key)]
-        if not asked:
+        """Return the ledger row for each key, or None where there is none."""
+        if not self._cache.is_bound:
+            self._cache.found(await self._read(queries.newest))
+        uncertain = [key for key in keys if not self._cache.is_new(key)]
+        if not uncertain:
             return [None] * len(keys)
-        rows = dict(zip(asked, await self._read(partial(queries.known, keys=asked)), strict=True))
+        rows = dict(zip(uncertain, await self._read(partial(queries.known, keys=uncertain)), strict=True))
         return [rows.get(key) for key in keys]
 
     async def sent_known(self, keys: Sequence[Key]) -> list[SentRow | None]:
-        """The sender's rows, in the order of `keys`."""
+        """Return the outbox row for each key, or None where there is none."""
         return await self._read(partial(queries.sent, keys=keys))
 
     async def sent(self, msg_id: MsgId, gid: Gid) -> SentRow | None:
         return (await self.sent_known([(msg_id, gid)]))[0]
 
     async def count_inbox(self, gid: Gid, open_only: bool = False) -> int:
-        """How many rows `inbox_rows` would give without a limit."""
+        """Return the number of rows that `inbox_rows` would return without a limit."""
         return await self._read(partial(queries.count_inbox, gid=gid, open_only=open_only))
 
     async def count_sent(self, sender: Gid) -> int:
-        """How many rows `sent_rows` would give without a limit."""
+        """Return the number of rows that `sent_rows` would return without a limit."""
         return await self._read(partial(queries.count_sent, sender=sender))
 
     async def inbox_rows(self, gid: Gid | None, open_only: bool = False, limit: int = 50) -> list[InboxRow]:
-        """Of one entity, or of all (None): newest arrival first."""
+        """Return the messages received by `gid`, or by all entities if it is None, newest first."""
         return await self._read(partial(queries.inbox_rows, gid=gid, open_only=open_only, limit=limit))
 
     async def sent_rows(self, sender: Gid | None, limit: int = 50) -> list[SentRow]:
-        """Of one sender, or of all (None): newest first."""
+        """Return the messages sent by `sender`, or by all entities if it is None, newest first."""
         return await self._read(partial(queries.sent_rows, sender=sender, limit=limit))
 
     async def find(self, part: str, *, or_older: bool = False) -> tuple[list[InboxRow], list[SentRow]]:
-        """Rows whose msgId ends so, else those whose msgId begins so: a full id, or at least 4 characters (less finds
-        nothing). At most 1 000 each.
+        """Return up to 1,000 received and 1,000 sent rows whose id ends with `part`, or failing that starts with it.
 
-        `or_older`: for whoever knows newer states by himself; nothing that may wait is written for it.
+        `part` may be a full id; fewer than 4 characters match nothing. Set `allow_stale` to skip flushing deferred
+        writes, if the caller has the latest states in memory.
         """
         return await self._read(partial(queries.find, part=part), or_older=or_older)
 
     async def by_trace(self, part: str) -> tuple[list[InboxRow], list[SentRow]]:
-        """The same by the trace id, in the order in which they were sent."""
+        """Search like `find`, but by trace id. Rows are returned in send order."""
         return await self._read(partial(queries.by_trace, part=part))
 
     async def message(self, msg_id: MsgId, gid: Gid) -> StoredMessage | None:
-        """The bytes of a message that came to an entity here; None when they were not kept or are pruned."""
+        """Return the bytes of a received message, or None if they were never stored or have been pruned."""
         return (await self.messages([(msg_id, gid)]))[0]
 
     async def messages(self, keys: Sequence[Key]) -> list[StoredMessage | None]:
-        """The same for several, in the order of `keys`."""
-        fresh = self._fresh.messages(keys)
-        return [*fresh] if fresh is not None else await self._read(partial(queries.messages, keys=keys))
+        """Return the result of `message` for each key, in order."""
+        cached = self._cache.messages(keys)
+        return [*cached] if cached is not None else await self._read(partial(queries.messages, keys=keys))
 
     async def last_in(self, gid: Gid) -> InboxRow | None:
-        """The message put into this entity, or offered to it, most lately."""
+        """Return the message most recently injected into or offered to `gid`."""
         return await self._read(partial(queries.last_in, gid=gid))
 
     async def last_to_reply(self, gid: Gid) -> InboxRow | None:
-        """The newest message that was put into `gid` or taken by it, and that a reply may go to."""
+        """Return the default target for a reply from `gid`: the latest suitable message delivered to it."""
         return await self._read(partial(queries.last_to_reply, gid=gid))
 
     async def unanswered(self, gid: Gid, now: WallMs) -> list[InboxRow]:
-        """Briefs that `gid` has taken, that want an answer and got none; the newest first, at most 32."""
+        """Return up to 32 messages delivered to `gid` that are still waiting for its reply, newest first."""
         return await self._read(partial(queries.unanswered, gid=gid, now=now))
 
-    async def since(self, moment: WallMs, person: Gid) -> Meanwhile:
-        """What happened on this host after `moment`, for `person`."""
-        return await self._read(partial(queries.since, moment=moment, person=person))
+    async def since(self, start: WallMs, operator: Gid) -> Meanwhile:
+        """Summarise the events on this host after `start`, for the operator."""
+        return await self._read(partial(queries.since, start=start, operator=operator))
 
     async def last_sent(self, sender: Gid) -> SentRow | None:
         return await self._read(partial(queries.last_sent, sender=sender))
 
     async def key(self, key: str, sender: Gid) -> tuple[MsgId, ...] | None:
-        """The messages that this sender's idempotency key stands for."""
+        """Return the message ids recorded under the sender's idempotency key, or None if the key is unused."""
         return await self._read(partial(queries.key, name=key, sender=sender))
 
     async def keyed(self, keys: Collection[str], sender: Gid) -> Mapping[str, tuple[SentRow, ...]]:
-        """The rows of the messages that each of this sender's idempotency keys stands for."""
+        """Return the outbox rows recorded under each of the sender's idempotency keys."""
         return await self._read(partial(queries.keyed, names=keys, sender=sender))
 
     async def entity_by_token(self, token_hash: bytes) -> Entity | None:
         return await self._read(partial(queries.entity_by_token, token_hash=token_hash))
 
     async def gone_agents(self, limit: int = 1000) -> list[Gid]:
-        """Agents of this host that are gone for good, the newest first, as far back as the journal goes."""
+        """Return the permanently removed local agents that are still in the journal, newest first."""
         return await self._read(partial(journal.gone_agents, limit=limit))
 
     async def journal(
         self, msg_ids: Sequence[MsgId] = (), trace_id: TraceId | None = None, limit: int = 1000
     ) -> list[JournalRow]:
-        """What happened to these messages and in this trace (full ids): the newest `limit` rows, oldest first."""
+        """Return the newest `limit` journal entries for these messages and this trace (full ids), oldest first."""
         return await self._read(partial(journal.journal, msg_ids=msg_ids, trace_id=trace_id, limit=limit))
 
     # --- gauges ---------------------------------------------------------------------------------
 
     def size_bytes(self) -> int:
-        """Bytes on the disk, the WAL included."""
+        """Return the size on disk, including the WAL."""
         return os.stat(self.path).st_size + self._writer.wal_bytes()
 
     def wal_bytes(self) -> int:
-        """Bytes of the WAL alone: it grows when checkpoints cannot finish."""
+        """Return the size of the WAL, which grows when checkpoints cannot finish."""
         return self._writer.wal_bytes()
 
     @property
     def commits(self) -> int:
-        """Commits (fsyncs) since the start; fewer than the transactions submitted, under load."""
+        """The number of commits (fsyncs) since opening. Under load, several transactions share one commit."""
         return self._writer.commits
 
 
@@ -225,31 +231,30 @@ class Store:
 async def open_store(
     path: Path, *, at: WallMs | None = None, migrations: Sequence[Migration] = MIGRATIONS, deaths: int = 0
 ) -> AsyncIterator[Store]:
-    """Open the store at `path`; file (0600) and folder are made when missing. `at`: the time now, the birth of a new
-    one. `deaths`: so many within a minute make the process safe (`in_hand.safe`); 0: none do.
+    """Open the store at `path`, creating the file (mode 0600) and its directory if necessary.
 
-    Raises `StoreError`: another daemon has it, a newer schema, a damaged file, no room. It rebuilds none.
-    Leaving writes what was submitted and closes the file, though cancelled (at most 30 s).
+    `at` is the current time, which becomes the creation time of a new store. `crash_limit` crashes within a minute turn
+    on safe mode (`CrashGuard.safe_mode_reason`); 0 disables this.
+
+    Raise `StoreError` if another daemon has the store, its schema is newer, the file is corrupt or the disk is full. A
+    store is never rebuilt. On exit, even when cancelled, pending writes get up to 30 s to finish and the file is
+    closed.
     """
     make_private_folder(path.parent)
-    born = SystemClock().wall() if at is None else at
-    with hold_lock(path), hold_in_hand(path, born, deaths) as in_hand:
-        writing, reading = await trio.to_thread.run_sync(_connect, path, migrations, born)
+    now = SystemClock().wall() if at is None else at
+    with hold_lock(path), hold_in_hand(path, now, deaths) as crash_guard:
+        writing, reading = await trio.to_thread.run_sync(_connect, path, migrations, now)
         writer = Writer(writing, path, trio.lowlevel.current_trio_token())
         reader = Reader(reading)
         writer.start()
         try:
-            store = Store(path, writer, reader)
-            store.in_hand = in_hand
-            yield store
+            yield Store(path, writer, reader, crash_guard)
         finally:
             await reader.close()
             await writer.close()
 
 
-def _connect(
-    path: Path, migrations: Sequence[Migration], born: WallMs
-) -> tuple[sqlite3.Connection, sqlite3.Connection]:
+def _connect(path: Path, migrations: Sequence[Migration], now: WallMs) -> tuple[sqlite3.Connection, sqlite3.Connection]:
     opened: list[sqlite3.Connection] = []
     try:
         os.close(os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600))
@@ -261,7 +266,7 @@ def _connect(
             for pragma in pragmas:
                 connection.execute(pragma).fetchall()
             if connection is opened[0]:
-                migrate(connection, path, migrations, born)
+                migrate(connection, path, migrations, now)
         return opened[0], opened[1]
     except (sqlite3.Error, OSError, StoreError) as error:
         for connection in opened:

@@ -1,10 +1,10 @@
-"""How a row of `core.model.rows` lies in its table: one column per field, under the field's name.
+"""Map the structs of `core.model.rows` to tables, with one column per field under the same name.
 
-Tuples of words are kept as JSON; enums and booleans as plain words and numbers: those the driver binds several times
-quicker than what it must ask first for how it wants to be bound.
+Tuples of strings are stored as JSON. Enums and booleans are converted to plain strings and integers, which `sqlite3`
+binds several times faster than values that go through its adapter protocol.
 """
 
-# ruff: noqa: S608  (SQL is put together from constants of this package; values are always bound)
+# ruff: noqa: S608  (SQL is built from this package's constants; values are always bound)
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ __all__ = (
 
 
 class StoredMessage(msgspec.Struct, frozen=True, gc=False):
-    """The bytes of a message as they came: what was signed, and the body."""
+    """A message exactly as it was received: signed header, signature, Merkle proof and body."""
 
     header: bytes
     sig: bytes
@@ -69,8 +69,8 @@ def _decoder(kind: object) -> Callable[[Any], object] | None:
     return None
 
 
-def _plain(field: str, kind: object) -> str:
-    """The attribute of a field that SQLite's driver takes as it is."""
+def _bindable_path(field: str, kind: object) -> str:
+    """Return the `attrgetter` path that yields a field as a type that `sqlite3` binds directly."""
     if kind is bool:
         return f"{field}.real"
     is_enum = isinstance(kind, type) and issubclass(kind, enum.Enum)
@@ -86,17 +86,18 @@ class Table(Generic[R]):
         self.columns = ", ".join(f'"{field}"' for field in self.fields)
         self._row = row
         hints = typing.get_type_hints(row)
-        self._values = attrgetter(*(_plain(field, hints[field]) for field in self.fields))
+        self._values = attrgetter(*(_bindable_path(field, hints[field]) for field in self.fields))
         decoders = ((index, _decoder(hints[field])) for index, field in enumerate(self.fields))
         self._decoders = tuple((index, decoder) for index, decoder in decoders if decoder is not None)
         self._tuples = tuple(i for i, field in enumerate(self.fields) if typing.get_origin(hints[field]) is tuple)
 
     def replacing(self) -> str:
-        """The statement that writes a row whole, in the place of any other with its key."""
+        """Return the SQL that inserts a row, replacing any row with the same key."""
         marks = ", ".join("?" * len(self.fields))
         return f"INSERT OR REPLACE INTO {self.name}({self.columns}) VALUES ({marks})"
 
     def values(self, row: R) -> tuple[object, ...]:
+        """Encode `row` as parameters in the order of `columns`."""
         values: tuple[object, ...] = self._values(row)
         if not self._tuples:
             return values
@@ -106,7 +107,7 @@ class Table(Generic[R]):
         return tuple(changed)
 
     def row(self, values: Sequence[Any]) -> R:
-        """The row of `values`, which are in the order of `columns`."""
+        """Decode `values`, given in the order of `columns`."""
         decoded = list(values)
         for index, decode in self._decoders:
             decoded[index] = decode(decoded[index])
@@ -114,16 +115,16 @@ class Table(Generic[R]):
 
 
 class MessageTable(Table[R]):
-    """A table of messages, by message and entity; beside the fields of its rows it has their steps (`store.journal`).
+    """A table keyed by message id and gid, with an extra `steps` column for history (`store.journal`).
 
-    `changing`: the fields that change while a row is about the same message, by its leaf. `kept_if_empty`: those of
-    which a row keeps what it has where the new value is empty.
+    `mutable` lists the fields that can change while the leaf hash stays the same. The fields in `kept_if_empty` keep
+    their stored value when the new value is empty.
     """
 
-    def __init__(self, name: str, row: type[R], changing: Sequence[str], kept_if_empty: Sequence[str] = ()) -> None:
+    def __init__(self, name: str, row: type[R], mutable: Sequence[str], kept_if_empty: Sequence[str] = ()) -> None:
         super().__init__(name, row)
         hints = typing.get_type_hints(row)
-        self.changing_values = attrgetter(*(_plain(field, hints[field]) for field in changing))
+        self.changing_values = attrgetter(*(_bindable_path(field, hints[field]) for field in mutable))
         marks = ", ".join("?" * len(self.fields))
         insert = f"INSERT INTO {name}({self.columns}, steps) VALUES ({marks}, ?) ON CONFLICT(msg_id, gid) DO "
         replaced = ", ".join(
@@ -133,40 +134,39 @@ class MessageTable(Table[R]):
             for field in self.fields
             if field not in ("msg_id", "gid")
         )
-        is_said = "substr(steps, -length(excluded.steps)) = excluded.steps"
-        self.whole = f"{insert} UPDATE SET {replaced}, steps = iif({is_said}, steps, steps || excluded.steps)"
-        """Writes a row whole, in the place of any other with its key; what it said last is not said again."""
+        is_repeat = "substr(steps, -length(excluded.steps)) = excluded.steps"
+        self.whole = f"{insert} UPDATE SET {replaced}, steps = iif({is_repeat}, steps, steps || excluded.steps)"
+        """SQL that inserts or overwrites a full row, and appends its history lines unless they repeat the last ones."""
         self.whole_if_missing = f"{insert} NOTHING"
-        self._changing = tuple(changing)
+        self._mutable = tuple(mutable)
         self._kept_if_empty = tuple(kept_if_empty)
-        self._changes: dict[tuple[bool, ...], str] = {}
+        self._update_cache: dict[tuple[bool, ...], str] = {}
 
     def over(self, row: R, newer: R) -> R:
-        """What is there when `newer` is written over `row`."""
+        """Return the row that results from writing `newer` over `row`."""
         if not self._kept_if_empty:
             return newer
         kept = {field: getattr(row, field) for field in self._kept_if_empty if not getattr(newer, field)}
         return msgspec.structs.replace(newer, **kept) if kept else newer
 
-    def change(self, which: tuple[bool, ...]) -> str:
-        """The statement that writes those of the changing fields, of a row that is there: an index is touched only for
-        what is written."""
-        if not (sql := self._changes.get(which)):
-            changes = "".join(f'"{field}" = ?, ' for field in compress(self._changing, which))
+    def change(self, mask: tuple[bool, ...]) -> str:
+        """Return the SQL that updates the mutable fields selected by `mask`, leaving unrelated indexes untouched."""
+        if not (sql := self._update_cache.get(mask)):
+            changes = "".join(f'"{field}" = ?, ' for field in compress(self._mutable, mask))
             sql = f"UPDATE {self.name} SET {changes}steps = steps || ? WHERE msg_id = ? AND gid = ?"
-            self._changes[which] = sql
+            self._update_cache[mask] = sql
         return sql
 
 
 LEDGER = MessageTable(
     "ledger",
     InboxRow,
-    changing=("state", "reason", "detail", "via", "at", "repeat", "notified", "held", "stale", "answer", "turn_id"),
+    mutable=("state", "reason", "detail", "via", "at", "repeat", "notified", "held", "stale", "answer", "turn_id"),
 )
 OUTBOX = MessageTable(
     "outbox",
     SentRow,
-    changing=(
+    mutable=(
         "state",
         "reason",
         "detail",

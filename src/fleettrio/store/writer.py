@@ -1,11 +1,11 @@
-"""The one thread that writes the store.
+"""The single writer thread, which batches transactions into group commits.
 
-Rules:
-- Its connection is the only one that writes and checkpoints: two that do can corrupt a WAL file (SQLite before 3.51.3).
-- What is handed in is carried out in that order, whether or not anybody still waits for it.
-- All that waits, up to `GROUP_LIMIT`, becomes one commit and one fsync; nobody waits for a group to fill. What may wait
-  goes with the next commit, or after `WAIT_S` alone.
-- A transaction that cannot be written fails alone; what fails the commit or the disk fails its whole group.
+Invariants:
+- Only this connection writes and checkpoints. Two such connections can corrupt the WAL in SQLite before 3.51.3.
+- Transactions run in the order submitted, whether or not a task is still waiting for them.
+- All queued transactions, up to `GROUP_LIMIT`, share one commit and one fsync. The writer never waits for a group to
+  fill, but a deferred transaction (`may_wait`) waits up to `WAIT_S` for the next commit.
+- An invalid transaction fails alone. A commit or disk error fails the whole group.
 - Waiters are woken after the commit, never before.
 """
 
@@ -30,14 +30,16 @@ from fleettrio.store.statements import Statements, Transaction
 __all__ = ("GROUP_LIMIT", "Ticket", "Writer")
 
 GROUP_LIMIT = 256
-"""Transactions in one commit."""
+"""Maximum number of transactions in one commit."""
 BACKLOG_LIMIT = 16_384
-"""Transactions that may wait; the disk is stuck long before."""
+"""Maximum number of queued transactions. Only a stalled disk lets the queue grow this long."""
 IDLE_S = 1.0
-"""Without work for so long, the writer empties the WAL. While it is busy SQLite begins it anew when it is long: writing
-over it is cheaper than making it longer."""
+"""Idle time after which the writer truncates the WAL.
+
+Under load, SQLite instead reuses a long WAL from its start, because overwriting is cheaper than growing the file.
+"""
 WAIT_S = 0.25
-"""For how long what may wait is waited with."""
+"""The longest that a deferred transaction waits for another commit."""
 CLOSE_S = 30.0
 """How long closing waits for the backlog to be written."""
 
@@ -45,7 +47,7 @@ Job = Callable[[sqlite3.Connection], object]
 
 
 class Ticket:
-    """The promise of one submitted transaction."""
+    """The pending result of a submitted transaction."""
 
     __slots__ = ("_error", "_event", "_result", "may_wait", "work")
 
@@ -57,9 +59,10 @@ class Ticket:
         self._result: object = None
 
     async def done(self) -> object:
-        """Wait until it is on the disk; returns what a job returned. Raises `StoreError`: nothing of it was written.
+        """Wait until the transaction is durable, and return the job's result, if any.
 
-        Cancelling only stops the waiting: the transaction is carried out all the same.
+        Raise `StoreError` if it failed, in which case none of it was written. Cancelling stops only the wait, not the
+        transaction.
         """
         await self._event.wait()
         if self._error is not None:
@@ -73,7 +76,7 @@ class Ticket:
     def fail(self, error: StoreError) -> None:
         self._error = error
 
-    def keep(self, result: object) -> None:
+    def set_result(self, result: object) -> None:
         self._result = result
 
     def wake(self) -> None:
@@ -81,7 +84,7 @@ class Ticket:
 
 
 class Writer:
-    """Owns the writing connection from `start` to `close`."""
+    """Owns the write connection and its thread from `start` to `close`."""
 
     def __init__(self, connection: sqlite3.Connection, path: Path, token: trio.lowlevel.TrioToken) -> None:
         self._connection = connection
@@ -90,37 +93,37 @@ class Writer:
         self._queue: queue.SimpleQueue[Ticket | None] = queue.SimpleQueue()
         self._thread = threading.Thread(target=self._run, name="fleettrio-store")
         self._closed = False
-        self._waits: Ticket | None = None
-        self._is_in_wal = True
+        self._last_deferred: Ticket | None = None
+        self._needs_checkpoint = True
         self.commits = 0
-        """Commits so far."""
+        """Number of successful commits."""
         self.transactions = 0
-        """Transactions so far, failed ones too."""
+        """Number of transactions processed, including failed ones."""
 
     def start(self) -> None:
         self._thread.start()
 
     @property
     def is_waited_with(self) -> bool:
-        """True while something that may wait is not written yet."""
-        return self._waits is not None and not self._waits.is_over
+        """Whether a deferred transaction has yet to be committed."""
+        return self._last_deferred is not None and not self._last_deferred.is_over
 
     def submit(self, work: Transaction | Job, *, may_wait: bool = False) -> Ticket:
-        """Hand over one transaction; never blocks. Raises `StoreError` (`closed`, `backlog`), having taken nothing."""
+        """Queue a transaction without blocking, or raise `StoreError` (`closed` or `backlog`)."""
         if self._closed:
             raise StoreError("the store is closed", reason="closed")
         if self._queue.qsize() >= BACKLOG_LIMIT:
             raise StoreError(
-                f"{BACKLOG_LIMIT} transactions wait for the disk", reason="backlog", hint="look at the load of the disk"
+                f"{BACKLOG_LIMIT} transactions are waiting to be written", reason="backlog", hint="check the disk load"
             )
         ticket = Ticket(work, may_wait=may_wait)
         if may_wait:
-            self._waits = ticket
+            self._last_deferred = ticket
         self._queue.put(ticket)
         return ticket
 
     async def close(self) -> None:
-        """Write what was submitted, then close the connection. Runs to its end (at most `CLOSE_S`) though cancelled."""
+        """Write all queued transactions and close the connection, waiting up to `CLOSE_S` even if cancelled."""
         self._closed = True
         self._queue.put(None)
         with trio.move_on_after(CLOSE_S) as scope:
@@ -144,20 +147,23 @@ class Writer:
         finally:
             self._closed = True
             self._connection.close()
-            self._fail_the_rest(group)
+            self._fail_remaining(group)
 
     def _next_group(self) -> tuple[list[Ticket], bool]:
-        """What waits now, and whether that was the last. Empty after `IDLE_S` without work, once."""
+        """Return the next group to commit and whether the writer is closing.
+
+        After `IDLE_S` without work, return an empty group once to trigger a checkpoint.
+        """
         group: list[Ticket] = []
-        until, patience_s = math.inf, IDLE_S if self._is_in_wal else None
+        until, timeout_s = math.inf, IDLE_S if self._needs_checkpoint else None
         try:
-            while (ticket := self._queue.get(timeout=patience_s)) is not None:
+            while (ticket := self._queue.get(timeout=timeout_s)) is not None:
                 group.append(ticket)
                 if len(group) == GROUP_LIMIT:
                     return group, False
                 now = time.monotonic()
                 until = min(until, now + WAIT_S if ticket.may_wait else now)
-                patience_s = max(0.0, until - now)
+                timeout_s = max(0.0, until - now)
         except queue.Empty:
             return group, False
         return group, True
@@ -165,24 +171,24 @@ class Writer:
     def _commit(self, group: list[Ticket]) -> None:
         self.transactions += len(group)
         try:
-            if self._connection.in_transaction:  # the last roll-back failed with the disk
+            if self._connection.in_transaction:  # a disk error made the previous rollback fail
                 self._connection.execute("ROLLBACK")
             self._connection.execute("BEGIN IMMEDIATE")
-            if not self._write_together(group):
+            if not self._write_batched(group):
                 for ticket in group:
-                    self._write_alone(ticket)
+                    self._write_isolated(ticket)
             self._connection.execute("COMMIT")
             self.commits += 1
-            self._is_in_wal = True
+            self._needs_checkpoint = True
         except sqlite3.Error as error:
             for ticket in group:
                 ticket.fail(store_error(error, "writing the store"))
             self._roll_back()
 
-    def _write_together(self, group: list[Ticket]) -> bool:
-        """The quick way, by table and in few calls. False, with nothing written, when one of them cannot be written.
+    def _write_batched(self, group: list[Ticket]) -> bool:
+        """Write the whole group with batched statements, or write nothing and return False if that is not possible.
 
-        Without a savepoint: from there on SQLite would keep a copy of each page that changes, in a file of its own.
+        This fast path uses no savepoint, because SQLite would copy every page changed after it to a separate journal.
         """
         statements = Statements()
         for ticket in group:
@@ -199,19 +205,19 @@ class Writer:
             return False
         return True
 
-    def _write_alone(self, ticket: Ticket) -> None:
+    def _write_isolated(self, ticket: Ticket) -> None:
         work = ticket.work
         if isinstance(work, Transaction):
             statements = Statements()
             statements.add(work)
             error = self._write(statements.run)
         else:
-            error = self._write(lambda connection: ticket.keep(work(connection)))
+            error = self._write(lambda connection: ticket.set_result(work(connection)))
         if error:
             ticket.fail(store_error(error, "writing rows"))
 
     def _write(self, work: Job) -> Exception | None:
-        """All of it or, with the error returned, nothing. Raises what fails the whole commit."""
+        """Run `work` in a savepoint. Return its error after rolling back, or raise if the whole commit is lost."""
         self._connection.execute("SAVEPOINT work")
         try:
             work(self._connection)
@@ -225,38 +231,38 @@ class Writer:
         return None
 
     def _roll_back(self) -> None:
-        # SQLite has often rolled back already when the disk is full. When even this fails, closing the file does it.
+        # On a full disk SQLite has often rolled back already. If this fails too, closing the connection rolls back.
         with contextlib.suppress(sqlite3.Error):
             if self._connection.in_transaction:
                 self._connection.execute("ROLLBACK")
 
     def _checkpoint(self) -> None:
-        # A full disk or a reader in the middle: the WAL stays as it is, and valid, until the next time.
+        # If the disk is full or a reader is active, the WAL stays valid until the next checkpoint.
         with contextlib.suppress(sqlite3.Error):
-            (is_held_up, *_), *_ = self._connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
-            self._is_in_wal = bool(is_held_up)
+            (is_busy, *_), *_ = self._connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
+            self._needs_checkpoint = bool(is_busy)
 
     def wal_bytes(self) -> int:
-        """Size of the WAL file now."""
+        """Return the current size of the WAL file."""
         try:
             return os.stat(self._wal).st_size
         except FileNotFoundError:
             return 0
 
     def _wake(self, group: list[Ticket]) -> None:
-        # Without a Trio run there is nobody left to wake.
+        # If the Trio run has finished, no waiters remain.
         with contextlib.suppress(trio.RunFinishedError):
             self._token.run_sync_soon(_wake_all, group)
 
-    def _fail_the_rest(self, rest: list[Ticket]) -> None:
-        """Only after a bug in this thread, or for what was submitted while it ended: nobody waits for ever."""
+    def _fail_remaining(self, rest: list[Ticket]) -> None:
+        """Fail the tickets left by a bug in this thread or submitted during shutdown, so that no waiter hangs."""
         with contextlib.suppress(queue.Empty):
             while True:
                 ticket = self._queue.get_nowait()
                 if ticket is not None:
                     rest.append(ticket)
         for ticket in rest:
-            ticket.fail(StoreError("the store was closed before this was written", reason="closed"))
+            ticket.fail(StoreError("the store was closed before the transaction was written", reason="closed"))
         if rest:
             self._wake(rest)
 

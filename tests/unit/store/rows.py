@@ -1,4 +1,4 @@
-"""Rows with plain values, for the tests of the store."""
+"""Row factories with fixed defaults for the store tests."""
 
 from __future__ import annotations
 

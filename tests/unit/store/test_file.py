@@ -1,4 +1,4 @@
-"""The file: lock, schema, damage, a full disk, a killed daemon."""
+"""The store file: locking, migrations, corruption, a full disk and a killed daemon."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def make_file(path: Path, data: bytes) -> None:
 
 
 async def fill(store: Store, written: list[int]) -> None:
-    """Commit message after message until one fails; `written` has those that did not."""
+    """Commit messages until one fails, appending the number of each successful one to `written`."""
     for number in range(1, 10_000):
         await store.submit([commit(number)], NOW).done()
         written.append(number)
@@ -53,28 +53,29 @@ def value(path: Path, sql: str) -> object:
         return connection.execute(sql).fetchone()[0]
 
 
-async def refusal(path: Path) -> StoreError:
+async def open_error(path: Path) -> StoreError:
     with pytest.raises(StoreError) as caught:
         async with open_store(path):
             pass
     return caught.value
 
 
-async def test_only_we_may_read_it(store: Store) -> None:
+async def test_files_are_accessible_only_to_owner(store: Store) -> None:
     await store.submit([commit(1)], NOW).done()
     for file in store.path.parent.iterdir():
         assert stat.S_IMODE(file.stat().st_mode) == 0o600
 
 
 async def test_a_second_daemon_is_refused(store: Store) -> None:
-    error = await refusal(store.path)
+    error = await open_error(store.path)
     assert error.reason == "locked"
-    assert f"another fleettrio daemon (pid {os.getpid()}) holds {store.path}" in str(error)
+    assert f"pid {os.getpid()}" in str(error)
+    assert str(store.path) in str(error)
     assert "fleettrio down" in error.hint
     await store.submit([commit(1)], NOW).done()
 
 
-async def test_the_lock_ends_with_the_store(path: Path) -> None:
+async def test_closing_store_releases_lock(path: Path) -> None:
     for _ in range(2):
         async with open_store(path) as store:
             await store.probe()
@@ -84,13 +85,13 @@ async def test_a_newer_schema_is_refused_unchanged(path: Path) -> None:
     async with open_store(path, migrations=NEXT) as store:
         await store.submit([commit(1)], NOW).done()
     before = content(path)
-    error = await refusal(path)
+    error = await open_error(path)
     assert error.reason == "newer-schema"
     assert error.hint
     assert content(path) == before
 
 
-async def test_a_migration_keeps_a_copy(path: Path) -> None:
+async def test_migration_makes_backup(path: Path) -> None:
     async with open_store(path, at=NOW) as store:
         await store.submit([commit(1)], NOW).done()
     async with open_store(path, migrations=NEXT) as store:
@@ -106,15 +107,15 @@ async def test_a_migration_keeps_a_copy(path: Path) -> None:
 async def test_a_migration_that_fails_changes_nothing(path: Path) -> None:
     async with open_store(path) as store:
         await store.submit([commit(1)], NOW).done()
-    with pytest.raises(StoreError, match="opening"):
-        async with open_store(path, migrations=(*NEXT, ("ALTER TABLE nothing ADD COLUMN x",))):
+    with pytest.raises(StoreError, match="missing_table"):
+        async with open_store(path, migrations=(*NEXT, ("ALTER TABLE missing_table ADD COLUMN x",))):
             pass
     assert value(path, "PRAGMA user_version") == len(MIGRATIONS)
     async with open_store(path) as store:
         assert await store.known([(msg_id(1), WORKER)]) == [inbox_row(1)]
 
 
-async def test_a_new_store_leaves_no_copy(store: Store) -> None:
+async def test_new_store_has_no_backup(store: Store) -> None:
     assert not list(store.path.parent.glob("*.v*"))
 
 
@@ -122,12 +123,12 @@ async def test_a_database_of_another_program_is_refused(path: Path) -> None:
     path.parent.mkdir()
     with contextlib.closing(sqlite3.connect(path)) as connection:
         connection.execute("CREATE TABLE theirs(x)")
-    assert (await refusal(path)).reason == "foreign"
+    assert (await open_error(path)).reason == "foreign"
 
 
 async def test_a_damaged_file_is_refused_and_kept(path: Path) -> None:
     make_file(path, b"this is no database" * 500)
-    error = await refusal(path)
+    error = await open_error(path)
     assert error.reason == "corrupt"
     assert "integrity_check" in error.hint
     assert content(path) == b"this is no database" * 500
@@ -154,19 +155,19 @@ async def test_a_kill_loses_nothing_that_was_acknowledged(path: Path) -> None:
 @pytest.fixture
 def small_disk(tmp_path: Path) -> Iterator[Path]:
     if sys.platform != "linux" or os.geteuid() != 0:
-        pytest.skip("needs root to mount a small filesystem; the file size limit below stands in for it")
+        pytest.skip("mounting a small filesystem needs root; the file size limit test covers the same path")
     folder = tmp_path / "disk"
     folder.mkdir()
     mounted = subprocess.run(
         ["mount", "-t", "tmpfs", "-o", "size=1500k,mode=700", "tmpfs", folder], capture_output=True
     )
     if mounted.returncode != 0:
-        pytest.skip("this container may not mount")
+        pytest.skip("this container cannot mount filesystems")
     yield folder
     subprocess.run(["umount", folder], check=True)
 
 
-async def test_a_full_disk_is_told_and_gets_over(small_disk: Path) -> None:
+async def test_store_reports_full_disk_and_recovers(small_disk: Path) -> None:
     path, written = small_disk / "store.db", list[int]()
     ballast = small_disk / "ballast"
     make_file(ballast, b"x" * 700_000)
@@ -190,18 +191,18 @@ async def test_a_full_disk_is_told_and_gets_over(small_disk: Path) -> None:
         assert value(path, "PRAGMA integrity_check") == "ok"
 
 
-async def test_a_file_that_may_not_grow_is_told_and_gets_over(path: Path) -> None:
+async def test_store_reports_file_size_limit_and_recovers(path: Path) -> None:
     with child("write_until_full.py", path) as process:
         output, _ = process.communicate(timeout=180)
-    told = json.loads(output)
-    assert told["reason"] in {"disk-full", "io"}
-    assert told["written"] > 0
+    report = json.loads(output)
+    assert report["reason"] in {"disk-full", "io"}
+    assert report["written"] > 0
     async with open_store(path) as store:
-        assert len(await store.inbox_rows(None, limit=10_000)) == told["written"] + 1
+        assert len(await store.inbox_rows(None, limit=10_000)) == report["written"] + 1
         assert value(path, "PRAGMA integrity_check") == "ok"
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="the table of mounts is Linux's")
+@pytest.mark.skipif(sys.platform != "linux", reason="needs /proc/self/mounts")
 def test_filesystem_of(tmp_path: Path) -> None:
     assert filesystem_of(Path("/proc/self")) == "proc"
     assert filesystem_of(tmp_path / "not" / "there") not in {"", "proc"}
@@ -211,12 +212,12 @@ async def test_a_shared_filesystem_is_refused(path: Path, tmp_path: Path, monkey
     mounts = tmp_path / "mounts"
     mounts.write_text(f"/dev/vda / ext4 rw 0 0\nserver:/home {tmp_path} nfs4 rw 0 0\n")
     monkeypatch.setattr("fleettrio.store.lock._MOUNTS", mounts)
-    error = await refusal(path)
+    error = await open_error(path)
     assert "nfs4" in str(error)
     assert "FLEETTRIO_HOME" in error.hint
 
 
-async def test_an_agent_of_an_older_store_is_known_again_without_a_session(path: Path) -> None:
+async def test_entity_from_older_schema_loads_with_defaults(path: Path) -> None:
     async with open_store(path, migrations=MIGRATIONS[:2]):
         pass
     values = dict(zip(ENTITY.fields, ENTITY.values(Entity(gid=WORKER, name="worker", salt=b"s" * 16)), strict=True))

@@ -1,4 +1,4 @@
-"""What is written is read back as the same rows."""
+"""Writing, querying and pruning rows."""
 
 from __future__ import annotations
 
@@ -93,7 +93,7 @@ async def test_record_alone_has_no_body(store: Store) -> None:
     assert (await store.known([(msg_id(1), WORKER)])) == [inbox_row(1, state=InboxState.RECALLED)]
 
 
-async def test_sent_row_keeps_what_was_signed(store: Store) -> None:
+async def test_sent_row_update_keeps_signed_bytes(store: Store) -> None:
     signed = sent_row(1, answered_by=msg_id(3), re=msg_id(2), recalling=True)
     await store.submit([RecordSent(signed)], NOW).done()
     update = msgspec.structs.replace(signed, state=SentState.CONFIRMED, header=b"", sig=b"", proof=b"", recalling=False)
@@ -104,7 +104,7 @@ async def test_sent_row_keeps_what_was_signed(store: Store) -> None:
     assert await store.sent_known([(msg_id(5), WORKER), (msg_id(1), WORKER)]) == [None, kept]
 
 
-async def test_load_has_what_a_start_needs(path: Path) -> None:
+async def test_load_returns_start_up_state(path: Path) -> None:
     late = WallMs(NOW + 2 * HOUR)
     worker = entity("worker", groups=("a", "b"), wakes=True, full=True, token_hash=b"hash", rev=4)
     async with open_store(path, at=NOW) as store:
@@ -174,7 +174,7 @@ async def test_inbox_and_sent_lists(store: Store) -> None:
     assert await store.last_sent(Gid("nobody")) is None
 
 
-async def test_last_in_goes_by_the_moment_of_the_injection(store: Store) -> None:
+async def test_last_delivered_orders_by_delivery_time(store: Store) -> None:
     assert await store.last_in(WORKER) is None
     await store.submit(
         [
@@ -190,43 +190,43 @@ async def test_last_in_goes_by_the_moment_of_the_injection(store: Store) -> None
     assert last.seq == 1
 
 
-async def test_a_reply_goes_to_the_newest_that_wants_one_and_never_to_an_answer(store: Store) -> None:
-    def came(number: int, at: int, kind: str, **changes: object) -> StoreMessage:
+async def test_reply_target_prefers_messages_that_want_a_reply_and_skips_asks(store: Store) -> None:
+    def received(number: int, at: int, kind: str, **changes: object) -> StoreMessage:
         return commit(number, state=InboxState.DRAINED, at=WallMs(NOW + at), kind=kind, **changes)
 
-    await store.submit([came(1, 10, "ANSWER"), came(2, 20, "ASK")], NOW).done()
+    await store.submit([received(1, 10, "ANSWER"), received(2, 20, "ASK")], NOW).done()
     assert await store.last_to_reply(WORKER) is None
-    await store.submit([came(3, 5, "BROADCAST")], NOW).done()
+    await store.submit([received(3, 5, "BROADCAST")], NOW).done()
     assert (await store.last_to_reply(WORKER)).seq == 3  # type: ignore[union-attr]
-    await store.submit([came(4, 3, "SEND", wants_reply=True)], NOW).done()
+    await store.submit([received(4, 3, "SEND", wants_reply=True)], NOW).done()
     assert (await store.last_to_reply(WORKER)).seq == 4  # type: ignore[union-attr]
-    await store.submit([came(5, 4, "REPLY")], NOW).done()
+    await store.submit([received(5, 4, "REPLY")], NOW).done()
     assert (await store.last_to_reply(WORKER)).seq == 5  # type: ignore[union-attr]
 
 
-async def test_find_takes_an_ending_else_a_beginning_of_at_least_four(store: Store) -> None:
-    twin = MsgId("01979c00-ffff-7000-8000-0000cafe0001")
+async def test_find_matches_suffix_then_prefix_of_at_least_four_characters(store: Store) -> None:
+    same_suffix = MsgId("01979c00-ffff-7000-8000-0000cafe0001")
     await store.submit(
-        [commit(0xCAFE0001), commit(0xBEEF0001), commit(7, msg_id=twin), RecordSent(sent_row(0xCAFE0001))], NOW
+        [commit(0xCAFE0001), commit(0xBEEF0001), commit(7, msg_id=same_suffix), RecordSent(sent_row(0xCAFE0001))], NOW
     ).done()
     inbox, sent = await store.find("cafe0001")
-    assert [row.msg_id for row in inbox] == [msg_id(0xCAFE0001), twin]
+    assert [row.msg_id for row in inbox] == [msg_id(0xCAFE0001), same_suffix]
     assert [row.msg_id for row in sent] == [msg_id(0xCAFE0001)]
     assert len((await store.find("0001"))[0]) == 3
     assert len((await store.find("EF0001"))[0]) == 1
-    assert len((await store.find(twin))[0]) == 1
-    assert [row.msg_id for row in (await store.find(twin[:11].upper()))[0]] == [twin]
+    assert len((await store.find(same_suffix))[0]) == 1
+    assert [row.msg_id for row in (await store.find(same_suffix[:11].upper()))[0]] == [same_suffix]
     begin_and_end = commit(8, msg_id=MsgId("01979c00-0000-7000-8000-000001979c00"))
     assert len((await store.find("01979c00"))[0]) == 3
     await store.submit([begin_and_end], NOW).done()
     assert [row.msg_id for row in (await store.find("01979c00"))[0]] == [begin_and_end.row.msg_id]
     with pytest.raises(StoreError):
         await store.find("\ud800abcd")
-    for nothing in ("001", "", "%001", "____", "1" + twin):
+    for nothing in ("001", "", "%001", "____", "1" + same_suffix):
         assert await store.find(nothing) == ([], [])
 
 
-async def test_by_trace_takes_an_ending_else_a_beginning(store: Store) -> None:
+async def test_by_trace_matches_suffix_then_prefix(store: Store) -> None:
     other = TraceId("00" * 15 + "36")
     await store.submit([commit(1), commit(2, trace_id=other), RecordSent(sent_row(3))], NOW).done()
     inbox, sent = await store.by_trace(TRACE)
@@ -237,7 +237,7 @@ async def test_by_trace_takes_an_ending_else_a_beginning(store: Store) -> None:
     assert ([row.seq for row in inbox], [row.msg_id for row in sent]) == ([1], [msg_id(3)])
 
 
-async def test_an_idempotency_key_stands_for_its_first_messages(store: Store) -> None:
+async def test_idempotency_key_keeps_its_first_messages(store: Store) -> None:
     await store.submit([RecordKey("k", LEAD, (msg_id(1), msg_id(2)))], NOW).done()
     await store.submit([RecordKey("k", LEAD, (msg_id(3),))], NOW).done()
     assert await store.key("k", LEAD) == (msg_id(1), msg_id(2))
@@ -270,31 +270,31 @@ async def test_the_journal_has_each_state_once(store: Store) -> None:
     ]
     assert [line.what for line in await store.journal(trace_id=TRACE)] == ["waiting", "injected", "refused"]
     assert [line.what for line in await store.journal([msg_id(5)], TRACE, limit=2)] == ["injected", "refused"]
-    assert notes(store.path) == ["refused", "agent working"]
+    assert journal_entries(store.path) == ["refused", "agent working"]
     refused = (await store.journal([msg_id(8)]))[0]
     assert (refused.reason, refused.detail, refused.gid) == ("expired", "since 14:02", WORKER)
 
 
-async def test_of_one_moment_a_message_is_accepted_then_comes_then_goes_on(store: Store) -> None:
-    """Between neighbours all of it may be one commit, at either end."""
+async def test_simultaneous_journal_entries_are_in_causal_order(store: Store) -> None:
+    """For a local message, the sender's and recipient's entries can all be in one commit."""
     sent = sent_row(1, at=NOW)
     held = msgspec.structs.replace(sent, state=SentState.HELD, said_by="peer")
     await store.submit([commit(1), RecordSent(sent), RecordSent(held, sent)], NOW).done()
     assert [line.what for line in await store.journal([msg_id(1)])] == ["accepted", "waiting", "held"]
 
 
-async def test_what_befell_a_message_outlives_its_row(store: Store) -> None:
-    arrived, told = WallMs(NOW - 3 * DAY), WallMs(NOW - 3 * DAY + 40)
+async def test_message_history_survives_pruning_of_its_row(store: Store) -> None:
+    arrived, reported = WallMs(NOW - 3 * DAY), WallMs(NOW - 3 * DAY + 40)
     row = inbox_row(1, arrived_at=arrived, at=arrived, expires_at=WallMs(NOW - DAY))
     failed = msgspec.structs.replace(row, state=InboxState.FAILED, reason='no "tab"', detail="a\nb", notified=False)
     await store.submit([StoreMessage(row, b"header", b"body", b"", b"")], arrived).done()
     await store.submit([RecordInbox(failed, row)], arrived).done()
-    await store.submit([RecordInbox(msgspec.structs.replace(failed, notified=True), failed)], told).done()
+    await store.submit([RecordInbox(msgspec.structs.replace(failed, notified=True), failed)], reported).done()
     lines = await store.journal([msg_id(1)])
     assert [(line.at, line.what, line.reason, line.detail, line.ms) for line in lines] == [
         (arrived, "waiting", "", "", 0),
         (arrived, "failed", 'no "tab"', "a\nb", 0),
-        (told, "told", "failed", "", 40),
+        (reported, "told", "failed", "", 40),
     ]
     assert (await store.prune(NOW)).inbox == 1
     assert await store.known([(msg_id(1), WORKER)]) == [None]
@@ -302,8 +302,8 @@ async def test_what_befell_a_message_outlives_its_row(store: Store) -> None:
     assert await store.journal(trace_id=TRACE) == lines
 
 
-async def test_a_row_that_changes_twice_in_one_commit_is_as_it_is_at_the_end(store: Store) -> None:
-    """Of each state there is a step; what neither change is about stays as it was."""
+async def test_row_changed_twice_in_one_commit_has_final_state(store: Store) -> None:
+    """The history has a line for each state, and untouched columns keep their values."""
     accepted = sent_row(1, header=b"signed", at=NOW)
     bare = msgspec.structs.replace(accepted, header=b"", sig=b"", proof=b"")
     confirmed = msgspec.structs.replace(bare, state=SentState.CONFIRMED, at=WallMs(NOW + 1))
@@ -315,7 +315,7 @@ async def test_a_row_that_changes_twice_in_one_commit_is_as_it_is_at_the_end(sto
     assert [line.what for line in await store.journal([msg_id(1)])] == ["accepted", "confirmed", "drained"]
 
 
-async def test_a_change_of_a_row_that_was_forgotten_writes_it_whole(store: Store) -> None:
+async def test_update_of_missing_row_inserts_it(store: Store) -> None:
     kept, lost = sent_row(1), sent_row(2)
     await store.submit([RecordSent(kept)], NOW).done()
     changed = [msgspec.structs.replace(row, state=SentState.DRAINED) for row in (kept, lost)]
@@ -324,26 +324,26 @@ async def test_a_change_of_a_row_that_was_forgotten_writes_it_whole(store: Store
     assert [line.what for line in await store.journal([msg_id(1)])] == ["accepted", "drained"]
 
 
-async def test_a_message_takes_the_place_of_a_tombstone_in_the_same_commit(store: Store) -> None:
-    grave = inbox_row(1, leaf=Leaf(b""), state=InboxState.RECALLED, seq=7)
-    await store.submit([RecordInbox(grave)], NOW).done()
-    noted = msgspec.structs.replace(grave, notified=False)
+async def test_message_replaces_tombstone_within_one_commit(store: Store) -> None:
+    tombstone = inbox_row(1, leaf=Leaf(b""), state=InboxState.RECALLED, seq=7)
+    await store.submit([RecordInbox(tombstone)], NOW).done()
+    updated = msgspec.structs.replace(tombstone, notified=False)
     row = inbox_row(1)
-    await store.submit([RecordInbox(noted, grave), commit(1), RecordInbox(row, noted)], NOW).done()
+    await store.submit([RecordInbox(updated, tombstone), commit(1), RecordInbox(row, updated)], NOW).done()
     assert await store.known([(msg_id(1), WORKER)]) == [row]
 
 
-async def test_prune_keeps_to_its_bounds(store: Store) -> None:
+async def test_prune_respects_retention_periods(store: Store) -> None:
     final = InboxState.INJECTED
     arrived = WallMs(NOW - 2 * DAY)
     old, recent = WallMs(arrived - 1), WallMs(NOW - 30 * MINUTE)
     await store.submit(
         [
-            commit(1, state=final, arrived_at=old, expires_at=WallMs(NOW - MINUTE - 1)),  # goes
-            commit(2, state=final, arrived_at=arrived, expires_at=WallMs(NOW - DAY)),  # 48 h are not over
-            commit(3, state=final, arrived_at=old, expires_at=WallMs(NOW - MINUTE)),  # 60 s are not over
+            commit(1, state=final, arrived_at=old, expires_at=WallMs(NOW - MINUTE - 1)),  # pruned
+            commit(2, state=final, arrived_at=arrived, expires_at=WallMs(NOW - DAY)),  # within 48 h
+            commit(3, state=final, arrived_at=old, expires_at=WallMs(NOW - MINUTE)),  # within 60 s of expiry
             commit(4, arrived_at=old, expires_at=WallMs(NOW - DAY)),  # open
-            commit(5, state=final, arrived_at=old, expires_at=WallMs(NOW - DAY), notified=False),  # owed
+            commit(5, state=final, arrived_at=old, expires_at=WallMs(NOW - DAY), notified=False),  # receipt pending
             commit(
                 6, state=final, arrived_at=WallMs(NOW - 40 * DAY), expires_at=WallMs(NOW - 39 * DAY), notified=False
             ),
@@ -358,10 +358,10 @@ async def test_prune_keeps_to_its_bounds(store: Store) -> None:
 
     await store.submit(
         [
-            sent(1, failed, fortnight - 1),  # goes
+            sent(1, failed, fortnight - 1),  # pruned
             sent(2, failed, fortnight),
             sent(3, unknown, fortnight - 1),
-            sent(4, unknown, month - 1),  # goes
+            sent(4, unknown, month - 1),  # pruned
             sent(5, failed, fortnight - 1, WallMs(NOW + 1)),
         ],
         NOW,
@@ -383,7 +383,7 @@ async def test_prune_keeps_to_its_bounds(store: Store) -> None:
     assert (await store.prune(NOW)).is_empty
 
 
-async def test_prune_of_the_journal(store: Store) -> None:
+async def test_prune_deletes_old_journal_entries(store: Store) -> None:
     def note(number: int, at: int) -> None:
         store.submit([AppendJournal(f"n{number}", None, None, None, "", "")], WallMs(at))
 
@@ -392,16 +392,16 @@ async def test_prune_of_the_journal(store: Store) -> None:
     note(600, NOW - 14 * DAY)
     note(601, NOW)
     assert (await store.prune(NOW)).journal == 600
-    assert notes(store.path) == ["n600", "n601"]
+    assert journal_entries(store.path) == ["n600", "n601"]
     assert (await store.prune(WallMs(NOW + 20 * DAY))).journal == 2
 
 
 async def test_the_journal_is_capped(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
-    # The cap is a word of the statement.
+    # The limit is a literal in the SQL statement.
     monkeypatch.setattr(retention, "_DROP_JOURNAL", retention._DROP_JOURNAL.replace(str(retention.JOURNAL_LIMIT), "10"))
     await store.submit([AppendJournal(f"n{number}", None, None, None, "", "") for number in range(25)], NOW).done()
     assert (await store.prune(NOW)).journal == 15
-    assert notes(store.path) == [f"n{number}" for number in range(15, 25)]
+    assert journal_entries(store.path) == [f"n{number}" for number in range(15, 25)]
 
 
 async def test_probe_leaves_nothing_behind(store: Store) -> None:
@@ -427,8 +427,8 @@ async def test_each_table_has_a_column_per_field(store: Store) -> None:
         (q._INBOX[True, True], "ledger_open"),
         (q._SENT_BY, "outbox_sender"),
         (q._SENT_ALL, "outbox_ts"),
-        (q._LAST_IN, "ledger_put_in"),
-        (q._LAST_IN, "ledger_open"),
+        (q._LAST_DELIVERED, "ledger_put_in"),
+        (q._LAST_DELIVERED, "ledger_open"),
         (q._LAST_TO_REPLY, "ledger_put_in"),
         (q._OF_MESSAGE[0][0], "ledger_came"),
         (q._OF_MESSAGE[0][1], "outbox_ts"),
@@ -449,12 +449,18 @@ async def test_queries_use_their_index(store: Store, sql: str, index: str) -> No
 async def test_writing_and_pruning_use_their_index(store: Store) -> None:
     assert "ledger_keep" in plan(store.path, retention._OLD_INBOX)
     assert "outbox_ts" in plan(store.path, retention._DROP_SENT)
-    for sql in (q._KNOWN, *q._WHOLE, *q._OF_MESSAGE[1], *journal._JOURNAL_OF_MESSAGES[:2], LEDGER.change((True,))):
+    for sql in (
+        q._RECEIVED,
+        *q._BY_FULL_ID,
+        *q._OF_MESSAGE[1],
+        *journal._JOURNAL_OF_MESSAGES[:2],
+        LEDGER.change((True,)),
+    ):
         assert "PRIMARY KEY" in plan(store.path, sql)
 
 
-def notes(path: Path) -> list[str]:
-    """What the journal has beside the steps of messages, in the order in which it was written."""
+def journal_entries(path: Path) -> list[str]:
+    """Return the entry names in the `journal` table, in insertion order."""
     with contextlib.closing(sqlite3.connect(path)) as connection:
         return [what for (what,) in connection.execute("SELECT what FROM journal ORDER BY id")]
 

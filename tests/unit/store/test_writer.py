@@ -1,4 +1,4 @@
-"""Group commit, order, and what fails alone."""
+"""Group commit, ordering and the isolation of failed transactions."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ from fleettrio.store.statements import Transaction
 from fleettrio.store.writer import GROUP_LIMIT, Writer
 from tests.unit.store.rows import NOW, commit, inbox_row, msg_id
 
-BOUND_S = 90.0
+TIMEOUT_S = 90.0
 
 
 class Gate:
-    """A job that holds the writer until it is opened, so that the next ones wait together."""
+    """A job that blocks the writer until it is opened, so that later transactions queue up as one group."""
 
     def __init__(self) -> None:
         self.reached = threading.Event()
@@ -31,7 +31,7 @@ class Gate:
 
     def __call__(self, _connection: sqlite3.Connection) -> bool:
         self.reached.set()
-        return self.opened.wait(BOUND_S)
+        return self.opened.wait(TIMEOUT_S)
 
 
 @pytest.fixture
@@ -47,10 +47,10 @@ async def writer(tmp_path: Path) -> AsyncIterator[Writer]:
 
 
 @contextlib.asynccontextmanager
-async def held(writer: Writer) -> AsyncIterator[None]:
+async def blocked(writer: Writer) -> AsyncIterator[None]:
     gate = Gate()
     ticket = writer.submit(gate)
-    assert await trio.to_thread.run_sync(gate.reached.wait, BOUND_S)
+    assert await trio.to_thread.run_sync(gate.reached.wait, TIMEOUT_S)
     try:
         yield
     finally:
@@ -63,15 +63,15 @@ def stored(path: Path, sql: str) -> list[tuple[object, ...]]:
         return connection.execute(sql).fetchall()
 
 
-async def test_what_waits_together_is_one_commit(writer: Writer) -> None:
-    async with held(writer):
+async def test_queued_transactions_share_one_commit(writer: Writer) -> None:
+    async with blocked(writer):
         tickets = [writer.submit(Transaction([commit(n)], NOW)) for n in range(100)]
     for ticket in tickets:
         await ticket.done()
     assert (writer.transactions, writer.commits) == (101, 2)
 
 
-async def test_what_may_wait_goes_with_the_next_commit_in_its_order(writer: Writer, tmp_path: Path) -> None:
+async def test_deferred_transactions_join_next_commit_in_order(writer: Writer, tmp_path: Path) -> None:
     first = writer.submit(Transaction([RecordSetting("order", "1")], NOW), may_wait=True)
     second = writer.submit(Transaction([RecordSetting("order", "2")], NOW), may_wait=True)
     await writer.submit(Transaction([commit(1)], NOW)).done()
@@ -79,18 +79,18 @@ async def test_what_may_wait_goes_with_the_next_commit_in_its_order(writer: Writ
     assert stored(tmp_path / "store.db", "SELECT value FROM setting WHERE key = 'order'") == [("2",)]
 
 
-async def test_what_may_wait_is_written_alone_when_nothing_comes(writer: Writer) -> None:
+async def test_deferred_transaction_commits_alone_after_timeout(writer: Writer) -> None:
     with trio.fail_after(10):
         await writer.submit(Transaction([commit(1)], NOW), may_wait=True).done()
     assert not writer.is_waited_with
 
 
-async def test_what_may_wait_is_there_for_whoever_reads(store: Store) -> None:
+async def test_read_flushes_deferred_transactions(store: Store) -> None:
     store.submit([commit(1)], NOW, may_wait=True)
     assert [row.msg_id for row in await store.inbox_rows(None)] == [msg_id(1)]
 
 
-async def test_nothing_that_may_wait_is_written_for_whoever_knows_newer_states(store: Store) -> None:
+async def test_stale_read_does_not_flush_deferred_transactions(store: Store) -> None:
     store.submit([commit(1)], NOW, may_wait=True)
     commits = store.commits
     await store.find(msg_id(2), or_older=True)
@@ -98,16 +98,16 @@ async def test_nothing_that_may_wait_is_written_for_whoever_knows_newer_states(s
 
 
 async def test_a_group_is_bounded(writer: Writer) -> None:
-    async with held(writer):
+    async with blocked(writer):
         tickets = [writer.submit(Transaction([commit(n)], NOW)) for n in range(GROUP_LIMIT + 1)]
     for ticket in tickets:
         await ticket.done()
     assert writer.commits == 3
 
 
-async def test_a_bad_transaction_takes_no_other_with_it(writer: Writer, tmp_path: Path) -> None:
-    note = AppendJournal("seen", None, None, None, "alpha", "a bad list is written in no part")
-    async with held(writer):
+async def test_invalid_transaction_fails_alone(writer: Writer, tmp_path: Path) -> None:
+    note = AppendJournal("seen", None, None, None, "alpha", "must be rolled back")
+    async with blocked(writer):
         before = writer.submit(Transaction([commit(1)], NOW))
         bad = writer.submit(Transaction([note, RecordInbox(inbox_row(2, depth=2**70))], NOW))
         worse = writer.submit(Transaction([commit(3), RecordSetting("key", "\ud800")], NOW))
@@ -125,8 +125,8 @@ async def test_a_bad_transaction_takes_no_other_with_it(writer: Writer, tmp_path
 
 
 @pytest.mark.parametrize("sizes", [(1,) * 50, (10, 1, 7, 32)])
-async def test_order_of_submit_is_order_of_commit(writer: Writer, tmp_path: Path, sizes: tuple[int, ...]) -> None:
-    """The last one stands, whatever groups they fell into, and the journal has them in their order."""
+async def test_transactions_commit_in_submission_order(writer: Writer, tmp_path: Path, sizes: tuple[int, ...]) -> None:
+    """However transactions are grouped, the last write wins and the journal keeps their order."""
     number, ticket = 0, None
     for size in sizes:
         for _ in range(size):
@@ -152,7 +152,7 @@ async def test_a_cancelled_waiter_does_not_stop_the_write(store: Store) -> None:
     assert await store.known([(msg_id(1), inbox_row(1).gid)]) == [inbox_row(1)]
 
 
-async def test_leaving_writes_what_was_submitted(path: Path) -> None:
+async def test_closing_store_flushes_submitted_transactions(path: Path) -> None:
     with trio.CancelScope() as scope:
         async with open_store(path) as store:
             for number in range(500):
@@ -162,7 +162,7 @@ async def test_leaving_writes_what_was_submitted(path: Path) -> None:
     assert stored(path, "SELECT count(*) FROM ledger") == [(500,)]
 
 
-async def test_a_closed_store_says_so(path: Path) -> None:
+async def test_closed_store_raises_store_error(path: Path) -> None:
     async with open_store(path) as store:
         pass
     with pytest.raises(StoreError) as caught:
@@ -175,7 +175,7 @@ async def test_a_closed_store_says_so(path: Path) -> None:
 async def test_the_wal_is_emptied_when_idle(store: Store) -> None:
     await store.submit([commit(n) for n in range(200)], NOW).done()
     assert store.wal_bytes() > 0
-    with trio.fail_after(BOUND_S):
+    with trio.fail_after(TIMEOUT_S):
         while store.wal_bytes():
             await trio.to_thread.run_sync(threading.Event().wait, 0.02)
     assert store.size_bytes() > 0

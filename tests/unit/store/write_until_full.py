@@ -1,4 +1,4 @@
-"""Child process: writes until its files may not grow any more, then may again. Prints what it met."""
+"""Child process: write up to a file size limit, lift the limit, write again and print the result as JSON."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Child process: commits messages one after the other, several at a time, and prints each that is on the disk."""
+"""Child process: commit messages in batches and print the number of each one once it is durable."""
 
 from __future__ import annotations
 
