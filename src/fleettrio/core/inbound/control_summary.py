@@ -1,4 +1,4 @@
-"""What an order asks for, as a person would type it: its body is for machines, and its raw bytes are never shown."""
+"""Summarise SPAWN, STOP and PAUSE requests in command-line style, because their binary bodies are never shown."""
 
 from __future__ import annotations
 
@@ -14,23 +14,23 @@ from fleettrio.wire.gids import is_gid
 __all__ = ("ALL", "order_words")
 
 ALL = "all"
-"""The target of a pause of everything."""
+"""The PAUSE target that selects all deliveries."""
 
 
 def order_words(kind: str, body: bytes, roster: Roster) -> str:
-    """What is asked for: `spawn coder as w3`. Empty for other kinds, and for what cannot be read."""
-    words = _WORDS.get(kind)
-    if words is None:
+    """Return a summary such as `spawn coder as w3`, or "" for other kinds and malformed bodies."""
+    formatter = _FORMATTERS.get(kind)
+    if formatter is None:
         return ""
     try:
-        return words(body, roster)
+        return formatter(body, roster)
     except MalformedEnvelope:
         return ""
 
 
 def _spawn(body: bytes, _roster: Roster) -> str:
-    asked = SpawnBody.from_bytes(body)
-    return f"spawn {asked.profile}" + (f" as {asked.name}" if asked.name else "")
+    request = SpawnBody.from_bytes(body)
+    return f"spawn {request.profile}" + (f" as {request.name}" if request.name else "")
 
 
 def _stop(body: bytes, roster: Roster) -> str:
@@ -39,12 +39,12 @@ def _stop(body: bytes, roster: Roster) -> str:
 
 
 def _pause(body: bytes, roster: Roster) -> str:
-    asked = PauseBody.from_bytes(body)
-    target = roster.address(Gid(asked.target), HostId("")) if is_gid(asked.target) else asked.target
-    return f"{'pause' if asked.on else 'resume'} {'--all' if asked.target == ALL else target}"
+    request = PauseBody.from_bytes(body)
+    target = roster.address(Gid(request.target), HostId("")) if is_gid(request.target) else request.target
+    return f"{'pause' if request.on else 'resume'} {'--all' if request.target == ALL else target}"
 
 
-_WORDS: Mapping[str, Callable[[bytes, Roster], str]] = {
+_FORMATTERS: Mapping[str, Callable[[bytes, Roster], str]] = {
     Kind.SPAWN: _spawn,
     Kind.STOP: _stop,
     Kind.PAUSE: _pause,

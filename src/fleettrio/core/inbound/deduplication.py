@@ -32,7 +32,7 @@ def known_leaf(row: InboxRow, host: HostId) -> Leaf | None:
 def is_duplicate(message: VerifiedEnvelope, known: Leaf | None) -> bool:
     """Compare `message` with the hash recorded for its id, if any. Raise `Refused` if they differ."""
     if known is not None and known != message.leaf:
-        raise Refused("conflict", f"{message.envelope.msg_id} is known with another content")
+        raise Refused("conflict", f"message {message.envelope.msg_id} was already received with different content")
     return known is not None
 
 

@@ -1,12 +1,14 @@
-"""When a work tree is looked at for a message, and how long a look is good for.
+"""Schedule drift checks, which detect changes to a recipient's worktree since a message was written.
 
-Rules:
-1. At each opportunity to land, never before. What is put into an agent is looked at by its delivery task, between the
-   transport's own look and the mark (`AgentReserved.drift`); what a client fetches, before it is offered.
-2. A look is good for the one opportunity it was made for.
-3. One look at a time for an entity, for all that could be offered. What comes in meanwhile waits for the next.
-4. An answer is the result of the call that waits for it, now: that call does not wait for a look too.
-5. `onStale = drop`: what has drifted ends, undelivered, and its sender is told why.
+Invariants:
+1. The check runs at each delivery attempt, never earlier. For push delivery, the delivery task runs it between the
+   transport's readiness check and the `injecting` commit (`AgentReserved.drift`). For pull delivery, it runs before the
+   message is offered.
+2. A result is valid only for the attempt that requested it.
+3. Each entity has at most one check running, which covers all messages that could be offered. Messages that arrive
+   during a check wait for the next one.
+4. A reply that a call is waiting for is returned immediately, without a check.
+5. With `onStale = drop`, a stale message fails undelivered and its sender receives the reason.
 """
 
 from __future__ import annotations
@@ -28,51 +30,53 @@ STALE_DROPPED = "stale-dropped"
 
 
 def dropped(row: InboxRow, drift: Drift | None) -> End | None:
-    """The end of a message that its sender would rather not have delivered now."""
+    """Return a decision to fail the message if it is stale and its sender asked for stale messages to be dropped."""
     if drift is None or not drift.is_stale or row.on_stale != "drop":
         return None
     return End(InboxState.FAILED, STALE_DROPPED, drift.note)
 
 
 class DriftChecks:
+    """Tracks the drift checks that pull and hook calls are waiting for."""
+
     def __init__(self, roster: Roster) -> None:
         self._roster = roster
-        self._under_way: set[Gid] = set()
-        self._found: dict[Key, Drift | None] = {}
+        self._running: set[Gid] = set()
+        self._results: dict[Key, Drift | None] = {}
 
     def judge(self, row: InboxRow, now: Now) -> Decision | None:
-        """A judge of `gate`."""
+        """Require a drift check for `row`, or apply the result if there is one. This is a `Gate` policy."""
         key = row.key
-        if key in self._found:
-            return dropped(row, self._found[key])
+        if key in self._results:
+            return dropped(row, self._results[key])
         entity = self._roster.entities.get(row.gid)
         return NeedsDriftCheck() if row.has_causal and entity is not None and entity.cwd else None
 
     def ask(self, gid: Gid, rows: Sequence[InboxRow]) -> list[Action]:
-        """Look for these messages, unless a look is under way."""
-        if gid in self._under_way:
+        """Start a drift check for `rows`, unless one is already running for `gid`."""
+        if gid in self._running:
             return []
-        self._under_way.add(gid)
+        self._running.add(gid)
         return [CheckDrift(gid, tuple(rows))]
 
     def is_under_way(self, gid: Gid) -> bool:
-        return gid in self._under_way
+        return gid in self._running
 
     @contextlib.contextmanager
     def using(self, event: DriftChecked) -> Iterator[None]:
-        """While this lasts, what was found is known."""
-        self._under_way.discard(event.gid)
-        self._found = dict(event.found)
+        """Make the results of a finished check available for the duration of the `with` block."""
+        self._running.discard(event.gid)
+        self._results = dict(event.found)
         try:
             yield
         finally:
-            self._found = {}
+            self._results = {}
 
     @property
     def is_at_hand(self) -> bool:
-        return bool(self._found)
+        return bool(self._results)
 
     def note(self, row: InboxRow) -> str:
-        """What is said about the message with the offer that is made now."""
-        drift = self._found.get(row.key)
+        """Return the drift warning to deliver with `row`, or "" if there is none."""
+        drift = self._results.get(row.key)
         return drift.note if drift else ""

@@ -1,8 +1,9 @@
-"""What may land now: every waiting message is judged anew whenever it could be delivered, never when it was sent.
+"""Decide whether a queued message may be delivered now.
 
-Each judge knows one reason why a message does not land: it is over, its flow is held, somebody else has its claim, the
-work tree must be looked at first. The first that holds or ends it is right; they are asked in the order in
-which `parts` names them. A look is taken for what nobody holds or ends. No judge changes anything.
+Policies are evaluated at every delivery attempt, not when the message is sent. Each policy checks one condition: for
+example, the message has expired, its flow is held, another agent has its claim, or the worktree needs a drift check.
+They run in the order of `core.wiring.Components.policies`, and the first `Hold` or `End` wins. A drift check is
+requested only if no policy holds or ends the message. Policies have no side effects.
 """
 
 from __future__ import annotations
@@ -20,19 +21,20 @@ __all__ = ("Decision", "DeliveryPolicies", "End", "Gate", "Hold", "NeedsDriftChe
 
 
 class Hold(msgspec.Struct, frozen=True):
-    """It waits on, and what came later from the same sender with the same `when` waits behind it.
+    """Keep the message queued. Later messages with the same sender and `when` queue behind it.
 
-    Whoever holds it pumps its lane again when that is over; with `until` that is done at that moment.
+    The component that imposed the hold must restart delivery when it lifts the hold. If `until` is set, a timer
+    restarts delivery at that time.
     """
 
     why: str
     passes: bool = False
-    """What came later passes by."""
+    """Whether later messages may overtake the held one."""
     until: WallMs | None = None
 
 
 class End(msgspec.Struct, frozen=True):
-    """It is over, undelivered. A message that was offered once ends `unconfirmed(offered)` instead."""
+    """Finish the message undelivered. If a client may have seen it, it ends as `unconfirmed(offered)` instead."""
 
     state: InboxState
     reason: str = ""
@@ -40,7 +42,7 @@ class End(msgspec.Struct, frozen=True):
 
 
 class NeedsDriftCheck(msgspec.Struct, frozen=True):
-    """The work tree is to be looked at first: for a pull entity the look comes before the offer."""
+    """Check the recipient's worktree for drift before offering or injecting the message."""
 
 
 Decision = Hold | End | NeedsDriftCheck
@@ -59,32 +61,34 @@ class DeliveryPolicies(Protocol):
 
 
 def check_expiry(row: InboxRow, now: Now) -> Decision | None:
-    """Nothing is delivered after `expiresAt`, by this host's clock."""
+    """End the message if `expiresAt` has passed by this host's clock."""
     return End(InboxState.EXPIRED) if row.expires_at <= now.wall else None
 
 
 class Gate:
+    """Applies the delivery policies to queued messages."""
+
     def __init__(self, *, policies: DeliveryPolicies) -> None:
         self._policies = policies
 
     def take(self, row: InboxRow, now: Now, *, is_looked_at: bool = False) -> tuple[Decision | None, list[Action]]:
-        """The last question, when its agent is ready for it: may ask for what only one can have.
+        """Run the final check once the recipient is ready, and acquire the message's claim if it passes.
 
-        `is_looked_at`: the work tree has been looked at for it already.
+        Set `is_drift_checked` if the worktree has already been checked for this attempt.
         """
-        verdict = self.judge(row, now)
-        if verdict is not None and not (is_looked_at and isinstance(verdict, NeedsDriftCheck)):
-            return verdict, []
+        decision = self.judge(row, now)
+        if decision is not None and not (is_looked_at and isinstance(decision, NeedsDriftCheck)):
+            return decision, []
         return self._policies.acquire_claim(row, now)
 
     def judge(self, row: InboxRow, now: Now) -> Decision | None:
-        """Why `row` does not land now; None: it may."""
-        look: NeedsDriftCheck | None = None
-        for judge in self._policies.policies:
-            verdict = judge(row, now)
-            if verdict is None:
+        """Return the decision that prevents delivery of `row` now, or None if it is deliverable."""
+        drift_check: NeedsDriftCheck | None = None
+        for policy in self._policies.policies:
+            decision = policy(row, now)
+            if decision is None:
                 continue
-            if not isinstance(verdict, NeedsDriftCheck):
-                return verdict
-            look = verdict
-        return look
+            if not isinstance(decision, NeedsDriftCheck):
+                return decision
+            drift_check = decision
+        return drift_check

@@ -1,20 +1,21 @@
-"""What an agent takes by a call of its own: a hook, a call left waiting to be woken, its own poll.
+"""At-most-once delivery through a push agent's own calls: a hook, a pending wake-up call or a poll.
 
-    waiting ──the call takes it──► injecting ──seen──► injected
-                                       └──not seen in time, call broken off──► unconfirmed ──seen later──► injected
+    waiting ──returned to a call──► injecting ──confirmed──► injected
+                                        └──timeout, call aborted──► unconfirmed ──confirmed late──► injected
 
-Rules:
-1. What is taken are rows of the forward lane, in its order, judged by `gate` as any delivery; paused, held and closed
-   is for hand-outs what it is for the lane, and nothing overtakes what is just being put in. `injecting` is committed
-   before the call has its result.
-2. One hand-out a message, ever. Nobody can know what became of a result that a client did not confirm: the message is
-   `unconfirmed`, and never handed out or typed again.
-3. A waiting call goes before the transport: `Reserve` is said only for what no such call can take. One that wakes its
-   agent (`rewake`) takes while the agent is idle and nothing else is on its way into it.
-4. Evidence makes it `injected`: its harness shows it, it was answered, its client confirmed; of a poll also that the
-   turn ended by itself. There are 10 s for a hook; a poll is confirmed by the client's next call, so
-   it has the lease of an offer. Evidence that comes later counts, too.
-5. The agent is let alone by the transport until that is known, but for a poll: whoever polls is at work.
+Invariants:
+1. Messages come from the same queue as for push delivery, in the same order and through the same `Gate`. Pauses, holds
+   and suspension apply equally. A message never overtakes one with the same sender and `when` that is being injected.
+   `injecting` is committed before the call returns.
+2. A message is returned at most once. If the client does not confirm it, the outcome cannot be known: the message
+   becomes `unconfirmed` and is never returned or typed again.
+3. Pending calls take precedence over the transport: `Reserve` is emitted only for messages that no call can take. A
+   wake-up call (`rewake`) takes messages only while the agent is idle and has no other delivery in flight.
+4. A message becomes `injected` when the harness reports it, the agent replies to it or the client confirms it. A polled
+   message is also confirmed by the normal end of the turn. The timeout is 10 s for a hook. A poll is confirmed by the
+   client's next call, so its timeout is the pull lease. Late confirmations still count.
+5. The transport does not write to the agent until that outcome is known. Polls are exempt, because a polling agent is
+   already working.
 6. A hook takes at most one message that wants a reply, so that each gets a final message of its own. `now` messages are
    exempt, and so are polls.
 """
@@ -46,25 +47,28 @@ from fleettrio.ids import Gid, Now, Seconds
 __all__ = ("EVIDENCE_S", "POLL", "REWAKE", "HookDelivery")
 
 EVIDENCE_S = 10.0
-MOST_LATE = 256
-"""Of those polls."""
+MAX_LATE_POLLS = 256
+"""Maximum number of timed-out polls that are remembered for late confirmation."""
 POLL, REWAKE = "poll", "rewake"
-_ENDING = ("stopping", "gone")
+_ENDING_STATUSES = ("stopping", "gone")
 
 
 class _Batch(msgspec.Struct):
-    """What one call took: its messages, each with what it comes to when nobody sees it."""
+    """The messages returned to one call."""
 
     gid: Gid
     call: int
     session: str
     via: str
-    unseen: dict[Key, str]
+    pending: dict[Key, str]
+    """Messages awaiting confirmation, each with the reason to record if none arrives."""
     turn: str
-    """The turn that was running then."""
+    """The agent's turn at the time of the call."""
 
 
 class HookDelivery:
+    """Returns queued messages to an agent's hook and poll calls, and tracks their confirmation."""
+
     def __init__(
         self,
         ledger: Ledger,
@@ -75,7 +79,7 @@ class HookDelivery:
         timers: Timers,
         selector: Selector,
         push_delivery: PushDelivery,
-        landed: Callable[..., None],
+        on_delivered: Callable[..., None],
         next_cursor: Callable[[], int],
         *,
         callbacks: CoreCallbacks,
@@ -88,18 +92,18 @@ class HookDelivery:
         self._timers = timers
         self._selector = selector
         self._push_delivery = push_delivery
-        self._landed = landed
+        self._on_delivered = on_delivered
         self._next_cursor = next_cursor
         self._batches: dict[int, _Batch] = {}
-        self._late: dict[int, _Batch] = {}
-        """Polls that were answered, and not confirmed in their time: that may still come."""
+        self._late_polls: dict[int, _Batch] = {}
+        """Polls that timed out unconfirmed. The client may still confirm them."""
         self._callbacks = callbacks
-        self.handlers: Handlers = {HookDeliveryRequested: self._asked, HookDeliveryObserved: self._seen}
-        self.timer_handlers: TimerHandlers = {"handout": lambda name, now: self._in_vain(int(name[0]), now)}
+        self.handlers: Handlers = {HookDeliveryRequested: self._on_requested, HookDeliveryObserved: self._on_observed}
+        self.timer_handlers: TimerHandlers = {"handout": lambda name, now: self._on_timeout(int(name[0]), now)}
 
-    # --- a call takes
+    # --- serving calls
 
-    def _asked(self, event: HookDeliveryRequested, now: Now) -> list[Action]:
+    def _on_requested(self, event: HookDeliveryRequested, now: Now) -> list[Action]:
         call = HookDeliveryCall(
             event.call,
             event.session,
@@ -114,79 +118,84 @@ class HookDelivery:
         return self.begin(call, now)
 
     def begin(self, call: HookDeliveryCall, now: Now) -> list[Action]:
-        """A call begins to wait: it takes what is there for it."""
+        """Register a call and serve it from the queue if possible."""
         self._calls.add_handout(call)
-        return [*self._give(call, now), *self._selector.not_waiting(call)]
+        return [*self._serve(call, now), *self._selector.not_waiting(call)]
 
     def give_all(self, gid: Gid, now: Now) -> list[Action]:
-        """Something may land in this agent: its open calls take it first."""
-        return [action for call in self._calls.handouts_of(gid) for action in self._give(call, now)]
+        """Serve the agent's pending calls. Push delivery calls this before it tries the transport."""
+        return [action for call in self._calls.handouts_of(gid) for action in self._serve(call, now)]
 
     def looked(self, gid: Gid, now: Now) -> list[Action]:
-        """The calls that waited for a look at the work tree go on."""
+        """Resume the calls that were waiting for a drift check."""
         calls = self._calls.handouts_of(gid)
-        return [action for call in calls for action in (*self._give(call, now), *self._selector.not_waiting(call))]
+        return [action for call in calls for action in (*self._serve(call, now), *self._selector.not_waiting(call))]
 
     def is_on_its_way(self, gid: Gid) -> bool:
-        """True while it is not known whether the agent has what its hook was just given."""
+        """Return whether a delivery through one of the agent's hooks is awaiting confirmation."""
         return any(batch.gid == gid and batch.via != POLL for batch in self._batches.values())
 
-    def _give(self, call: HookDeliveryCall, now: Now) -> list[Action]:
-        if not self._may(call, now):
+    def _serve(self, call: HookDeliveryCall, now: Now) -> list[Action]:
+        if not self._can_serve(call, now):
             return []
-        if not self._drift_checks.is_at_hand and (unseen := self._to_look_at(call, now)):
-            return self._drift_checks.ask(call.gid, unseen)
-        held = functools.partial(self._push_delivery.held, now=now)
+        if not self._drift_checks.is_at_hand and (unchecked := self._needing_drift_check(call, now)):
+            return self._drift_checks.ask(call.gid, unchecked)
+        on_hold = functools.partial(self._push_delivery.held, now=now)
         tasks = None if call.via == POLL else int(call.takes_task)
-        picked = self._selector.among(self._in_order(call), held, now, most=call.most, room=call.room, tasks=tasks)
-        actions = picked.actions
-        if picked.rows:
+        selection = self._selector.among(
+            self._candidates(call), on_hold, now, most=call.most, room=call.room, tasks=tasks
+        )
+        actions = selection.actions
+        if selection.rows:
             self._calls.end(call.call)
-            actions += self._hand_out(call, picked.rows, now)
-        elif picked.unseen:
-            actions += self._drift_checks.ask(call.gid, picked.unseen)
+            actions += self._hand_out(call, selection.rows, now)
+        elif selection.unseen:
+            actions += self._drift_checks.ask(call.gid, selection.unseen)
         return [*actions, *(self._ledger.check_full(call.gid, now) if actions else [])]
 
-    def _may(self, call: HookDeliveryCall, now: Now) -> bool:
+    def _can_serve(self, call: HookDeliveryCall, now: Now) -> bool:
         entity = self._roster.entities.get(call.gid)
-        if entity is None or entity.takes != "push" or entity.status in _ENDING:
+        if entity is None or entity.takes != "push" or entity.status in _ENDING_STATUSES:
             return False
         if self._push_delivery.is_shut(call.gid, now):
             return False
-        is_at_rest = entity.status == "idle" and self._push_delivery.being_written(call.gid) is None
-        return call.via != REWAKE or (is_at_rest and not self.is_on_its_way(call.gid))
+        is_idle = entity.status == "idle" and self._push_delivery.being_written(call.gid) is None
+        return call.via != REWAKE or (is_idle and not self.is_on_its_way(call.gid))
 
-    def _in_order(self, call: HookDeliveryCall) -> Iterable[InboxRow]:
-        lane, first = self._ledger.lane(call.gid).in_order(call.sender), self._push_delivery.being_written(call.gid)
-        behind = (first.sender, first.when) if first else None
-        return (row for row in lane if row.when in call.whens and (row.sender, row.when) != behind)
+    def _candidates(self, call: HookDeliveryCall) -> Iterable[InboxRow]:
+        queued, injecting = (
+            self._ledger.lane(call.gid).in_order(call.sender),
+            self._push_delivery.being_written(call.gid),
+        )
+        blocked = (injecting.sender, injecting.when) if injecting else None
+        return (row for row in queued if row.when in call.whens and (row.sender, row.when) != blocked)
 
-    def _to_look_at(self, call: HookDeliveryCall, now: Now) -> list[InboxRow]:
-        """Among those that it would take, those for which the work tree is to be looked at first."""
-        judged = ((row, self._gate.judge(row, now)) for row in self._in_order(call))
-        free = ((row, verdict) for row, verdict in judged if not isinstance(verdict, End | Hold))
-        return [row for row, verdict in islice(free, call.most) if isinstance(verdict, NeedsDriftCheck)]
+    def _needing_drift_check(self, call: HookDeliveryCall, now: Now) -> list[InboxRow]:
+        """Return the messages that `call` would take but that need a drift check first."""
+        decisions = ((row, self._gate.judge(row, now)) for row in self._candidates(call))
+        eligible = ((row, decision) for row, decision in decisions if not isinstance(decision, End | Hold))
+        return [row for row, decision in islice(eligible, call.most) if isinstance(decision, NeedsDriftCheck)]
 
     def _hand_out(self, call: HookDeliveryCall, rows: list[InboxRow], now: Now) -> list[Action]:
         is_working = self._roster.entities[call.gid].status == "working"
-        self._landed(*rows)
+        self._on_delivered(*rows)
         taken = [self._ledger.take_out(row, now, InboxState.INJECTING, self._drift_checks.note(row)) for row in rows]
-        unseen = {row.key: "mid-turn" if is_working and row.when == "now" else "not-observed" for row in rows}
+        pending = {row.key: "mid-turn" if is_working and row.when == "now" else "not-observed" for row in rows}
         cursor = self._next_cursor()
         self._batches[cursor] = _Batch(
-            call.gid, call.call, call.session, call.via, unseen, self._callbacks.current_turn(call.gid)
+            call.gid, call.call, call.session, call.via, pending, self._callbacks.current_turn(call.gid)
         )
         limit = LEASE_S if call.via == POLL else EVIDENCE_S
         self._timers.set(("handout", str(cursor)), Seconds(now.mono + limit))
         records = [RecordInbox(after, row) for after, row in zip(taken, rows, strict=True)]
-        return [*records, Resolve(call.call, Offered(tuple(unseen), cursor))]
+        return [*records, Resolve(call.call, Offered(tuple(pending), cursor))]
 
-    # --- what came of it
+    # --- confirmation
 
-    def _seen(self, event: HookDeliveryObserved, now: Now) -> list[Action]:
+    def _on_observed(self, event: HookDeliveryObserved, now: Now) -> list[Action]:
         keys = [(msg_id, event.gid) for msg_id in event.ids]
-        actions = self._all_arrived(keys, now, event.turn)
-        for row in filter(None, map(self._ledger.get, keys)):  # those that a transport delivered, or is delivering
+        actions = self._confirm_all(keys, now, event.turn)
+        for row in filter(None, map(self._ledger.get, keys)):  # these may have been injected by a transport
             actions += [
                 *self._push_delivery.seen_answered(row, now),
                 *self._callbacks.message_injected(row, now, event.turn),
@@ -194,62 +203,62 @@ class HookDelivery:
         return actions
 
     def turn_over(self, gid: Gid, turn: str, now: Now) -> list[Action]:
-        """The turn of an agent ended by itself: what it polled in it, it has read."""
-        given = [*self._late.values(), *self._batches.values()]
-        polled = [batch for batch in given if batch.gid == gid and batch.via == POLL and turn in ("", batch.turn)]
-        return self._all_arrived([key for batch in polled for key in batch.unseen], now)
+        """Confirm the messages that the agent polled during a turn that has now ended normally."""
+        tracked = [*self._late_polls.values(), *self._batches.values()]
+        polled = [batch for batch in tracked if batch.gid == gid and batch.via == POLL and turn in ("", batch.turn)]
+        return self._confirm_all([key for batch in polled for key in batch.pending], now)
 
     def answered(self, row: InboxRow, now: Now) -> list[Action]:
-        """The agent answered a message before it had shown that it has it."""
+        """Treat the agent's reply to `row` as confirmation, if the delivery still awaits one."""
         key = row.key
-        is_unseen = any(key in batch.unseen for batch in self._batches.values())
-        return [*self._arrived(key, now), *self._after(row.gid, now)] if is_unseen else []
+        is_pending = any(key in batch.pending for batch in self._batches.values())
+        return [*self._confirm(key, now), *self._after_delivery(row.gid, now)] if is_pending else []
 
     def confirmed(self, session: str, cursor: int, now: Now) -> list[Action]:
-        """The client has what its polls got up to `cursor`."""
-        given = {**self._late, **self._batches}
-        batches = [batch for number, batch in given.items() if batch.session == session and number <= cursor]
-        return self._all_arrived([key for batch in batches for key in batch.unseen], now)
+        """Confirm the messages returned to the polls of `session`, up to and including `cursor`."""
+        tracked = {**self._late_polls, **self._batches}
+        batches = [batch for number, batch in tracked.items() if batch.session == session and number <= cursor]
+        return self._confirm_all([key for batch in batches for key in batch.pending], now)
 
-    def _all_arrived(self, keys: Iterable[Key], now: Now, turn: str = "") -> list[Action]:
+    def _confirm_all(self, keys: Iterable[Key], now: Now, turn: str = "") -> list[Action]:
         actions: list[Action] = []
         gids: dict[Gid, None] = {}
         for key in dict.fromkeys(keys):
-            if arrived := self._arrived(key, now, turn):
-                actions += arrived
+            if confirmed := self._confirm(key, now, turn):
+                actions += confirmed
                 gids[key[1]] = None
-        return [*actions, *(action for gid in gids for action in self._after(gid, now))]
+        return [*actions, *(action for gid in gids for action in self._after_delivery(gid, now))]
 
-    def _arrived(self, key: Key, now: Now, turn: str = "") -> list[Action]:
-        """The agent has it, and if nobody thought so any more."""
-        via = next((batch.via for batch in self._batches.values() if key in batch.unseen), "")
-        polls = (batch for batch in (*self._batches.values(), *self._late.values()) if batch.via == POLL)
+    def _confirm(self, key: Key, now: Now, turn: str = "") -> list[Action]:
+        """Mark a message `injected`, even if it has already been recorded as `unconfirmed`."""
+        via = next((batch.via for batch in self._batches.values() if key in batch.pending), "")
+        polls = (batch for batch in (*self._batches.values(), *self._late_polls.values()) if batch.via == POLL)
         turn = turn or next(
-            (batch.turn or self._callbacks.current_turn(batch.gid) for batch in polls if key in batch.unseen), ""
+            (batch.turn or self._callbacks.current_turn(batch.gid) for batch in polls if key in batch.pending), ""
         )
         row = self._ledger.get(key)
         self._forget(key)
-        is_mine = via and row is not None and row.state is InboxState.INJECTING
-        if row is None or not (is_mine or row.state is InboxState.UNCONFIRMED):
+        is_in_flight = via and row is not None and row.state is InboxState.INJECTING
+        if row is None or not (is_in_flight or row.state is InboxState.UNCONFIRMED):
             return []
         done = self._ledger.finish(row, now, InboxState.INJECTED, via=via or row.via)
         return [*done, *self._callbacks.message_injected(self._ledger.get(key) or row, now, turn)]
 
-    def _in_vain(self, cursor: int, now: Now) -> list[Action]:
-        """The time for evidence is over."""
+    def _on_timeout(self, cursor: int, now: Now) -> list[Action]:
+        """Handle the confirmation timeout of a batch."""
         batch = self._batches[cursor]
-        late = msgspec.structs.replace(batch, unseen=dict(batch.unseen))
-        actions = [*self._lost(cursor, "", now), *self._after(batch.gid, now)]
+        late = msgspec.structs.replace(batch, pending=dict(batch.pending))
+        actions = [*self._mark_unconfirmed(cursor, "", now), *self._after_delivery(batch.gid, now)]
         if batch.via == POLL:
-            self._late[cursor] = late
-        if len(self._late) > MOST_LATE:
-            del self._late[next(iter(self._late))]
+            self._late_polls[cursor] = late
+        if len(self._late_polls) > MAX_LATE_POLLS:
+            del self._late_polls[next(iter(self._late_polls))]
         return actions
 
-    def _lost(self, cursor: int, detail: str, now: Now) -> list[Action]:
-        """Nobody knows whether the agent has it, and it never gets it again."""
+    def _mark_unconfirmed(self, cursor: int, detail: str, now: Now) -> list[Action]:
+        """Finish the remaining messages of a batch as `unconfirmed`. They are never delivered again."""
         batch, actions = self._batches[cursor], list[Action]()
-        for key, reason in list(batch.unseen.items()):
+        for key, reason in list(batch.pending.items()):
             self._forget(key)
             row = self._ledger.rows.get(key)
             if row is not None and row.state is InboxState.INJECTING:
@@ -259,39 +268,47 @@ class HookDelivery:
         return actions
 
     def call_ended(self, event: CallEnded, now: Now) -> list[Action]:
-        """A call was broken off after it had taken something; or the client is gone that had to confirm its polls.
+        """Mark messages `unconfirmed` if their call was aborted or their polling client disconnected.
 
-        A hook is always gone: it ends when it has printed what it got.
+        A hook's disconnection is not a failure: the hook process always exits after printing its messages.
         """
         if event.gone:
-            self._late = {number: batch for number, batch in self._late.items() if batch.session != event.session}
+            self._late_polls = {
+                number: batch for number, batch in self._late_polls.items() if batch.session != event.session
+            }
         lost = {
             number: batch.gid
             for number, batch in self._batches.items()
             if batch.call == event.call or (event.gone and batch.session == event.session and batch.via == POLL)
         }
-        actions = [action for number in lost for action in self._lost(number, "its call was broken off", now)]
-        return [*actions, *(action for gid in set(lost.values()) for action in self._after(gid, now))]
+        actions = [action for number in lost for action in self._mark_unconfirmed(number, "the call was aborted", now)]
+        return [*actions, *(action for gid in set(lost.values()) for action in self._after_delivery(gid, now))]
 
     def close(self, gid: Gid, now: Now) -> list[Action]:
-        """The agent is ended: its calls are over, and nobody will see any more what it had been given."""
+        """End the pending calls of a removed agent and mark its in-flight messages `unconfirmed`."""
         calls = [action for call in self._calls.handouts_of(gid) for action in self._calls.nothing_there(call.call)]
-        mine = [number for number, batch in self._batches.items() if batch.gid == gid]
-        self._late = {number: batch for number, batch in self._late.items() if batch.gid != gid}
-        return [*calls, *(action for number in mine for action in self._lost(number, "it was ended", now))]
+        cursors = [number for number, batch in self._batches.items() if batch.gid == gid]
+        self._late_polls = {number: batch for number, batch in self._late_polls.items() if batch.gid != gid}
+        return [
+            *calls,
+            *(action for number in cursors for action in self._mark_unconfirmed(number, "the agent was stopped", now)),
+        ]
 
     def undo(self, row: InboxRow) -> None:
-        """The store could not record a step of it: what stays `injecting` is settled when the store is well again."""
+        """Stop tracking `row` after a failed store write.
+
+        A row that is left in `injecting` is resolved when the store recovers.
+        """
         self._forget(row.key)
 
     def _forget(self, key: Key) -> None:
-        for batches in (self._late, self._batches):
+        for batches in (self._late_polls, self._batches):
             for number, batch in list(batches.items()):
-                if batch.unseen.pop(key, None) is not None and not batch.unseen:
+                if batch.pending.pop(key, None) is not None and not batch.pending:
                     del batches[number]
                     self._timers.cancel(("handout", str(number)))
 
-    def _after(self, gid: Gid, now: Now) -> list[Action]:
-        """What waited for it: the end of an agent, the next message."""
+    def _after_delivery(self, gid: Gid, now: Now) -> list[Action]:
+        """Resume the work that a delivery was blocking: stopping the agent, or delivering its next message."""
         ended = self._callbacks.injection_finished(gid, now)
         return [*ended, *self._push_delivery.pump(gid, now), *self._ledger.check_full(gid, now)]

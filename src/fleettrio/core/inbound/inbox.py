@@ -1,9 +1,10 @@
-"""The recipient's side: from arrival to the one word that is told about a message.
+"""Manage incoming messages from arrival to their terminal status.
 
-Rules:
-1. What comes is taken in (`intake`). What becomes of it is the affair of a lane: `forward` for push entities, and
-   `handouts` where they take it themselves; `offers` for pull entities and for what a waiting call waits for.
-2. A final row answers every event and never changes. Nothing is delivered after `expiresAt`, by this host's clock.
+`Intake` records each message. Push entities then receive it through `PushDelivery`, or through `HookDelivery` if they
+fetch it themselves. `PullDelivery` serves pull entities and calls that are waiting for a reply.
+
+A row in a terminal state tolerates every event and never changes. No message is delivered after its `expiresAt`, by
+this host's clock.
 """
 
 from __future__ import annotations
@@ -38,11 +39,13 @@ from fleettrio.wire.envelope import CONTROL_KINDS, Kind
 __all__ = ("ALL_WHENS", "Inbox")
 
 ALL_WHENS = frozenset({"idle", "turn", "now"})
-POLL_ROOM = 2**31
-"""A poll is bounded by the number of messages."""
+POLL_MAX_CHARS = 2**31
+"""Effectively unlimited: a poll is bounded by its message count, not by size."""
 
 
 class Inbox:
+    """Owns the inbound components and routes the events that concern more than one of them."""
+
     def __init__(
         self,
         ledger: Ledger,
@@ -61,7 +64,7 @@ class Inbox:
     ) -> None:
         self.ledger = ledger
         self.gate = gate
-        self.drift_checks = looks = DriftChecks(roster)
+        self.drift_checks = drift_checks = DriftChecks(roster)
         self.push_delivery = PushDelivery(
             ledger,
             self.gate,
@@ -72,16 +75,16 @@ class Inbox:
             serve_hooks=self._serve_hooks,
             has_hook_delivery=self._has_hook_delivery,
         )
-        self.selector = picks = Selector(ledger, self.gate, looks, calls)
-        self.pull_delivery = PullDelivery(ledger, self.gate, looks, calls, timers, picks, loop_guard.landed)
+        self.selector = selector = Selector(ledger, self.gate, drift_checks, calls)
+        self.pull_delivery = PullDelivery(ledger, self.gate, drift_checks, calls, timers, selector, loop_guard.landed)
         self.hook_delivery = HookDelivery(
             ledger,
             self.gate,
             roster,
-            looks,
+            drift_checks,
             calls,
             timers,
-            picks,
+            selector,
             self.push_delivery,
             loop_guard.landed,
             self.pull_delivery.next_cursor,
@@ -104,7 +107,7 @@ class Inbox:
             seq=seq,
         )
         self._unrecorded: dict[Key, InboxRow] = {}
-        """What came of writes whose result the store could not take."""
+        """Injection outcomes that the store failed to record. They are written when it recovers."""
         self._roster = roster
         self._receipts = receipts
         self._calls = calls
@@ -121,7 +124,10 @@ class Inbox:
         return self.ledger.rows
 
     def start(self, rows: Iterable[InboxRow], now: Now) -> list[Action]:
-        """Take over what the store holds: half-typed messages are never typed again, offers are made again."""
+        """Restore the stored rows at start-up.
+
+        Interrupted injections are never repeated. Unacknowledged offers are queued again.
+        """
         actions: list[Action] = []
         for row in sorted(rows, key=lambda r: r.seq):
             if row.state is InboxState.INJECTING:
@@ -139,57 +145,63 @@ class Inbox:
     # --- calls
 
     def pull(self, call: PullCall, now: Now) -> list[Action]:
-        """A client fetches. An agent that messages are pushed into is offered questions, and takes the rest."""
+        """Serve a pull call.
+
+        A push agent receives only questions by pull delivery. Its other messages go through at-most-once hook delivery.
+        """
         entity = self._roster.entities.get(call.gid)
         call.only_questions = entity is not None and entity.takes == "push"
         actions = self.pull_delivery.pull(call, now)
         if call.only_questions and self._calls.is_pulling(call.call):
-            handout = HookDeliveryCall(
-                call.call, call.session, call.gid, ALL_WHENS, POLL_ROOM, call.limit, POLL, call.sender, call.wait
+            hook_call = HookDeliveryCall(
+                call.call, call.session, call.gid, ALL_WHENS, POLL_MAX_CHARS, call.limit, POLL, call.sender, call.wait
             )
-            actions += self.hook_delivery.begin(handout, now)
+            actions += self.hook_delivery.begin(hook_call, now)
         return actions
 
     def seen_answered(self, row: InboxRow, now: Now) -> list[Action]:
-        """The agent answered a message: it has it, however it came to it."""
+        """Treat a reply to `row` as proof of delivery, whichever path delivered it."""
         pulled = self.pull_delivery.answered(row, now)
         return [*pulled, *self.hook_delivery.answered(row, now), *self.push_delivery.seen_answered(row, now)]
 
     def looked(self, event: DriftChecked, now: Now) -> list[Action]:
-        """The calls that waited for a look at the work tree go on."""
+        """Resume the calls that were waiting for a drift check."""
         with self.drift_checks.using(event):
             actions = [*self.hook_delivery.looked(event.gid, now), *self.pull_delivery.looked(event.gid, now)]
         return [*actions, *self.ledger.check_full(event.gid, now)]
 
     def lease_over(self, cursor: int, now: Now) -> list[Action]:
-        """An offer was not confirmed in time."""
+        """Requeue an offer that the client did not acknowledge in time."""
         gids = self.pull_delivery.gids_in(cursor)
         return [*self.pull_delivery.lease_over(cursor, now), *self.pump_all(gids, now)]
 
     def session_gone(self, session: str, now: Now) -> list[Action]:
-        """A client's connection died: what it was offered waits again, for its agent too."""
+        """Requeue the messages offered to a disconnected client, and restart push delivery to their recipients."""
         gids = self.pull_delivery.gids_of(session)
         return [*self.pull_delivery.session_gone(session, now), *self.pump_all(gids, now)]
 
     def pump_all(self, gids: Iterable[Gid], now: Now) -> list[Action]:
         return [action for gid in gids for action in self.push_delivery.pump(gid, now)]
 
-    # --- ends
+    # --- expiry, cancellation and recovery
 
     def expired(self, gid: Gid, now: Now) -> list[Action]:
-        """The timer of the earliest `expiresAt` of an inbox went off; the wall clock decides."""
-        lane, actions = self.ledger.lane(gid), list[Action]()
-        for row in [row for row in lane if row.expires_at <= now.wall]:
+        """Handle an inbox's expiry timer: finish the messages that have expired by the wall clock, then re-arm it."""
+        queue, actions = self.ledger.lane(gid), list[Action]()
+        for row in [row for row in queue if row.expires_at <= now.wall]:
             actions += self.ledger.finish_undelivered(row, now, InboxState.EXPIRED)
-        if lane.count:
-            self._timers.set(("expiry", gid), at_wall(min(row.expires_at for row in lane), now))
+        if queue.count:
+            self._timers.set(("expiry", gid), at_wall(min(row.expires_at for row in queue), now))
         return [*actions, *self.ledger.check_full(gid, now)]
 
     def recall(self, row: InboxRow, now: Now) -> tuple[InboxRow, list[Action]]:
-        """Its sender's host calls it back: only what was never shown to anybody can be `recalled`."""
+        """Apply a recall from the sender's host, and return the resulting row and actions.
+
+        Only a message that the recipient cannot have seen becomes `recalled`.
+        """
         row = self.ledger.get(row.key) or row
         if row.kind in CONTROL_KINDS:
-            return row, []  # being done; another request undoes it
+            return row, []  # already executing; only another control request can undo it
         if row.state is InboxState.OFFERED:
             self.pull_delivery.end_with_lease(row)
         if row.state is not InboxState.WAITING:
@@ -200,7 +212,10 @@ class Inbox:
         return after, [*actions, *self.ledger.check_full(row.gid, now)]
 
     def close(self, gid: Gid, reason: str, now: Now) -> list[Action]:
-        """The entity is gone for good: what waits for it ends. That is told before anything is said of the agent."""
+        """Finish all open messages of a permanently removed entity.
+
+        Their receipts are sent immediately, so that they precede the announcement of the removal.
+        """
         actions: list[Action] = []
         for row in list(self.ledger.lane(gid)):
             actions += self.ledger.finish_undelivered(row, now, InboxState.FAILED, reason)
@@ -212,18 +227,21 @@ class Inbox:
         return [*actions, *self._receipts.tell(now)]
 
     def revoke(self, host: HostId, now: Now, *, is_coordinator: bool = False) -> list[Action]:
-        """The key of `host` is no longer trusted (by the coordinator): nothing of it that still waits is delivered."""
+        """Finish all queued and offered messages from a host whose key is no longer trusted.
+
+        `is_coordinator` means that the coordinator's fleet file revoked the key, which affects only COORD messages.
+        """
         rows = [row for row in self.rows.values() if (row.kind == Kind.COORD) is is_coordinator]
-        theirs = [row for row in rows if row.from_host == host]
-        actions = self.pull_delivery.end(theirs, now)
-        for row in [row for row in theirs if row.state is InboxState.WAITING]:
+        revoked = [row for row in rows if row.from_host == host]
+        actions = self.pull_delivery.end(revoked, now)
+        for row in [row for row in revoked if row.state is InboxState.WAITING]:
             actions += self.ledger.finish_undelivered(row, now, InboxState.FAILED, "revoked")
-        for gid in {row.gid for row in theirs}:
+        for gid in {row.gid for row in revoked}:
             actions += self.ledger.check_full(gid, now)
         return actions
 
     def undo(self, row: InboxRow, before: InboxRow | None, now: Now) -> None:
-        """The store could not record `row`: it is what it was. What came of a write is remembered all the same."""
+        """Roll `row` back to `before` after a failed store write, but keep any injection outcome to record later."""
         self.ledger.undo(row, before, now)
         self.push_delivery.interrupted(row, now)
         self.pull_delivery.undo(row, before, now)
@@ -232,7 +250,7 @@ class Inbox:
             self._unrecorded[row.key] = row
 
     def recovered(self, now: Now) -> list[Action]:
-        """The store takes writes again: what came of the writes meanwhile is recorded, and deliveries go on."""
+        """Record the injection outcomes that were kept while the store was failing, and restart delivery."""
         actions: list[Action] = []
         for key, result in self._unrecorded.items():
             row = self.rows.get(key)

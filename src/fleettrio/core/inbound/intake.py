@@ -1,9 +1,9 @@
-"""What comes for the inboxes of this host is taken in: checked, committed, judged, and told where it lies.
+"""Record incoming messages, start their delivery and report those that stay queued.
 
-Rules:
-1. Recorded first, acknowledged then. From the commit on the store is the truth, and the broker has nothing to say.
-2. Whatever came together is decided about one by one (`arrive`), then each inbox is served once (`settle`).
-3. A brief that is older than this store is not typed: nobody knows whether it was before (`ledger-lost`).
+Invariants:
+1. A message is committed before it is acknowledged to the broker. From then on the store is the source of truth.
+2. The messages of a batch are recorded one by one (`receive`), then each inbox is served once (`end_batch`).
+3. A message that predates this store is not injected, because it may have been injected already (`ledger-lost`).
 """
 
 from __future__ import annotations
@@ -37,10 +37,12 @@ __all__ = ("LEDGER_LOST", "Intake")
 
 DEFAULT_PRIORITY = 4
 LEDGER_LOST = "ledger-lost"
-"""Older than this store: nobody knows whether it was delivered before."""
+"""Reason code: the message predates this store, so an earlier delivery cannot be ruled out."""
 
 
 class Intake:
+    """Turns verified messages into ledger rows and queues them for delivery."""
+
     def __init__(
         self,
         ledger: Ledger,
@@ -72,45 +74,44 @@ class Intake:
         self._loader = loader
         self._outbox = outbox
         self._seq = seq
-        self._came: dict[Gid, list[Key]] = {}
-        """What came since inboxes were served."""
+        self._batch: dict[Gid, list[Key]] = {}
+        """Messages received in the current batch, by recipient."""
 
     def arrive(self, message: VerifiedEnvelope, gid: Gid, now: Now, sender: Gid | None = None) -> list[Action]:
-        """Take a verified message for `gid`: commit it. It is offered or put in when all is decided that came with it
-        (`settle`); an answer goes to the call that waits for it at once.
+        """Store and queue a verified message for `gid`.
 
-        `sender`: as whom its sender is known here, when that is not as its header says.
+        Delivery starts in `end_batch`, except that a reply goes immediately to a call that is waiting for it. Pass
+        `sender` if this host knows the sender by a different gid from the one in the header.
         """
         entity = self._roster.entities[gid]
         is_push = entity.takes == "push"
-        row, said = self._loop_guard.arrived(
-            self._row_for(message, gid, now, is_told=is_push, sender=sender), message.body, now
+        row, guard_actions = self._loop_guard.arrived(
+            self._row_for(message, gid, now, skip_receipt=is_push, sender=sender), message.body, now
         )
         commit = StoreMessage(row, message.header, message.body, message.sig, message.proof)
         if is_push and row.repeat:
             lost = self._ledger.finish(row, now, InboxState.UNCONFIRMED, reason=LEDGER_LOST)
-            return [commit, *said, *lost, *self._mark_answered(row, now)]
-        actions: list[Action] = [commit, *said]
+            return [commit, *guard_actions, *lost, *self._mark_answered(row, now)]
+        actions: list[Action] = [commit, *guard_actions]
         if message.envelope.causal is not None and not row.has_causal:
-            what = "its `causal` cannot be read: delivered without a look at the work tree"
-            actions.append(AppendJournal("causal", row.msg_id, gid, row.trace_id, row.from_host, "malformed", what))
+            detail = "the `causal` field is malformed; delivering without a drift check"
+            actions.append(AppendJournal("causal", row.msg_id, gid, row.trace_id, row.from_host, "malformed", detail))
         if row.supersedes is not None:
             actions += self._supersedes.replaces(row.supersedes, row, now)
         self._ledger.wait(row, now)
-        self._came.setdefault(gid, []).append(row.key)
+        self._batch.setdefault(gid, []).append(row.key)
         if row.kind == Kind.REPLY and not isinstance(self._gate.judge(row, now), End | Hold):
-            # First it is offered to the call that waits for it; marking the send answered would end that call.
+            # Offer the reply before marking the original answered, which would end the waiting call.
             wait = self._calls.answer_wait(gid, row.re, row.sender)
             actions += self._pull_delivery.answer(wait, [row], now) if wait else []
             actions += self._mark_answered(row, now)
         return actions
 
     def settle(self, now: Now) -> list[Action]:
-        """What came is offered to the calls that wait for it, or put into its agent; what lies then is told to its
-        sender. Once for each inbox, whatever came together."""
-        came, self._came = self._came, {}
+        """Start delivering the current batch, once per inbox, and send receipts for messages that stay queued."""
+        batch, self._batch = self._batch, {}
         actions: list[Action] = []
-        for gid, keys in came.items():
+        for gid, keys in batch.items():
             entity = self._roster.entities.get(gid)
             is_push = entity is not None and entity.takes == "push"
             for pull in [] if is_push else self._calls.pulls_of(gid):
@@ -119,17 +120,20 @@ class Intake:
             for key in keys:
                 row = self._ledger.rows.get(key)
                 if row is not None and row.state is InboxState.WAITING:
-                    actions += self._lies(row, now, is_push=is_push)
+                    actions += self._report_queued(row, now, is_push=is_push)
             actions += self._ledger.check_full(gid, now)
         self._push_delivery.settled()
         return actions
 
-    def _lies(self, row: InboxRow, now: Now, *, is_push: bool) -> list[Action]:
-        """It is over, or waits: its sender is told `held`, unless it is fetched in a moment, or put in."""
-        gid, verdict = row.gid, self._gate.judge(row, now)
-        if isinstance(verdict, End):
-            return self._ledger.finish_undelivered(row, now, verdict.state, verdict.reason, verdict.detail)
-        is_held = row.held != "" if is_push else isinstance(verdict, Hold)
+    def _report_queued(self, row: InboxRow, now: Now, *, is_push: bool) -> list[Action]:
+        """Finish a message that was not delivered on arrival if the gate ends it, or else send a `held` receipt.
+
+        The receipt is skipped or delayed if the message is about to be fetched or injected.
+        """
+        gid, decision = row.gid, self._gate.judge(row, now)
+        if isinstance(decision, End):
+            return self._ledger.finish_undelivered(row, now, decision.state, decision.reason, decision.detail)
+        is_held = row.held != "" if is_push else isinstance(decision, Hold)
         if not is_held:
             if is_push or self._calls.pull_for(gid, row.sender) is not None:
                 return []
@@ -139,24 +143,24 @@ class Intake:
         return self._receipts.owe(row, now)
 
     def still_held(self, gid: Gid, now: Now) -> list[Action]:
-        """What its client has not fetched after all is told."""
+        """Send the delayed `held` receipts for messages that the client did not fetch after all."""
         return [action for row in self._ledger.lane(gid) if not row.notified for action in self._receipts.owe(row, now)]
 
     def let_go(self, gids: Iterable[Gid], now: Now) -> list[Action]:
-        """What was held for these may land: calls that wait for it get it first."""
+        """Restart delivery to `gids` after a hold was lifted. Pending calls are served first."""
         actions: list[Action] = []
         for gid in gids:
-            free = [row for row in self._ledger.lane(gid) if not self._is_held(row, now)]
+            released = [row for row in self._ledger.lane(gid) if not self._is_held(row, now)]
             for wait in self._calls.answer_waits_of(gid):
                 actions += self._pull_delivery.answers_here(wait, now)
             for pull in self._calls.pulls_of(gid):
                 actions += self._pull_delivery.pull(pull, now)
             actions += self._push_delivery.pump(gid, now)
-            actions += [action for row in free for action in self._mark_answered(row, now)]
+            actions += [action for row in released for action in self._mark_answered(row, now)]
         return actions
 
     def _mark_answered(self, reply: InboxRow, now: Now) -> list[Action]:
-        """A REPLY came: the send that it answers is answered. Better than last words is an answer."""
+        """Mark the sent message that `reply` refers to as answered. An explicit reply overrides an automatic one."""
         re = reply.re
         if reply.kind != Kind.REPLY or re is None:
             return []
@@ -173,9 +177,10 @@ class Intake:
         return isinstance(self._gate.judge(row, now), Hold)
 
     def is_before_birth(self, ts: int, host: HostId) -> bool:
-        """True for what was sent, by our clock, before this store was made: it may have been delivered already.
+        """Return whether a message sent at `ts` predates this store and so may have been delivered already.
 
-        Never a neighbour's: it came straight into this store, and no broker gives it again.
+        `ts` is corrected for the clock offset of `host`. Local messages never qualify: they are written straight to
+        this store, so no broker can redeliver them.
         """
         if not self._receipts.is_owed(host):
             return False
@@ -183,25 +188,25 @@ class Intake:
         return ts - (peer.offset_ms if peer else 0) < self._clock_guard.born
 
     def not_taken(self, message: VerifiedEnvelope, gid: Gid, reason: str, now: Now) -> list[Action]:
-        """A neighbour's message that this inbox did not take: another copy of it is not taken either."""
-        row = self._row_for(message, gid, now, is_told=True)
+        """Record that an inbox rejected a local message, so that the broker's copy is dropped as a duplicate."""
+        row = self._row_for(message, gid, now, skip_receipt=True)
         row = msgspec.structs.replace(row, state=InboxState.FAILED, reason=reason)
         self._ledger.recent.put((row.msg_id, gid), row)
         return [RecordInbox(row)]
 
-    def replaced(self, message: VerifiedEnvelope, gid: Gid, grave: InboxRow, now: Now) -> list[Action] | None:
-        """A message whose tombstone is here has come. None: it is not meant by it."""
-        return self._supersedes.came(self.control_row(message, gid, now), grave, now)
+    def replaced(self, message: VerifiedEnvelope, gid: Gid, tombstone: InboxRow, now: Now) -> list[Action] | None:
+        """Apply a tombstone to the message that has now arrived. Return None if the tombstone does not match it."""
+        return self._supersedes.came(self.control_row(message, gid, now), tombstone, now)
 
     def control_row(self, message: VerifiedEnvelope, gid: Gid, now: Now) -> InboxRow:
-        """The row of a request to this gateway itself."""
+        """Build the ledger row for a control request addressed to this gateway."""
         about = order_words(message.envelope.kind, message.body, self._roster)
-        return msgspec.structs.replace(self._row_for(message, gid, now, is_told=True), about=about)
+        return msgspec.structs.replace(self._row_for(message, gid, now, skip_receipt=True), about=about)
 
     def _row_for(
-        self, message: VerifiedEnvelope, gid: Gid, now: Now, *, is_told: bool, sender: Gid | None = None
+        self, message: VerifiedEnvelope, gid: Gid, now: Now, *, skip_receipt: bool, sender: Gid | None = None
     ) -> InboxRow:
-        """`is_told`: its first state is nothing that the sender's host is owed a notice about."""
+        """Build the ledger row for `message`. Set `skip_receipt` if its initial state needs no receipt."""
         envelope = message.envelope
         self._seq += 1
         return InboxRow(
@@ -227,7 +232,7 @@ class Intake:
             auto=bool(envelope.auto),
             depth=envelope.depth or 0,
             repeat=self.is_before_birth(envelope.ts, envelope.host),
-            notified=is_told or not self._receipts.is_owed(envelope.host),
+            notified=skip_receipt or not self._receipts.is_owed(envelope.host),
             to=envelope.spawn_id or ("" if envelope.to == gid else envelope.to),
             turn_id=envelope.turn_id or "",
             has_causal=read_causal(envelope.causal) is not None,

@@ -1,18 +1,20 @@
-"""Offers: messages handed to clients that fetch them, at least once, seen once.
+"""At-least-once delivery to clients that fetch their messages.
 
-    waiting ──pull, or a call that waits for it──► offered ──client confirms──► drained
-       ▲                                              │
-       └──2 min without a word, or its client gone────┘   (marked: may be a repeat)
+An *offer* is a batch of messages leased to a client until the client acknowledges its cursor.
 
-Rules:
-1. `offered` is committed before the client gets the message, so that a crash in between makes a marked repeat and never
-   an unmarked one.
-2. What a client got is confirmed by its own word alone (`confirm(cursor)`, or its reply), never by having been sent.
-3. A question that its client has stays `offered`: what ends it is its answer (`asked`). It goes before all else.
-4. A call that was given up before its client got anything offered nothing: that waits again, and is no repeat. Left to
-   its lease, it would be drained by the client's next word about a later offer.
-5. Called back, replaced or expired while offered: with the end of the lease it is `unconfirmed(offered)`, since nobody
-   can know whether it was read.
+    waiting ──pull, or a call waiting for it──► offered ──client acknowledges──► drained
+       ▲                                           │
+       └──2 min lease expires, or client is gone───┘   (marked `repeat`: a possible redelivery)
+
+Invariants:
+1. `offered` is committed before the client receives the message, so a redelivery after a crash is always marked.
+2. Only the client can acknowledge a message, with `confirm(cursor)` or a reply. Sending it to the client is not enough.
+3. Questions are offered before other messages. An acknowledged question stays `offered` until it is answered
+   (`core.asks.responder`).
+4. If a call is cancelled before the client receives its result, the messages are requeued at once and not marked
+   `repeat`. If they stayed leased, the acknowledgement of a later cursor would drain them.
+5. A message that is recalled, superseded or expires while offered becomes `unconfirmed(offered)` when its lease ends,
+   because the client may have read it.
 """
 
 from __future__ import annotations
@@ -36,7 +38,7 @@ __all__ = ("LEASE_S", "PullDelivery")
 
 LEASE_S = 120.0
 FETCHING_S = 0.25
-"""A client that has fetched or confirmed within this time is taken to come again at once."""
+"""A client that fetched or acknowledged this recently is expected to fetch again immediately."""
 _ANSWERS = (Kind.REPLY, Kind.ANSWER)
 
 
@@ -47,6 +49,8 @@ class _Offer(msgspec.Struct, frozen=True):
 
 
 class PullDelivery:
+    """Offers queued messages to clients and tracks the leases."""
+
     def __init__(
         self,
         ledger: Ledger,
@@ -55,35 +59,35 @@ class PullDelivery:
         calls: CallRegistry,
         timers: Timers,
         selector: Selector,
-        landed: Callable[..., None],
+        on_delivered: Callable[..., None],
     ) -> None:
         self._offers: dict[int, _Offer] = {}
-        self._holder: dict[Key, int] = {}
-        """Which offer has a row now: an older one has lost its say."""
+        self._cursor_by_key: dict[Key, int] = {}
+        """The cursor of each row's current offer. Older offers no longer affect the row."""
         self._cursor = 0
-        self._over: set[Key] = set()
-        """Offered rows that must not be offered again (rule 5)."""
-        self._fetched: dict[Gid, Seconds] = {}
-        """When the client of an entity was last heard to fetch."""
+        self._withdrawn: set[Key] = set()
+        """Offered rows that must not be offered again (invariant 5)."""
+        self._fetched_at: dict[Gid, Seconds] = {}
+        """When each entity's client last fetched or acknowledged messages."""
         self._ledger = ledger
         self._gate = gate
         self._drift_checks = drift_checks
         self._calls = calls
         self._timers = timers
         self._selector = selector
-        self._landed = landed
+        self._on_delivered = on_delivered
 
     def is_fetching(self, gid: Gid, now: Now) -> bool:
-        """True while what waits for `gid` is most likely fetched in a moment."""
-        fetched_at = self._fetched.get(gid)
+        """Return whether the client of `gid` is likely to fetch its queued messages very soon."""
+        fetched_at = self._fetched_at.get(gid)
         return fetched_at is not None and now.mono < fetched_at + FETCHING_S
 
     def pull(self, call: PullCall, now: Now) -> list[Action]:
-        """Offer what waits to a pulling client; nothing there: the call stays open."""
-        picked = self._pick(call.gid, self._to_pull(call), now, call.limit)
-        rows, actions = picked.rows, picked.actions
-        if picked.unseen and not (rows and self._drift_checks.is_at_hand):
-            return [*actions, *self._drift_checks.ask(call.gid, picked.unseen)]
+        """Offer queued messages to a pull call. If none are deliverable, the call stays open."""
+        selection = self._select(call.gid, self._candidates(call), now, call.limit)
+        rows, actions = selection.rows, selection.actions
+        if selection.unseen and not (rows and self._drift_checks.is_at_hand):
+            return [*actions, *self._drift_checks.ask(call.gid, selection.unseen)]
         if not rows:
             return actions
         self._calls.end(call.call)
@@ -91,18 +95,18 @@ class PullDelivery:
         keys = tuple(row.key for row in rows)
         return [*actions, *records, Resolve(call.call, Offered(keys, cursor))]
 
-    def _to_pull(self, call: PullCall) -> Iterator[InboxRow]:
-        yield from self._asks(call.gid, call.sender)
+    def _candidates(self, call: PullCall) -> Iterator[InboxRow]:
+        yield from self._questions(call.gid, call.sender)
         if not call.only_questions:
             yield from (row for row in self._ledger.lane(call.gid).in_order(call.sender) if row.when != CALL)
 
-    def _asks(self, gid: Gid, sender: Gid | None = None) -> Iterator[InboxRow]:
+    def _questions(self, gid: Gid, sender: Gid | None = None) -> Iterator[InboxRow]:
         return (row for row in self._ledger.lane(gid).in_order(sender, CALL) if row.kind == Kind.ASK)
 
     def ask(self, wait: WaitCall, now: Now) -> list[Action]:
-        """Show a waiting call the questions that were asked of it; nothing there: it waits on."""
-        picked = self._pick(wait.gid, self._asks(wait.gid), now)
-        rows, actions = picked.rows, picked.actions
+        """Offer queued questions to a wait call. If there are none, the call stays open."""
+        selection = self._select(wait.gid, self._questions(wait.gid), now)
+        rows, actions = selection.rows, selection.actions
         if not rows:
             return actions
         self._calls.end(wait.call)
@@ -111,55 +115,56 @@ class PullDelivery:
         return [*actions, *records, Resolve(wait.call, WaitResult(tuple(wait.rows.values()), (), cursor, keys))]
 
     def looked(self, gid: Gid, now: Now) -> list[Action]:
-        """The pulls that waited for the look go on."""
+        """Resume the pull calls that were waiting for a drift check."""
         pulls = self._calls.pulls_of(gid)
         return [action for pull in pulls for action in (*self.pull(pull, now), *self._selector.not_waiting(pull))]
 
-    def _pick(self, gid: Gid, waiting: Iterable[InboxRow], now: Now, most: int | None = None) -> Selection:
-        """Which may be offered; what is held till some moment is judged again then."""
+    def _select(self, gid: Gid, waiting: Iterable[InboxRow], now: Now, limit: int | None = None) -> Selection:
+        """Select the messages to offer, and set a timer to retry any that are held until a fixed time."""
 
-        def held(row: InboxRow, hold: Hold) -> None:
+        def on_hold(row: InboxRow, hold: Hold) -> None:
             if hold.until is not None:
                 self._timers.set_if_earlier(("offer", row.gid), at_wall(hold.until, now))
 
-        picked = self._selector.among(waiting, held, now, most=most)
-        picked.actions += self._ledger.check_full(gid, now)
-        return picked
+        selection = self._selector.among(waiting, on_hold, now, most=limit)
+        selection.actions += self._ledger.check_full(gid, now)
+        return selection
 
     def answer(self, wait: WaitCall, rows: list[InboxRow], now: Now) -> list[Action]:
-        """The answers that a waiting call waits for are the result of that call."""
+        """Resolve a wait call with the replies in `rows`."""
         self._calls.end(wait.call)
         cursor, records = self._offer(wait.session, wait.call, rows, now)
         keys = tuple(row.key for row in rows)
-        by = {(row.re, row.sender): row.msg_id for row in rows}
+        reply_ids = {(row.re, row.sender): row.msg_id for row in rows}
         sent = tuple(
-            msgspec.structs.replace(row, answered_by=by.get(key, row.answered_by)) for key, row in wait.rows.items()
+            msgspec.structs.replace(row, answered_by=reply_ids.get(key, row.answered_by))
+            for key, row in wait.rows.items()
         )
         return [*records, Resolve(wait.call, WaitResult(sent, keys, cursor))]
 
     def answers_here(self, wait: WaitCall, now: Now) -> list[Action]:
-        """What a call waits for may have come before it began to, or may land only now."""
-        lane = self._ledger.lane(wait.gid).in_order()
-        rows = [row for row in lane if row.kind in _ANSWERS and (row.re, row.sender) in wait.rows]
-        free = [row for row in rows if not isinstance(self._gate.judge(row, now), Hold)]
-        return self.answer(wait, free, now) if free else []
+        """Resolve a wait call with queued replies, which arrived before the call began or were held until now."""
+        queued = self._ledger.lane(wait.gid).in_order()
+        rows = [row for row in queued if row.kind in _ANSWERS and (row.re, row.sender) in wait.rows]
+        deliverable = [row for row in rows if not isinstance(self._gate.judge(row, now), Hold)]
+        return self.answer(wait, deliverable, now) if deliverable else []
 
     def confirmed(self, session: str, cursor: int, now: Now) -> list[Action]:
-        """The client has what was offered to its session up to `cursor`."""
+        """Acknowledge all offers made to `session`, up to and including `cursor`."""
         actions: list[Action] = []
         for number in [n for n, o in self._offers.items() if o.session == session and n <= cursor]:
-            had = self._close(number)
-            for row in had:
-                self._over.discard(row.key)
+            rows = self._close(number)
+            for row in rows:
+                self._withdrawn.discard(row.key)
                 if row.kind != Kind.ASK:
                     actions += self._ledger.finish(row, now, InboxState.DRAINED, via="pull")
-            for gid in dict.fromkeys(row.gid for row in had):
-                self._fetched[gid] = now.mono
+            for gid in dict.fromkeys(row.gid for row in rows):
+                self._fetched_at[gid] = now.mono
                 actions += self._ledger.check_full(gid, now)
         return actions
 
     def answered(self, row: InboxRow, now: Now) -> list[Action]:
-        """Its recipient replied to it: whoever was offered it has it, also when the lease is over meanwhile."""
+        """Treat a reply to an offered message as its acknowledgement, even if the lease has expired."""
         current = self._ledger.rows.get(row.key)
         if current is None or current.kind == Kind.ASK or not _was_offered(current):
             return []
@@ -167,24 +172,27 @@ class PullDelivery:
         drained = self._ledger.finish(current, now, InboxState.DRAINED, via="pull")
         return [*drained, *self._ledger.check_full(current.gid, now)]
 
-    def lease_over(self, cursor: int, now: Now, *, is_seen: bool = True) -> list[Action]:
-        """Not confirmed in time, or the client is gone: offered again, as a repeat unless nobody can have seen it."""
+    def lease_over(self, cursor: int, now: Now, *, may_be_seen: bool = True) -> list[Action]:
+        """Requeue the messages of an unacknowledged offer, or finish those that must not be offered again.
+
+        Requeued messages are marked `repeat` unless the client cannot have seen them.
+        """
         actions: list[Action] = []
         for row in self._close(cursor):
             key = row.key
-            if key in self._over or row.expires_at <= now.wall:
-                self._over.discard(key)
+            if key in self._withdrawn or row.expires_at <= now.wall:
+                self._withdrawn.discard(key)
                 actions += self._ledger.finish(row, now, InboxState.UNCONFIRMED, reason="offered")
                 actions += self._ledger.check_full(row.gid, now)
                 continue
-            actions += self._ledger.back_to_waiting(row, now, repeat=is_seen or row.repeat)
+            actions += self._ledger.back_to_waiting(row, now, repeat=may_be_seen or row.repeat)
             actions += self._ledger.check_full(row.gid, now)
             if pull := self._calls.pull_for(row.gid, row.sender):
                 actions += self.pull(pull, now)
         return actions
 
     def end(self, rows: Iterable[InboxRow], now: Now) -> list[Action]:
-        """Of these, what is offered ends at once: its inbox or the trust in its sender is gone."""
+        """Finish the offered messages among `rows` now, because their inbox was removed or their sender revoked."""
         actions: list[Action] = []
         for row in [row for row in rows if row.state is InboxState.OFFERED]:
             self.forget(row)
@@ -194,70 +202,71 @@ class PullDelivery:
         return actions
 
     def forget(self, row: InboxRow) -> None:
-        """It is over: no lease, and nobody's word, says anything of it any more."""
+        """Detach a finished message from its offer, so that lease expiry and acknowledgements no longer affect it."""
         key = row.key
-        self._holder.pop(key, None)
-        self._over.discard(key)
+        self._cursor_by_key.pop(key, None)
+        self._withdrawn.discard(key)
 
     def forget_client(self, gid: Gid) -> None:
-        """The entity is gone for good."""
-        self._fetched.pop(gid, None)
+        """Discard the state of a permanently removed entity."""
+        self._fetched_at.pop(gid, None)
 
     def gids_of(self, session: str) -> set[Gid]:
-        """Whose mail is offered to this session."""
+        """Return the recipients of the messages currently offered to `session`."""
         return {gid for offer in self._offers.values() if offer.session == session for _, gid in offer.keys}
 
     def gids_in(self, cursor: int) -> set[Gid]:
-        """Whose mail this offer has."""
+        """Return the recipients of the messages in one offer."""
         offer = self._offers.get(cursor)
         return {gid for _, gid in (offer.keys if offer else ())}
 
     def call_ended(self, call: int, now: Now) -> list[Action]:
-        """The call was given up, and its client did not get what it was resolved with."""
+        """Requeue the messages of a call that was cancelled before the client received its result."""
         cursors = [number for number, offer in self._offers.items() if offer.call == call]
-        return [action for cursor in cursors for action in self.lease_over(cursor, now, is_seen=False)]
+        return [action for cursor in cursors for action in self.lease_over(cursor, now, may_be_seen=False)]
 
     def session_gone(self, session: str, now: Now) -> list[Action]:
-        """A client's connection died: its calls are forgotten, what it was offered waits again."""
+        """Drop the calls of a disconnected client and requeue the messages offered to it."""
         self._calls.end_session(session)
         cursors = [number for number, offer in self._offers.items() if offer.session == session]
         return [action for cursor in cursors for action in self.lease_over(cursor, now)]
 
     def undo(self, row: InboxRow, before: InboxRow | None, now: Now) -> None:
-        """The store could not record a step: what stays offered has a lease of its own from now on."""
+        """Handle a failed store write. A row that rolls back to `offered` gets a new lease of its own."""
         key = row.key
-        self._holder.pop(key, None)
+        self._cursor_by_key.pop(key, None)
         if before is not None and before.state is InboxState.OFFERED:
             self._lease("", None, (key,), now)
 
     def end_with_lease(self, row: InboxRow) -> None:
-        self._over.add(row.key)
+        """Finish `row` when its lease ends instead of offering it again."""
+        self._withdrawn.add(row.key)
 
     def _offer(self, session: str, call: int, rows: list[InboxRow], now: Now) -> tuple[int, list[Action]]:
         self._lease(session, call, tuple(row.key for row in rows), now)
-        self._landed(*rows)
-        self._fetched |= {row.gid: now.mono for row in rows}
+        self._on_delivered(*rows)
+        self._fetched_at |= {row.gid: now.mono for row in rows}
         taken = [self._ledger.take_out(row, now, InboxState.OFFERED, self._drift_checks.note(row)) for row in rows]
         return self._cursor, [RecordInbox(after, row) for after, row in zip(taken, rows, strict=True)]
 
     def next_cursor(self) -> int:
-        """The number of the next offer."""
+        """Allocate the cursor for a new offer."""
         self._cursor += 1
         return self._cursor
 
     def _lease(self, session: str, call: int | None, keys: tuple[Key, ...], now: Now) -> None:
         self.next_cursor()
         self._offers[self._cursor] = _Offer(session, keys, call)
-        self._holder.update(dict.fromkeys(keys, self._cursor))
+        self._cursor_by_key.update(dict.fromkeys(keys, self._cursor))
         self._timers.set(("lease", str(self._cursor)), Seconds(now.mono + LEASE_S))
 
     def _close(self, cursor: int) -> list[InboxRow]:
-        """Take an offer back; returns those of its rows that are still offered by it."""
+        """Remove an offer and return the rows that it still had on lease."""
         self._timers.cancel(("lease", str(cursor)))
         offer = self._offers.pop(cursor, None)
-        keys = [key for key in (offer.keys if offer else ()) if self._holder.get(key) == cursor]
+        keys = [key for key in (offer.keys if offer else ()) if self._cursor_by_key.get(key) == cursor]
         for key in keys:
-            del self._holder[key]
+            del self._cursor_by_key[key]
         rows = [self._ledger.rows.get(key) for key in keys]
         return [row for row in rows if row is not None and row.state is InboxState.OFFERED]
 

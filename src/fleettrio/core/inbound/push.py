@@ -1,17 +1,20 @@
-"""The forward lane: messages put into push entities, at most once.
+"""At-most-once delivery to push entities: a transport injects each message into the agent.
 
     waiting ──gate opens──► injecting ──► injected | unconfirmed
        ▲                        │
        └────nothing written─────┘
 
-Rules:
-1. One message in hand per agent; calls of its own go first (`handouts`). The transport looks first (`Reserve`); then
-   `injecting` is committed, right before the first byte; then it writes (`Inject`). Where a glance shows that the agent
-   would take it at once (`AgentFoundReady`), that mark is in the commit of what has just come.
-2. Whatever happens after the mark, the message is never typed again: a crash leaves `unconfirmed(crashed)`, never
-   `failed`. Only proof that not one byte went in (`nothing-written`) lets it wait again.
-3. Not ready: look again after 0.1 s … 2 s, or as soon as the agent is seen idle. Nothing is polled while nothing waits.
-4. Closed while the store takes no writes, and while the clock is behind what it showed before (`wallmark`).
+Invariants:
+1. Each agent has at most one message in flight, and its own calls are served first (`core.inbound.hook_delivery`). The
+   transport checks readiness (`Reserve`), `injecting` is committed just before the first byte, and then the transport
+   writes (`Inject`). If a non-blocking check has already found the agent ready (`AgentFoundReady`), `injecting` goes
+   into the same commit as the message itself.
+2. After that commit the message is never typed again: a crash leaves `unconfirmed(crashed)`, never `failed`. Only proof
+   that no byte was written (`nothing-written`) requeues it.
+3. If the agent is not ready, delivery is retried with a backoff of 0.1 s to 2 s, or as soon as the agent is seen idle.
+   An agent with an empty queue is not polled.
+4. Delivery is suspended while the store cannot be written, and while the wall clock is behind its high-water mark
+   (`core.state.clock_guard`).
 """
 
 from __future__ import annotations
@@ -34,24 +37,28 @@ from fleettrio.ids import Gid, Now, Seconds, WallMs
 __all__ = ("SCREEN", "PushDelivery")
 
 SCREEN = "screen"
-RETRY_FIRST_S, RETRY_MOST_S = 0.1, 2.0
+RETRY_FIRST_S, RETRY_MAX_S = 0.1, 2.0
 CLOSED = ("away", "stopping", "gone")
-"""States of an agent in which nothing is put into it."""
+"""Agent statuses in which no message is injected."""
 
 
-class _Agent(msgspec.Struct):
-    in_hand: Key | None = None
+class _AgentState(msgspec.Struct):
+    """The delivery state of one agent."""
+
+    in_flight: Key | None = None
     written: Key | None = None
-    """What was in hand when the latest write began."""
+    """The message whose injection began most recently."""
     backoff_s: float = RETRY_FIRST_S
-    why: str = ""
+    wait_reason: str = ""
     since: WallMs = WallMs(0)
     answered: Key | None = None
-    """What it answered before the write was over."""
+    """A message that the agent replied to before its injection finished."""
     may_have_screen_holds: bool = True
 
 
 class PushDelivery:
+    """Drives the injection of queued messages into push agents, one message per agent at a time."""
+
     def __init__(
         self,
         ledger: Ledger,
@@ -59,22 +66,22 @@ class PushDelivery:
         roster: Roster,
         timers: Timers,
         clock_guard: ClockGuard,
-        landed: Callable[[InboxRow], None],
+        on_delivered: Callable[[InboxRow], None],
         *,
         serve_hooks: Callable[[Gid, Now], list[Action]],
         has_hook_delivery: Callable[[Gid], bool],
     ) -> None:
         self.closed = ""
-        """Why nothing at all is delivered; empty: the lane is open."""
-        self._agents: dict[Gid, _Agent] = {}
+        """Why delivery to all agents is suspended, or "" if it is not."""
+        self._agents: dict[Gid, _AgentState] = {}
         self._found_ready: set[Gid] = set()
-        """Agents that would take a message now, while all that came together is decided about."""
+        """Agents known to be ready for a message. Valid only for the current event batch."""
         self._clock_guard = clock_guard
         self._ledger = ledger
         self._gate = gate
         self._roster = roster
         self._timers = timers
-        self._landed = landed
+        self._on_delivered = on_delivered
         self._serve_hooks = serve_hooks
         self._has_hook_delivery = has_hook_delivery
 
@@ -87,51 +94,51 @@ class PushDelivery:
         self.closed = ""
 
     def pump(self, gid: Gid, now: Now) -> list[Action]:
-        """Start the next delivery to a push entity, unless one is in hand or the agent is not there."""
+        """Start the next delivery to a push entity, unless one is in flight or the agent is unavailable."""
         entity = self._roster.entities.get(gid)
         if entity is None or entity.takes != "push":
             return []
-        agent, lane = self._agent(gid), self._ledger.lane(gid)
-        taken = self._serve_hooks(gid, now) if lane.count else []
-        if agent.in_hand or not lane.count:
-            return taken
-        if why := self._why_not(entity):
-            self._note_why(agent, why, now)
-            return taken
+        agent, queued = self._agent(gid), self._ledger.lane(gid)
+        hook_actions = self._serve_hooks(gid, now) if queued.count else []
+        if agent.in_flight or not queued.count:
+            return hook_actions
+        if reason := self._unavailable_reason(entity):
+            self._set_wait_reason(agent, reason, now)
+            return hook_actions
         if self.is_shut(gid, now):
-            return taken
-        row, actions = self._next_free(lane, now)
-        if actions:  # some ended on the way: there may be room again
+            return hook_actions
+        row, actions = self._next_deliverable(queued, now)
+        if actions:  # some messages were finished undelivered, so the inbox may no longer be full
             actions += self._ledger.check_full(gid, now)
         if row is None:
-            return [*taken, *actions]
-        agent.in_hand = (row.msg_id, gid)
+            return [*hook_actions, *actions]
+        agent.in_flight = (row.msg_id, gid)
         self._timers.cancel(("gate", gid))
         if gid in self._found_ready and not row.has_causal:
             self._found_ready.discard(gid)
-            return [*taken, *actions, *self.reserved(AgentReserved(gid, row.msg_id), now)]
-        return [*taken, *actions, Reserve(row)]
+            return [*hook_actions, *actions, *self.reserved(AgentReserved(gid, row.msg_id), now)]
+        return [*hook_actions, *actions, Reserve(row)]
 
     def found_ready(self, event: AgentFoundReady, _: Now) -> list[Action]:
-        """Until everything is decided that came with this."""
+        """Cache a successful readiness check until the end of the event batch."""
         self._found_ready.add(event.gid)
         return []
 
     def settled(self) -> None:
-        """It is: from here on agents may be doing anything."""
+        """Discard cached readiness checks at the end of an event batch."""
         self._found_ready.clear()
 
-    def _why_not(self, entity: Entity) -> str:
-        """Why nothing is put into this agent now; empty: it may be."""
+    def _unavailable_reason(self, entity: Entity) -> str:
+        """Return why this agent cannot receive a message now, or "" if it can."""
         if entity.status in CLOSED:
             return f"{entity.name} is {entity.status}"
-        return "what it just took is on its way" if self._has_hook_delivery(entity.gid) else ""
+        return "the previous message is awaiting confirmation" if self._has_hook_delivery(entity.gid) else ""
 
-    def _next_free(self, lane: RecipientQueue, now: Now) -> tuple[InboxRow | None, list[Action]]:
-        """The most urgent message that may land; those that are over end on the way, those that are held stay."""
+    def _next_deliverable(self, queued: RecipientQueue, now: Now) -> tuple[InboxRow | None, list[Action]]:
+        """Return the most urgent deliverable message, and the actions that finish any messages that the gate ended."""
         actions: list[Action] = []
-        free: list[InboxRow] = []
-        for queue in lane.queues():
+        deliverable: list[InboxRow] = []
+        for queue in queued.queues():
             for row in queue:
                 match self._gate.judge(row, now):
                     case End(state, reason, detail):
@@ -142,52 +149,52 @@ class PushDelivery:
                         if hold.passes:
                             continue
                     case _:
-                        free.append(row)
+                        deliverable.append(row)
                 break
-        return min(free, key=urgency, default=None), actions
+        return min(deliverable, key=urgency, default=None), actions
 
     def held(self, row: InboxRow, hold: Hold, now: Now) -> None:
-        """It is judged again when that is over."""
-        self._note_why(self._agent(row.gid), hold.why, now)
+        """Record why `row` is held, and schedule a retry if the hold has an end time."""
+        self._set_wait_reason(self._agent(row.gid), hold.why, now)
         if hold.until is not None:
             self._timers.set_if_earlier(("gate", row.gid), at_wall(hold.until, now))
 
     def reserved(self, event: AgentReserved, now: Now) -> list[Action]:
-        """The agent would take it now: mark it, then write. The mark is on disk before the first byte."""
+        """Inject a message now that its agent is ready. `injecting` is committed before the first byte is written."""
         gid = event.gid
         row = self._ledger.rows.get((event.msg_id, gid))
         if row is None or row.state is not InboxState.WAITING:
             return self._next(gid, now)
         agent = self._agent(gid)
         if self.is_shut(gid, now):
-            agent.in_hand = None
+            agent.in_flight = None
             return []
-        verdict, taken = self._gate.take(row, now, is_looked_at=True)
-        match dropped(row, event.drift) or verdict:
+        decision, claim_actions = self._gate.take(row, now, is_looked_at=True)
+        match dropped(row, event.drift) or decision:
             case End(state, reason, detail):
                 ended = self._ledger.finish_undelivered(row, now, state, reason, detail)
-                return [*taken, *ended, *self._next(gid, now)]
+                return [*claim_actions, *ended, *self._next(gid, now)]
             case Hold():
-                return [*taken, *self._next(gid, now)]
-        agent.backoff_s, agent.why = RETRY_FIRST_S, ""
+                return [*claim_actions, *self._next(gid, now)]
+        agent.backoff_s, agent.wait_reason = RETRY_FIRST_S, ""
         stale = event.drift.note if event.drift else ""
         agent.written = (row.msg_id, gid)
         marked = self._ledger.take_out(row, now, InboxState.INJECTING, stale)
-        return [*taken, RecordInbox(marked, row), Inject(marked)]
+        return [*claim_actions, RecordInbox(marked, row), Inject(marked)]
 
-    def not_ready(self, gid: Gid, why: str, now: Now) -> None:
-        """Not now: look again later, a little less often each time."""
+    def not_ready(self, gid: Gid, reason: str, now: Now) -> None:
+        """Schedule another attempt, with exponential backoff, for an agent that was not ready."""
         if gid not in self._roster.entities:
             self.forget(gid)
             return
         agent = self._agent(gid)
-        agent.in_hand = None
-        self._note_why(agent, why, now)
+        agent.in_flight = None
+        self._set_wait_reason(agent, reason, now)
         self._timers.set(("gate", gid), Seconds(now.mono + agent.backoff_s))
-        agent.backoff_s = min(agent.backoff_s * 2, RETRY_MOST_S)
+        agent.backoff_s = min(agent.backoff_s * 2, RETRY_MAX_S)
 
     def report_screen(self, gid: Gid, problem: str, now: Now) -> list[Action]:
-        """Notify the senders of all queued messages that the agent's screen is not recognised, or is again."""
+        """Notify the senders of queued messages when the agent's screen becomes unrecognised or recognised again."""
         agent = self._agents.get(gid)
         if agent is None or not (problem or agent.may_have_screen_holds):
             return []
@@ -197,13 +204,13 @@ class PushDelivery:
         return [action for row in rows for action in self._ledger.change_told(row, now, held=held, detail=problem)]
 
     def injected(self, event: Injected, now: Now) -> list[Action]:
-        """What came of the write."""
+        """Record the outcome of an injection and schedule the next attempt."""
         gid, msg_id, via, detail = event.gid, event.msg_id, event.via, event.detail
         row = self._ledger.rows.get((msg_id, gid))
         actions: list[Action] = []
         if row is not None and row.state is InboxState.INJECTING:
             if event.outcome != "nothing-written":
-                self._landed(row)
+                self._on_delivered(row)
             match "submitted" if self._agent(gid).answered == (msg_id, gid) else event.outcome:
                 case "submitted":
                     actions = self._ledger.finish(row, now, InboxState.INJECTED, via=via, detail=detail)
@@ -211,21 +218,21 @@ class PushDelivery:
                     actions = self._ledger.back_to_waiting(row, now, repeat=row.repeat)
                 case _:
                     actions = self._ledger.finish(
-                        row, now, InboxState.UNCONFIRMED, reason=self._why_unseen(row), via=via, detail=detail
+                        row, now, InboxState.UNCONFIRMED, reason=self._unconfirmed_reason(row), via=via, detail=detail
                     )
         if event.outcome == "nothing-written":
             self.not_ready(gid, detail, now)
             return actions
         return [*actions, *self._next(gid, now)]
 
-    def _why_unseen(self, row: InboxRow) -> str:
-        """What was typed in the middle of a turn may still be taken back by the person."""
+    def _unconfirmed_reason(self, row: InboxRow) -> str:
+        """Return the reason code for `unconfirmed`. Text typed mid-turn may still be withdrawn by the operator."""
         entity = self._roster.entities.get(row.gid)
         is_working = entity is not None and entity.status == "working"
         return "mid-turn" if is_working and row.when == "now" else "not-observed"
 
     def seen_answered(self, row: InboxRow, now: Now) -> list[Action]:
-        """The agent replied to a message that nobody had seen it take: it did."""
+        """Treat the agent's reply as proof that an in-flight or unconfirmed message was injected."""
         key = row.key
         current = self._ledger.get(key) or row
         if current.state is InboxState.INJECTING:
@@ -235,49 +242,49 @@ class PushDelivery:
         return self._ledger.finish(current, now, InboxState.INJECTED, via=current.via or "reply")
 
     def interrupted(self, row: InboxRow, now: Now) -> None:
-        """The mark could not be recorded: nothing was written, look again later."""
+        """Schedule a retry after `injecting` failed to commit. Nothing was written to the agent."""
         agent = self._agent(row.gid)
-        if agent.in_hand == row.key:
-            agent.in_hand = None
-            self._timers.set(("gate", row.gid), Seconds(now.mono + RETRY_MOST_S))
+        if agent.in_flight == row.key:
+            agent.in_flight = None
+            self._timers.set(("gate", row.gid), Seconds(now.mono + RETRY_MAX_S))
 
     def forget(self, gid: Gid) -> None:
         self._agents.pop(gid, None)
         self._timers.cancel(("gate", gid))
 
     def why_waiting(self, gid: Gid) -> tuple[str, WallMs]:
-        """Why the head of the lane is not delivered yet, and since when; empty when nothing is known."""
+        """Return why the agent's next message is still queued and since when, or `("", 0)` if unknown."""
         agent = self._agents.get(gid)
-        return (agent.why, agent.since) if agent else ("", WallMs(0))
+        return (agent.wait_reason, agent.since) if agent else ("", WallMs(0))
 
-    def _agent(self, gid: Gid) -> _Agent:
-        return self._agents.setdefault(gid, _Agent())
+    def _agent(self, gid: Gid) -> _AgentState:
+        return self._agents.setdefault(gid, _AgentState())
 
     @staticmethod
-    def _note_why(agent: _Agent, why: str, now: Now) -> None:
-        if why != agent.why or not agent.since:
-            agent.why, agent.since = why, now.wall
+    def _set_wait_reason(agent: _AgentState, reason: str, now: Now) -> None:
+        if reason != agent.wait_reason or not agent.since:
+            agent.wait_reason, agent.since = reason, now.wall
 
     def latest(self, gid: Gid) -> InboxRow | None:
-        """The message that was put in last, while something is still known of it here."""
+        """Return the message most recently injected into the agent, if its row is still in memory."""
         agent = self._agents.get(gid)
         return self._ledger.get(agent.written) if agent and agent.written else None
 
     def being_written(self, gid: Gid) -> InboxRow | None:
-        """The message that is being put in."""
+        """Return the message that is currently being injected into the agent, if any."""
         agent = self._agents.get(gid)
         row = self._ledger.rows.get(agent.written) if agent and agent.written else None
         return row if row is not None and row.state is InboxState.INJECTING else None
 
     def is_shut(self, gid: Gid, now: Now) -> bool:
-        """True while nothing at all lands."""
+        """Return whether all delivery is suspended, and if so record the reason for this agent."""
         agent = self._agent(gid)
         if self._clock_guard.is_ahead(now):
-            self._note_why(agent, self._clock_guard.why_closed(now), now)
+            self._set_wait_reason(agent, self._clock_guard.why_closed(now), now)
             self._timers.set(("gate", gid), self._clock_guard.caught_up_at(now))
             return True
         if self.closed:
-            self._note_why(agent, self.closed, now)
+            self._set_wait_reason(agent, self.closed, now)
         return bool(self.closed)
 
     def _next(self, gid: Gid, now: Now) -> list[Action]:
@@ -285,5 +292,5 @@ class PushDelivery:
             self.forget(gid)
             return []
         agent = self._agent(gid)
-        agent.in_hand, agent.since = None, WallMs(0)
+        agent.in_flight, agent.since = None, WallMs(0)
         return [*self.pump(gid, now), *self._ledger.check_full(gid, now)]

@@ -1,8 +1,8 @@
-"""How fast messages land, and how many may be called back before they come: buckets that delay.
+"""Token buckets that limit the rate of deliveries and of recalls for messages that have not arrived.
 
-A bucket is one moment: up to when what landed has used it up. A message fits when that moment, less what may come at
-once, is not after the time that was signed with it. So a backlog that was written over an hour lands at once, and one
-that was written in a second lands at the bucket's pace.
+Each bucket is stored as one timestamp: the time at which it will be full again. A message fits if that time, less the
+burst allowance, is not after the message's signed timestamp. A backlog written over an hour is therefore delivered at
+once, while one written within a second is delivered at the bucket's rate.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ from fleettrio.ids import WallMs
 
 __all__ = ("PER_PAIR", "PER_RECIPIENT", "Buckets", "Pace")
 
-MOST = 4_096
-"""Buckets of one kind. One that is not used for long is full again, and forgotten first."""
+MAX_BUCKETS = 4_096
+"""Maximum number of buckets per limiter. The least recently used is evicted, as it has most likely refilled."""
 
 
 class Pace(msgspec.Struct, frozen=True):
-    """So many at once, and one more every `every_ms`."""
+    """A limit of `burst` messages at once, plus one more every `interval_ms`."""
 
     at_once: int
     every_ms: int
@@ -32,24 +32,26 @@ PER_RECIPIENT = Pace(at_once=40, every_ms=500)
 
 
 class Buckets:
-    def __init__(self, pace: Pace) -> None:
-        self._pace = pace
-        self._used_until: OrderedDict[Hashable, int] = OrderedDict()
+    """A bounded set of named token buckets that share one rate."""
+
+    def __init__(self, rate: Pace) -> None:
+        self._rate = rate
+        self._full_at: OrderedDict[Hashable, int] = OrderedDict()
 
     def free_at(self, name: Hashable, ts: WallMs) -> WallMs:
-        """The moment, by the clock of `ts`, from which on a message of `ts` fits."""
-        ahead = (self._pace.at_once - 1) * self._pace.every_ms
-        return WallMs(max(self._used_until.get(name, 0) - ahead, ts))
+        """Return the earliest time at which a message stamped `ts` fits, on the same clock as `ts`."""
+        allowance = (self._rate.at_once - 1) * self._rate.every_ms
+        return WallMs(max(self._full_at.get(name, 0) - allowance, ts))
 
     def use(self, name: Hashable, ts: WallMs) -> None:
-        """A message of `ts` landed."""
-        self._used_until[name] = max(self._used_until.get(name, 0), ts) + self._pace.every_ms
-        self._used_until.move_to_end(name)
-        if len(self._used_until) > MOST:
-            self._used_until.popitem(last=False)
+        """Consume a token for a message stamped `ts`, whether or not one is available."""
+        self._full_at[name] = max(self._full_at.get(name, 0), ts) + self._rate.every_ms
+        self._full_at.move_to_end(name)
+        if len(self._full_at) > MAX_BUCKETS:
+            self._full_at.popitem(last=False)
 
     def take(self, name: Hashable, now: WallMs) -> bool:
-        """Use it, if something fits now."""
+        """Consume a token if one is available now, and return whether it was."""
         if self.free_at(name, now) > now:
             return False
         self.use(name, now)

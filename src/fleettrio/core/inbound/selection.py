@@ -1,10 +1,10 @@
-"""What a call may take of the messages that wait: each is judged at this very moment, in their order.
+"""Select the queued messages that a pull or hook call receives, by passing each through the gate in order.
 
-Rules:
-1. Behind a message that is held, what came later from the same sender with the same `when` waits, too.
-2. What is over ends on the way.
-3. What the work tree is to be looked at for first is named, and not taken. Once a look is at hand, what came in
-   meanwhile unseen holds like any other.
+Invariants:
+1. A held message also blocks later messages with the same sender and `when`, unless its hold allows overtaking.
+2. Messages that the gate ends are finished during selection.
+3. Messages that need a drift check are listed but not selected. Once a check's results are available, a message that
+   arrived too late for that check blocks later ones like a held message.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ from fleettrio.ids import Gid, Now
 __all__ = ("FRAME_ROOM", "Selection", "Selector")
 
 FRAME_ROOM = 700
-"""Characters that the frame around a message takes, about."""
+"""Approximate number of characters that the frame adds to a message."""
 
 
 class Selection(msgspec.Struct):
-    """What may be taken, what is to be looked at first, and the ends on the way."""
+    """The selected messages, those that need a drift check first, and the actions that selection produced."""
 
     rows: list[InboxRow]
     unseen: list[InboxRow]
@@ -36,6 +36,8 @@ class Selection(msgspec.Struct):
 
 
 class Selector:
+    """Chooses deliverable messages within a call's count and size limits."""
+
     def __init__(self, ledger: Ledger, gate: Gate, drift_checks: DriftChecks, calls: CallRegistry) -> None:
         self._ledger = ledger
         self._gate = gate
@@ -45,46 +47,47 @@ class Selector:
     def among(
         self,
         waiting: Iterable[InboxRow],
-        held: Callable[[InboxRow, Hold], None],
+        on_hold: Callable[[InboxRow, Hold], None],
         now: Now,
         *,
         most: int | None = None,
         room: int | None = None,
         tasks: int | None = None,
     ) -> Selection:
-        """At most `most` of `waiting`, in about `room` characters, but for the first. `held` is told what holds one.
+        """Select up to `limit` messages from `waiting`, totalling about `max_chars` characters.
 
-        `tasks` limits the messages that want a reply and can wait for a later turn. Only `now` goes past it.
+        The first message is exempt from the size limit. `on_hold` is called for each held message. Once `max_tasks`
+        selected messages want a reply, only `now` messages are added; the others can wait for a later turn.
         """
-        picked, behind = Selection([], [], []), set[tuple[Gid, str]]()
+        selection, blocked = Selection([], [], []), set[tuple[Gid, str]]()
         for row in waiting:
-            if len(picked.rows) + len(picked.unseen) == most:
+            if len(selection.rows) + len(selection.unseen) == most:
                 break
-            if (row.sender, row.when) in behind:
+            if (row.sender, row.when) in blocked:
                 continue
-            if room is not None and picked.rows and row.size + FRAME_ROOM > room:
+            if room is not None and selection.rows and row.size + FRAME_ROOM > room:
                 break
-            if tasks is not None and row.when != "now" and sum(r.wants_reply for r in picked.rows) >= tasks:
+            if tasks is not None and row.when != "now" and sum(r.wants_reply for r in selection.rows) >= tasks:
                 continue
-            verdict, taken = self._gate.take(row, now)
-            picked.actions += taken
-            match verdict:
+            decision, claim_actions = self._gate.take(row, now)
+            selection.actions += claim_actions
+            match decision:
                 case End(state, reason, detail):
-                    picked.actions += self._ledger.finish_undelivered(row, now, state, reason, detail)
+                    selection.actions += self._ledger.finish_undelivered(row, now, state, reason, detail)
                 case Hold() as hold:
-                    held(row, hold)
+                    on_hold(row, hold)
                     if not hold.passes:
-                        behind.add((row.sender, row.when))
+                        blocked.add((row.sender, row.when))
                 case NeedsDriftCheck():
-                    picked.unseen.append(row)
+                    selection.unseen.append(row)
                     if self._drift_checks.is_at_hand:
-                        behind.add((row.sender, row.when))
+                        blocked.add((row.sender, row.when))
                 case None:
-                    picked.rows.append(row)
+                    selection.rows.append(row)
                     room = None if room is None else room - row.size - FRAME_ROOM
-        return picked
+        return selection
 
     def not_waiting(self, call: PullCall | HookDeliveryCall) -> list[Action]:
-        """End a call that does not wait and has nothing, once nothing is being looked at for it."""
-        is_over = not call.wait and self._calls.is_open(call.call) and not self._drift_checks.is_under_way(call.gid)
-        return self._calls.nothing_there(call.call) if is_over else []
+        """Resolve a non-blocking call with an empty result, unless it is waiting for a drift check."""
+        is_done = not call.wait and self._calls.is_open(call.call) and not self._drift_checks.is_under_way(call.gid)
+        return self._calls.nothing_there(call.call) if is_done else []

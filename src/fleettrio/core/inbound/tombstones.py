@@ -1,31 +1,26 @@
-"""Rows of messages that are over before they came: replaced by their sender, or questions of a turn that has ended.
+"""Cancel messages that may not have arrived yet, using placeholder rows in the ledger.
 
-Rules:
-1. A tombstone has no leaf, since nobody here knows the message: it is a row of its own, and the message that comes for
-   it is recorded under its leaf.
-2. It is kept as long as the message could live, and no longer.
+A *tombstone* stands for a message that was superseded, or a question that was abandoned, before it arrived:
+1. It has no leaf hash, because the content is unknown. When the message arrives, it is recorded with its own leaf and
+   acknowledged, and its body is discarded.
+2. It is kept only for the longest lifetime that the message could have.
 
-What was called back before it came: the traces that RECALLs leave where there is no message yet.
+A *recall marker* records a RECALL for a message that has not arrived:
+1. Answering `recalled` guarantees that the message with the named leaf is never delivered.
+2. The message's origin is unknown until it arrives, and any host may recall any id. One row therefore holds the markers
+   of several hosts. They do not displace each other, and each blocks only its own host's message.
+3. A marker never replaces a message that has arrived. Only the host that sent such a message can recall it.
+4. Markers are rate-limited per host (`RECALL_RATE`). Above the limit there is no guarantee: the answer is `absent`, and
+   the message is delivered if it arrives. The sender repeats the RECALL, as it does for any unresolved recall.
 
-Rules:
-1. A host that is told `recalled` has a promise: what it named, a message with that leaf, is never delivered.
-2. Who the message comes from is not known before it is here, and any host of the fleet may call back anything. So the
-   traces of several hosts stand beside each other in one row: none takes away another one's promise, and each stands
-   in the way of its own host's message alone.
-3. A message that is here, or was, is no trace: nobody but its own host has a say in it.
-4. What one host may leave behind is bounded (`PER_HOST`). Over it nothing is promised: the message is `absent`, and
-   lands when it comes. Whoever called it back does so again, as for any that is not settled.
+A *superseded* message is not delivered, whether it arrives before or after its replacement:
 
-A message that its own sender replaces is not delivered any more, whichever of the two comes first.
+    (not arrived) ──superseded──► tombstone ──message arrives──► superseded, receipt sent
+    waiting ──superseded──► superseded, receipt sent
+    offered ──superseded──► unconfirmed(offered) when its lease ends
 
-    (not come yet) ──replaced──► tombstone ──it comes──► superseded, told
-    waiting ──replaced──► superseded, told
-    offered ──replaced──► unconfirmed(offered) with the end of its lease
-
-Rules:
-1. Only the same `from` has a say. A tombstone of another sender stands in nobody's way.
-2. What an agent is being shown, or was, stays as it is.
-3. What comes for a tombstone (`tombstones`) is recorded under its leaf and acknowledged; its body is not kept.
+1. Only the original sender can supersede a message. Another sender's tombstone has no effect.
+2. A message that is being injected or was already delivered is left unchanged.
 """
 
 from __future__ import annotations
@@ -61,24 +56,24 @@ __all__ = (
 _NO_LEAF = Leaf(b"")
 
 PER_HOST = Pace(at_once=4_096, every_ms=120_000)
-"""Traces: more than an honest host calls back after a day without the broker, and few enough to keep of each."""
+"""Recall markers per host: more than an honest host needs after a day's outage, but few enough to store."""
 RECALL_LIMIT = "recall-limit"
-"""Why a message that has not come is not marked as called back."""
-_BETWEEN = ", "
+"""Reason code: the recall was not recorded because its host exceeded `RECALL_RATE`."""
+_SEPARATOR = ", "
 
 
 def is_tombstone(row: InboxRow) -> bool:
-    """True for the row of a message that was replaced, or a question that was abandoned, before it came."""
+    """Return whether `row` stands for a message that was superseded or abandoned before it arrived."""
     return row.leaf == _NO_LEAF
 
 
-def of_replaced(older: MsgId, by: InboxRow, detail: str, now: Now) -> InboxRow | None:
-    """`by` replaces a message that has not come; None for one that could not live any more."""
+def of_replaced(older: MsgId, newer: InboxRow, detail: str, now: Now) -> InboxRow | None:
+    """Build a tombstone for `older`, which `newer` supersedes. Return None if `older` must have expired."""
     until = WallMs(min(msg_id_wall_ms(older), now.wall) + longest_lifetime_ms(Kind.SEND))
     if until <= now.wall:
         return None
     return msgspec.structs.replace(
-        by,
+        newer,
         msg_id=older,
         leaf=_NO_LEAF,
         state=InboxState.SUPERSEDED,
@@ -96,7 +91,7 @@ def of_replaced(older: MsgId, by: InboxRow, detail: str, now: Now) -> InboxRow |
 
 
 def of_abandoned(key: Key, notice: Envelope, reason: str, now: Now) -> InboxRow:
-    """`notice` overtook its question: when that comes, it is acknowledged and shown to nobody."""
+    """Build a tombstone for a question whose ABANDONED notice arrived first, so that it is never delivered."""
     return InboxRow(
         msg_id=key[0],
         gid=key[1],
@@ -118,18 +113,18 @@ def of_abandoned(key: Key, notice: Envelope, reason: str, now: Now) -> InboxRow:
 
 
 def is_trace(row: InboxRow) -> bool:
-    """True for a row that a RECALL made."""
+    """Return whether `row` records a RECALL of a message that has not arrived."""
     return row.state is InboxState.RECALLED and not row.kind
 
 
 def leaf_for(row: InboxRow, host: HostId) -> Leaf | None:
-    """The leaf under which a message of `host` is known by this row; None when the row is not in its way."""
-    return _named(row).get(host) if is_trace(row) else row.leaf
+    """Return the leaf that `row` records for a message from `host`, or None if only other hosts recalled it."""
+    return _recalled_leaves(row).get(host) if is_trace(row) else row.leaf
 
 
 def as_told(row: InboxRow, host: HostId) -> InboxRow:
-    """A trace as `host` is told of it: as if there were no other."""
-    return msgspec.structs.replace(row, from_host=host, leaf=_named(row)[host], detail="")
+    """Return a recall marker as it is reported to `host`, without the entries of other hosts."""
+    return msgspec.structs.replace(row, from_host=host, leaf=_recalled_leaves(row)[host], detail="")
 
 
 def trace(
@@ -142,12 +137,12 @@ def trace(
     trace_id: TraceId,
     now: Now,
 ) -> InboxRow:
-    """`host` calls back what has not come; `before` is what is here in its place.
+    """Build the marker for a RECALL from `host`, keeping other hosts' entries from the existing row `before`.
 
-    Kept no longer than any message may live, whatever the other host says.
+    The marker's lifetime is capped at the longest message lifetime, whatever `expires_at` the host supplied.
     """
-    named = _named(before) if before is not None and is_trace(before) else {}
-    named = {host: leaf, **{other: theirs for other, theirs in named.items() if other != host}}
+    leaves = _recalled_leaves(before) if before is not None and is_trace(before) else {}
+    leaves = {host: leaf, **{other: other_leaf for other, other_leaf in leaves.items() if other != host}}
     until = min(expires_at, WallMs(now.wall + longest_lifetime_ms(Kind.REPLY)))
     return InboxRow(
         msg_id=msg_id,
@@ -159,75 +154,81 @@ def trace(
         from_host=host,
         trace_id=trace_id,
         ts=now.wall,
-        expires_at=max(until, before.expires_at) if before is not None and len(named) > 1 else until,
+        expires_at=max(until, before.expires_at) if before is not None and len(leaves) > 1 else until,
         arrived_at=now.wall,
         at=now.wall,
         seq=0,
         size=0,
-        detail=_BETWEEN.join(f"{other} {theirs.hex()}" for other, theirs in named.items() if other != host),
+        detail=_SEPARATOR.join(f"{other} {other_leaf.hex()}" for other, other_leaf in leaves.items() if other != host),
     )
 
 
-def _named(row: InboxRow) -> dict[HostId, Leaf]:
-    """Who has called it back, and the leaf that each of them named: the latest first, the others in `detail`."""
-    others = [item.partition(" ") for item in row.detail.split(_BETWEEN) if item]
+def _recalled_leaves(row: InboxRow) -> dict[HostId, Leaf]:
+    """Return the leaf that each recalling host named.
+
+    The latest recall is in the row's own fields, and earlier ones are encoded in `detail`.
+    """
+    others = [item.partition(" ") for item in row.detail.split(_SEPARATOR) if item]
     return {row.from_host: row.leaf, **{HostId(host): Leaf(bytes.fromhex(leaf)) for host, _, leaf in others}}
 
 
 class Supersedes:
+    """Cancels superseded messages and applies tombstones to late arrivals."""
+
     def __init__(self, ledger: Ledger, pull_delivery: PullDelivery, receipts: ReceiptQueue, loader: RowLoader) -> None:
         self._ledger = ledger
         self._pull_delivery = pull_delivery
         self._receipts = receipts
         self._loader = loader
 
-    def replaces(self, older: MsgId, by: InboxRow, now: Now) -> list[Action]:
-        """`by` came, which replaces `older`."""
+    def replaces(self, older: MsgId, newer: InboxRow, now: Now) -> list[Action]:
+        """Cancel the message `older` in favour of `newer`, or leave a tombstone if it has not arrived."""
 
-        if older == by.msg_id:
+        if older == newer.msg_id:
             return []
 
         def then(rows: Sequence[InboxRow | None], _: Sequence[SentRow | None], now: Now) -> list[Action]:
             row = rows[0]
-            return self._bury(older, by, now) if row is None else self._end(row, by, now)
+            return self._add_tombstone(older, newer, now) if row is None else self._cancel(row, newer, now)
 
-        return self._loader.look_up([(older, by.gid)], (), then, now)
+        return self._loader.look_up([(older, newer.gid)], (), then, now)
 
-    def _end(self, row: InboxRow, by: InboxRow, now: Now) -> list[Action]:
-        if row.sender != by.sender:
+    def _cancel(self, row: InboxRow, newer: InboxRow, now: Now) -> list[Action]:
+        if row.sender != newer.sender:
             return []
         if row.state is InboxState.OFFERED:
             self._pull_delivery.end_with_lease(row)
         if row.state is not InboxState.WAITING:
             return []
-        ended = self._ledger.finish_undelivered(row, now, InboxState.SUPERSEDED, detail=_by(by))
+        ended = self._ledger.finish_undelivered(row, now, InboxState.SUPERSEDED, detail=_superseded_by(newer))
         return [*ended, *self._ledger.check_full(row.gid, now)]
 
-    def _bury(self, older: MsgId, by: InboxRow, now: Now) -> list[Action]:
-        grave = of_replaced(older, by, _by(by), now)
-        if grave is None:
+    def _add_tombstone(self, older: MsgId, newer: InboxRow, now: Now) -> list[Action]:
+        tombstone = of_replaced(older, newer, _superseded_by(newer), now)
+        if tombstone is None:
             return []
-        self._ledger.recent.put(grave.key, grave)
-        return [RecordInbox(grave)]
+        self._ledger.recent.put(tombstone.key, tombstone)
+        return [RecordInbox(tombstone)]
 
-    def came(self, row: InboxRow, grave: InboxRow, now: Now) -> list[Action] | None:
-        """What a tombstone was for has come: it ends, and its sender is told. None: it is another sender's.
+    def came(self, row: InboxRow, tombstone: InboxRow, now: Now) -> list[Action] | None:
+        """Finish a newly arrived message as its tombstone specifies, and queue a receipt.
 
-        Of an abandoned question its host need not be told: it said so itself.
+        Return None if the tombstone belongs to another sender. An abandoned question needs no receipt, because its own
+        host abandoned it.
         """
-        is_abandoned = grave.state is InboxState.RECALLED
-        if (grave.from_host != row.from_host) if is_abandoned else (grave.sender != row.sender):
+        is_abandoned = tombstone.state is InboxState.RECALLED
+        if (tombstone.from_host != row.from_host) if is_abandoned else (tombstone.sender != row.sender):
             return None
         row = msgspec.structs.replace(
             row,
-            state=grave.state,
-            reason=grave.reason,
-            detail=grave.detail,
+            state=tombstone.state,
+            reason=tombstone.reason,
+            detail=tombstone.detail,
             notified=is_abandoned or not self._receipts.is_owed(row.from_host),
         )
         self._ledger.recent.put(row.key, row)
-        return [RecordInbox(row, grave), *([] if is_abandoned else self._receipts.owe(row, now))]
+        return [RecordInbox(row, tombstone), *([] if is_abandoned else self._receipts.owe(row, now))]
 
 
-def _by(row: InboxRow) -> str:
+def _superseded_by(row: InboxRow) -> str:
     return f"by {short_id(row.msg_id)}"

@@ -1,4 +1,4 @@
-"""Whom this gateway trusts, as the fleet file says, and what changes when it changes: at once, on what waits too."""
+"""Apply changes to the fleet file immediately, including to messages that are already queued."""
 
 from __future__ import annotations
 
@@ -14,6 +14,8 @@ __all__ = ("Trust", "lost_trust")
 
 
 class Trust:
+    """Holds the current fleet file, which lists the trusted hosts and their grants."""
+
     def __init__(self, fleet: Fleet, roster: Roster, inbox: Inbox) -> None:
         self.fleet = fleet
         self._roster = roster
@@ -25,7 +27,10 @@ class Trust:
         return self.fleet.grants(host)
 
     def changed(self, event: TrustChanged, now: Now) -> list[Action]:
-        """The own fleet id never changes under a running daemon."""
+        """Adopt a new fleet file: fail queued messages from revoked hosts and clear outdated refusals.
+
+        The fleet id never changes while the daemon is running.
+        """
         before, self.fleet = self.fleet, event.fleet
         self._roster.set_fleet(event.fleet.rev, event.fleet.hosts)
         actions: list[Action] = []
@@ -38,7 +43,7 @@ class Trust:
 
 
 def lost_trust(before: Fleet, after: Fleet) -> list[HostId]:
-    """The hosts that `after` trusts no more."""
+    """Return the hosts that are trusted in `before` but not in `after`."""
     return [host for host in before.hosts if _is_trusted(before, host) and not _is_trusted(after, host)]
 
 

@@ -1,4 +1,4 @@
-"""What is asked of a host reads as a person would type it, at both ends."""
+"""Both hosts store the same command-line style summary of a control request."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from tests.support.core.builders import FLEET, TRACE, Host
 from tests.support.core.spawning import hosts, ready, spawn, spawned, stop
 
 
-def at_both(sender: Host, to: Host, msg_id: MsgId) -> list[str]:
+def summaries(sender: Host, to: Host, msg_id: MsgId) -> list[str]:
     return [sender.sent(msg_id).about, to.ledger[msg_id, gateway_of(FLEET, to.name)].about]
 
 
-def test_a_start_names_the_profile_and_an_end_the_agent_also_when_it_is_gone() -> None:
+def test_spawn_summary_names_profile_and_stop_summary_names_removed_agent() -> None:
     world, alpha, beta = hosts()
     started = spawn(alpha, name="w3")
     world.settle()
@@ -25,15 +25,15 @@ def test_a_start_names_the_profile_and_an_end_the_agent_also_when_it_is_gone() -
     world.settle()
     ended = stop(alpha, spawned(beta))
     world.settle()
-    assert at_both(alpha, beta, started) == ["spawn coder as w3", "spawn coder as w3"]
-    assert at_both(alpha, beta, ended) == ["stop w3@beta", "stop w3@beta"]
+    assert summaries(alpha, beta, started) == ["spawn coder as w3", "spawn coder as w3"]
+    assert summaries(alpha, beta, ended) == ["stop w3@beta", "stop w3@beta"]
 
 
 @pytest.mark.parametrize(
-    ("target", "on", "words"),
+    ("target", "on", "summary"),
     [("all", True, "pause --all"), ("beta", False, "resume beta"), (TRACE, True, f"pause {TRACE}")],
 )
-def test_a_pause_names_what_is_held(target: str, on: bool, words: str) -> None:
+def test_pause_summary_names_its_target(target: str, on: bool, summary: str) -> None:
     world, alpha, beta = hosts("pause")
     msg_id = alpha.new_id()
     alpha.run(
@@ -48,10 +48,10 @@ def test_a_pause_names_what_is_held(target: str, on: bool, words: str) -> None:
         )
     )
     world.settle()
-    assert at_both(alpha, beta, msg_id) == [words, words]
+    assert summaries(alpha, beta, msg_id) == [summary, summary]
 
 
 @pytest.mark.parametrize("kind", [Kind.SPAWN, Kind.STOP, Kind.PAUSE, Kind.SEND, "LATER"])
-def test_what_is_no_order_or_cannot_be_read_has_no_words(kind: str) -> None:
+def test_other_kinds_and_malformed_bodies_have_no_summary(kind: str) -> None:
     _, alpha, _ = hosts()
     assert order_words(kind, b"\xa1\x00", alpha.gateway.roster) == ""

@@ -1,4 +1,4 @@
-"""A message says what its sender believed of the recipient's work tree; it is looked at when it could land."""
+"""Messages carry a worktree snapshot, which is checked for drift at each delivery attempt."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ from tests.support.core.messages import brief, by_hand
 REPO, HEAD, MOVED = "a" * 40, "b" * 40, "c" * 40
 BELIEF = WorktreeSnapshot("/work/lead", REPO, "d" * 40, ("src/herdr.rs",), (b"\1" * 32,))
 NOTE = "herdr.rs changed twice since this was written, by w9 · HEAD bbbbbbb → ccccccc, 3 commits"
-STALE, SAID = Drift(NOTE, is_stale=True), Drift("written against another branch", is_stale=False)
+STALE, INFORMATIONAL = Drift(NOTE, is_stale=True), Drift("written against another branch", is_stale=False)
 
 
 def trees() -> tuple[World, Host, Host]:
-    """As `pair`, and both agents work in trees that they told the other host of."""
+    """Return `pair()` with both agents in worktrees that have been announced to the other host."""
     world, alpha, beta = pair()
     for host, name in ((alpha, "lead"), (beta, "worker")):
         entity = host.gateway.roster.entities[host.gid(name)]
@@ -36,16 +36,16 @@ def causal_of(publish: do.Publish) -> Causal | None:
     return read_causal(publish.envelope.causal)
 
 
-def to_lead(world: World, sender: Host, body: bytes = b"look", **fields: object) -> object:
+def send_to_lead(world: World, sender: Host, body: bytes = b"look", **fields: object) -> object:
     msg_id = sender.send("lead@alpha", sender="worker", body=body, **fields)
     world.settle()
     return msg_id
 
 
-# --- what is said ---------------------------------------------------------------------------------
+# --- the snapshot in the envelope
 
 
-def test_a_message_names_the_head_that_its_recipient_announced_and_not_its_senders() -> None:
+def test_message_carries_head_announced_by_recipient() -> None:
     _, alpha, _ = trees()
     alpha.send("worker@beta", belief=BELIEF, on_stale="drop")
     (publish,) = alpha.taken()
@@ -53,16 +53,16 @@ def test_a_message_names_the_head_that_its_recipient_announced_and_not_its_sende
     assert publish.envelope.on_stale == "drop"
 
 
-def test_in_a_shared_tree_the_senders_own_head_counts() -> None:
+def test_shared_worktree_uses_senders_head() -> None:
     _, alpha, _ = trees()
     alpha.send("worker@beta", belief=BELIEF, shared=frozenset({alpha.gateway.roster.by_name("lead").gid}))  # type: ignore[union-attr]
     (publish,) = alpha.taken()
-    assert (causal_of(publish) or Causal(repo="")).head == HEAD  # the worker is not one of them
+    assert (causal_of(publish) or Causal(repo="")).head == HEAD  # the worker does not share the worktree
     msg_id = alpha.send("lead", belief=BELIEF, shared=frozenset({alpha.gid("lead")}))
     assert alpha.row(msg_id, "lead").has_causal
 
 
-def test_nothing_is_said_to_an_agent_that_works_on_something_else() -> None:
+def test_no_snapshot_is_sent_to_agent_in_another_repository() -> None:
     _, alpha, _ = trees()
     alpha.send("worker@beta", belief=msgspec.structs.replace(BELIEF, repo="e" * 40), on_stale="drop")
     (publish,) = alpha.taken()
@@ -70,7 +70,7 @@ def test_nothing_is_said_to_an_agent_that_works_on_something_else() -> None:
 
 
 @pytest.mark.parametrize("announced", ["", "not a commit", "--upload-pack=x"])
-def test_a_head_that_is_none_is_not_repeated(announced: str) -> None:
+def test_invalid_announced_head_is_not_echoed(announced: str) -> None:
     world, alpha, beta = trees()
     beta.run(ev.TreeMoved(beta.gid("worker"), REPO, announced))
     beta.wait(1)
@@ -80,7 +80,7 @@ def test_a_head_that_is_none_is_not_repeated(announced: str) -> None:
     assert (causal_of(publish) or Causal(repo="", head="?")).head == ""
 
 
-def test_where_a_tree_is_is_announced_when_it_moved_and_only_then() -> None:
+def test_head_is_announced_only_when_it_changes() -> None:
     world, alpha, beta = trees()
     gid = beta.gid("worker")
     assert told(beta.run(ev.TreeMoved(gid, REPO, HEAD))) == []
@@ -90,10 +90,10 @@ def test_where_a_tree_is_is_announced_when_it_moved_and_only_then() -> None:
     assert alpha.gateway.roster.place(gid) == (REPO, MOVED)
 
 
-# --- push -----------------------------------------------------------------------------------------
+# --- push
 
 
-def test_drift_goes_with_the_message_and_back_to_its_sender() -> None:
+def test_drift_note_reaches_recipient_and_sender() -> None:
     world, alpha, beta = trees()
     msg_id, _ = brief(alpha, beta, belief=BELIEF)
     beta.ready(msg_id, "worker", STALE)
@@ -103,7 +103,7 @@ def test_drift_goes_with_the_message_and_back_to_its_sender() -> None:
     assert (alpha.fate(msg_id), alpha.sent(msg_id).stale) == ("injected", NOTE)
 
 
-def test_told_in_company_the_note_is_told_too() -> None:
+def test_batched_receipt_includes_drift_note() -> None:
     world, alpha, beta = trees()
     first, _ = brief(alpha, beta, belief=BELIEF)
     second, _ = brief(alpha, beta)
@@ -117,7 +117,7 @@ def test_told_in_company_the_note_is_told_too() -> None:
     assert (alpha.sent(first).stale, alpha.sent(second).stale) == (NOTE, "")
 
 
-def test_the_note_is_kept_also_when_the_answer_overtakes_it() -> None:
+def test_drift_note_is_kept_when_reply_overtakes_receipt() -> None:
     world, alpha, beta = trees()
     msg_id, _ = brief(alpha, beta, belief=BELIEF, sender="lead")
     beta.ready(msg_id, "worker", STALE)
@@ -130,7 +130,7 @@ def test_the_note_is_kept_also_when_the_answer_overtakes_it() -> None:
     assert alpha.sent(msg_id).stale == NOTE
 
 
-def test_on_stale_drop_ends_it_with_the_note_and_the_next_one_goes() -> None:
+def test_on_stale_drop_fails_message_and_delivers_the_next() -> None:
     world, alpha, beta = trees()
     msg_id, _ = brief(alpha, beta, belief=BELIEF, on_stale="drop")
     after, _ = brief(alpha, beta)
@@ -145,14 +145,14 @@ def test_on_stale_drop_ends_it_with_the_note_and_the_next_one_goes() -> None:
     assert beta.injected == [(after, beta.gid("worker"))]
 
 
-def test_what_is_only_said_drops_nothing() -> None:
+def test_informational_drift_does_not_drop_message() -> None:
     _, alpha, beta = trees()
     msg_id, _ = brief(alpha, beta, belief=BELIEF, on_stale="drop")
-    beta.ready(msg_id, "worker", SAID)
-    assert (beta.state(msg_id, "worker"), beta.row(msg_id, "worker").stale) == ("injecting", SAID.note)
+    beta.ready(msg_id, "worker", INFORMATIONAL)
+    assert (beta.state(msg_id, "worker"), beta.row(msg_id, "worker").stale) == ("injecting", INFORMATIONAL.note)
 
 
-def test_each_opportunity_has_its_own_look() -> None:
+def test_each_delivery_attempt_has_its_own_drift_check() -> None:
     _, alpha, beta = trees()
     msg_id, _ = brief(alpha, beta, belief=BELIEF)
     beta.ready(msg_id, "worker", STALE)
@@ -162,7 +162,7 @@ def test_each_opportunity_has_its_own_look() -> None:
     assert (beta.state(msg_id, "worker"), beta.row(msg_id, "worker").stale) == ("injected", "")
 
 
-def test_a_belief_that_cannot_be_read_costs_its_message_the_note_and_nothing_else() -> None:
+def test_malformed_snapshot_is_journaled_and_message_is_delivered() -> None:
     _, alpha, beta = trees()
     parsed = by_hand(alpha, "human", beta.gid("worker"))
     hostile = alpha.sign(msgspec.structs.replace(parsed.envelope, causal=b"\xff\x00 no CBOR"), b"hello")
@@ -174,16 +174,16 @@ def test_a_belief_that_cannot_be_read_costs_its_message_the_note_and_nothing_els
     assert beta.state(msg_id, "worker") == "injected"
 
 
-# --- pull -----------------------------------------------------------------------------------------
+# --- pull
 
 
-def test_what_a_client_fetches_is_looked_at_before_it_is_offered() -> None:
+def test_drift_is_checked_before_message_is_offered() -> None:
     world, alpha, beta = trees()
     msg_id = beta.send("lead@alpha", sender="worker", belief=BELIEF)
     world.settle()
-    assert alpha.looks == []  # nobody could take it yet
+    assert alpha.looks == []  # no client is pulling yet
     assert alpha.pull("lead") is None
-    assert [row.msg_id for look in alpha.looks for row in look.rows] == [msg_id]
+    assert [row.msg_id for check in alpha.looks for row in check.rows] == [msg_id]
     assert told(alpha.looked(STALE)) == ["record offered", "resolve offered 1"]
     assert alpha.row(msg_id, "lead").stale == NOTE
     alpha.confirm(1)
@@ -191,20 +191,20 @@ def test_what_a_client_fetches_is_looked_at_before_it_is_offered() -> None:
     assert (beta.fate(msg_id), beta.sent(msg_id).stale) == ("drained", NOTE)
 
 
-def test_a_pull_that_waits_gets_what_comes_once_it_was_looked_at() -> None:
+def test_blocking_pull_receives_message_after_drift_check() -> None:
     world, alpha, beta = trees()
     assert alpha.pull("lead", wait=True) is None
-    to_lead(world, beta, belief=BELIEF)
+    send_to_lead(world, beta, belief=BELIEF)
     assert len(alpha.looks) == 1
     alpha.looked()
     assert [type(result) for result in alpha.results.values()].count(Offered) == 1
 
 
-def test_one_look_at_a_time_and_what_came_meanwhile_waits_for_the_next() -> None:
+def test_message_arriving_during_drift_check_waits_for_the_next() -> None:
     world, alpha, beta = trees()
-    first = to_lead(world, beta, belief=BELIEF)
+    first = send_to_lead(world, beta, belief=BELIEF)
     alpha.pull("lead", wait=True)
-    second = to_lead(world, beta, body=b"more", belief=BELIEF)
+    second = send_to_lead(world, beta, body=b"more", belief=BELIEF)
     alpha.pull("lead", "other", wait=True)
     assert len(alpha.looks) == 1
     alpha.looked()
@@ -215,7 +215,7 @@ def test_one_look_at_a_time_and_what_came_meanwhile_waits_for_the_next() -> None
     assert [key[0] for offer in offers for key in offer.keys] == [first, second]
 
 
-def test_a_stale_one_that_is_to_be_dropped_is_dropped_and_the_pull_ends_without_it() -> None:
+def test_pull_returns_empty_when_stale_message_is_dropped() -> None:
     world, alpha, beta = trees()
     msg_id = beta.send("lead@alpha", sender="worker", belief=BELIEF, on_stale="drop")
     world.settle()
@@ -226,16 +226,16 @@ def test_a_stale_one_that_is_to_be_dropped_is_dropped_and_the_pull_ends_without_
     assert (beta.fate(msg_id), beta.sent(msg_id).detail) == ("failed(stale-dropped)", NOTE)
 
 
-def test_messages_without_a_belief_do_not_wait_for_a_look() -> None:
+def test_message_without_snapshot_skips_drift_check() -> None:
     world, alpha, beta = trees()
-    msg_id = to_lead(world, beta)
+    msg_id = send_to_lead(world, beta)
     assert alpha.take("lead") == [msg_id]
     assert alpha.looks == []
 
 
-def test_a_client_that_left_while_its_tree_was_looked_at_loses_nothing() -> None:
+def test_disconnect_during_drift_check_loses_no_message() -> None:
     world, alpha, beta = trees()
-    msg_id = to_lead(world, beta, belief=BELIEF)
+    msg_id = send_to_lead(world, beta, belief=BELIEF)
     alpha.pull("lead", "gone")
     alpha.run(ask.CallEnded(None, "gone", True))
     alpha.looked(STALE)
@@ -244,7 +244,7 @@ def test_a_client_that_left_while_its_tree_was_looked_at_loses_nothing() -> None
     assert list(alpha.results.values())[-1] == Offered(((msg_id, alpha.gid("lead")),), 1)  # type: ignore[arg-type]
 
 
-def test_an_answer_that_a_call_waits_for_is_given_to_it_at_once() -> None:
+def test_awaited_reply_skips_drift_check() -> None:
     _, alpha, beta = trees()
     msg_id, _ = brief(alpha, beta, sender="lead")
     beta.put_in(msg_id, "worker")
@@ -253,14 +253,14 @@ def test_an_answer_that_a_call_waits_for_is_given_to_it_at_once() -> None:
     (publish,) = [p for p in beta.taken() if p.envelope.kind == "REPLY"]
     envelope = msgspec.structs.replace(publish.envelope, causal=BELIEF.causal(HEAD).to_bytes())
     alpha.get(beta.sign(envelope, publish.body))
-    over = alpha.results[call]
-    assert isinstance(over, WaitResult)
-    assert len(over.answers) == 1
+    result = alpha.results[call]
+    assert isinstance(result, WaitResult)
+    assert len(result.answers) == 1
 
 
-def test_a_full_disk_does_not_make_a_look_go_round_for_ever() -> None:
+def test_full_disk_does_not_repeat_drift_check_endlessly() -> None:
     world, alpha, beta = trees()
-    to_lead(world, beta, belief=BELIEF)
+    send_to_lead(world, beta, belief=BELIEF)
     alpha.pull("lead")
     alpha.broken = True
     alpha.looked(STALE)

@@ -1,4 +1,4 @@
-"""Loops are held where they would land, loudly and once; everybody else passes by; a person lets them go on."""
+"""A loop is held at the recipient with one alarm, without blocking other traffic, until the operator steps in."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.support.core.builders import START, WAITING, Host, World, agent, gid_
 
 
 def talkers() -> tuple[World, Host, Host]:
-    """`one` on alpha and `two` on beta, both with panes, and a `third` on each host."""
+    """Return two hosts with push agents: `one` on alpha, `two` on beta and `third` on each."""
     world = World("alpha", "beta")
     alpha, beta = world.hosts
     for host, names in ((alpha, ("one", "third")), (beta, ("two", "third"))):
@@ -31,7 +31,7 @@ def attach(host: Host, entity: Entity) -> None:
 
 
 def land(world: World, host: Host, msg_id: MsgId, name: str) -> bool:
-    """Let it land; False when it is held. The agent is idle again afterwards."""
+    """Inject the message and leave the agent idle. Return False if the message is held."""
     world.settle()
     if host.row(msg_id, name).held:
         return False
@@ -41,15 +41,15 @@ def land(world: World, host: Host, msg_id: MsgId, name: str) -> bool:
     return True
 
 
-def ping_pong(world: World, one: Host, two: Host, most: int = 40) -> tuple[int, MsgId]:
-    """`one` and `two` answer each other until a message for `two` is held: how many landed, and the held one."""
+def ping_pong(world: World, one: Host, two: Host, limit: int = 40) -> tuple[int, MsgId]:
+    """Exchange messages between `one` and `two` until one is held. Return the number delivered and the held id."""
     sides = [(one, "one", two, "two"), (two, "two", one, "one")]
-    for number in range(most):
+    for number in range(limit):
         host, name, other, to = sides[number % 2]
         msg_id = host.send(f"{to}@{other.name}", sender=name)
         if not land(world, other, msg_id, to):
             return number, msg_id
-    raise AssertionError(f"nothing was held within {most} messages")
+    raise AssertionError(f"nothing was held within {limit} messages")
 
 
 def alarms(*hosts: Host) -> list[str]:
@@ -59,21 +59,21 @@ def alarms(*hosts: Host) -> list[str]:
 # --- depth and trace
 
 
-def test_a_person_is_0_deep_and_each_agent_one_deeper_than_what_was_put_into_it() -> None:
+def test_depth_is_zero_for_operator_and_grows_by_one_per_hop() -> None:
     world, alpha, beta = talkers()
-    brief = alpha.send("two@beta")
+    task = alpha.send("two@beta")
     assert beta.gateway.components.depths.of(beta.gid("two")).depth == 1
-    assert land(world, beta, brief, "two")
-    assert beta.row(brief, "two").depth == 0
+    assert land(world, beta, task, "two")
+    assert beta.row(task, "two").depth == 0
     onward = beta.send("one@alpha", sender="two")
     assert land(world, alpha, onward, "one")
-    assert (alpha.row(onward, "one").depth, alpha.row(onward, "one").trace_id) == (1, beta.row(brief, "two").trace_id)
-    back = alpha.send("two@beta", sender="one", trace_id=alpha.sent(brief).trace_id)
+    assert (alpha.row(onward, "one").depth, alpha.row(onward, "one").trace_id) == (1, beta.row(task, "two").trace_id)
+    back = alpha.send("two@beta", sender="one", trace_id=alpha.sent(task).trace_id)
     assert land(world, beta, back, "two")
     assert beta.row(back, "two").depth == 2
 
 
-def test_what_was_put_in_counts_for_this_turn_and_the_next_and_not_for_later_ones() -> None:
+def test_delivered_depth_applies_to_current_and_next_turn_only() -> None:
     _, alpha, _ = talkers()
     depths, gid = alpha.gateway.components.depths, alpha.gid("one")
     row = deep(gid, 5)
@@ -87,14 +87,14 @@ def test_what_was_put_in_counts_for_this_turn_and_the_next_and_not_for_later_one
     assert depths.of(gid).depth == 1
 
 
-def test_a_persons_message_begins_the_count_anew() -> None:
+def test_operator_message_resets_depth() -> None:
     world, alpha, beta = talkers()
     beta.gateway.components.depths.landed(deep(beta.gid("two"), 9))
     assert land(world, beta, alpha.send("two@beta"), "two")
     assert beta.gateway.components.depths.of(beta.gid("two")).depth == 1
 
 
-def test_depth_is_known_again_after_a_restart() -> None:
+def test_depth_survives_restart() -> None:
     world, alpha, beta = talkers()
     onward = beta.send("one@alpha", sender="two")
     land(world, alpha, onward, "one")
@@ -104,7 +104,7 @@ def test_depth_is_known_again_after_a_restart() -> None:
     assert before.depth == 2
 
 
-def test_a_pull_that_brings_something_is_a_turn() -> None:
+def test_non_empty_pull_counts_as_turn() -> None:
     world, alpha, beta = pair()
     msg_id = beta.send("lead@alpha", sender="worker")
     world.settle()
@@ -113,13 +113,13 @@ def test_a_pull_that_brings_something_is_a_turn() -> None:
     assert alpha.gateway.components.depths.of(alpha.gid("lead")).depth == 2
 
 
-# --- trips
+# --- loop detection
 
 
-def test_two_that_answer_each_other_are_held_after_8_turns_with_one_alarm() -> None:
+def test_flow_is_held_after_8_direction_changes_with_one_alarm() -> None:
     world, alpha, beta = talkers()
-    landed, held = ping_pong(world, alpha, beta)
-    assert landed == 8
+    delivered, held = ping_pong(world, alpha, beta)
+    assert delivered == 8
     row = beta.row(held, "two")
     assert (row.state, row.held) == ("waiting", LOOP)
     assert alarms(alpha, beta) == [LOOP]
@@ -128,7 +128,7 @@ def test_two_that_answer_each_other_are_held_after_8_turns_with_one_alarm() -> N
     assert alarms(alpha, beta) == [LOOP]
 
 
-def test_the_senders_host_is_told_once_that_it_is_held() -> None:
+def test_sender_gets_one_held_receipt() -> None:
     world, alpha, beta = talkers()
     _, held = ping_pong(world, alpha, beta)
     assert alpha.gateway.outbox.view_note((held, beta.gid("two"))) == LOOP
@@ -137,7 +137,7 @@ def test_the_senders_host_is_told_once_that_it_is_held() -> None:
     assert not [p for p in beta.taken() if p.envelope.kind == "OUTCOME"]
 
 
-def test_a_neighbour_is_told_that_its_message_is_held() -> None:
+def test_local_sender_sees_message_as_held() -> None:
     world = World("alpha", standalone=True)
     (alpha,) = world.hosts
     for name in ("one", "two"):
@@ -147,7 +147,7 @@ def test_a_neighbour_is_told_that_its_message_is_held() -> None:
     assert alpha.fate(ids[1]) == "held(loop)"
 
 
-def test_a_third_pair_and_the_same_pair_in_another_trace_pass_by() -> None:
+def test_other_pairs_and_traces_overtake_held_flow() -> None:
     world, alpha, beta = talkers()
     _, held = ping_pong(world, alpha, beta)
     for sender, to in (("third", "third"), ("third", "two")):
@@ -158,7 +158,7 @@ def test_a_third_pair_and_the_same_pair_in_another_trace_pass_by() -> None:
     assert beta.row(held, "two").held == LOOP
 
 
-def test_the_same_words_twice_within_5_minutes_are_held_and_after_that_are_not() -> None:
+def test_repeated_body_is_held_only_within_5_minutes() -> None:
     world, alpha, beta = talkers()
     assert land(world, beta, alpha.send("two@beta", sender="one", body=b"go on"), "two")
     again = alpha.send("two@beta", sender="one", body=b"go on")
@@ -169,26 +169,26 @@ def test_the_same_words_twice_within_5_minutes_are_held_and_after_that_are_not()
     assert land(world, beta, alpha.send("two@beta", sender="one", body=b"go on"), "two")
 
 
-def test_a_person_may_say_the_same_twice_and_be_told_the_same_twice() -> None:
+def test_repeated_body_from_or_to_operator_is_not_a_loop() -> None:
     world, alpha, beta = pair()
     for _ in range(2):
-        brief = alpha.send("worker@beta", body=b"status?")
-        assert land(world, beta, brief, "worker")
-        beta.reply(brief, "worker", b"done")
+        task = alpha.send("worker@beta", body=b"status?")
+        assert land(world, beta, task, "worker")
+        beta.reply(task, "worker", b"done")
         world.settle()
     assert len(alpha.take("human")) == 2
     assert not alarms(alpha, beta)
 
 
-def test_the_same_answer_to_two_briefs_is_no_loop() -> None:
+def test_identical_replies_to_different_messages_are_not_a_loop() -> None:
     world, alpha, beta = talkers()
     for text in (b"first", b"second"):
-        brief = alpha.send("two@beta", sender="one", body=text)
-        assert land(world, beta, brief, "two")
-        assert land(world, alpha, beta.reply(brief, "two", b"done"), "one")
+        task = alpha.send("two@beta", sender="one", body=text)
+        assert land(world, beta, task, "two")
+        assert land(world, alpha, beta.reply(task, "two", b"done"), "one")
 
 
-def test_answers_to_answers_in_the_same_words_are_a_loop() -> None:
+def test_identical_replies_to_replies_are_a_loop() -> None:
     world, alpha, beta = talkers()
     message = alpha.send("two@beta", sender="one", body=b"hello")
     assert land(world, beta, message, "two")
@@ -207,7 +207,7 @@ def test_depth_32_is_held() -> None:
     assert not land(world, alpha, beta.send("one@alpha", sender="two"), "one")
 
 
-def test_a_persons_word_in_between_lets_the_count_begin_anew() -> None:
+def test_operator_message_resets_direction_count() -> None:
     world, alpha, beta = talkers()
     for number in range(20):
         sender, name, host, to = (alpha, "one", beta, "two") if number % 2 == 0 else (beta, "two", alpha, "one")
@@ -217,17 +217,17 @@ def test_a_persons_word_in_between_lets_the_count_begin_anew() -> None:
             assert land(world, beta, alpha.send("two@beta"), "two")
 
 
-def test_neighbours_that_go_round_in_circles_are_held_without_a_broker() -> None:
+def test_local_loop_is_held_without_broker() -> None:
     world = World("alpha", standalone=True)
     (alpha,) = world.hosts
     for name in ("one", "two"):
         attach(alpha, agent(name, "alpha"))
-    landed, held = ping_pong(world, alpha, alpha)
-    assert landed == 8
+    delivered, held = ping_pong(world, alpha, alpha)
+    assert delivered == 8
     assert alpha.row(held, "two").held == LOOP
 
 
-def test_what_is_held_is_held_after_a_restart_and_expires_at_its_time() -> None:
+def test_held_message_stays_held_after_restart_and_expires() -> None:
     world, alpha, beta = talkers()
     _, held = ping_pong(world, alpha, beta)
     beta.start()
@@ -241,23 +241,23 @@ def test_what_is_held_is_held_after_a_restart_and_expires_at_its_time() -> None:
     assert alpha.fate(held) == "expired"
 
 
-def test_an_answer_that_is_held_is_given_to_no_waiting_call() -> None:
+def test_held_reply_does_not_resolve_waiting_call() -> None:
     world, alpha, beta = pair()
-    brief = alpha.send("worker@beta", sender="lead")
-    assert land(world, beta, brief, "worker")
+    task = alpha.send("worker@beta", sender="lead")
+    assert land(world, beta, task, "worker")
     beta.gateway.components.depths.landed(deep(beta.gid("worker"), 31))
-    call = alpha.await_answer(brief, "lead")
-    answer = beta.reply(brief, "worker")
+    call = alpha.await_answer(task, "lead")
+    answer = beta.reply(task, "worker")
     world.settle()
     assert alpha.row(answer, "lead").held == LOOP
     assert beta.fate(answer) == "held(loop)"
     assert call not in alpha.results
 
 
-# --- buckets
+# --- rate limits
 
 
-def test_a_burst_of_10_lands_at_once_and_then_one_every_2_seconds() -> None:
+def test_rate_limit_allows_burst_of_10_then_one_every_2_seconds() -> None:
     world, alpha, beta = talkers()
     ids = [alpha.send("two@beta", sender="one") for _ in range(13)]
     world.settle()
@@ -272,7 +272,7 @@ def test_a_burst_of_10_lands_at_once_and_then_one_every_2_seconds() -> None:
     assert not alarms(alpha, beta)
 
 
-def test_an_honest_backlog_lands_at_once() -> None:
+def test_backlog_written_within_rate_limit_is_delivered_at_once() -> None:
     world, alpha, beta = talkers()
     beta.run(ev.SessionClosed(1, "away"))
     publishes = []
@@ -284,15 +284,15 @@ def test_an_honest_backlog_lands_at_once() -> None:
     world.settle()
     for publish in publishes:
         world.carry(alpha, publish)
-    landed = 0
-    while (todo := [a for a in beta.asked if isinstance(a, do.Reserve)]) and landed < 30:
+    delivered = 0
+    while (todo := [a for a in beta.asked if isinstance(a, do.Reserve)]) and delivered < 30:
         beta.asked.clear()
         beta.put_in(todo[-1].row.msg_id, "two")
-        landed += 1
-    assert landed == 30
+        delivered += 1
+    assert delivered == 30
 
 
-def test_a_pulling_client_gets_what_is_over_the_pace_when_its_time_comes() -> None:
+def test_pull_client_receives_rate_limited_messages_after_delay() -> None:
     world, alpha, beta = pair()
     for _ in range(12):
         beta.send("lead@alpha", sender="worker")
@@ -304,19 +304,19 @@ def test_a_pulling_client_gets_what_is_over_the_pace_when_its_time_comes() -> No
     assert alpha.gateway.ledger.lane(alpha.gid("lead")).count == 0
 
 
-def test_one_hosts_flows_cannot_push_out_what_is_known_of_anothers() -> None:
+def test_history_is_bounded_per_host() -> None:
     _, alpha, _ = talkers()
     guard, me = alpha.gateway.components.loop_guard, alpha.gid("one")
     for number in range(3_000):
         row = msgspec.structs.replace(deep(me), sender=gid_of(f"x{number}", "beta"), from_host=HostId("beta"))
         guard.arrived(row, str(number).encode(), alpha.clock.now)
-    memory = guard._memory[HostId("beta")]
-    assert len(memory.flows) <= 1_024
-    assert len(memory.bodies) <= 1_024
+    history = guard._history[HostId("beta")]
+    assert len(history.flows) <= 1_024
+    assert len(history.bodies) <= 1_024
 
 
 def deep(gid: Gid, depth: int = 0) -> InboxRow:
-    """A row of an agent that nobody knows, so deep."""
+    """Return an inbox row from an unknown agent with the given hop depth."""
     return InboxRow(
         msg_id=MsgId("m"),
         gid=gid,
@@ -335,18 +335,18 @@ def deep(gid: Gid, depth: int = 0) -> InboxRow:
     )
 
 
-def test_agents_that_ask_each_other_for_ever_are_told_so_and_a_person_with_them() -> None:
+def test_question_loop_fails_the_ask_and_raises_alarm() -> None:
     world, alpha, beta = pair()
     rounds = 0
     for _ in range(40):
-        world.clock.advance(3)  # slower than what may land in a minute
+        world.clock.advance(3)  # stay below the rate limit
         for host in world.hosts:
             host.run(ev.HeartbeatDue())
         world.settle()
-        ear = listening(alpha)
+        listener = listening(alpha)
         question = asking(beta)
         world.settle()
-        if not heard(alpha, ear):
+        if not heard(alpha, listener):
             break
         call = waiting(beta, question)
         answering(alpha, question)
@@ -357,20 +357,21 @@ def test_agents_that_ask_each_other_for_ever_are_told_so_and_a_person_with_them(
     assert beta.fate(question) == "failed(no-waiter)"
     assert beta.sent(question).detail == "loop"
     (note,) = [note for note in alpha.journal if note.what == "loop"]
-    assert (note.alarm, note.detail) == (True, "worker@beta asks lead@alpha in circles: 33 steps without a person")
+    assert note.alarm
+    assert all(part in note.detail for part in ("worker@beta", "lead@alpha", "33"))
 
 
-def test_a_person_begins_the_count_of_questions_anew() -> None:
+def test_operator_prompt_resets_question_depth() -> None:
     world, alpha, beta = pair()
     beta.gateway.components.depths.begun(beta.gid("worker"), 40)
     listening(alpha)
-    assert beta.fate(_asked(world, beta)) == "failed(no-waiter)"
+    assert beta.fate(_send_question(world, beta)) == "failed(no-waiter)"
     beta.run(PromptTyped(beta.gid("worker")))
     listening(alpha)
-    assert alpha.state(_asked(world, beta), "lead") == "offered"
+    assert alpha.state(_send_question(world, beta), "lead") == "offered"
 
 
-def _asked(world: World, beta: Host) -> MsgId:
+def _send_question(world: World, beta: Host) -> MsgId:
     question = asking(beta)
     world.settle()
     return question

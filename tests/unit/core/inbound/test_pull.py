@@ -1,4 +1,4 @@
-"""Offers: messages handed to clients that fetch, at least once, and never twice without saying so."""
+"""Pull clients receive each message at least once, and possible redeliveries are marked."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from tests.support.core.builders import Host, World, agent, pair, told
 from tests.support.core.messages import brief
 
 
-def reply_waiting(world: World, alpha: Host, beta: Host) -> tuple[MsgId, MsgId]:
-    """The lead's brief is answered, and the answer waits at alpha: both msgIds."""
+def queue_reply(world: World, alpha: Host, beta: Host) -> tuple[MsgId, MsgId]:
+    """Queue a reply for the lead on alpha. Return the ids of the original message and the reply."""
     sent = alpha.send("worker@beta", sender="lead")
     world.settle()
     beta.put_in(sent, "worker")
@@ -25,16 +25,16 @@ def reply_waiting(world: World, alpha: Host, beta: Host) -> tuple[MsgId, MsgId]:
     return sent, reply
 
 
-def test_what_a_pull_client_has_waiting_is_held_at_the_sender() -> None:
+def test_message_queued_for_pull_client_is_reported_as_held() -> None:
     world, alpha, beta = pair()
-    _, reply = reply_waiting(world, alpha, beta)
+    _, reply = queue_reply(world, alpha, beta)
     assert alpha.state(reply, "lead") == "waiting"
     assert beta.fate(reply) == "held"
 
 
-def test_an_offer_is_recorded_before_the_client_gets_it_and_drained_by_its_own_word() -> None:
+def test_offer_is_recorded_before_result_and_drained_on_acknowledgement() -> None:
     world, alpha, beta = pair()
-    _, reply = reply_waiting(world, alpha, beta)
+    _, reply = queue_reply(world, alpha, beta)
     offered = alpha.pull("lead")
     assert told(alpha.last) == ["record offered", "resolve offered 1"]
     assert isinstance(offered, Offered)
@@ -44,9 +44,9 @@ def test_an_offer_is_recorded_before_the_client_gets_it_and_drained_by_its_own_w
     assert told(alpha.confirm(offered.cursor)) == ["resolve"]
 
 
-def test_an_unconfirmed_offer_is_made_again_after_two_minutes_and_marked() -> None:
+def test_unacknowledged_offer_is_repeated_after_two_minutes() -> None:
     world, alpha, beta = pair()
-    _, reply = reply_waiting(world, alpha, beta)
+    _, reply = queue_reply(world, alpha, beta)
     alpha.pull("lead")
     assert "record waiting repeat" in told(alpha.wait(121))
     alpha.pull("lead", "other")
@@ -54,9 +54,9 @@ def test_an_unconfirmed_offer_is_made_again_after_two_minutes_and_marked() -> No
     assert alpha.row(reply, "lead").repeat
 
 
-def test_a_client_that_died_gives_back_what_it_was_offered_to_the_one_that_waits() -> None:
+def test_offer_to_disconnected_client_moves_to_waiting_client() -> None:
     world, alpha, beta = pair()
-    reply_waiting(world, alpha, beta)
+    queue_reply(world, alpha, beta)
     alpha.pull("lead", "first")
     assert alpha.pull("lead", "second", wait=True) is None
     assert told(alpha.run(ask.CallEnded(None, "first", gone=True))) == [
@@ -66,7 +66,7 @@ def test_a_client_that_died_gives_back_what_it_was_offered_to_the_one_that_waits
     ]
 
 
-def test_a_reply_to_what_was_offered_is_the_clients_word_and_it_is_not_offered_again() -> None:
+def test_reply_acknowledges_offer() -> None:
     world, alpha, beta = pair()
     for pause_s in (0, 121):
         sent = beta.send("lead@alpha", sender="worker")
@@ -79,9 +79,9 @@ def test_a_reply_to_what_was_offered_is_the_clients_word_and_it_is_not_offered_a
     assert alpha.pull("lead", "later", wait=True) is None
 
 
-def test_what_a_call_was_offered_that_was_given_up_waits_again_and_is_not_drained_by_a_later_word() -> None:
+def test_cancelled_calls_offer_is_requeued_and_not_drained_by_later_cursor() -> None:
     world, alpha, beta = pair()
-    _, lost = reply_waiting(world, alpha, beta)
+    _, lost = queue_reply(world, alpha, beta)
     alpha.pull("lead")
     assert told(alpha.run(ask.CallEnded(alpha.last_call, "s", gone=False))) == ["record waiting"]
     later = beta.send("lead@alpha", sender="worker")
@@ -90,7 +90,7 @@ def test_what_a_call_was_offered_that_was_given_up_waits_again_and_is_not_draine
     assert not alpha.row(lost, "lead").repeat
 
 
-def test_an_answer_that_came_as_its_call_was_given_up_waits_in_the_inbox() -> None:
+def test_reply_is_requeued_when_its_call_is_cancelled() -> None:
     world, alpha, beta = pair()
     sent = alpha.send("worker@beta", sender="lead")
     world.settle()
@@ -103,16 +103,16 @@ def test_an_answer_that_came_as_its_call_was_given_up_waits_in_the_inbox() -> No
     assert alpha.take("lead") == [reply]
 
 
-def test_only_the_session_that_was_offered_can_confirm() -> None:
+def test_only_receiving_session_can_acknowledge() -> None:
     world, alpha, beta = pair()
-    _, reply = reply_waiting(world, alpha, beta)
+    _, reply = queue_reply(world, alpha, beta)
     offered = alpha.pull("lead", "mine")
     assert isinstance(offered, Offered)
     assert told(alpha.confirm(offered.cursor, "another")) == ["resolve"]
     assert alpha.state(reply, "lead") == "offered"
 
 
-def test_an_offer_that_expires_is_unconfirmed_at_the_end_of_its_lease() -> None:
+def test_expired_offer_becomes_unconfirmed_when_lease_ends() -> None:
     world, alpha, beta = pair()
     msg_id = beta.send("lead@alpha", sender="worker", expires_in_ms=60_000)
     world.settle()
@@ -126,7 +126,7 @@ def test_an_offer_that_expires_is_unconfirmed_at_the_end_of_its_lease() -> None:
     assert beta.fate(msg_id) == "unconfirmed(offered)"
 
 
-def test_what_may_have_been_seen_and_then_expires_is_unconfirmed() -> None:
+def test_requeued_offer_becomes_unconfirmed_on_expiry() -> None:
     world, alpha, beta = pair()
     msg_id = beta.send("lead@alpha", sender="worker", expires_in_ms=300_000)
     world.settle()
@@ -136,7 +136,7 @@ def test_what_may_have_been_seen_and_then_expires_is_unconfirmed() -> None:
     assert (alpha.state(msg_id, "lead"), beta.fate(msg_id)) == ("unconfirmed(offered)", "unconfirmed(offered)")
 
 
-def test_what_expired_before_anybody_pulled_is_expired() -> None:
+def test_message_expires_if_never_pulled() -> None:
     world, alpha, beta = pair()
     msg_id = beta.send("lead@alpha", sender="worker", expires_in_ms=60_000)
     world.settle()
@@ -145,7 +145,7 @@ def test_what_expired_before_anybody_pulled_is_expired() -> None:
     assert alpha.state(msg_id, "lead") == "expired"
 
 
-def test_an_offer_called_back_ends_unconfirmed_with_its_lease_and_drained_if_confirmed_before() -> None:
+def test_recalled_offer_is_drained_if_acknowledged_and_otherwise_unconfirmed() -> None:
     world, alpha, beta = pair()
     first = beta.send("lead@alpha", sender="worker")
     world.settle()
@@ -167,7 +167,7 @@ def test_an_offer_called_back_ends_unconfirmed_with_its_lease_and_drained_if_con
     assert beta.fate(second) == "unconfirmed(offered)"
 
 
-def test_a_pull_from_one_sender_leaves_the_others() -> None:
+def test_pull_filters_by_sender() -> None:
     world, alpha, beta = pair()
     beta.send("lead@alpha", sender="human")
     wanted = beta.send("lead@alpha", sender="worker")
@@ -177,7 +177,7 @@ def test_a_pull_from_one_sender_leaves_the_others() -> None:
     assert [msg_id for msg_id, _ in offered.keys] == [wanted]
 
 
-def test_an_open_pull_gets_what_arrives_in_the_same_step() -> None:
+def test_blocking_pull_receives_message_in_arrival_batch() -> None:
     world, alpha, beta = pair()
     assert alpha.pull("lead", wait=True) is None
     beta.send("lead@alpha", sender="worker")
@@ -192,7 +192,7 @@ def test_an_open_pull_gets_what_arrives_in_the_same_step() -> None:
     world.settle()
 
 
-def test_the_answer_is_the_result_of_the_very_call_that_waits_for_it() -> None:
+def test_reply_resolves_waiting_call() -> None:
     world, alpha, beta = pair()
     sent = alpha.send("worker@beta", sender="lead")
     world.settle()
@@ -201,24 +201,24 @@ def test_the_answer_is_the_result_of_the_very_call_that_waits_for_it() -> None:
     call = alpha.await_answer(sent, "lead")
     reply = beta.reply(sent, "worker")
     world.settle()
-    over = alpha.results[call]
-    assert isinstance(over, WaitResult)
-    assert [msg_id for msg_id, _ in over.answers] == [reply]
-    assert [row.answered_by for row in over.rows] == [reply]
-    alpha.confirm(over.cursor)
+    result = alpha.results[call]
+    assert isinstance(result, WaitResult)
+    assert [msg_id for msg_id, _ in result.answers] == [reply]
+    assert [row.answered_by for row in result.rows] == [reply]
+    alpha.confirm(result.cursor)
     world.settle()
     assert beta.fate(reply) == "drained"
 
 
-def test_an_answer_that_is_here_already_ends_the_wait_at_once() -> None:
+def test_queued_reply_resolves_wait_immediately() -> None:
     world, alpha, beta = pair()
-    sent, reply = reply_waiting(world, alpha, beta)
-    over = alpha.results[alpha.await_answer(sent, "lead")]
-    assert isinstance(over, WaitResult)
-    assert [msg_id for msg_id, _ in over.answers] == [reply]
+    sent, reply = queue_reply(world, alpha, beta)
+    result = alpha.results[alpha.await_answer(sent, "lead")]
+    assert isinstance(result, WaitResult)
+    assert [msg_id for msg_id, _ in result.answers] == [reply]
 
 
-def test_a_push_agent_that_waits_gets_its_answer_in_the_call_and_not_in_its_pane() -> None:
+def test_waiting_push_agent_receives_reply_in_call_instead_of_pane() -> None:
     world, alpha, beta = pair()
     alpha.run(AttachRequested(alpha.call(), agent("boss", "alpha")))
     world.settle()
@@ -232,10 +232,13 @@ def test_a_push_agent_that_waits_gets_its_answer_in_the_call_and_not_in_its_pane
     assert isinstance(alpha.results[call], WaitResult)
     assert alpha.state(reply, "boss") == "offered"
     alpha.run(ask.CallEnded(None, "s", gone=True))
-    assert alpha.gateway.components.inbox.push_delivery._agents[alpha.gid("boss")].in_hand == (reply, alpha.gid("boss"))
+    assert alpha.gateway.components.inbox.push_delivery._agents[alpha.gid("boss")].in_flight == (
+        reply,
+        alpha.gid("boss"),
+    )
 
 
-def test_a_reply_of_somebody_else_with_that_re_is_no_answer() -> None:
+def test_reply_from_another_entity_does_not_count_as_answer() -> None:
     world, alpha, beta = pair()
     sent = alpha.send("worker@beta", sender="lead")
     world.settle()
@@ -252,7 +255,7 @@ def test_a_reply_of_somebody_else_with_that_re_is_no_answer() -> None:
     assert alpha.sent(sent).answered_by is None
 
 
-def test_a_wait_for_the_receipt_ends_with_the_recipients_word() -> None:
+def test_wait_until_delivered_ends_with_receipt() -> None:
     world, alpha, beta = pair()
     sent = alpha.send("worker@beta")
     world.settle()
@@ -260,12 +263,12 @@ def test_a_wait_for_the_receipt_ends_with_the_recipients_word() -> None:
     assert call not in alpha.results
     beta.put_in(sent, "worker")
     world.settle()
-    over = alpha.results[call]
-    assert isinstance(over, WaitResult)
-    assert [str(row.state) for row in over.rows] == ["injected"]
+    result = alpha.results[call]
+    assert isinstance(result, WaitResult)
+    assert [str(row.state) for row in result.rows] == ["injected"]
 
 
-def test_a_stopped_wait_is_forgotten_and_the_answer_waits_in_the_inbox() -> None:
+def test_reply_stays_queued_after_wait_is_cancelled() -> None:
     world, alpha, beta = pair()
     sent = alpha.send("worker@beta", sender="lead")
     world.settle()
@@ -278,7 +281,7 @@ def test_a_stopped_wait_is_forgotten_and_the_answer_waits_in_the_inbox() -> None
     assert alpha.take("lead") == [reply]
 
 
-def test_a_wait_that_timed_out_ends_without_a_result_and_one_that_has_its_answer_keeps_it() -> None:
+def test_timeout_ends_open_wait_but_not_resolved_one() -> None:
     world, alpha, beta = pair()
     sent = alpha.send("worker@beta", sender="lead")
     world.settle()
@@ -288,12 +291,12 @@ def test_a_wait_that_timed_out_ends_without_a_result_and_one_that_has_its_answer
     reply = beta.reply(sent, "worker")
     world.settle()
     assert alpha.run(ask.CallTimedOut(late, "s")) == []
-    over = alpha.results[late]
-    assert isinstance(over, WaitResult)
-    assert [msg_id for msg_id, _ in over.answers] == [reply]
+    result = alpha.results[late]
+    assert isinstance(result, WaitResult)
+    assert [msg_id for msg_id, _ in result.answers] == [reply]
 
 
-def test_a_full_inbox_stops_consuming_and_goes_on_under_four_fifths() -> None:
+def test_full_inbox_pauses_consumer_until_below_four_fifths() -> None:
     world, alpha, beta = pair(limits=InboxLimits(messages=5))
     actions: list[do.Action] = []
     for _ in range(5):
@@ -307,7 +310,7 @@ def test_a_full_inbox_stops_consuming_and_goes_on_under_four_fifths() -> None:
     world.settle()
 
 
-def test_a_full_inbox_goes_on_when_what_was_offered_is_called_back_and_its_client_dies() -> None:
+def test_full_inbox_resumes_when_recalled_offers_lose_their_client() -> None:
     world, alpha, beta = pair(limits=InboxLimits(messages=2))
     ids = [brief(beta, alpha, "lead@alpha", sender="worker")[0] for _ in range(2)]
     alpha.pull("lead", session="dead")
@@ -323,10 +326,10 @@ def test_an_inbox_that_was_full_is_still_full_after_a_restart() -> None:
     for _ in range(2):
         brief(beta, alpha, "lead@alpha", sender="worker")
     alpha.start()
-    assert told(alpha.open()).count("open inbox") == 1  # the person's
+    assert told(alpha.open()).count("open inbox") == 1  # only the operator's inbox
 
 
-def test_a_neighbours_send_to_a_full_inbox_fails_and_may_be_retried() -> None:
+def test_local_send_to_full_inbox_fails_and_can_be_retried() -> None:
     _, alpha, _ = pair(limits=InboxLimits(messages=1))
     first = alpha.send("lead", sender="human")
     second = alpha.send("lead", sender="human", body=b"more")
@@ -337,7 +340,7 @@ def test_a_neighbours_send_to_a_full_inbox_fails_and_may_be_retried() -> None:
     assert alpha.take("lead") == [second]
 
 
-def test_neighbours_talk_without_a_broker() -> None:
+def test_local_send_and_reply_need_no_broker() -> None:
     world = World("alpha", standalone=True)
     (alpha,) = world.hosts
     sent = alpha.send("lead")
@@ -351,7 +354,7 @@ def test_neighbours_talk_without_a_broker() -> None:
     assert alpha.out == []
 
 
-def test_forgetting_an_agent_ends_what_waits_and_what_is_offered() -> None:
+def test_forgetting_agent_finishes_queued_and_offered_messages() -> None:
     world, alpha, beta = pair()
     offered = beta.send("lead@alpha", sender="worker")
     world.settle()
@@ -365,10 +368,10 @@ def test_forgetting_an_agent_ends_what_waits_and_what_is_offered() -> None:
     assert beta.fate(waiting) == "failed(recipient-gone)"
     assert beta.fate(offered) == "unconfirmed(offered)"
     late = alpha.wait(200)
-    assert [word for word in told(late) if word.startswith("record")] == []
+    assert [action for action in told(late) if action.startswith("record")] == []
 
 
-def test_an_inbox_that_empties_because_its_mail_is_over_is_consumed_again() -> None:
+def test_full_inbox_resumes_when_its_messages_expire() -> None:
     world, alpha, beta = pair(limits=InboxLimits(messages=2))
     beta.run(ev.AgentSeen(beta.gid("worker"), "away"))
     for _ in range(2):
@@ -377,16 +380,16 @@ def test_an_inbox_that_empties_because_its_mail_is_over_is_consumed_again() -> N
             brief(sender, to, "lead@alpha" if to is alpha else "worker@beta", expires_in_ms=1_000)
     assert alpha.gateway.ledger.is_full(alpha.gid("lead"))
     assert beta.gateway.ledger.is_full(beta.gid("worker"))
-    world.clock.advance(2)  # a pull, and an agent that is back, may be quicker than the timers
+    world.clock.advance(2)  # a pull or a returning agent can come before the expiry timer
     alpha.pull("lead")
     assert "open inbox" in told(alpha.last)
     assert "open inbox" in told(beta.run(ev.AgentSeen(beta.gid("worker"), "idle")))
 
 
-def test_what_comes_together_is_offered_together_to_the_call_that_waits_and_told_in_one_notice() -> None:
+def test_batch_is_offered_together_and_remainder_shares_one_receipt() -> None:
     world, alpha, beta = pair()
     alpha.run(ask.PullRequested(alpha.call(), "s", alpha.gid("lead"), 2, True, None))
-    sent, actions = several(alpha, beta, 4)
+    sent, actions = send_batch(alpha, beta, 4)
     assert told(actions)[-5:] == ["ack"] * 4 + ["resolve offered 2"]
     (offered,) = alpha.results.values()
     assert isinstance(offered, Offered)
@@ -396,13 +399,13 @@ def test_what_comes_together_is_offered_together_to_the_call_that_waits_and_told
     assert [beta.fate(msg_id) for msg_id in sent] == ["confirmed", "confirmed", "held", "held"]
 
 
-def test_what_a_client_fetches_in_a_moment_is_not_told_as_held_but_as_drained() -> None:
+def test_promptly_fetched_messages_skip_held_receipt() -> None:
     world, alpha, beta = pair()
-    several(alpha, beta, 1)
+    send_batch(alpha, beta, 1)
     world.settle()
     alpha.take("lead")
     world.settle()
-    sent, actions = several(alpha, beta, 2)
+    sent, actions = send_batch(alpha, beta, 2)
     assert told(actions)[-2:] == ["ack", "ack"]
     assert alpha.take("lead") == sent
     assert told(alpha.wait(2 * FETCHING_S)) == []
@@ -411,20 +414,20 @@ def test_what_a_client_fetches_in_a_moment_is_not_told_as_held_but_as_drained() 
     assert [beta.fate(msg_id) for msg_id in sent] == ["drained", "drained"]
 
 
-def test_a_client_that_does_not_come_again_has_it_told_as_held() -> None:
+def test_held_receipt_is_sent_if_client_does_not_return() -> None:
     world, alpha, beta = pair()
-    several(alpha, beta, 1)
+    send_batch(alpha, beta, 1)
     alpha.take("lead")
     world.settle()
-    sent, _ = several(alpha, beta, 2)
+    sent, _ = send_batch(alpha, beta, 2)
     alpha.pull("lead")
     alpha.run(ask.CallEnded(None, "s", gone=True))
     world.settle()
     assert [beta.fate(msg_id) for msg_id in sent] == ["held", "held"]
 
 
-def several(alpha: Host, beta: Host, count: int) -> tuple[list[MsgId], list[do.Action]]:
-    """So many of the worker's, which come to the lead together: their ids, and what alpha does."""
+def send_batch(alpha: Host, beta: Host, count: int) -> tuple[list[MsgId], list[do.Action]]:
+    """Send `count` messages from the worker to the lead in one batch. Return their ids and alpha's actions."""
     sent = [beta.send("lead@alpha", sender="worker") for _ in range(count)]
     published = beta.taken()
     for publish in published:

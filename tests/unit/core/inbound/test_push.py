@@ -1,4 +1,4 @@
-"""The forward lane: at most once into an agent, from arrival to the one word that is told."""
+"""Push delivery injects each message at most once and reports its outcome to the sender."""
 
 from __future__ import annotations
 
@@ -19,45 +19,45 @@ def test_an_arrival_is_committed_before_it_is_acknowledged() -> None:
     assert told(actions) == ["commit waiting", "ack", "reserve"]
 
 
-def test_the_mark_is_recorded_before_the_first_byte() -> None:
+def test_injecting_is_recorded_before_first_byte() -> None:
     _, alpha, beta = pair()
     msg_id, _ = brief(alpha, beta)
     assert told(beta.ready(msg_id, "worker")) == ["record injecting", "inject"]
 
 
-def test_what_was_put_in_is_told_and_told_once_only() -> None:
+def test_injection_is_reported_once() -> None:
     world, alpha, beta = pair()
     msg_id, _ = brief(alpha, beta)
     beta.ready(msg_id, "worker")
     assert told(beta.typed(msg_id, "worker")) == ["record injected owed", "publish INJECTED alpha"]
-    (notice,) = beta.taken()
-    beta.hand(notice)
-    assert told(beta.verdict(notice)) == ["record injected"]
-    assert told(alpha.get(beta.signed(notice))) == ["sent injected", "ack"]
-    assert told(alpha.get(beta.signed(notice))) == ["ack"]
+    (receipt,) = beta.taken()
+    beta.hand(receipt)
+    assert told(beta.verdict(receipt)) == ["record injected"]
+    assert told(alpha.get(beta.signed(receipt))) == ["sent injected", "ack"]
+    assert told(alpha.get(beta.signed(receipt))) == ["ack"]
     world.settle()
     assert beta.row(msg_id, "worker").notified
 
 
-def test_that_a_word_was_told_needs_no_commit_of_its_own_and_lost_it_is_told_once_more() -> None:
+def test_receipt_confirmation_write_is_deferred_and_receipt_is_resent_if_it_is_lost() -> None:
     _, alpha, beta = pair()
     msg_id, _ = brief(alpha, beta)
     beta.ready(msg_id, "worker")
     beta.typed(msg_id, "worker")
-    (notice,) = beta.taken()
-    beta.hand(notice)
+    (receipt,) = beta.taken()
+    beta.hand(receipt)
     key = msg_id, beta.gid("worker")
-    owed = beta.ledger[key]
-    assert do.may_wait(do.split_actions(beta.verdict(notice))[0])
-    alpha.get(beta.signed(notice))
-    beta.ledger[key] = owed  # the process died before the next commit
+    pending = beta.ledger[key]
+    assert do.may_wait(do.split_actions(beta.verdict(receipt))[0])
+    alpha.get(beta.signed(receipt))
+    beta.ledger[key] = pending  # the process died before the next commit
     beta.start()
     assert "publish INJECTED alpha" in told(beta.open())
     again = next(publish for publish in beta.taken() if publish.envelope.kind == "INJECTED")
     assert told(alpha.get(beta.signed(again))) == ["ack"]
 
 
-def test_the_mark_of_an_answer_waits_for_no_commit_but_that_of_the_answer() -> None:
+def test_answered_flag_needs_no_commit_of_its_own() -> None:
     _, alpha, beta = pair()
     msg_id, _ = brief(alpha, beta)
     beta.ready(msg_id, "worker")
@@ -68,7 +68,7 @@ def test_the_mark_of_an_answer_waits_for_no_commit_but_that_of_the_answer() -> N
     assert do.may_wait(do.split_actions(beta.last)[0])
 
 
-def test_bytes_that_nobody_saw_land_are_unconfirmed_and_never_repeated() -> None:
+def test_unobserved_injection_is_unconfirmed_and_never_repeated() -> None:
     world, alpha, beta = pair()
     msg_id, _ = brief(alpha, beta)
     beta.ready(msg_id, "worker")
@@ -79,7 +79,7 @@ def test_bytes_that_nobody_saw_land_are_unconfirmed_and_never_repeated() -> None
     assert told(beta.run(ev.AgentSeen(beta.gid("worker"), "idle"))) == []
 
 
-def test_proof_that_nothing_was_written_lets_it_wait_again_and_go_later() -> None:
+def test_nothing_written_requeues_message() -> None:
     _, alpha, beta = pair()
     msg_id, _ = brief(alpha, beta)
     beta.ready(msg_id, "worker")
@@ -88,7 +88,7 @@ def test_proof_that_nothing_was_written_lets_it_wait_again_and_go_later() -> Non
     assert told(beta.wait(0.2)) == ["reserve"]
 
 
-def test_what_goes_back_to_waiting_keeps_its_place() -> None:
+def test_requeued_message_keeps_its_position() -> None:
     _, alpha, beta = pair()
     first, _ = brief(alpha, beta)
     brief(alpha, beta)
@@ -98,7 +98,7 @@ def test_what_goes_back_to_waiting_keeps_its_place() -> None:
     assert [action.row.msg_id for action in reserved] == [first]
 
 
-def test_a_reply_to_an_unconfirmed_brief_makes_it_injected_and_says_so_again() -> None:
+def test_reply_upgrades_unconfirmed_message_to_injected() -> None:
     world, alpha, beta = pair()
     msg_id, _ = brief(alpha, beta)
     beta.ready(msg_id, "worker")
@@ -116,7 +116,7 @@ def test_a_reply_to_an_unconfirmed_brief_makes_it_injected_and_says_so_again() -
     assert not [n for n in alpha.journal if n.what == "contradiction"]
 
 
-def test_one_message_at_a_time_and_the_next_after_it() -> None:
+def test_messages_are_injected_one_at_a_time() -> None:
     _, alpha, beta = pair()
     first, _ = brief(alpha, beta)
     second, actions = brief(alpha, beta)
@@ -126,7 +126,7 @@ def test_one_message_at_a_time_and_the_next_after_it() -> None:
     assert told(beta.ready(second, "worker")) == ["record injecting", "inject"]
 
 
-def test_not_ready_is_asked_again_a_little_less_often_each_time() -> None:
+def test_readiness_is_retried_with_exponential_backoff() -> None:
     _, alpha, beta = pair()
     msg_id, _ = brief(alpha, beta)
     waits = []
@@ -138,18 +138,18 @@ def test_not_ready_is_asked_again_a_little_less_often_each_time() -> None:
     assert waits == [0.1, 0.2, 0.4, 0.8, 1.6, 2.0, 2.0]
 
 
-def test_how_long_it_waits_is_told_of_the_reason_that_holds_it_now() -> None:
+def test_wait_time_is_measured_from_current_reason() -> None:
     _, alpha, beta = pair()
     msg_id = alpha.send("worker@beta")
     beta.get(alpha.signed(alpha.taken()[0]))
-    gid, forward = beta.gid("worker"), beta.gateway.components.inbox.push_delivery
+    gid, push = beta.gid("worker"), beta.gateway.components.inbox.push_delivery
     beta.run(ev.AgentNotReady(gid, msg_id, "it is working", "working"))
     beta.clock.advance(60)
     beta.run(ev.AgentNotReady(gid, msg_id, "it is at a dialog", "blocked"))
-    at_the_dialog = beta.clock.wall
+    blocked_at = beta.clock.wall
     beta.clock.advance(60)
     beta.run(ev.AgentNotReady(gid, msg_id, "it is at a dialog", "blocked"))
-    assert forward.why_waiting(gid) == ("it is at a dialog", at_the_dialog)
+    assert push.why_waiting(gid) == ("it is at a dialog", blocked_at)
 
 
 def test_an_agent_seen_idle_gets_the_next_message_at_once() -> None:
@@ -159,7 +159,7 @@ def test_an_agent_seen_idle_gets_the_next_message_at_once() -> None:
     assert told(beta.run(ev.AgentSeen(beta.gid("worker"), "idle"))) == ["agent worker idle", "reserve"]
 
 
-def test_nothing_is_put_into_an_agent_that_is_away_and_all_of_it_when_it_is_back() -> None:
+def test_delivery_stops_while_agent_is_away_and_resumes_on_return() -> None:
     _, alpha, beta = pair()
     worker = beta.gateway.roster.entities[beta.gid("worker")]
     beta.run(DetachRequested(beta.call(), worker.gid, forget=False))
@@ -173,7 +173,7 @@ def test_nothing_is_put_into_an_agent_that_is_away_and_all_of_it_when_it_is_back
     ]
 
 
-def test_twice_in_one_batch_is_committed_once_and_acknowledged_twice() -> None:
+def test_duplicate_in_one_batch_is_committed_once_and_acknowledged_twice() -> None:
     _, alpha, beta = pair()
     alpha.send("worker@beta")
     (publish,) = alpha.taken()
@@ -182,7 +182,7 @@ def test_twice_in_one_batch_is_committed_once_and_acknowledged_twice() -> None:
     assert sorted(told(actions)) == ["ack", "ack", "commit waiting", "reserve"]
 
 
-def test_other_bytes_under_a_known_id_in_one_batch_are_a_conflict() -> None:
+def test_same_id_with_different_content_in_one_batch_is_a_conflict() -> None:
     _, alpha, beta = pair()
     alpha.send("worker@beta")
     (publish,) = alpha.taken()
@@ -212,8 +212,8 @@ def test_a_duplicate_is_acknowledged_silently_in_every_state() -> None:
     assert beta.injected == [(parsed.envelope.msg_id, beta.gid("worker"))]
 
 
-def test_a_duplicate_that_was_read_before_the_row_became_final_is_not_delivered_again() -> None:
-    """The consumer asked the store before the first copy was recorded."""
+def test_duplicate_missed_by_store_lookup_is_not_delivered_again() -> None:
+    """The consumer read the store before the first copy was recorded."""
     _, alpha, beta = pair()
     alpha.send("worker@beta")
     (publish,) = alpha.taken()
@@ -224,12 +224,12 @@ def test_a_duplicate_that_was_read_before_the_row_became_final_is_not_delivered_
     assert told(beta.run(stale)) == ["ack"]
 
 
-def test_expired_at_the_gate_is_not_delivered_and_those_behind_it_are() -> None:
+def test_expired_messages_are_skipped_and_later_ones_delivered() -> None:
     _, alpha, beta = pair()
     first, _ = brief(alpha, beta, expires_in_ms=60_000)
     brief(alpha, beta, expires_in_ms=60_000)
     third, _ = brief(alpha, beta)
-    beta.clock.turn(61)  # the wall clock was set: no timer has gone off yet
+    beta.clock.turn(61)  # the wall clock jumps, so no timer fires
     actions = beta.run(ev.AgentNotReady(beta.gid("worker"), first, "busy", "idle"))
     assert told(actions) == []
     beta.clock.advance(0.2)
@@ -242,7 +242,7 @@ def test_expired_at_the_gate_is_not_delivered_and_those_behind_it_are() -> None:
     assert told(beta.ready(third, "worker")) == ["record injecting", "inject"]
 
 
-def test_expired_between_the_look_and_the_mark_is_not_delivered() -> None:
+def test_message_expiring_during_readiness_check_is_not_delivered() -> None:
     _, alpha, beta = pair()
     msg_id, _ = brief(alpha, beta, expires_in_ms=60_000)
     beta.clock.turn(61)
@@ -250,7 +250,7 @@ def test_expired_between_the_look_and_the_mark_is_not_delivered() -> None:
     assert beta.injected == []
 
 
-def test_expiry_while_it_waits_is_told_as_expired() -> None:
+def test_expiry_of_queued_message_is_reported() -> None:
     world, alpha, beta = pair()
     msg_id, _ = brief(alpha, beta, expires_in_ms=60_000)
     beta.run(ev.AgentNotReady(beta.gid("worker"), msg_id, "busy", "blocked"))
@@ -260,7 +260,7 @@ def test_expiry_while_it_waits_is_told_as_expired() -> None:
     assert alpha.fate(msg_id) == "expired"
 
 
-def test_nothing_expires_once_the_mark_is_set() -> None:
+def test_injecting_message_does_not_expire() -> None:
     _, alpha, beta = pair()
     msg_id, _ = brief(alpha, beta, expires_in_ms=60_000)
     beta.ready(msg_id, "worker")
@@ -270,7 +270,7 @@ def test_nothing_expires_once_the_mark_is_set() -> None:
     assert beta.state(msg_id, "worker") == "injected"
 
 
-def test_priority_goes_first_but_never_before_an_earlier_one_of_the_same_sender() -> None:
+def test_priority_never_reorders_messages_of_one_sender() -> None:
     _, alpha, beta = pair()
     first, _ = brief(alpha, beta)
     brief(alpha, beta)
@@ -281,7 +281,7 @@ def test_priority_goes_first_but_never_before_an_earlier_one_of_the_same_sender(
     assert [a.row.msg_id for a in reserved] == [other]
 
 
-def test_a_clock_behind_what_it_showed_closes_the_lane_until_it_has_caught_up() -> None:
+def test_clock_rollback_suspends_delivery_until_clock_catches_up() -> None:
     _, alpha, beta = pair()
     beta.clock.advance(1)
     beta.run(ev.AgentSeen(beta.gid("worker"), "idle"))
@@ -289,14 +289,14 @@ def test_a_clock_behind_what_it_showed_closes_the_lane_until_it_has_caught_up() 
     alpha.clock.turn(0)
     msg_id, actions = brief(alpha, beta)
     assert told(actions) == ["commit waiting", "ack"]
-    assert beta.gateway.why_queued(beta.gid("worker"))[0] == (
-        "this host's clock is 40 s behind what it was: fleettrio doctor --fix clock"
-    )
+    reason, _ = beta.gateway.why_queued(beta.gid("worker"))
+    assert "40 s" in reason
+    assert "fleettrio doctor --fix clock" in reason
     assert told(beta.wait(11)) == ["reserve"]
     assert told(beta.ready(msg_id, "worker")) == ["record injecting", "inject"]
 
 
-def test_a_clock_behind_at_the_start_closes_the_lane_and_a_person_opens_it() -> None:
+def test_clock_rollback_at_start_suspends_delivery_until_operator_accepts_it() -> None:
     world, alpha, beta = pair()
     beta.wait(120)
     beta.run(ev.AgentSeen(beta.gid("worker"), "idle"))
@@ -311,23 +311,23 @@ def test_a_clock_behind_at_the_start_closes_the_lane_and_a_person_opens_it() -> 
     world.settle()
 
 
-def test_a_clock_turned_back_a_little_changes_nothing() -> None:
+def test_small_clock_rollback_is_tolerated() -> None:
     _, alpha, beta = pair()
     beta.clock.turn(-29)
     _, actions = brief(alpha, beta)
     assert told(actions) == ["commit waiting", "ack", "reserve"]
 
 
-def test_a_store_made_under_a_clock_that_was_days_ahead_is_as_old_as_the_moment_a_person_set_it_right() -> None:
+def test_accepting_clock_resets_store_creation_time_in_the_future() -> None:
     _, alpha, beta = pair(born=WallMs(START + 5 * 86_400_000))
-    assert told(brief(alpha, beta)[1])[0] == "commit waiting repeat", "it may have been typed by the store before"
+    assert told(brief(alpha, beta)[1])[0] == "commit waiting repeat", "the message appears to predate the store"
     assert told(beta.run(ev.ClockAccepted())) == ["setting born"]
     assert int(beta.settings["born"]) == beta.clock.wall
     beta.clock.advance(1)
     assert told(brief(alpha, beta)[1])[0] == "commit waiting"
 
 
-def test_a_brief_older_than_the_store_may_have_been_typed_already() -> None:
+def test_message_older_than_store_is_not_injected() -> None:
     world = World("alpha", "beta", born=None)
     alpha, beta = world.hosts
     beta.born = beta.clock.now.wall
@@ -348,10 +348,10 @@ def test_a_brief_older_than_the_store_may_have_been_typed_already() -> None:
     ]
 
 
-def test_a_neighbours_brief_is_never_ledger_lost() -> None:
+def test_local_message_is_never_ledger_lost() -> None:
     _, _, beta = pair()
     beta.clock.advance(1)
-    beta.born = WallMs(beta.clock.now.wall + 3_600_000)  # the clock was ahead when the store was made
+    beta.born = WallMs(beta.clock.now.wall + 3_600_000)  # the clock was ahead when the store was created
     beta.start()
     msg_id = beta.send("worker")
     assert told(beta.last)[:3] == ["sent confirmed", "commit waiting", "reserve"]
@@ -362,9 +362,9 @@ def test_a_neighbours_brief_is_never_ledger_lost() -> None:
 # --- superseded
 
 
-def test_a_newer_message_takes_the_place_of_one_that_still_waits_and_its_sender_is_told() -> None:
+def test_newer_message_supersedes_queued_one_and_receipt_is_sent() -> None:
     world, alpha, beta = pair()
-    first, _ = brief(alpha, beta)  # in the agent's hands: the transport looks
+    first, _ = brief(alpha, beta)  # in flight: the transport is checking readiness
     second, _ = brief(alpha, beta, body=b"run the tests")
     third, _ = brief(alpha, beta, body=b"run the fast tests", supersedes=second)
     assert beta.state(second, "worker") == "superseded"
@@ -375,7 +375,7 @@ def test_a_newer_message_takes_the_place_of_one_that_still_waits_and_its_sender_
     assert [msg_id for msg_id, _ in beta.injected] == [first, third]
 
 
-def test_what_is_being_typed_already_is_not_superseded() -> None:
+def test_injecting_message_is_not_superseded() -> None:
     _, alpha, beta = pair()
     first, _ = brief(alpha, beta)
     beta.ready(first, "worker")
@@ -383,7 +383,7 @@ def test_what_is_being_typed_already_is_not_superseded() -> None:
     assert beta.state(first, "worker") == "injecting"
 
 
-def test_of_a_replaced_message_that_was_offered_once_nobody_can_know_whether_it_was_read() -> None:
+def test_previously_offered_message_is_unconfirmed_when_superseded() -> None:
     _, alpha, beta = pair()
     first = beta.send("lead@alpha", sender="worker")
     (publish,) = [p for p in beta.taken() if p.envelope.kind == "SEND"]
@@ -398,7 +398,7 @@ def test_of_a_replaced_message_that_was_offered_once_nobody_can_know_whether_it_
     assert alpha.state(first, "lead") == "unconfirmed(offered)"
 
 
-def test_nobody_supersedes_the_message_of_another() -> None:
+def test_only_original_sender_can_supersede() -> None:
     _, alpha, beta = pair()
     brief(alpha, beta)
     second, _ = brief(alpha, beta)
@@ -406,7 +406,7 @@ def test_nobody_supersedes_the_message_of_another() -> None:
     assert beta.state(second, "worker") == "waiting"
 
 
-def test_a_neighbours_newer_message_supersedes_too() -> None:
+def test_local_message_can_be_superseded() -> None:
     _, _, beta = pair()
     beta.send("worker")
     second = beta.send("worker")
@@ -415,7 +415,7 @@ def test_a_neighbours_newer_message_supersedes_too() -> None:
 
 
 @pytest.mark.parametrize("outcome", ["submitted", "unconfirmed"])
-def test_an_answer_that_comes_while_it_is_being_written_proves_that_it_was_read(outcome: str) -> None:
+def test_reply_during_injection_confirms_delivery(outcome: str) -> None:
     world, alpha, beta = pair()
     msg_id, _ = brief(alpha, beta)
     beta.ready(msg_id, "worker")

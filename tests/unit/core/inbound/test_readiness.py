@@ -1,4 +1,4 @@
-"""A glance at an agent at rest: what comes for it is recorded and marked in one commit, and put in at once."""
+"""If an agent is already known to be ready, one commit both stores its message and marks it `injecting`."""
 
 from __future__ import annotations
 
@@ -10,88 +10,94 @@ from tests.support.core.messages import by_hand
 from tests.unit.core.control.test_pause import press
 from tests.unit.core.inbound.test_drift_check import BELIEF, trees
 
-AT_ONCE = ["commit waiting", "record injecting", "ack", "inject"]
+SINGLE_COMMIT = ["commit waiting", "record injecting", "ack", "inject"]
 
 
-def glanced(beta: Host, *parsed: Parsed) -> list[str]:
-    """What is decided about these when a glance at the worker came with them."""
+def receive_when_ready(beta: Host, *parsed: Parsed) -> list[str]:
+    """Receive `parsed` in the same batch as a successful readiness check, and describe the resulting actions."""
     found = ev.AgentFoundReady(beta.gid("worker"))
     return told(beta.run(found, *(beta.arrival(one) for one in parsed)))
 
 
-def lone(alpha: Host, beta: Host, body: bytes = b"by hand") -> Parsed:
+def message_for_worker(alpha: Host, beta: Host, body: bytes = b"by hand") -> Parsed:
     return by_hand(alpha, "lead", beta.gid("worker"), body)
 
 
-def test_what_comes_is_marked_in_the_commit_of_its_arrival_and_the_mark_is_there_before_the_first_byte() -> None:
+def test_ready_agent_needs_one_commit_before_injection() -> None:
     world, alpha, beta = pair()
-    brief = lone(alpha, beta)
-    assert glanced(beta, brief) == AT_ONCE
-    beta.typed(brief.envelope.msg_id, "worker")
+    message = message_for_worker(alpha, beta)
+    assert receive_when_ready(beta, message) == SINGLE_COMMIT
+    beta.typed(message.envelope.msg_id, "worker")
     world.settle()
-    assert beta.state(brief.envelope.msg_id, "worker") == "injected"
+    assert beta.state(message.envelope.msg_id, "worker") == "injected"
 
 
-def test_a_process_that_dies_behind_that_commit_never_types_it_again() -> None:
+def test_crash_after_commit_never_repeats_injection() -> None:
     _, alpha, beta = pair()
-    brief = lone(alpha, beta)
-    glanced(beta, brief)
+    message = message_for_worker(alpha, beta)
+    receive_when_ready(beta, message)
     assert "record unconfirmed(crashed) owed" in told(beta.start())
     beta.open()
-    assert told(beta.get(brief)) == ["ack"]
+    assert told(beta.get(message)) == ["ack"]
     assert told(beta.run(ev.AgentSeen(beta.gid("worker"), "idle"))) == []
 
 
-def test_what_could_not_be_recorded_is_neither_put_in_nor_acknowledged_and_comes_again() -> None:
+def test_unrecorded_message_is_not_injected_until_redelivered() -> None:
     _, alpha, beta = pair()
-    brief = lone(alpha, beta)
+    message = message_for_worker(alpha, beta)
     beta.broken = True
-    glanced(beta, brief)
+    receive_when_ready(beta, message)
     assert (beta.injected, beta.ledger, beta.gateway.components.inbox.rows) == ([], {}, {})
     beta.broken = False
     beta.run(ev.StoreRecovered())
     beta.open()
-    assert glanced(beta, brief) == AT_ONCE
+    assert receive_when_ready(beta, message) == SINGLE_COMMIT
 
 
-def test_a_glance_is_good_for_one_message_and_for_that_moment() -> None:
+def test_readiness_applies_to_one_message_in_one_batch() -> None:
     _, alpha, beta = pair()
-    first, second, third = (lone(alpha, beta, body) for body in (b"one", b"two", b"three"))
-    assert glanced(beta, first, second) == [*["commit waiting"] * 2, "record injecting", "ack", "ack", "inject"]
+    first, second, third = (message_for_worker(alpha, beta, body) for body in (b"one", b"two", b"three"))
+    assert receive_when_ready(beta, first, second) == [
+        *["commit waiting"] * 2,
+        "record injecting",
+        "ack",
+        "ack",
+        "inject",
+    ]
     assert "reserve" in told(beta.typed(first.envelope.msg_id, "worker"))
     beta.put_in(second.envelope.msg_id, "worker")
     beta.run(ev.AgentFoundReady(beta.gid("worker")))
     assert told(beta.get(third)) == ["commit waiting", "ack", "reserve"]
 
 
-def test_a_glance_shows_nothing_of_a_work_tree() -> None:
+def test_readiness_does_not_skip_drift_check() -> None:
     _, alpha, beta = trees()
     alpha.send("worker@beta", belief=BELIEF)
     (publish,) = alpha.taken()
-    assert glanced(beta, alpha.signed(publish)) == ["commit waiting", "ack", "reserve"]
+    assert receive_when_ready(beta, alpha.signed(publish)) == ["commit waiting", "ack", "reserve"]
 
 
-def test_what_is_paused_waits_though_its_agent_is_at_rest() -> None:
+def test_pause_applies_to_ready_agent() -> None:
     _, alpha, beta = pair()
     press(beta, beta.gid("worker"))
-    glanced(beta, lone(alpha, beta))
+    receive_when_ready(beta, message_for_worker(alpha, beta))
     assert beta.injected == []
 
 
-def test_nothing_is_put_into_an_agent_whose_session_is_over() -> None:
+def test_away_agent_receives_nothing_despite_readiness() -> None:
     _, alpha, beta = pair()
     beta.run(ev.AgentSeen(beta.gid("worker"), "away"))
-    assert glanced(beta, lone(alpha, beta)) == ["commit waiting", "ack"]
+    assert receive_when_ready(beta, message_for_worker(alpha, beta)) == ["commit waiting", "ack"]
 
 
-def test_a_neighbours_message_goes_the_same_way_and_its_sender_is_told() -> None:
+def test_local_message_uses_single_commit_and_updates_sender() -> None:
     _, _, beta = pair()
     msg_id, call = beta.new_id(), beta.call()
     sent = ask.SendRequested(
         call=call, sender=beta.gid("human"), to=("worker",), body=b"x", msg_ids=(msg_id,), trace_id=TRACE
     )
-    decided = told(beta.run(ev.AgentFoundReady(beta.gid("worker")), sent))
-    assert [word for word in decided if word.startswith(("commit", "record", "inject"))] == [
+    actions = told(beta.run(ev.AgentFoundReady(beta.gid("worker")), sent))
+    assert [action for action in actions if action.startswith(("commit", "record", "inject"))] == [
         "commit waiting",
         "record injecting",
         "inject",

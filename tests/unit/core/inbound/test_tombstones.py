@@ -1,4 +1,4 @@
-"""A message that its sender replaces before it came is not delivered any more when it comes (`core.inbound.tombstones`)."""
+"""A message that is superseded before it arrives is never delivered."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from tests.support.core.messages import brief, by_hand, question
 DAY_S = 86_400
 
 
-def held_back(alpha: Host) -> tuple[MsgId, Parsed]:
-    """A message on its way: alpha sent it, and beta does not have it."""
+def in_transit(alpha: Host) -> tuple[MsgId, Parsed]:
+    """Send a message from alpha without delivering it to beta."""
     msg_id = alpha.send("worker@beta")
     (publish,) = alpha.taken()
     alpha.hand(publish)
@@ -23,16 +23,16 @@ def held_back(alpha: Host) -> tuple[MsgId, Parsed]:
     return msg_id, alpha.signed(publish)
 
 
-def replaced() -> tuple[World, Host, Host, MsgId, MsgId, Parsed]:
-    """The newer message is there, the older one is not."""
+def superseded_in_transit() -> tuple[World, Host, Host, MsgId, MsgId, Parsed]:
+    """Deliver a superseding message to beta while the older one is still in transit."""
     world, alpha, beta = pair()
-    older, parsed = held_back(alpha)
+    older, parsed = in_transit(alpha)
     newer, _ = brief(alpha, beta, supersedes=older)
     return world, alpha, beta, older, newer, parsed
 
 
-def test_the_older_one_comes_late_and_ends_superseded_acknowledged_and_told() -> None:
-    world, alpha, beta, older, newer, parsed = replaced()
+def test_late_message_is_superseded_acknowledged_and_reported() -> None:
+    world, alpha, beta, older, newer, parsed = superseded_in_transit()
     beta.taken()
     assert told(beta.get(parsed)) == ["record superseded owed", "ack", "publish OUTCOME alpha superseded"]
     world.settle()
@@ -42,8 +42,8 @@ def test_the_older_one_comes_late_and_ends_superseded_acknowledged_and_told() ->
     assert [msg_id for msg_id, _ in beta.injected] == [newer]
 
 
-def test_it_is_so_after_a_restart_too() -> None:
-    world, alpha, beta, older, _, parsed = replaced()
+def test_tombstone_survives_restart() -> None:
+    world, alpha, beta, older, _, parsed = superseded_in_transit()
     beta.start()
     beta.open()
     beta.get(parsed)
@@ -53,10 +53,10 @@ def test_it_is_so_after_a_restart_too() -> None:
     assert alpha.fate(older) == "superseded"
 
 
-def test_twice_in_one_batch_it_is_told_once() -> None:
-    _, _, beta, older, _, parsed = replaced()
-    words = told(beta.run(beta.arrival(parsed), beta.arrival(parsed)))
-    assert [word for word in words if word.startswith(("record", "publish OUTCOME", "ack"))] == [
+def test_duplicate_late_message_is_reported_once() -> None:
+    _, _, beta, older, _, parsed = superseded_in_transit()
+    actions = told(beta.run(beta.arrival(parsed), beta.arrival(parsed)))
+    assert [action for action in actions if action.startswith(("record", "publish OUTCOME", "ack"))] == [
         "record superseded owed",
         "ack",
         "ack",
@@ -65,9 +65,9 @@ def test_twice_in_one_batch_it_is_told_once() -> None:
     assert beta.state(older, "worker") == "superseded"
 
 
-def test_a_tombstone_of_another_sender_stands_in_nobodys_way() -> None:
+def test_tombstone_from_another_sender_has_no_effect() -> None:
     _, alpha, beta = pair()
-    older, parsed = held_back(alpha)
+    older, parsed = in_transit(alpha)
     newer, _ = brief(alpha, beta, sender="lead", supersedes=older)
     beta.get(parsed)
     assert beta.state(older, "worker") == "waiting"
@@ -77,7 +77,7 @@ def test_a_tombstone_of_another_sender_stands_in_nobodys_way() -> None:
     assert [msg_id for msg_id, _ in beta.injected] == [newer, older]
 
 
-def test_what_is_over_stays_as_it_ended() -> None:
+def test_delivered_message_is_not_superseded() -> None:
     world, alpha, beta = pair()
     older, _ = brief(alpha, beta)
     beta.put_in(older, "worker")
@@ -88,7 +88,7 @@ def test_what_is_over_stays_as_it_ended() -> None:
     assert beta.state(older, "worker") == "injected"
 
 
-def test_an_offered_one_ends_with_its_lease_for_nobody_knows_whether_it_was_read() -> None:
+def test_superseded_offer_becomes_unconfirmed_when_lease_ends() -> None:
     world, alpha, beta = pair()
     older = beta.send("lead@alpha", sender="worker")
     world.settle()
@@ -100,28 +100,28 @@ def test_an_offered_one_ends_with_its_lease_for_nobody_knows_whether_it_was_read
     assert alpha.state(older, "lead") == "unconfirmed(offered)"
 
 
-def test_called_back_while_it_is_a_tombstone_it_is_recalled() -> None:
-    _, alpha, beta, older, _, parsed = replaced()
+def test_sender_can_recall_tombstoned_message() -> None:
+    _, alpha, beta, older, _, parsed = superseded_in_transit()
     leaf = alpha.sent(older).leaf
-    words = told(beta.get(question(Kind.RECALL, alpha, beta, (older, beta.gid("worker"), leaf))))
-    assert "publish OUTCOME alpha recalled" in words
+    actions = told(beta.get(question(Kind.RECALL, alpha, beta, (older, beta.gid("worker"), leaf))))
+    assert "publish OUTCOME alpha recalled" in actions
     assert told(beta.get(parsed)) == ["ack"]
 
 
-def test_another_host_does_not_take_a_tombstone_away() -> None:
+def test_recall_from_another_host_leaves_tombstone_intact() -> None:
     world = World("alpha", "beta", "gamma")
     world.open()
     alpha, beta, gamma = world.hosts
     for host in world.hosts:
         host.taken()
-    older, parsed = held_back(alpha)
+    older, parsed = in_transit(alpha)
     brief(alpha, beta, supersedes=older)
     beta.get(question(Kind.RECALL, gamma, beta, (older, beta.gid("worker"), alpha.sent(older).leaf)))
     beta.get(parsed)
     assert beta.state(older, "worker") == "superseded"
 
 
-def test_a_tombstone_is_kept_no_longer_than_the_message_could_live() -> None:
+def test_tombstone_lifetime_is_capped_at_message_lifetime() -> None:
     _, alpha, beta = pair()
     from_the_future = MsgId("ffffffff-ffff-7fff-bfff-ffffffffffff")
     brief(alpha, beta, supersedes=from_the_future)
@@ -132,11 +132,11 @@ def test_a_tombstone_is_kept_no_longer_than_the_message_could_live() -> None:
     assert (long_ago, beta.gid("worker")) not in beta.ledger
 
 
-def test_a_full_disk_when_the_late_one_comes_loses_nothing() -> None:
-    _, _, beta, older, _, parsed = replaced()
+def test_tombstone_survives_failed_write_of_late_message() -> None:
+    _, _, beta, older, _, parsed = superseded_in_transit()
     beta.broken = True
     beta.get(parsed)
-    assert beta.row(older, "worker").leaf == b""  # the tombstone, as it was
+    assert beta.row(older, "worker").leaf == b""  # the tombstone is unchanged
     beta.broken = False
     beta.wait(6)
     beta.start()
@@ -145,7 +145,7 @@ def test_a_full_disk_when_the_late_one_comes_loses_nothing() -> None:
     assert beta.state(older, "worker") == "superseded"
 
 
-def test_a_message_cannot_replace_itself() -> None:
+def test_message_cannot_supersede_itself() -> None:
     _, alpha, beta = pair()
     first = by_hand(alpha, "human", beta.gid("worker"))
     own = alpha.sign(msgspec.structs.replace(first.envelope, supersedes=first.envelope.msg_id), b"me")
