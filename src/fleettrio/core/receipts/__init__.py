@@ -1,0 +1,9 @@
+"""Determine and report the outcome of each message.
+
+- `confirms` applies the broker's publish results.
+- `incoming` applies delivery receipts from recipients.
+- `reconcile` sends and answers QUERY and RECALL.
+- `refusals`, `dead_letters` and `abandoned` report refused messages, dead letters and abandoned questions.
+
+Outgoing delivery receipts are queued by `core.state.receipt_queue`.
+"""

@@ -1,9 +1,10 @@
-"""What this host owes the hosts that it asked: the word that a question is not asked any more (ABANDONED).
+"""Notify a recipient's host that the asker is no longer waiting for an answer (ABANDONED).
 
-Rules:
-1. The asker's row has `owes` until the broker confirmed the notice; it is told again at every session's start.
-2. Past `expiresAt` nothing is owed: the other host has ended the question by itself.
-3. A neighbour is told without a broker.
+Invariants:
+1. The question's outbox row keeps `owes` set until the broker confirms the notice. Until then, the notice is resent at
+   the start of every session.
+2. No notice is needed after `expiresAt`, because the other host has expired the question itself.
+3. A local recipient is notified without a broker.
 """
 
 from __future__ import annotations
@@ -24,36 +25,39 @@ __all__ = ("AbandonNotifier",)
 
 
 class AbandonNotifier:
+    """Sends ABANDONED notices until the broker confirms them."""
+
     def __init__(self, me: GatewayIdentity, link: BrokerLink, outbox: Outbox, *, callbacks: CoreCallbacks) -> None:
         self._me = me
         self._link = link
         self._outbox = outbox
-        self._rows: dict[Key, SentRow] = {}
+        self._pending: dict[Key, SentRow] = {}
         self._callbacks = callbacks
 
     def owe(self, row: SentRow, now: Now) -> list[Action]:
-        """`row` is recorded with what it owes; tell it."""
+        """Send the notice for `row`, which has already been recorded with `owes` set."""
         if row.to_host == self._me.host:
             return [*self._callbacks.local_abandon(row, now), *self._outbox.paid(row, now)]
-        self._rows[row.key] = row
-        return self._tell(row, now)
+        self._pending[row.key] = row
+        return self._send(row, now)
 
     def session_opened(self, now: Now) -> list[Action]:
-        return [action for row in list(self._rows.values()) for action in self._tell(row, now)]
+        """Resend all unconfirmed notices."""
+        return [action for row in list(self._pending.values()) for action in self._send(row, now)]
 
-    def verdict(self, purpose: ForAbandon, verdict: str, now: Now) -> list[Action]:
-        """The notice was confirmed, or is told again in the next session."""
-        row = self._rows.pop(purpose.key, None) if verdict == "confirmed" else None
+    def verdict(self, purpose: ForAbandon, result: str, now: Now) -> list[Action]:
+        """Clear a pending notice if the broker confirmed it. Otherwise it is resent in the next session."""
+        row = self._pending.pop(purpose.key, None) if result == "confirmed" else None
         return self._outbox.paid(row, now) if row else []
 
-    def _tell(self, row: SentRow, now: Now) -> list[Action]:
+    def _send(self, row: SentRow, now: Now) -> list[Action]:
         key = row.key
         if row.expires_at <= now.wall:
-            del self._rows[key]
+            del self._pending[key]
             return self._outbox.paid(row, now)
         if not self._link.is_open:
             return []
         envelope = control(self._me, Kind.ABANDONED, row.to_host, trace_id=row.trace_id, now=now, re=row.msg_id)
-        told = TurnNotice(gid=row.gid, reason=row.reason, at=row.at)
+        body = TurnNotice(gid=row.gid, reason=row.reason, at=row.at)
         envelope = msgspec.structs.replace(envelope, turn_id=TurnId(row.turn_id))
-        return [self._link.publish(ForAbandon(key), envelope, told.to_bytes())]
+        return [self._link.publish(ForAbandon(key), envelope, body.to_bytes())]

@@ -1,6 +1,7 @@
-"""What comes of each publish: from the hand-over to its one verdict, told to whoever it was for.
+"""Track each publish until it has a result, and pass that result to the component that published it.
 
-A message's row learns it in the outbox, a notice's rows in the ledger; nobody waits for the rest.
+The result of a message updates its outbox row, and the result of a receipt updates the ledger rows that it reports.
+Results that nothing waits for, such as those of heartbeats, are ignored.
 """
 
 from __future__ import annotations
@@ -17,16 +18,20 @@ from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.ids import Now
 
-__all__ = ("ConfirmHandler",)
+__all__ = ("LINK_LOST", "ConfirmHandler")
 
 UNKNOWN = "outcome-unknown"
-HEARD = ("confirmed", "unroutable")
-"""Verdicts after which the broker does nothing more about it."""
+_FINAL_RESULTS = ("confirmed", "unroutable")
+"""Results after which the broker has finished with the publish."""
 STORE = "store"
-"""Why a publish was not handed over when its row could not be recorded."""
+"""Reason code: the message was not published because its row could not be recorded."""
+LINK_LOST = "the link was lost"
+"""Start of the detail for a publish whose session closed before its result arrived."""
 
 
 class ConfirmHandler:
+    """Handles publisher confirms, returns, timeouts and session loss for one broker link."""
+
     def __init__(
         self,
         link: BrokerLink,
@@ -45,57 +50,60 @@ class ConfirmHandler:
         self._ledger = ledger
 
     def handed(self, event: PublishWritten, now: Now) -> list[Action]:
+        """Record that publishes were written to the broker connection."""
         for purpose in self._link.handed(event.ids, now):
             if isinstance(purpose, ForSent):
                 self._outbox.written(purpose.keys)
         return []
 
     def not_handed(self, event: PublishNotWritten, now: Now) -> list[Action]:
+        """Fail a publish that was never written to the broker connection."""
         purpose = self._link.over(event.id)
         if event.reason == STORE:
             keys = purpose.keys if isinstance(purpose, ForSent) else ()
-            broke = self._callbacks.publish_not_recorded(keys, event.detail, now)
-            return broke if keys else [*broke, *self.came_to(purpose, event.reason, "", now)]
+            actions = self._callbacks.publish_not_recorded(keys, event.detail, now)
+            return actions if keys else [*actions, *self.came_to(purpose, event.reason, "", now)]
         if isinstance(purpose, ForSent):
-            return self._failed(purpose, event.reason, event.detail, now)
+            return self._fail(purpose, event.reason, event.detail, now)
         return self.came_to(purpose, event.reason, "", now)
 
     def verdict(self, event: PublishSettled, now: Now) -> list[Action]:
+        """Apply the result of a publish."""
         purpose = self._link.over(event.id)
         if event.verdict != UNKNOWN:
             self._link.heard(now.mono)
         return self.came_to(purpose, event.verdict, event.detail, now)
 
     def late(self, now: Now) -> list[Action]:
-        """The time for a confirm is over for some: their senders wait no longer. A late verdict still counts."""
+        """Report `outcome-unknown` for messages whose confirm is overdue. A result that arrives later still counts."""
         detail = f"the broker did not confirm within {CONFIRM_LIMIT_S:.0f} s"
         late = [purpose for purpose in self._link.late(now) if isinstance(purpose, ForSent)]
         return [action for purpose in late for action in self.came_to(purpose, UNKNOWN, detail, now)]
 
     def session_closed(self, event: SessionClosed, now: Now) -> list[Action]:
-        """Every open publish gets its verdict now: what was handed over may have arrived, the rest never goes out."""
+        """Resolve all open publishes. Written ones may have arrived, so their outcome is unknown; the rest fail."""
         actions: list[Action] = []
-        for purpose, was_handed in self._link.closed(event.reason):
-            if isinstance(purpose, ForSent) and not was_handed:
-                actions += self._failed(purpose, "broker-unreachable", "the session ended", now)
+        for purpose, was_written in self._link.closed(event.reason):
+            if isinstance(purpose, ForSent) and not was_written:
+                actions += self._fail(purpose, "broker-unreachable", "the session ended", now)
             else:
-                actions += self.came_to(purpose, UNKNOWN, f"the link was lost: {event.reason}", now)
+                actions += self.came_to(purpose, UNKNOWN, f"{LINK_LOST}: {event.reason}", now)
         return actions
 
-    def came_to(self, purpose: Purpose | None, verdict: str, detail: str, now: Now) -> list[Action]:
-        """Tell whoever it was for."""
-        if type(purpose) is ForSent:  # by far the most
+    def came_to(self, purpose: Purpose | None, result: str, detail: str, now: Now) -> list[Action]:
+        """Pass a publish result to the component or call that `purpose` identifies."""
+        if type(purpose) is ForSent:  # fast path for the most common case
             keys = purpose.keys
-            actions = [action for key in keys for action in self._outbox.verdict(key, verdict, detail, now)]
-            return [*actions, *self._on_confirmed(keys, now)] if verdict == "confirmed" else actions
+            actions = [action for key in keys for action in self._outbox.verdict(key, result, detail, now)]
+            return [*actions, *self._on_confirmed(keys, now)] if result == "confirmed" else actions
         match purpose:
             case ForReceipt():
-                return self._ledger.notice_verdict(purpose, verdict, now)
+                return self._ledger.notice_verdict(purpose, result, now)
             case ForAbandon():
-                return self._abandon_notifier.verdict(purpose, verdict, now)
-            case ForCall(call, told):
-                return [*([told] if told and verdict in HEARD else []), Resolve(call, verdict)]
+                return self._abandon_notifier.verdict(purpose, result, now)
+            case ForCall(call, journal_entry):
+                return [*([journal_entry] if journal_entry and result in _FINAL_RESULTS else []), Resolve(call, result)]
         return []
 
-    def _failed(self, purpose: ForSent, reason: str, detail: str, now: Now) -> list[Action]:
+    def _fail(self, purpose: ForSent, reason: str, detail: str, now: Now) -> list[Action]:
         return [action for key in purpose.keys for action in self._outbox.fail(key, reason, detail, now)]

@@ -1,19 +1,20 @@
-"""Dead letters: what the broker set aside instead of delivering it, and who is told.
+"""Report dead-lettered messages to their senders.
 
-A message that expired on its queue, was pushed out of it, or came back too often lands in `fleet.dlq`. One gateway that
-is granted `report` takes it from there, tells the host that signed it, and moves it to `fleet.dlq.reported`. In the
-coordinator's virtual host it is the same, by the coordinator's fleet file: both realms (`coordination`) have this.
+The broker moves a message to `fleet.dlq` if it expires in its queue, overflows the queue or is redelivered too often.
+One gateway with the `report` grant consumes it, notifies the host that signed it and moves it to `fleet.dlq.reported`.
+The coordinator's virtual host works the same way, using the coordinator's fleet file (`core.coordinator`).
 
-Rules:
-1. Signature and host are checked, expiry is not: an expired message is what this is about. What cannot be trusted is
-   moved, and nobody is told of it.
-2. Told is the host that signed it, once, with the leaf: FAILED `expired`, `overflow` or `delivery-limit`. A rejected
-   message was told by whoever refused it. The recipient's own word counts more than this (`words`, `said`).
-3. Only what somebody waits for is told and kept; other kinds are acknowledged and counted.
-4. Told first, moved then, acknowledged last. A crash in between tells nothing twice: what was told is in the journal.
-   Sent again and dead again, it is told again.
-5. No host holds up the others' letters: for one whose control queue is full it is moved untold. That host asks for
-   what became of its open messages when it is back.
+Invariants:
+1. Signature and host are verified, but expiry is not, since expired messages are expected here. An untrusted message is
+   moved without a report.
+2. The signing host gets one FAILED receipt with the leaf hash and the reason `expired`, `overflow` or `delivery-limit`.
+   A rejected message was already reported by the host that refused it. A receipt from the recipient overrides a report
+   (`core.receipts.incoming`, `core.state.outcomes`).
+3. Only kinds whose sender awaits an outcome are reported and kept. Other kinds are acknowledged and counted.
+4. The order is report, move, acknowledge. Reports are journaled, so a crash between these steps does not repeat one. A
+   message that is resent and dead-lettered again is reported again.
+5. One host cannot block the reports for others: if its control queue is full, the message is moved unreported. That
+   host queries its open messages when it reconnects.
 """
 
 from __future__ import annotations
@@ -36,16 +37,16 @@ from fleettrio.wire.signing import Parsed
 __all__ = ("DEATHS", "REPORTED", "TOLD_KINDS", "DeadLetterReporter", "report_on")
 
 REPORTED = "dead-letter"
-"""What the journal calls it."""
+"""Name of the journal entry for a report."""
 TOLD_KINDS = frozenset({Kind.SEND, Kind.REPLY, Kind.BROADCAST, Kind.COORD, Kind.ASK, Kind.SPAWN, Kind.STOP})
 _REASONS = {"expired": "expired", "maxlen": "overflow", "delivery_limit": "delivery-limit"}
-"""How the broker calls a death → how its sender is told. `rejected` is told by the refuser."""
+"""Maps the broker's `x-death` reason to the FAILED reason. `rejected` is reported by the refusing host instead."""
 DEATHS = frozenset(_REASONS.values())
-"""Reasons of a FAILED that only a reporter gives: who has the message says how it ended in other words."""
+"""FAILED reasons that only a dead-letter reporter uses. A host that received the message never does."""
 
 
 def report_on(item: Parsed, death: Death | None, fleet: Fleet) -> Report | None:
-    """Whom to tell of an authentic dead letter of `fleet`; None: nobody waits to hear of this one."""
+    """Build the report for a verified dead letter, or return None if it needs no report."""
     envelope = item.envelope
     if death is None or envelope.kind not in TOLD_KINDS or death.reason not in _REASONS:
         return None
@@ -64,9 +65,10 @@ def report_on(item: Parsed, death: Death | None, fleet: Fleet) -> Report | None:
 
 
 def _recipient(queue: str, to: str, fleet: Fleet) -> Gid | None:
-    """Whose queue it died in; None for a queue that is not the one it was addressed to: a copy says nothing of it.
+    """Return the owner of the queue that dead-lettered a message, or None if the message was not addressed there.
 
-    Where it died may be made up, by whoever puts a copy among the dead himself.
+    A copy in another queue says nothing about the original. The queue name is untrusted, because anyone who publishes a
+    copy to the dead-letter queue can forge it.
     """
     kind, _, rest = queue.partition(".")
     name = rest.partition(".")[0]
@@ -81,26 +83,28 @@ def _recipient(queue: str, to: str, fleet: Fleet) -> Gid | None:
 
 
 class DeadLetterReporter:
+    """Publishes dead-letter reports and republishes dead letters."""
+
     def __init__(self, me: GatewayIdentity, link: BrokerLink) -> None:
         self._me = me
         self._link = link
-        self.handlers: Handlers = {ReportRequested: self._report, RepublishRequested: self._relay}
+        self.handlers: Handlers = {ReportRequested: self._report, RepublishRequested: self._republish}
 
     def _report(self, event: ReportRequested, now: Now) -> list[Action]:
-        """Tell it; the call ends with the verdict. Once the broker has it, the journal knows: once is enough."""
+        """Publish a report and resolve the call with the result. The report is journaled once the broker has it."""
         report = event.report
-        told = AppendJournal(
+        journal_entry = AppendJournal(
             REPORTED, report.msg_id, report.gid, report.trace_id, report.host, report.reason, report.detail
         )
         body = Failed(gid=report.gid, leaf=report.leaf, reason=report.reason, detail=report.detail, at=now.wall)
-        notice = control(self._me, Kind.FAILED, report.host, trace_id=report.trace_id, now=now, re=report.msg_id)
-        return [self._link.publish(ForCall(event.call, told), notice, body.to_bytes())]
+        envelope = control(self._me, Kind.FAILED, report.host, trace_id=report.trace_id, now=now, re=report.msg_id)
+        return [self._link.publish(ForCall(event.call, journal_entry), envelope, body.to_bytes())]
 
-    def _relay(self, event: RepublishRequested, now: Now) -> list[Action]:
-        """Publish bytes that another host signed, as they are."""
+    def _republish(self, event: RepublishRequested, now: Now) -> list[Action]:
+        """Publish a message that another host signed, unchanged."""
         if not self._link.is_open:
             return [Resolve(event.call, "outcome-unknown")]
-        relay = Republish(
+        action = Republish(
             id=self._link.register(ForCall(event.call)),
             exchange=event.exchange,
             routing_key=event.routing_key,
@@ -109,4 +113,4 @@ class DeadLetterReporter:
             headers=event.headers,
             body=event.body,
         )
-        return [self._link.at_its_broker(relay)]
+        return [self._link.at_its_broker(action)]

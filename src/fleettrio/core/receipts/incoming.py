@@ -1,18 +1,18 @@
-"""Notices that come in: other hosts say what became of our messages.
+"""Apply delivery receipts to the messages that this host sent.
 
-Rules:
-1. A notice counts only for a message in our outbox, with its very leaf, and only from the host that it went to; a
-   FAILED also from a host that is granted `report` (the dead-letter reporter). Anything else is `not-party`: noted,
-   rejected. A reporter that is the recipient's host, too, says of a death what any reporter says: no last word.
-   NO_WAITER counts for a question of ours, TOO_LATE for an answer, each of that very turn.
-2. Recorded first, acknowledged then; a repeated notice changes nothing.
-3. `stale-epoch` about a beat of our own is for one thing only: the next epoch (`epochs`).
-4. A word about a broadcast by a member that was not known when it went out counts, too: it gets a row then.
-5. A refusal (`FAILED refused: <reason> at <host>`) also says that the host does not trust us, or that we are wrong:
-   it is kept with the peer, so that a person is shown the command that mends it, until that host takes something of
-   ours. A grant that is missing (`not-authorised`) is about one message, and not kept.
+`ReceiptHandler` handles receipts from other hosts, and `LocalReceipts` handles messages between local entities.
 
-Words between neighbours: what became of a message, told to the row of its sender, who lives on this host, too.
+Invariants:
+1. A receipt is accepted only if it names a message in the outbox, matches its leaf hash and comes from the recipient's
+   host. FAILED is also accepted from a dead-letter reporter (a host with the `report` grant). Any other receipt is
+   journaled as `not-party` and rejected. A dead-letter report can be overridden even if the reporter is also the
+   recipient's host. NO_WAITER applies to a question and TOO_LATE to an answer, and both must match its turn id.
+2. A receipt is recorded before it is acknowledged. A duplicate changes nothing.
+3. A `stale-epoch` refusal of this host's heartbeat is used only to advance the epoch (`core.fleet.epochs`).
+4. A receipt from a broadcast member that was unknown at send time is accepted, and the member gets an outbox row.
+5. A refusal (`FAILED refused: <reason> at <host>`) can also show that the peer does not trust this host, or that this
+   host is misconfigured. The reason is stored with the peer until the peer accepts a message, so that the operator can
+   be shown the fix. A missing grant (`not-authorised`) concerns a single message and is not stored.
 """
 
 from __future__ import annotations
@@ -40,13 +40,15 @@ from fleettrio.wire.signing import VerifiedEnvelope
 __all__ = ("REPORT", "TRUST_REASONS", "LocalReceipts", "ReceiptHandler", "party", "words_of")
 
 REPORT = "report"
-"""The grant of a reporter, and whose word its words are."""
+"""The dead-letter reporter's grant, and the `said_by` value of its receipts."""
 TRUST_REASONS = ("unknown-host", "revoked", "key-generation", "wrong-fleet", "signature")
-_REASON: dict[str, str] = {Kind.NO_WAITER: NO_WAITER, Kind.TOO_LATE: TOO_LATE}
-_ABOUT = {NO_WAITER: Kind.ASK, TOO_LATE: Kind.ANSWER}
+_REASON_BY_KIND: dict[str, str] = {Kind.NO_WAITER: NO_WAITER, Kind.TOO_LATE: TOO_LATE}
+_KIND_BY_REASON = {NO_WAITER: Kind.ASK, TOO_LATE: Kind.ANSWER}
 
 
 class ReceiptHandler:
+    """Authorises receipts from other hosts and applies them to the outbox."""
+
     def __init__(
         self,
         me: GatewayIdentity,
@@ -69,134 +71,170 @@ class ReceiptHandler:
         self._on_ask_lost = on_ask_lost
 
     def arrive(self, tag: Tag, message: VerifiedEnvelope, now: Now) -> list[Action]:
-        words = words_of(message)
+        """Apply the receipts in `message` and acknowledge it, or reject it if none is authorised."""
+        receipts = words_of(message)
         host = message.envelope.host
         grants = self._grants(host)
-        refused = [_refusal(word) for word in words if word.reason.startswith(REFUSED)]
+        refused = [_refusal_reason(receipt) for receipt in receipts if receipt.reason.startswith(REFUSED)]
         if refused == ["stale-epoch"]:
-            return [*self._stale_epoch(host, words[0].detail, now), Ack(tag)]
+            return [*self._stale_epoch(host, receipts[0].detail, now), Ack(tag)]
         pings = self._pings.refused(host, refused[0], now) if refused else []
 
         def then(_: Sequence[InboxRow | None], rows: Sequence[SentRow | None], now: Now) -> list[Action]:
-            heads = {(w.msg_id, self._me.gid): None for w, row in zip(words, rows, strict=True) if row is None}
-            if not heads:
-                return judge(rows, {}, now)
+            parents = {
+                (item.msg_id, self._me.gid): None for item, row in zip(receipts, rows, strict=True) if row is None
+            }
+            if not parents:
+                return apply_all(rows, {}, now)
 
-            def with_heads(_: Sequence[InboxRow | None], found: Sequence[SentRow | None], now: Now) -> list[Action]:
-                return judge(rows, dict(zip(heads, found, strict=True)), now)
+            def with_parents(_: Sequence[InboxRow | None], found: Sequence[SentRow | None], now: Now) -> list[Action]:
+                return apply_all(rows, dict(zip(parents, found, strict=True)), now)
 
-            return self._loader.look_up((), list(heads), with_heads, now)
+            return self._loader.look_up((), list(parents), with_parents, now)
 
-        def judge(rows: Sequence[SentRow | None], heads: Mapping[Key, SentRow | None], now: Now) -> list[Action]:
+        def apply_all(rows: Sequence[SentRow | None], parents: Mapping[Key, SentRow | None], now: Now) -> list[Action]:
             actions: list[Action] = []
-            is_party = bool(pings)
+            is_authorised = bool(pings)
             trace_id = message.envelope.trace_id
-            for word, loaded in zip(words, rows, strict=True):
-                row = self._outbox.get(word.key) or loaded or self._late(word, heads, host, now)
-                # About coordination only the coordinator's vhost has a word (`coordination`).
-                is_ours = row is not None and row.kind != Kind.COORD and _is_about(word, row)
-                said_by = party(word, row, message.envelope, grants) if row and is_ours else ""
-                if row is None or not said_by:
-                    about = (word.msg_id, word.gid, trace_id, host)
-                    actions.append(AppendJournal("not-party", *about, word.state[:64], word.reason))
+            for receipt, loaded in zip(receipts, rows, strict=True):
+                row = self._outbox.get(receipt.key) or loaded or self._add_late_member(receipt, parents, host, now)
+                # Receipts for COORD messages count only on the coordinator's vhost (`core.coordinator`).
+                is_match = row is not None and row.kind != Kind.COORD and _matches(receipt, row)
+                source = party(receipt, row, message.envelope, grants) if row and is_match else ""
+                if row is None or not source:
+                    subject = (receipt.msg_id, receipt.gid, trace_id, host)
+                    actions.append(AppendJournal("not-party", *subject, receipt.state[:64], receipt.reason))
                     continue
-                is_party = True
-                actions += self._apply(word, row, said_by, now)
-            return [*actions, Ack(tag) if is_party else Reject(tag)]
+                is_authorised = True
+                actions += self._apply(receipt, row, source, now)
+            return [*actions, Ack(tag) if is_authorised else Reject(tag)]
 
-        return [*pings, *self._loader.look_up((), [w.key for w in words], then, now)]
+        return [*pings, *self._loader.look_up((), [item.key for item in receipts], then, now)]
 
-    def _late(self, word: Receipt, heads: Mapping[Key, SentRow | None], host: HostId, now: Now) -> SentRow | None:
-        """The new row of a member that was not known when the broadcast went out, and that the roster knows by now."""
-        head = heads.get((word.msg_id, self._me.gid))
-        member = self._roster.others.get(word.gid)
-        if head is None or not head.is_head or head.leaf != word.leaf or member is None or member.host != host:
+    def _add_late_member(
+        self, receipt: Receipt, parents: Mapping[Key, SentRow | None], host: HostId, now: Now
+    ) -> SentRow | None:
+        """Create the outbox row for a broadcast member that was unknown at send time but is now in the roster."""
+        parent = parents.get((receipt.msg_id, self._me.gid))
+        member = self._roster.others.get(receipt.gid)
+        if parent is None or not parent.is_head or parent.leaf != receipt.leaf or member is None or member.host != host:
             return None
         row = msgspec.structs.replace(
-            head, gid=word.gid, to_host=host, state=SentState.CONFIRMED, reason="", detail="", said_by="", late=True
+            parent,
+            gid=receipt.gid,
+            to_host=host,
+            state=SentState.CONFIRMED,
+            reason="",
+            detail="",
+            said_by="",
+            late=True,
         )
         self._outbox.accept(row, now)
         return row
 
-    def _apply(self, word: Receipt, row: SentRow, said_by: str, now: Now) -> list[Action]:
+    def _apply(self, receipt: Receipt, row: SentRow, source: str, now: Now) -> list[Action]:
         actions: list[Action] = []
         host = row.to_host
-        if said_by == REPORT:
-            pass  # it says nothing about the recipient's host
-        elif word.reason.startswith(REFUSED):
-            reason = _refusal(word)
+        if source == REPORT:
+            pass  # a report says nothing about the recipient's host
+        elif receipt.reason.startswith(REFUSED):
+            reason = _refusal_reason(receipt)
             if reason in TRUST_REASONS:
                 actions.append(RecordPeer(self._roster.note_refusal(host, by_them=reason)))
         else:
             actions += self._pings.taken_by(host)
-        if word.state == "absent" and row.kind in LIVE:
+        if receipt.state == "absent" and row.kind in LIVE:
             actions += self._on_ask_lost(row, now)
             row = self._outbox.get(row.key) or row
         return [
             *actions,
-            *self._outbox.word(row, word, said_by, now),
+            *self._outbox.word(row, receipt, source, now),
         ]
 
 
-def party(word: Receipt, row: SentRow, notice: Envelope, grants: frozenset[str]) -> str:
-    """As what the host of `notice`, with these grants, may say `word` of `row`; empty when it may not."""
-    may_report = notice.kind == Kind.FAILED and REPORT in grants
-    if row.to_host == notice.host and not (may_report and word.reason in DEATHS):
+def party(receipt: Receipt, row: SentRow, envelope: Envelope, grants: frozenset[str]) -> str:
+    """Return the role in which the signer of `envelope` may report on `row`: "peer", "report", or "" if none."""
+    may_report = envelope.kind == Kind.FAILED and REPORT in grants
+    if row.to_host == envelope.host and not (may_report and receipt.reason in DEATHS):
         return "peer"
     return REPORT if may_report else ""
 
 
-def _is_about(word: Receipt, row: SentRow) -> bool:
-    if word.turn_id:
-        return (row.turn_id, row.kind) == (word.turn_id, _ABOUT[word.reason])
-    return row.leaf == word.leaf
+def _matches(receipt: Receipt, row: SentRow) -> bool:
+    if receipt.turn_id:
+        return (row.turn_id, row.kind) == (receipt.turn_id, _KIND_BY_REASON[receipt.reason])
+    return row.leaf == receipt.leaf
 
 
-def _refusal(word: Receipt) -> str:
-    return word.reason.removeprefix(REFUSED).partition(" at ")[0]
+def _refusal_reason(receipt: Receipt) -> str:
+    return receipt.reason.removeprefix(REFUSED).partition(" at ")[0]
 
 
 def words_of(message: VerifiedEnvelope) -> list[Receipt]:
-    """The notice's words; raises `MalformedEnvelope` for a body that is not one."""
+    """Decode the receipts in `message`. Raise `MalformedEnvelope` if its body is invalid."""
     re, body = message.envelope.re or MsgId(""), message.body
     match message.envelope.kind:
         case Kind.INJECTED:
-            told = Injected.from_bytes(body)
-            state = "injected" if told.state == "confirmed" else "unconfirmed"
-            return [Receipt(re, Gid(told.gid), Leaf(told.leaf), state, "", "", told.via, WallMs(told.at), told.stale)]
+            injected = Injected.from_bytes(body)
+            state = "injected" if injected.state == "confirmed" else "unconfirmed"
+            return [
+                Receipt(
+                    re,
+                    Gid(injected.gid),
+                    Leaf(injected.leaf),
+                    state,
+                    "",
+                    "",
+                    injected.via,
+                    WallMs(injected.at),
+                    injected.stale,
+                )
+            ]
         case Kind.FAILED:
             failed = Failed.from_bytes(body)
             reason, at = failed.reason, WallMs(failed.at)
             state = "expired" if reason.removeprefix(REFUSED).partition(" at ")[0] == "expired" else "failed"
             return [Receipt(re, Gid(failed.gid), Leaf(failed.leaf), state, reason, failed.detail, "", at)]
         case Kind.NO_WAITER | Kind.TOO_LATE as kind:
-            said = TurnNotice.from_bytes(body)
-            at, turn_id = WallMs(said.at), message.envelope.turn_id or ""
+            turn_notice = TurnNotice.from_bytes(body)
+            at, turn_id = WallMs(turn_notice.at), message.envelope.turn_id or ""
             return [
-                Receipt(re, Gid(said.gid), Leaf(b""), "failed", _REASON[kind], said.reason, "", at, turn_id=turn_id)
+                Receipt(
+                    re,
+                    Gid(turn_notice.gid),
+                    Leaf(b""),
+                    "failed",
+                    _REASON_BY_KIND[kind],
+                    turn_notice.reason,
+                    "",
+                    at,
+                    turn_id=turn_id,
+                )
             ]
         case _:
-            told_once = {(f.msg_id, f.gid): f for f in reversed(Outcome.from_bytes(body).fates)}
+            unique = {(f.msg_id, f.gid): f for f in reversed(Outcome.from_bytes(body).fates)}
             return [
                 Receipt(f.msg_id, f.gid, f.leaf, f.state, f.reason, f.detail, f.via, f.at, f.stale)
-                for f in reversed(told_once.values())
+                for f in reversed(unique.values())
             ]
 
 
 class LocalReceipts:
+    """Reports delivery status between two entities on this host."""
+
     def __init__(self, outbox: Outbox, loader: RowLoader) -> None:
         self._outbox = outbox
         self._loader = loader
 
     def tell(self, row: InboxRow, now: Now) -> list[Action]:
-        """The sender's row learns the word without a broker."""
+        """Apply the status of an inbox row to the sender's outbox row, without a broker."""
         state = "held" if row.state.is_open else ENDED if is_ended(row) else str(row.state)
 
         def then(_: Sequence[InboxRow | None], sent: Sequence[SentRow | None], now: Now) -> list[Action]:
             known = sent[0]
             if known is None:
                 return []
-            word = Receipt(*row.key, row.leaf, state, reason_of(row), row.detail, row.via, row.at, row.stale)
-            return self._outbox.word(known, word, "peer", now)
+            receipt = Receipt(*row.key, row.leaf, state, reason_of(row), row.detail, row.via, row.at, row.stale)
+            return self._outbox.word(known, receipt, "peer", now)
 
         return self._loader.look_up((), (row.key,), then, now)

@@ -1,8 +1,10 @@
-"""What became of messages: other hosts are asked (QUERY), or to give ours back (RECALL), and are told (OUTCOME).
+"""Reconcile delivery outcomes between hosts.
 
-A RECALL that changes nothing here within a minute is asked again, a little less often each time: it, or its answer, may
-have met a full queue, and a session may last for weeks. So is a QUERY about a question or an answer that is open: after
-a link that broke, whoever waits for it learns by that alone whether it was lost.
+QUERY asks a host for the status of messages, RECALL asks it to cancel them, and OUTCOME answers both.
+
+A RECALL that is unresolved after a minute is repeated with exponential backoff, because the request or its answer may
+have hit a full queue and a session can last for weeks. A QUERY about an open question or answer is repeated too: after
+a connection failure, it is the only way for the waiting caller to learn that the message was lost.
 """
 
 from __future__ import annotations
@@ -33,12 +35,14 @@ from fleettrio.wire.signing import VerifiedEnvelope
 
 __all__ = ("LIVE", "Reconciler")
 
-RECALL_FIRST_S, LIVE_FIRST_S, MOST_S = 60.0, 5.0, 3_600.0
+RECALL_FIRST_S, LIVE_FIRST_S, MAX_RETRY_S = 60.0, 5.0, 3_600.0
 LIVE = frozenset({Kind.ASK, Kind.ANSWER})
-"""What somebody waits for in a call."""
+"""Message kinds for which a caller is blocked waiting."""
 
 
 class Reconciler:
+    """Sends QUERY and RECALL for open outbox rows, and answers those of other hosts from the ledger."""
+
     def __init__(
         self,
         me: GatewayIdentity,
@@ -52,166 +56,171 @@ class Reconciler:
         hold_reason: Callable[[InboxRow], str],
     ) -> None:
         self._timers = timers
-        self._again_s: dict[tuple[str, HostId], float] = {}
-        """After how long a host is asked again, by the timer that does it."""
+        self._retry_delays: dict[tuple[str, HostId], float] = {}
+        """The next retry delay for each timer name and host."""
         self._me = me
         self._link = link
         self._roster = roster
         self._inbox = inbox
         self._outbox = outbox
         self._loader = loader
-        self._traces = Buckets(PER_HOST)
+        self._recall_limiter = Buckets(PER_HOST)
         self._hold_reason = hold_reason
         self.timer_handlers: TimerHandlers = {
-            "bound": self._bound_passed,
-            "look": self._look,
-            "partly": self._partly_passed,
-            "live": lambda name, now: self._ask_live(HostId(name[0]), now),
+            "bound": self._on_deadline,
+            "look": self._scan_outbox,
+            "partly": self._query_member,
+            "live": lambda name, now: self._query_live(HostId(name[0]), now),
             "recall": lambda name, now: self._recall(HostId(name[0]), now),
         }
 
-    # --- asking
+    # --- sending requests
 
     def peer_online(self, host: HostId, now: Now) -> list[Action]:
         """Send the outstanding queries and recalls to a host that has become reachable."""
         return [*self.ask(host, now), *self.recall(host, now)]
 
     def ask(self, host: HostId, now: Now) -> list[Action]:
-        """QUERY: what became of our open messages to `host`?"""
-        self._again_s["live", host] = LIVE_FIRST_S
+        """Send a QUERY for the open messages addressed to `host`."""
+        self._retry_delays["live", host] = LIVE_FIRST_S
         return self._query(host, self._outbox.to_ask(host), now)
 
-    def _ask_live(self, host: HostId, now: Now) -> list[Action]:
+    def _query_live(self, host: HostId, now: Now) -> list[Action]:
         return self._query(host, [row for row in self._outbox.to_ask(host) if row.kind in LIVE], now)
 
     def _query(self, host: HostId, rows: list[SentRow], now: Now) -> list[Action]:
-        asked = self._question(Kind.QUERY, host, rows, now)
-        if asked and any(row.kind in LIVE for row in rows):
-            self._ask_again("live", host, now)
-        return asked
+        actions = self._send_request(Kind.QUERY, host, rows, now)
+        if actions and any(row.kind in LIVE for row in rows):
+            self._schedule_retry("live", host, now)
+        return actions
 
     def recall(self, host: HostId, now: Now) -> list[Action]:
-        """RECALL: what we want back from `host`."""
-        self._again_s["recall", host] = RECALL_FIRST_S
+        """Send a RECALL for the messages to `host` that are marked for recall."""
+        self._retry_delays["recall", host] = RECALL_FIRST_S
         return self._recall(host, now)
 
     def _recall(self, host: HostId, now: Now) -> list[Action]:
-        asked = self._question(Kind.RECALL, host, self._outbox.to_recall(host), now)
-        if asked:
-            self._ask_again("recall", host, now)
-        return asked
+        actions = self._send_request(Kind.RECALL, host, self._outbox.to_recall(host), now)
+        if actions:
+            self._schedule_retry("recall", host, now)
+        return actions
 
-    def _ask_again(self, timer: str, host: HostId, now: Now) -> None:
-        """Each time twice as late. Without a link it is asked when the host is heard in the next session."""
-        again_s = self._again_s.get((timer, host), RECALL_FIRST_S)
-        self._again_s[timer, host] = min(2 * again_s, MOST_S)
-        self._timers.set((timer, host), Seconds(now.mono + again_s))
+    def _schedule_retry(self, timer: str, host: HostId, now: Now) -> None:
+        """Schedule a retry and double the delay. If the link is down by then, `peer_online` resumes the retries."""
+        delay_s = self._retry_delays.get((timer, host), RECALL_FIRST_S)
+        self._retry_delays[timer, host] = min(2 * delay_s, MAX_RETRY_S)
+        self._timers.set((timer, host), Seconds(now.mono + delay_s))
 
-    def _bound_passed(self, name: tuple[str, ...], now: Now) -> list[Action]:
+    def _on_deadline(self, name: tuple[str, ...], now: Now) -> list[Action]:
         row, actions = self._outbox.bound_passed((MsgId(name[0]), Gid(name[1])), now)
         return [*actions, *(self.recall(row.to_host, now) if row else [])]
 
-    def _look(self, _: tuple[str, ...], now: Now) -> list[Action]:
-        silent, actions = self._outbox.look(now)
-        for host in dict.fromkeys(row.to_host for row in silent):
-            actions += self._question(Kind.QUERY, host, [row for row in silent if row.to_host == host], now)
+    def _scan_outbox(self, _: tuple[str, ...], now: Now) -> list[Action]:
+        overdue, actions = self._outbox.look(now)
+        for host in dict.fromkeys(row.to_host for row in overdue):
+            actions += self._send_request(Kind.QUERY, host, [row for row in overdue if row.to_host == host], now)
         return actions
 
-    def _partly_passed(self, name: tuple[str, ...], now: Now) -> list[Action]:
-        """A broadcast that some inbox did not take: whether it was this member's is asked."""
+    def _query_member(self, name: tuple[str, ...], now: Now) -> list[Action]:
+        """Ask a member's host whether it received a broadcast that the broker partly refused."""
         row = self._outbox.rows.get((MsgId(name[0]), Gid(name[1])))
-        return self._question(Kind.QUERY, row.to_host, [row], now) if row and row.reason == PARTLY else []
+        return self._send_request(Kind.QUERY, row.to_host, [row], now) if row and row.reason == PARTLY else []
 
-    def _question(self, kind: Kind, host: HostId, rows: list[SentRow], now: Now) -> list[Action]:
+    def _send_request(self, kind: Kind, host: HostId, rows: list[SentRow], now: Now) -> list[Action]:
         if host == self._me.host or not self._link.is_open:
             return []
         actions: list[Action] = []
         for start in range(0, len(rows), MOST_IN_ONE):
-            some = rows[start : start + MOST_IN_ONE]
-            asked = tuple(QuestionItem(msg_id=r.msg_id, gid=r.gid, leaf=r.leaf, expires_at=r.expires_at) for r in some)
-            envelope = control(self._me, kind, host, trace_id=some[0].trace_id, now=now)
-            actions.append(self._link.publish(ForControl(), envelope, Question(items=asked).to_bytes()))
+            batch = rows[start : start + MOST_IN_ONE]
+            items = tuple(QuestionItem(msg_id=r.msg_id, gid=r.gid, leaf=r.leaf, expires_at=r.expires_at) for r in batch)
+            envelope = control(self._me, kind, host, trace_id=batch[0].trace_id, now=now)
+            actions.append(self._link.publish(ForControl(), envelope, Question(items=items).to_bytes()))
         return actions
 
-    # --- being asked
+    # --- answering requests
 
     def on_query(self, message: VerifiedEnvelope, now: Now) -> list[Action]:
-        asked = Question.from_bytes(message.body).items
+        """Answer a QUERY with the current status of each message."""
+        items = Question.from_bytes(message.body).items
         host, trace_id = message.envelope.host, message.envelope.trace_id
 
         def then(rows: Sequence[InboxRow | None], _: Sequence[SentRow | None], now: Now) -> list[Action]:
-            fates = [self._fate(a, self._theirs(a, row, host), host, now) for a, row in zip(asked, rows, strict=True)]
-            return self._answer(host, trace_id, fates, now)
+            outcomes = [
+                self._outcome(item, self._visible_row(item, row, host), host, now)
+                for item, row in zip(items, rows, strict=True)
+            ]
+            return self._answer(host, trace_id, outcomes, now)
 
-        return self._loader.look_up([(MsgId(a.msg_id), Gid(a.gid)) for a in asked], (), then, now)
+        return self._loader.look_up([(MsgId(item.msg_id), Gid(item.gid)) for item in items], (), then, now)
 
     def on_recall(self, message: VerifiedEnvelope, now: Now) -> list[Action]:
-        asked = Question.from_bytes(message.body).items
+        """Cancel the named messages where possible, and answer with their resulting status."""
+        items = Question.from_bytes(message.body).items
         host, trace_id = message.envelope.host, message.envelope.trace_id
 
         def then(rows: Sequence[InboxRow | None], _: Sequence[SentRow | None], now: Now) -> list[Action]:
             actions: list[Action] = []
-            fates = []
-            for a, loaded in zip(asked, rows, strict=True):
-                found = self._inbox.ledger.get((MsgId(a.msg_id), Gid(a.gid))) or loaded  # named twice in one list
-                row = self._theirs(a, found, host)
-                is_free = found is None or (row is None and _may_be_marked(found, host))
-                if is_free and not self._is_before_birth(a, host):
-                    if not self._traces.take(host, now.wall):
-                        fates.append(self._fate(a, None, host, now, RECALL_LIMIT))
+            outcomes = []
+            for item, loaded in zip(items, rows, strict=True):
+                found = self._inbox.ledger.get((MsgId(item.msg_id), Gid(item.gid))) or loaded  # a list may repeat an id
+                row = self._visible_row(item, found, host)
+                can_mark = found is None or (row is None and _may_be_marked(found, host))
+                if can_mark and not self._predates_store(item, host):
+                    if not self._recall_limiter.take(host, now.wall):
+                        outcomes.append(self._outcome(item, None, host, now, RECALL_LIMIT))
                         continue
-                    key, leaf = (MsgId(a.msg_id), Gid(a.gid)), Leaf(a.leaf)
-                    row = trace(found, *key, leaf, host, WallMs(a.expires_at), trace_id, now)
+                    key, leaf = (MsgId(item.msg_id), Gid(item.gid)), Leaf(item.leaf)
+                    row = trace(found, *key, leaf, host, WallMs(item.expires_at), trace_id, now)
                     self._inbox.ledger.recent.put(key, row)
                     actions.append(RecordInbox(row))
                     row = as_told(row, host)
                 elif row is not None:
                     row, more = self._inbox.recall(row, now)
                     actions += more
-                fates.append(self._fate(a, row, host, now))
-            if over := sum(fate.reason == RECALL_LIMIT for fate in fates):
-                text = f"it calls back more than can be kept: {over} may still be delivered"
+                outcomes.append(self._outcome(item, row, host, now))
+            if excess := sum(outcome.reason == RECALL_LIMIT for outcome in outcomes):
+                text = f"the host exceeded its recall limit; {excess} of its recalled messages may still be delivered"
                 actions.append(AppendJournal("recall", None, None, trace_id, host, RECALL_LIMIT, text, alarm=True))
-            return [*actions, *self._answer(host, trace_id, fates, now)]
+            return [*actions, *self._answer(host, trace_id, outcomes, now)]
 
-        return self._loader.look_up([(MsgId(a.msg_id), Gid(a.gid)) for a in asked], (), then, now)
+        return self._loader.look_up([(MsgId(item.msg_id), Gid(item.gid)) for item in items], (), then, now)
 
-    def _theirs(self, asked: QuestionItem, row: InboxRow | None, host: HostId) -> InboxRow | None:
-        """Only the host that signed a message, naming its very leaf, has a say in it."""
-        if row is None or leaf_for(row, host) != asked.leaf:
+    def _visible_row(self, item: QuestionItem, row: InboxRow | None, host: HostId) -> InboxRow | None:
+        """Return `row` only if `host` signed the message and named its exact leaf hash."""
+        if row is None or leaf_for(row, host) != item.leaf:
             return None
         if is_trace(row):
             return as_told(row, host)
         return row if row.from_host == host else None
 
-    def _is_before_birth(self, asked: QuestionItem, host: HostId) -> bool:
-        return self._inbox.intake.is_before_birth(msg_id_wall_ms(MsgId(asked.msg_id)), host)
+    def _predates_store(self, item: QuestionItem, host: HostId) -> bool:
+        return self._inbox.intake.is_before_birth(msg_id_wall_ms(MsgId(item.msg_id)), host)
 
-    def _fate(
-        self, asked: QuestionItem, row: InboxRow | None, host: HostId, now: Now, why_absent: str = ""
+    def _outcome(
+        self, item: QuestionItem, row: InboxRow | None, host: HostId, now: Now, absent_reason: str = ""
     ) -> OutcomeEntry:
         if row is not None:
             row = msgspec.structs.replace(row, held=self._hold_reason(row))
             return fate_of(row, takes=self._roster.takes(row.gid))
-        lost = self._is_before_birth(asked, host)
+        lost = self._predates_store(item, host)
         return OutcomeEntry(
-            msg_id=asked.msg_id,
-            gid=asked.gid,
-            leaf=asked.leaf,
+            msg_id=item.msg_id,
+            gid=item.gid,
+            leaf=item.leaf,
             state=str(InboxState.UNCONFIRMED) if lost else "absent",
-            reason=LEDGER_LOST if lost else why_absent,
+            reason=LEDGER_LOST if lost else absent_reason,
             detail="",
             via="",
             at=now.wall,
         )
 
-    def _answer(self, host: HostId, trace_id: TraceId, fates: list[OutcomeEntry], now: Now) -> list[Action]:
-        if not fates:
+    def _answer(self, host: HostId, trace_id: TraceId, outcomes: list[OutcomeEntry], now: Now) -> list[Action]:
+        if not outcomes:
             return []
-        envelope = control(self._me, Kind.OUTCOME, host, trace_id=trace_id, now=now, re=MsgId(fates[0].msg_id))
-        return [self._link.publish(ForControl(), envelope, Outcome(fates=tuple(fates)).to_bytes())]
+        envelope = control(self._me, Kind.OUTCOME, host, trace_id=trace_id, now=now, re=MsgId(outcomes[0].msg_id))
+        return [self._link.publish(ForControl(), envelope, Outcome(fates=tuple(outcomes)).to_bytes())]
 
 
 def _may_be_marked(row: InboxRow, host: HostId) -> bool:
-    """True where there is no message: other traces are, or what `host` itself has ended before it came."""
+    """Return whether a recall marker may replace `row`: it is a marker already, or a tombstone of the same host."""
     return is_trace(row) or (not row.leaf and row.from_host == host)

@@ -1,16 +1,16 @@
-"""Refusals are told: whoever refuses a delivery says so to the host that signed it, and counts it.
+"""Count refused messages and report each refusal to the host that signed the message.
 
-Rules:
-1. A good signature: FAILED(`refused: <reason> at <host>`) goes to the signing host. An unknown or untrusted key: it
-   goes to the claimed host too, at most one a second per host; that host believes it only for a message in its own
-   outbox.
-2. A notice, a presence and what is only asked again or answers a question are never told about, or two hosts would
-   refuse each other's refusals for ever. A kind that we do not know is told about. So is a presence with a number lower
-   than the known one: its host is told which we know, at most once a second, and goes on above it.
-3. A question for our roster by a host that we do not trust is not answered. What everybody may hear is said once more
-   instead: it must know names to send to, or nobody there ever learns that the trust goes one way only.
-4. Then the delivery is rejected to the dead letters. A refusal leaves no row: the same bytes go through once the trust
-   is mended.
+Invariants:
+1. If the signature is valid, the signing host receives FAILED (`refused: <reason> at <host>`). If the key is unknown or
+   untrusted, the claimed host receives it, at most once a second. That host accepts the receipt only for a message in
+   its own outbox.
+2. Refusals of receipts, heartbeats, roster traffic, PONG and TRACED are never reported, or two hosts would refuse each
+   other's refusals endlessly. Unknown kinds are reported. So is a heartbeat with a stale epoch: its host is sent the
+   known epoch, at most once a second, and continues above it.
+3. A roster request from an untrusted host is not answered. This host repeats its public announcement instead: the other
+   host needs names to send to, or it would never discover that the trust is one-way.
+4. The delivery is then rejected to the dead-letter queue. A refusal leaves no ledger row, so the same bytes are
+   accepted once trust is fixed.
 """
 
 from __future__ import annotations
@@ -34,23 +34,31 @@ from fleettrio.wire.signing import Refusal
 
 __all__ = ("Refusals",)
 
-_NEVER_TOLD = NOTICE_KINDS | {Kind.PRESENCE, Kind.PONG, Kind.TRACED, Kind.ROSTER, Kind.ROSTER_ASK}
-UNTRUSTED_EVERY_S = 1.0
-STRANGERS_REMEMBERED = 64
-"""Hosts of which nothing is known but that they were refused. Anybody with a login can make up names."""
+_NEVER_REPORTED = NOTICE_KINDS | {Kind.PRESENCE, Kind.PONG, Kind.TRACED, Kind.ROSTER, Kind.ROSTER_ASK}
+UNTRUSTED_INTERVAL_S = 1.0
+MAX_UNKNOWN_HOSTS = 64
+"""Maximum number of peers known only through refusals. Anyone with a broker login can invent host names."""
 
 
 class Refusals:
+    """Journals, counts and reports refused deliveries.
+
+    `on_untrusted_request` is called for each roster request from an untrusted host. If `roster` is None, nothing is
+    recorded about refused hosts.
+    """
+
     def __init__(
-        self, me: GatewayIdentity, link: BrokerLink, roster: Roster | None, stranger_asked: Callable[[Now], None] | None
+        self,
+        me: GatewayIdentity,
+        link: BrokerLink,
+        roster: Roster | None,
+        on_untrusted_request: Callable[[Now], None] | None,
     ) -> None:
-        """`stranger_asked`: called for each question for our roster that was refused for want of trust. Without a
-        roster nothing is remembered of the hosts that are refused."""
-        self._stranger_asked = stranger_asked
+        self._on_untrusted_request = on_untrusted_request
         self._me = me
         self._link = link
         self._roster = roster
-        self._last_told: dict[str, Seconds] = {}
+        self._last_reported: dict[str, Seconds] = {}
         self.by_reason: Counter[str] = Counter()
 
     def refused(self, event: RefusedArrival, now: Now) -> list[Action]:
@@ -69,20 +77,20 @@ class Refusals:
             refusal.detail,
             alarm=True,
         )
-        actions: list[Action] = [note, *self._remember(refusal, now)]
-        is_stranger = envelope is not None and envelope.kind == Kind.ROSTER_ASK and refusal.reason in TRUST_REASONS
-        if is_stranger and self._stranger_asked:
-            self._stranger_asked(now)
-        if envelope is not None and refusal.leaf is not None and self._is_told(refusal, envelope, now):
-            # About the inbox that it lay in: a copy put into another one says nothing of the message itself.
+        actions: list[Action] = [note, *self._update_peer(refusal, now)]
+        is_untrusted = envelope is not None and envelope.kind == Kind.ROSTER_ASK and refusal.reason in TRUST_REASONS
+        if is_untrusted and self._on_untrusted_request:
+            self._on_untrusted_request(now)
+        if envelope is not None and refusal.leaf is not None and self._should_report(refusal, envelope, now):
+            # Name the inbox that received it, so that a misrouted copy cannot fail the original message.
             gid = owner.gid if isinstance(owner, InboxQueue) else self._me.gid
             if refusal.reason == STALE_EPOCH:
                 gid = envelope.sender
-            actions.append(self._tell(envelope, gid, refusal.leaf, refusal.reason, refusal.detail, now))
+            actions.append(self._report(envelope, gid, refusal.leaf, refusal.reason, refusal.detail, now))
         return [*actions, Ack(tag) if isinstance(owner, RosterQueue) else Reject(tag)]
 
-    def _remember(self, refusal: Refusal, now: Now) -> list[Action]:
-        """What it says about the peer itself: trust that is missing, a clock that is off."""
+    def _update_peer(self, refusal: Refusal, now: Now) -> list[Action]:
+        """Record what the refusal reveals about the peer: missing trust or clock skew."""
         envelope = refusal.envelope
         if self._roster is None or envelope is None or envelope.host == self._me.host:
             return []
@@ -90,30 +98,30 @@ class Refusals:
             known = self._roster.peers.get(envelope.host)
             if known and known.we_refuse == refusal.reason:
                 return []
-            if known is None and len(self._roster.strangers()) >= STRANGERS_REMEMBERED:
+            if known is None and len(self._roster.strangers()) >= MAX_UNKNOWN_HOSTS:
                 return []
             return [RecordPeer(self._roster.note_refusal(envelope.host, by_us=refusal.reason))]
         if refusal.signature_good and refusal.reason in ("expired", "future") and envelope.kind == Kind.PRESENCE:
             return [RecordPeer(self._roster.note_offset(envelope.host, envelope.ts - now.wall))]
         return []
 
-    def _is_told(self, refusal: Refusal, envelope: Envelope, now: Now) -> bool:
+    def _should_report(self, refusal: Refusal, envelope: Envelope, now: Now) -> bool:
         is_stale = refusal.reason == STALE_EPOCH
         if envelope.host == self._me.host or not self._link.is_open:
             return False
-        if envelope.kind in _NEVER_TOLD and not is_stale:
+        if envelope.kind in _NEVER_REPORTED and not is_stale:
             return False
         if refusal.signature_good and not is_stale:
             return True
-        last = self._last_told.get(envelope.host)
-        if last is not None and now.mono - last < UNTRUSTED_EVERY_S:
+        last = self._last_reported.get(envelope.host)
+        if last is not None and now.mono - last < UNTRUSTED_INTERVAL_S:
             return False
-        if len(self._last_told) > 1_000:
-            self._last_told.clear()
-        self._last_told[envelope.host] = now.mono
+        if len(self._last_reported) > 1_000:
+            self._last_reported.clear()
+        self._last_reported[envelope.host] = now.mono
         return True
 
-    def _tell(self, envelope: Envelope, gid: Gid, leaf: Leaf, reason: str, detail: str, now: Now) -> Action:
+    def _report(self, envelope: Envelope, gid: Gid, leaf: Leaf, reason: str, detail: str, now: Now) -> Action:
         body = Failed(
             gid=gid,
             leaf=leaf,
@@ -121,7 +129,7 @@ class Refusals:
             detail=detail[:1024],
             at=now.wall,
         )
-        notice = control(
+        receipt = control(
             self._me, Kind.FAILED, HostId(envelope.host), trace_id=envelope.trace_id, now=now, re=envelope.msg_id
         )
-        return self._link.publish(ForControl(), notice, body.to_bytes())
+        return self._link.publish(ForControl(), receipt, body.to_bytes())

@@ -1,4 +1,4 @@
-"""What other hosts say about our messages: who is believed, and what follows what."""
+"""Authorisation of delivery receipts, and the outbox transitions that they cause."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from fleettrio.ids import Gid, Leaf, MsgId
 from tests.support.core.builders import Host, World, told
 from tests.support.core.messages import brief, failed, injected, outcome
 
-OTHER = Leaf(b"x" * 32)
+OTHER_LEAF = Leaf(b"x" * 32)
 
 
-def three(reporters: tuple[str, ...] = ()) -> tuple[World, Host, Host, Host, tuple[MsgId, Gid, Leaf]]:
-    """alpha has sent to beta; gamma is a third host. Also `(msgId, gid, leaf)` of the message."""
+def three_hosts(reporters: tuple[str, ...] = ()) -> tuple[World, Host, Host, Host, tuple[MsgId, Gid, Leaf]]:
+    """Return three hosts and the `(msgId, gid, leaf)` of a message that alpha sent to beta."""
     world = World("alpha", "beta", "gamma", reporters=reporters)
     world.open()
     alpha, beta, gamma = world.hosts
@@ -23,26 +23,26 @@ def three(reporters: tuple[str, ...] = ()) -> tuple[World, Host, Host, Host, tup
     return world, alpha, beta, gamma, (row.msg_id, row.gid, row.leaf)
 
 
-def test_a_third_host_is_not_party() -> None:
-    _, alpha, _, gamma, about = three()
-    for notice in (
-        injected(gamma, alpha, *about),
-        failed(gamma, alpha, *about),
-        outcome(gamma, alpha, (*about, "drained")),
+def test_receipt_from_third_host_is_rejected() -> None:
+    _, alpha, _, gamma, message = three_hosts()
+    for receipt in (
+        injected(gamma, alpha, *message),
+        failed(gamma, alpha, *message),
+        outcome(gamma, alpha, (*message, "drained")),
     ):
-        assert [word.split()[0] for word in told(alpha.get(notice))] == ["note", "reject"]
-    assert alpha.fate(about[0]) == "confirmed"
+        assert [action.split()[0] for action in told(alpha.get(receipt))] == ["note", "reject"]
+    assert alpha.fate(message[0]) == "confirmed"
 
 
-def test_an_unknown_message_and_another_leaf_are_not_party() -> None:
-    _, alpha, beta, _, (msg_id, gid, leaf) = three()
+def test_receipt_with_wrong_id_leaf_or_recipient_is_rejected() -> None:
+    _, alpha, beta, _, (msg_id, gid, leaf) = three_hosts()
     assert told(alpha.get(injected(beta, alpha, beta.new_id(), gid, leaf))) == [
         "load",
         "load",
         "note not-party injected",
         "reject",
     ]
-    assert told(alpha.get(injected(beta, alpha, msg_id, gid, OTHER))) == ["note not-party injected", "reject"]
+    assert told(alpha.get(injected(beta, alpha, msg_id, gid, OTHER_LEAF))) == ["note not-party injected", "reject"]
     assert told(alpha.get(injected(beta, alpha, msg_id, beta.gid("human"), leaf))) == [
         "load",
         "load",
@@ -52,127 +52,127 @@ def test_an_unknown_message_and_another_leaf_are_not_party() -> None:
     assert alpha.fate(msg_id) == "confirmed"
 
 
-def test_a_repeated_word_changes_nothing() -> None:
-    _, alpha, beta, _, about = three()
-    notice = injected(beta, alpha, *about)
-    assert told(alpha.get(notice)) == ["sent injected", "ack"]
-    assert told(alpha.get(injected(beta, alpha, *about))) == ["ack"]
+def test_duplicate_receipt_changes_nothing() -> None:
+    _, alpha, beta, _, message = three_hosts()
+    receipt = injected(beta, alpha, *message)
+    assert told(alpha.get(receipt)) == ["sent injected", "ack"]
+    assert told(alpha.get(injected(beta, alpha, *message))) == ["ack"]
 
 
 @pytest.mark.parametrize("second", ["expired", "recalled", "superseded", "failed", "drained", "unconfirmed"])
-def test_the_first_final_word_stands_and_another_is_a_contradiction(second: str) -> None:
-    _, alpha, beta, _, about = three()
-    alpha.get(injected(beta, alpha, *about))
-    actions = told(alpha.get(outcome(beta, alpha, (*about, second))))
+def test_first_terminal_status_wins_and_contradiction_is_journaled(second: str) -> None:
+    _, alpha, beta, _, message = three_hosts()
+    alpha.get(injected(beta, alpha, *message))
+    actions = told(alpha.get(outcome(beta, alpha, (*message, second))))
     assert actions == [f"note contradiction injected then {second}", "ack"]
-    assert alpha.fate(about[0]) == "injected"
+    assert alpha.fate(message[0]) == "injected"
 
 
 @pytest.mark.parametrize("first", ["drained", "expired", "recalled", "superseded", "failed"])
-def test_a_final_row_of_the_outbox_never_changes(first: str) -> None:
-    _, alpha, beta, _, about = three()
-    alpha.get(outcome(beta, alpha, (*about, first)))
-    before = alpha.sent(about[0])
-    for word in ("injected", "unconfirmed", first):
-        alpha.get(outcome(beta, alpha, (*about, word)))
-    for word in ("held", "waiting", "absent"):  # they were on their way
-        assert told(alpha.get(outcome(beta, alpha, (*about, word)))) == ["ack"]
-    assert alpha.sent(about[0]) == before
+def test_terminal_outbox_row_never_changes(first: str) -> None:
+    _, alpha, beta, _, message = three_hosts()
+    alpha.get(outcome(beta, alpha, (*message, first)))
+    before = alpha.sent(message[0])
+    for state in ("injected", "unconfirmed", first):
+        alpha.get(outcome(beta, alpha, (*message, state)))
+    for state in ("held", "waiting", "absent"):  # outdated receipts that were still in transit
+        assert told(alpha.get(outcome(beta, alpha, (*message, state)))) == ["ack"]
+    assert alpha.sent(message[0]) == before
 
 
 @pytest.mark.parametrize("last", ["drained", "expired", "recalled", "superseded", "failed", "unconfirmed", "injected"])
-def test_held_goes_on_to_whatever_becomes_of_it(last: str) -> None:
-    _, alpha, beta, _, about = three()
-    alpha.get(outcome(beta, alpha, (*about, "held")))
-    assert told(alpha.get(outcome(beta, alpha, (*about, last)))) == [f"sent {last}", "ack"]
+def test_held_can_move_to_any_outcome(last: str) -> None:
+    _, alpha, beta, _, message = three_hosts()
+    alpha.get(outcome(beta, alpha, (*message, "held")))
+    assert told(alpha.get(outcome(beta, alpha, (*message, last)))) == [f"sent {last}", "ack"]
 
 
-def test_unconfirmed_goes_on_to_injected_alone() -> None:
-    _, alpha, beta, _, about = three()
-    alpha.get(outcome(beta, alpha, (*about, "unconfirmed")))
-    assert told(alpha.get(outcome(beta, alpha, (*about, "drained"))))[0].startswith("note contradiction")
-    assert told(alpha.get(injected(beta, alpha, *about))) == ["sent injected", "ack"]
+def test_unconfirmed_can_move_only_to_injected() -> None:
+    _, alpha, beta, _, message = three_hosts()
+    alpha.get(outcome(beta, alpha, (*message, "unconfirmed")))
+    assert told(alpha.get(outcome(beta, alpha, (*message, "drained"))))[0].startswith("note contradiction")
+    assert told(alpha.get(injected(beta, alpha, *message))) == ["sent injected", "ack"]
 
 
-@pytest.mark.parametrize("word", ["absent", "waiting", "injecting", "offered"])
-def test_words_about_the_view_change_only_the_view(word: str) -> None:
-    _, alpha, beta, _, about = three()
-    assert told(alpha.get(outcome(beta, alpha, (*about, word)))) == ["ack"]
-    assert (alpha.fate(about[0]), alpha.gateway.outbox.view_note(about[:2])) == ("confirmed", word)
+@pytest.mark.parametrize("state", ["absent", "waiting", "injecting", "offered"])
+def test_progress_receipt_changes_only_displayed_note(state: str) -> None:
+    _, alpha, beta, _, message = three_hosts()
+    assert told(alpha.get(outcome(beta, alpha, (*message, state)))) == ["ack"]
+    assert (alpha.fate(message[0]), alpha.gateway.outbox.view_note(message[:2])) == ("confirmed", state)
 
 
-@pytest.mark.parametrize("word", ["accepted", "written", "confirmed", "unknown", "outcome-unknown", "banana"])
-def test_words_that_no_recipient_may_say_are_noted_and_change_nothing(word: str) -> None:
-    _, alpha, beta, _, about = three()
-    alpha.get(outcome(beta, alpha, (*about, "held")))
-    assert told(alpha.get(outcome(beta, alpha, (*about, word)))) == [f"note unknown-word {word}", "ack"]
-    assert alpha.fate(about[0]) == "held"
+@pytest.mark.parametrize("state", ["accepted", "written", "confirmed", "unknown", "outcome-unknown", "banana"])
+def test_receipt_with_invalid_state_is_journaled_and_ignored(state: str) -> None:
+    _, alpha, beta, _, message = three_hosts()
+    alpha.get(outcome(beta, alpha, (*message, "held")))
+    assert told(alpha.get(outcome(beta, alpha, (*message, state)))) == [f"note unknown-word {state}", "ack"]
+    assert alpha.fate(message[0]) == "held"
 
 
-def test_one_notice_that_contradicts_itself_counts_once() -> None:
-    _, alpha, beta, _, about = three()
-    actions = told(alpha.get(outcome(beta, alpha, (*about, "drained"), (*about, "failed"))))
+def test_first_entry_wins_in_self_contradicting_receipt() -> None:
+    _, alpha, beta, _, message = three_hosts()
+    actions = told(alpha.get(outcome(beta, alpha, (*message, "drained"), (*message, "failed"))))
     assert actions == ["sent drained", "ack"]
 
 
-def test_a_reporter_is_believed_about_messages_to_others_until_the_recipient_speaks() -> None:
-    _, alpha, beta, gamma, about = three(reporters=("gamma",))
-    assert told(alpha.get(failed(gamma, alpha, *about))) == ["sent failed(overflow)", "ack"]
-    assert alpha.sent(about[0]).said_by == "report"
-    assert told(alpha.get(failed(gamma, alpha, *about)))[-1] == "ack"
-    assert told(alpha.get(injected(beta, alpha, *about))) == ["sent injected", "ack"]
+def test_delivery_receipt_overrides_dead_letter_report() -> None:
+    _, alpha, beta, gamma, message = three_hosts(reporters=("gamma",))
+    assert told(alpha.get(failed(gamma, alpha, *message))) == ["sent failed(overflow)", "ack"]
+    assert alpha.sent(message[0]).said_by == "report"
+    assert told(alpha.get(failed(gamma, alpha, *message)))[-1] == "ack"
+    assert told(alpha.get(injected(beta, alpha, *message))) == ["sent injected", "ack"]
 
 
-def test_a_reporter_says_nothing_against_the_recipient() -> None:
-    _, alpha, beta, gamma, about = three(reporters=("gamma",))
-    alpha.get(injected(beta, alpha, *about))
-    assert told(alpha.get(failed(gamma, alpha, *about))) == ["ack"]
-    assert alpha.fate(about[0]) == "injected"
+def test_dead_letter_report_does_not_override_delivery_receipt() -> None:
+    _, alpha, beta, gamma, message = three_hosts(reporters=("gamma",))
+    alpha.get(injected(beta, alpha, *message))
+    assert told(alpha.get(failed(gamma, alpha, *message))) == ["ack"]
+    assert alpha.fate(message[0]) == "injected"
 
 
-def test_a_reporter_may_say_failed_only_and_only_with_the_leaf() -> None:
-    _, alpha, _, gamma, (msg_id, gid, leaf) = three(reporters=("gamma",))
+def test_reporter_may_send_only_failed_with_matching_leaf() -> None:
+    _, alpha, _, gamma, (msg_id, gid, leaf) = three_hosts(reporters=("gamma",))
     assert told(alpha.get(injected(gamma, alpha, msg_id, gid, leaf)))[-1] == "reject"
     assert told(alpha.get(outcome(gamma, alpha, (msg_id, gid, leaf, "recalled"))))[-1] == "reject"
-    assert told(alpha.get(failed(gamma, alpha, msg_id, gid, OTHER)))[-1] == "reject"
+    assert told(alpha.get(failed(gamma, alpha, msg_id, gid, OTHER_LEAF)))[-1] == "reject"
     assert alpha.fate(msg_id) == "confirmed"
 
 
-def test_a_reporters_expired_reads_expired() -> None:
-    _, alpha, _, gamma, about = three(reporters=("gamma",))
-    assert told(alpha.get(failed(gamma, alpha, *about, reason="expired"))) == ["sent expired(expired)", "ack"]
+def test_report_with_reason_expired_sets_state_expired() -> None:
+    _, alpha, _, gamma, message = three_hosts(reporters=("gamma",))
+    assert told(alpha.get(failed(gamma, alpha, *message, reason="expired"))) == ["sent expired(expired)", "ack"]
 
 
-def test_a_refusal_yields_to_the_word_that_it_was_taken_after_all() -> None:
-    """A spoilt copy was refused first; the good one behind it was delivered."""
-    _, alpha, beta, _, about = three()
-    alpha.get(failed(beta, alpha, *about, reason="refused: signature at beta"))
-    assert alpha.fate(about[0]) == "failed(refused: signature at beta)"
-    assert told(alpha.get(injected(beta, alpha, *about)))[-2:] == ["sent injected", "ack"]
+def test_delivery_receipt_overrides_earlier_refusal() -> None:
+    """A corrupt copy was refused first, and the intact one was then delivered."""
+    _, alpha, beta, _, message = three_hosts()
+    alpha.get(failed(beta, alpha, *message, reason="refused: signature at beta"))
+    assert alpha.fate(message[0]) == "failed(refused: signature at beta)"
+    assert told(alpha.get(injected(beta, alpha, *message)))[-2:] == ["sent injected", "ack"]
     assert not [n for n in alpha.journal if n.what == "contradiction"]
 
 
-def test_what_was_refused_and_is_held_after_all_is_called_back_when_it_has_expired() -> None:
-    _, alpha, beta, _, about = three()
-    alpha.get(failed(beta, alpha, *about, reason="refused: signature at beta"))
-    alpha.get(outcome(beta, alpha, (*about, "held")))
-    assert alpha.fate(about[0]) == "held"
-    row = alpha.sent(about[0])
+def test_message_held_after_refusal_is_recalled_on_expiry() -> None:
+    _, alpha, beta, _, message = three_hosts()
+    alpha.get(failed(beta, alpha, *message, reason="refused: signature at beta"))
+    alpha.get(outcome(beta, alpha, (*message, "held")))
+    assert alpha.fate(message[0]) == "held"
+    row = alpha.sent(message[0])
     alpha.wait((row.expires_at - row.ts) / 1000 + 31)
-    assert alpha.sent(about[0]).recalling
+    assert alpha.sent(message[0]).recalling
 
 
-def test_a_refusal_as_expired_reads_expired() -> None:
-    _, alpha, beta, _, about = three()
-    alpha.get(failed(beta, alpha, *about, reason="refused: expired at beta"))
-    assert alpha.sent(about[0]).state == "expired"
-    assert told(alpha.get(outcome(beta, alpha, (*about, "recalled")))) == ["ack"]
-    assert alpha.sent(about[0]).state == "expired"
+def test_refusal_with_reason_expired_sets_state_expired() -> None:
+    _, alpha, beta, _, message = three_hosts()
+    alpha.get(failed(beta, alpha, *message, reason="refused: expired at beta"))
+    assert alpha.sent(message[0]).state == "expired"
+    assert told(alpha.get(outcome(beta, alpha, (*message, "recalled")))) == ["ack"]
+    assert alpha.sent(message[0]).state == "expired"
 
 
-def test_a_refusal_for_want_of_trust_is_kept_with_the_peer_until_it_takes_us_again() -> None:
-    _, alpha, beta, _, about = three()
-    alpha.get(failed(beta, alpha, *about, reason="refused: unknown-host at beta"))
+def test_trust_refusal_is_stored_until_peer_accepts_a_message() -> None:
+    _, alpha, beta, _, message = three_hosts()
+    alpha.get(failed(beta, alpha, *message, reason="refused: unknown-host at beta"))
     assert alpha.peers[beta.name].refuses_us == "unknown-host"
     again, _ = brief(alpha, beta)
     row = alpha.sent(again)
@@ -180,50 +180,50 @@ def test_a_refusal_for_want_of_trust_is_kept_with_the_peer_until_it_takes_us_aga
     assert alpha.peers[beta.name].refuses_us == ""
 
 
-def test_a_refusal_for_want_of_trust_is_over_when_a_ping_is_answered() -> None:
-    world, alpha, beta, _, about = three()
-    alpha.get(failed(beta, alpha, *about, reason="refused: unknown-host at beta"))
+def test_answered_ping_clears_trust_refusal() -> None:
+    world, alpha, beta, _, message = three_hosts()
+    alpha.get(failed(beta, alpha, *message, reason="refused: unknown-host at beta"))
     alpha.run(PingRequested(alpha.call(), beta.name, alpha.new_id()))
     world.settle()
     assert alpha.peers[beta.name].refuses_us == ""
 
 
-def test_an_answer_says_that_it_was_read_whatever_comes_late() -> None:
-    world, alpha, beta, _, about = three()
-    beta.put_in(about[0], "worker")
-    beta.taken()  # the notice is on its way by another queue
-    beta.reply(about[0], "worker")
+def test_late_receipts_do_not_contradict_reply() -> None:
+    world, alpha, beta, _, message = three_hosts()
+    beta.put_in(message[0], "worker")
+    beta.taken()  # the receipt is delayed in a different queue
+    beta.reply(message[0], "worker")
     world.settle()
-    assert alpha.sent(about[0]).answered_by
+    assert alpha.sent(message[0]).answered_by
     for late in ("unconfirmed", "held", "injected", "drained"):
-        assert not [w for w in told(alpha.get(outcome(beta, alpha, (*about, late)))) if w.startswith("note")]
-    assert alpha.sent(about[0]).answered_by
+        assert not [w for w in told(alpha.get(outcome(beta, alpha, (*message, late)))) if w.startswith("note")]
+    assert alpha.sent(message[0]).answered_by
 
 
-def test_a_late_notice_does_not_undo_the_answer_though_the_store_is_behind() -> None:
-    """The REPLY is decided, its row not yet recorded, when the notice is looked up."""
-    world, alpha, beta, _, about = three()
-    beta.put_in(about[0], "worker")
-    (notice,) = beta.taken()
+def test_late_receipt_does_not_undo_reply_not_yet_stored() -> None:
+    """The receipt's row is looked up after the REPLY was handled but before its write committed."""
+    world, alpha, beta, _, message = three_hosts()
+    beta.put_in(message[0], "worker")
+    (receipt,) = beta.taken()
     stale = dict(alpha.outbox)
-    beta.reply(about[0], "worker")
+    beta.reply(message[0], "worker")
     world.settle()
     alpha.outbox = stale
-    alpha.get(beta.signed(notice))
-    row = alpha.gateway.outbox.get(about[:2])
+    alpha.get(beta.signed(receipt))
+    row = alpha.gateway.outbox.get(message[:2])
     assert row is not None
     assert row.answered_by
-    assert alpha.sent(about[0]).answered_by is None  # nothing was written over it
+    assert alpha.sent(message[0]).answered_by is None  # the receipt caused no write
 
 
-def test_an_answer_to_what_is_finally_expired_is_kept_and_noted() -> None:
-    _, alpha, beta, _, about = three()
-    alpha.get(outcome(beta, alpha, (*about, "expired")))
-    (publish,) = [p for p in _reply(beta, about[0]) if p.envelope.kind == "REPLY"]
+def test_reply_to_expired_message_is_kept_and_journaled() -> None:
+    _, alpha, beta, _, message = three_hosts()
+    alpha.get(outcome(beta, alpha, (*message, "expired")))
+    (publish,) = [p for p in _reply(beta, message[0]) if p.envelope.kind == "REPLY"]
     actions = told(alpha.get(beta.signed(publish)))
     assert "note contradiction expired then answered" in actions
-    assert alpha.fate(about[0]) == "expired"
-    assert alpha.sent(about[0]).answered_by
+    assert alpha.fate(message[0]) == "expired"
+    assert alpha.sent(message[0]).answered_by
 
 
 def _reply(beta: Host, msg_id: MsgId) -> list[do.Publish]:

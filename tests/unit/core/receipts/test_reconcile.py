@@ -1,4 +1,4 @@
-"""RECALL and QUERY: what a recipient's gateway answers, in every state of its row, and to whom."""
+"""How a recipient's gateway answers RECALL and QUERY, by row state and requesting host."""
 
 from __future__ import annotations
 
@@ -16,16 +16,16 @@ from fleettrio.wire.envelope import Kind
 from tests.support.core.builders import Host, World, pair, told
 from tests.support.core.messages import brief, by_hand, question
 
-OTHER = Leaf(b"x" * 32)
+OTHER_LEAF = Leaf(b"x" * 32)
 
 
 def load_of(host: Host, event: Event) -> do.Load:
-    """What the core wants to know from the store before it goes on; nobody answers yet."""
+    """Handle `event` and return the store read that it requests, without completing the read."""
     (load,) = [action for action in host.gateway.handle(event, host.clock.now) if isinstance(action, do.Load)]
     return load
 
 
-def test_called_back_before_it_came_it_is_acknowledged_and_never_delivered() -> None:
+def test_message_recalled_before_arrival_is_acknowledged_but_not_delivered() -> None:
     _, alpha, beta = pair()
     parsed = by_hand(alpha, "lead", beta.gid("worker"))
     key = (parsed.envelope.msg_id, beta.gid("worker"), parsed.leaf)
@@ -39,8 +39,8 @@ def test_called_back_before_it_came_it_is_acknowledged_and_never_delivered() -> 
     assert beta.injected == []
 
 
-def test_called_back_while_the_arrival_was_being_read_it_is_not_delivered() -> None:
-    """The consumer of the inbox asked the store before the tombstone was there."""
+def test_message_recalled_during_its_store_lookup_is_not_delivered() -> None:
+    """The inbox consumer read the store before the recall marker was written."""
     _, alpha, beta = pair()
     parsed = by_hand(alpha, "lead", beta.gid("worker"))
     stale = beta.arrival(parsed)
@@ -48,8 +48,8 @@ def test_called_back_while_the_arrival_was_being_read_it_is_not_delivered() -> N
     assert told(beta.run(stale)) == ["ack"]
 
 
-def test_a_recall_that_crosses_the_arrival_recalls_it() -> None:
-    """The store was asked about it before it came; when the answer is there, the message waits."""
+def test_recall_racing_with_arrival_recalls_message() -> None:
+    """The message arrives between the start and the end of the recall's store read."""
     _, alpha, beta = pair()
     parsed = by_hand(alpha, "lead", beta.gid("worker"))
     recall = beta.arrival(question(Kind.RECALL, alpha, beta, (parsed.envelope.msg_id, beta.gid("worker"), parsed.leaf)))
@@ -59,7 +59,7 @@ def test_a_recall_that_crosses_the_arrival_recalls_it() -> None:
     assert told(beta.ready(parsed.envelope.msg_id, "worker")) == []
 
 
-def test_a_query_that_crosses_the_arrival_is_answered_as_it_is_now() -> None:
+def test_query_racing_with_arrival_returns_current_state() -> None:
     _, alpha, beta = pair()
     parsed = by_hand(alpha, "lead", beta.gid("worker"))
     query = question(Kind.QUERY, alpha, beta, (parsed.envelope.msg_id, beta.gid("worker"), parsed.leaf))
@@ -68,7 +68,7 @@ def test_a_query_that_crosses_the_arrival_is_answered_as_it_is_now() -> None:
     assert told(beta.run(Loaded(load.ask, (None,), ()))) == ["publish OUTCOME alpha waiting"]
 
 
-def test_what_waits_is_recalled_and_not_typed() -> None:
+def test_queued_message_is_recalled_and_not_injected() -> None:
     world, alpha, beta = pair()
     msg_id, _ = brief(alpha, beta)
     actions = alpha.cancel(msg_id)
@@ -78,7 +78,7 @@ def test_what_waits_is_recalled_and_not_typed() -> None:
     assert told(beta.ready(msg_id, "worker")) == []
 
 
-def test_what_is_held_and_was_never_offered_is_recalled() -> None:
+def test_held_message_that_was_never_offered_is_recalled() -> None:
     world, alpha, beta = pair()
     msg_id = beta.send("lead@alpha", sender="worker")
     world.settle()
@@ -89,7 +89,7 @@ def test_what_is_held_and_was_never_offered_is_recalled() -> None:
     assert beta.journal == []
 
 
-def test_what_may_have_been_seen_is_unconfirmed_and_not_recalled() -> None:
+def test_previously_offered_message_is_unconfirmed_instead_of_recalled() -> None:
     world, alpha, beta = pair()
     msg_id = beta.send("lead@alpha", sender="worker")
     world.settle()
@@ -101,7 +101,7 @@ def test_what_may_have_been_seen_is_unconfirmed_and_not_recalled() -> None:
     assert (alpha.state(msg_id, "lead"), beta.fate(msg_id)) == ("unconfirmed(offered)", "unconfirmed(offered)")
 
 
-def test_a_recall_while_it_is_typed_is_answered_with_the_row() -> None:
+def test_recall_during_injection_returns_current_state() -> None:
     _, alpha, beta = pair()
     msg_id, _ = brief(alpha, beta)
     beta.ready(msg_id, "worker")
@@ -115,7 +115,7 @@ def test_a_recall_while_it_is_typed_is_answered_with_the_row() -> None:
     ]
 
 
-def test_another_host_has_no_say() -> None:
+def test_request_with_wrong_host_or_leaf_is_answered_absent() -> None:
     world = World("alpha", "beta", "gamma")
     world.open()
     alpha, beta, gamma = world.hosts
@@ -124,41 +124,41 @@ def test_another_host_has_no_say() -> None:
     for kind in (Kind.RECALL, Kind.QUERY):
         actions = told(beta.get(question(kind, gamma, beta, (row.msg_id, row.gid, row.leaf))))
         assert actions == ["publish OUTCOME gamma absent", "ack"]
-        other_leaf = told(beta.get(question(kind, alpha, beta, (row.msg_id, row.gid, OTHER))))
+        other_leaf = told(beta.get(question(kind, alpha, beta, (row.msg_id, row.gid, OTHER_LEAF))))
         assert other_leaf == ["publish OUTCOME alpha absent", "ack"]
     assert beta.state(msg_id, "worker") == "waiting"
 
 
-@pytest.mark.parametrize("names_the_leaf", [False, True])
-def test_a_recall_by_another_host_stands_in_nobodys_way(names_the_leaf: bool) -> None:
+@pytest.mark.parametrize("has_correct_leaf", [False, True])
+def test_recall_from_another_host_does_not_block_delivery(has_correct_leaf: bool) -> None:
     world = World("alpha", "beta", "gamma")
     world.open()
     alpha, beta, gamma = world.hosts
     parsed = by_hand(alpha, "lead", beta.gid("worker"))
     msg_id, gid = parsed.envelope.msg_id, beta.gid("worker")
-    beta.get(question(Kind.RECALL, gamma, beta, (msg_id, gid, parsed.leaf if names_the_leaf else OTHER)))
+    beta.get(question(Kind.RECALL, gamma, beta, (msg_id, gid, parsed.leaf if has_correct_leaf else OTHER_LEAF)))
     assert beta.ledger[msg_id, gid].from_host == "gamma"
     assert known_leaf(beta.ledger[msg_id, gid], alpha.name) is None
-    beta.ledger.pop((msg_id, gid))  # what the consumer makes of such a row
+    beta.ledger.pop((msg_id, gid))  # the consumer treats such a row as absent
     assert told(beta.get(parsed)) == ["commit waiting", "ack", "reserve"]
     recall = question(Kind.RECALL, alpha, beta, (msg_id, gid, parsed.leaf))
     assert told(beta.get(recall)) == ["record recalled", "publish OUTCOME alpha recalled", "ack"]
 
 
-def test_a_recall_meets_another_hosts_recall_as_if_it_were_not_there() -> None:
+def test_earlier_recall_from_another_host_does_not_affect_recall() -> None:
     world = World("alpha", "beta", "gamma")
     world.open()
     alpha, beta, gamma = world.hosts
     parsed = by_hand(alpha, "lead", beta.gid("worker"))
     msg_id, gid = parsed.envelope.msg_id, beta.gid("worker")
-    beta.get(question(Kind.RECALL, gamma, beta, (msg_id, gid, OTHER)))
+    beta.get(question(Kind.RECALL, gamma, beta, (msg_id, gid, OTHER_LEAF)))
     beta.get(question(Kind.RECALL, alpha, beta, (msg_id, gid, parsed.leaf)))
     assert (beta.ledger[msg_id, gid].from_host, beta.ledger[msg_id, gid].leaf) == ("alpha", parsed.leaf)
     assert told(beta.get(parsed)) == ["ack"]
 
 
-@pytest.mark.parametrize("names_the_leaf", [False, True])
-def test_nobody_takes_back_what_a_host_was_promised_by_a_recall(names_the_leaf: bool) -> None:
+@pytest.mark.parametrize("has_correct_leaf", [False, True])
+def test_later_recall_from_another_host_does_not_undo_recall(has_correct_leaf: bool) -> None:
     world = World("alpha", "beta", "gamma")
     world.open()
     alpha, beta, gamma = world.hosts
@@ -166,17 +166,17 @@ def test_nobody_takes_back_what_a_host_was_promised_by_a_recall(names_the_leaf: 
     key = (parsed.envelope.msg_id, beta.gid("worker"))
     recall = question(Kind.RECALL, alpha, beta, (*key, parsed.leaf))
     assert told(beta.get(recall))[-1] == "publish OUTCOME alpha recalled"
-    beta.get(question(Kind.RECALL, gamma, beta, (*key, parsed.leaf if names_the_leaf else OTHER)))
+    beta.get(question(Kind.RECALL, gamma, beta, (*key, parsed.leaf if has_correct_leaf else OTHER_LEAF)))
     for kind in (Kind.QUERY, Kind.RECALL):
-        asked = question(kind, alpha, beta, (*key, parsed.leaf))
-        assert told(beta.get(asked)) == ["publish OUTCOME alpha recalled", "ack"]
+        request = question(kind, alpha, beta, (*key, parsed.leaf))
+        assert told(beta.get(request)) == ["publish OUTCOME alpha recalled", "ack"]
     assert told(beta.get(parsed)) == ["ack"]
     beta.start()
     beta.open()
     assert told(beta.get(parsed)) == ["ack"]
 
 
-def test_a_recalled_message_is_its_own_hosts_alone() -> None:
+def test_recalled_message_is_invisible_to_other_hosts() -> None:
     world = World("alpha", "beta", "gamma")
     world.open()
     alpha, beta, gamma = world.hosts
@@ -191,7 +191,7 @@ def test_a_recalled_message_is_its_own_hosts_alone() -> None:
     assert told(beta.get(parsed)) == ["ack"]
 
 
-def test_the_trace_of_a_recall_lives_no_longer_than_a_message_may() -> None:
+def test_recall_marker_lifetime_is_capped() -> None:
     _, alpha, beta = pair()
     parsed = by_hand(alpha, "lead", beta.gid("worker"))
     beta.get(question(Kind.RECALL, alpha, beta, (parsed.envelope.msg_id, beta.gid("worker"), parsed.leaf)))
@@ -200,92 +200,94 @@ def test_the_trace_of_a_recall_lives_no_longer_than_a_message_may() -> None:
 
 
 def flood(sender: Host, to: Host) -> None:
-    """`sender` calls back what never was, until no more of it is kept."""
+    """Recall non-existent messages until `sender` exceeds its recall limit."""
     for _ in range(PER_HOST.at_once // MOST_IN_ONE + 1):
-        never = [(sender.new_id(), to.gid("worker"), OTHER) for _ in range(MOST_IN_ONE)]
-        to.get(question(Kind.RECALL, sender, to, *never))
+        items = [(sender.new_id(), to.gid("worker"), OTHER_LEAF) for _ in range(MOST_IN_ONE)]
+        to.get(question(Kind.RECALL, sender, to, *items))
 
 
-def test_what_one_host_calls_back_before_it_came_is_bounded_and_nothing_false_is_promised_over_that() -> None:
+def test_recall_markers_are_limited_per_host_and_excess_is_answered_absent() -> None:
     world = World("alpha", "beta", "gamma")
     world.open()
     alpha, beta, gamma = world.hosts
-    here, _ = brief(alpha, beta)
+    arrived, _ = brief(alpha, beta)
     flood(alpha, beta)
     assert len(beta.ledger) == PER_HOST.at_once + 1
     late = by_hand(alpha, "lead", beta.gid("worker"))
-    asked = question(Kind.RECALL, alpha, beta, (late.envelope.msg_id, beta.gid("worker"), late.leaf))
-    assert told(beta.get(asked)) == [
+    request = question(Kind.RECALL, alpha, beta, (late.envelope.msg_id, beta.gid("worker"), late.leaf))
+    assert told(beta.get(request)) == [
         "load",
         "ack",
         "note recall recall-limit",
         "publish OUTCOME alpha absent(recall-limit)",
     ]
     assert told(beta.get(late))[:2] == ["commit waiting", "ack"]
-    row = beta.row(here, "worker")
+    row = beta.row(arrived, "worker")
     assert told(beta.get(question(Kind.RECALL, alpha, beta, (*row.key, row.leaf))))[-2:] == [
         "publish OUTCOME alpha recalled",
         "ack",
-    ]  # what is here needs no room
-    other = (gamma.new_id(), beta.gid("worker"), OTHER)
+    ]  # a message that has arrived needs no marker
+    other = (gamma.new_id(), beta.gid("worker"), OTHER_LEAF)
     assert "record recalled" in told(beta.get(question(Kind.RECALL, gamma, beta, other)))
 
 
-def test_a_take_back_over_the_bound_is_told_to_its_sender_and_goes_through_later() -> None:
+def test_recall_over_limit_is_reported_and_succeeds_later() -> None:
     world, alpha, beta = pair()
     flood(alpha, beta)
     msg_id = alpha.send("worker@beta")
     (publish,) = alpha.taken()
     alpha.hand(publish)
-    alpha.verdict(publish)  # and it lies at the broker
+    alpha.verdict(publish)  # the message stays queued at the broker
     alpha.cancel(msg_id)
+    before = sent_sentence(alpha.sent(msg_id), "worker@beta", alpha.gateway, alpha.clock.now.wall)
     world.settle()
-    said = sent_sentence(alpha.sent(msg_id), "worker@beta", alpha.gateway, alpha.clock.now.wall)
-    assert (alpha.fate(msg_id), said[:32]) == ("confirmed", "called back, but beta has not go")
+    row = alpha.sent(msg_id)
+    assert (alpha.fate(msg_id), alpha.gateway.outbox.view_note(row.key)) == ("confirmed", "recall-limit")
+    assert sent_sentence(row, "worker@beta", alpha.gateway, alpha.clock.now.wall) != before
     alpha.wait(PER_HOST.every_ms / 1000)
     world.settle()
     assert alpha.fate(msg_id) == "recalled"
     assert told(beta.get(alpha.signed(publish))) == ["ack"]
 
 
-def test_a_query_is_answered_with_the_row_and_changes_nothing() -> None:
+def test_query_returns_current_state_without_changing_it() -> None:
     _, alpha, beta = pair()
     msg_id, _ = brief(alpha, beta)
     row = beta.row(msg_id, "worker")
-    asked = (row.msg_id, row.gid, row.leaf)
-    assert told(beta.get(question(Kind.QUERY, alpha, beta, asked))) == ["publish OUTCOME alpha waiting", "ack"]
+    item = (row.msg_id, row.gid, row.leaf)
+    assert told(beta.get(question(Kind.QUERY, alpha, beta, item))) == ["publish OUTCOME alpha waiting", "ack"]
     beta.put_in(msg_id, "worker")
-    assert told(beta.get(question(Kind.QUERY, alpha, beta, asked)))[0] == "publish OUTCOME alpha injected"
+    assert told(beta.get(question(Kind.QUERY, alpha, beta, item)))[0] == "publish OUTCOME alpha injected"
 
 
-def test_a_query_for_what_never_came_is_answered_absent() -> None:
+def test_query_for_unknown_message_is_answered_absent() -> None:
     _, alpha, beta = pair()
-    asked = (alpha.new_id(), beta.gid("worker"), OTHER)
-    assert told(beta.get(question(Kind.QUERY, alpha, beta, asked))) == ["load", "ack", "publish OUTCOME alpha absent"]
+    item = (alpha.new_id(), beta.gid("worker"), OTHER_LEAF)
+    assert told(beta.get(question(Kind.QUERY, alpha, beta, item))) == ["load", "ack", "publish OUTCOME alpha absent"]
 
 
-def test_what_is_older_than_the_store_is_ledger_lost_and_never_recalled() -> None:
+def test_message_older_than_store_is_ledger_lost_and_never_recalled() -> None:
     _, alpha, beta = pair()
-    asked = (alpha.new_id(), beta.gid("worker"), OTHER)
+    item = (alpha.new_id(), beta.gid("worker"), OTHER_LEAF)
     beta.clock.advance(5)
     beta.born = beta.clock.now.wall
     beta.start()
     beta.open()
     for kind in (Kind.QUERY, Kind.RECALL):
-        actions = told(beta.get(question(kind, alpha, beta, asked)))
+        actions = told(beta.get(question(kind, alpha, beta, item)))
         assert actions == ["load", "ack", "publish OUTCOME alpha unconfirmed(ledger-lost)"]
 
 
-def test_one_list_may_name_a_message_twice() -> None:
+def test_recall_may_list_a_message_twice() -> None:
     _, alpha, beta = pair()
-    asked = (alpha.new_id(), beta.gid("worker"), OTHER)
-    actions = told(beta.get(question(Kind.RECALL, alpha, beta, asked, asked)))
+    item = (alpha.new_id(), beta.gid("worker"), OTHER_LEAF)
+    actions = told(beta.get(question(Kind.RECALL, alpha, beta, item, item)))
     assert actions == ["load", "ack", "record recalled", "publish OUTCOME alpha recalled recalled"]
 
 
-def test_a_question_whose_rows_cannot_be_read_is_dropped_and_the_session_ends() -> None:
+def test_failed_store_read_drops_request_and_ends_session() -> None:
     _, alpha, beta = pair()
-    recall = beta.arrival(question(Kind.RECALL, alpha, beta, (alpha.new_id(), beta.gid("worker"), OTHER)))
+    recall = beta.arrival(question(Kind.RECALL, alpha, beta, (alpha.new_id(), beta.gid("worker"), OTHER_LEAF)))
     load = load_of(beta, recall)
     assert told(beta.run(LoadFailed(load.ask, "io"))) == ["endsession"]
     assert told(beta.run(Loaded(load.ask, (None,), ()))) == []

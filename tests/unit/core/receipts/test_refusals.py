@@ -1,4 +1,4 @@
-"""Refusals are told to whoever can mend them, and never answered in kind."""
+"""A refusal is reported to the signing host, and never triggers a refusal in return."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.support.core.builders import TRACE, World, fleet_of, pair, told
 from tests.support.core.messages import brief, by_hand, injected
 
 
-def test_a_good_signature_is_told_the_reason_and_the_delivery_rejected() -> None:
+def test_refusal_of_validly_signed_message_is_reported_and_rejected() -> None:
     _, alpha, beta = pair()
     gone = by_hand(alpha, "lead", beta.gid("worker"))
     stale = beta.arrival(gone)
@@ -23,23 +23,23 @@ def test_a_good_signature_is_told_the_reason_and_the_delivery_rejected() -> None
     beta.taken()
     actions = beta.run(stale)
     assert told(actions) == ["note refused recipient-gone", "publish FAILED alpha", "reject"]
-    (notice,) = beta.taken()
-    assert Failed.from_bytes(notice.body).reason == "refused: recipient-gone at beta"
+    (receipt,) = beta.taken()
+    assert Failed.from_bytes(receipt.body).reason == "refused: recipient-gone at beta"
 
 
-def test_one_way_trust_is_told_and_the_sender_knows_how_to_mend_it() -> None:
+def test_one_way_trust_is_recorded_on_both_hosts() -> None:
     _, alpha, beta = pair()
     beta.trust(fleet_of(("beta",), rev=2))
     msg_id, actions = brief(alpha, beta)
     assert told(actions) == ["note refused unknown-host", "peer alpha", "publish FAILED alpha", "reject"]
-    (notice,) = beta.taken()
-    alpha.get(beta.signed(notice))
+    (receipt,) = beta.taken()
+    alpha.get(beta.signed(receipt))
     assert alpha.fate(msg_id) == "failed(refused: unknown-host at beta)"
     assert alpha.peers[beta.name].refuses_us == "unknown-host"
     assert beta.peers[alpha.name].we_refuse == "unknown-host"
 
 
-def test_the_same_bytes_go_through_once_the_trust_is_mended() -> None:
+def test_refused_message_is_accepted_once_host_is_trusted() -> None:
     _, alpha, beta = pair()
     beta.trust(fleet_of(("beta",), rev=2))
     parsed = by_hand(alpha, "lead", beta.gid("worker"))
@@ -49,18 +49,18 @@ def test_the_same_bytes_go_through_once_the_trust_is_mended() -> None:
     assert told(beta.get(parsed)) == ["commit waiting", "ack", "reserve"]
 
 
-def test_an_untrusted_host_is_told_at_most_once_a_second() -> None:
+def test_untrusted_host_is_notified_at_most_once_a_second() -> None:
     _, alpha, beta = pair()
     beta.trust(fleet_of(("beta",), rev=2))
-    told_of = []
+    reported = []
     for _ in range(4):
         actions = told(beta.get(by_hand(alpha, "lead", beta.gid("worker"))))
-        told_of.append("publish FAILED alpha" in actions)
+        reported.append("publish FAILED alpha" in actions)
         beta.clock.advance(0.4)
-    assert told_of == [True, False, False, True]
+    assert reported == [True, False, False, True]
 
 
-def test_a_trusted_host_is_told_every_time() -> None:
+def test_trusted_host_is_notified_of_every_refusal() -> None:
     _, alpha, beta = pair()
     for _ in range(3):
         parsed = by_hand(alpha, "lead", beta.gid("worker"))
@@ -72,18 +72,18 @@ def test_a_trusted_host_is_told_every_time() -> None:
         assert "publish FAILED alpha" in told(beta.get(other))
 
 
-def test_notices_and_presence_are_refused_in_silence() -> None:
+def test_refused_receipts_and_heartbeats_are_not_reported() -> None:
     world, alpha, beta = pair()
     beta.trust(fleet_of(("beta",), rev=2))
     alpha.run(ev.HeartbeatDue())
-    (beat,) = alpha.taken()
-    assert told(beta.get(alpha.signed(beat))) == ["note refused unknown-host", "peer alpha", "ack"]
-    notice = injected(alpha, beta, alpha.new_id(), beta.gid("worker"), Leaf(b"x" * 32))
-    assert told(beta.get(notice)) == ["note refused unknown-host", "reject"]
+    (heartbeat,) = alpha.taken()
+    assert told(beta.get(alpha.signed(heartbeat))) == ["note refused unknown-host", "peer alpha", "ack"]
+    receipt = injected(alpha, beta, alpha.new_id(), beta.gid("worker"), Leaf(b"x" * 32))
+    assert told(beta.get(receipt)) == ["note refused unknown-host", "reject"]
     world.clock.advance(5)
 
 
-def test_a_kind_that_nobody_knows_is_told_to_its_sender() -> None:
+def test_unknown_kind_is_reported_to_sender() -> None:
     _, alpha, beta = pair()
     envelope = control(alpha.gateway.settings.me, Kind.PING, beta.name, trace_id=TRACE, now=alpha.clock.now)
     future = alpha.sign(msgspec.structs.replace(envelope, kind="DANCE", msg_id=alpha.new_id()), b"")
@@ -91,22 +91,22 @@ def test_a_kind_that_nobody_knows_is_told_to_its_sender() -> None:
     assert actions == ["note refused unknown-kind", "publish FAILED alpha", "reject"]
 
 
-def test_a_kind_of_a_later_version_of_ours_is_refused_as_unknown() -> None:
+def test_kind_from_newer_version_is_refused_as_unknown() -> None:
     _, alpha, beta = pair()
-    del beta.gateway.components.dispatcher.control[Kind.TRACE]  # as an older version
+    del beta.gateway.components.dispatcher.control[Kind.TRACE]  # simulate an older version
     envelope = control(alpha.gateway.settings.me, Kind.TRACE, beta.name, trace_id=TRACE, now=alpha.clock.now)
     trace = alpha.sign(msgspec.structs.replace(envelope, msg_id=alpha.new_id()), b"\xa0")
     assert told(beta.get(trace))[0] == "note refused unknown-kind"
 
 
-def test_a_body_that_is_not_what_its_kind_has_is_malformed() -> None:
+def test_invalid_body_is_refused_as_malformed() -> None:
     _, alpha, beta = pair()
     envelope = control(alpha.gateway.settings.me, Kind.QUERY, beta.name, trace_id=TRACE, now=alpha.clock.now)
-    spoilt = alpha.sign(msgspec.structs.replace(envelope, msg_id=alpha.new_id()), b"\xff")
-    assert told(beta.get(spoilt)) == ["note refused malformed", "publish FAILED alpha", "reject"]
+    malformed = alpha.sign(msgspec.structs.replace(envelope, msg_id=alpha.new_id()), b"\xff")
+    assert told(beta.get(malformed)) == ["note refused malformed", "publish FAILED alpha", "reject"]
 
 
-def test_made_up_names_do_not_fill_the_roster() -> None:
+def test_unknown_hosts_cannot_fill_roster() -> None:
     world = World("beta")
     world.open()
     (beta,) = world.hosts
@@ -117,11 +117,11 @@ def test_made_up_names_do_not_fill_the_roster() -> None:
     assert beta.gateway.refusal_counts["unknown-host"] == 80
 
 
-def test_a_clock_that_is_off_is_seen_though_the_beat_is_refused() -> None:
+def test_clock_skew_is_recorded_from_refused_heartbeat() -> None:
     _, alpha, beta = pair()
     alpha.run(ev.HeartbeatDue())
-    (beat,) = alpha.taken()
-    parsed = alpha.signed(beat)
+    (heartbeat,) = alpha.taken()
+    parsed = alpha.signed(heartbeat)
     beta.clock.turn(-120)
     assert told(beta.get(parsed)) == ["note refused future", "peer alpha", "ack"]
     assert beta.gateway.roster.peers[HostId("alpha")].offset_ms == 120_000
