@@ -1,19 +1,20 @@
-"""Broadcasts: one publish to `broadcast.all` or `broadcast.<group>`, and a row for everybody who is known to be in it.
+"""Send broadcasts: one publish to `broadcast.all` or `broadcast.<group>`, with an outbox row per known member.
 
-    head row:    accepted ──► written ──► done | outcome-unknown | failed
-    member rows: as any message's
+    parent row:  accepted ──► written ──► done | outcome-unknown | failed
+    member rows: the same states as any other message
 
-Rules:
-1. Who is in the group is what this host knows when it sends. Nobody is legal: the message goes out all the same, for
-   there may be members that were never heard of. One that reports later gets a row then (`late`); the roster must know
-   it to live on the host that signs.
-2. The head row is the message itself: it is there without any member, and ends with the publish (`done`).
-3. Members on this host get it through the bus, also with the broker down; the broker's copies for them end at the
-   ledger's row. The inbox of one that is full gets a row that says so, and its copy ends there as well. The sender
-   gets no copy of its own.
-4. One publish, one verdict, for all rows of other hosts. A refusal by the broker (nack) is partial: some inbox was
-   full, the others have the message. So nothing failed: their hosts are asked, and only the same bytes are sent again.
-5. A worker may not broadcast. Whether a host may is for its receivers to say (grant `broadcast`).
+Invariants:
+1. Membership is taken from this host's roster at send time. A broadcast to an empty group is still published, because
+   there may be unknown members. A member that sends a receipt later gets a row then (`late`), provided that the roster
+   places it on the host that signed the receipt.
+2. The parent row (`is_head`) represents the message itself. It exists even without members and becomes `done` when the
+   publish completes.
+3. Local members receive the message directly, even when the broker is down, and the broker's copies are dropped as
+   duplicates. A member with a full inbox gets a failed ledger row, so that its copy is dropped too. The sender receives
+   no copy.
+4. One publish result applies to all remote rows. A nack is partial: one inbox was full, but the others have the
+   message. No row fails; the members' hosts are queried, and a retry sends identical bytes.
+5. A worker may not broadcast. Each receiving host decides whether the sending host may (the `broadcast` grant).
 """
 
 from __future__ import annotations
@@ -50,10 +51,12 @@ from fleettrio.wire.signing import VerifiedEnvelope
 __all__ = ("Broadcasts",)
 
 _WORKER = "worker"
-_SENT_AGAIN = NO_VERDICT_YET | {SentState.OUTCOME_UNKNOWN, SentState.UNKNOWN}
+_RETRYABLE_STATES = NO_VERDICT_YET | {SentState.OUTCOME_UNKNOWN, SentState.UNKNOWN}
 
 
 class Broadcasts:
+    """Handles requests to send or retry a broadcast."""
+
     def __init__(
         self,
         me: GatewayIdentity,
@@ -74,13 +77,14 @@ class Broadcasts:
         self.handlers: Handlers = {BroadcastRequested: self.send, BroadcastRetryRequested: self.retry}
 
     def send(self, event: BroadcastRequested, now: Now) -> list[Action]:
+        """Deliver a broadcast to the local members of its group and publish it for the remote ones."""
         to = broadcast_key(event.group)
         sender = self._roster.entities.get(event.sender)
-        if refused := self._why_not(event, sender):
-            return [refused]
+        if error := self._validate(event, sender):
+            return [error]
         assert sender is not None
-        if (again := self._outbound.keys.again_to(event, to)) is not None:
-            return again
+        if (replayed := self._outbound.keys.again_to(event, to)) is not None:
+            return replayed
         step = self._outbound.step(sender)
         envelope = message(
             self._me,
@@ -98,14 +102,14 @@ class Broadcasts:
             wants_reply=event.wants_reply,
         )
         header = encode_envelope(envelope)
-        head = self._head(envelope, header, event.body)
+        parent = self._parent_row(envelope, header, event.body)
         members = [target for target in self._roster.members(to) if target.gid != sender.gid]
-        here = [self._row(head, target) for target in members if target.host == self._me.host]
-        there = [head, *(self._row(head, target) for target in members if target.host != self._me.host)]
-        actions = [action for row in here for action in self._to_neighbour(row, envelope, header, event.body, now)]
-        actions += self._to_broker(tuple(there), envelope, event.body, now)
+        local = [self._member_row(parent, target) for target in members if target.host == self._me.host]
+        remote = [parent, *(self._member_row(parent, target) for target in members if target.host != self._me.host)]
+        actions = [action for row in local for action in self._deliver_locally(row, envelope, header, event.body, now)]
+        actions += self._publish(tuple(remote), envelope, event.body, now)
         rows: dict[Key, SentRow] = {}
-        for row in [*there, *here]:
+        for row in [*remote, *local]:
             key = row.key
             rows[key] = self._outbox.get(key) or row
         if keyed := self._outbound.keys.keyed(event.key, event.sender, rows):
@@ -114,47 +118,52 @@ class Broadcasts:
         return actions
 
     def retry(self, event: BroadcastRetryRequested, now: Now) -> list[Action]:
-        """The same bytes to the same key: whoever has it already takes no notice."""
+        """Resend identical bytes to the same routing key. Members that already have the message drop the duplicate."""
         rows = {r.key: self._outbox.get(r.key) or r for r in event.rows}
-        head = next(row for row in rows.values() if row.is_head)
-        if head.expires_at <= now.wall:
-            return [Fail(event.call, EXPIRED, "expired", "it expired; a new one is a new message", "send it again")]
-        lacking = [row for row in rows.values() if not row.is_head and _lacks_it(row)]
-        if head.state is SentState.DONE and not lacking:
-            text = "everybody who is known to be in it has it, or will not get it"
-            return [Fail(event.call, USAGE, "not-retryable", text, "`fleettrio show` tells what became of each")]
-        again = [
+        parent = next(row for row in rows.values() if row.is_head)
+        if parent.expires_at <= now.wall:
+            return [Fail(event.call, EXPIRED, "expired", "the broadcast has expired", "send a new broadcast")]
+        missing = [row for row in rows.values() if not row.is_head and _needs_retry(row)]
+        if parent.state is SentState.DONE and not missing:
+            text = "nothing to retry: every known member has received the broadcast or can no longer receive it"
+            hint = "run `fleettrio show` to see each member's status"
+            tool_hint = "call fleet_trace to see each member's status"
+            return [Fail(event.call, USAGE, "not-retryable", text, hint, tool_hint=tool_hint)]
+        reopened = [
             msgspec.structs.replace(row, state=SentState.ACCEPTED, reason="", detail="", said_by="", at=now.wall)
-            for row in (head, *lacking)
+            for row in (parent, *missing)
         ]
-        here = [row for row in again if row.to_host == self._me.host]
-        there = [row for row in again if row.to_host != self._me.host]
-        envelope, actions = decode_envelope(head.header), list[Action]()
-        for row in here:
-            actions += self._to_neighbour(row, envelope, head.header, event.body, now)
-        actions += self._to_broker(tuple(there), envelope, event.body, now)
+        local = [row for row in reopened if row.to_host == self._me.host]
+        remote = [row for row in reopened if row.to_host != self._me.host]
+        envelope, actions = decode_envelope(parent.header), list[Action]()
+        for row in local:
+            actions += self._deliver_locally(row, envelope, parent.header, event.body, now)
+        actions += self._publish(tuple(remote), envelope, event.body, now)
         latest = {key: self._outbox.get(key) or row for key, row in rows.items()}
         self._calls.add_send(SendCall(event.call, latest))
         return actions
 
-    # --- inside
+    # --- internals
 
-    def _why_not(self, event: BroadcastRequested, sender: Entity | None) -> Fail | None:
+    def _validate(self, event: BroadcastRequested, sender: Entity | None) -> Fail | None:
         if sender is None:
-            return Fail(event.call, FAILED, "no-identity", "you are not attached any more", "fleettrio attach")
+            return Fail(event.call, FAILED, "no-identity", "you are no longer attached", "fleettrio attach")
         if event.group != EVERYBODY and not is_name(event.group):
-            text = f"{event.group!r} is not a name for a group: a-z, 0-9 and -, at most 32"
-            return Fail(event.call, USAGE, "bad-group", text, "`fleettrio list` shows the groups")
+            text = f"invalid group name {event.group!r}: use at most 32 characters from a-z, 0-9 and -"
+            hint = "run `fleettrio list` to see the groups"
+            return Fail(event.call, USAGE, "bad-group", text, hint, tool_hint="call fleet_list to see the groups")
         if sender.role == _WORKER:
-            text = f"{sender.name} is a worker, and a worker may not broadcast"
-            return Fail(event.call, FAILED, "not-authorised", text, "send to the agents that need it, by name")
-        most = longest_lifetime_ms(Kind.BROADCAST)
-        if event.expires_in_ms is not None and not 0 < event.expires_in_ms <= most:
-            text = f"a broadcast may live at most {span_text(most)}"
-            return Fail(event.call, USAGE, "lifetime", text, "give a shorter --expires")
+            text = f"{sender.name} is a worker, and workers may not broadcast"
+            return Fail(event.call, FAILED, "not-authorised", text, "send the message to each agent by name")
+        max_ms = longest_lifetime_ms(Kind.BROADCAST)
+        if event.expires_in_ms is not None and not 0 < event.expires_in_ms <= max_ms:
+            text = f"the maximum lifetime of a broadcast is {span_text(max_ms)}"
+            return Fail(
+                event.call, USAGE, "lifetime", text, "use a shorter --expires", tool_hint="use a shorter expires_s"
+            )
         return self._outbound.recipients.unfit(event.call, event.body)
 
-    def _head(self, envelope: Envelope, header: bytes, body: bytes) -> SentRow:
+    def _parent_row(self, envelope: Envelope, header: bytes, body: bytes) -> SentRow:
         return SentRow(
             msg_id=envelope.msg_id,
             gid=self._me.gid,
@@ -173,45 +182,49 @@ class Broadcasts:
             about=begins(body),
         )
 
-    def _row(self, head: SentRow, target: Target) -> SentRow:
-        return msgspec.structs.replace(head, gid=target.gid, to_host=target.host)
+    def _member_row(self, parent: SentRow, target: Target) -> SentRow:
+        return msgspec.structs.replace(parent, gid=target.gid, to_host=target.host)
 
-    def _to_neighbour(self, row: SentRow, envelope: Envelope, header: bytes, body: bytes, now: Now) -> list[Action]:
+    def _deliver_locally(self, row: SentRow, envelope: Envelope, header: bytes, body: bytes, now: Now) -> list[Action]:
         verified = VerifiedEnvelope.of_neighbour(envelope, header, body)
         if row.gid not in self._roster.entities:
-            return self._failed(row, "recipient-gone", now)
+            return self._fail(row, "recipient-gone", now)
         if self._inbox.ledger.is_full(row.gid):
             return [
-                *self._failed(row, "inbox-full", now),
+                *self._fail(row, "inbox-full", now),
                 *self._inbox.intake.not_taken(verified, row.gid, "inbox-full", now),
             ]
         confirmed = msgspec.structs.replace(row, state=SentState.CONFIRMED)
         self._outbox.accept(confirmed, now)
         return [RecordSent(confirmed), *self._inbox.intake.arrive(verified, row.gid, now)]
 
-    def _to_broker(self, rows: tuple[SentRow, ...], envelope: Envelope, body: bytes, now: Now) -> list[Action]:
-        """The head and the rows of other hosts, recorded together with those of this host, before the first byte."""
-        if why := self._link.why_not():
-            is_alone = self._link.state is LinkState.STANDALONE and len(rows) == 1
-            if is_alone:  # there is no broker, and nobody is missed
+    def _publish(self, rows: tuple[SentRow, ...], envelope: Envelope, body: bytes, now: Now) -> list[Action]:
+        """Record the parent and remote rows, in the same transaction as the local rows, and then publish."""
+        if unavailable := self._link.why_not():
+            is_local_only = self._link.state is LinkState.STANDALONE and len(rows) == 1
+            if is_local_only:  # no broker is configured and there are no remote members
                 done = msgspec.structs.replace(rows[0], state=SentState.DONE, said_by="own", at=now.wall)
-                return [self._settled(done, now)]
-            return [action for row in rows for action in self._failed(row, why[0], now, why[1])]
+                return [self._record_final(done, now)]
+            return [action for row in rows for action in self._fail(row, unavailable[0], now, unavailable[1])]
         for row in rows:
             self._outbox.accept(row, now)
         return [*(RecordSent(row) for row in rows), self._link.publish_sent(rows, envelope, body)]
 
-    def _failed(self, row: SentRow, reason: str, now: Now, detail: str = "") -> list[Action]:
+    def _fail(self, row: SentRow, reason: str, now: Now, detail: str = "") -> list[Action]:
         failed = msgspec.structs.replace(
             row, state=SentState.FAILED, reason=reason, detail=detail, said_by="own", at=now.wall
         )
-        return [self._settled(failed, now)]
+        return [self._record_final(failed, now)]
 
-    def _settled(self, row: SentRow, now: Now) -> RecordSent:
+    def _record_final(self, row: SentRow, now: Now) -> RecordSent:
         self._outbox.accept(row, now)
         return RecordSent(row)
 
 
-def _lacks_it(row: SentRow) -> bool:
-    """True when its host may not have it, as far as is known here."""
-    return row.state in _SENT_AGAIN or row.reason == PARTLY or (row.state is SentState.FAILED and row.said_by == "own")
+def _needs_retry(row: SentRow) -> bool:
+    """Return whether the member may not have received the broadcast."""
+    return (
+        row.state in _RETRYABLE_STATES
+        or row.reason == PARTLY
+        or (row.state is SentState.FAILED and row.said_by == "own")
+    )

@@ -1,7 +1,7 @@
-"""Idempotency keys: the same key of the same sender stands for the same messages.
+"""Idempotency keys: a request that repeats a sender's key returns the messages that the key first created.
 
-Also while the first request is still under way: what is in memory here may not be in the store yet. A key that comes
-with another body or for other recipients is a mistake of the caller, and is never answered with the old messages.
+Recent keys are cached in memory, because the first request may still be in flight and not yet stored. Reusing a key
+with a different body or different recipients is a usage error and never returns the earlier messages.
 """
 
 from __future__ import annotations
@@ -21,32 +21,34 @@ from fleettrio.ids import Gid, MsgId, short_id
 
 __all__ = ("IdempotencyKeys",)
 
-_REMEMBERED = 1_024
-"""Far more than can be under way; the store knows the older ones."""
+_MAX_CACHED_KEYS = 1_024
+"""Far more keys than can be in flight. Older keys are read from the store."""
 
 
 class IdempotencyKeys:
+    """Recognises repeated requests and conflicting reuse of a key."""
+
     def __init__(self, roster: Roster, outbox: Outbox, calls: CallRegistry) -> None:
         self._roster = roster
         self._outbox = outbox
         self._calls = calls
-        self._keyed: OrderedDict[tuple[Gid, str], dict[Key, SentRow]] = OrderedDict()
+        self._cache: OrderedDict[tuple[Gid, str], dict[Key, SentRow]] = OrderedDict()
 
     def again(
         self, event: SendRequested | ReplyRequested, to: Sequence[str], re: MsgId | None = None
     ) -> list[Action] | None:
-        """The answer when its key stands for messages already; None when it is new (or none was given)."""
+        """Answer a send or reply whose key was used before. Return None if the key is new or absent."""
         rows = self._rows(event.sender, event.key, event.known)
-        return self._answer(event.call, rows, self._other(event, rows.values(), to, re)) if rows else None
+        return self._answer(event.call, rows, self._find_conflict(event, rows.values(), to, re)) if rows else None
 
     def again_to(self, event: BroadcastRequested | CoordRequested, to: str) -> list[Action] | None:
-        """The same; what was sent to a group may have other members by now."""
+        """Like `replay`, but compare the address instead of the recipients, since group membership can change."""
         rows = self._rows(event.sender, event.key, event.known)
         same = all(row.to == to and leaf_of(row.header, event.body) == row.leaf for row in rows.values())
         return self._answer(event.call, rows, None if same else _conflict(event, "another message")) if rows else None
 
     def keyed(self, key: str, sender: Gid, rows: dict[Key, SentRow]) -> RecordKey | None:
-        """Remember what the key stands for; the action that records it, if there is a key."""
+        """Associate `key` with `rows` and return the action that stores it, or None if `key` is empty."""
         if not key:
             return None
         recorded = RecordKey(key, sender, tuple(dict.fromkeys(msg_id for msg_id, _ in rows)))
@@ -54,43 +56,43 @@ class IdempotencyKeys:
         return recorded
 
     def remember(self, keyed: RecordKey, rows: dict[Key, SentRow]) -> None:
-        """What the key stands for, before the store has it."""
-        self._keyed[(keyed.sender, keyed.key)] = rows
-        if len(self._keyed) > _REMEMBERED:
-            self._keyed.popitem(last=False)
+        """Cache the rows of a key that may not be in the store yet."""
+        self._cache[(keyed.sender, keyed.key)] = rows
+        if len(self._cache) > _MAX_CACHED_KEYS:
+            self._cache.popitem(last=False)
 
     def forget(self, message: Key) -> None:
-        """There is no such message after all."""
-        for name in [name for name, rows in self._keyed.items() if message in rows]:
-            del self._keyed[name]
+        """Forget the keys of a message that could not be recorded."""
+        for name in [name for name, rows in self._cache.items() if message in rows]:
+            del self._cache[name]
 
     def clear(self) -> None:
-        """A list of actions could not be recorded: what the last keys stand for is in the store, or nowhere."""
-        self._keyed.clear()
+        """Empty the cache after a failed transaction, so that only keys that reached the store count."""
+        self._cache.clear()
 
-    # --- inside
+    # --- internals
 
     def _rows(self, sender: Gid, key: str, stored: Sequence[SentRow]) -> dict[Key, SentRow]:
-        """What the key stands for; `stored` is what the store has under it. Empty when it is new (or none is given)."""
-        return (self._keyed.get((sender, key)) if key else None) or {row.key: row for row in stored}
+        """Return the key's cached rows, falling back to `stored`. The result is empty for a new or absent key."""
+        return (self._cache.get((sender, key)) if key else None) or {row.key: row for row in stored}
 
     def _answer(self, call: int, rows: dict[Key, SentRow], conflict: Fail | None) -> list[Action]:
-        """The call is told of a conflict, or waits for what these messages come to."""
+        """Fail the call with `conflict`, or make it wait for the publish results of the existing messages."""
         if conflict is not None:
             return [conflict]
         self._calls.add_send(SendCall(call, {name: self._outbox.get(name) or row for name, row in rows.items()}))
         return []
 
-    def _other(
+    def _find_conflict(
         self, event: SendRequested | ReplyRequested, rows: Collection[SentRow], to: Iterable[str], re: MsgId | None
     ) -> Fail | None:
-        """What the caller is told when the messages that the key stands for are not what it asks for now.
+        """Return an error if the request differs from the messages that its key first created.
 
-        A recipient that is gone since then cannot be named any more, and is not missed.
+        Recipients that have since been removed no longer resolve, so they are left out of the comparison.
         """
-        now_meant = {target.gid for address in to if isinstance(target := self._roster.resolve(address), Target)}
-        were_meant = {row.gid for row in rows}
-        same_recipients = {gid for gid in were_meant if self._roster.knows(gid)} <= now_meant <= were_meant
+        requested = {target.gid for address in to if isinstance(target := self._roster.resolve(address), Target)}
+        original = {row.gid for row in rows}
+        same_recipients = {gid for gid in original if self._roster.knows(gid)} <= requested <= original
         same_text = all(leaf_of(row.header, event.body) == row.leaf and row.re == re for row in rows)
         if same_recipients and same_text:
             return None
@@ -98,6 +100,6 @@ class IdempotencyKeys:
         return _conflict(event, f"{'other recipients' if same_text else 'another message'} ({ids})")
 
 
-def _conflict(event: SendRequested | ReplyRequested | BroadcastRequested | CoordRequested, what: str) -> Fail:
-    text = f"key {event.key[:64]} was used for {what}"
-    return Fail(event.call, USAGE, "key-conflict", text, "give every new message a new key")
+def _conflict(event: SendRequested | ReplyRequested | BroadcastRequested | CoordRequested, earlier_use: str) -> Fail:
+    text = f"key {event.key[:64]} was used for {earlier_use}"
+    return Fail(event.call, USAGE, "key-conflict", text, "use a new key for each new message")

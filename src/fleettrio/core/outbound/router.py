@@ -1,10 +1,10 @@
-"""The routing fork: which way a message goes, by where its recipient lives.
+"""Route each outgoing message to a local inbox or to a broker.
 
-Rules:
-1. A recipient on this host gets it through the bus, and no broker is touched. Any other one gets it by a publish with
-   its gid, at the broker that its kind goes by.
-2. Where there is no way it fails here and now, by a row that says so. Nothing waits for a way.
-3. What an idempotency key stands for is recorded together with the key.
+Invariants:
+1. A local recipient receives the message directly, without a broker. For any other recipient, the message is published
+   with the recipient's gid as routing key, to the broker that carries its kind.
+2. If no route is available, the message is recorded as failed immediately. It is not queued for later.
+3. An idempotency key is recorded in the same transaction as its messages.
 """
 
 from __future__ import annotations
@@ -29,6 +29,8 @@ __all__ = ("Router",)
 
 
 class Router:
+    """Creates the outbox rows of outgoing messages and dispatches them."""
+
     def __init__(
         self,
         me: GatewayIdentity,
@@ -53,25 +55,28 @@ class Router:
         self._coordinator_link = coordinator_link
 
     def link_of(self, kind: str) -> BrokerLink:
-        """The link to the broker that `kind` goes by."""
+        """Return the link to the broker that carries messages of `kind`."""
         return self._coordinator_link if kind == Kind.COORD else self._link
 
     def go_out(
-        self, call: int, out: list[tuple[Target, Envelope]], body: bytes, keyed: RecordKey | None, now: Now
+        self, call: int, messages: list[tuple[Target, Envelope]], body: bytes, keyed: RecordKey | None, now: Now
     ) -> list[Action]:
-        """Each to its recipient; `call` ends with the verdicts, and `keyed` stands for all of them."""
+        """Send each envelope to its target.
+
+        `call` resolves once every message has a publish result. The idempotency key in `keyed` covers all of them.
+        """
         actions: list[Action] = []
         rows: dict[Key, SentRow] = {}
-        alone = len(out) == 1
-        for target, envelope in out:
+        is_single = len(messages) == 1
+        for target, envelope in messages:
             header = encode_envelope(envelope)
             row = sent_row(envelope, header, body, target.gid, target.host)
             if target.host == self._me.host:
                 row, more = self.to_neighbour(row, envelope, header, body, now)
             else:
-                row, more = self.to_broker(row, envelope, body, keyed if alone else None, now)
-                if keyed and not alone and row.state is SentState.ACCEPTED:
-                    more = [RecordSent(row), *more]  # the key and all that it stands for in one transaction
+                row, more = self.to_broker(row, envelope, body, keyed if is_single else None, now)
+                if keyed and not is_single and row.state is SentState.ACCEPTED:
+                    more = [RecordSent(row), *more]  # store the key and all its rows in one transaction
             rows[row.key] = row
             actions += more
         if keyed:
@@ -85,10 +90,10 @@ class Router:
     def to_broker(
         self, row: SentRow, envelope: Envelope, body: bytes, keyed: RecordKey | None, now: Now
     ) -> tuple[SentRow, list[Action]]:
-        """Hand it to the broker that its kind goes by, or record that there is no way to it."""
+        """Publish the message, or record it as failed if its broker is unavailable."""
         link = self.link_of(row.kind)
-        if why := link.why_not():
-            return _failed(row, why[0], now, why[1])
+        if unavailable := link.why_not():
+            return _failed(row, unavailable[0], now, unavailable[1])
         self._outbox.accept(row, now)
         self._loop_guard.went_out(row, body, now)
         publish = link.publish_sent((row,), envelope, body, keyed)
@@ -97,7 +102,7 @@ class Router:
     def to_neighbour(
         self, row: SentRow, envelope: Envelope, header: bytes, body: bytes, now: Now
     ) -> tuple[SentRow, list[Action]]:
-        """Through the bus, as if it had arrived; or record that it is not taken."""
+        """Queue the message in a local inbox, or record it as failed if the inbox is full or its agent is stopping."""
         if self._inbox.ledger.is_full(row.gid):
             return _failed(row, "inbox-full", now)
         if self._roster.entities[row.gid].status == "stopping":
@@ -109,7 +114,7 @@ class Router:
 
 
 def _failed(row: SentRow, reason: str, now: Now, detail: str = "") -> tuple[SentRow, list[Action]]:
-    """It does not even go out."""
+    """Record a message as failed without sending it."""
     changes = {"reason": reason, "detail": detail, "said_by": "own", "at": now.wall}
     failed = msgspec.structs.replace(row, state=SentState.FAILED, **changes)
     return failed, [RecordSent(failed)]

@@ -1,10 +1,9 @@
-"""What local clients ask to be sent: from the call to the verdict that ends it.
+"""Handle send, reply, retry and cancel requests from local clients.
 
-Which way a message goes is said by `fork`. A call ends when every recipient has a verdict; the rows say which.
+`Recipients` validates a request and resolves its addresses. `Sender` builds the messages and passes them to
+`core.outbound.router`. The client's call resolves once every message has a publish result, and returns the outbox rows.
 
-A request may carry an idempotency key (`keys`). Key and rows are recorded together.
-
-Whom a send is for; or why it cannot be sent, as the end of its call.
+A request may carry an idempotency key (`core.outbound.idempotency`), which is recorded together with its rows.
 """
 
 from __future__ import annotations
@@ -43,28 +42,38 @@ from fleettrio.wire.envelope import (
 )
 from fleettrio.wire.kinds import span_text
 
-__all__ = ("Recipients", "Sender", "nobody")
+__all__ = ("Recipients", "Sender")
 
-_UNDER_WAY = NO_VERDICT_YET | {SentState.CONFIRMED, SentState.HELD, SentState.INJECTED}
+_IN_PROGRESS = NO_VERDICT_YET | {SentState.CONFIRMED, SentState.HELD, SentState.INJECTED}
 
 
-def nobody(call: int) -> Fail:
-    """The end of a call of someone who is gone."""
-    return Fail(call, FAILED, "no-identity", "you are not attached any more", "fleettrio attach")
+def _not_attached(call: int) -> Fail:
+    """Return the error for a caller that is no longer attached."""
+    return Fail(call, FAILED, "no-identity", "you are no longer attached", "fleettrio attach")
+
+
+def _recipient_gone(call: int, text: str) -> Fail:
+    hint = "run `fleettrio list` to see the available agents"
+    return Fail(call, FAILED, "recipient-gone", text, hint, tool_hint="call fleet_list to see the available agents")
 
 
 class Recipients:
+    """Validates send requests and resolves their addresses."""
+
     def __init__(self, roster: Roster, link: BrokerLink, body_limit: int) -> None:
         self._roster = roster
         self._link = link
         self._body_limit = body_limit
 
     def of(self, event: SendRequested) -> list[Target] | Fail:
-        """As far as that can be known before its time."""
+        """Return the targets of a send, or the error that rejects it.
+
+        Only checks that can be made in advance are included, so this also validates scheduled sends.
+        """
         if event.sender not in self._roster.entities:
-            return nobody(event.call)
-        if unfit := self.unfit(event.call, event.body) or self._no_arbiter(event):
-            return unfit
+            return _not_attached(event.call)
+        if error := self.unfit(event.call, event.body) or self._check_arbiter(event):
+            return error
         targets: list[Target] = []
         for address in event.to:
             target = self._roster.resolve(address)
@@ -73,39 +82,47 @@ class Recipients:
             if text := self._roster.why_not_spoken(target.host, event.kind):
                 return Fail(event.call, FAILED, "unknown-kind", text, f"update fleettrio on {target.host}")
             targets.append(target)
-        return self._lives_too_long(event, targets) or targets
+        return self._check_lifetime(event, targets) or targets
 
     def silent(self, call: int, targets: list[Target], now: Now) -> Fail | None:
-        """For what is to be sent only to hosts that are heard; nothing is known while a session settles."""
+        """Return the error for a `--live` send if a target's host is unresponsive.
+
+        The check is skipped early in a broker session, when presence is not yet known.
+        """
         if self._link.is_settling(now):
             return None
         host = next((target.host for target in targets if self._roster.is_silent(target.host, now.wall)), None)
         if host is None:
             return None
-        text = f"{host} is not heard, and this send is live only"
-        return Fail(call, NO_BROKER, "host-silent", text, "without --live it waits for the host")
+        text = f"host {host} is not responding, and a live send requires it to be online"
+        return Fail(call, NO_BROKER, "host-silent", text, "omit --live to queue the message until the host is back")
 
     def unfit(self, call: int, body: bytes) -> Fail | None:
+        """Return an error if `body` cannot be sent, for example because it is empty or too large."""
         return envelopes.unfit(call, body, self._body_limit)
 
-    def _no_arbiter(self, event: SendRequested) -> Fail | None:
+    def _check_arbiter(self, event: SendRequested) -> Fail | None:
         arbiter = split_key(event.claim)[0] if event.claim else None
         if arbiter is None or self._roster.is_of_fleet(arbiter):
             return None
-        hint = "name a host of `fleettrio host list`, or leave the colon away: then this host decides"
+        hint = "name a host from `fleettrio host list`, or omit the `HOST:` prefix to let this host grant the claim"
         return Fail(event.call, USAGE, "no-such-host", no_such_arbiter(arbiter), hint)
 
-    def _lives_too_long(self, event: SendRequested, targets: list[Target]) -> Fail | None:
+    def _check_lifetime(self, event: SendRequested, targets: list[Target]) -> Fail | None:
         if event.expires_in_ms is None:
             return None
-        most = longest_lifetime_ms(event.kind, event.when)
-        if 0 < event.expires_in_ms <= most:
+        max_ms = longest_lifetime_ms(event.kind, event.when)
+        if 0 < event.expires_in_ms <= max_ms:
             return None
-        text = f"a {event.kind} with when={event.when} to {targets[0].name} may live at most {span_text(most)}"
-        return Fail(event.call, USAGE, "lifetime", text, "give a shorter --expires")
+        text = (
+            f"the maximum lifetime of a {event.kind} with when={event.when} to {targets[0].name} is {span_text(max_ms)}"
+        )
+        return Fail(event.call, USAGE, "lifetime", text, "use a shorter --expires", tool_hint="use a shorter expires_s")
 
 
 class Sender:
+    """Builds and sends messages on behalf of local entities."""
+
     def __init__(
         self,
         me: GatewayIdentity,
@@ -137,24 +154,25 @@ class Sender:
             me, roster, link, inbox, outbox, calls, loop_guard, self.keys, coordinator_link=coordinator_link
         )
 
-    # --- what clients ask
+    # --- client requests
 
     def send(self, event: SendRequested, now: Now) -> list[Action]:
-        if (event.key or event.known) and (again := self.keys.again(event, event.to)) is not None:
-            return again
+        """Send one message to each recipient of the request."""
+        if (event.key or event.known) and (replayed := self.keys.again(event, event.to)) is not None:
+            return replayed
         targets = self.recipients.of(event)
         if isinstance(targets, Fail):
             return [targets]
         sender = self._roster.entities[event.sender]
-        if event.live and (silent := self.recipients.silent(event.call, targets, now)):
-            return [silent]
+        if event.live and (error := self.recipients.silent(event.call, targets, now)):
+            return [error]
         keyed = RecordKey(event.key, event.sender, event.msg_ids) if event.key else None
         step = event.step or self.step(sender)
-        out = [
+        messages = [
             (target, self._envelope(event, msg_id, sender, target, step, now))
             for target, msg_id in zip(targets, event.msg_ids, strict=True)
         ]
-        return self.router.go_out(event.call, out, event.body, keyed, now)
+        return self.router.go_out(event.call, messages, event.body, keyed, now)
 
     def _envelope(
         self, event: SendRequested, msg_id: MsgId, sender: Entity, target: Target, step: Step, now: Now
@@ -179,27 +197,28 @@ class Sender:
             supersedes=event.supersedes,
             claim=event.claim or None,
         )
-        return self._believing(envelope, event.belief, event) if event.belief else envelope
+        return self._with_snapshot(envelope, event.belief, event) if event.belief else envelope
 
-    def _believing(self, envelope: Envelope, belief: WorktreeSnapshot, event: SendRequested) -> Envelope:
-        """What the message says of its recipient's work tree: the commit that tree was last announced to be at."""
+    def _with_snapshot(self, envelope: Envelope, snapshot: WorktreeSnapshot, event: SendRequested) -> Envelope:
+        """Attach the data for drift detection, including the commit that the recipient last announced."""
         to = Gid(envelope.to)
-        causal = belief.about(*self._roster.place(to), is_shared=to in event.shared)
+        causal = snapshot.about(*self._roster.place(to), is_shared=to in event.shared)
         if causal is None:
             return envelope
         return msgspec.structs.replace(envelope, causal=causal.to_bytes(), on_stale=event.on_stale)
 
     def reply(self, event: ReplyRequested, now: Now) -> list[Action]:
+        """Send a reply, which also confirms that the original message was delivered."""
         original = event.original
-        if (again := self.keys.again(event, (original.sender,), original.msg_id)) is not None:
-            return again
+        if (replayed := self.keys.again(event, (original.sender,), original.msg_id)) is not None:
+            return replayed
         sender = self._roster.entities.get(event.sender)
         if sender is None:
-            return [nobody(event.call)]
+            return [_not_attached(event.call)]
         target = Target(original.sender, original.from_host, "", "pull")
         if original.from_host == self._me.host and original.sender not in self._roster.entities:
-            text = "the one who sent it is not on this host any more"
-            return [Fail(event.call, FAILED, "recipient-gone", text, "`fleettrio list` shows who is there")]
+            text = "the sender of the original message is no longer on this host"
+            return [_recipient_gone(event.call, text)]
         if failed := self.recipients.unfit(event.call, event.body):
             return [failed]
         envelope = message(
@@ -215,81 +234,92 @@ class Sender:
             depth=self._depths.answering(sender.gid, original),
         )
         keyed = RecordKey(event.key, event.sender, (event.msg_id,)) if event.key else None
-        out = self.router.go_out(event.call, [(target, envelope)], event.body, keyed, now)
-        is_out = self._outbox.get((event.msg_id, original.sender)) is not None
-        answered = self._on_reply(original, now) if is_out else []
-        return [*answered, *self._inbox.seen_answered(original, now), *out]
+        actions = self.router.go_out(event.call, [(target, envelope)], event.body, keyed, now)
+        is_accepted = self._outbox.get((event.msg_id, original.sender)) is not None
+        answered = self._on_reply(original, now) if is_accepted else []
+        return [*answered, *self._inbox.seen_answered(original, now), *actions]
 
     def retry(self, event: RetryRequested, now: Now) -> list[Action]:
-        """The same header and body once more, before it expires; the leaf was checked by the shell."""
+        """Resend an unexpired message with its original header and body.
+
+        The caller has already checked the body against the stored leaf hash.
+        """
         envelope = decode_envelope(event.row.header)
         key = event.row.key
         row = self._outbox.get(key) or event.row
         if row.expires_at <= now.wall:
-            return [Fail(event.call, EXPIRED, "expired", "it expired; a new send is a new message", "send it again")]
+            return [Fail(event.call, EXPIRED, "expired", "the message has expired", "send a new message")]
         if row.kind in (Kind.ASK, Kind.ANSWER):
-            return [Fail(event.call, USAGE, "not-retryable", "what is live is not retried", "ask, or answer, anew")]
+            text = "questions and answers cannot be retried"
+            hint = "run `fleettrio ask` or `fleettrio answer` again"
+            tool_hint = "call fleet_ask or fleet_answer again"
+            return [Fail(event.call, USAGE, "not-retryable", text, hint, tool_hint=tool_hint)]
         is_settled = row.said_by == "peer" and not row.reason.startswith(REFUSED)
-        if is_settled or row.state in _UNDER_WAY:
-            text = f"it is {row.state}: a retry is for what failed or is unknown"
-            return [Fail(event.call, USAGE, "not-retryable", text, "`fleettrio show` tells where it is")]
-        again = msgspec.structs.replace(row, state=SentState.ACCEPTED, reason="", detail="", said_by="", at=now.wall)
+        if is_settled or row.state in _IN_PROGRESS:
+            text = f"the message is {row.state}; it can be retried only if sending failed or the outcome is unknown"
+            hint = "run `fleettrio show` to see its status"
+            tool_hint = "call fleet_trace to see its status"
+            return [Fail(event.call, USAGE, "not-retryable", text, hint, tool_hint=tool_hint)]
+        reopened = msgspec.structs.replace(row, state=SentState.ACCEPTED, reason="", detail="", said_by="", at=now.wall)
         if row.to_host == self._me.host:
             if row.gid not in self._roster.entities:
-                return [Fail(event.call, FAILED, "recipient-gone", "its recipient is gone", "`fleettrio list`")]
-            latest, actions = self.router.to_neighbour(again, envelope, row.header, event.body, now)
+                return [_recipient_gone(event.call, "the recipient is no longer on this host")]
+            latest, actions = self.router.to_neighbour(reopened, envelope, row.header, event.body, now)
             self._calls.add_send(SendCall(event.call, {key: self._outbox.get(key) or latest}))
             return actions
         link = self.router.link_of(row.kind)
-        if why := link.why_not():
-            return [Fail(event.call, NO_BROKER, why[0], why[1], "`fleettrio status` shows the broker")]
-        self._outbox.accept(again, now)
-        publish = link.publish_sent((again,), envelope, event.body)
-        self._calls.add_send(SendCall(event.call, {key: again}))
+        if problem := link.why_not():
+            return [Fail(event.call, NO_BROKER, problem[0], problem[1], "run `fleettrio status` to check the broker")]
+        self._outbox.accept(reopened, now)
+        publish = link.publish_sent((reopened,), envelope, event.body)
+        self._calls.add_send(SendCall(event.call, {key: reopened}))
         return [publish]
 
     def cancel(self, event: CancelRequested, now: Now) -> list[Action]:
-        """Call a message back. On this host that is decided at once; elsewhere by its host, when it is heard."""
+        """Recall a message. A local recall is decided immediately, a remote one by the recipient's host once online."""
         key = event.row.key
         row = self._outbox.get(key) or event.row
         if not self._outbox.wants_recall(row):
             return [Resolve(event.call, Accepted((row,)))]
         if row.is_promised:
-            word = Receipt(*key, row.leaf, SentState.RECALLED, "", "", "", now.wall)
-            actions = self._outbox.word(row, word, "own", now)
+            receipt = Receipt(*key, row.leaf, SentState.RECALLED, "", "", "", now.wall)
+            actions = self._outbox.word(row, receipt, "own", now)
             return [*actions, Resolve(event.call, Accepted((self._outbox.get(key) or row,)))]
         if row.to_host == self._me.host:
-            here = self._inbox.rows.get(key)
-            if here is None:
+            received = self._inbox.rows.get(key)
+            if received is None:
                 return [Resolve(event.call, Accepted((row,)))]
-            recalled, actions = self._inbox.recall(here, now)
+            recalled, actions = self._inbox.recall(received, now)
             if not recalled.state.is_open:
-                word = Receipt(*key, row.leaf, str(recalled.state), recalled.reason, "", "", now.wall)
-                actions += self._outbox.word(row, word, "peer", now)
+                receipt = Receipt(*key, row.leaf, str(recalled.state), recalled.reason, "", "", now.wall)
+                actions += self._outbox.word(row, receipt, "peer", now)
             return [*actions, Resolve(event.call, Accepted((self._outbox.get(key) or row,)))]
         actions = self._outbox.recall(row, now)
         latest = self._outbox.get(key) or row
         return [*actions, *self._reconciler.recall(row.to_host, now), Resolve(event.call, Accepted((latest,)))]
 
     def not_recorded(self, keys: Iterable[Key], reason: str) -> list[Action]:
-        """The publisher could not record it, so not a byte of it left: there is no such message."""
+        """Forget messages that the publisher could not record and therefore never sent, and fail their calls."""
         calls: set[int] = set()
         for key in keys:
             self._outbox.forget(key)
             self.keys.forget(key)
             calls.update(self._calls.end_sends_of(key))
         text = f"this host cannot record messages: {reason}"
-        hint = "free some disk space; `fleettrio doctor`"
+        hint = "free some disk space, then run `fleettrio doctor`"
         return [Fail(call, FAILED, "store", text, hint) for call in sorted(calls)]
 
     def step(self, sender: Entity) -> Step:
-        """How deep what `sender` says now is, and the trace that it goes on in."""
+        """Return the hop depth and trace for a message that `sender` sends now."""
         return self._depths.of(sender.gid)
 
     def promise(
         self, target: Target, sender: Entity, body: bytes, msg_id: MsgId, trace_id: TraceId, now: Now
     ) -> SentRow:
-        """A message to an agent that is known by its gid alone as yet; it goes out later (`keep_promise`), or fails."""
+        """Create the outbox row for a message to an agent that is still starting.
+
+        The message is later sent by `send_deferred`, or fails.
+        """
         envelope = message(
             self._me,
             Kind.SEND,
@@ -307,11 +337,11 @@ class Sender:
         return row
 
     def keep_promise(self, target: Target, row: SentRow, body: bytes, now: Now) -> list[Action]:
-        """Its recipient is there. What was called back meanwhile, or is over, does not go out."""
+        """Send a deferred message now that its recipient is ready, unless it was recalled or has otherwise ended."""
         key = row.key
         row = self._outbox.get(key) or row
         if not row.is_promised:
             return []
-        if target.host != self._me.host and (why := self._link.why_not()):
-            return self._outbox.fail(key, why[0], why[1], now)
+        if target.host != self._me.host and (problem := self._link.why_not()):
+            return self._outbox.fail(key, problem[0], problem[1], now)
         return self.router.go_out(NOBODY, [(target, decode_envelope(row.header))], body, None, now)

@@ -1,4 +1,4 @@
-"""Broadcasts: one message to all who are in a group, and one outcome for each of them."""
+"""A broadcast is one message to a group, with a separate outcome for each member."""
 
 from __future__ import annotations
 
@@ -14,13 +14,14 @@ from fleettrio.core.model.calls import Accepted, WaitResult
 from fleettrio.core.model.requests import AttachRequested
 from fleettrio.core.model.rows import Entity
 from fleettrio.core.model.settings import InboxLimits
+from fleettrio.core.receipts.confirms import LINK_LOST
 from fleettrio.core.state.ledger import queue_owner
 from fleettrio.ids import MsgId
 from tests.support.core.builders import Host, World, agent, fleet_of, gid_of, told
 
 
-def crowd(**options: object) -> tuple[World, Host, Host]:
-    """alpha with a lead that pulls and a worker `near`; beta with `worker`, `ui` in the group ui, and a puller."""
+def fleet_with_groups(**options: object) -> tuple[World, Host, Host]:
+    """Return alpha with `lead` (pull) and `near`, and beta with `worker`, `ui` (in group ui) and `puller` (pull)."""
     world = World("alpha", "beta", **options)  # type: ignore[arg-type]
     alpha, beta = world.hosts
     attach(alpha, agent("near", "alpha"))
@@ -37,8 +38,8 @@ def attach(host: Host, entity: Entity) -> list[do.Action]:
     return host.run(AttachRequested(host.call(), entity))
 
 
-def fates(host: Host, msg_id: MsgId) -> dict[str, str]:
-    """What the sender knows: of the broadcast itself (under its key), and of each member."""
+def outcomes(host: Host, msg_id: MsgId) -> dict[str, str]:
+    """Return the sender's status for each member by address, and for the parent row by routing key."""
     names = {
         gid_of(name, h): f"{name}@{h}"
         for h in ("alpha", "beta")
@@ -55,15 +56,15 @@ def publishes(actions: Sequence[do.Action]) -> list[do.Publish]:
     return [action for action in actions if isinstance(action, do.Publish)]
 
 
-def test_one_publish_reaches_all_push_entities_of_all_hosts_and_each_has_its_outcome() -> None:
-    world, alpha, beta = crowd()
+def test_one_publish_reaches_every_push_entity_with_separate_outcomes() -> None:
+    world, alpha, beta = fleet_with_groups()
     msg_id = alpha.broadcast()
     assert [(p.envelope.to, p.mandatory, len(p.sent)) for p in publishes(alpha.last)] == [("broadcast.all", False, 3)]
     world.settle()
     for host, name in ((alpha, "near"), (beta, "worker"), (beta, "ui")):
         host.put_in(msg_id, name)
     world.settle()
-    assert fates(alpha, msg_id) == {
+    assert outcomes(alpha, msg_id) == {
         "broadcast.all": "done",
         "near@alpha": "injected",
         "worker@beta": "injected",
@@ -71,45 +72,45 @@ def test_one_publish_reaches_all_push_entities_of_all_hosts_and_each_has_its_out
     }
 
 
-def test_all_rows_are_recorded_before_the_first_byte_and_have_one_leaf() -> None:
-    _, alpha, _ = crowd()
+def test_all_rows_are_recorded_before_publish_and_share_one_leaf() -> None:
+    _, alpha, _ = fleet_with_groups()
     msg_id = alpha.broadcast()
     rows = [row for key, row in alpha.outbox.items() if key[0] == msg_id]
     assert len(rows) == 4
     assert len({row.leaf for row in rows}) == 1
-    words = told(alpha.last)
-    assert words.index("publish BROADCAST") > max(i for i, word in enumerate(words) if word.startswith("sent "))
+    actions = told(alpha.last)
+    assert actions.index("publish BROADCAST") > max(i for i, action in enumerate(actions) if action.startswith("sent "))
 
 
-def test_a_group_is_its_members_and_nobody_else() -> None:
-    world, alpha, beta = crowd()
+def test_group_broadcast_reaches_only_members() -> None:
+    world, alpha, beta = fleet_with_groups()
     msg_id = alpha.broadcast("ui")
     world.settle()
-    assert fates(alpha, msg_id) == {"broadcast.ui": "done", "ui@beta": "confirmed"}
+    assert outcomes(alpha, msg_id) == {"broadcast.ui": "done", "ui@beta": "confirmed"}
     assert (msg_id, beta.gid("worker")) not in beta.ledger
 
 
-def test_a_pull_client_takes_broadcasts_when_it_chose_to() -> None:
-    world, alpha, beta = crowd()
+def test_pull_client_receives_broadcasts_if_it_opts_in() -> None:
+    world, alpha, beta = fleet_with_groups()
     attach(beta, agent("puller", "beta", takes="pull", transport="pull", groups=("all",)))
     beta.wait(2)
     world.settle()
     msg_id = alpha.broadcast()
     world.settle()
-    assert fates(alpha, msg_id)["puller@beta"] == "held"
+    assert outcomes(alpha, msg_id)["puller@beta"] == "held"
 
 
-def test_an_empty_group_is_legal_and_goes_out_all_the_same() -> None:
-    world, alpha, _ = crowd()
+def test_broadcast_to_empty_group_is_still_published() -> None:
+    world, alpha, _ = fleet_with_groups()
     msg_id = alpha.broadcast("nobody")
     world.settle()
-    assert fates(alpha, msg_id) == {"broadcast.nobody": "done"}
+    assert outcomes(alpha, msg_id) == {"broadcast.nobody": "done"}
     (result,) = [r for r in alpha.results.values() if isinstance(r, Accepted) and r.rows[0].msg_id == msg_id]
     assert [row.is_head for row in result.rows] == [True]
 
 
-def test_the_brokers_copy_for_a_member_here_ends_at_the_row_it_has() -> None:
-    _, alpha, _ = crowd()
+def test_brokers_copy_for_local_member_is_dropped_as_duplicate() -> None:
+    _, alpha, _ = fleet_with_groups()
     msg_id = alpha.broadcast()
     (publish,) = publishes(alpha.taken())
     alpha.hand(publish)
@@ -119,21 +120,21 @@ def test_the_brokers_copy_for_a_member_here_ends_at_the_row_it_has() -> None:
     assert alpha.asked[-1].row.msg_id == msg_id
 
 
-def test_the_sender_gets_no_copy_of_its_own() -> None:
-    world, _, beta = crowd()
+def test_sender_receives_no_copy() -> None:
+    world, _, beta = fleet_with_groups()
     msg_id = beta.broadcast(sender="ui")
     world.settle()
     assert (msg_id, beta.gid("ui")) not in beta.ledger
-    assert set(fates(beta, msg_id)) == {"broadcast.all", "worker@beta", "near@alpha"}
+    assert set(outcomes(beta, msg_id)) == {"broadcast.all", "worker@beta", "near@alpha"}
 
 
-def test_with_the_broker_down_members_here_have_it_and_the_rest_failed() -> None:
-    _, alpha, _ = crowd()
+def test_broker_outage_fails_only_remote_members() -> None:
+    _, alpha, _ = fleet_with_groups()
     alpha.run(ev.SessionClosed(1, "gone"))
     msg_id = alpha.broadcast()
     assert publishes(alpha.last) == []
     alpha.put_in(msg_id, "near")
-    assert fates(alpha, msg_id) == {
+    assert outcomes(alpha, msg_id) == {
         "broadcast.all": "failed(broker-unreachable)",
         "near@alpha": "injected",
         "worker@beta": "failed(broker-unreachable)",
@@ -141,25 +142,27 @@ def test_with_the_broker_down_members_here_have_it_and_the_rest_failed() -> None
     }
 
 
-def test_a_nack_is_partial_nothing_failed_and_the_hosts_are_asked() -> None:
-    world, alpha, beta = crowd()
+def test_nack_is_partial_and_triggers_query() -> None:
+    world, alpha, beta = fleet_with_groups()
     msg_id = alpha.broadcast()
     (publish,) = publishes(alpha.taken())
     alpha.hand(publish)
     beta.get(alpha.signed(publish), beta.owners(publish.envelope)[0])
     alpha.verdict(publish, "nacked")
-    assert {fate for name, fate in fates(alpha, msg_id).items() if "beta" in name} == {"outcome-unknown(partly)"}
-    asked = told(alpha.wait(3))
-    assert "publish QUERY beta" in asked
+    assert {outcome for name, outcome in outcomes(alpha, msg_id).items() if "beta" in name} == {
+        "outcome-unknown(partly)"
+    }
+    actions = told(alpha.wait(3))
+    assert "publish QUERY beta" in actions
     world.settle()
     beta.put_in(msg_id, "worker")
     world.settle()
-    assert fates(alpha, msg_id)["worker@beta"] == "injected"
-    assert fates(alpha, msg_id)["ui@beta"] == "outcome-unknown(partly)"
+    assert outcomes(alpha, msg_id)["worker@beta"] == "injected"
+    assert outcomes(alpha, msg_id)["ui@beta"] == "outcome-unknown(partly)"
 
 
-def test_a_retry_sends_the_same_bytes_once_more_to_those_who_may_lack_it() -> None:
-    world, alpha, beta = crowd()
+def test_retry_resends_identical_bytes_for_missing_members() -> None:
+    world, alpha, beta = fleet_with_groups()
     alpha.run(ev.SessionClosed(1, "gone"))
     msg_id = alpha.broadcast()
     alpha.put_in(msg_id, "near")
@@ -172,7 +175,7 @@ def test_a_retry_sends_the_same_bytes_once_more_to_those_who_may_lack_it() -> No
     world.settle()
     beta.put_in(msg_id, "worker")
     world.settle()
-    assert fates(alpha, msg_id) == {
+    assert outcomes(alpha, msg_id) == {
         "broadcast.all": "done",
         "near@alpha": "injected",
         "worker@beta": "injected",
@@ -186,45 +189,45 @@ def test_a_retry_sends_the_same_bytes_once_more_to_those_who_may_lack_it() -> No
     assert isinstance(alpha.results[refused], do.Fail)
 
 
-def test_a_lost_link_leaves_it_unknown_and_the_hosts_are_asked_when_they_are_heard() -> None:
-    world, alpha, beta = crowd()
+def test_lost_link_leaves_outcome_unknown_until_reconciled() -> None:
+    world, alpha, beta = fleet_with_groups()
     msg_id = alpha.broadcast()
     (publish,) = publishes(alpha.taken())
     alpha.hand(publish)
     alpha.run(ev.SessionClosed(1, "cut"))
-    assert set(fates(alpha, msg_id).values()) == {"outcome-unknown(the link was lost: cut)", "confirmed"}
+    assert set(outcomes(alpha, msg_id).values()) == {f"outcome-unknown({LINK_LOST}: cut)", "confirmed"}
     alpha.open()
     beta.run(ev.HeartbeatDue())
     world.settle()
     alpha.wait(60 * 62)
     beta.run(ev.HeartbeatDue())
     world.settle()
-    assert {fate for name, fate in fates(alpha, msg_id).items() if "beta" in name} == {"recalled"}
+    assert {outcome for name, outcome in outcomes(alpha, msg_id).items() if "beta" in name} == {"recalled"}
 
 
-def test_a_full_inbox_here_fails_alone_and_its_copy_from_the_broker_ends_there_too() -> None:
-    world, alpha, _ = crowd(limits=InboxLimits(messages=1))
+def test_full_local_inbox_fails_alone_and_drops_brokers_copy() -> None:
+    world, alpha, _ = fleet_with_groups(limits=InboxLimits(messages=1))
     alpha.send("near")
     msg_id = alpha.broadcast()
     world.settle()
-    assert fates(alpha, msg_id)["near@alpha"] == "failed(inbox-full)"
-    assert fates(alpha, msg_id)["worker@beta"] == "confirmed"
+    assert outcomes(alpha, msg_id)["near@alpha"] == "failed(inbox-full)"
+    assert outcomes(alpha, msg_id)["worker@beta"] == "confirmed"
     assert alpha.state(msg_id, "near") == "failed(inbox-full)"
 
 
-def test_a_full_inbox_elsewhere_waits_at_the_broker_and_hinders_nobody() -> None:
-    world, alpha, beta = crowd(limits=InboxLimits(messages=1))
+def test_full_remote_inbox_does_not_block_other_members() -> None:
+    world, alpha, beta = fleet_with_groups(limits=InboxLimits(messages=1))
     alpha.send("worker@beta")
     world.settle()
     msg_id = alpha.broadcast()
     world.settle()
     beta.put_in(msg_id, "ui")
     world.settle()
-    assert fates(alpha, msg_id)["ui@beta"] == "injected"
+    assert outcomes(alpha, msg_id)["ui@beta"] == "injected"
 
 
-def test_a_member_that_was_not_known_is_counted_as_more() -> None:
-    world, alpha, beta = crowd()
+def test_member_unknown_at_send_time_gets_late_row() -> None:
+    world, alpha, beta = fleet_with_groups()
     attach(beta, agent("late", "beta"))
     msg_id = alpha.broadcast()
     world.settle()
@@ -236,8 +239,8 @@ def test_a_member_that_was_not_known_is_counted_as_more() -> None:
     assert (row.late, str(row.state)) == (True, "injected")
 
 
-def test_a_stranger_that_reports_is_not_party() -> None:
-    _, alpha, beta = crowd()
+def test_receipt_for_member_missing_from_roster_is_rejected() -> None:
+    _, alpha, beta = fleet_with_groups()
     attach(beta, agent("late", "beta"))
     msg_id = alpha.broadcast()
     (publish,) = publishes(alpha.taken())
@@ -245,42 +248,42 @@ def test_a_stranger_that_reports_is_not_party() -> None:
     beta.get(alpha.signed(publish), queue_owner(agent("late", "beta")))
     beta.out.clear()
     beta.put_in(msg_id, "late")
-    (notice,) = [p for p in beta.taken() if p.envelope.kind == "INJECTED"]
-    words = told(alpha.get(beta.signed(notice)))
-    assert "note not-party injected" in words
+    (receipt,) = [p for p in beta.taken() if p.envelope.kind == "INJECTED"]
+    actions = told(alpha.get(beta.signed(receipt)))
+    assert "note not-party injected" in actions
     assert (msg_id, beta.gid("late")) not in alpha.outbox
 
 
 def test_a_worker_may_not_broadcast() -> None:
-    _, _, beta = crowd()
+    _, _, beta = fleet_with_groups()
     attach(beta, agent("worker", "beta", role="worker"))
     msg_id = beta.broadcast(sender="worker")
     (refused,) = [r for r in beta.results.values() if isinstance(r, do.Fail)]
     assert refused.reason == "not-authorised"
-    assert fates(beta, msg_id) == {}
+    assert outcomes(beta, msg_id) == {}
 
 
-def test_a_host_that_does_not_grant_it_refuses_it_and_says_so() -> None:
-    world, alpha, beta = crowd()
+def test_host_without_broadcast_grant_is_refused() -> None:
+    world, alpha, beta = fleet_with_groups()
     fleet = fleet_of(["alpha", "beta"], rev=2)
     hosts = {**fleet.hosts}
     hosts[alpha.name] = msgspec.structs.replace(hosts[alpha.name], grants=frozenset({"send", "reply"}))
     beta.trust(msgspec.structs.replace(fleet, hosts=hosts))
     msg_id = alpha.broadcast()
     world.settle()
-    assert fates(alpha, msg_id)["worker@beta"] == "failed(refused: not-authorised at beta)"
+    assert outcomes(alpha, msg_id)["worker@beta"] == "failed(refused: not-authorised at beta)"
 
 
 @pytest.mark.parametrize("group", ["#", "*", "a.b", "", "UI", "human", "x" * 33])
-def test_a_group_with_such_a_name_is_refused(group: str) -> None:
-    _, alpha, _ = crowd()
+def test_invalid_group_name_is_rejected(group: str) -> None:
+    _, alpha, _ = fleet_with_groups()
     alpha.broadcast(group)
     (refused,) = [r for r in alpha.results.values() if isinstance(r, do.Fail)]
     assert refused.reason == "bad-group"
 
 
-def test_who_left_a_group_is_unbound_from_it_until_the_broker_has_done_it() -> None:
-    world, alpha, beta = crowd()
+def test_unbind_after_leaving_group_is_repeated_until_confirmed() -> None:
+    world, alpha, beta = fleet_with_groups()
     (opened,) = [a for a in attach(beta, agent("ui", "beta")) if isinstance(a, do.OpenInbox)]
     assert (opened.owner.groups, opened.owner.left) == ((), ("broadcast.ui",))
     beta.wait(2)
@@ -293,22 +296,22 @@ def test_who_left_a_group_is_unbound_from_it_until_the_broker_has_done_it() -> N
     world.settle()
     msg_id = alpha.broadcast("ui")
     world.settle()
-    assert fates(alpha, msg_id) == {"broadcast.ui": "done"}
+    assert outcomes(alpha, msg_id) == {"broadcast.ui": "done"}
 
 
-def test_what_still_came_for_a_group_that_was_left_is_refused_and_told() -> None:
-    world, alpha, beta = crowd()
+def test_broadcast_arriving_after_leaving_group_is_refused() -> None:
+    world, alpha, beta = fleet_with_groups()
     msg_id = alpha.broadcast("ui")
     (publish,) = publishes(alpha.taken())
     alpha.hand(publish)
     attach(beta, agent("ui", "beta"))
     beta.get(alpha.signed(publish), queue_owner(beta.entities[beta.gid("ui")]))
     world.settle()
-    assert fates(alpha, msg_id)["ui@beta"] == "failed(refused: wrong-recipient at beta)"
+    assert outcomes(alpha, msg_id)["ui@beta"] == "failed(refused: wrong-recipient at beta)"
 
 
-def test_the_same_key_again_is_the_same_broadcast_whoever_is_in_it_by_now() -> None:
-    world, alpha, beta = crowd()
+def test_idempotency_key_ignores_membership_changes() -> None:
+    world, alpha, beta = fleet_with_groups()
     msg_id = alpha.broadcast(key="k")
     world.settle()
     attach(beta, agent("late", "beta"))
@@ -321,8 +324,8 @@ def test_the_same_key_again_is_the_same_broadcast_whoever_is_in_it_by_now() -> N
     assert alpha.keys[alpha.gid("human"), "k"] == (msg_id,)
 
 
-def test_a_wait_for_receipts_is_over_when_every_member_has_its_word() -> None:
-    world, alpha, beta = crowd()
+def test_wait_until_delivered_ends_when_every_member_has_an_outcome() -> None:
+    world, alpha, beta = fleet_with_groups()
     msg_id = alpha.broadcast()
     world.settle()
     call = alpha.await_answer(msg_id, until="delivered")
@@ -333,23 +336,23 @@ def test_a_wait_for_receipts_is_over_when_every_member_has_its_word() -> None:
     alpha.wait(3601)
     beta.wait(0)
     world.settle()
-    over = alpha.results[call]
-    assert isinstance(over, WaitResult)
-    states = sorted(str(row.state) for row in over.rows if not row.is_head)
+    result = alpha.results[call]
+    assert isinstance(result, WaitResult)
+    states = sorted(str(row.state) for row in result.rows if not row.is_head)
     assert states == ["expired", "injected", "injected"]
 
 
-def test_a_list_that_could_not_be_recorded_leaves_no_broadcast_behind() -> None:
-    _, alpha, _ = crowd()
+def test_failed_store_write_leaves_no_broadcast_state() -> None:
+    _, alpha, _ = fleet_with_groups()
     alpha.broken = True
     msg_id = alpha.broadcast()
-    assert fates(alpha, msg_id) == {}
+    assert outcomes(alpha, msg_id) == {}
     assert [r.reason for r in alpha.results.values() if isinstance(r, do.Fail)] == ["store"]
     assert (msg_id, alpha.gid("near")) not in alpha.gateway.ledger.rows
 
 
 def test_replies_to_a_broadcast_are_ordinary_replies() -> None:
-    world, alpha, beta = crowd()
+    world, alpha, beta = fleet_with_groups()
     msg_id = alpha.broadcast(sender="lead", wants_reply=True)
     world.settle()
     for name in ("worker", "ui"):
@@ -361,13 +364,13 @@ def test_replies_to_a_broadcast_are_ordinary_replies() -> None:
     assert len(alpha.take("lead")) == 2
 
 
-def test_a_broadcast_of_which_nobody_heard_is_over_when_its_time_is() -> None:
-    _, alpha, _ = crowd()
+def test_unconfirmed_broadcast_is_done_after_expiry() -> None:
+    _, alpha, _ = fleet_with_groups()
     msg_id = alpha.broadcast("nobody")
     (publish,) = publishes(alpha.taken())
     alpha.hand(publish)
     alpha.run(ev.SessionClosed(1, "cut"))
-    assert fates(alpha, msg_id) == {"broadcast.nobody": "outcome-unknown(the link was lost: cut)"}
+    assert outcomes(alpha, msg_id) == {"broadcast.nobody": f"outcome-unknown({LINK_LOST}: cut)"}
     alpha.wait(3600 + 31)
-    assert fates(alpha, msg_id) == {"broadcast.nobody": "done(the link was lost: cut)"}
+    assert outcomes(alpha, msg_id) == {"broadcast.nobody": f"done({LINK_LOST}: cut)"}
     assert list(alpha.gateway.outbox.open_rows()) == []

@@ -1,4 +1,4 @@
-"""Sends: one verdict per publish, what a lost link makes of it, and what may be tried again."""
+"""Publish results, connection loss, recall, retry and idempotency keys for outgoing messages."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.calls import Accepted
 from fleettrio.core.model.requests import AttachRequested, DetachRequested
+from fleettrio.core.receipts.confirms import LINK_LOST
 from fleettrio.ids import MsgId
 from fleettrio.wire.envelope import decode_envelope
 from tests.support.core.asks import answering, asking, listening
@@ -16,57 +17,62 @@ from tests.support.core.builders import Host, World, agent, fleet_of, pair, told
 from tests.support.core.messages import brief, failed, outcome
 
 
-def sending(alpha: Host) -> tuple[MsgId, do.Publish]:
+def start_send(alpha: Host) -> tuple[MsgId, do.Publish]:
     msg_id = alpha.send("worker@beta")
     (publish,) = alpha.taken()
     return msg_id, publish
 
 
-def test_a_send_ends_with_its_verdict() -> None:
+def queries_and_unknowns(actions: list[str]) -> list[str]:
+    """Return the QUERY publishes and `unknown` transitions among `actions`, without their reasons."""
+    return [action.partition("(")[0] for action in actions if "QUERY" in action or "unknown" in action]
+
+
+def test_send_resolves_with_publish_result() -> None:
     _, alpha, _ = pair()
-    _, publish = sending(alpha)
+    _, publish = start_send(alpha)
     assert told(alpha.last) == ["publish SEND"]
     assert told(alpha.hand(publish)) == []
     assert told(alpha.verdict(publish)) == ["sent confirmed", "resolve confirmed"]
     assert told(alpha.verdict(publish)) == []
 
 
-@pytest.mark.parametrize("verdict", ["unroutable", "nacked"])
-def test_what_the_broker_refuses_is_failed(verdict: str) -> None:
+@pytest.mark.parametrize("result", ["unroutable", "nacked"])
+def test_return_or_nack_fails_message(result: str) -> None:
     _, alpha, _ = pair()
-    _, publish = sending(alpha)
+    _, publish = start_send(alpha)
     alpha.hand(publish)
-    assert told(alpha.verdict(publish, verdict)) == [f"sent failed({verdict})", f"resolve failed({verdict})"]
+    assert told(alpha.verdict(publish, result)) == [f"sent failed({result})", f"resolve failed({result})"]
 
 
-def test_what_was_not_handed_over_is_failed() -> None:
+def test_unwritten_publish_fails_message() -> None:
     _, alpha, _ = pair()
-    _, publish = sending(alpha)
+    _, publish = start_send(alpha)
     actions = alpha.run(ev.PublishNotWritten(publish.id, "broker-blocked", "memory"))
     assert told(actions) == ["sent failed(broker-blocked)", "resolve failed(broker-blocked)"]
 
 
-def test_no_confirm_within_four_seconds_is_unknown_and_a_late_confirm_still_counts() -> None:
+def test_confirm_timeout_gives_unknown_outcome_and_late_confirm_counts() -> None:
     _, alpha, _ = pair()
-    msg_id, publish = sending(alpha)
+    msg_id, publish = start_send(alpha)
     alpha.hand(publish)
     assert [w.split("(")[0] for w in told(alpha.wait(4.1))] == ["sent outcome-unknown", "resolve outcome-unknown"]
     assert told(alpha.verdict(publish)) == ["sent confirmed"]
     assert alpha.fate(msg_id) == "confirmed"
 
 
-def test_a_late_return_after_unknown_is_failed() -> None:
+def test_late_return_fails_message_with_unknown_outcome() -> None:
     _, alpha, _ = pair()
-    msg_id, publish = sending(alpha)
+    msg_id, publish = start_send(alpha)
     alpha.hand(publish)
     alpha.wait(4.1)
     alpha.verdict(publish, "unroutable")
     assert alpha.fate(msg_id) == "failed(unroutable)"
 
 
-def test_the_word_of_the_recipient_may_come_before_the_confirm() -> None:
+def test_receipt_may_arrive_before_confirm() -> None:
     _, alpha, beta = pair()
-    _, publish = sending(alpha)
+    _, publish = start_send(alpha)
     alpha.hand(publish)
     parsed = alpha.signed(publish)
     actions = alpha.get(outcome(beta, alpha, (parsed.envelope.msg_id, beta.gid("worker"), parsed.leaf, "drained")))
@@ -74,9 +80,9 @@ def test_the_word_of_the_recipient_may_come_before_the_confirm() -> None:
     assert told(alpha.verdict(publish)) == []
 
 
-def test_a_silent_broker_makes_every_later_send_fail_at_once_until_it_is_heard() -> None:
+def test_sends_fail_fast_while_broker_is_unresponsive() -> None:
     _, alpha, _ = pair()
-    _, publish = sending(alpha)
+    _, publish = start_send(alpha)
     alpha.hand(publish)
     alpha.wait(4.1)
     alpha.send("worker@beta")
@@ -86,9 +92,9 @@ def test_a_silent_broker_makes_every_later_send_fail_at_once_until_it_is_heard()
     assert told(alpha.last) == ["publish SEND"]
 
 
-def test_a_broker_that_is_heard_but_slow_is_not_suspect() -> None:
+def test_slow_but_active_broker_still_accepts_sends() -> None:
     _, alpha, _ = pair()
-    _, publish = sending(alpha)
+    _, publish = start_send(alpha)
     alpha.hand(publish)
     alpha.wait(3)
     alpha.run(ev.LinkActive(alpha.clock.now.mono))
@@ -97,7 +103,7 @@ def test_a_broker_that_is_heard_but_slow_is_not_suspect() -> None:
     assert told(alpha.last) == ["publish SEND"]
 
 
-def test_a_blocked_broker_fails_sends_at_once_and_takes_them_again() -> None:
+def test_sends_fail_fast_while_broker_is_blocked() -> None:
     _, alpha, _ = pair()
     alpha.run(ev.LinkBlocked("memory"))
     alpha.send("worker@beta")
@@ -107,7 +113,7 @@ def test_a_blocked_broker_fails_sends_at_once_and_takes_them_again() -> None:
     assert told(alpha.last) == ["publish SEND"]
 
 
-def test_without_a_link_a_remote_send_fails_at_once_and_a_local_one_goes() -> None:
+def test_broker_outage_fails_remote_send_but_not_local_send() -> None:
     _, alpha, _ = pair()
     alpha.run(ev.SessionClosed(1, "gone"))
     alpha.send("worker@beta")
@@ -116,56 +122,56 @@ def test_without_a_link_a_remote_send_fails_at_once_and_a_local_one_goes() -> No
     assert told(alpha.last)[-1] == "resolve held"
 
 
-def test_the_end_of_a_session_gives_every_open_publish_its_verdict() -> None:
+def test_session_close_resolves_every_open_publish() -> None:
     _, alpha, _ = pair()
-    handed, publish = sending(alpha)
+    written, publish = start_send(alpha)
     alpha.hand(publish)
-    waiting, other = sending(alpha)
+    waiting, other = start_send(alpha)
     actions = alpha.run(ev.SessionClosed(1, "reset"))
     assert told(actions) == [
-        "sent outcome-unknown(the link was lost: reset)",
+        f"sent outcome-unknown({LINK_LOST}: reset)",
         "sent failed(broker-unreachable)",
-        "resolve outcome-unknown(the link was lost: reset)",
+        f"resolve outcome-unknown({LINK_LOST}: reset)",
         "resolve failed(broker-unreachable)",
     ]
     assert told(alpha.run(ev.PublishSettled(other.id, "outcome-unknown", ""))) == []
     assert alpha.fate(waiting) == "failed(broker-unreachable)"
     alpha.verdict(publish)  # it had arrived before the link was lost
-    assert alpha.fate(handed) == "confirmed"
+    assert alpha.fate(written) == "confirmed"
     assert alpha.gateway.link.open_count == 0
 
 
-def test_nothing_of_an_old_session_is_kept_in_the_next() -> None:
+def test_new_session_forgets_old_publishes() -> None:
     _, alpha, _ = pair()
-    _, publish = sending(alpha)
+    _, publish = start_send(alpha)
     alpha.hand(publish)
     alpha.run(ev.SessionClosed(1, "reset"))
     alpha.open()
     assert alpha.gateway.link.purpose(publish.id) is None
 
 
-def test_an_unknown_outcome_is_asked_for_at_the_next_beat_of_that_host() -> None:
+def test_unknown_outcome_is_queried_on_next_heartbeat() -> None:
     world, alpha, beta = pair()
-    msg_id, publish = sending(alpha)
+    msg_id, publish = start_send(alpha)
     alpha.hand(publish)
     beta.get(alpha.signed(publish))
     alpha.run(ev.SessionClosed(1, "reset"))
     alpha.open()
     alpha.taken()
     beta.run(ev.HeartbeatDue())
-    (beat,) = beta.taken()
-    assert "publish QUERY beta" in told(alpha.get(beta.signed(beat)))
+    (heartbeat,) = beta.taken()
+    assert "publish QUERY beta" in told(alpha.get(beta.signed(heartbeat)))
     world.settle()
     assert alpha.fate(msg_id) == "confirmed"
     assert alpha.gateway.outbox.view_note((msg_id, beta.gid("worker"))) == "waiting"
     beta.run(ev.HeartbeatDue())
-    (beat,) = beta.taken()
-    assert "publish QUERY beta" not in told(alpha.get(beta.signed(beat)))
+    (heartbeat,) = beta.taken()
+    assert "publish QUERY beta" not in told(alpha.get(beta.signed(heartbeat)))
 
 
-def test_sixty_seconds_without_a_word_from_an_idle_agent_is_unknown_and_asked_for() -> None:
+def test_no_receipt_from_idle_agent_in_sixty_seconds_triggers_query() -> None:
     world, alpha, beta = pair()
-    msg_id, publish = sending(alpha)
+    msg_id, publish = start_send(alpha)
     alpha.hand(publish)
     alpha.verdict(publish)
     seen = []
@@ -174,64 +180,62 @@ def test_sixty_seconds_without_a_word_from_an_idle_agent_is_unknown_and_asked_fo
         for host in (alpha, beta):
             host.run(ev.HeartbeatDue())
         world.settle()
-    assert [word for word in seen if "QUERY" in word or "unknown" in word] == [
-        "sent unknown(no word from beta)",
-        "publish QUERY beta",
-    ]
+    assert queries_and_unknowns(seen) == ["sent unknown", "publish QUERY beta"]
+    assert "beta" in alpha.sent(msg_id).reason
     assert alpha.gateway.outbox.view_note((msg_id, beta.gid("worker"))) == "absent"
 
 
-def test_what_waits_for_a_busy_neighbour_is_never_in_doubt() -> None:
-    """This host has it itself: nobody is to be asked, however long a turn takes, and whoever else is silent."""
+def test_message_for_busy_local_agent_never_becomes_unknown() -> None:
+    """This host holds the message, so it needs no query, however long the turn or unresponsive other hosts are."""
     world, alpha, _ = pair()
     alpha.run(AttachRequested(alpha.call(), agent("busy", "alpha")))
-    near = alpha.send("busy")
-    _, publish = sending(alpha)
+    local_id = alpha.send("busy")
+    _, publish = start_send(alpha)
     alpha.hand(publish)
     alpha.verdict(publish)
     for _ in range(40):
         alpha.wait(5)
         alpha.run(ev.HeartbeatDue())
         world.settle()
-    assert alpha.fate(near) == "confirmed"
+    assert alpha.fate(local_id) == "confirmed"
     alpha.start()
     alpha.wait(90)
-    assert alpha.fate(near) == "confirmed"
+    assert alpha.fate(local_id) == "confirmed"
 
 
-def test_each_message_is_asked_for_sixty_seconds_after_its_own_confirm_and_those_of_one_moment_together() -> None:
+def test_queries_are_timed_from_each_confirm_and_batched() -> None:
     world, alpha, beta = pair()
     seen: dict[int, list[str]] = {}
     for second in range(0, 100, 5):
         if second in (0, 30):
             for _ in range(2 if second else 1):
-                _, publish = sending(alpha)
+                _, publish = start_send(alpha)
                 alpha.hand(publish)
                 alpha.verdict(publish)
-        words = told(alpha.wait(5))
-        if asked := [word for word in words if "QUERY" in word or "unknown" in word]:
-            seen[second + 5] = asked
+        if found := queries_and_unknowns(told(alpha.wait(5))):
+            seen[second + 5] = found
         for host in (alpha, beta):
             host.run(ev.HeartbeatDue())
         world.settle()
-    unknown, query = "sent unknown(no word from beta)", "publish QUERY beta"
+    unknown, query = "sent unknown", "publish QUERY beta"
     assert seen == {60: [unknown, query], 90: [unknown, unknown, query]}
 
 
-def test_past_its_end_it_reads_unknown_and_is_called_back() -> None:
+def test_expired_message_without_receipt_becomes_unknown_and_is_recalled() -> None:
     world, alpha, _ = pair()
     msg_id = alpha.send("worker@beta", expires_in_ms=60_000)
     (publish,) = alpha.taken()
     alpha.hand(publish)
     alpha.verdict(publish)
     alpha.wait(91)
-    assert alpha.fate(msg_id) == "unknown(no word from beta)"
+    assert alpha.sent(msg_id).state == "unknown"
+    assert "beta" in alpha.sent(msg_id).reason
     assert alpha.sent(msg_id).recalling
     world.settle()
     assert alpha.fate(msg_id) == "recalled"
 
 
-def test_what_the_recipient_said_is_held_is_not_taken_back_by_a_clock() -> None:
+def test_senders_clock_does_not_override_held_receipt() -> None:
     world, alpha, beta = pair()
     msg_id = beta.send("lead@alpha", sender="worker", expires_in_ms=60_000)
     world.settle()
@@ -244,23 +248,23 @@ def test_what_the_recipient_said_is_held_is_not_taken_back_by_a_clock() -> None:
     assert not [note for note in beta.journal if note.alarm]
 
 
-def test_a_recall_goes_out_again_whenever_the_host_is_heard_again() -> None:
+def test_recall_is_resent_when_host_comes_online() -> None:
     _, alpha, beta = pair()
     msg_id, _ = brief(alpha, beta)
     assert "publish RECALL beta" in told(alpha.cancel(msg_id))
-    alpha.taken()  # lost on the way
+    alpha.taken()  # the RECALL is lost
     alpha.run(ev.SessionClosed(1, "reset"))
     alpha.open()
     beta.run(ev.HeartbeatDue())
-    (beat,) = beta.taken()
-    assert "publish RECALL beta" in told(alpha.get(beta.signed(beat)))
+    (heartbeat,) = beta.taken()
+    assert "publish RECALL beta" in told(alpha.get(beta.signed(heartbeat)))
 
 
-def test_a_recall_that_nobody_answers_is_asked_again_ever_less_often_until_there_is_a_word() -> None:
+def test_unanswered_recall_is_retried_with_backoff() -> None:
     _, alpha, beta = pair()
     msg_id, _ = brief(alpha, beta)
     alpha.cancel(msg_id)
-    alpha.taken()  # it, or its answer, met a full queue
+    alpha.taken()  # the RECALL or its answer is lost to a full queue
     assert "publish RECALL beta" not in told(alpha.wait(59))
     assert told(alpha.wait(2)).count("publish RECALL beta") == 1
     assert told(alpha.wait(118)).count("publish RECALL beta") == 0
@@ -270,14 +274,14 @@ def test_a_recall_that_nobody_answers_is_asked_again_ever_less_often_until_there
     assert "publish RECALL beta" not in told(alpha.wait(600))
 
 
-def test_cancel_before_the_confirm_is_called_back_too() -> None:
+def test_cancel_before_confirm_sends_recall() -> None:
     _, alpha, _ = pair()
-    msg_id, publish = sending(alpha)
+    msg_id, publish = start_send(alpha)
     alpha.hand(publish)
     assert "publish RECALL beta" in told(alpha.cancel(msg_id))
 
 
-def test_cancel_of_what_is_over_says_how_it_ended() -> None:
+def test_cancel_of_finished_message_returns_its_status() -> None:
     _, alpha, beta = pair()
     msg_id, _ = brief(alpha, beta)
     row = alpha.sent(msg_id)
@@ -288,7 +292,7 @@ def test_cancel_of_what_is_over_says_how_it_ended() -> None:
     assert told(alpha.cancel(never)) == ["resolve failed(broker-blocked)"]
 
 
-def test_cancel_on_this_host_is_decided_at_once() -> None:
+def test_local_cancel_is_decided_immediately() -> None:
     _, alpha, _ = pair()
     msg_id = alpha.send("lead")
     assert told(alpha.cancel(msg_id)) == ["record recalled", "sent recalled", "resolve recalled"]
@@ -301,9 +305,9 @@ def retry(host: Host, msg_id: MsgId, body: bytes = b"do it") -> list[str]:
     return told(host.run(ask.RetryRequested(host.call(), host.sent(msg_id), body)))
 
 
-def test_a_retry_is_the_same_header_and_opens_the_row_again() -> None:
+def test_retry_reuses_header_and_reopens_row() -> None:
     _, alpha, beta = pair()
-    msg_id, publish = sending(alpha)
+    msg_id, publish = start_send(alpha)
     alpha.hand(publish)
     alpha.verdict(publish, "nacked")
     assert retry(alpha, msg_id) == ["publish SEND"]
@@ -315,7 +319,7 @@ def test_a_retry_is_the_same_header_and_opens_the_row_again() -> None:
     assert told(beta.get(alpha.signed(again)))[0] == "commit waiting"
 
 
-def test_a_refused_message_may_be_retried_once_the_trust_is_mended() -> None:
+def test_refused_message_can_be_retried() -> None:
     _, alpha, beta = pair()
     msg_id, _ = brief(alpha, beta)
     row = alpha.sent(msg_id)
@@ -323,12 +327,12 @@ def test_a_refused_message_may_be_retried_once_the_trust_is_mended() -> None:
     assert retry(alpha, msg_id) == ["publish SEND"]
 
 
-@pytest.mark.parametrize("word", ["injected", "drained", "recalled", "failed", "unconfirmed", "held"])
-def test_what_the_recipient_spoke_about_is_not_retried(word: str) -> None:
+@pytest.mark.parametrize("state", ["injected", "drained", "recalled", "failed", "unconfirmed", "held"])
+def test_message_with_delivery_receipt_cannot_be_retried(state: str) -> None:
     _, alpha, beta = pair()
     msg_id, _ = brief(alpha, beta)
     row = alpha.sent(msg_id)
-    alpha.get(outcome(beta, alpha, (row.msg_id, row.gid, row.leaf, word)))
+    alpha.get(outcome(beta, alpha, (row.msg_id, row.gid, row.leaf, state)))
     assert retry(alpha, msg_id) == ["fail 2 not-retryable"]
 
 
@@ -343,7 +347,7 @@ def test_an_expired_message_is_not_retried() -> None:
 
 def test_two_retries_at_once_publish_once() -> None:
     _, alpha, _ = pair()
-    msg_id, publish = sending(alpha)
+    msg_id, publish = start_send(alpha)
     alpha.hand(publish)
     alpha.verdict(publish, "nacked")
     stale = alpha.sent(msg_id)
@@ -352,9 +356,9 @@ def test_two_retries_at_once_publish_once() -> None:
     assert (first, second) == (["publish SEND"], ["fail 2 not-retryable"])
 
 
-def test_a_late_verdict_of_the_first_attempt_does_not_fail_the_second() -> None:
+def test_late_nack_of_first_attempt_does_not_fail_retry() -> None:
     _, alpha, _ = pair()
-    msg_id, first = sending(alpha)
+    msg_id, first = start_send(alpha)
     alpha.hand(first)
     alpha.wait(4.1)
     alpha.run(ev.LinkActive(alpha.clock.now.mono))
@@ -368,7 +372,7 @@ def test_a_late_verdict_of_the_first_attempt_does_not_fail_the_second() -> None:
 
 def test_a_confirm_of_the_second_attempt_counts_after_the_first_one_failed() -> None:
     _, alpha, _ = pair()
-    msg_id, first = sending(alpha)
+    msg_id, first = start_send(alpha)
     alpha.hand(first)
     alpha.wait(4.1)
     alpha.run(ev.LinkActive(alpha.clock.now.mono))
@@ -384,7 +388,7 @@ def test_a_confirm_of_the_second_attempt_counts_after_the_first_one_failed() -> 
 # --- idempotency
 
 
-def test_the_same_key_while_the_first_is_under_way_is_the_same_message() -> None:
+def test_repeated_key_joins_in_flight_send() -> None:
     _, alpha, _ = pair()
     alpha.send("worker@beta", key="k")
     (publish,) = alpha.taken()
@@ -399,7 +403,7 @@ def test_the_same_key_while_the_first_is_under_way_is_the_same_message() -> None
     assert alpha.out == []
 
 
-def test_the_same_key_after_the_verdict_says_how_it_stands_now() -> None:
+def test_repeated_key_returns_current_status() -> None:
     _, alpha, beta = pair()
     msg_id = alpha.send("worker@beta", key="k")
     (publish,) = alpha.taken()
@@ -411,7 +415,7 @@ def test_the_same_key_after_the_verdict_says_how_it_stands_now() -> None:
     assert told(alpha.last) == ["resolve injected"]
 
 
-def test_a_key_with_another_body_or_for_others_is_refused() -> None:
+def test_key_with_different_body_or_recipients_is_a_conflict() -> None:
     _, alpha, _ = pair()
     msg_id = alpha.send("worker@beta", key="k")
     alpha.taken()
@@ -424,7 +428,7 @@ def test_a_key_with_another_body_or_for_others_is_refused() -> None:
     assert alpha.out == []
 
 
-def test_a_key_that_only_the_store_knows_is_compared_too() -> None:
+def test_key_loaded_from_store_is_checked_for_conflicts() -> None:
     _, alpha, _ = pair()
     msg_id = alpha.send("worker@beta", key="k")
     (publish,) = alpha.taken()
@@ -438,7 +442,7 @@ def test_a_key_that_only_the_store_knows_is_compared_too() -> None:
     assert told(alpha.last) == ["fail 2 key-conflict"]
 
 
-def test_a_key_still_stands_for_its_message_when_the_recipient_is_gone() -> None:
+def test_key_still_matches_after_recipient_is_removed() -> None:
     _, _, beta = pair()
     beta.send("worker", key="k")
     beta.run(DetachRequested(beta.call(), beta.gid("worker"), True))
@@ -446,7 +450,7 @@ def test_a_key_still_stands_for_its_message_when_the_recipient_is_gone() -> None
     assert told(beta.last) == ["resolve failed(recipient-gone)"]
 
 
-def test_the_key_of_a_reply_with_another_text_or_to_another_message_is_refused() -> None:
+def test_reply_key_with_different_body_or_original_is_a_conflict() -> None:
     _, alpha, beta = pair()
     first, _ = brief(alpha, beta)
     beta.put_in(first, "worker")
@@ -458,7 +462,7 @@ def test_the_key_of_a_reply_with_another_text_or_to_another_message_is_refused()
     assert told(beta.last) == ["fail 2 key-conflict"]
 
 
-def test_a_key_of_another_sender_is_another_key() -> None:
+def test_keys_are_scoped_to_their_sender() -> None:
     _, alpha, _ = pair()
     alpha.send("worker@beta", key="k")
     alpha.send("worker@beta", key="k", sender="lead")
@@ -468,12 +472,12 @@ def test_a_key_of_another_sender_is_another_key() -> None:
 def test_a_key_for_several_recipients_is_recorded_with_all_of_their_rows() -> None:
     _, alpha, _ = pair()
     alpha.send("worker@beta", "lead", key="k")
-    words = told(alpha.last)
-    assert words[:4] == ["key", "sent accepted", "sent confirmed", "commit waiting"]
+    actions = told(alpha.last)
+    assert actions[:4] == ["key", "sent accepted", "sent confirmed", "commit waiting"]
     assert all(publish.keyed is None for publish in alpha.taken())
 
 
-def test_the_same_key_of_a_reply_is_the_same_reply() -> None:
+def test_repeated_reply_key_publishes_once() -> None:
     _, alpha, beta = pair()
     msg_id, _ = brief(alpha, beta)
     beta.put_in(msg_id, "worker")
@@ -483,10 +487,10 @@ def test_the_same_key_of_a_reply_is_the_same_reply() -> None:
     assert len([p for p in beta.taken() if p.envelope.kind == "REPLY"]) == 1
 
 
-# --- several, live, gone
+# --- multiple recipients, live sends and clean-up
 
 
-def test_several_recipients_have_one_verdict_each_and_the_call_ends_with_the_last() -> None:
+def test_multi_recipient_send_resolves_after_last_publish_result() -> None:
     _, alpha, beta = pair()
     alpha.send("worker@beta", "human@beta", "lead")
     first, second = alpha.taken()
@@ -499,7 +503,7 @@ def test_several_recipients_have_one_verdict_each_and_the_call_ends_with_the_las
     assert sorted(str(r.state) for r in accepted.rows) == ["drained", "failed", "held"]
 
 
-def test_a_live_send_to_a_silent_host_fails_at_once_and_not_while_the_session_settles() -> None:
+def test_live_send_to_unresponsive_host_fails_except_early_in_session() -> None:
     _, alpha, _ = pair()
     alpha.wait(30)
     alpha.send("worker@beta", live=True)
@@ -511,19 +515,16 @@ def test_a_live_send_to_a_silent_host_fails_at_once_and_not_while_the_session_se
     assert told(alpha.last) == ["publish SEND"]
 
 
-def test_an_unknown_recipient_is_told_with_near_matches() -> None:
+def test_unknown_recipient_error_suggests_close_match() -> None:
     _, alpha, _ = pair()
     alpha.send("worke@beta")
     (problem,) = alpha.last
     assert isinstance(problem, do.Fail)
-    assert (problem.code, problem.reason, problem.hint) == (
-        3,
-        "no-such-recipient",
-        "did you mean worker@beta?",
-    )
+    assert (problem.code, problem.reason) == (3, "no-such-recipient")
+    assert "worker@beta" in problem.hint
 
 
-def test_a_sender_that_is_gone_is_told_so() -> None:
+def test_send_from_removed_entity_fails() -> None:
     _, alpha, _ = pair()
     alpha.run(DetachRequested(alpha.call(), alpha.gid("lead"), forget=True))
     alpha.send("worker@beta", sender="lead")
@@ -541,7 +542,7 @@ def test_final_rows_leave_memory() -> None:
     assert len(alpha.gateway.components.timers._at) + len(beta.gateway.components.timers._at) < 20
 
 
-def test_an_unknown_row_leaves_memory_when_the_store_forgets_it() -> None:
+def test_unknown_row_leaves_memory_after_retention_period() -> None:
     _, alpha, _ = pair()
     alpha.send("worker@beta", expires_in_ms=60_000)
     (publish,) = alpha.taken()
@@ -551,7 +552,7 @@ def test_an_unknown_row_leaves_memory_when_the_store_forgets_it() -> None:
     assert alpha.gateway.outbox.rows == {}
 
 
-def test_timers_that_are_moved_do_not_pile_up() -> None:
+def test_rescheduled_timers_do_not_accumulate() -> None:
     _, alpha, beta = pair()
     for _ in range(300):
         msg_id, _ = brief(alpha, beta)
@@ -561,7 +562,7 @@ def test_timers_that_are_moved_do_not_pile_up() -> None:
     assert len(alpha.gateway.components.timers._heap) < 1_000
 
 
-def test_a_revoked_host_has_nothing_delivered_that_still_waits() -> None:
+def test_revoking_host_fails_its_queued_messages() -> None:
     world, alpha, beta = pair()
     first, _ = brief(alpha, beta)
     msg_id, _ = brief(alpha, beta)
@@ -582,7 +583,7 @@ def test_a_ping_is_answered_with_version_and_offset() -> None:
     assert told([do.Resolve(call, alpha.results[call])]) == ["resolve pong"]
 
 
-def test_a_refusal_ends_the_ping_that_it_answers() -> None:
+def test_refusal_resolves_pending_ping() -> None:
     world = World("alpha", "beta")
     alpha, beta = world.hosts
     beta.trust(fleet_of(("beta",)))
@@ -597,17 +598,17 @@ def test_a_refusal_ends_the_ping_that_it_answers() -> None:
 # --- bodies
 
 
-@pytest.mark.parametrize("what", ["send", "broadcast", "reply", "ask", "answer"])
+@pytest.mark.parametrize("command", ["send", "broadcast", "reply", "ask", "answer"])
 @pytest.mark.parametrize("body", [b"", b" \n\t\n"])
-def test_a_body_with_nothing_to_read_is_a_usage_error_and_nothing_is_sent(what: str, body: bytes) -> None:
+def test_blank_body_is_usage_error_and_nothing_is_sent(command: str, body: bytes) -> None:
     _, alpha, beta = pair()
     msg_id, _ = brief(alpha, beta)
     beta.put_in(msg_id, "worker")
     listening(alpha)
     question = asking(alpha, to="lead", sender="human")
     alpha.taken(), beta.taken()
-    at = beta if what == "reply" else alpha
-    match what:
+    host = beta if command == "reply" else alpha
+    match command:
         case "send":
             alpha.send("worker@beta", body=body)
         case "broadcast":
@@ -618,8 +619,17 @@ def test_a_body_with_nothing_to_read_is_a_usage_error_and_nothing_is_sent(what: 
             asking(alpha, sender="human", to="lead", body=body)
         case "answer":
             answering(alpha, question, body=body)
-    refused = list(at.results.values())[-1]
+    refused = list(host.results.values())[-1]
     assert isinstance(refused, do.Fail)
     assert (refused.code, refused.reason) == (2, "empty")
-    assert "is empty" in refused.message
-    assert not at.out
+    assert not host.out
+
+
+def test_lifetime_error_names_the_flag_for_cli_and_the_argument_for_mcp() -> None:
+    _, alpha, _ = pair()
+    alpha.send("worker@beta", expires_in_ms=365 * 86_400_000)
+    (error,) = alpha.last
+    assert isinstance(error, do.Fail)
+    assert error.reason == "lifetime"
+    assert "--expires" in error.hint
+    assert "expires_s" in error.tool_hint
