@@ -1,4 +1,4 @@
-"""Real git repositories for tests: every commit has a time and an author that the test chose."""
+"""Real git repositories for tests, with controlled commit times and authors."""
 
 from __future__ import annotations
 
@@ -9,12 +9,14 @@ from pathlib import Path
 __all__ = ("WRITTEN", "Repo")
 
 WRITTEN = 2_100_000_000_000
-"""When the message of a test was written, ms. What a test does later has later times; it is far ahead of every clock,
-so that a message which a real daemon writes now is older, too."""
+"""The time, in milliseconds, at which a test's message was written.
+
+It is far in the future, so that changes made by a test are also newer than a message from a real daemon.
+"""
 
 
 class Repo:
-    """One work tree. Times are in minutes after `WRITTEN`."""
+    """A git worktree. Times are given in minutes after `MESSAGE_TIME`."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -38,7 +40,7 @@ class Repo:
         return done.stdout.strip()
 
     def write(self, at_min: float, **files: str) -> None:
-        """`a__b_rs` is the file `a/b.rs`."""
+        """Write files with the given modification time. The keyword `a__b_rs` names the file `a/b.rs`."""
         for name, content in files.items():
             file = self.folder / name.replace("__", "/").replace("_", ".")
             file.parent.mkdir(parents=True, exist_ok=True)

@@ -1,8 +1,8 @@
-"""Files of a work tree, read so that a path from another host can do no harm.
+"""Safe reading of worktree files whose paths come from another host.
 
-Each part of a path is opened beneath the one before it and never through a symlink, so nothing outside the tree is
-reached, whoever moves things meanwhile. Only regular files of at most 4 MiB are opened at all: a pipe would wait, a
-device would do something.
+Each path component is opened relative to its parent without following symlinks, so nothing outside the worktree can be
+reached, even if files are moved concurrently. Only regular files of at most 4 MiB are opened: a pipe could block, and
+opening a device could have side effects.
 """
 
 from __future__ import annotations
@@ -20,33 +20,37 @@ from fleettrio.ids import WallMs
 __all__ = ("MOST_BYTES", "FileRead", "NotJudged", "read_file", "top_of")
 
 MOST_BYTES = 4 * 1024 * 1024
-_BENEATH = os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC
-_MOST_UP = 64
+_OPEN_FLAGS = os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC
+_MAX_ANCESTORS = 64
 
 
 class NotJudged(Exception):
-    """Nothing is said about this path; the text says why, for the person who named it."""
+    """A path cannot be fingerprinted. The message explains why to the user who gave the path."""
 
 
 class FileRead(msgspec.Struct, frozen=True):
+    """A file's content, hash and modification time."""
+
     content: bytes
     sha256: bytes
     written: WallMs
 
     def blob(self, like: str) -> str:
-        """The id that git gives to this content, in a repository with object ids like `like`."""
-        whole = b"blob %d\0" % len(self.content) + self.content
+        """Return the git blob id of the content, using the same hash algorithm as the object id `like`."""
+        blob = b"blob %d\0" % len(self.content) + self.content
         is_sha1 = len(like) == 40
-        return (hashlib.sha1(whole, usedforsecurity=False) if is_sha1 else hashlib.sha256(whole)).hexdigest()
+        return (hashlib.sha1(blob, usedforsecurity=False) if is_sha1 else hashlib.sha256(blob)).hexdigest()
 
 
 def top_of(folder: str) -> str | None:
-    """The top of the work tree that `folder` lies in, found without asking git: what its configuration says of other
-    places is nothing to go by. None: it is in no work tree."""
+    """Return the root of the worktree that contains `folder`, or None if there is none.
+
+    This does not run git, because a repository's configuration can point git at other directories.
+    """
     if not os.path.isabs(folder):
         return None
-    place = Path(os.path.realpath(folder))
-    for candidate in [place, *place.parents][:_MOST_UP]:
+    start = Path(os.path.realpath(folder))
+    for candidate in [start, *start.parents][:_MAX_ANCESTORS]:
         with contextlib.suppress(OSError):
             mode = os.lstat(candidate / ".git").st_mode
             if stat.S_ISDIR(mode) or stat.S_ISREG(mode):
@@ -55,46 +59,47 @@ def top_of(folder: str) -> str | None:
 
 
 def read_file(tree: str, path: str) -> FileRead | None:
-    """The file at `path` (`wire.causal.is_tree_path`) in `tree`; None when there is nothing. Blocks on the disk.
+    """Read `path` from the worktree `tree`, or return None if it does not exist. Blocks on disk I/O.
 
-    Raises `NotJudged` for what is no small regular file inside the tree.
+    `path` must satisfy `wire.causal.is_tree_path`. Raises `FingerprintError` unless it names a regular file of at most
+    `MAX_BYTES` inside the worktree.
     """
     try:
         with contextlib.ExitStack() as opened:
             *folders, name = path.split("/")
-            at = _open(tree, None, os.O_DIRECTORY, opened)
+            dir_fd = _open(tree, None, os.O_DIRECTORY, opened)
             for folder in folders:
-                at = _open(folder, at, os.O_DIRECTORY, opened)
-            _check(os.stat(name, dir_fd=at, follow_symlinks=False), path)
-            file = _open(name, at, os.O_NONBLOCK | os.O_NOCTTY, opened)
-            facts = os.fstat(file)
-            _check(facts, path)
-            content = _read(file, path)
+                dir_fd = _open(folder, dir_fd, os.O_DIRECTORY, opened)
+            _check(os.stat(name, dir_fd=dir_fd, follow_symlinks=False), path)
+            fd = _open(name, dir_fd, os.O_NONBLOCK | os.O_NOCTTY, opened)
+            info = os.fstat(fd)
+            _check(info, path)
+            content = _read(fd, path)
     except FileNotFoundError:
         return None
-    except OSError as error:  # a symlink on the way, a folder that is a file, no rights
-        raise NotJudged(f"{path} cannot be read as a file of the work tree ({error.strerror})") from None
-    return FileRead(content, hashlib.sha256(content).digest(), WallMs(facts.st_mtime_ns // 1_000_000))
+    except OSError as error:  # a symlink in the path, a file in place of a directory, or no permission
+        raise NotJudged(f"cannot read {path} as a file inside the worktree: {error.strerror}") from None
+    return FileRead(content, hashlib.sha256(content).digest(), WallMs(info.st_mtime_ns // 1_000_000))
 
 
-def _open(name: str, at: int | None, flags: int, opened: contextlib.ExitStack) -> int:
-    number = os.open(name, _BENEATH | flags, dir_fd=at)
-    opened.callback(os.close, number)
-    return number
+def _open(name: str, dir_fd: int | None, flags: int, opened: contextlib.ExitStack) -> int:
+    fd = os.open(name, _OPEN_FLAGS | flags, dir_fd=dir_fd)
+    opened.callback(os.close, fd)
+    return fd
 
 
-def _check(facts: os.stat_result, path: str) -> None:
-    if not stat.S_ISREG(facts.st_mode):
+def _check(info: os.stat_result, path: str) -> None:
+    if not stat.S_ISREG(info.st_mode):
         raise NotJudged(f"{path} is not a regular file")
-    if facts.st_size > MOST_BYTES:
-        raise NotJudged(f"{path} is over {MOST_BYTES // 1024 // 1024} MiB")
+    if info.st_size > MOST_BYTES:
+        raise NotJudged(f"{path} is larger than {MOST_BYTES // 1024 // 1024} MiB")
 
 
-def _read(file: int, path: str) -> bytes:
+def _read(fd: int, path: str) -> bytes:
     parts, size = [], 0
-    while part := os.read(file, 1024 * 1024):
+    while part := os.read(fd, 1024 * 1024):
         parts.append(part)
         size += len(part)
         if size > MOST_BYTES:
-            raise NotJudged(f"{path} is over {MOST_BYTES // 1024 // 1024} MiB")
+            raise NotJudged(f"{path} is larger than {MOST_BYTES // 1024 // 1024} MiB")
     return b"".join(parts)
