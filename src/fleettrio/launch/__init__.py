@@ -1,1 +1,5 @@
-"""How agents are started on this host, found again, and ended."""
+"""Starting and stopping spawned agents on this host.
+
+`launcher` is the entry point. `ready` waits for a new agent to accept messages, `worktree` gives it a private git
+worktree, and `herdr` runs it in the herdr multiplexer instead of tmux.
+"""

@@ -1,4 +1,4 @@
-"""Why an agent could not be started."""
+"""The exception raised when an agent cannot be started."""
 
 from __future__ import annotations
 
@@ -8,8 +8,11 @@ __all__ = ("LaunchError",)
 
 
 class LaunchError(FleetTrioError):
-    """An agent was not started, or did not get ready. `reason` is one word for it: `cwd worktree command runtime died
-    limit`; `screen` has the last lines that it showed, as it showed them: clean them before anybody sees them."""
+    """An agent failed to start or to become ready.
+
+    `reason` is a code such as `cwd`, `worktree`, `command`, `runtime`, `died` or `limit`. `screen` holds the last lines
+    of the agent's terminal. They are raw, so sanitise them before displaying them.
+    """
 
     def __init__(self, reason: str, message: str, *, screen: tuple[str, ...] = ()) -> None:
         super().__init__(message)

@@ -1,13 +1,13 @@
-"""Readiness: how an agent that was just started shows that it can take a message.
+"""Readiness checks for a newly started agent, selected by the profile's `ready` key.
 
-| gate | ready when |
+| `ready` | The agent can accept a message when |
 |---|---|
-| `hook` | its state is seen: a report of its own, or what its screen says |
-| `quiet` | its screen did not change for a while, and there is something on it |
-| `pattern` | a text is on its screen |
-| `port` | it listens on a port of this machine |
+| `hook` | its state is known, from its own report or from its screen |
+| `quiet` | its screen is not blank and has not changed for `quiet_s` |
+| `pattern` | its screen matches a regular expression |
+| `port` | it listens on a local port |
 
-A program that ended is never ready, whatever its screen says.
+A program that has exited is never ready, whatever its screen shows.
 """
 
 from __future__ import annotations
@@ -27,26 +27,26 @@ POLL_S = 0.1
 
 
 async def until_ready(
-    profile: Profile, look: Callable[[], Awaitable[Screen | None]], has_state: Callable[[], Awaitable[bool]]
+    profile: Profile, snapshot: Callable[[], Awaitable[Screen | None]], has_state: Callable[[], Awaitable[bool]]
 ) -> None:
-    """Return once the agent is ready by its profile's gate. `look` gives its screen, None once its pane is gone.
+    """Wait until the agent passes its profile's readiness check.
 
-    Raises `LaunchError` when it ended, and when it is not ready within the profile's limit.
-    Cancelled, nothing was changed.
+    `snapshot` returns the agent's screen, or None once its pane is gone. Raises `LaunchError` if the agent exits or is
+    not ready within the profile's time limit. Cancellation has no side effects.
     """
-    gate = _Gate(profile, has_state)
+    check = _ReadinessCheck(profile, has_state)
     with trio.move_on_after(profile.limit_s):
         while True:
-            screen = await look()
+            screen = await snapshot()
             if screen is None or screen.facts.dead:
-                raise LaunchError("died", "it ended before it was ready")
-            if await gate.is_open(screen):
+                raise LaunchError("died", "the agent exited before it was ready")
+            if await check.passes(screen):
                 return
             await trio.sleep(POLL_S)
-    raise LaunchError("limit", f"not ready within {profile.limit_s:g} s: {gate.missing}")
+    raise LaunchError("limit", f"the agent was not ready within {profile.limit_s:g} s: {check.failure}")
 
 
-class _Gate:
+class _ReadinessCheck:
     def __init__(self, profile: Profile, has_state: Callable[[], Awaitable[bool]]) -> None:
         self._profile = profile
         self._has_state = has_state
@@ -55,27 +55,27 @@ class _Gate:
         self._since = trio.current_time()
 
     @property
-    def missing(self) -> str:
+    def failure(self) -> str:
         match self._profile.ready:
             case "quiet":
-                return f"its screen did not rest for {self._profile.quiet_s:g} s"
+                return f"its screen was blank or never stayed unchanged for {self._profile.quiet_s:g} s"
             case "pattern":
-                return f"{self._profile.pattern!r} was not on its screen"
+                return f"{self._profile.pattern!r} did not appear on its screen"
             case "port":
-                return f"nothing listened on port {self._profile.port}"
-        return "its state was not seen"
+                return f"nothing was listening on port {self._profile.port}"
+        return "its state could not be determined"
 
-    async def is_open(self, screen: Screen) -> bool:
+    async def passes(self, screen: Screen) -> bool:
         match self._profile.ready:
             case "quiet":
-                return self._rests(screen)
+                return self._is_quiet(screen)
             case "pattern":
                 return self._pattern.search("\n".join(screen.lines)) is not None
             case "port":
                 return await listens(self._profile.port)
         return await self._has_state()
 
-    def _rests(self, screen: Screen) -> bool:
+    def _is_quiet(self, screen: Screen) -> bool:
         now = trio.current_time()
         if screen.lines != self._lines or not any(line.strip() for line in screen.lines):
             self._lines, self._since = screen.lines, now
@@ -83,7 +83,7 @@ class _Gate:
 
 
 async def listens(port: int) -> bool:
-    """Whether something on this machine takes connections on `port`."""
+    """Return whether a local program accepts connections on `port`."""
     for host in ("127.0.0.1", "::1"):
         try:
             with trio.fail_after(1):

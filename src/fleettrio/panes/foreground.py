@@ -1,8 +1,8 @@
-"""Which program has a pane's terminal right now: told from the kernel where it says so (Linux), else not at all.
+"""Detection of a terminal's foreground program (through /proc on Linux) and of its input mode.
 
-An agent that ended leaves its shell at the prompt. A message pasted there would be run as commands, so an interactive
-shell must be told from an agent that happens to be a shell script. Whether the terminal itself collects lines is asked
-of the terminal: what such a program gets beyond `MOST_OF_A_LINE` bytes of one line is thrown away without a word.
+An agent that exits leaves its shell at the prompt, where a pasted message would be executed as commands. An interactive
+shell must therefore be distinguished from an agent that happens to be a shell script. The input mode matters because a
+terminal in canonical mode silently discards everything beyond `MAX_CANONICAL_LINE` bytes of a line.
 """
 
 from __future__ import annotations
@@ -21,51 +21,53 @@ __all__ = ("MOST_OF_A_LINE", "Foreground", "foreground", "takes_lines", "unwrapp
 
 INTERPRETERS = frozenset({"bun", "node", "nodejs", "python"})
 MOST_OF_A_LINE = 4_095 if sys.platform == "linux" else 1_023
-"""Bytes that the system keeps of one line."""
+"""Maximum bytes per input line that the kernel keeps in canonical mode."""
 
 SHELLS = frozenset({"ash", "bash", "csh", "dash", "elvish", "fish", "ksh", "mksh", "nu", "sh", "tcsh", "xonsh", "zsh"})
 
 
 class Foreground(msgspec.Struct, frozen=True):
+    """The program that currently receives a terminal's input."""
+
     group: int
-    """Process group that has the terminal, 0 when unknown."""
+    """The foreground process group, or 0 if unknown."""
     at_shell_prompt: bool
     words: tuple[str, ...] = ()
-    """Names of its program: its file, and the script where that file is an interpreter."""
+    """The file name of the executable, followed by that of the script if the executable is an interpreter."""
 
 
 def foreground(facts: PaneFacts) -> Foreground:
-    """Who reads what is typed into the pane. Reads two small files of /proc; never raises."""
+    """Identify the program that receives the pane's input. Reads two small /proc files and never raises."""
     try:
-        # Field 8 of stat; the name in field 2 may hold blanks and brackets, so count from its end.
+        # Read field 8 of stat. The name in field 2 may contain spaces and brackets, so count from its end.
         stat = Path(f"/proc/{facts.pid}/stat").read_text("utf-8", "replace")
         group = int(stat.rpartition(")")[2].split()[5])
         argv = Path(f"/proc/{group}/cmdline").read_text("utf-8", "replace").rstrip("\0").split("\0")
     except (OSError, ValueError, IndexError):
         return Foreground(0, unwrapped(facts.command.lstrip("-")) in SHELLS, (facts.command,))
     name = unwrapped(argv[0].rpartition("/")[2].lstrip("-"))
-    # `sh -c …` and `bash script` are programs; a shell with nothing but flags is one that waits for commands.
-    is_bare = all(word.startswith("-") for word in argv[1:]) and "-c" not in argv
-    words = argv[:1]
+    # `sh -c …` and `bash script` run programs. A shell that was given only flags is interactive.
+    is_interactive = all(arg.startswith("-") for arg in argv[1:]) and "-c" not in argv
+    names = argv[:1]
     if name.rstrip("0123456789.") in INTERPRETERS:
-        words += [word for word in argv[1:] if not word.startswith("-")][:1]
-    return Foreground(group, name in SHELLS and is_bare, tuple(word.rpartition("/")[2] for word in words))
+        names += [arg for arg in argv[1:] if not arg.startswith("-")][:1]
+    return Foreground(group, name in SHELLS and is_interactive, tuple(arg.rpartition("/")[2] for arg in names))
 
 
 def unwrapped(name: str) -> str:
-    """A program's name without what packagers add: `.claude-unwrapped` (Nix) and `claude.exe` (npm) are `claude`."""
+    """Strip packaging affixes from a program name: `.claude-unwrapped` (Nix) and `claude.exe` (npm) give `claude`."""
     return re.sub(r"(?:-(?:un)?wrapped_*|[.-](?:real|bin)|\.exe|\.[cm]?js)+$", "", name.lstrip("."))
 
 
 def takes_lines(tty: str) -> bool:
-    """Whether the terminal hands out whole lines (canonical mode), and so knows no paste. Never raises."""
+    """Return whether the terminal is in canonical (line-buffered) mode, which rules out pasting. Never raises."""
     try:
-        number = os.open(tty, os.O_RDONLY | os.O_NOCTTY | os.O_NONBLOCK | os.O_CLOEXEC)
+        fd = os.open(tty, os.O_RDONLY | os.O_NOCTTY | os.O_NONBLOCK | os.O_CLOEXEC)
     except OSError:
         return False
     try:
-        return bool(termios.tcgetattr(number)[3] & termios.ICANON)
+        return bool(termios.tcgetattr(fd)[3] & termios.ICANON)
     except termios.error:
         return False
     finally:
-        os.close(number)
+        os.close(fd)

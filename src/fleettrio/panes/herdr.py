@@ -1,21 +1,17 @@
-"""Driver of herdr, a terminal multiplexer that knows of agents: what it is asked, over its socket (`herdrsocket`).
+"""Client for the socket API of herdr, a terminal multiplexer with built-in support for coding agents.
 
-Rules, each one a way in which herdr surprises:
+Each request uses its own connection, which the server closes after responding. A request that waits keeps it open.
+Sockets owned by other users are rejected.
 
-- An agent's pane id changes when the pane is moved to another workspace; its terminal's id does not.
-- Agent methods accept a pane id or a name, but no terminal id: `agent.list` gives a terminal's current pane.
+Behaviour of herdr that this module and its callers must allow for:
+
+- An agent's pane id changes when the pane moves to another workspace. Its terminal id does not.
+- Agent methods accept a pane id or a name, but no terminal id. `agent.list` gives a terminal's current pane.
 - `pane.process_info` leaves the tty unset, so it is derived from the shell's pid.
-- Text is passed on as it is, also what ends a paste: whoever gives it has cleaned it.
-- Older servers prompt an agent that is blocked, and Enter would answer its dialog: the status is asked first.
-- A prompt that was written and had no effect (`agent_prompt_stalled`), and an agent lost while it was waited for, are
-  errors as well.
-
-The socket of a herdr server: one request a connection, an answer or an error.
-
-Rules:
-1. The server closes a connection after its answer. A wait holds it open.
-2. Not every error says that nothing was done: only `NOTHING_DONE` are proof of that.
-3. The socket of another user is nobody's server.
+- Text is forwarded unchanged, including the sequence that ends a paste, so callers must sanitise it.
+- Older servers will prompt a blocked agent, and Enter would then answer its dialog. Check the status first.
+- An error does not imply that nothing happened. A prompt that was written but had no effect (`agent_prompt_stalled`)
+  and an agent that disappeared during the wait are errors too. Only `NO_EFFECT_CODES` prove that nothing was written.
 """
 
 from __future__ import annotations
@@ -34,9 +30,9 @@ from fleettrio.panes.terminal import PaneFacts, Screen
 from fleettrio.panes.tty import tty_of
 
 __all__ = (
-    "ANSWER_LIMIT_S",
     "MOST_SENT",
-    "NOTHING_DONE",
+    "NO_EFFECT_CODES",
+    "RESPONSE_TIMEOUT_S",
     "Herdr",
     "HerdrAgent",
     "HerdrError",
@@ -47,13 +43,13 @@ __all__ = (
     "target_of",
 )
 
-ANSWER_LIMIT_S = 10.0
-"""For everything that does not wait; the server's own bound is 5 s."""
+RESPONSE_TIMEOUT_S = 10.0
+"""Timeout for requests that do not wait. The server's own timeout is 5 s."""
 MOST_SENT = 1024 * 1024
-"""Bytes of a request: the server refuses a longer first line."""
-MOST_READ = 4 * 1024 * 1024
+"""The server rejects a longer request line."""
+MAX_RESPONSE_BYTES = 4 * 1024 * 1024
 
-NOTHING_DONE = frozenset(
+NO_EFFECT_CODES = frozenset(
     {
         "agent_blocked",
         "agent_launch_pending",
@@ -66,7 +62,7 @@ NOTHING_DONE = frozenset(
         "too_long",
     }
 )
-"""Codes of errors that come before the first byte."""
+"""Codes of the errors that occur before any byte is written to the terminal."""
 
 T = TypeVar("T")
 
@@ -74,7 +70,10 @@ STATUSES = ("idle", "working", "blocked", "done", "unknown")
 
 
 class HerdrError(FleetTrioError):
-    """herdr said no, or could not be asked. `code` is its word, or `server_unavailable`, `malformed`, `too_slow`."""
+    """A herdr request failed.
+
+    `code` is herdr's own error code, or a client-side one such as `server_unavailable`, `malformed` or `too_slow`.
+    """
 
     def __init__(self, code: str, message: str, *, hint: str = "") -> None:
         super().__init__(message, hint=hint)
@@ -82,7 +81,7 @@ class HerdrError(FleetTrioError):
 
     @property
     def may_have_run(self) -> bool:
-        return self.code not in NOTHING_DONE
+        return self.code not in NO_EFFECT_CODES
 
 
 class _Error(msgspec.Struct):
@@ -90,35 +89,37 @@ class _Error(msgspec.Struct):
     message: str = ""
 
 
-class _Answer(msgspec.Struct):
+class _Response(msgspec.Struct):
     id: str
     result: msgspec.Raw = msgspec.Raw()
     error: _Error | None = None
 
 
 class HerdrSocket:
+    """Sends JSON requests to herdr's Unix socket, one per connection."""
+
     def __init__(self, path: str) -> None:
         self._path = path
 
-    async def ask(
-        self, method: str, params: Mapping[str, object], shape: type[T], limit_s: float = ANSWER_LIMIT_S
+    async def call(
+        self, method: str, params: Mapping[str, object], result_type: type[T], limit_s: float = RESPONSE_TIMEOUT_S
     ) -> T:
-        """The result of `method`, as `shape`. Raises `HerdrError`. Cancelled, it may have been done."""
-        wanted = secrets.token_hex(8)
-        request = msgspec.json.encode({"id": wanted, "method": method, "params": params}) + b"\n"
+        """Call `method` and decode its result. Raises `HerdrError`. A cancelled call may still take effect."""
+        request_id = secrets.token_hex(8)
+        request = msgspec.json.encode({"id": request_id, "method": method, "params": params}) + b"\n"
         if len(request) > MOST_SENT:
-            raise HerdrError("too_long", f"herdr takes {MOST_SENT} bytes at once, this is {len(request)}")
+            raise HerdrError("too_long", f"the request has {len(request)} bytes, but herdr accepts at most {MOST_SENT}")
         line = await self._exchange(method, request, limit_s)
         try:
-            answer = msgspec.json.decode(line, type=_Answer)
-            if answer.error is not None:
-                # A request that was no good may come back without its id.
-                raise HerdrError(answer.error.code, f"herdr: {answer.error.message or answer.error.code}")
-            if answer.id != wanted:
-                raise HerdrError("malformed", f"herdr answered {method} with another request's answer")
-            return msgspec.json.decode(answer.result, type=shape)
+            response = msgspec.json.decode(line, type=_Response)
+            if response.error is not None:
+                # Check errors first: the response to an invalid request may lack its id.
+                raise HerdrError(response.error.code, f"herdr: {response.error.message or response.error.code}")
+            if response.id != request_id:
+                raise HerdrError("malformed", f"herdr's response to {method} has the wrong request id")
+            return msgspec.json.decode(response.result, type=result_type)
         except msgspec.MsgspecError as error:
-            raise HerdrError("malformed", f"herdr's answer to {method} is not what it should be: {error}") from error
+            raise HerdrError("malformed", f"herdr sent an invalid response to {method}: {error}") from error
 
     async def _exchange(self, method: str, request: bytes, limit_s: float) -> bytes:
         stream = await self._connect()
@@ -126,43 +127,43 @@ class HerdrSocket:
             try:
                 with trio.fail_after(limit_s):
                     await stream.send_all(request)
-                    return await _line(stream)
+                    return await _read_line(stream)
             except trio.TooSlowError as error:
-                raise HerdrError("too_slow", f"herdr did not answer {method} within {limit_s:g} s") from error
+                raise HerdrError("too_slow", f"herdr did not respond to {method} within {limit_s:g} s") from error
             except (OSError, trio.BrokenResourceError) as error:
-                raise HerdrError("malformed", f"herdr ended the connection in the middle of {method}") from error
+                raise HerdrError("malformed", f"herdr closed the connection during {method}") from error
 
     async def _connect(self) -> trio.SocketStream:
         try:
             if os.stat(self._path).st_uid != os.getuid():
-                raise HerdrError("server_unavailable", f"the socket {self._path} is another user's")
-            with trio.fail_after(ANSWER_LIMIT_S):
+                raise HerdrError("server_unavailable", f"the socket {self._path} belongs to another user")
+            with trio.fail_after(RESPONSE_TIMEOUT_S):
                 return await trio.open_unix_socket(self._path)
         except (OSError, ValueError, trio.TooSlowError) as error:
             raise HerdrError(
                 "server_unavailable",
-                f"no herdr server answers at {self._path}",
+                f"cannot connect to herdr at {self._path}",
                 hint="start herdr, or give its socket: --herdr SOCKET#TERMINAL",
             ) from error
 
 
-async def _line(stream: trio.SocketStream) -> bytes:
+async def _read_line(stream: trio.SocketStream) -> bytes:
     data = bytearray()
     while chunk := await stream.receive_some(65_536):
         data += chunk
         if b"\n" in chunk:
             return bytes(data.partition(b"\n")[0])
-        if len(data) > MOST_READ:
-            raise HerdrError("malformed", f"herdr's answer is longer than {MOST_READ} bytes")
+        if len(data) > MAX_RESPONSE_BYTES:
+            raise HerdrError("malformed", f"herdr's response is longer than {MAX_RESPONSE_BYTES} bytes")
     if not data:
-        raise HerdrError("malformed", "herdr closed the connection without an answer")
+        raise HerdrError("malformed", "herdr closed the connection without responding")
     return bytes(data)
 
 
 def socket_of(env: Mapping[str, str]) -> str:
-    """Where herdr's socket is by its own rules: named whole, by a session's name, or the usual one."""
-    if whole := env.get("HERDR_SOCKET_PATH"):
-        return whole
+    """Locate the socket as herdr does: by `HERDR_SOCKET_PATH`, then by `HERDR_SESSION`, then at the default path."""
+    if path := env.get("HERDR_SOCKET_PATH"):
+        return path
     base = Path(env.get("XDG_CONFIG_HOME") or Path(env.get("HOME") or Path.home()) / ".config") / "herdr"
     session = env.get("HERDR_SESSION", "")
     return str(base / "sessions" / session / "herdr.sock" if session not in ("", "default") else base / "herdr.sock")
@@ -173,7 +174,7 @@ class _Session(msgspec.Struct):
 
 
 class HerdrAgent(msgspec.Struct):
-    """One agent, as far as we need to know it; what else herdr says is passed over."""
+    """The fields of herdr's agent record that fleettrio uses."""
 
     terminal_id: str
     pane_id: str
@@ -189,12 +190,12 @@ class HerdrAgent(msgspec.Struct):
 
     @property
     def session(self) -> str:
-        """What the harness calls its session; empty when herdr does not know it."""
+        """The harness's session id, or "" if herdr does not know it."""
         return self.agent_session.value if self.agent_session else ""
 
 
 class HerdrProcess(msgspec.Struct):
-    """What runs in a pane: its first process and its terminal."""
+    """The initial process and the terminal device of a pane."""
 
     shell_pid: int | None = None
     tty: str | None = None
@@ -205,6 +206,8 @@ class _Pane(msgspec.Struct):
 
 
 class HerdrWorkspace(msgspec.Struct):
+    """A herdr workspace, which is a labelled group of panes."""
+
     workspace_id: str
     label: str = ""
 
@@ -243,47 +246,48 @@ class _Workspaces(msgspec.Struct):
 
 
 class Herdr:
-    """The herdr server behind `socket`. Calls are independent; each one is bounded and raises `HerdrError`.
+    """Client for the herdr server at `socket`.
 
-    Cancelled, a call that changes something may have been done.
+    Calls are independent of each other. Each has a timeout and can raise `HerdrError`. A cancelled call may still take
+    effect.
     """
 
     def __init__(self, socket: str) -> None:
         self.socket = socket
-        self._ask = HerdrSocket(socket).ask
+        self._call = HerdrSocket(socket).call
 
     async def ping(self) -> str:
-        """The server's version."""
-        return (await self._ask("ping", {}, _Pong)).version
+        """Return the server's version."""
+        return (await self._call("ping", {}, _Pong)).version
 
     async def agents(self) -> list[HerdrAgent]:
-        return (await self._ask("agent.list", {}, _Agents)).agents
+        return (await self._call("agent.list", {}, _Agents)).agents
 
     async def agent(self, target: str) -> HerdrAgent:
-        """By terminal id, pane id or name."""
+        """Look up an agent by terminal id, pane id or name."""
         listed = next((agent for agent in await self.agents() if agent.terminal_id == target), None)
-        found = (await self._ask("agent.get", {"target": listed.pane_id if listed else target}, _OneAgent)).agent
+        found = (await self._call("agent.get", {"target": listed.pane_id if listed else target}, _OneAgent)).agent
         return listed if listed and found.terminal_id != target else found
 
     async def prompt(self, agent: HerdrAgent, text: str, limit_s: float) -> HerdrAgent:
-        """Paste and submit `text`; the agent as it was when its state had changed after that."""
-        # Bounds of 5 s or less would be told as a time-out of the wait, not as a prompt without effect.
+        """Paste and submit `text`, wait for the agent's state to change, and return its updated record."""
+        # With a timeout of 5 s or less, herdr would report a stalled prompt as an ordinary timeout.
         wait = {"until": list(STATUSES), "timeout_ms": int(max(limit_s, 5.5) * 1000)}
         params = {"target": agent.pane_id, "text": text, "wait": wait}
-        after = (await self._ask("agent.prompt", params, _OneAgent, limit_s + ANSWER_LIMIT_S)).agent
+        after = (await self._call("agent.prompt", params, _OneAgent, limit_s + RESPONSE_TIMEOUT_S)).agent
         if after.terminal_id != agent.terminal_id:
             raise HerdrError("terminal_changed", f"herdr's pane {agent.pane_id} now holds another terminal")
         return after
 
     @staticmethod
     def fits(text: str) -> bool:
-        """Whether `prompt` can carry `text`."""
+        """Return whether `text` is small enough for `prompt`."""
         return len(msgspec.json.encode(text)) < MOST_SENT - 1024
 
     async def look(self, agent: HerdrAgent) -> Screen:
-        """What is on the agent's screen, as of any pane; sizes and the cursor are not told."""
+        """Return the agent's screen. herdr does not report the pane size or the cursor position."""
         params = {"target": agent.pane_id, "source": "visible", "format": "text"}
-        text = (await self._ask("agent.read", params, _Read)).read.text
+        text = (await self._call("agent.read", params, _Read)).read.text
         lines = tuple(line.rstrip(" ") for line in text.split("\n"))
         facts = PaneFacts(
             pane=agent.pane_id,
@@ -302,37 +306,37 @@ class Herdr:
         return Screen(facts, lines)
 
     async def process(self, pane: str) -> HerdrProcess:
-        process = (await self._ask("pane.process_info", {"pane_id": pane}, _ProcessInfo)).process_info
+        process = (await self._call("pane.process_info", {"pane_id": pane}, _ProcessInfo)).process_info
         if process.shell_pid and not process.tty:
             process.tty = await trio.to_thread.run_sync(tty_of, process.shell_pid)
         return process
 
     async def open_workspace(self, label: str, cwd: str, env: Mapping[str, str]) -> tuple[HerdrWorkspace, str]:
-        """A workspace with one shell in it, and the id of its pane. Its programs get `env` beside the server's own."""
+        """Create a workspace with one shell and return it with its pane id. `env` extends the server's environment."""
         params = {"label": label, "cwd": cwd, "env": dict(env), "focus": False}
-        made = await self._ask("workspace.create", params, _Created)
-        return made.workspace, made.root_pane.pane_id
+        created = await self._call("workspace.create", params, _Created)
+        return created.workspace, created.root_pane.pane_id
 
     async def start(self, name: str, kind: str, pane: str, args: list[str], limit_s: float) -> HerdrAgent:
-        """Start an agent of a kind that herdr knows in the shell of `pane`."""
-        bound = min(max(limit_s, 3.5), 300.0)
-        params = {"name": name, "kind": kind, "pane_id": pane, "args": args, "timeout_ms": int(bound * 1000)}
-        return (await self._ask("agent.start", params, _OneAgent, bound + ANSWER_LIMIT_S)).agent
+        """Start an agent in the shell of `pane`. `kind` must be one that herdr supports."""
+        timeout_s = min(max(limit_s, 3.5), 300.0)
+        params = {"name": name, "kind": kind, "pane_id": pane, "args": args, "timeout_ms": int(timeout_s * 1000)}
+        return (await self._call("agent.start", params, _OneAgent, timeout_s + RESPONSE_TIMEOUT_S)).agent
 
     async def workspaces(self) -> list[HerdrWorkspace]:
-        return (await self._ask("workspace.list", {}, _Workspaces)).workspaces
+        return (await self._call("workspace.list", {}, _Workspaces)).workspaces
 
     async def close_workspace(self, workspace: str) -> None:
-        """Close it; what runs in it is hung up."""
-        await self._ask("workspace.close", {"workspace_id": workspace}, dict[str, Any])
+        """Close a workspace, which hangs up the programs in it."""
+        await self._call("workspace.close", {"workspace_id": workspace}, dict[str, Any])
 
 
 def target_of(target: str) -> tuple[str, str]:
-    """`SOCKET#TERMINAL` as (socket, terminal id). Raises `ConfigError` for anything else."""
+    """Split `SOCKET#TERMINAL` into the socket path and terminal id. Raises `ConfigError` if it is malformed."""
     socket, _, terminal = target.rpartition("#")
     if not socket.startswith("/") or not terminal or not terminal.isprintable():
         raise ConfigError(
-            [f"{target!r} is not an agent of herdr"],
-            hint="fleettrio attach --herdr TERMINAL finds it and writes the rest",
+            [f"{target!r} is not a herdr target of the form SOCKET#TERMINAL"],
+            hint="run `fleettrio attach --herdr TERMINAL`, which finds the socket for you",
         )
     return socket, terminal

@@ -1,7 +1,7 @@
-"""Processes that outlive the daemon: started in a scope of their own, known by pid and start time, ended whole.
+"""Tracking and termination of processes that outlive the daemon.
 
-A process is named by its pid *and* the moment it started: pids are used again, and nothing here ever signals or adopts
-a process that is not the very one that was started.
+Pids are reused, so a process is identified by its pid *and* its start time. This module never signals or adopts a
+process other than the one that was originally started.
 """
 
 from __future__ import annotations
@@ -17,21 +17,21 @@ import trio
 
 __all__ = ("Process", "end_process", "process_of", "scope_prefix")
 
-POLITE_S = 5.0
-"""From the hang-up to the kill."""
+GRACE_PERIOD_S = 5.0
+"""Grace period between SIGHUP/SIGTERM and SIGKILL."""
 POLL_S = 0.05
 _PROC = Path("/proc")
 
 
 class Process(msgspec.Struct, frozen=True):
-    """One process; `started` is field 22 of /proc/PID/stat, in ticks since boot (0 where there is no /proc)."""
+    """A process identity. `started` is field 22 of /proc/PID/stat, in ticks since boot, or 0 without /proc."""
 
     pid: int
     started: int
 
     @property
     def is_alive(self) -> bool:
-        """Whether it, and not another one with its pid, still runs. Reads one small file."""
+        """Whether this process, rather than another with the same pid, is still running. Reads one small file."""
         stat = _stat(self.pid)
         return stat is not None and stat.started == self.started and not stat.is_zombie
 
@@ -43,15 +43,15 @@ class _Stat(msgspec.Struct, frozen=True):
 
 
 def process_of(pid: int) -> Process | None:
-    """The process that has `pid` now; None when there is none."""
+    """Return the running process with this pid, or None."""
     stat = _stat(pid) if pid > 1 else None
     return Process(pid, stat.started) if stat is not None and not stat.is_zombie else None
 
 
 def scope_prefix(env: Mapping[str, str]) -> tuple[str, ...]:
-    """What to put in front of a command so that systemd keeps it in a scope of its own; empty where none runs.
+    """Return the command prefix that runs a program in its own systemd scope, or () without systemd.
 
-    Without it the service manager would end agents together with the daemon's unit.
+    Without a separate scope, systemd would kill agents when it stops the daemon's unit.
     """
     runtime = env.get("XDG_RUNTIME_DIR", "")
     if not runtime or not (Path(runtime) / "systemd" / "private").exists():
@@ -63,26 +63,29 @@ def scope_prefix(env: Mapping[str, str]) -> tuple[str, ...]:
 
 
 async def end_process(process: Process) -> None:
-    """End `process` and all of its session: hang up, then, after a bound, kill. Cancelled, it may still run."""
+    """Terminate `process` and its whole session, using SIGKILL after a grace period.
+
+    After cancellation the processes may still be running.
+    """
     _signal_session(process, signal.SIGHUP)
     _signal_session(process, signal.SIGTERM)
-    with trio.move_on_after(POLITE_S):
-        while process.is_alive or any(_members(process)):  # noqa: ASYNC110 - a process that is no child tells nobody
+    with trio.move_on_after(GRACE_PERIOD_S):
+        while process.is_alive or any(_members(process)):  # noqa: ASYNC110 - only child processes can be awaited
             await trio.sleep(POLL_S)
         return
     _signal_session(process, signal.SIGKILL)
 
 
-def _signal_session(process: Process, number: signal.Signals) -> None:
+def _signal_session(process: Process, signum: signal.Signals) -> None:
     for pid in {process.pid, *_members(process)} if process.is_alive else set(_members(process)):
         try:
-            os.kill(pid, number)
+            os.kill(pid, signum)
         except (ProcessLookupError, PermissionError):
             continue
 
 
 def _members(process: Process) -> Iterator[int]:
-    """Processes of the session that `process` leads. A session's id is no new process's pid while it has members."""
+    """Yield the pids in the session that `process` leads. The kernel does not reuse the id of a non-empty session."""
     leader = _stat(process.pid)
     if leader is not None and leader.started != process.started:
         return
@@ -97,7 +100,7 @@ def _stat(pid: int) -> _Stat | None:
         return _stat_without_proc(pid)
     try:
         text = (_PROC / str(pid) / "stat").read_bytes()
-        # The program's name in field 2 may hold blanks and brackets: count from its end.
+        # The name in field 2 may contain spaces and brackets, so count fields from its end.
         fields = text.rpartition(b")")[2].split()
         return _Stat(int(fields[19]), int(fields[3]), fields[0] == b"Z")
     except (OSError, ValueError, IndexError):
@@ -105,7 +108,7 @@ def _stat(pid: int) -> _Stat | None:
 
 
 def _stat_without_proc(pid: int) -> _Stat | None:
-    """Elsewhere than on Linux a start time cannot be read without another program: the pid alone has to do."""
+    """Identify a process by pid alone. Outside Linux, reading its start time would require another program."""
     try:
         return _Stat(0, os.getsid(pid), False)
     except OSError:

@@ -1,4 +1,4 @@
-"""What a terminal multiplexer says of one terminal, whichever it is, and what can go wrong in asking it."""
+"""Types that describe a terminal, independent of the multiplexer that hosts it."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from fleettrio.errors import FleetTrioError
 __all__ = ("EnterForm", "PaneFacts", "Screen", "TerminalError")
 
 EnterForm = Literal["Enter", "C-m"]
-"""By the key's name, or as the control key that is the same: some programs know only one of them."""
+"""Enter as a named key or as the equivalent control key. Some programs accept only one of the two."""
 
 
 class TerminalError(FleetTrioError):
-    """A multiplexer could not be asked. `may_have_run` is False when it is certain that nothing was done."""
+    """A multiplexer command failed. `may_have_run` is False if it certainly had no effect."""
 
     def __init__(self, message: str, *, may_have_run: bool = False, hint: str = "") -> None:
         super().__init__(message, hint=hint)
@@ -23,11 +23,11 @@ class TerminalError(FleetTrioError):
 
 
 class PaneFacts(msgspec.Struct, frozen=True, kw_only=True):
-    """What is known of one terminal. What a multiplexer cannot tell is left as it is."""
+    """Metadata of a terminal. Fields that a multiplexer cannot report keep their defaults."""
 
     pane: str
     pid: int
-    """The process that was started in it."""
+    """The pane's initial process."""
     tty: str
     width: int
     height: int
@@ -35,18 +35,18 @@ class PaneFacts(msgspec.Struct, frozen=True, kw_only=True):
     cursor_y: int
     dead: bool = False
     in_mode: bool = False
-    """Copy mode or another one in which keys go to the multiplexer."""
+    """Whether the pane is in copy mode, or another mode in which the multiplexer consumes keys."""
     input_disabled: bool = False
     """The multiplexer discards all input to this terminal."""
     alternate: bool = False
     takes_brackets: bool | None = None
-    """Whether the program asked for paste brackets; None where nobody tells (tmux 3.3)."""
+    """Whether the program enabled bracketed paste. None if the multiplexer does not report it (tmux 3.3)."""
     command: str = ""
     title: str = ""
 
 
 class Screen(msgspec.Struct, frozen=True):
-    """A terminal and its visible lines at one moment; blanks at the ends of lines are off."""
+    """A snapshot of a terminal's metadata and visible lines, with trailing spaces removed."""
 
     facts: PaneFacts
     lines: tuple[str, ...]

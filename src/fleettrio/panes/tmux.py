@@ -1,19 +1,19 @@
-"""Driver of tmux: what is in a pane, and how bytes get into it. It decides nothing about messages.
+"""A tmux driver that reads panes and writes bytes to them. It contains no delivery policy.
 
-Rules, each one a way in which tmux loses or breaks something (seen with 3.3a):
+The driver works around the following behaviour of tmux (observed with 3.3a):
 
-- A paste into a dead pane ends the tmux server and every pane on it; in copy mode it arrives without its frame, and
-  keys are swallowed with exit code 0. So paste and keys go through `if-shell -F`: the server itself looks, in the same
-  step, and says whether it did it.
-- `-p` without `-r` turns line feeds into Enter. `send-keys -l` eats a `;` at the end and refuses long text: text goes
-  by a buffer read from standard input.
-- With `synchronize-panes`, `send-keys` also types into the other panes of the window. `paste-buffer` never does, so
-  a synchronized pane gets Enter as an unbracketed paste of a carriage return.
+- Pasting into a dead pane crashes the server and all its panes. In copy mode, a paste loses its brackets and keys are
+  discarded with exit code 0. Pastes and keys therefore go through `if-shell -F`, so that the server checks the pane and
+  writes to it atomically, and reports whether it did.
+- `paste-buffer -p` without `-r` turns line feeds into Enter. `send-keys -l` drops a trailing `;` and rejects long text,
+  so text is loaded into a buffer from standard input.
+- With `synchronize-panes`, `send-keys` also types into the other panes of the window. `paste-buffer` never does, so a
+  synchronised pane gets Enter as an unbracketed paste of a carriage return.
 - A pane whose input is disabled (`select-pane -d`) discards a paste with exit code 0.
-- A client in a locale that is not UTF-8 prints `_` for everything else: hence `-u`.
-- A look and a key are two commands, and between them a dialog may open that Enter would answer. So Enter can be tied to
-  a word that must stand on the screen at that moment: the server searches it in the same step.
-- `$TMUX` would make a bare `%3` mean the server that happens to be around the daemon: it is taken away.
+- In a locale other than UTF-8, the client prints `_` for non-ASCII characters unless it is given `-u`.
+- A dialog can open between reading the screen and pressing Enter, and Enter would answer it. Enter can therefore be
+  made conditional on a word being on the screen, which the server checks atomically.
+- `$TMUX` is unset, because it would make a bare `%3` refer to whichever server the daemon happens to run in.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from fleettrio.panes.terminal import EnterForm, PaneFacts, Screen, TerminalError
 __all__ = ("Tmux", "TmuxError", "parse_target")
 
 COMMAND_LIMIT_S = 10.0
-"""Bound of one tmux call. A server that is slower is not one to type into."""
+"""Timeout for one tmux call. Typing into a slower server is not safe."""
 
 _TARGET = re.compile(r"(?:(?P<socket>[^:\s]+):)?(?P<pane>%\d{1,9})")
 _FIELDS = (
@@ -51,16 +51,16 @@ _FIELDS = (
     "pane_tty",
 )
 _FORMAT = "|".join([*(f"#{{{field}}}" for field in _FIELDS), "#{s/[|]/_/:pane_current_command}", "#{pane_title}"])
-_NOBODY_THERE = ("can't find pane", "no server running", "error connecting to")
+_NOT_FOUND_ERRORS = ("can't find pane", "no server running", "error connecting to")
 _WRITABLE = "#{?pane_dead,0,#{?pane_in_mode,0,#{?pane_input_off,0,1}}}"
 
 
 class TmuxError(TerminalError):
-    """tmux could not be asked. `may_have_run` is False when it is certain that the command did nothing."""
+    """A tmux command failed. `may_have_run` is False if it certainly had no effect."""
 
 
 def parse_target(target: str) -> tuple[str | None, str]:
-    """`%3` or `socket:%3` as (socket or None, pane id). Raises `ConfigError` for anything else."""
+    """Split `%3` or `socket:%3` into the socket (or None) and the pane id. Raises `ConfigError` if it is malformed."""
     if match := _TARGET.fullmatch(target):
         return match["socket"], match["pane"]
     raise ConfigError(
@@ -70,55 +70,57 @@ def parse_target(target: str) -> tuple[str | None, str]:
 
 
 class Tmux:
-    """One tmux server, reached by its command line. Calls are independent: nothing is kept between them.
+    """A stateless client for one tmux server, which runs the `tmux` command for each call.
 
-    `socket` is a name (`tmux -L`) or a path (`-S`), None for the user's usual server; `env` is added to our own.
+    `socket` is a name (`tmux -L`), a path (`-S`), or None for the user's default server. `env` extends the environment
+    of this process.
     """
 
     def __init__(self, socket: str | None = None, env: Mapping[str, str] | None = None) -> None:
         self.socket = socket
-        own = {**os.environ, **(env or {})}
-        self._env = {key: value for key, value in own.items() if key not in ("TMUX", "TMUX_PANE")}
+        merged = {**os.environ, **(env or {})}
+        self._env = {key: value for key, value in merged.items() if key not in ("TMUX", "TMUX_PANE")}
         server = [] if socket is None else ["-S" if "/" in socket else "-L", socket]
         self._argv = ["tmux", "-u", *server]
 
     async def resolve(self, target: str) -> str | None:
-        """The id of the pane that any tmux target (`work:0.1`) names now; None when there is none."""
-        done = await self._run("display-message", "-p", "-t", target, "#{pane_id}")
-        return done.stdout.decode().strip() or None
+        """Resolve any tmux target, such as `work:0.1`, to a pane id. Return None if no pane matches."""
+        result = await self._run("display-message", "-p", "-t", target, "#{pane_id}")
+        return result.stdout.decode().strip() or None
 
     async def exists(self, pane: str) -> bool:
         return await self.facts(pane) is not None
 
     async def facts(self, pane: str) -> PaneFacts | None:
-        """What tmux knows of `pane`; None when there is no such pane or no server."""
-        done = await self._run("display-message", "-p", "-t", pane, _FORMAT)
-        return _read_facts(done.stdout.decode("utf-8", "replace").rstrip("\n"))
+        """Return the metadata of `pane`, or None if the pane or the server does not exist."""
+        result = await self._run("display-message", "-p", "-t", pane, _FORMAT)
+        return _parse_facts(result.stdout.decode("utf-8", "replace").rstrip("\n"))
 
     async def capture(self, pane: str) -> tuple[str, ...] | None:
-        """The visible lines, wrapped ones joined; None when there is no such pane."""
+        """Return the visible lines with wrapped lines joined, or None if the pane does not exist."""
         screen = await self.look(pane, joined=True)
         return screen.lines if screen else None
 
     async def look(self, pane: str, *, joined: bool) -> Screen | None:
-        """Facts and lines of one moment; None when there is no such pane.
+        """Read a pane's metadata and visible lines atomically. Return None if the pane does not exist.
 
-        `joined` makes one line of what tmux wrapped. It goes by marks that stay on a row when a program paints over
-        it, so a painted screen is read row by row.
+        `joined` merges the rows that tmux wrapped. tmux keeps a row's wrap flag even after a program redraws the row,
+        so read full-screen programs without it.
         """
         capture = ("capture-pane", "-p", *(["-J"] if joined else []), "-t", pane)
-        done = await self._run("display-message", "-p", "-t", pane, _FORMAT, ";", *capture)
-        first, _, rest = done.stdout.decode("utf-8", "replace").partition("\n")
-        facts = _read_facts(first)
+        result = await self._run("display-message", "-p", "-t", pane, _FORMAT, ";", *capture)
+        first, _, rest = result.stdout.decode("utf-8", "replace").partition("\n")
+        facts = _parse_facts(first)
         if facts is None:
             return None
-        # Only blanks: a no-break space is part of some prompts.
+        # Strip only ordinary spaces, because some prompts end in a no-break space.
         return Screen(facts, tuple(line.rstrip(" ") for line in rest.split("\n")[: facts.height]))
 
     async def paste(self, pane: str, data: bytes) -> bool:
-        """Put `data` in as one paste (in a paste frame, if the program asked for one). False: not a byte went in.
+        """Paste `data`, bracketed if the program enabled bracketed paste. Return False if nothing was written.
 
-        Raises `TmuxError`; its `may_have_run` says whether bytes may have gone in. After cancellation they may have.
+        Raises `TmuxError`, whose `may_have_run` indicates whether bytes may have been written. They may also have been
+        written after cancellation.
         """
         name = _buffer_name()
         return await self._write(pane, name, data, f"paste-buffer -p -r -d -b {name} -t {pane}", _WRITABLE)
@@ -138,38 +140,38 @@ class Tmux:
     async def _write(self, pane: str, name: str, data: bytes, command: str, test: str) -> bool:
         """Load `data` into the buffer `name`, and run `command`, which deletes it, if `test` holds."""
         load = ("load-buffer", "-b", name, "-")
-        done = False
+        written = False
         try:
-            done = await self._guarded(pane, command, load, data, test)
+            written = await self._guarded(pane, command, load, data, test)
         finally:
-            if not done:
-                await self._forget(name)
-        return done
+            if not written:
+                await self._delete_buffer(name)
+        return written
 
     async def _guarded(self, pane: str, command: str, first: tuple[str, ...], data: bytes, test: str) -> bool:
-        """Run `command` only if the pane can take it, judged by the server in the same step."""
+        """Run `command` only if the pane passes `test`, which the server checks atomically."""
         test = f"#{{&&:#{{==:#{{pane_id}},{pane}}},{test}}}"  # if-shell accepts a target that does not exist
         branches = (f"{command} ; display-message -p done", "display-message -p refused")
-        done = await self._run(*first, ";", "if-shell", "-F", "-t", pane, test, *branches, data=data)
-        said = done.stdout.decode("utf-8", "replace").split()
-        if said == ["done"]:
+        result = await self._run(*first, ";", "if-shell", "-F", "-t", pane, test, *branches, data=data)
+        output = result.stdout.decode("utf-8", "replace").split()
+        if output == ["done"]:
             return True
-        complaint = done.stderr.decode("utf-8", "replace").strip()
-        if said == ["refused"] or any(word in complaint for word in _NOBODY_THERE):
+        stderr = result.stderr.decode("utf-8", "replace").strip()
+        if output == ["refused"] or any(fragment in stderr for fragment in _NOT_FOUND_ERRORS):
             return False
-        raise TmuxError(f"tmux did not say whether it ran: {complaint or 'no answer'}", may_have_run=True)
+        raise TmuxError(f"tmux did not confirm the command: {stderr or 'no output'}", may_have_run=True)
 
-    async def _forget(self, name: str) -> None:
-        """Take a buffer that was not pasted out of the server: it holds a message."""
+    async def _delete_buffer(self, name: str) -> None:
+        """Delete a buffer that was not pasted, so that the message does not remain in the server."""
         with trio.move_on_after(2, shield=True), contextlib.suppress(TmuxError):
             await self._run("delete-buffer", "-b", name)
 
     async def _run(
         self, *command: str, data: bytes = b"", env: Mapping[str, str] | None = None, prefix: Sequence[str] = ()
     ) -> subprocess.CompletedProcess[bytes]:
-        """One tmux client, bounded. Its exit code is left to the caller: 3.3 is not steady about it.
+        """Run one tmux client with a timeout. The exit code is not checked, because it is unreliable in tmux 3.3.
 
-        `env` instead of the usual one, `prefix` in front of the whole command line.
+        `env` replaces the default environment, and `prefix` is prepended to the command line.
         """
         try:
             with trio.fail_after(COMMAND_LIMIT_S):
@@ -183,16 +185,16 @@ class Tmux:
                     cwd="/",  # a server started by this client would keep its directory
                 )
         except trio.TooSlowError as error:
-            raise TmuxError(f"tmux did not answer within {COMMAND_LIMIT_S:.0f} s", may_have_run=True) from error
+            raise TmuxError(f"tmux did not respond within {COMMAND_LIMIT_S:.0f} s", may_have_run=True) from error
         except OSError as error:
-            raise TmuxError(f"tmux cannot be started: {error.strerror}", hint="install the package tmux") from error
+            raise TmuxError(f"cannot run tmux: {error.strerror}", hint="install the tmux package") from error
 
 
 def _buffer_name() -> str:
     return f"fleettrio-{secrets.token_hex(8)}"
 
 
-def _read_facts(line: str) -> PaneFacts | None:
+def _parse_facts(line: str) -> PaneFacts | None:
     parts = line.split("|", len(_FIELDS) + 1)
     if len(parts) != len(_FIELDS) + 2 or not parts[0].startswith("%"):
         return None

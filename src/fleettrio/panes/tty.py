@@ -10,7 +10,7 @@ __all__ = ("tty_name", "tty_of")
 
 
 def tty_name(device: int) -> str:
-    """Path of a terminal from the number in /proc/PID/stat; empty for none."""
+    """Convert a device number from /proc/PID/stat into a terminal path, or "" if there is no terminal."""
     if device == 0:
         return ""
     major, minor = os.major(device), os.minor(device)
@@ -20,7 +20,7 @@ def tty_name(device: int) -> str:
 
 
 def tty_of(pid: int) -> str:
-    """Path of the controlling terminal of `pid`; empty if it has none or has exited. Blocks briefly."""
+    """Return the path of the controlling terminal of `pid`, or "" if it has none or has exited. Blocks briefly."""
     try:
         if Path("/proc/self").exists():
             return tty_name(int(Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[4]))

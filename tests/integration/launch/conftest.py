@@ -1,4 +1,4 @@
-"""What tests of the launcher share: a home with its own tmux server, and a git repository."""
+"""Launcher fixtures: a fleettrio home with a private tmux server, and a git repository."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from fleettrio.config.profiles import Profile
 from fleettrio.ids import Gid
 from fleettrio.launch.launcher import Launcher, Order
 
-__all__ = ("Room", "git", "room")
+__all__ = ("LaunchHost", "git", "host")
 
 AUTHOR = {"GIT_AUTHOR_NAME": "a", "GIT_AUTHOR_EMAIL": "a@example.org"}
 COMMITTER = {"GIT_COMMITTER_NAME": "a", "GIT_COMMITTER_EMAIL": "a@example.org"}
@@ -30,21 +30,21 @@ def git(folder: Path, *command: str) -> str:
     return done.stdout.strip()
 
 
-class Room:
-    """A launcher with a home, folders to start in, and a tmux server that ends with it."""
+class LaunchHost:
+    """A launcher with its own home, working directory and tmux server."""
 
     def __init__(self, folder: Path) -> None:
         self.work = folder / "work"
         self.work.mkdir()
         self.env = {**os.environ, "FLEETTRIO_HOME": str(folder / "home"), "TMUX_TMPDIR": str(folder)}
         self.paths = resolve_paths(self.env)
-        self.launcher = self.again()
+        self.launcher = self.new_launcher()
 
-    def again(self) -> Launcher:
-        """The launcher of the next daemon of this home."""
+    def new_launcher(self) -> Launcher:
+        """Return a new launcher for the same home, as after a daemon restart."""
         return Launcher(self.paths, self.env)
 
-    def order(self, profile: Profile, *, cwd: str = "", worktree: bool = False, token: str = "") -> Order:
+    def spec(self, profile: Profile, *, cwd: str = "", worktree: bool = False, token: str = "") -> Order:
         spawn_id = Gid(f"{secrets.token_hex(4)}-0000-8000-8000-000000000000")
         return Order(spawn_id=spawn_id, name="worker", profile=profile, cwd=cwd, worktree=worktree, token=token)
 
@@ -72,9 +72,9 @@ class Room:
 
 
 @pytest.fixture
-def room() -> Iterator[Room]:
+def host() -> Iterator[LaunchHost]:
     folder = Path(tempfile.mkdtemp(prefix="ft-")).resolve()
-    room = Room(folder)
-    yield room
-    room.close()
+    host = LaunchHost(folder)
+    yield host
+    host.close()
     shutil.rmtree(folder, ignore_errors=True)

@@ -1,4 +1,4 @@
-"""What a program in fleettrio's tmux server, and an automatically started daemon, inherit."""
+"""The environment inherited by programs in the private tmux server and by an automatically started daemon."""
 
 import os
 import shutil
@@ -12,20 +12,20 @@ from fleettrio.panes.tmux_server import OwnServer
 from fleettrio.testing.agents.room import until
 
 
-async def start(room, name, env, *arguments):
-    """Start a shell; returns its directory in /proc."""
-    server = OwnServer(room.launcher.server, room.env | env)
+async def start(host, name, env, *arguments):
+    """Start a shell and return its directory in /proc."""
+    server = OwnServer(host.launcher.server, host.env | env)
     argv = ["/bin/sh", "-c", f": >{name}; read x", *arguments]
-    pane = await server.start(name, name, argv, str(room.work), room.env | env)
-    await until("it runs", (room.work / name).exists)
+    pane = await server.start(name, name, argv, str(host.work), host.env | env)
+    await until("the shell is running", (host.work / name).exists)
     return Path(f"/proc/{pane.pid}")
 
 
-async def test_a_pane_inherits_nothing_from_an_earlier_one(room):
-    room.env["SHELL"] = "/bin/sh"
+async def test_a_pane_inherits_nothing_from_an_earlier_one(host):
+    host.env["SHELL"] = "/bin/sh"
     own = {"API_KEY": "first-only", "XDG_X": "first-only", "PATH": f"/first-only:{os.environ['PATH']}"}
     own["SHELL"] = shutil.which("bash")
-    first, second = await start(room, "a", own), await start(room, "b", {})
+    first, second = await start(host, "a", own), await start(host, "b", {})
     assert own.items() <= decode_environment((first / "environ").read_bytes()).items()
     assert b"first-only" not in (second / "environ").read_bytes()
     env = decode_environment((second / "environ").read_bytes())
@@ -35,11 +35,11 @@ async def test_a_pane_inherits_nothing_from_an_earlier_one(room):
     assert (server / "cwd").readlink() == Path("/")
 
 
-async def test_large_and_unusual_arguments_and_variables_arrive_exactly(room):
+async def test_large_and_unusual_arguments_and_variables_arrive_exactly(host):
     odd = os.fsdecode(bytes(range(1, 256)))
     arguments = [odd * 400, ";", "a;", "", "~", "#{pane_id}", "$HOME", "{", "%if"]
     env = {f"A_VARIABLE_WITH_A_LONG_NAME_{n}": "#{pid};" for n in range(1000)} | {"LARGE": odd * 100}
-    process = await start(room, "a", env, *arguments)
+    process = await start(host, "a", env, *arguments)
     assert os.fsdecode((process / "cmdline").read_bytes()).split("\0")[3:-1] == arguments
     assert env.items() <= decode_environment((process / "environ").read_bytes()).items()
 

@@ -1,4 +1,4 @@
-"""Agents in workspaces of herdr: started by their kind, ready or not, ended with their workspace."""
+"""Starting, awaiting and stopping agents in herdr workspaces."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from fleettrio.launch.errors import LaunchError
 from fleettrio.launch.launcher import Launcher
 from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.herdr_server import HerdrServer
-from tests.integration.launch.conftest import Room
+from tests.integration.launch.conftest import LaunchHost
 
 
 @pytest.fixture
@@ -22,9 +22,9 @@ def server() -> Iterator[HerdrServer]:
 
 
 @pytest.fixture
-def launcher(room: Room, server: HerdrServer) -> Launcher:
-    room.env["HERDR_SOCKET_PATH"] = server.socket
-    return room.again()
+def launcher(host: LaunchHost, server: HerdrServer) -> Launcher:
+    host.env["HERDR_SOCKET_PATH"] = server.socket
+    return host.new_launcher()
 
 
 async def always() -> bool:
@@ -35,76 +35,81 @@ async def never() -> bool:
     return False
 
 
-async def test_an_agent_starts_in_a_workspace_of_its_own_with_its_token_in_its_environment(
-    room: Room, server: HerdrServer, launcher: Launcher
+async def test_agent_starts_in_its_own_workspace_with_its_token_in_the_environment(
+    host: LaunchHost, server: HerdrServer, launcher: Launcher
 ) -> None:
-    profile = room.profile("claude", "--model", "large", runtime="herdr", harness="claude", env={"COLOUR": "blue"})
-    order = room.order(profile, token="secret")
-    launched = await launcher.launch(order)
+    profile = host.profile("claude", "--model", "large", runtime="herdr", harness="claude", env={"COLOUR": "blue"})
+    spec = host.spec(profile, token="secret")
+    launched = await launcher.launch(spec)
     (agent,) = server.agents
     assert (agent.kind, agent.args) == ("claude", ["--model", "large"])
     assert {"FLEETTRIO_TOKEN": "secret", "FLEETTRIO_NAME": "worker", "COLOUR": "blue"}.items() <= agent.env.items()
-    assert "PATH" not in agent.env, "herdr has an environment of its own"
+    assert "PATH" not in agent.env, "herdr provides the base environment"
     assert (launched.transport, launched.target) == ("herdr", server.target(agent))
     assert (launched.pid, launched.tty) == server.process
     (workspace,) = server.workspaces.values()
-    assert (workspace["label"], workspace["cwd"]) == (f"worker-{order.spawn_id[:8]}", str(room.work))
+    assert (workspace["label"], workspace["cwd"]) == (f"worker-{spec.spawn_id[:8]}", str(host.work))
     await launcher.until_ready(profile, launched, always)
-    assert await room.again().adopt(launched)
-    await launcher.end(order.spawn_id)
+    assert await host.new_launcher().adopt(launched)
+    await launcher.end(spec.spawn_id)
     assert not server.agents
     assert not server.workspaces
 
 
 @pytest.mark.parametrize(("gate", "pattern"), [("pattern", "for shortcuts"), ("quiet", "")])
-async def test_its_screen_says_when_it_is_ready(room: Room, launcher: Launcher, gate: str, pattern: str) -> None:
-    profile = room.profile("claude", runtime="herdr", ready=gate, pattern=pattern, quiet_s=0.2)
-    launched = await launcher.launch(room.order(profile))
+async def test_readiness_is_detected_from_the_screen(
+    host: LaunchHost, launcher: Launcher, gate: str, pattern: str
+) -> None:
+    profile = host.profile("claude", runtime="herdr", ready=gate, pattern=pattern, quiet_s=0.2)
+    launched = await launcher.launch(host.spec(profile))
     await launcher.until_ready(profile, launched, never)
 
 
-async def test_an_agent_that_ended_is_never_ready(room: Room, server: HerdrServer, launcher: Launcher) -> None:
-    profile = room.profile("claude", runtime="herdr")
-    launched = await launcher.launch(room.order(profile))
+async def test_exited_agent_is_never_ready(host: LaunchHost, server: HerdrServer, launcher: Launcher) -> None:
+    profile = host.profile("claude", runtime="herdr")
+    launched = await launcher.launch(host.spec(profile))
     server.agents.clear()
-    with pytest.raises(LaunchError, match="it ended before it was ready"):
+    with pytest.raises(LaunchError) as caught:
         await launcher.until_ready(profile, launched, never)
+    assert caught.value.reason == "died"
 
 
 @pytest.mark.parametrize("name", ["worker", "9-lives", "a-name-that-is-thirty-two-letters"[:32]])
-async def test_a_shell_that_is_still_busy_is_waited_for_whatever_the_name(
-    room: Room, server: HerdrServer, launcher: Launcher, name: str
+async def test_launch_waits_for_a_busy_shell_and_accepts_any_agent_name(
+    host: LaunchHost, server: HerdrServer, launcher: Launcher, name: str
 ) -> None:
     server.busy_shells = 2
-    order = msgspec.structs.replace(room.order(room.profile("claude", runtime="herdr")), name=name)
-    await launcher.launch(order)
+    spec = msgspec.structs.replace(host.spec(host.profile("claude", runtime="herdr")), name=name)
+    await launcher.launch(spec)
     (agent,) = server.agents
     assert agent.name is not None
-    assert agent.name.endswith(f"-{order.spawn_id[:8]}")
+    assert agent.name.endswith(f"-{spec.spawn_id[:8]}")
     assert agent.env["FLEETTRIO_NAME"] == name
 
 
-async def test_a_kind_that_herdr_does_not_know_is_told_and_leaves_nothing(
-    room: Room, server: HerdrServer, launcher: Launcher
+async def test_unknown_agent_kind_fails_and_leaves_no_workspace(
+    host: LaunchHost, server: HerdrServer, launcher: Launcher
 ) -> None:
-    with pytest.raises(LaunchError, match="no agent kind mine"):
-        await launcher.launch(room.order(room.profile("mine", runtime="herdr")))
+    with pytest.raises(LaunchError, match="mine"):
+        await launcher.launch(host.spec(host.profile("mine", runtime="herdr")))
     assert not server.workspaces
 
 
-async def test_without_a_herdr_it_is_said_that_none_answers(room: Room) -> None:
-    room.env["HERDR_SOCKET_PATH"] = str(room.work / "none.sock")
-    launcher = room.again()
-    order = room.order(room.profile("claude", runtime="herdr"))
-    with pytest.raises(LaunchError, match="no herdr server answers"):
-        await launcher.launch(order)
-    assert await launcher.end(order.spawn_id) == ""
+async def test_missing_herdr_server_is_reported(host: LaunchHost) -> None:
+    host.env["HERDR_SOCKET_PATH"] = str(host.work / "none.sock")
+    launcher = host.new_launcher()
+    spec = host.spec(host.profile("claude", runtime="herdr"))
+    with pytest.raises(LaunchError, match=r"none\.sock"):
+        await launcher.launch(spec)
+    assert await launcher.end(spec.spawn_id) == ""
 
 
-async def test_only_its_own_workspace_is_closed(room: Room, server: HerdrServer, launcher: Launcher) -> None:
-    profile = room.profile("claude", runtime="herdr")
-    first, second = room.order(profile), room.order(profile)
+async def test_stopping_an_agent_closes_only_its_workspace(
+    host: LaunchHost, server: HerdrServer, launcher: Launcher
+) -> None:
+    profile = host.profile("claude", runtime="herdr")
+    first, second = host.spec(profile), host.spec(profile)
     await launcher.launch(first)
     await launcher.launch(second)
     await launcher.end(first.spawn_id)
-    assert [one["label"] for one in server.workspaces.values()] == [f"worker-{second.spawn_id[:8]}"]
+    assert [workspace["label"] for workspace in server.workspaces.values()] == [f"worker-{second.spawn_id[:8]}"]

@@ -1,4 +1,4 @@
-"""The pane that is made for a person outside tmux: how its program ended, whenever tmux has seen it."""
+"""The pane created for a user outside tmux reports its program's exit, however late tmux notices it."""
 
 from __future__ import annotations
 
@@ -12,29 +12,29 @@ from fleettrio.panes.tmux_server import OwnServer
 from fleettrio.testing.waiting import wait_until
 
 if TYPE_CHECKING:
-    from tests.integration.launch.conftest import Room
+    from tests.integration.launch.conftest import LaunchHost
 
 
-class _Busy(OwnServer):
-    """A server that sees the end of a program only when it is asked for the third time."""
+class _SlowServer(OwnServer):
+    """A server that notices a program's exit only on the third query."""
 
-    asked = 0
+    queries = 0
 
     async def exit_code(self, pane: str) -> int | None:
-        self.asked += 1
-        return await super().exit_code(pane) if self.asked > 2 else None
+        self.queries += 1
+        return await super().exit_code(pane) if self.queries > 2 else None
 
 
-@pytest.mark.parametrize("server", [OwnServer, _Busy])
-def test_a_program_that_has_ended_does_not_run_on_however_late_tmux_sees_it(
-    room: Room, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str], server: type[OwnServer]
+@pytest.mark.parametrize("server", [OwnServer, _SlowServer])
+def test_exit_code_and_output_are_reported_even_if_tmux_notices_the_exit_late(
+    host: LaunchHost, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str], server: type[OwnServer]
 ) -> None:
-    for variable, value in room.env.items():
+    for variable, value in host.env.items():
         monkeypatch.setenv(variable, value)
-    monkeypatch.setattr(panes, "OwnServer", server)
-    pane = NewPane("o", [room.script("echo its last words; exit 7")])
-    wait_until("it has ended", lambda: pane.has_ended)
+    monkeypatch.setattr(panes, OwnServer.__name__, server)
+    pane = NewPane("o", [host.script("echo final output; exit 7")])
+    wait_until("the process has exited", lambda: pane.has_ended)
     assert pane.show() == 7
-    said = capfd.readouterr().err
-    assert "its last words" in said
-    assert "it runs on" not in said
+    stderr = capfd.readouterr().err
+    assert "final output" in stderr
+    assert pane.attach_command not in stderr

@@ -1,4 +1,4 @@
-"""The driver against a real tmux: bytes arrive whole or not at all, and the server outlives every call."""
+"""The tmux driver against a real server: writes are all-or-nothing, and no call crashes the server."""
 
 from __future__ import annotations
 
@@ -23,15 +23,15 @@ async def facts(room: TmuxRoom, pane: str) -> PaneFacts:
     return found
 
 
-def test_a_target_is_a_pane_or_a_server_and_a_pane() -> None:
+def test_target_is_a_pane_id_with_an_optional_socket() -> None:
     assert parse_target("%3") == (None, "%3")
     assert parse_target("work:%12") == ("work", "%12")
     assert parse_target("/tmp/tmux-0/default:%0") == ("/tmp/tmux-0/default", "%0")
 
 
-async def test_a_pane_is_described(room: TmuxRoom) -> None:
+async def test_pane_metadata_is_reported(room: TmuxRoom) -> None:
     pane = room.run(["cat"])
-    await until("it has the terminal", lambda: room.fact(pane, "pane_current_command") == "cat")
+    await until("cat is in the foreground", lambda: room.fact(pane, "pane_current_command") == "cat")
     room.tmux("select-pane", "-t", pane, "-T", "a|b ✳ title")
     found = await facts(room, pane)
     assert (found.pane, found.dead, found.in_mode, found.command) == (pane, False, False, "cat")
@@ -42,7 +42,7 @@ async def test_a_pane_is_described(room: TmuxRoom) -> None:
     assert await driver(room).resolve(pane) == pane
 
 
-async def test_what_is_not_there_is_none(room: TmuxRoom) -> None:
+async def test_missing_pane_gives_none_and_is_not_written_to(room: TmuxRoom) -> None:
     tmux = driver(room)
     assert await tmux.facts("%999") is None
     assert await tmux.capture("%999") is None
@@ -53,14 +53,14 @@ async def test_what_is_not_there_is_none(room: TmuxRoom) -> None:
     assert room.tmux("list-buffers") == ""
 
 
-async def test_without_a_server_nothing_is_there_and_nothing_is_written(room: TmuxRoom) -> None:
+async def test_missing_server_gives_none_and_is_not_written_to(room: TmuxRoom) -> None:
     tmux = Tmux(f"{room.socket}-none", room.env)
     assert await tmux.facts("%0") is None
     assert not await tmux.send_enter("%0", "C-m")
     assert not await tmux.paste("%0", b"x")
 
 
-async def test_wide_characters_and_wrapped_lines_are_captured_as_they_are(room: TmuxRoom) -> None:
+async def test_wide_characters_and_wrapped_lines_are_captured_exactly(room: TmuxRoom) -> None:
     line = "漢字 👩🏽 and " + "long " * 40 + "end"
     pane = room.run(["sh", "-c", 'printf "%s\\n❯\\302\\240\\n" "$1"; exec cat', "sh", line])
     await until("it is printed", lambda: "end" in room.screen(pane))
@@ -70,12 +70,12 @@ async def test_wide_characters_and_wrapped_lines_are_captured_as_they_are(room: 
     assert lines[1] == "❯\xa0"
 
 
-@pytest.mark.parametrize("trouble", ["dead", "copy mode", "input disabled"])
-async def test_a_pane_that_cannot_take_it_gets_nothing_and_the_server_lives(room: TmuxRoom, trouble: str) -> None:
-    pane = room.run(["true"] if trouble == "dead" else ["cat"])
-    if trouble == "dead":
+@pytest.mark.parametrize("condition", ["dead", "copy mode", "input disabled"])
+async def test_unwritable_pane_receives_nothing_and_the_server_survives(room: TmuxRoom, condition: str) -> None:
+    pane = room.run(["true"] if condition == "dead" else ["cat"])
+    if condition == "dead":
         await until("it is dead", lambda: room.fact(pane, "pane_dead") == "1")
-    elif trouble == "input disabled":
+    elif condition == "input disabled":
         room.tmux("select-pane", "-d", "-t", pane)
     else:
         room.tmux("copy-mode", "-t", pane)
@@ -83,7 +83,7 @@ async def test_a_pane_that_cannot_take_it_gets_nothing_and_the_server_lives(room
     assert not await tmux.paste(pane, b"words\n")
     assert not await tmux.send_enter(pane, "Enter")
     found = await facts(room, pane)
-    assert (found.dead, found.in_mode) == (trouble == "dead", trouble == "copy mode")
+    assert (found.dead, found.in_mode) == (condition == "dead", condition == "copy mode")
     assert "words" not in room.screen(pane)
     assert room.tmux("list-buffers") == ""
 
@@ -94,16 +94,17 @@ async def test_a_paste_is_exact_and_leaves_no_buffer_behind(room: TmuxRoom, endi
     tmux = driver(room)
     text = "-t %0 first\n\tsecond 漢字 " + ending
     assert await tmux.paste(agent.pane, text.encode())
-    await until("the paste shows", lambda: "second" in room.screen(agent.pane))
+    await until("the paste is visible", lambda: "second" in room.screen(agent.pane))
     assert await tmux.send_enter(agent.pane, "C-m")
     assert await until("a turn", agent.turns) == [text]
     assert room.tmux("list-buffers") == ""
 
 
-async def test_a_missing_tmux_is_said(room: TmuxRoom) -> None:
+async def test_missing_tmux_program_is_reported(room: TmuxRoom) -> None:
     tmux = Tmux(room.socket, {**room.env, "PATH": str(room.folder)})
-    with pytest.raises(TmuxError, match="cannot be started") as caught:
+    with pytest.raises(TmuxError) as caught:
         await tmux.paste("%0", b"x")
+    assert isinstance(caught.value.__cause__, FileNotFoundError)
     assert not caught.value.may_have_run
 
 
@@ -116,13 +117,16 @@ async def test_a_missing_tmux_is_said(room: TmuxRoom) -> None:
         (["cat"], False),
     ],
 )
-async def test_a_shell_that_waits_for_commands_is_told_from_a_program(
+async def test_interactive_shell_is_distinguished_from_other_programs(
     room: TmuxRoom, argv: list[str], at_prompt: bool
 ) -> None:
     pane = room.run(argv)
     command_line = Path("/proc", room.fact(pane, "pane_pid"), "cmdline")
-    # The shell that tmux starts it by has handed over the process by then.
-    await until("it runs", lambda: command_line.read_bytes().split(b"\0")[:-1] == [word.encode() for word in argv])
+    # Wait until the shell that tmux uses to start the program has replaced itself with it.
+    await until(
+        "the program is running",
+        lambda: command_line.read_bytes().split(b"\0")[:-1] == [word.encode() for word in argv],
+    )
     assert foreground(await facts(room, pane)).at_shell_prompt is at_prompt
 
 
@@ -140,5 +144,5 @@ async def test_a_shell_that_waits_for_commands_is_told_from_a_program(
 async def test_wrapped_programs_are_recognised(room: TmuxRoom, command: str, harness: str) -> None:
     pane = room.run(["bash", "-c", f"exec -a {command}"])
     command_line = Path("/proc", room.fact(pane, "pane_pid"), "cmdline")
-    await until("it runs", lambda: command_line.read_text().startswith(command.split(maxsplit=1)[0]))
+    await until("the program is running", lambda: command_line.read_text().startswith(command.split(maxsplit=1)[0]))
     assert harness_of(foreground(await facts(room, pane)).words) == harness
