@@ -1,0 +1,10 @@
+"""Transports, which deliver a message from the daemon to an agent on the same host.
+
+- `base` defines the `Transport` protocol. `factory` builds an agent's transport, `fallback` chains several, and
+  `plugins` loads third-party ones.
+- `terminal`, `tmux` and `herdr` type into a terminal, guided by the program descriptions in `harness`.
+- `process` runs a command per message, and `stream` writes to a long-running `child_process`.
+- `http` and `codex_queue` use the native interfaces of opencode and Codex.
+- `agent_state`, `session_files` and `nonces` track agents' activity and confirm deliveries.
+- `text` sanitises and frames the text that agents see.
+"""

@@ -1,4 +1,4 @@
-"""Waiting between two looks at what cannot tell by itself: most of it comes at once, the rest takes its time."""
+"""Exponential backoff for polling a condition that is usually, but not always, met at once."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ FIRST_S = 0.001
 
 
 class Backoff:
-    """The first takes `first_s`, each that follows twice as long, none longer than `most_s` (seconds)."""
+    """A series of delays that starts at `first_s` seconds and doubles up to `max_s`."""
 
-    def __init__(self, most_s: float, first_s: float = FIRST_S) -> None:
-        self._next_s = min(first_s, most_s)
-        self._most_s = most_s
+    def __init__(self, max_s: float, first_s: float = FIRST_S) -> None:
+        self._next_s = min(first_s, max_s)
+        self._max_s = max_s
 
     async def pause(self) -> None:
-        """Wait the next one. Cancelled, that one is over."""
-        pause_s, self._next_s = self._next_s, min(2 * self._next_s, self._most_s)
+        """Sleep for the next delay. A cancelled sleep still advances the series."""
+        pause_s, self._next_s = self._next_s, min(2 * self._next_s, self._max_s)
         await trio.sleep(pause_s)

@@ -1,8 +1,9 @@
-"""What the last hop is to the rest of fleettrio: a small port that every transport implements.
+"""The protocol that every transport implements, and the values it exchanges with the daemon.
 
-A transport only knows how to look at one agent and how to put text into it. When it may, what the text is and what is
-recorded are decided elsewhere. The order is: `reserve` (all checks) → the row is committed as `injecting` →
-`deliver` (the first byte) → the outcome is recorded.
+A transport only observes one agent and writes text to it. Other components decide when to deliver, build the text and
+record the result. A delivery runs in this order:
+
+    `reserve` (all checks) → commit the row as `injecting` → `deliver` (first byte written) → record the outcome
 """
 
 from __future__ import annotations
@@ -26,24 +27,24 @@ __all__ = (
 
 
 class AgentState(enum.StrEnum):
-    """What an agent can be seen to be doing."""
+    """The observed activity of an agent."""
 
     IDLE = "idle"
     WORKING = "working"
     BLOCKED = "blocked"
-    """At a dialog or a permission prompt: a paste vanishes there and Enter approves."""
+    """The agent shows a dialog or a permission prompt. A paste would be lost, and Enter would approve."""
     GONE = "gone"
-    """The pane or process is dead, or another program sits there now."""
+    """The agent's pane or process has exited, or another program has replaced it."""
     UNKNOWN = "unknown"
 
 
 class Text(msgspec.Struct, frozen=True):
-    """A framed message, ready to be put into an agent."""
+    """A message formatted for delivery to an agent."""
 
     framed: str
-    """Sanitised and framed, lines separated by LF (`transports.text.frame`)."""
+    """The sanitised body inside its frame, with LF line endings (see `transports.text.frame`)."""
     notice: str
-    """One fixed line that names the inbox, for programs that cannot take a paste."""
+    """A single line that points to the queued message, for programs that cannot accept a paste."""
     short_id: str
     nonce: str
 
@@ -54,76 +55,80 @@ class Text(msgspec.Struct, frozen=True):
 
 
 class Reserved(msgspec.Struct, frozen=True):
-    """All checks passed. `generation` names the very agent that was looked at."""
+    """The agent passed all checks. `generation` identifies the instance checked, so a replacement can be detected."""
 
     generation: str
     state: AgentState
 
 
 class NotReady(msgspec.Struct, frozen=True):
-    """Not now. `why` is shown to the sender: "a draft is in its composer", "pane is in copy mode"."""
+    """The agent cannot accept a message now. `why` is shown to the sender, e.g. "the pane is in copy mode"."""
 
     state: AgentState
     why: str
     gone: bool = False
     no_composer: bool = False
-    """The screen shows neither work, a dialog nor a composer that the harness description matches."""
+    """The harness description matches nothing on the screen: no busy indicator, dialog or composer (input box)."""
 
 
 class DeliveryOutcome(enum.StrEnum):
+    """How far a delivery attempt got, which determines whether it may be retried."""
+
     SUBMITTED = "submitted"
-    """Bytes went in and a turn was seen to begin."""
+    """The text was written, and the agent was observed to start a turn."""
     UNCONFIRMED = "unconfirmed"
-    """Bytes went in, or may have; no turn was seen to begin. Never repeated."""
+    """The text was or may have been written, but no turn was observed. The delivery is never retried."""
     NOTHING_WRITTEN = "nothing-written"
-    """Proof that not one byte went in: it may be tried again."""
+    """It is certain that nothing was written, so the delivery may be retried."""
 
 
 class Delivery(msgspec.Struct, frozen=True):
+    """The result of `Transport.deliver`."""
+
     outcome: DeliveryOutcome
     detail: str = ""
     saw_work: bool = False
-    """It was seen at work: once it is idle again, that turn is over."""
+    """Whether the agent was observed working. If so, its next idle state marks the end of this turn."""
     via: str = ""
-    """The way it went, when that is not the transport's own name."""
+    """The name of the transport that was used, if the call was delegated to another one."""
 
     @classmethod
     def nothing(cls, why: str) -> Delivery:
-        """Not one byte went in."""
+        """Report that nothing was written."""
         return cls(DeliveryOutcome.NOTHING_WRITTEN, why)
 
     @classmethod
     def unconfirmed(cls, why: str) -> Delivery:
-        """Bytes went in, or may have, and nobody saw what came of it."""
+        """Report that the text was or may have been written, with no observed effect."""
         return cls(DeliveryOutcome.UNCONFIRMED, why)
 
 
 class Transport(Protocol):
-    """One way into one agent."""
+    """A channel for delivering messages to one agent."""
 
     @property
     def name(self) -> str:
-        """The way it takes, as people read it: `tmux`."""
+        """The name shown to users, such as `tmux`."""
 
     @property
     def wakes(self) -> bool:
-        """True when an idle agent takes a turn by this transport alone."""
+        """Whether a delivery through this transport is enough to make an idle agent start a turn."""
 
     async def state(self) -> AgentState:
-        """Look, change nothing. Cancellation leaves the agent as it was."""
+        """Return the agent's current state. This never affects the agent, even if cancelled."""
 
     async def reserve(self, when: str) -> Reserved | NotReady:
-        """All checks for a delivery with `when` (`idle turn now`). Writes nothing."""
+        """Check whether a message can be delivered at `when` (`idle`, `turn` or `now`), without writing anything."""
 
     async def deliver(self, reserved: Reserved, text: Text) -> Delivery:
-        """Put `text` in as one turn. Cancelled after the first byte, the caller calls the outcome unconfirmed."""
+        """Submit `text` as one turn. If cancelled after the first byte, the caller records it as unconfirmed."""
 
     async def close(self) -> None:
-        """Let go of the agent; it lives on."""
+        """Release the transport's resources and leave the agent running."""
 
 
 class Turn(msgspec.Struct, frozen=True):
-    """A turn that is over: its last words, if they are known, and how it ended (`done`, `error`)."""
+    """A finished turn. `words` is the agent's final output, if known, and `how` is `done` or `error`."""
 
     words: bytes | None
     how: str
@@ -131,13 +136,13 @@ class Turn(msgspec.Struct, frozen=True):
 
 @runtime_checkable
 class ManagedTransport(Transport, Protocol):
-    """A transport that keeps its agent running itself: it hears when a turn is over, and ends what it started."""
+    """A transport that manages the agent's process: it starts and stops it, and detects the end of each turn."""
 
     def glance(self) -> Reserved | None:
-        """As `reserve`, without waiting for anything; None: not ready, or not to be known so fast."""
+        """Like `reserve`, but non-blocking. Return None if the agent is not ready or checking would block."""
 
     def turns_over(self) -> list[Turn]:
-        """The turns that `state` and `deliver` saw end since the last call, each once."""
+        """Return the turns whose end `state` or `deliver` has observed since the previous call."""
 
     async def end(self) -> None:
-        """End the program: nobody speaks to it any more. Bounded; cancelled, it may still run."""
+        """Terminate the program, in bounded time, once it is no longer needed. If cancelled, it may keep running."""

@@ -1,12 +1,13 @@
-"""A program that stays: started once, fed by a named pipe, heard by a file, and found again after the daemon's restart.
+"""A long-running child process that reads from a named pipe, writes to a file and survives daemon restarts.
 
-Rules:
+Invariants:
 
-1. The pipe is opened by the program itself in both directions: the daemon's end is no end of its input. Its output is a
-   file: it never waits for a reader, and what it said while no daemon ran is there.
-2. It is the very process that was started, by pid and start time, or it is not there.
-3. A line goes in whole. One that could not be ended ends the program: the next would be glued to its half.
-4. What it prints is bounded: the file starts anew between turns, and a flood within one ends the program.
+1. The child holds its input pipe open for both reading and writing, so it sees no end of file when the daemon exits.
+   Its output goes to a file, so it never blocks on a reader and nothing is lost while no daemon runs.
+2. The child is identified by pid and start time. Another process with the same pid is never mistaken for it.
+3. Input lines are written completely. After a partial write the child is terminated, because the next line would be
+   appended to the fragment.
+4. Output is bounded. The file is truncated between turns, and excessive output within a turn terminates the child.
 """
 
 from __future__ import annotations
@@ -31,36 +32,36 @@ from fleettrio.transports.process import open_output
 
 __all__ = ("ChildProcess", "Flood")
 
-LINE_MOST = 4 * 1024 * 1024
-"""Bytes of one line of output; a longer one is nobody's word."""
-OUTPUT_KEPT, OUTPUT_MOST = 4 * 1024 * 1024, 64 * 1024 * 1024
-"""Bytes after which the output starts anew between turns, and within one is a flood."""
-READ_MOST, _PIECE = 4 * 1024 * 1024, 256 * 1024
-"""Bytes of a look, which holds everybody up meanwhile, and of one step of it."""
+MAX_LINE_BYTES = 4 * 1024 * 1024
+"""Longer output lines are discarded."""
+TRUNCATE_ABOVE_BYTES, MAX_OUTPUT_BYTES = 4 * 1024 * 1024, 64 * 1024 * 1024
+"""The output size above which the file is truncated between turns, and the unread size that raises `OutputOverflow`."""
+MAX_READ_BYTES, _CHUNK_BYTES = 4 * 1024 * 1024, 256 * 1024
+"""Bytes read per call of `lines`, which blocks the event loop, and per system call."""
 
 
-NOTE_BYTES = 256
-"""Of where it stands; four numbers need no more."""
+STATE_FILE_BYTES = 256
+"""Fixed size of the state file, which holds four values."""
 
 
 class Flood(Exception):
-    """It printed more in one turn than anybody will read."""
+    """The child wrote more than `MAX_OUTPUT_BYTES` of unread output in one turn."""
 
 
 class ChildProcess:
-    """The program `argv` (no shell) in `cwd` with exactly `env`; `folder` is its own and kept between daemons."""
+    """Runs `argv` (without a shell) in `cwd` with exactly `env`, keeping its pipe, output and state in `folder`."""
 
     def __init__(self, argv: Sequence[str], *, env: Mapping[str, str], cwd: str, folder: Path) -> None:
         self._argv, self._env, self._cwd = tuple(argv), dict(env), cwd or None
         self._folder = folder
-        self._pipe, self._said, self._note = folder / "in", folder / "out", folder / "process.json"
-        self._rest = b""
+        self._pipe, self._output, self._state_file = folder / "in", folder / "out", folder / "process.json"
+        self._partial_line = b""
         self.in_turn = False
-        """A message was fed, and the turn it began is not over."""
+        """Whether the child was sent a message and has not finished the resulting turn."""
         self._process: Process | None = None
-        self._read = 0
-        """Bytes of its output that were read."""
-        self._recall()
+        self._offset = 0
+        """Number of output bytes read so far."""
+        self._load_state()
 
     @property
     def is_alive(self) -> bool:
@@ -71,14 +72,14 @@ class ChildProcess:
         return f"{self._process.pid}/{self._process.started}" if self._process else ""
 
     def start(self) -> None:
-        """Start it anew. Raises `OSError`. Blocks for as long as a fork takes."""
+        """Start a new process, blocking during the fork. Raises `OSError`."""
         make_private_folder(self._folder)
-        for file in (self._pipe, self._said):
+        for file in (self._pipe, self._output):
             file.unlink(missing_ok=True)
         os.mkfifo(self._pipe, 0o600)
         with contextlib.ExitStack() as files:
             source = _closing(files, os.open(self._pipe, os.O_RDWR | os.O_CLOEXEC))
-            output = _closing(files, open_output(self._said))
+            output = _closing(files, open_output(self._output))
             errors = _closing(files, open_output(self._folder / "err"))
             child = subprocess.Popen(
                 [*scope_prefix(self._env), *self._argv],
@@ -91,107 +92,120 @@ class ChildProcess:
             )
         threading.Thread(target=child.wait, name=f"wait-{child.pid}", daemon=True).start()
         self._process = process_of(child.pid)
-        self._rest, self._read = b"", 0
-        self.note(in_turn=False)
+        self._partial_line, self._offset = b"", 0
+        self._save_state(in_turn=False)
 
-    def note(self, *, in_turn: bool) -> None:
-        """Keep where it stands, for the next daemon. Raises `OSError`.
+    def begin_turn(self) -> None:
+        """Record that a turn is starting. If that raises `OSError`, the child remains idle."""
+        try:
+            self._save_state(in_turn=True)
+        except OSError:
+            self.in_turn = False
+            raise
 
-        In one write over what was there, of always the same length: whole or not at all, unless the power is cut, which
-        the program does not outlive either.
+    def end_turn(self) -> None:
+        """Record that the turn has ended. The child becomes idle even if that raises `OSError`."""
+        self._save_state(in_turn=False)
+
+    def _save_state(self, *, in_turn: bool) -> None:
+        """Persist the child's state for the next daemon. Raises `OSError`.
+
+        The file is overwritten by a single fixed-length write. That is atomic except on power loss, which the child
+        does not survive either.
         """
         self.in_turn = in_turn
         process = self._process or Process(0, 0)
-        kept = {
+        state = {
             "pid": process.pid,
             "started": process.started,
             "in_turn": in_turn,
-            "read": self._read - len(self._rest),
+            "read": self._offset - len(self._partial_line),
         }
-        file = os.open(self._note, os.O_WRONLY | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
+        file = os.open(self._state_file, os.O_WRONLY | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
         try:
-            os.write(file, json.dumps(kept).encode().ljust(NOTE_BYTES))
+            os.write(file, json.dumps(state).encode().ljust(STATE_FILE_BYTES))
         finally:
             os.close(file)
 
     async def feed(self, line: bytes) -> None:
-        """Put `line` in, whole. Raises `OSError`; bytes of it may be in by then, also after cancellation: then the
-        program is ended, unless it was nothing or all.
+        """Write `line` to the child's input. Raises `OSError`.
+
+        If an error or cancellation leaves the line partly written, the child is terminated.
         """
         pipe = os.open(self._pipe, os.O_WRONLY | os.O_NONBLOCK | os.O_CLOEXEC)
-        left = memoryview(line)
+        remaining = memoryview(line)
         try:
-            while left:
+            while remaining:
                 try:
-                    left = left[os.write(pipe, left) :]
+                    remaining = remaining[os.write(pipe, remaining) :]
                 except BlockingIOError:
                     await trio.lowlevel.wait_writable(pipe)
         finally:
             os.close(pipe)
-            if 0 < len(left) < len(line):
+            if 0 < len(remaining) < len(line):
                 with trio.CancelScope(shield=True):
                     await self.end()
 
     def has_taken_all(self) -> bool:
-        """Whether it has read all that was put in."""
+        """Return whether the child has read everything that was written to its input."""
         try:
             pipe = os.open(self._pipe, os.O_WRONLY | os.O_NONBLOCK | os.O_CLOEXEC)
         except OSError as error:
             if error.errno in (errno.ENXIO, errno.ENOENT):
-                return False  # nobody reads there any more
+                return False  # the pipe has no reader any more
             raise
         try:
-            waiting = array.array("i", [0])
-            fcntl.ioctl(pipe, termios.FIONREAD, waiting)
-            return waiting[0] == 0
+            unread = array.array("i", [0])
+            fcntl.ioctl(pipe, termios.FIONREAD, unread)
+            return unread[0] == 0
         finally:
             os.close(pipe)
 
     def lines(self) -> Iterator[bytes]:
-        """What it has said since the last call, a line each; at most `READ_MOST` bytes at once. Raises `Flood`."""
-        with contextlib.suppress(FileNotFoundError), open(self._said, "rb") as said:
-            if self._said.stat().st_size - self._read > OUTPUT_MOST:
+        """Yield new output lines, reading at most `MAX_READ_BYTES` per call. Raises `OutputOverflow`."""
+        with contextlib.suppress(FileNotFoundError), open(self._output, "rb") as output:
+            if self._output.stat().st_size - self._offset > MAX_OUTPUT_BYTES:
                 raise Flood
-            said.seek(self._read)
-            for _ in range(READ_MOST // _PIECE):
-                if not (piece := said.read(_PIECE)):
+            output.seek(self._offset)
+            for _ in range(MAX_READ_BYTES // _CHUNK_BYTES):
+                if not (chunk := output.read(_CHUNK_BYTES)):
                     break
-                self._read += len(piece)
-                *whole, self._rest = (self._rest + piece).split(b"\n")
-                if len(self._rest) > LINE_MOST:
-                    self._rest = b""
-                yield from whole
-            is_read = not self._rest and not said.read(1)
-            if is_read and not self.in_turn and self._read > OUTPUT_KEPT:
-                os.truncate(self._said, 0)
-                self._read = 0
+                self._offset += len(chunk)
+                *complete, self._partial_line = (self._partial_line + chunk).split(b"\n")
+                if len(self._partial_line) > MAX_LINE_BYTES:
+                    self._partial_line = b""
+                yield from complete
+            is_read = not self._partial_line and not output.read(1)
+            if is_read and not self.in_turn and self._offset > TRUNCATE_ABOVE_BYTES:
+                os.truncate(self._output, 0)
+                self._offset = 0
 
     async def end(self) -> None:
-        """End it and all it started. Bounded by the polite wait of `panes.processes`; cancelled, it may still run."""
+        """Terminate the child and its session with `panes.processes.end_process`. If cancelled, it may keep running."""
         process, self._process = self._process, None
         if process is not None:
             await end_process(process)
 
     def forget(self) -> None:
-        """Take its files away, unless it was started anew meanwhile, by another of these."""
+        """Delete the child's files, unless another instance has since started a new process in the same directory."""
         if ChildProcess(self._argv, env={}, cwd="", folder=self._folder).is_alive:
             return
-        for file in (self._pipe, self._said, self._note, self._folder / "err"):
+        for file in (self._pipe, self._output, self._state_file, self._folder / "err"):
             file.unlink(missing_ok=True)
         with contextlib.suppress(OSError):
             self._folder.rmdir()
 
-    def _recall(self) -> None:
-        """What an earlier daemon left: the program, if it is still the same, and where its output was read to."""
+    def _load_state(self) -> None:
+        """Restore the process identity, turn state and output offset that a previous daemon saved."""
         try:
-            kept = json.loads(self._note.read_bytes())
-            found = Process(int(kept["pid"]), int(kept["started"]))
-            self.in_turn, self._read = bool(kept["in_turn"]), int(kept["read"])
+            state = json.loads(self._state_file.read_bytes())
+            found = Process(int(state["pid"]), int(state["started"]))
+            self.in_turn, self._offset = bool(state["in_turn"]), int(state["read"])
         except (OSError, ValueError, KeyError, TypeError):
             return
         self._process = found if found.pid > 1 else None
 
 
-def _closing(files: contextlib.ExitStack, number: int) -> int:
-    files.callback(os.close, number)
-    return number
+def _closing(files: contextlib.ExitStack, fd: int) -> int:
+    files.callback(os.close, fd)
+    return fd

@@ -1,13 +1,12 @@
-"""Transport into a Codex thread by `codex queue`: the program wakes its session itself.
+"""A transport that delivers to a Codex thread with `codex queue`, which wakes the session.
 
-Rules:
+It is used after `attach --transport codex-queue`, and for a pane whose screen is not recognised.
 
-1. What stands on a command line can be read by every user of the machine. So a message goes as one line that names the
-   inbox, marked with the nonce of the delivery; its body is fetched by the agent. It is used after
-   `attach --transport codex-queue`, and for a pane whose screen is not recognised.
-2. Nothing is seen of the session: its state comes from its hooks.
-3. The command's good end says queued, no more. `submitted` needs the echo of the prompt hook; without it the outcome is
-   `unconfirmed`. A command line that Codex does not take was not queued; any other failure may have been.
+1. Every user of the machine can read a command line. Only a one-line notice with the delivery's nonce is passed there,
+   and the agent fetches the body itself.
+2. This transport cannot observe the session. The agent's state comes from its hooks.
+3. Exit code 0 only means that the notice was queued. The outcome is `submitted` if the prompt hook reports the nonce,
+   and `unconfirmed` otherwise. A usage error proves that nothing was queued; any other failure does not.
 """
 
 from __future__ import annotations
@@ -27,78 +26,78 @@ from fleettrio.transports.text.sanitise import one_line
 
 __all__ = ("CodexQueue",)
 
-ECHO_S: Final = 20.0
-"""It was seen to take about six seconds from the command to the turn."""
+HOOK_TIMEOUT_S: Final = 20.0
+"""How long to wait for the prompt hook. A queued turn was observed to start after about six seconds."""
 COMMAND_LIMIT_S: Final = 15.0
-_USAGE = 2
+_EXIT_USAGE = 2
 _THREAD = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,127}")
 
 
 class CodexQueue:
-    """Into the thread `thread`. Raises `ConfigError` for what can be no id of one. `env` is that of the command."""
+    """Delivers to the Codex thread `thread` by running `codex` with `env`. Raises `ConfigError` for an invalid id."""
 
     name = "codex-queue"
     wakes = True
 
     def __init__(
-        self, thread: str, *, env: Mapping[str, str], echoes: Echoes | None = None, echo_s: float = ECHO_S
+        self, thread: str, *, env: Mapping[str, str], echoes: Echoes | None = None, echo_s: float = HOOK_TIMEOUT_S
     ) -> None:
         if _THREAD.fullmatch(thread) is None:
-            raise ConfigError([f"{thread!r} is not the id of a Codex thread"], hint="Codex shows it in /status")
+            raise ConfigError([f"{thread!r} is not a valid Codex thread id"], hint="run /status in Codex to see the id")
         self._thread = thread
         self._env = dict(env)
-        self._echoes = echoes
+        self._confirmations = echoes
         self._echo_s = echo_s
-        self._able = ""
-        """The program that was seen to know the command."""
+        self._verified_program = ""
+        """Path of the `codex` executable that was found to support `queue`."""
 
     async def state(self) -> AgentState:
-        """Gone without a Codex that can do it; more is not seen."""
-        return AgentState.GONE if await self._missing() else AgentState.UNKNOWN
+        """Return `GONE` if `codex queue` is unavailable, and `UNKNOWN` otherwise."""
+        return AgentState.GONE if await self._unavailable_reason() else AgentState.UNKNOWN
 
     async def reserve(self, when: str) -> Reserved | NotReady:
-        if why := await self._missing():
+        if why := await self._unavailable_reason():
             return NotReady(AgentState.GONE, why, gone=True)
         return Reserved(self._thread, AgentState.UNKNOWN)
 
     async def deliver(self, reserved: Reserved, text: Text) -> Delivery:
-        """Queue the line. Takes at most the bounds of the command and of the echo. Cancelled, it may be queued."""
+        """Queue the notice and wait for the prompt hook, each with a timeout. If cancelled, it may still be queued."""
         if reserved.generation != self._thread:
-            return Delivery.nothing("it was reserved for another thread")
-        echo = self._echoes.expect(text.nonce) if self._echoes else None
-        done = await self._run("queue", "--thread", self._thread, "--message", text.tagged_notice)
-        if done is None or done.returncode != 0:
-            said = one_line(done.stderr, 200) if done else f"it was not over within {COMMAND_LIMIT_S:g} s"
-            was_refused = done is not None and done.returncode == _USAGE
+            return Delivery.nothing("the reservation is for another Codex thread")
+        confirmed = self._confirmations.expect(text.nonce) if self._confirmations else None
+        result = await self._run("queue", "--thread", self._thread, "--message", text.tagged_notice)
+        if result is None or result.returncode != 0:
+            problem = one_line(result.stderr, 200) if result else f"timed out after {COMMAND_LIMIT_S:g} s"
+            was_refused = result is not None and result.returncode == _EXIT_USAGE
             outcome = DeliveryOutcome.NOTHING_WRITTEN if was_refused else DeliveryOutcome.UNCONFIRMED
-            return Delivery(outcome, f"codex queue failed: {said}")
-        if echo is not None:
+            return Delivery(outcome, f"codex queue failed: {problem}")
+        if confirmed is not None:
             with trio.move_on_after(self._echo_s):
-                await echo.wait()
-                return Delivery(DeliveryOutcome.SUBMITTED, "its prompt hook gave it back", saw_work=True)
-        return Delivery.unconfirmed("codex queued it; no prompt hook told of a turn with it")
+                await confirmed.wait()
+                return Delivery(DeliveryOutcome.SUBMITTED, "confirmed by the prompt hook", saw_work=True)
+        return Delivery.unconfirmed("Codex queued the message, but no prompt hook confirmed it")
 
     async def close(self) -> None:
-        """Nothing is held."""
+        """Do nothing: this transport holds no resources."""
 
-    async def _missing(self) -> str:
-        """Why this is no way; empty when it is one. The program is asked what it can do once."""
+    async def _unavailable_reason(self) -> str:
+        """Return why `codex queue` is unavailable, or "" if it works. A successful probe is cached."""
         program = find_program("codex", "", self._env.get("PATH"))
         if program is None:
-            return "there is no program codex that the daemon can run"
-        if program != self._able:
-            done = await self._run("queue", "--help")
-            if done is None or done.returncode != 0:
-                return f"{program} has no command queue: update Codex"
-            self._able = program
+            return "the codex program was not found on PATH"
+        if program != self._verified_program:
+            result = await self._run("queue", "--help")
+            if result is None or result.returncode != 0:
+                return f"{program} does not support the queue command; update Codex"
+            self._verified_program = program
         return ""
 
-    async def _run(self, *words: str) -> subprocess.CompletedProcess[bytes] | None:
-        """None: it was not over in time, and was ended."""
+    async def _run(self, *args: str) -> subprocess.CompletedProcess[bytes] | None:
+        """Run `codex`. Return None if it timed out and was terminated."""
         with trio.move_on_after(COMMAND_LIMIT_S):
             try:
                 return await trio.run_process(
-                    ["codex", *words],
+                    ["codex", *args],
                     stdin=b"",
                     capture_stdout=True,
                     capture_stderr=True,
@@ -106,5 +105,5 @@ class CodexQueue:
                     env=self._env,
                 )
             except OSError as error:
-                return subprocess.CompletedProcess(words, _USAGE, b"", str(error).encode())
+                return subprocess.CompletedProcess(args, _EXIT_USAGE, b"", str(error).encode())
         return None

@@ -15,7 +15,7 @@ _RUN_COMMANDS = ("process", "stream", "codex-queue")
 
 
 class Environments:
-    """`daemon` is the daemon's own environment, used for agents that were attached without one."""
+    """Stores agents' environments. Agents that were attached without one use `daemon`, the daemon's own."""
 
     def __init__(self, paths: Paths, daemon: Mapping[str, str]) -> None:
         self._folder = paths.state_dir / "environments"
@@ -29,14 +29,14 @@ class Environments:
             (self._folder / gid).unlink(missing_ok=True)
 
     def load(self, entity: Entity) -> dict[str, str]:
-        """The environment for the agent's transport."""
+        """Return the environment for the agent's transport."""
         try:
             return self.resolve(entity.transport, (self._folder / entity.gid).read_bytes())
         except FileNotFoundError:
             return dict(self._daemon)
 
     def resolve(self, transport: str, encoded: bytes) -> dict[str, str]:
-        """A command gets only its caller's variables; other transports get them on top of the daemon's."""
+        """Build a transport's environment: the caller's variables alone for commands, else on top of the daemon's."""
         caller = inheritable(decode_environment(encoded))
         env = caller if caller and transport in _RUN_COMMANDS else {**self._daemon, **caller}
         env.pop("FLEETTRIO_HOME", None)

@@ -1,7 +1,4 @@
-"""Which ways an entity is reached by.
-
-Transport into an agent that nothing can be put into: its messages wait, and whoever asks is told why.
-"""
+"""Selection and construction of the transport for an agent."""
 
 from __future__ import annotations
 
@@ -42,16 +39,16 @@ __all__ = (
 )
 
 BUILT_IN = ("pull", "tmux", "herdr", "process", "stream", "http", "codex-queue")
-"""Names that no other package's transport can take."""
+"""Transport names that plugins cannot override."""
 BY_NAME = ("http", "codex-queue")
-"""Those of them that a person chooses by name, with a target."""
+"""The built-in transports that users select with `--transport` and `--target`."""
 WITHOUT_TERMINAL = ("pull", "process", "stream", *BY_NAME)
 
 log = get_logger("transports")
 
 
 class NullTransport:
-    """Never ready, because of `why`. `name` is the way that would have been taken."""
+    """A placeholder for the transport `name` that is never ready. Messages stay queued, with `why` as the reason."""
 
     wakes = False
 
@@ -60,7 +57,6 @@ class NullTransport:
         self._why = why
 
     async def state(self) -> AgentState:
-        """Nothing is seen of it."""
         return AgentState.UNKNOWN
 
     async def reserve(self, when: str) -> Reserved | NotReady:
@@ -70,23 +66,23 @@ class NullTransport:
         return Delivery.nothing(self._why)
 
     async def close(self) -> None:
-        """Nothing is held."""
+        """Do nothing: this transport holds no resources."""
 
 
 def pull() -> NullTransport:
-    """Of a client that fetches its messages: what waits is offered when it does."""
-    return NullTransport("pull", "it fetches its messages itself")
+    """Return the placeholder transport for a pull client, which fetches its own messages."""
+    return NullTransport("pull", "the agent fetches its own messages")
 
 
 def place_of(entity: Entity) -> tuple[object, ...]:
-    """All that its ways are made from: while this stays the same, so do they."""
+    """Return the fields that determine an agent's transport. It can be reused while they are unchanged."""
     api = entity.api if entity.harness == "opencode" else ""
     session = entity.session if api or entity.transport == "herdr" else ""
     return (entity.transport, entity.target, entity.harness, entity.pid, entity.tty, entity.program, api, session)
 
 
 def open_way(entity: Entity, env: Mapping[str, str], token: str = "", *, echoes: Echoes | None = None) -> Transport:
-    """As `open_transport`; where there is no way, one that is never ready and says why."""
+    """Call `open_transport`, turning a `ConfigError` into a `NullTransport` that reports it."""
     try:
         return open_transport(entity, env, token, echoes=echoes)
     except ConfigError as error:
@@ -96,51 +92,53 @@ def open_way(entity: Entity, env: Mapping[str, str], token: str = "", *, echoes:
 def open_transport(
     entity: Entity, env: Mapping[str, str], token: str = "", *, echoes: Echoes | None = None
 ) -> Transport:
-    """The ways into `entity`, as one. `env` is the agent's; its processes get it with `token` as `FLEETTRIO_TOKEN`.
-    `echoes`: what its prompt hook hears is evidence of a turn.
+    """Build the transport for `entity`, as a fallback chain if more than one applies.
 
-    Raises `ConfigError` for an unknown transport or harness and for a target that the transport cannot use.
+    `env` is the agent's environment. Processes started for the agent receive it, with `token` as `FLEETTRIO_TOKEN`.
+    `echoes` supplies delivery confirmations from the agent's prompt hook.
+
+    Raises `ConfigError` for an unknown transport or harness, or a target that the transport cannot use.
     """
-    ways = [*_own_api(entity, env, echoes), _place(entity, env, token, echoes)]
-    return ways[0] if len(ways) == 1 else FallbackTransport(ways)
+    transports = [*_api_transports(entity, env, echoes), _configured_transport(entity, env, token, echoes)]
+    return transports[0] if len(transports) == 1 else FallbackTransport(transports)
 
 
 def ways_of(entity: Entity) -> tuple[str, ...]:
-    """Names of the ways into it, best first, as `open_transport` would try them."""
-    return ("http", entity.transport) if _has_own_api(entity) else (entity.transport,)
+    """Return the names of an agent's transports, in the order in which they are tried."""
+    return ("http", entity.transport) if _has_api(entity) else (entity.transport,)
 
 
-def _has_own_api(entity: Entity) -> bool:
-    """Whether it lives somewhere else and is reached by its program's own server as well."""
+def _has_api(entity: Entity) -> bool:
+    """Return whether the agent runs in a terminal and is also reachable through its harness's HTTP server."""
     is_served = entity.harness == "opencode" and bool(entity.api and entity.session)
     return is_served and entity.transport not in WITHOUT_TERMINAL
 
 
-def _own_api(entity: Entity, env: Mapping[str, str], echoes: Echoes | None) -> list[Transport]:
-    if not _has_own_api(entity):
+def _api_transports(entity: Entity, env: Mapping[str, str], echoes: Echoes | None) -> list[Transport]:
+    if not _has_api(entity):
         return []
     try:
         return [HttpTransport(entity.api, entity.session, env=env, echoes=echoes)]
     except ConfigError as error:
-        log.warning("its own server is no way to it", agent=entity.name, problem=str(error))
+        log.warning("cannot use the agent's HTTP server as a transport", agent=entity.name, problem=str(error))
         return []
 
 
-def _place(entity: Entity, env: Mapping[str, str], token: str, echoes: Echoes | None) -> Transport:
+def _configured_transport(entity: Entity, env: Mapping[str, str], token: str, echoes: Echoes | None) -> Transport:
     harness = load_harness(entity.harness)
     match entity.transport:
         case "tmux":
-            born = entity.pid or None
-            return TmuxTransport(entity.target, harness, env=env, born=born, program=entity.program, echoes=echoes)
+            pane_pid = entity.pid or None
+            return TmuxTransport(entity.target, harness, env=env, born=pane_pid, program=entity.program, echoes=echoes)
         case "herdr":
             return HerdrTransport(entity.target, harness, session=entity.session, echoes=echoes)
         case "process":
             output = resolve_paths(env).state_dir / "output" / f"{entity.gid}.log"
-            return ProcessTransport(_argv(entity), env=_own_env(env, token), cwd=entity.cwd, output=output)
+            return ProcessTransport(_argv(entity), env=_child_env(env, token), cwd=entity.cwd, output=output)
         case "stream":
             return StreamTransport(
                 _argv(entity),
-                env=_own_env(env, token),
+                env=_child_env(env, token),
                 cwd=entity.cwd,
                 folder=_stream_folder(entity, env),
                 dialect=dialect_of(harness.stream),
@@ -148,8 +146,8 @@ def _place(entity: Entity, env: Mapping[str, str], token: str, echoes: Echoes | 
         case "http":
             return HttpTransport(entity.target, env=env, echoes=echoes)
         case "codex-queue":
-            return CodexQueue(entity.target, env=_own_env(env), echoes=echoes)
-        case "pull" if entity.target:  # in a pane: a line that says what waits is all that is ever typed
+            return CodexQueue(entity.target, env=_child_env(env), echoes=echoes)
+        case "pull" if entity.target:  # a pull client in a pane is only sent one-line reminders
             return TmuxTransport(entity.target, harness, env=env, born=entity.pid or None, echoes=echoes)
         case "pull":
             return pull()
@@ -157,32 +155,32 @@ def _place(entity: Entity, env: Mapping[str, str], token: str, echoes: Echoes | 
 
 
 def _stream_folder(entity: Entity, env: Mapping[str, str]) -> Path:
-    """Another command is another program: what is left of the one before is none of its business."""
+    """Return the directory of a stream agent's process. It depends on the command, so a new command starts clean."""
     command = hashlib.sha256(f"{entity.harness}\0{entity.cwd}\0{entity.target}".encode()).hexdigest()
     return resolve_paths(env).state_dir / "streams" / f"{entity.gid}-{command[:8]}"
 
 
 async def end_strays(entities: Iterable[Entity], env: Mapping[str, str]) -> None:
-    """End the programs that stay of agents that are none of `entities`: the last daemon died before it had.
+    """Terminate stream processes that belong to none of `entities`, left over from a daemon that crashed.
 
-    Bounded for each. Cancelled, some may still run.
+    Each takes bounded time. After cancellation some may still be running.
     """
-    folders, kept = resolve_paths(env).state_dir / "streams", {_stream_folder(entity, env) for entity in entities}
-    for folder in sorted(set(folders.glob("*")) - kept):
-        log.warning("program of an agent that was let go", folder=folder.name)
-        stray = ChildProcess((), env={}, cwd="", folder=folder)
-        await stray.end()
-        stray.forget()
+    folders, in_use = resolve_paths(env).state_dir / "streams", {_stream_folder(entity, env) for entity in entities}
+    for folder in sorted(set(folders.glob("*")) - in_use):
+        log.warning("terminating the orphaned process of a detached agent", folder=folder.name)
+        orphan = ChildProcess((), env={}, cwd="", folder=folder)
+        await orphan.end()
+        orphan.forget()
 
 
-def _own_env(env: Mapping[str, str], token: str = "") -> dict[str, str]:
-    """The daemon may itself have been started by an agent: who that was is nobody else's identity."""
+def _child_env(env: Mapping[str, str], token: str = "") -> dict[str, str]:
+    """Build a child's environment, without the identity of any agent that may have started the daemon."""
     return inheritable(env) | ({"FLEETTRIO_TOKEN": token} if token else {})
 
 
 def _argv(entity: Entity) -> list[str]:
-    """The command as a shell would split it; no shell ever sees it."""
+    """Split the agent's command with shell quoting rules. It is never run by a shell."""
     try:
         return shlex.split(entity.target)
     except ValueError as error:
-        raise ConfigError([f"{entity.name}: the command {entity.target!r} cannot be split: {error}"]) from error
+        raise ConfigError([f"{entity.name}: cannot parse the command {entity.target!r}: {error}"]) from error

@@ -1,14 +1,14 @@
-"""Transport made of several ways into one agent, best first: its harness's own API, then herdr, then tmux.
+"""A chain of transports to one agent, in order of preference: the harness's API first, then its terminal.
 
-Rules:
+Invariants:
 
-1. The first way that is there delivers. A way is skipped only because it is not there (`NotReady.gone`: no such
-   server, session or pane).
-2. Who is not ready on one way is not ready on all: nothing goes around a draft, a dialog or a running turn. So every
-   way that is there is looked at, also below the one that would deliver.
-3. A reservation belongs to the way that gave it, and only that way delivers on it. What it did not write waits, and
-   is reserved anew; it never falls through to another way with the message in hand.
-4. Gone is an agent only when all its ways say so.
+1. The first available transport delivers. One is skipped only if its server, session or pane does not exist
+   (`NotReady.gone`).
+2. If any transport finds the agent not ready, the whole chain is not ready, so a draft, a dialog or a running turn is
+   never bypassed. Every available transport is checked, including those after the one that would deliver.
+3. Only the transport that made a reservation delivers on it. If it writes nothing, the message stays queued until a new
+   reservation; a delivery in flight never falls through to the next transport.
+4. The agent is gone only if every transport reports that.
 """
 
 from __future__ import annotations
@@ -23,36 +23,36 @@ __all__ = ("FallbackTransport",)
 
 
 class FallbackTransport:
-    """The ways into one agent. `ways` must not be empty; their names differ."""
+    """Combines `transports`, which must be non-empty and have distinct names."""
 
-    def __init__(self, ways: Sequence[Transport]) -> None:
-        self._ways = tuple(ways)
+    def __init__(self, transports: Sequence[Transport]) -> None:
+        self._transports = tuple(transports)
 
     @property
     def name(self) -> str:
-        """All of them, in order: `http, tmux`. Which one it was says `Delivery.via`."""
-        return ", ".join(way.name for way in self._ways)
+        """All names in order, such as `http, tmux`. `Delivery.via` names the transport that was used."""
+        return ", ".join(transport.name for transport in self._transports)
 
     @property
     def wakes(self) -> bool:
-        return any(way.wakes for way in self._ways)
+        return any(transport.wakes for transport in self._transports)
 
     async def state(self) -> AgentState:
-        """Blocked if any way sees that, else what the first sees that sees anything. Changes nothing."""
-        seen = [await way.state() for way in self._ways]
-        if AgentState.BLOCKED in seen:
+        """Return `BLOCKED` if any transport reports it, and otherwise the first definite state."""
+        states = [await transport.state() for transport in self._transports]
+        if AgentState.BLOCKED in states:
             return AgentState.BLOCKED
-        known = [state for state in seen if state not in (AgentState.GONE, AgentState.UNKNOWN)]
+        known = [state for state in states if state not in (AgentState.GONE, AgentState.UNKNOWN)]
         if known:
             return known[0]
-        return AgentState.UNKNOWN if AgentState.UNKNOWN in seen else AgentState.GONE
+        return AgentState.UNKNOWN if AgentState.UNKNOWN in states else AgentState.GONE
 
     async def reserve(self, when: str) -> Reserved | NotReady:
-        """Look by all ways. Writes nothing."""
+        """Check every transport and reserve the first available one."""
         chosen: Reserved | None = None
         absent: NotReady | None = None
-        for way in self._ways:
-            match await way.reserve(when):
+        for transport in self._transports:
+            match await transport.reserve(when):
                 case NotReady(gone=True) as found:
                     absent = absent or found
                 case NotReady(no_composer=True) if chosen:
@@ -60,18 +60,18 @@ class FallbackTransport:
                 case NotReady() as found:
                     return found
                 case found:
-                    chosen = chosen or msgspec.structs.replace(found, generation=f"{way.name}:{found.generation}")
-        return chosen or absent or NotReady(AgentState.GONE, "there is no way to it", gone=True)
+                    chosen = chosen or msgspec.structs.replace(found, generation=f"{transport.name}:{found.generation}")
+        return chosen or absent or NotReady(AgentState.GONE, "no transport can reach the agent", gone=True)
 
     async def deliver(self, reserved: Reserved, text: Text) -> Delivery:
-        """By the way that reserved. What holds after cancellation is what that way says."""
+        """Deliver through the transport that made the reservation, whose cancellation behaviour applies."""
         name, _, generation = reserved.generation.partition(":")
-        for way in self._ways:
-            if way.name == name:
-                done = await way.deliver(msgspec.structs.replace(reserved, generation=generation), text)
-                return msgspec.structs.replace(done, via=done.via or name)
-        return Delivery.nothing("the way it was to take is not one of its ways any more")
+        for transport in self._transports:
+            if transport.name == name:
+                delivery = await transport.deliver(msgspec.structs.replace(reserved, generation=generation), text)
+                return msgspec.structs.replace(delivery, via=delivery.via or name)
+        return Delivery.nothing("the reserved transport is no longer available for this agent")
 
     async def close(self) -> None:
-        for way in self._ways:
-            await way.close()
+        for transport in self._transports:
+            await transport.close()

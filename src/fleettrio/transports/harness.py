@@ -1,8 +1,11 @@
-"""What is known of a program that agents run in, read from `harness/<name>.toml`: transports are code, harnesses data.
+"""Descriptions of harnesses (the programs that agents run in), and the interpretation of their screens.
 
-A reading of a screen follows one order: a dialog beats everything (Enter would answer it), then signs of work, then the
-composer. A screen without any of them is unknown, and nothing is typed into the unknown. The pane's title and the
-screen beneath it are told apart, for whoever weighs them against what else is known of the agent.
+A harness is described by data in `harness/<name>.toml`, so supporting a new program needs no code. Its *composer* is
+its input box, and a *draft* is text in the composer that has not been submitted.
+
+A screen is matched in order of precedence: a dialog (which Enter would answer), then a busy indicator, then the
+composer. If none matches, the state is unknown and nothing is typed. The pane title and the screen contents are
+reported separately, so that callers can weigh each against other sources.
 """
 
 from __future__ import annotations
@@ -37,17 +40,17 @@ __all__ = (
 )
 
 FALLBACK = "line"
-"""For programs nobody described: no bracketed paste, so they get one typed line, never a message."""
+"""The harness for programs without a description. They get a one-line notice instead of a pasted message."""
 
 _NAME = re.compile(r"[a-z0-9][a-z0-9-]{0,31}")
-_LINES_ONLY = re.compile(r"[\s\u2500-\u259f]+")
-"""Box drawing and blanks: a border beside or below the input, nothing that anybody typed."""
+_BORDER_ONLY = re.compile(r"[\s\u2500-\u259f]+")
+"""Matches text made only of whitespace and box-drawing characters, which is a border rather than a draft."""
 
 _Seconds = Annotated[float, msgspec.Meta(gt=0, le=120)]
 
 
 class _File(msgspec.Struct, forbid_unknown_fields=True, frozen=True, kw_only=True):
-    """A harness file as it is written."""
+    """The schema of a harness file."""
 
     about: str
     composer: str
@@ -73,58 +76,60 @@ class _File(msgspec.Struct, forbid_unknown_fields=True, frozen=True, kw_only=Tru
 
 
 class Harness(msgspec.Struct, frozen=True, kw_only=True):
-    """One program, as far as a delivery needs to know it. All times are bounds or waits in seconds."""
+    """A compiled description of a harness. All durations are in seconds."""
 
     name: str
     about: str
     programs: frozenset[str]
-    """Names of its program's file, by which one that runs already is recognised."""
+    """Executable names by which a running instance is recognised."""
     stream: str
-    """What it speaks when it stays and is fed a line for each message (`transports.stream`)."""
+    """The line protocol that the program uses as a long-running process (see `transports.stream`)."""
     bracketed_paste: bool
-    """False: it gets `Text.notice`, because a paste would arrive as loose lines."""
+    """If False, the program gets `Text.notice`, because a paste would arrive as separate lines."""
     composer: re.Pattern[str]
-    """Matches the input line; the last match on the screen counts. Group `draft` is what is half typed in it."""
+    """Matches the input box; the last match on the screen is used. The group `draft` captures unsubmitted text."""
     composer_is_last_line: bool
-    """The input line is the last line with text, while the cursor stands behind something; nothing else is."""
+    """If True, only the last non-empty line can be the composer, and only while the cursor is past column 0."""
     draft_ornament: str
-    """Characters of the composer's border that may stand in the group."""
+    """Border characters to strip from the `draft` group."""
     placeholder: re.Pattern[str] | None
-    """Texts the program itself shows in an empty composer."""
+    """Matches the hints that the program shows in an empty composer."""
     pasted: re.Pattern[str] | None
-    """What the program shows in the composer in place of a paste."""
+    """Matches the label that the program shows in the composer in place of pasted text."""
     busy: re.Pattern[str] | None
     dialog: re.Pattern[str] | None
     busy_title: re.Pattern[str] | None
     idle_title: re.Pattern[str] | None
-    """Titles under which it does not work; a dialog may be open all the same."""
+    """Matches titles that indicate the program is not working. A dialog may still be open."""
     dialog_title: re.Pattern[str] | None
     tail: int
-    """How many lines at the end of the screen are read for `busy` and `dialog`."""
+    """Number of lines at the bottom of the screen that are searched for `busy` and `dialog`."""
     enter: EnterForm
-    """The form tried first; the other one is tried once."""
+    """The form of Enter to try first. The other form is then tried once."""
     output_is_evidence: bool
-    """Any new line of text after Enter shows that a turn began (programs that do not say when they work)."""
+    """Whether any new line of text after Enter counts as the start of a turn, for programs with no busy indicator."""
     max_bytes: int
-    """A longer text is announced by the notice instead."""
+    """Maximum size of a paste. For a longer message, the one-line notice is typed instead."""
     settle_s: float
-    """Wait between the echo of a paste and Enter: some programs take an Enter at once for part of the paste."""
+    """Delay between the paste appearing and Enter, as some programs treat an immediate Enter as part of the paste."""
     echo_s: float
+    """How long to wait for the paste to appear in the composer."""
     turn_s: float
+    """How long to wait for a turn to start after Enter."""
 
 
 class Reading(msgspec.Struct, frozen=True):
-    """What a pane says. `draft` is None when no composer is to be seen."""
+    """The agent state and draft parsed from a pane. `draft` is None if no composer is visible."""
 
     title: AgentState
-    """By the title alone; `unknown` where the harness says nothing there."""
+    """The state according to the pane title, or `unknown` if the title does not indicate one."""
     screen: AgentState
-    """By the screen alone."""
+    """The state according to the screen contents."""
     draft: str | None
 
     @property
     def state(self) -> AgentState:
-        """By both: a dialog or work that either of them shows is there."""
+        """The combined state: blocked or working if either source shows that, and otherwise the screen's state."""
         for state in (AgentState.BLOCKED, AgentState.WORKING):
             if state in (self.title, self.screen):
                 return state
@@ -132,31 +137,33 @@ class Reading(msgspec.Struct, frozen=True):
 
 
 def harness_names() -> tuple[str, ...]:
-    """The harnesses that are known: those that are shipped, and the person's own."""
-    folders = (resources.files("fleettrio.transports") / "harness", _own_folder())
+    """Return the names of all built-in and user-defined harnesses."""
+    folders = (resources.files("fleettrio.transports") / "harness", _user_folder())
     files = [file.name for folder in folders if folder.is_dir() for file in folder.iterdir()]
     names = {name.removesuffix(".toml") for name in files if name.endswith(".toml")}
     return tuple(sorted(name for name in names if _NAME.fullmatch(name)))
 
 
-def _own_folder() -> Path:
+def _user_folder() -> Path:
     return resolve_paths(os.environ).harness_dir
 
 
 def load_harness(name: str) -> Harness:
-    """The harness `name`, for "" the one for unknown programs. Raises `ConfigError` for a name that no file has, and
-    for a file with a mistake."""
+    """Load the harness `name`, or the fallback for unknown programs if `name` is empty.
+
+    A user's file overrides the built-in one. Raises `ConfigError` if the file is missing or invalid.
+    """
     name = name or FALLBACK
     if name not in harness_names():
-        raise ConfigError([f"no harness {name!r}"], hint=f"known ones: {', '.join(harness_names())}")
-    own = _own_folder() / f"{name}.toml"
-    if not own.exists():
+        raise ConfigError([f"unknown harness {name!r}"], hint=f"available harnesses: {', '.join(harness_names())}")
+    user_file = _user_folder() / f"{name}.toml"
+    if not user_file.exists():
         return _load_shipped(name)
     try:
-        facts = own.stat()
-        return _load_own(own, (facts.st_mtime_ns, facts.st_size))
+        info = user_file.stat()
+        return _load_user_file(user_file, (info.st_mtime_ns, info.st_size))
     except OSError as error:
-        raise ConfigError([f"harness {name}: {own} cannot be read: {error.strerror}"]) from error
+        raise ConfigError([f"harness {name}: cannot read {user_file}: {error.strerror}"]) from error
 
 
 @functools.cache
@@ -166,16 +173,16 @@ def _load_shipped(name: str) -> Harness:
 
 
 @functools.lru_cache(maxsize=64)
-def _load_own(file: Path, as_of: tuple[int, int]) -> Harness:  # noqa: ARG001 - part of what the answer is kept for
-    """Read anew when the file has changed. Raises `ConfigError`, which names the file, and `OSError`."""
+def _load_user_file(file: Path, as_of: tuple[int, int]) -> Harness:  # noqa: ARG001 - part of the cache key
+    """Parse a user's harness file, cached until it changes. Raises `OSError`, or `ConfigError` naming the file."""
     try:
         return parse_harness(file.stem, file.read_bytes())
     except ConfigError as error:
-        raise ConfigError(error.problems, hint=f"mend {file}, then attach the agent again") from error
+        raise ConfigError(error.problems, hint=f"fix {file}, then attach the agent again") from error
 
 
 def harness_of(words: Iterable[str]) -> str:
-    """The harness whose program has one of these names; empty for none. A file with a mistake is nobody's."""
+    """Return the harness that matches one of the program names in `words`, or "". Invalid files are skipped."""
     known: dict[str, str] = {}
     for name in harness_names():
         with contextlib.suppress(ConfigError):
@@ -184,14 +191,14 @@ def harness_of(words: Iterable[str]) -> str:
 
 
 def parse_harness(name: str, data: bytes) -> Harness:
-    """A harness out of TOML. Raises `ConfigError` that names the file's key and what is wrong with it."""
+    """Parse a harness description from TOML. Raises `ConfigError` naming the invalid key and the problem."""
     try:
         file = msgspec.toml.decode(data, type=_File)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise ConfigError([f"harness {name}: {error}"]) from error
     composer = _compile(name, "composer", [file.composer])
     if composer is None or "draft" not in composer.groupindex:
-        raise ConfigError([f"harness {name}: composer has no group (?P<draft>…)"])
+        raise ConfigError([f"harness {name}: the composer pattern must contain a group (?P<draft>…)"])
     return Harness(
         name=name,
         about=file.about,
@@ -219,42 +226,42 @@ def parse_harness(name: str, data: bytes) -> Harness:
 
 
 def read_screen(harness: Harness, screen: Screen) -> Reading:
-    """What the agent is doing and what is half typed, as far as its screen and title tell."""
+    """Determine the agent's state and draft from its screen and pane title."""
     draft = _draft(harness, screen)
-    tail = "\n".join(_shown(screen.lines)[-harness.tail :])
-    seen = AgentState.UNKNOWN if draft is None else AgentState.IDLE
+    tail = "\n".join(_trim_blank_lines(screen.lines)[-harness.tail :])
+    default = AgentState.UNKNOWN if draft is None else AgentState.IDLE
     return Reading(
-        _judged(screen.facts.title, harness.dialog_title, harness.busy_title, _title_at_rest(harness, screen)),
-        _judged(tail, harness.dialog, harness.busy, seen),
+        _classify(screen.facts.title, harness.dialog_title, harness.busy_title, _default_title_state(harness, screen)),
+        _classify(tail, harness.dialog, harness.busy, default),
         draft,
     )
 
 
 def not_ready(state: AgentState, draft: str | None, when: str) -> NotReady | None:
-    """Why nothing may be typed with `when` into what shows this; None when it may."""
+    """Return why a message for `when` must not be typed given this state and draft, or None if it may be."""
     if state is AgentState.BLOCKED:
-        return NotReady(state, "it is at a dialog or a permission prompt")
+        return NotReady(state, "the agent is waiting at a dialog or permission prompt")
     if state is AgentState.WORKING and when != "now":
-        return NotReady(state, "it is working")
+        return NotReady(state, "the agent is working")
     if draft is None:
-        return NotReady(state, "its composer is not on the screen", no_composer=state is not AgentState.WORKING)
-    return NotReady(state, "a draft is in its composer") if draft else None
+        return NotReady(state, "the agent's input box is not visible", no_composer=state is not AgentState.WORKING)
+    return NotReady(state, "the agent's input box contains a draft") if draft else None
 
 
-def _judged(
+def _classify(
     text: str, dialog: re.Pattern[str] | None, busy: re.Pattern[str] | None, otherwise: AgentState
 ) -> AgentState:
-    if _found(dialog, text):
+    if _matches(dialog, text):
         return AgentState.BLOCKED
-    return AgentState.WORKING if _found(busy, text) else otherwise
+    return AgentState.WORKING if _matches(busy, text) else otherwise
 
 
-def _title_at_rest(harness: Harness, screen: Screen) -> AgentState:
-    return AgentState.IDLE if _found(harness.idle_title, screen.facts.title) else AgentState.UNKNOWN
+def _default_title_state(harness: Harness, screen: Screen) -> AgentState:
+    return AgentState.IDLE if _matches(harness.idle_title, screen.facts.title) else AgentState.UNKNOWN
 
 
 def _draft(harness: Harness, screen: Screen) -> str | None:
-    lines = _shown(screen.lines)
+    lines = _trim_blank_lines(screen.lines)
     if harness.composer_is_last_line:
         lines = lines[-1:] if screen.facts.cursor_x else ()
     text = "\n".join(lines)
@@ -263,27 +270,27 @@ def _draft(harness: Harness, screen: Screen) -> str | None:
         return None
     last = matches[0]
     draft = (last["draft"] or "").strip(harness.draft_ornament + " \t\n\xa0")
-    if _LINES_ONLY.fullmatch(draft):
+    if _BORDER_ONLY.fullmatch(draft):
         return ""
     if harness.placeholder is not None and harness.placeholder.fullmatch(draft):
         return ""
     return draft
 
 
-def _shown(lines: tuple[str, ...]) -> tuple[str, ...]:
-    """Without the empty lines at the end of the screen."""
+def _trim_blank_lines(lines: tuple[str, ...]) -> tuple[str, ...]:
+    """Drop the blank lines at the bottom of the screen."""
     end = len(lines)
     while end and not lines[end - 1].strip():
         end -= 1
     return lines[:end]
 
 
-def _found(pattern: re.Pattern[str] | None, text: str) -> bool:
+def _matches(pattern: re.Pattern[str] | None, text: str) -> bool:
     return pattern is not None and pattern.search(text) is not None
 
 
 def _compile(name: str, key: str, patterns: list[str]) -> re.Pattern[str] | None:
-    """One pattern out of alternatives; `^` and `$` are the ends of lines."""
+    """Compile alternative patterns into one, in which `^` and `$` match at line boundaries."""
     if not patterns:
         return None
     try:
@@ -291,4 +298,4 @@ def _compile(name: str, key: str, patterns: list[str]) -> re.Pattern[str] | None
             re.compile(pattern, re.MULTILINE)
         return re.compile("|".join(f"(?:{pattern})" for pattern in patterns), re.MULTILINE)
     except re.error as error:
-        raise ConfigError([f"harness {name}: {key} is not a regular expression: {error}"]) from error
+        raise ConfigError([f"harness {name}: {key} is not a valid regular expression: {error}"]) from error

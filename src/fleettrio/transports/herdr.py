@@ -1,15 +1,15 @@
-"""Transport into an agent that lives in herdr: its status, its screen, then one prompt that waits for an effect.
+"""A transport for agents that run in herdr: check the status and screen, then send a prompt and await its effect.
 
-Rules:
-
-1. The agent is known by its terminal, or by its harness's session once a restart of herdr gave it another terminal;
-   never by its pane, which moves. Each request addresses the pane in which the agent was just listed.
-2. `idle` and `done` (idle, not looked at yet) take a message. Blocked, working, unknown, and a start that is not over
-   do not; older servers would prompt a blocked agent, so this is looked at here, right before the prompt.
-3. herdr knows of no drafts: its screen is read as any other pane's, and a draft or a dialog there forbids typing.
-4. `submitted` needs an effect: its state changed, or its prompt hook heard the text. A prompt without an effect, an
-   agent that was lost meanwhile and every answer that is no proof of the contrary are `unconfirmed`.
-5. Into an agent that works (`now`) the text is queued at best: `unconfirmed` (mid-turn), unless its hook heard it.
+1. The agent is identified by its terminal id, or by its harness's session id after a herdr restart has given it a new
+   terminal. Pane ids change when panes move, so each request uses the pane from the latest listing.
+2. An agent accepts a message in herdr's states `idle` and `done` (idle but not yet viewed), and not while it is
+   blocked, working, starting or in an unknown state. Older servers would prompt a blocked agent, so the state is
+   checked here immediately before the prompt.
+3. herdr does not detect drafts. The screen is parsed like any other pane's, and a draft or dialog prevents typing.
+4. The outcome is `submitted` only if the agent's state changes or its prompt hook reports the text. A prompt without
+   effect, an agent that disappears, and any error that leaves open whether text was written give `unconfirmed`.
+5. A working agent (`when` is `now`) can at best queue the text, so the outcome is `unconfirmed` (mid-turn) unless its
+   prompt hook reports the text.
 """
 
 from __future__ import annotations
@@ -25,8 +25,8 @@ from fleettrio.transports.text.sanitise import one_line
 
 __all__ = ("HerdrTransport",)
 
-ECHO_S = 2.0
-"""How long the prompt hook's word is waited for when herdr saw no effect."""
+HOOK_TIMEOUT_S = 2.0
+"""How long to wait for the prompt hook when herdr observed no effect."""
 _STATES = {
     "idle": AgentState.IDLE,
     "done": AgentState.IDLE,
@@ -35,7 +35,7 @@ _STATES = {
 }
 
 
-class _Look(msgspec.Struct, frozen=True):
+class _Snapshot(msgspec.Struct, frozen=True):
     agent: HerdrAgent
     state: AgentState
     draft: str | None
@@ -47,9 +47,9 @@ class _Look(msgspec.Struct, frozen=True):
 
 
 class HerdrTransport:
-    """Into the agent of `target` (`SOCKET#TERMINAL`), which runs `harness`. Raises `ConfigError` for another target.
+    """Delivers to the agent that runs `harness` at `target` (`SOCKET#TERMINAL`).
 
-    `session`: what the harness calls its session, as last heard; empty when that is not known.
+    `session` is the harness's last known session id, if any. Raises `ConfigError` for a malformed target.
     """
 
     name = "herdr"
@@ -60,90 +60,93 @@ class HerdrTransport:
         self._herdr = Herdr(socket)
         self._harness = harness
         self._session = session
-        self._echoes = echoes
-        self._seen = AgentState.UNKNOWN
+        self._confirmations = echoes
+        self._last_state = AgentState.UNKNOWN
 
     async def state(self) -> AgentState:
-        """Look, change nothing. While herdr does not answer the state is what it was last."""
+        """Return the agent's state, or the last known one while herdr does not respond."""
         found = await self.reserve("now")
         if found.state is not AgentState.UNKNOWN:
-            self._seen = found.state
-        return self._seen
+            self._last_state = found.state
+        return self._last_state
 
     async def reserve(self, when: str) -> Reserved | NotReady:
-        """All checks for a delivery with `when`. Writes nothing."""
-        judged = await self._judge(when)
-        return judged if isinstance(judged, NotReady) else Reserved(judged.generation, judged.state)
+        readiness = await self._check_ready(when)
+        return readiness if isinstance(readiness, NotReady) else Reserved(readiness.generation, readiness.state)
 
     async def deliver(self, reserved: Reserved, text: Text) -> Delivery:
-        """Prompt with `text`. Takes at most the harness's turn bound and some seconds."""
-        # A reservation of a working agent was one for `now`.
-        judged = await self._judge("now" if reserved.state is AgentState.WORKING else "idle")
-        if isinstance(judged, NotReady):
-            return Delivery.nothing(judged.why)
-        if judged.generation != reserved.generation:
-            return Delivery.nothing("another agent is there since it was looked at")
+        """Submit `text` as a prompt. Takes at most the harness's `turn_s` plus a few seconds."""
+        # A working agent can only have been reserved with `now`.
+        readiness = await self._check_ready("now" if reserved.state is AgentState.WORKING else "idle")
+        if isinstance(readiness, NotReady):
+            return Delivery.nothing(readiness.why)
+        if readiness.generation != reserved.generation:
+            return Delivery.nothing("another agent has taken over the terminal since the readiness check")
         fits = len(text.framed.encode()) <= self._harness.max_bytes and self._herdr.fits(text.framed)
-        is_whole = self._harness.bracketed_paste and fits
-        heard = self._echoes.expect(text.nonce if is_whole else text.short_id) if self._echoes else trio.Event()
+        send_body = self._harness.bracketed_paste and fits
+        confirmed = (
+            self._confirmations.expect(text.nonce if send_body else text.short_id)
+            if self._confirmations
+            else trio.Event()
+        )
         try:
             after = await self._herdr.prompt(
-                judged.agent, text.framed if is_whole else text.notice, self._harness.turn_s
+                readiness.agent, text.framed if send_body else text.notice, self._harness.turn_s
             )
         except HerdrError as error:
             if not error.may_have_run:
                 return Delivery.nothing(str(error))
-            return await self._by_echo(heard, f"{error} ({error.code})")
-        if judged.state is AgentState.WORKING:
-            return await self._by_echo(heard, "mid-turn: it was given to a working agent")
+            return await self._confirm_by_hook(confirmed, f"{error} ({error.code})")
+        if readiness.state is AgentState.WORKING:
+            return await self._confirm_by_hook(confirmed, "mid-turn: the message was sent while the agent was working")
         if _STATES.get(after.agent_status) is AgentState.BLOCKED:
-            return await self._by_echo(heard, "a dialog opened as it was put in")
+            return await self._confirm_by_hook(confirmed, "a dialog opened during delivery")
         saw_work = _STATES.get(after.agent_status) is AgentState.WORKING
         return Delivery(DeliveryOutcome.SUBMITTED, saw_work=saw_work)
 
     async def close(self) -> None:
-        """Nothing is held."""
+        """Do nothing: this transport holds no resources."""
 
-    async def _by_echo(self, heard: trio.Event, why: str) -> Delivery:
-        if self._echoes is not None:
-            with trio.move_on_after(ECHO_S):
-                await heard.wait()
-        if heard.is_set():
+    async def _confirm_by_hook(self, confirmed: trio.Event, why: str) -> Delivery:
+        if self._confirmations is not None:
+            with trio.move_on_after(HOOK_TIMEOUT_S):
+                await confirmed.wait()
+        if confirmed.is_set():
             return Delivery(DeliveryOutcome.SUBMITTED)
         return Delivery.unconfirmed(why)
 
-    async def _judge(self, when: str) -> _Look | NotReady:
+    async def _check_ready(self, when: str) -> _Snapshot | NotReady:
         try:
-            look = await self._look()
+            snapshot = await self._snapshot()
         except HerdrError as error:
-            # `agent_not_found` for a pane that was just listed may be a move; the next listing decides.
+            # `agent_not_found` for a pane that was just listed may mean that it moved. The next listing will show.
             is_gone = error.code == "server_unavailable"
             return NotReady(AgentState.GONE if is_gone else AgentState.UNKNOWN, str(error), gone=is_gone)
-        if look is None:
-            return NotReady(AgentState.GONE, "herdr has no such agent any more", gone=True)
-        if self._harness.bracketed_paste and look.agent.agent not in (None, self._harness.name):
-            why = f"another program has its terminal: {one_line(look.agent.agent or '', 40)}"
+        if snapshot is None:
+            return NotReady(AgentState.GONE, "the agent no longer exists in herdr", gone=True)
+        if self._harness.bracketed_paste and snapshot.agent.agent not in (None, self._harness.name):
+            why = f"another program is running in the agent's terminal: {one_line(snapshot.agent.agent or '', 40)}"
             return NotReady(AgentState.GONE, why, gone=True)
-        if look.agent.launch_pending:
-            return NotReady(AgentState.UNKNOWN, "it is being started")
-        if look.state is AgentState.UNKNOWN:
-            return NotReady(look.state, "herdr does not know what it is doing")
-        return not_ready(look.state, look.draft, when) or look
+        if snapshot.agent.launch_pending:
+            return NotReady(AgentState.UNKNOWN, "the agent is still starting")
+        if snapshot.state is AgentState.UNKNOWN:
+            return NotReady(snapshot.state, "herdr reports the agent's state as unknown")
+        return not_ready(snapshot.state, snapshot.draft, when) or snapshot
 
-    async def _look(self) -> _Look | None:
-        agent = self._mine(await self._herdr.agents())
+    async def _snapshot(self) -> _Snapshot | None:
+        agent = self._find_agent(await self._herdr.agents())
         if agent is None:
             return None
         state = _STATES.get(agent.agent_status, AgentState.UNKNOWN)
         if not self._harness.bracketed_paste:
-            # Nobody described its screen; what herdr says of it must do.
-            return _Look(agent, state, "")
+            # There is no description of this program's screen, so rely on herdr's status.
+            return _Snapshot(agent, state, "")
         reading = read_screen(self._harness, await self._herdr.look(agent))
         if AgentState.BLOCKED in (state, reading.screen, reading.title):
             state = AgentState.BLOCKED
-        return _Look(agent, state, reading.draft)
+        return _Snapshot(agent, state, reading.draft)
 
-    def _mine(self, agents: list[HerdrAgent]) -> HerdrAgent | None:
+    def _find_agent(self, agents: list[HerdrAgent]) -> HerdrAgent | None:
         found = [agent for agent in agents if agent.terminal_id == self._terminal]
         if not found and self._session:
             found = [agent for agent in agents if agent.session == self._session]

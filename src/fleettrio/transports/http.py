@@ -1,14 +1,13 @@
-"""Transport into an opencode session by the HTTP server of the program itself: nothing is typed, a draft stays a draft.
+"""A transport that delivers to an opencode session through its HTTP server, leaving any draft untouched.
 
-Rules:
-
-1. Only a server on this machine, without a proxy and without following it elsewhere; every answer is bounded.
-2. A session that its server does not list as busy is idle; one that waits for a permission is listed as busy, so what
-   waits for a permission is asked for as well. Any of them on that server blocks: its terminal shows one for all.
-3. `prompt_async` answers before the turn begins. `submitted` needs the session seen busy, or the prompt hook's echo.
-4. Refused (4xx) or not connected: not a byte became a prompt. Anything else that is no answer: `unconfirmed`.
-
-One HTTP request to a server on this machine: a connection of its own, bounded in time and size, no redirects.
+1. Only loopback servers are contacted, without proxies or redirects. Each request uses its own connection and is
+   limited in time and response size.
+2. A session that the server does not list as busy is idle. One that waits for a permission is listed as busy, so
+   pending permission requests are queried too. A request from any session blocks delivery, because all sessions of a
+   server share one terminal.
+3. `prompt_async` returns before the turn starts. The outcome is `submitted` only once the session is seen to be busy or
+   the prompt hook reports the nonce.
+4. A 4xx status or a failed connection proves that no prompt was created. Any other failure gives `unconfirmed`.
 """
 
 from __future__ import annotations
@@ -30,109 +29,110 @@ from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, Not
 if TYPE_CHECKING:
     from fleettrio.transports.nonces import Echoes
 
-__all__ = ("Answer", "HttpTransport", "NoAnswer", "NoServer", "call", "parse_api")
+__all__ = ("ConnectError", "HttpTransport", "Response", "ResponseError", "call", "parse_api")
 
-ANSWER_LIMIT: Final = 1024 * 1024
-"""Bytes of an answer."""
+MAX_RESPONSE_BYTES: Final = 1024 * 1024
 CALL_LIMIT_S: Final = 5.0
-_PIECE = 64 * 1024
+_CHUNK_BYTES = 64 * 1024
 
 TURN_S: Final = 10.0
 POLL_S: Final = 0.05
 USER, PASSWORD = "OPENCODE_SERVER_USERNAME", "OPENCODE_SERVER_PASSWORD"
 
-_HERE = ("127.0.0.1", "localhost", "::1")
+_LOOPBACK_HOSTS = ("127.0.0.1", "localhost", "::1")
 _SESSION = re.compile(r"[A-Za-z0-9_-]{1,128}")
 
 _locks: weakref.WeakValueDictionary[tuple[str, int, str], trio.Lock] = weakref.WeakValueDictionary()
-"""One lock a session, whoever holds a transport into it: the turn that is seen to begin is that of the prompt given."""
+"""One lock per session, shared by all transports, so that an observed turn belongs to the prompt just sent."""
 
 
-class NoServer(FleetTrioError):
-    """Nobody listens there: nothing was asked."""
+class ConnectError(FleetTrioError):
+    """The connection failed, so no request was sent."""
 
 
-class NoAnswer(FleetTrioError):
-    """It was asked, and gave no answer that can be used: it may have done what it was asked for."""
+class ResponseError(FleetTrioError):
+    """A request got no usable response. The server may still have acted on it."""
 
 
-class Answer(msgspec.Struct, frozen=True):
+class Response(msgspec.Struct, frozen=True):
+    """The status and body of an HTTP response."""
+
     status: int
     body: bytes
 
 
-async def call(host: str, port: int, method: str, path: str, headers: dict[str, str], body: bytes = b"") -> Answer:
-    """Ask once. Raises `NoServer`, `NoAnswer`. Cancelled, the server may have been asked."""
-    shown = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-    where = f"http://{shown}"
+async def call(host: str, port: int, method: str, path: str, headers: dict[str, str], body: bytes = b"") -> Response:
+    """Send one request. Raises `ConnectError` or `ResponseError`. A cancelled request may still have been sent."""
+    address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+    url = f"http://{address}"
     try:
         with trio.fail_after(CALL_LIMIT_S):
-            async with await _connect(host, port, where) as stream:
-                return await _exchange(stream, _head(shown, method, path, headers, body), body, where)
+            async with await _connect(host, port, url) as stream:
+                return await _exchange(stream, _build_request(address, method, path, headers, body), body, url)
     except trio.TooSlowError as error:
-        raise NoAnswer(f"the server at {where} gave no answer within {CALL_LIMIT_S:g} s") from error
+        raise ResponseError(f"the server at {url} did not respond within {CALL_LIMIT_S:g} s") from error
     except (trio.BrokenResourceError, OSError) as error:
-        raise NoAnswer(f"the server at {where} broke the connection off") from error
+        raise ResponseError(f"the server at {url} dropped the connection") from error
     except h11.RemoteProtocolError as error:
-        raise NoAnswer(f"the server at {where} does not speak HTTP: {error}") from error
+        raise ResponseError(f"the server at {url} sent an invalid HTTP response: {error}") from error
 
 
-async def _connect(host: str, port: int, where: str) -> trio.SocketStream:
+async def _connect(host: str, port: int, url: str) -> trio.SocketStream:
     try:
         return await trio.open_tcp_stream(host, port)
     except OSError as error:
-        raise NoServer(f"no server answers at {where}") from error
+        raise ConnectError(f"cannot connect to the server at {url}") from error
 
 
-def _head(host: str, method: str, path: str, headers: dict[str, str], body: bytes) -> h11.Request:
-    own = {"host": host, "connection": "close", "accept": "application/json", **headers}
+def _build_request(host: str, method: str, path: str, headers: dict[str, str], body: bytes) -> h11.Request:
+    all_headers = {"host": host, "connection": "close", "accept": "application/json", **headers}
     if body:
-        own |= {"content-length": str(len(body))}
-    return h11.Request(method=method, target=path, headers=list(own.items()))
+        all_headers |= {"content-length": str(len(body))}
+    return h11.Request(method=method, target=path, headers=list(all_headers.items()))
 
 
-async def _exchange(stream: trio.SocketStream, head: h11.Request, body: bytes, where: str) -> Answer:
+async def _exchange(stream: trio.SocketStream, head: h11.Request, body: bytes, url: str) -> Response:
     peer = h11.Connection(h11.CLIENT)
     parts = (head, h11.Data(body), h11.EndOfMessage()) if body else (head, h11.EndOfMessage())
     await stream.send_all(b"".join(peer.send(part) or b"" for part in parts))
-    status, said = 0, bytearray()
+    status, received = 0, bytearray()
     while True:
         match peer.next_event():
             case h11.NEED_DATA:
-                peer.receive_data(await stream.receive_some(_PIECE))
+                peer.receive_data(await stream.receive_some(_CHUNK_BYTES))
             case h11.Response(status_code=code):
                 status = code
             case h11.Data(data=data):
-                said += data
-                if len(said) > ANSWER_LIMIT:
-                    raise NoAnswer(f"the server at {where} answers with more than {ANSWER_LIMIT} bytes")
+                received += data
+                if len(received) > MAX_RESPONSE_BYTES:
+                    raise ResponseError(f"the response from {url} is larger than {MAX_RESPONSE_BYTES} bytes")
             case h11.EndOfMessage():
-                return Answer(status, bytes(said))
+                return Response(status, bytes(received))
             case h11.ConnectionClosed() | h11.PAUSED:
-                raise NoAnswer(f"the server at {where} ended in the middle of an answer")
+                raise ResponseError(f"the server at {url} closed the connection during its response")
 
 
-class _NotThere(FleetTrioError):
-    """There is no such server or session, or it does not let us in."""
+class _Unavailable(FleetTrioError):
+    """The server or session does not exist, or the server rejected the request."""
 
 
 def parse_api(api: str, session: str = "") -> tuple[str, int, str]:
-    """(host, port, session) of `http://127.0.0.1:4096` and an id, or of `http://127.0.0.1:4096/session/ID`.
+    """Parse `http://127.0.0.1:4096/session/ID`, or a base URL plus `session`, into (host, port, session).
 
-    Raises `ConfigError` for anything else, above all for a server on another machine.
+    Raises `ConfigError` for any other URL, in particular one for another machine.
     """
-    hint = "give the server's address on this machine and the session: http://127.0.0.1:4096/session/ID"
+    hint = "give the local server's URL including the session id: http://127.0.0.1:4096/session/ID"
     try:
         url = urlsplit(api)
         host, port = url.hostname, url.port
     except ValueError as error:
-        raise ConfigError([f"{api!r} is not the address of a server: {error}"], hint=hint) from error
-    if url.scheme != "http" or host not in _HERE or url.username or url.query or url.fragment:
-        raise ConfigError([f"{api!r} is not the server of a harness on this machine"], hint=hint)
+        raise ConfigError([f"{api!r} is not a valid URL: {error}"], hint=hint) from error
+    if url.scheme != "http" or host not in _LOOPBACK_HOSTS or url.username or url.query or url.fragment:
+        raise ConfigError([f"{api!r} is not a plain http:// URL of a server on this machine"], hint=hint)
     path = re.fullmatch(r"/session/([^/]+)|/?", url.path)
     session = session or (path and path[1]) or ""
     if path is None or _SESSION.fullmatch(session) is None:
-        raise ConfigError([f"{api!r} names no session"], hint=hint)
+        raise ConfigError([f"{api!r} does not contain a valid session id"], hint=hint)
     return host, port or 80, session
 
 
@@ -144,9 +144,9 @@ def _authorization(env: Mapping[str, str]) -> dict[str, str]:
 
 
 class HttpTransport:
-    """Into the session that `api` and `session` name (`parse_api`). Raises `ConfigError`.
+    """Delivers to the opencode session given by `api` and `session` (see `parse_api`). Raises `ConfigError`.
 
-    `env` may hold the server's user and password, under the names that opencode itself reads.
+    `env` may contain the server's user name and password, in the variables that opencode itself reads.
     """
 
     name = "http"
@@ -162,99 +162,102 @@ class HttpTransport:
         turn_s: float = TURN_S,
     ) -> None:
         host, port, self._session = parse_api(api, session)
-        self._server, self._shown = (host, port), f"{host}:{port}"
+        self._server, self._address = (host, port), f"{host}:{port}"
         self._auth = _authorization(env or {})
         self._lock = _locks.setdefault((host, port, self._session), trio.Lock())
-        self._echoes = echoes
+        self._confirmations = echoes
         self._turn_s = turn_s
 
     async def state(self) -> AgentState:
-        """Look, change nothing."""
-        found = await self._look()
+        found = await self._check_session()
         return found.state
 
     async def reserve(self, when: str) -> Reserved | NotReady:
-        found = await self._look()
+        found = await self._check_session()
         if isinstance(found, Reserved) and found.state is AgentState.WORKING and when != "now":
-            return NotReady(AgentState.WORKING, "it is working")
+            return NotReady(AgentState.WORKING, "the agent is working")
         return found
 
     async def deliver(self, reserved: Reserved, text: Text) -> Delivery:
-        """Give the text as a prompt. Takes at most its bound for evidence and a few requests. Cancelled after the
-        request began, the prompt may or may not be there.
+        """Submit `text` as a prompt. Takes at most `turn_s` plus a few requests.
+
+        If cancelled after the request has started, the prompt may or may not have been created.
         """
         async with self._lock:
-            return await self._put(reserved, text)
+            return await self._submit(reserved, text)
 
     async def close(self) -> None:
-        """Nothing is held; the session lives on."""
+        """Do nothing: this transport holds no resources."""
 
-    async def _put(self, reserved: Reserved, text: Text) -> Delivery:
+    async def _submit(self, reserved: Reserved, text: Text) -> Delivery:
         found = await self.reserve("now" if reserved.state is AgentState.WORKING else "idle")
         if isinstance(found, NotReady):
             return Delivery.nothing(found.why)
         if found.generation != reserved.generation:
-            return Delivery.nothing("another session is there since it was looked at")
-        echo = self._echoes.expect(text.nonce) if self._echoes else None
+            return Delivery.nothing("the session has changed since the readiness check")
+        confirmed = self._confirmations.expect(text.nonce) if self._confirmations else None
         try:
             prompt = {"parts": [{"type": "text", "text": text.framed}]}
-            await self._ask("POST", f"/session/{self._session}/prompt_async", prompt)
-        except _NotThere as error:
+            await self._request("POST", f"/session/{self._session}/prompt_async", prompt)
+        except _Unavailable as error:
             return Delivery.nothing(str(error))
-        except NoAnswer as error:
+        except ResponseError as error:
             return Delivery.unconfirmed(str(error))
-        return await self._evidence(echo, mid_turn=found.state is AgentState.WORKING)
+        return await self._await_turn(confirmed, mid_turn=found.state is AgentState.WORKING)
 
-    async def _evidence(self, echo: trio.Event | None, *, mid_turn: bool) -> Delivery:
+    async def _await_turn(self, confirmed: trio.Event | None, *, mid_turn: bool) -> Delivery:
         with trio.move_on_after(self._turn_s):
             while True:
-                if echo is not None and echo.is_set():
-                    return Delivery(DeliveryOutcome.SUBMITTED, "its prompt hook gave it back", saw_work=True)
+                if confirmed is not None and confirmed.is_set():
+                    return Delivery(DeliveryOutcome.SUBMITTED, "confirmed by the prompt hook", saw_work=True)
                 if not mid_turn and await self.state() in (AgentState.WORKING, AgentState.BLOCKED):
-                    return Delivery(DeliveryOutcome.SUBMITTED, "its session went to work", saw_work=True)
+                    return Delivery(DeliveryOutcome.SUBMITTED, "the session started a turn", saw_work=True)
                 await trio.sleep(POLL_S)
         if mid_turn:
-            return Delivery.unconfirmed("mid-turn: its server took it while the agent works")
-        return Delivery.unconfirmed("its server took it; no turn was seen to begin")
+            return Delivery.unconfirmed("mid-turn: the server accepted the message while the agent was working")
+        return Delivery.unconfirmed("the server accepted the message, but no turn was observed")
 
-    async def _look(self) -> Reserved | NotReady:
+    async def _check_session(self) -> Reserved | NotReady:
         try:
-            busy = await self._ask("GET", "/session/status")
-            asking = await self._ask("GET", "/permission")
-            await self._ask("GET", f"/session/{self._session}")
-        except _NotThere as error:
+            busy = await self._request("GET", "/session/status")
+            permissions = await self._request("GET", "/permission")
+            await self._request("GET", f"/session/{self._session}")
+        except _Unavailable as error:
             return NotReady(AgentState.GONE, str(error), gone=True)
-        except NoAnswer as error:
+        except ResponseError as error:
             return NotReady(AgentState.UNKNOWN, str(error))
-        if not isinstance(busy, dict) or not isinstance(asking, list):
-            return NotReady(AgentState.UNKNOWN, f"the server at {self._shown} answers like no opencode that we know")
-        if asking:
-            return NotReady(AgentState.BLOCKED, "it is at a permission prompt")
-        mine = busy.get(self._session)
-        kind = mine.get("type") if isinstance(mine, dict) else "idle" if mine is None else "busy"
+        if not isinstance(busy, dict) or not isinstance(permissions, list):
+            return NotReady(AgentState.UNKNOWN, f"the server at {self._address} is not a supported opencode version")
+        if permissions:
+            return NotReady(AgentState.BLOCKED, "the agent is waiting at a permission prompt")
+        status = busy.get(self._session)
+        kind = status.get("type") if isinstance(status, dict) else "idle" if status is None else "busy"
         return Reserved(self._session, AgentState.IDLE if kind == "idle" else AgentState.WORKING)
 
-    async def _ask(self, method: str, path: str, body: object = None) -> Any:
-        """The answer's JSON, None for an empty one. Raises `_NotThere`, and `NoAnswer` when it may have been done."""
+    async def _request(self, method: str, path: str, body: object = None) -> Any:
+        """Send a request and return the decoded JSON, or None for an empty response.
+
+        Raises `_Unavailable` if the request had no effect, and `ResponseError` if it may have had one.
+        """
         data = b"" if body is None else msgspec.json.encode(body)
         headers = {**self._auth, **({"content-type": "application/json"} if data else {})}
         try:
-            answer = await call(*self._server, method, path, headers, data)
-        except NoServer as error:
-            raise _NotThere(str(error)) from error
-        return self._read(answer.status, answer.body, path)
+            response = await call(*self._server, method, path, headers, data)
+        except ConnectError as error:
+            raise _Unavailable(str(error)) from error
+        return self._decode(response.status, response.body, path)
 
-    def _read(self, status: int, answer: bytes, path: str) -> Any:
+    def _decode(self, status: int, body: bytes, path: str) -> Any:
         match status:
             case 401 | 403:
-                raise _NotThere(f"the server at {self._shown} wants a password: give the daemon {PASSWORD}")
+                raise _Unavailable(f"the server at {self._address} requires a password; set {PASSWORD} for the daemon")
             case 404:
-                raise _NotThere(f"the server at {self._shown} has no session {self._session}")
+                raise _Unavailable(f"the server at {self._address} has no session {self._session}")
             case _ if 400 <= status < 500:
-                raise _NotThere(f"the server at {self._shown} refused {path} with {status}")
+                raise _Unavailable(f"the server at {self._address} rejected {path} with status {status}")
             case _ if not 200 <= status < 300:
-                raise NoAnswer(f"the server at {self._shown} answered {path} with {status}")
+                raise ResponseError(f"the server at {self._address} returned status {status} for {path}")
         try:
-            return msgspec.json.decode(answer) if answer else None
+            return msgspec.json.decode(body) if body else None
         except (msgspec.DecodeError, UnicodeDecodeError) as error:
-            raise NoAnswer(f"the server at {self._shown} answered {path} with no JSON") from error
+            raise ResponseError(f"the server at {self._address} returned invalid JSON for {path}") from error

@@ -1,14 +1,14 @@
-"""Transports that others wrote: found by the entry-point group `fleettrio.transports`, loaded when one is asked for.
+"""Third-party transports, loaded on demand from the entry-point group `fleettrio.transports`.
 
-An entry point names a callable `(target: str, harness: Harness, env: Mapping[str, str]) -> Transport`. `target` is what
-`attach --target` gave, `harness` what is known of the program, `env` the daemon's environment plus the variables of
-the `attach` command. It raises `ConfigError` for a target it cannot use.
+An entry point names a callable `(target: str, harness: Harness, env: Mapping[str, str]) -> Transport`. `target` is the
+value of `attach --target`, `harness` describes the agent's program, and `env` is the daemon's environment plus the
+variables of the `attach` command. The callable raises `ConfigError` for a target that it cannot use.
 
-Whatever breaks in such code costs the one agent that is reached by it:
+A faulty plugin affects only the agent that uses it:
 
-1. What cannot be loaded, or opened, is a `ConfigError` that names the transport and what went wrong.
-2. A look that raises, or takes longer than `LOOK_LIMIT_S`, is "not ready", with the reason.
-3. A write that raises is `unconfirmed`: bytes may have gone in. It is logged with its traceback.
+1. A failure to load or open it raises a `ConfigError` that names the transport and the cause.
+2. A readiness check that raises or takes longer than `CHECK_LIMIT_S` gives `NotReady`, with the cause.
+3. A delivery that raises is `unconfirmed`, because bytes may have been written. The traceback is logged.
 """
 
 from __future__ import annotations
@@ -31,9 +31,9 @@ from fleettrio.transports.text.sanitise import one_line
 __all__ = ("GROUP", "Contained", "open_plugin", "plugin_names")
 
 GROUP = "fleettrio.transports"
-LOOK_LIMIT_S = 15.0
+CHECK_LIMIT_S = 15.0
 CLOSE_LIMIT_S = 2.0
-_MOST_WORDS, _MOST_TRACE = 200, 4000
+_MAX_MESSAGE_CHARS, _MAX_TRACE_CHARS = 200, 4000
 
 log = get_logger("plugins")
 
@@ -41,85 +41,93 @@ T = TypeVar("T")
 
 
 class PluginError(FleetTrioError):
-    """Something in another's transport broke; the message is one line, fit to be shown."""
+    """A plugin failed. The message is a single sanitised line."""
 
 
 def plugin_names() -> tuple[str, ...]:
-    """The transports that are installed beside fleettrio."""
+    """Return the names of the installed transport plugins."""
     return tuple(sorted({point.name for point in importlib.metadata.entry_points(group=GROUP)}))
 
 
 def open_plugin(name: str, target: str, harness: Harness, env: Mapping[str, str]) -> Transport:
-    """The way into `target` by the transport `name`, contained. Raises `ConfigError`."""
+    """Open the plugin transport `name` for `target`, wrapped to contain its failures. Raises `ConfigError`."""
     points = importlib.metadata.entry_points(group=GROUP, name=name)
     if not points:
-        raise ConfigError([f"no transport {name!r} is installed"], hint=_known())
+        raise ConfigError([f"no transport {name!r} is installed"], hint=_install_hint())
     (point, *_) = points
     try:
         return Contained(name, _guarded(name, lambda: point.load()(target, harness, env)))
     except PluginError as error:
-        raise ConfigError([str(error)], hint=f"it comes from {point.value}; mend or reinstall that package") from error
+        raise ConfigError(
+            [str(error)], hint=f"the transport comes from {point.value}; fix or reinstall that package"
+        ) from error
 
 
-def _known() -> str:
+def _install_hint() -> str:
     names = plugin_names()
-    return f"installed ones: {', '.join(names)}" if names else f"install a package that has it in the group {GROUP}"
+    if names:
+        return f"installed transports: {', '.join(names)}"
+    return f"install a package that provides the transport in the entry-point group {GROUP}"
 
 
 class Contained:
-    """Another's transport behind a wall: it answers as a transport must, whatever is behind it."""
+    """Wraps a plugin's transport so that it honours the `Transport` protocol even if the plugin misbehaves."""
 
-    def __init__(self, name: str, via: Any) -> None:
+    def __init__(self, name: str, plugin: Any) -> None:
         self.name = name
-        self._via = via
+        self._plugin = plugin
 
     @property
     def wakes(self) -> bool:
         try:
-            return _guarded(self.name, lambda: bool(self._via.wakes))
+            return _guarded(self.name, lambda: bool(self._plugin.wakes))
         except PluginError:
             return False
 
     async def state(self) -> AgentState:
-        """What it sees; `unknown` while it is broken."""
+        """Return the state that the plugin reports, or `UNKNOWN` if it fails."""
         try:
-            return AgentState(await self._ask(lambda: self._via.state(), LOOK_LIMIT_S))  # noqa: PLW0108 - may be missing
+            return AgentState(await self._call(lambda: self._plugin.state(), CHECK_LIMIT_S))  # noqa: PLW0108 - may be missing
         except (PluginError, ValueError):
             return AgentState.UNKNOWN
 
     async def reserve(self, when: str) -> Reserved | NotReady:
         try:
-            answer = await self._ask(lambda: self._via.reserve(when), LOOK_LIMIT_S)
+            result = await self._call(lambda: self._plugin.reserve(when), CHECK_LIMIT_S)
         except PluginError as error:
             return NotReady(AgentState.UNKNOWN, str(error))
-        if isinstance(answer, Reserved) or (isinstance(answer, NotReady) and _is_valid(answer)):
-            return answer
-        return NotReady(AgentState.UNKNOWN, f"the transport {self.name} answered a look with {_short(answer)}")
+        if isinstance(result, Reserved) or (isinstance(result, NotReady) and _is_valid(result)):
+            return result
+        return NotReady(
+            AgentState.UNKNOWN, f"the transport {self.name} returned an invalid result from reserve(): {_short(result)}"
+        )
 
     async def deliver(self, reserved: Reserved, text: Text) -> Delivery:
-        """As it says. Its bound is the caller's; cancelled, bytes may have gone in."""
+        """Deliver through the plugin. The caller sets the timeout. If cancelled, bytes may have been written."""
         try:
-            done = await self._ask(lambda: self._via.deliver(reserved, text), float("inf"))
+            result = await self._call(lambda: self._plugin.deliver(reserved, text), float("inf"))
         except PluginError as error:
             return Delivery.unconfirmed(str(error))
-        if isinstance(done, Delivery) and _is_valid(done):
-            return done
-        return Delivery.unconfirmed(f"the transport {self.name} told of a write with {_short(done)}")
+        if isinstance(result, Delivery) and _is_valid(result):
+            return result
+        return Delivery.unconfirmed(
+            f"the transport {self.name} returned an invalid result from deliver(): {_short(result)}"
+        )
 
     async def close(self) -> None:
         try:
-            await self._ask(lambda: self._via.close(), CLOSE_LIMIT_S)  # noqa: PLW0108 - may be missing
+            await self._call(lambda: self._plugin.close(), CLOSE_LIMIT_S)  # noqa: PLW0108 - may be missing
         except PluginError:
-            return  # logged; nothing here can let go of what it holds
+            return  # already logged, and there is no other way to release the plugin's resources
 
-    async def _ask(self, call: Callable[[], Awaitable[T]], limit_s: float) -> T:
+    async def _call(self, call: Callable[[], Awaitable[T]], limit_s: float) -> T:
         with trio.move_on_after(limit_s):
             return await _guarded_await(self.name, call)
-        raise PluginError(f"the transport {self.name} did not answer within {limit_s:g} s")
+        raise PluginError(f"the transport {self.name} did not respond within {limit_s:g} s")
 
 
 def _is_valid(result: NotReady | Delivery) -> bool:
-    """Whether its fields have the declared types: they are stored, and sent to other hosts."""
+    """Check that the fields have their declared types, because they are stored and sent to other hosts."""
     try:
         msgspec.json.decode(msgspec.json.encode(result), type=type(result))
     except (msgspec.MsgspecError, TypeError, ValueError):
@@ -128,33 +136,33 @@ def _is_valid(result: NotReady | Delivery) -> bool:
 
 
 def _guarded(name: str, call: Callable[[], T]) -> T:
-    """Raises `PluginError` for whatever another's code raises, `ConfigError` as it is."""
+    """Call plugin code, converting every exception except `ConfigError` into `PluginError`."""
     try:
         return call()
     except ConfigError:
         raise
-    except (Exception, SystemExit) as error:  # a module may end the process as it is imported
-        raise _broken(name, error) from error
+    except (Exception, SystemExit) as error:  # a module may call sys.exit() on import
+        raise _plugin_error(name, error) from error
 
 
 async def _guarded_await(name: str, call: Callable[[], Awaitable[T]]) -> T:
     try:
         return await call()
     except (Exception, SystemExit) as error:
-        raise _broken(name, error) from error
+        raise _plugin_error(name, error) from error
 
 
-def _broken(name: str, error: BaseException) -> PluginError:
-    trace = "".join(traceback.format_exception(error))[-_MOST_TRACE:]
+def _plugin_error(name: str, error: BaseException) -> PluginError:
+    trace = "".join(traceback.format_exception(error))[-_MAX_TRACE_CHARS:]
     _log_once(name, type(error).__name__, trace)
     return PluginError(f"the transport {name} failed: {type(error).__name__}: {_short(error)}")
 
 
 @functools.lru_cache(maxsize=64)
 def _log_once(name: str, kind: str, trace: str) -> None:
-    """A look is tried every second or two: the log has its failure once, with where it came from."""
-    log.error("transport of another package failed", transport=name, error=kind, trace=trace)
+    """Log each distinct failure only once, because readiness checks repeat every second or two."""
+    log.error("transport plugin failed", transport=name, error=kind, trace=trace)
 
 
-def _short(thing: object) -> str:
-    return one_line(str(thing), _MOST_WORDS)
+def _short(value: object) -> str:
+    return one_line(str(value), _MAX_MESSAGE_CHARS)

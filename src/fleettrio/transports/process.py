@@ -1,12 +1,11 @@
-"""Transport that runs a command for each message, with the framed text on its standard input.
+"""A transport that runs a command for each message, with the framed text on its standard input.
 
-Rules:
-
-1. One run at a time. While it runs the agent is working, and nothing else is put in, whatever the `when`.
-2. The text lies complete in an unnamed file before the command starts: no crash of ours can hand it half a message.
-3. The command runs in a session of its own, with its output in a file: neither the end of the daemon nor a terminal
-   touches it. A thread waits for it, so that no zombie is left and no task is needed.
-4. `submitted`: it was started and has read its message, or ended well. Started and not seen to read: `unconfirmed`.
+1. Only one command runs at a time. Meanwhile the agent is working and nothing is delivered, regardless of `when`.
+2. The text is written to an anonymous file before the command starts, so a daemon crash cannot truncate it.
+3. The command runs in its own session with its output in a file, so neither the daemon's exit nor a terminal affects
+   it. A thread reaps it, which avoids zombies without needing a task.
+4. The outcome is `submitted` once the command has read the message or exited with code 0. If it started but did
+   neither, the outcome is `unconfirmed`.
 """
 
 from __future__ import annotations
@@ -29,25 +28,26 @@ from fleettrio.errors import ConfigError
 from fleettrio.transports.backoff import Backoff
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text
 
-__all__ = ("ProcessTransport", "bound_output", "find_program", "open_output")
+__all__ = ("ProcessTransport", "find_program", "limit_output", "open_output")
 
 READ_BOUND_S = 10.0
-"""How long a command has to read its message before that counts as not seen."""
+"""How long a command may take to read its message before the delivery is unconfirmed."""
 POLL_S = 0.02
 WATCH_S = 0.25
 OUTPUT_LIMIT = 4 * 1024 * 1024
-"""Bytes of output kept; what goes beyond starts the file anew."""
+"""Size in bytes above which the output file is truncated."""
 
 
 def find_program(program: str, cwd: str, path: str | None) -> str | None:
-    """Where a program is that is started in `cwd`; None when it cannot be found or run. `path`: as in PATH."""
+    """Locate `program` as if it were started in `cwd` with PATH set to `path`. Return None if it cannot be run."""
     return shutil.which(os.path.join(cwd, program) if os.sep in program else program, path=path)
 
 
 class ProcessTransport:
-    """Runs `argv` (no shell) in `cwd` with exactly `env`; the default is this process's environment.
+    """Runs `argv` (without a shell) in `cwd` with exactly `env`, which defaults to this process's environment.
 
-    `output` is a file for what the commands print, None to drop it. `FLEETTRIO_MSG_ID` is the message's short id.
+    Output is appended to the file `output`, or discarded if that is None. `FLEETTRIO_MSG_ID` is set to the message's
+    short id.
     """
 
     name = "process"
@@ -73,23 +73,23 @@ class ProcessTransport:
         self._runs = 0
 
     async def state(self) -> AgentState:
-        """Working while a command runs."""
+        """Return `WORKING` while a command is running, and `IDLE` otherwise."""
         return AgentState.WORKING if self._is_running() else AgentState.IDLE
 
     async def reserve(self, when: str) -> Reserved | NotReady:
-        """Ready when no command runs and the program is there to be started."""
+        """Check that no command is running and that the program and working directory exist."""
         if self._is_running():
-            return NotReady(AgentState.WORKING, "its command still runs for an earlier message")
+            return NotReady(AgentState.WORKING, "the agent's command is still processing an earlier message")
         if find_program(self._argv[0], self._cwd or "", self._env.get("PATH")) is None:
-            return NotReady(AgentState.UNKNOWN, f"its command {self._argv[0]} cannot be found or run")
+            return NotReady(AgentState.UNKNOWN, f"the command {self._argv[0]} was not found or is not executable")
         if self._cwd is not None and not await trio.Path(self._cwd).is_dir():
-            return NotReady(AgentState.UNKNOWN, f"its folder {self._cwd} does not exist")
+            return NotReady(AgentState.UNKNOWN, f"the working directory {self._cwd} does not exist")
         return Reserved(str(self._runs), AgentState.IDLE)
 
     async def deliver(self, reserved: Reserved, text: Text) -> Delivery:
-        """Start the command on `text`. It runs on after this returns, and after the daemon ends."""
+        """Start the command with `text` as its input. It keeps running after this returns, even if the daemon exits."""
         if self._is_running() or reserved.generation != str(self._runs):
-            return Delivery.nothing("its command was started for another message meanwhile")
+            return Delivery.nothing("the command was started for another message since the readiness check")
         data = text.framed.encode()
         with tempfile.TemporaryFile(prefix="fleettrio-") as source:
             source.write(data)
@@ -98,16 +98,16 @@ class ProcessTransport:
                 child = self._start(source, text.short_id)
             except OSError as error:
                 return Delivery.nothing(f"{self._argv[0]} could not be started: {error.strerror}")
-            return await self._watch_reading(child, source.fileno(), len(data))
+            return await self._wait_until_read(child, source.fileno(), len(data))
 
     async def close(self) -> None:
-        """A command that runs is left to itself."""
+        """Do nothing: a running command is left to finish."""
 
     def _is_running(self) -> bool:
         return self._running is not None and self._running.poll() is None
 
     def _start(self, source: IO[bytes], short_id: str) -> subprocess.Popen[bytes]:
-        """Raises `OSError` when there is no process. The output's file is 0600: it may hold what the agent was told."""
+        """Start the command or raise `OSError`. The output file has mode 0600 because it may contain message text."""
         output = open_output(self._output) if self._output is not None else os.open(os.devnull, os.O_WRONLY)
         try:
             child = subprocess.Popen(
@@ -126,18 +126,18 @@ class ProcessTransport:
         threading.Thread(target=_watch, args=(child, self._output), name=f"wait-{child.pid}", daemon=True).start()
         return child
 
-    async def _watch_reading(self, child: subprocess.Popen[bytes], source: int, size: int) -> Delivery:
-        """The file's offset is shared with the child: it tells how far it has read."""
-        looks = Backoff(POLL_S)
+    async def _wait_until_read(self, child: subprocess.Popen[bytes], source: int, size: int) -> Delivery:
+        """Wait until the child has read its input, which shows in the file offset that both processes share."""
+        backoff = Backoff(POLL_S)
         with trio.move_on_after(self._read_bound_s):
             while True:
                 status = child.poll()
                 if os.lseek(source, 0, os.SEEK_CUR) >= size or status == 0:
                     return Delivery(DeliveryOutcome.SUBMITTED, f"process {child.pid}", saw_work=True)
                 if status is not None:
-                    return Delivery.unconfirmed(f"its command ended with {status} before it had read the message")
-                await looks.pause()
-        return Delivery.unconfirmed(f"its command has not read the message within {self._read_bound_s:g} s")
+                    return Delivery.unconfirmed(f"the command exited with code {status} before reading the message")
+                await backoff.pause()
+        return Delivery.unconfirmed(f"the command did not read the message within {self._read_bound_s:g} s")
 
 
 def _split_assignments(argv: Sequence[str]) -> tuple[tuple[str, ...], dict[str, str]]:
@@ -150,24 +150,24 @@ def _split_assignments(argv: Sequence[str]) -> tuple[tuple[str, ...], dict[str, 
 
 
 def _watch(child: subprocess.Popen[bytes], output: Path | None) -> None:
-    """Thread: wait for the child (nobody else has to), and keep its output bounded meanwhile."""
+    """Reap the child, limiting the size of its output file until it exits. Runs in a thread."""
     while child.poll() is None:
         if output is not None:
-            bound_output(output)
+            limit_output(output)
         time.sleep(WATCH_S)
 
 
 def open_output(path: Path) -> int:
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-    bound_output(path)
+    limit_output(path)
     return os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
 
 
-def bound_output(path: Path) -> None:
-    """Start the file anew when it is full. It is opened for appending, so whoever writes goes on at its beginning."""
+def limit_output(path: Path) -> None:
+    """Truncate the file if it is too large. Writers use append mode, so they continue from the start."""
     try:
         if path.stat().st_size > OUTPUT_LIMIT:
             os.truncate(path, 0)
     except OSError:
-        # Removed, or the disk is in trouble: the command's output is not worth more than the command.
+        # A deleted output file or a disk error is no reason to disturb the command.
         return

@@ -50,25 +50,25 @@ def find_status_file(transcript: str, pid: int, candidates: Iterable[int]) -> Pa
     path = Path(transcript)
     if not path.is_absolute() or len(path.parents) < 3 or path.parents[1].name != "projects":
         return None
-    files = [path.parents[2] / "sessions" / f"{one}.json" for one in (pid, *candidates) if one > 1]
+    files = [path.parents[2] / "sessions" / f"{candidate}.json" for candidate in (pid, *candidates) if candidate > 1]
     return files[0] if pid > 1 else next((file for file in files if os.path.isfile(file)), None)
 
 
 def read_tail(path: Path | str, size: int) -> bytes:
     """Return the last `size` bytes of a regular file, or nothing if it cannot be read."""
     try:
-        file = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
+        fd = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
         try:
-            facts = os.fstat(file)
-            return os.pread(file, size, max(0, facts.st_size - size)) if stat.S_ISREG(facts.st_mode) else b""
+            info = os.fstat(fd)
+            return os.pread(fd, size, max(0, info.st_size - size)) if stat.S_ISREG(info.st_mode) else b""
         finally:
-            os.close(file)
+            os.close(fd)
     except (OSError, ValueError):
         return b""
 
 
 def read_report(path: Path, session: str) -> Report | None:
-    """Read a Codex rollout (`.jsonl`) or a Claude Code status file. Return None if it says nothing."""
+    """Read a Codex rollout (`.jsonl`) or a Claude Code status file. Return None if it holds no usable state."""
     data = read_tail(path, _LIMIT)
     try:
         return _rollout(data) if path.suffix == ".jsonl" else _status(data, session)
@@ -77,10 +77,10 @@ def read_report(path: Path, session: str) -> Report | None:
 
 
 def _status(data: bytes, session: str) -> Report | None:
-    facts = json.loads(data)
-    if not isinstance(facts, dict) or (session and facts.get("sessionId") != session):
+    status = json.loads(data)
+    if not isinstance(status, dict) or (session and status.get("sessionId") != session):
         return None
-    state, at = _STATES.get(str(facts.get("status"))), facts.get("statusUpdatedAt")
+    state, at = _STATES.get(str(status.get("status"))), status.get("statusUpdatedAt")
     return Report(state, WallMs(at)) if state and isinstance(at, int) else None
 
 

@@ -1,25 +1,22 @@
-"""Transport into a program that stays and is fed a line for each message: `claude -p` with stream-json, or a script.
+"""A transport for a long-running program that reads one JSON line per message, such as `claude -p` or a script.
 
-Rules:
+1. Only one turn runs at a time. From a message until its result line the agent is working and nothing is delivered,
+   regardless of `when`.
+2. The outcome is `submitted` once the program reports the start or end of a turn or, in the `lines` dialect, has read
+   the message.
+3. A readiness check starts the program if it is not running. If it exits, its current turn fails and the agent is away
+   until the restart. The restart delay doubles with each exit in quick succession, up to a minute.
+4. The program outlives the daemon (see `transports.child_process`). It is terminated when the agent is detached or its
+   command changes.
 
-1. One turn at a time: from its message until its result line the agent is working, and nothing else is put in,
-   whatever the `when`.
-2. `submitted`: its turn was seen to begin or to end, or (for programs that say no more) it has read its line.
-3. It is started when it is looked at and does not run. One that died is away, and is started again after a pause that
-   doubles with each death that follows soon, up to a minute. The turn it died in has failed.
-4. It outlives the daemon (`resident`), and is ended when its agent is detached or gets another command.
+There are two dialects, both with one JSON object per line. `stream-json` is that of `claude -p --input-format
+stream-json --output-format stream-json --verbose`. `lines` is for custom scripts:
 
-How long-lived programs speak on their standard streams, one JSON object a line: what they are fed, what they tell.
+    stdin   {"type": "message", "id": "9c41d2aa", "text": "the framed message"}
+    stdout  {"type": "began"}                             the turn has started (optional)
+            {"type": "result", "text": "final output"}    the turn has ended; `"error": true` marks a failure
 
-`lines`, for scripts of one's own:
-
-    fed    {"type": "message", "id": "9c41d2aa", "text": "the framed message"}
-    tells  {"type": "began"}                               its turn began (may be left out)
-           {"type": "result", "text": "its last words"}    its turn is over; with `"error": true` it failed
-
-`stream-json`, of `claude -p --input-format stream-json --output-format stream-json --verbose`.
-
-Every other line, JSON or not, is output that nobody reads.
+All other output is ignored.
 """
 
 from __future__ import annotations
@@ -41,55 +38,57 @@ from fleettrio.transports.process import find_program
 
 __all__ = ("LINES", "STREAM_JSON", "Began", "Dialect", "StreamTransport", "dialect_of")
 
-MOST_WORDS = 48 * 1024
-"""Characters of last words; what is longer keeps its end, which says what came of it."""
+MAX_RESULT_CHARS = 48 * 1024
+"""Longer final output is cut from the front, because its end usually contains the conclusion."""
 
 TURN_S = 10.0
-"""How long a program has to show that it took its message."""
-PAUSE_FIRST_S, PAUSE_MOST_S = 1.0, 60.0
+"""How long to wait for a sign that the program has accepted a message."""
+MIN_RESTART_DELAY_S, MAX_RESTART_DELAY_S = 1.0, 60.0
 POLL_S = 0.02
-_UNHEARD_MOST = 64
-"""Turns that are over and nobody asked about."""
+_MAX_FINISHED_TURNS = 64
+"""Maximum number of finished turns kept until `turns_over` collects them."""
 
 log = get_logger("stream")
 
 
 class Began(msgspec.Struct, frozen=True):
-    """A turn began, or goes on."""
+    """The program reported that a turn has started or is in progress."""
 
 
 class Dialect(Protocol):
+    """The line protocol that a program uses on its standard input and output."""
+
     def feed(self, text: Text) -> bytes:
-        """The line for one message."""
+        """Encode a message as one input line."""
 
     def read(self, line: bytes) -> Began | Turn | None:
-        """What a line of the program says; never raises."""
+        """Parse one output line, returning None if it is irrelevant. Never raises."""
 
 
 class _Lines:
     def feed(self, text: Text) -> bytes:
-        return _line({"type": "message", "id": text.short_id, "text": text.framed})
+        return _encode_line({"type": "message", "id": text.short_id, "text": text.framed})
 
     def read(self, line: bytes) -> Began | Turn | None:
-        said = _said(line)
-        match said.get("type"):
+        event = _parse_object(line)
+        match event.get("type"):
             case "began":
                 return Began()
             case "result":
-                return _turn(said.get("text"), failed=said.get("error", False))
+                return _turn(event.get("text"), failed=event.get("error", False))
         return None
 
 
 class _StreamJson:
     def feed(self, text: Text) -> bytes:
         content = [{"type": "text", "text": text.framed}]
-        return _line({"type": "user", "message": {"role": "user", "content": content}})
+        return _encode_line({"type": "user", "message": {"role": "user", "content": content}})
 
     def read(self, line: bytes) -> Began | Turn | None:
-        said = _said(line)
-        match said.get("type"):
+        event = _parse_object(line)
+        match event.get("type"):
             case "result":
-                return _turn(said.get("result"), failed=said.get("is_error", False))
+                return _turn(event.get("result"), failed=event.get("is_error", False))
             case "system" | "assistant" | "user" | "stream_event":
                 return Began()
         return None
@@ -100,31 +99,33 @@ STREAM_JSON: Dialect = _StreamJson()
 
 
 def dialect_of(name: str) -> Dialect:
-    """The dialect that a harness file names with `stream`."""
+    """Return the dialect selected by the `stream` key of a harness file."""
     return STREAM_JSON if name == "stream-json" else LINES
 
 
-def _line(message: object) -> bytes:
+def _encode_line(message: object) -> bytes:
     return json.dumps(message, ensure_ascii=False).encode() + b"\n"
 
 
-def _said(line: bytes) -> dict[str, Any]:
-    """The object on a line, empty for anything else. A lone surrogate in it is no reason to miss it."""
+def _parse_object(line: bytes) -> dict[str, Any]:
+    """Parse a line as a JSON object, tolerating lone surrogates. Return {} for anything else."""
     try:
-        said = json.loads(line)
+        event = json.loads(line)
     except (ValueError, RecursionError):
         return {}
-    return said if isinstance(said, dict) else {}
+    return event if isinstance(event, dict) else {}
 
 
-def _turn(words: object, *, failed: object) -> Turn:
-    said = words if isinstance(words, str) else ""
-    is_odd = words is not None and not isinstance(words, str)
-    return Turn(said[-MOST_WORDS:].encode("utf-8", "replace") or None, "error" if failed or is_odd else "done")
+def _turn(output: object, *, failed: object) -> Turn:
+    text = output if isinstance(output, str) else ""
+    is_malformed = output is not None and not isinstance(output, str)
+    return Turn(
+        text[-MAX_RESULT_CHARS:].encode("utf-8", "replace") or None, "error" if failed or is_malformed else "done"
+    )
 
 
 class StreamTransport:
-    """Keeps `argv` (no shell) running in `cwd` with exactly `env`. `folder` is the agent's own."""
+    """Keeps `argv` (without a shell) running in `cwd` with exactly `env`. Its files are stored in `folder`."""
 
     name = "stream"
     wakes = True
@@ -142,123 +143,126 @@ class StreamTransport:
         if not argv:
             raise ConfigError(["no command was given for a stream agent"], hint="attach it with --command … --stream")
         self._program, self._cwd, self._path = argv[0], cwd, env.get("PATH")
-        self._resident = ChildProcess(argv, env=env, cwd=cwd, folder=folder)
+        self._child = ChildProcess(argv, env=env, cwd=cwd, folder=folder)
         self._dialect = dialect
         self._turn_s = turn_s
-        self._over: list[Turn] = []
-        self._was_alive = self._resident.is_alive
-        self._born_at = float("-inf")
-        self._pause_s, self._not_before = PAUSE_FIRST_S, float("-inf")
+        self._finished: list[Turn] = []
+        self._was_alive = self._child.is_alive
+        self._started_at = float("-inf")
+        self._restart_delay_s, self._not_before = MIN_RESTART_DELAY_S, float("-inf")
         self._began = False
 
     async def state(self) -> AgentState:
-        """Reads what it said, and starts it when it does not run."""
-        found = await self._look()
+        """Process new output and return the agent's state, starting the program if it is not running."""
+        found = await self._check_ready()
         return found.state
 
     async def reserve(self, when: str) -> Reserved | NotReady:
-        return await self._look()
+        return await self._check_ready()
 
     def glance(self) -> Reserved | None:
-        is_flood = not self._listen()
-        if is_flood or not self._resident.is_alive or self._resident.in_turn:
+        overflowed = not self._read_output()
+        if overflowed or not self._child.is_alive or self._child.in_turn:
             return None
-        return Reserved(self._resident.generation, AgentState.IDLE)
+        return Reserved(self._child.generation, AgentState.IDLE)
 
     async def deliver(self, reserved: Reserved, text: Text) -> Delivery:
-        """Feed the message. Takes at most the bound for evidence. Cancelled after the first byte, it is in the program
-        whole, or the program is ended.
+        """Write the message and wait up to `turn_s` for the program to accept it.
+
+        If cancelled after the first byte, either the whole message has been written or the program is terminated.
         """
-        if not self._resident.is_alive or self._resident.generation != reserved.generation:
-            return Delivery.nothing("its program ended since it was looked at")
-        if self._resident.in_turn:
-            return Delivery.nothing("its program was fed another message meanwhile")
+        if not self._child.is_alive or self._child.generation != reserved.generation:
+            return Delivery.nothing("the program has exited since the readiness check")
+        if self._child.in_turn:
+            return Delivery.nothing("the program has received another message since the readiness check")
         try:
-            self._resident.note(in_turn=True)
+            self._child.begin_turn()
         except OSError as error:
-            self._resident.in_turn = False
-            return Delivery.nothing(f"its folder cannot be written: {error.strerror}")
+            return Delivery.nothing(f"cannot write the program's state file: {error.strerror}")
         self._began = False
-        fed = False
+        written = False
         with trio.move_on_after(self._turn_s):
             try:
-                await self._resident.feed(self._dialect.feed(text))
-                fed = True
+                await self._child.feed(self._dialect.feed(text))
+                written = True
             except OSError as error:
-                return Delivery.unconfirmed(f"its program ended as it was fed: {error.strerror}")
-            return await self._evidence()
-        what = "took it and shows no turn" if fed else "did not read its message"
-        return Delivery.unconfirmed(f"its program {what} within {self._turn_s:g} s")
+                return Delivery.unconfirmed(f"the program exited during delivery: {error.strerror}")
+            return await self._await_turn()
+        failure = "was sent the message but did not start a turn" if written else "did not read the message"
+        return Delivery.unconfirmed(f"the program {failure} within {self._turn_s:g} s")
 
     def turns_over(self) -> list[Turn]:
-        over, self._over = self._over, []
-        return over
+        finished, self._finished = self._finished, []
+        return finished
 
     async def end(self) -> None:
-        """End the program and take its files away."""
-        await self._resident.end()
-        self._resident.forget()
+        """Terminate the program and delete its files."""
+        await self._child.end()
+        self._child.forget()
 
     async def close(self) -> None:
-        """Nothing is held; the program lives on."""
+        """Do nothing: the program keeps running."""
 
-    async def _evidence(self) -> Delivery:
-        looks = Backoff(POLL_S)
+    async def _await_turn(self) -> Delivery:
+        backoff = Backoff(POLL_S)
         while True:
-            heard = len(self._over)
-            await self._hear()
-            has_read = self._dialect is not STREAM_JSON and self._resident.has_taken_all()
-            if self._began or len(self._over) > heard or has_read:
+            finished_before = len(self._finished)
+            await self._poll_output()
+            has_read = self._dialect is not STREAM_JSON and self._child.has_taken_all()
+            if self._began or len(self._finished) > finished_before or has_read:
                 return Delivery(DeliveryOutcome.SUBMITTED, self._program, saw_work=True)
-            if not self._resident.is_alive:
-                return Delivery.unconfirmed("its program ended before it showed a turn")
-            await looks.pause()
+            if not self._child.is_alive:
+                return Delivery.unconfirmed("the program exited before starting a turn")
+            await backoff.pause()
 
-    async def _look(self) -> Reserved | NotReady:
-        await self._hear()
-        if not self._resident.is_alive:
-            return self._revive()
+    async def _check_ready(self) -> Reserved | NotReady:
+        await self._poll_output()
+        if not self._child.is_alive:
+            return self._restart()
         self._was_alive = True
-        if self._resident.in_turn:
-            return NotReady(AgentState.WORKING, "it is working on an earlier message")
-        return Reserved(self._resident.generation, AgentState.IDLE)
+        if self._child.in_turn:
+            return NotReady(AgentState.WORKING, "the agent is working on an earlier message")
+        return Reserved(self._child.generation, AgentState.IDLE)
 
-    def _revive(self) -> Reserved | NotReady:
-        """It does not run: say so once, and start it when its pause is over."""
+    def _restart(self) -> Reserved | NotReady:
+        """Handle a program that is not running: record its exit once, and restart it after the backoff delay."""
         now = trio.current_time()
         if self._was_alive:
             self._was_alive = False
-            lived_long = now - self._born_at > PAUSE_MOST_S
-            self._pause_s = PAUSE_FIRST_S if lived_long else self._pause_s
-            self._not_before, self._pause_s = now + self._pause_s, min(self._pause_s * 2, PAUSE_MOST_S)
-            if self._resident.in_turn:
+            lived_long = now - self._started_at > MAX_RESTART_DELAY_S
+            self._restart_delay_s = MIN_RESTART_DELAY_S if lived_long else self._restart_delay_s
+            self._not_before, self._restart_delay_s = (
+                now + self._restart_delay_s,
+                min(self._restart_delay_s * 2, MAX_RESTART_DELAY_S),
+            )
+            if self._child.in_turn:
                 self._end_turn(Turn(None, "error"))
         if now < self._not_before:
             wait_s = self._not_before - now
-            return NotReady(AgentState.GONE, f"its program ended; it is started again in {wait_s:.0f} s", gone=True)
+            return NotReady(AgentState.GONE, f"the program exited and will restart in {wait_s:.0f} s", gone=True)
         if find_program(self._program, self._cwd, self._path) is None:
-            return NotReady(AgentState.UNKNOWN, f"its program {self._program} cannot be found or run")
+            return NotReady(AgentState.UNKNOWN, f"the program {self._program} was not found or is not executable")
         try:
-            self._resident.start()
+            self._child.start()
         except OSError as error:
             return NotReady(AgentState.UNKNOWN, f"{self._program} could not be started: {error.strerror}")
-        log.info("program started", program=self._program, process=self._resident.generation)
-        self._was_alive, self._born_at = True, now
-        return Reserved(self._resident.generation, AgentState.IDLE)
+        log.info("program started", program=self._program, process=self._child.generation)
+        self._was_alive, self._started_at = True, now
+        return Reserved(self._child.generation, AgentState.IDLE)
 
-    async def _hear(self) -> None:
-        """Read what it said. A flood ends it."""
-        if not self._listen():
-            log.warning("program ended: more output than anybody will read", program=self._program)
-            await self._resident.end()
+    async def _poll_output(self) -> None:
+        """Process new output, and terminate the program if it has exceeded the output limit."""
+        if not self._read_output():
+            log.warning("terminating a program that exceeded the output limit", program=self._program)
+            await self._child.end()
 
-    def _listen(self) -> bool:
-        """The same; False: it is a flood."""
+    def _read_output(self) -> bool:
+        """Process new output. Return False if the program has exceeded the output limit."""
         try:
-            for line in self._resident.lines():
+            for line in self._child.lines():
                 match self._dialect.read(line):
                     case Turn() as turn:
-                        if self._resident.in_turn:
+                        if self._child.in_turn:
                             self._end_turn(turn)
                     case None:
                         continue
@@ -267,12 +271,12 @@ class StreamTransport:
         except Flood:
             return False
         except OSError as error:
-            log.warning("output of a program not read", program=self._program, problem=str(error))
+            log.warning("cannot read the program's output", program=self._program, problem=str(error))
         return True
 
     def _end_turn(self, turn: Turn) -> None:
         try:
-            self._resident.note(in_turn=False)
-        except OSError as error:  # the next daemon would hear this turn end once more, and that changes nothing
-            log.warning("where a program stands is not kept", program=self._program, problem=str(error))
-        self._over = [*self._over, turn][-_UNHEARD_MOST:]
+            self._child.end_turn()
+        except OSError as error:  # harmless: the next daemon would merely process the end of this turn again
+            log.warning("cannot save the program's state", program=self._program, problem=str(error))
+        self._finished = [*self._finished, turn][-_MAX_FINISHED_TURNS:]

@@ -1,23 +1,23 @@
-"""Transport into a program in a terminal: look, paste, wait for the echo, look again, Enter, wait for a turn.
+"""A transport that types into a program in a terminal, independent of the multiplexer.
 
-Rules:
+    check the screen → paste → wait for the paste to appear → check again → press Enter → wait for a turn
 
-1. Before the first byte everything is looked at twice: by `reserve`, and by `deliver` under the terminal's lock. What
-   was not the same both times ends `nothing-written`.
-2. Enter is pressed only while our own text is seen to stand in the composer, by its nonce or the program's sign for a
-   paste: a paste vanishes in a dialog, and Enter there approves. The multiplexer looks once more, if it can. No echo, a
-   dialog (also one that no harness knows), copy mode or an emptied composer end `unconfirmed`, without Enter.
-3. `submitted` needs evidence that a turn began: the screen's, or the word of the prompt hook. Without it the other form
-   of Enter is tried once, and only while the text still stands there. The paste is never repeated.
-4. At a shell's prompt nothing is typed, for whatever harness: the shell would run it. A program nobody described may
-   not have been started yet, so its message waits; any other harness's agent has ended. An agent that was suspended is
-   not the program in front, and waits.
-5. Into an agent that works (`now`) the text is queued at best: `unconfirmed` (mid-turn), unless its hook heard it.
-6. Into a program that knows no paste goes one fixed line, and never a longer one than its terminal keeps.
+Invariants:
 
-One look at an agent's terminal: what it shows, who would get what is typed, and what that means for a text of ours.
-
-A look is of one moment and is never brought up to date: whoever types takes another one (`typist`).
+1. Before the first byte, the terminal is checked twice: by `reserve`, and by `deliver` under the terminal's lock. If
+   the checks disagree, the outcome is `nothing-written`.
+2. Enter is pressed only while the text is visible in the composer (the input box), identified by its nonce or the
+   program's label for a paste. A dialog would discard the paste and treat Enter as approval. The multiplexer repeats
+   this check if it can. If the paste does not appear, a dialog opens (even an unrecognised one), the pane enters copy
+   mode or the composer is cleared, the outcome is `unconfirmed` and Enter is not pressed.
+3. The outcome is `submitted` only if the screen or the prompt hook shows that a turn started. Failing that, the other
+   form of Enter is tried once, provided that the text is still in the composer. The paste is never repeated.
+4. Nothing is typed at a shell prompt, because the shell would execute it. A program without a harness description may
+   not have been started yet, so its messages stay queued; any other agent is considered to have exited. Messages also
+   stay queued for a suspended agent, which is not in the foreground.
+5. A working agent (`when` is `now`) can at best queue the text, so the outcome is `unconfirmed` (mid-turn) unless its
+   prompt hook reports the text.
+6. A program without bracketed paste gets a one-line notice, and only if that fits the terminal's line buffer.
 """
 
 from __future__ import annotations
@@ -44,17 +44,19 @@ from fleettrio.transports.nonces import Echoes
 __all__ = ("Look", "Terminal", "TerminalTransport", "look_at", "trouble")
 
 FIRST_POLL_S, POLL_S = 0.005, 0.05
-"""A look at a terminal costs as much as that."""
-ECHO_S = 2.0
-"""How long the hook's word is waited for when the text left a working agent's composer."""
+"""The first and the longest polling interval. Taking a snapshot costs about as long as the first."""
+HOOK_TIMEOUT_S = 2.0
+"""How long to wait for the prompt hook after the text has left a working agent's composer."""
 OTHER_FORM: dict[EnterForm, EnterForm] = {"Enter": "C-m", "C-m": "Enter"}
+ENTER_NOT_PRESSED = "Enter was not pressed"
+"""Ends the detail of a delivery that was abandoned after the paste."""
 
 _locks: weakref.WeakValueDictionary[tuple[str, str], trio.Lock] = weakref.WeakValueDictionary()
-"""One lock a terminal, whoever holds a transport into it."""
+"""One lock per terminal, shared by all transports that write to it."""
 
 
 class Look(msgspec.Struct, frozen=True):
-    """One terminal at one moment."""
+    """A terminal's screen and foreground program at one instant. Take a new snapshot before each write."""
 
     screen: Screen
     reading: Reading
@@ -62,21 +64,24 @@ class Look(msgspec.Struct, frozen=True):
     at_shell_prompt: bool
     takes_lines: bool
     is_in_front: bool
-    """Whether what is typed goes to the agent's own program, as far as that is known."""
+    """Whether the agent's program is in the foreground. True if that cannot be determined."""
 
     @property
     def is_open(self) -> bool:
-        """Whether keys would reach the agent at all."""
+        """Whether keystrokes would reach the agent."""
         facts = self.screen.facts
         return self.is_in_front and not (facts.dead or facts.in_mode or facts.input_disabled)
 
     @property
     def takes_enter(self) -> bool:
-        """Whether Enter would reach its composer: in a dialog it would approve."""
+        """Whether Enter would reach the composer rather than approve a dialog."""
         return self.is_open and self.reading.state is not AgentState.BLOCKED
 
     def holds(self, mark: str, harness: Harness) -> bool:
-        """Whether the composer holds our text. A long one may push the prompt off the screen; its end is seen then."""
+        """Return whether the composer contains the text identified by `mark`.
+
+        A long text can push the prompt off the screen, in which case the whole screen is searched.
+        """
         draft = self.reading.draft
         if draft is None:
             return mark in "".join(self.screen.lines)
@@ -85,8 +90,8 @@ class Look(msgspec.Struct, frozen=True):
         return mark in draft.replace("\n", "") or (pasted is not None and pasted.search(draft) is not None)
 
     def word_of(self, mark: str, harness: Harness) -> str:
-        """A word that is on the screen while our text stands in the composer; empty when there is none in one row."""
-        if harness.composer_is_last_line:  # read across rows, which nobody searches
+        """Return a word that is visible within one row while the text is in the composer, or "" if there is none."""
+        if harness.composer_is_last_line:  # these lines were joined, but multiplexers search row by row
             return ""
         if any(mark in line for line in self.screen.lines):
             return mark
@@ -95,13 +100,13 @@ class Look(msgspec.Struct, frozen=True):
         return max(words, key=len, default="")
 
     def words(self) -> collections.Counter[str]:
-        """The lines with words on them, without prompts, bullets and indentation: a line that only moved is not new."""
+        """Count the lines of text, ignoring prompts, bullets and indentation, so that a moved line is not new."""
         bare = (re.sub(r"^\W+", "", line) for line in self.screen.lines)
         return collections.Counter(line for line in bare if line)
 
 
 def look_at(screen: Screen, harness: Harness, program: int) -> Look:
-    """What `screen` means where `harness` runs. `program`: the agent's own process; 0: not known."""
+    """Interpret `screen` for `harness`. `program` is the agent's pid, or 0 if unknown."""
     facts = screen.facts
     front = foreground(facts)
     generation = f"{facts.pane}/{facts.pid}/{front.group}"
@@ -111,22 +116,22 @@ def look_at(screen: Screen, harness: Harness, program: int) -> Look:
 
 
 def trouble(look: Look | None) -> str:
-    """Why Enter cannot be pressed any more."""
+    """Explain why Enter can no longer be pressed."""
     if look is None:
-        return "the pane vanished"
+        return "the pane was closed"
     if look.screen.facts.dead or look.at_shell_prompt:
-        return "the program ended"
+        return "the program exited"
     if not look.is_in_front:
-        return "another program came in front of it"
+        return "another program moved to the foreground"
     if look.screen.facts.in_mode:
-        return "the pane went into copy mode"
+        return "the pane entered copy mode"
     if look.screen.facts.input_disabled:
         return "input to the pane was disabled"
-    return "a dialog opened" if look.reading.state is AgentState.BLOCKED else "the text left the screen"
+    return "a dialog opened" if look.reading.state is AgentState.BLOCKED else "the text is no longer visible"
 
 
 def _group_of(pid: int) -> int:
-    """The process group of a process; 0 when there is none."""
+    """Return the process group of `pid`, or 0 if the process does not exist."""
     try:
         return os.getpgid(pid)
     except OSError:
@@ -134,30 +139,30 @@ def _group_of(pid: int) -> int:
 
 
 class Terminal(Protocol):
-    """One terminal of a multiplexer, as far as an agent in it can be looked at and typed into.
+    """The operations that a multiplexer must provide to read and type into one terminal.
 
-    Every method raises `TerminalError`, whose `may_have_run` says whether bytes may have gone in.
+    Every method can raise `TerminalError`, whose `may_have_run` indicates whether bytes may have been written.
     """
 
     @property
     def name(self) -> str:
-        """What people call it: `pane %3`. The same one has the same name."""
+        """A stable, unique name that is shown to users, such as `pane %3`."""
 
     async def look(self, *, joined: bool) -> Screen | None:
-        """What it shows and what runs there, of one moment; None when it is no more. `joined`: wrapped rows are one."""
+        """Return a snapshot of the terminal, or None if it no longer exists. `joined` merges wrapped rows."""
 
     async def paste(self, data: bytes, *, framed: bool) -> bool:
-        """Put `data` in as one paste, in paste brackets if `framed` and the program takes them. False: not a byte."""
+        """Paste `data`, bracketed if `framed` and the program supports it. Return False if nothing was written."""
 
     async def press(self, form: EnterForm, shown: str) -> bool:
-        """Press Enter; where it can, only while the word `shown` is on the screen. False: it was not pressed."""
+        """Press Enter and return whether it was pressed. If possible, do so only while `shown` is on the screen."""
 
 
 class TerminalTransport:
-    """Types into `terminal`, where `harness` runs. `name` is the transport's.
+    """A transport called `name` that types into `terminal`, where `harness` runs.
 
-    `born`: the process that the terminal was opened with; None: whichever it has at the first look. `program`: the
-    agent's own process, where a shell started it; 0: not known. `echoes`: where its prompt hook is heard.
+    `born` is the pid of the terminal's initial process; if None, it is taken from the first snapshot. `program` is the
+    agent's pid if a shell started it, or 0 if unknown. `echoes` supplies confirmations from the agent's prompt hook.
     """
 
     wakes = True
@@ -176,167 +181,173 @@ class TerminalTransport:
         self._terminal = terminal
         self._harness = harness
         self._lock = _locks.setdefault((name, terminal.name), trio.Lock())
-        self._born = born
+        self._pane_pid = born
         self._program = program
-        self._echoes = echoes
-        self._seen = AgentState.UNKNOWN
+        self._confirmations = echoes
+        self._last_state = AgentState.UNKNOWN
 
     async def state(self) -> AgentState:
-        """Look, change nothing. While it cannot be looked at the state is what it was last, at first `unknown`."""
+        """Return the agent's state. While the terminal is unreadable, return the last one (initially `unknown`)."""
         with contextlib.suppress(TerminalError):
-            self._seen = self._judge(await self._look(), "now").state
-        return self._seen
+            self._last_state = self._check_ready(await self._snapshot(), "now").state
+        return self._last_state
 
     async def reserve(self, when: str) -> Reserved | NotReady:
-        """All checks for a delivery with `when`. Writes nothing."""
+        """Check whether a message can be delivered at `when`, without writing anything."""
         try:
-            look = await self._look()
+            snapshot = await self._snapshot()
         except TerminalError as error:
             return NotReady(AgentState.UNKNOWN, str(error))
-        return self._judge(look, when)
+        return self._check_ready(snapshot, when)
 
     async def deliver(self, reserved: Reserved, text: Text) -> Delivery:
-        """Paste `text` and submit it. Takes at most two of the harness's echo bounds and two of its turn bounds."""
+        """Paste `text` and submit it. Takes at most twice the harness's `echo_s` plus twice its `turn_s`."""
         async with self._lock:
             try:
-                look = await self._look()
+                snapshot = await self._snapshot()
             except TerminalError as error:
                 return Delivery.nothing(str(error))
-            # A reservation of a working agent was one for `now`.
-            judged = self._judge(look, "now" if reserved.state is AgentState.WORKING else "idle")
-            if isinstance(judged, NotReady):
-                return Delivery.nothing(judged.why)
-            if judged.generation != reserved.generation:
-                return Delivery.nothing("another program has the terminal since it was looked at")
-            assert look is not None  # it was judged
-            return await self._put(text, look)
+            # A working agent can only have been reserved with `now`.
+            readiness = self._check_ready(snapshot, "now" if reserved.state is AgentState.WORKING else "idle")
+            if isinstance(readiness, NotReady):
+                return Delivery.nothing(readiness.why)
+            if readiness.generation != reserved.generation:
+                return Delivery.nothing("another program has taken over the terminal since the readiness check")
+            assert snapshot is not None  # a missing terminal is reported as not ready
+            return await self._paste_and_submit(text, snapshot)
 
     async def close(self) -> None:
-        """Nothing is held."""
+        """Do nothing: this transport holds no resources."""
 
-    async def _put(self, text: Text, look: Look) -> Delivery:
-        is_whole = self._takes_whole(text, look)
-        data, mark = (text.framed, text.nonce) if is_whole else (text.notice, text.short_id)
-        if look.takes_lines and len(data.encode()) > MOST_OF_A_LINE:
-            return Delivery.nothing(f"its terminal keeps {MOST_OF_A_LINE} bytes of a line; this one is longer")
+    async def _paste_and_submit(self, text: Text, snapshot: Look) -> Delivery:
+        send_body = self._accepts_body(text, snapshot)
+        data, mark = (text.framed, text.nonce) if send_body else (text.notice, text.short_id)
+        if snapshot.takes_lines and len(data.encode()) > MOST_OF_A_LINE:
+            return Delivery.nothing(f"the text exceeds the terminal's limit of {MOST_OF_A_LINE} bytes per line")
         try:
             if not await self._terminal.paste(data.encode(), framed=self._harness.bracketed_paste):
-                return Delivery.nothing("the terminal died, went into copy mode or had its input disabled")
+                return Delivery.nothing("the terminal closed, entered copy mode or had its input disabled")
         except TerminalError as error:
             return Delivery.unconfirmed(str(error)) if error.may_have_run else Delivery.nothing(str(error))
         failpoint("R5-pasted")
-        heard = self._echoes.expect(mark) if self._echoes else trio.Event()
+        confirmed = self._confirmations.expect(mark) if self._confirmations else trio.Event()
         try:
-            return await self._submit(mark, heard, mid_turn=look.reading.state is AgentState.WORKING)
+            return await self._submit(mark, confirmed, mid_turn=snapshot.reading.state is AgentState.WORKING)
         except TerminalError as error:
             return Delivery.unconfirmed(f"after the paste: {error}")
 
-    def _takes_whole(self, text: Text, look: Look) -> bool:
-        if look.takes_lines or look.screen.facts.takes_brackets is False:
+    def _accepts_body(self, text: Text, snapshot: Look) -> bool:
+        if snapshot.takes_lines or snapshot.screen.facts.takes_brackets is False:
             return False
         return self._harness.bracketed_paste and len(text.framed.encode()) <= self._harness.max_bytes
 
-    async def _submit(self, mark: str, heard: trio.Event, *, mid_turn: bool) -> Delivery:
-        """The paste is in, `mark` is a word of it: see it, press Enter, see a turn begin, or hear of it."""
-        echo = await self._until(
-            self._harness.echo_s, lambda look: not look.takes_enter or look.holds(mark, self._harness)
+    async def _submit(self, mark: str, confirmed: trio.Event, *, mid_turn: bool) -> Delivery:
+        """Submit the pasted text that contains `mark`: wait for it to appear, press Enter, and wait for a turn."""
+        pasted = await self._poll_until(
+            self._harness.echo_s, lambda snapshot: not snapshot.takes_enter or snapshot.holds(mark, self._harness)
         )
-        if echo is None:
-            return Delivery.unconfirmed("the paste was not seen in the composer; Enter was not pressed")
-        # Output that comes anyway (a clock, a spinner) is no sign of a turn.
-        ready, quiet = await self._settle(echo, patient=self._harness.output_is_evidence and not mid_turn)
+        if pasted is None:
+            return Delivery.unconfirmed(f"the paste did not appear in the input box; {ENTER_NOT_PRESSED}")
+        # Output that changes by itself, such as a clock or a spinner, does not indicate a turn.
+        ready, quiet = await self._settle(pasted, until_stable=self._harness.output_is_evidence and not mid_turn)
         first = self._harness.enter
         for form in (first, OTHER_FORM[first]):
             if ready is None or ready.at_shell_prompt or not ready.takes_enter:
-                return Delivery.unconfirmed(f"{trouble(ready)}; Enter was not pressed")
+                return Delivery.unconfirmed(f"{trouble(ready)}; {ENTER_NOT_PRESSED}")
             if not ready.holds(mark, self._harness):
-                return Delivery.unconfirmed("the text is not in the composer any more; Enter was not pressed")
+                return Delivery.unconfirmed(f"the text is no longer in the input box; {ENTER_NOT_PRESSED}")
             if not await self._terminal.press(form, ready.word_of(mark, self._harness)):
-                return Delivery.unconfirmed(f"{trouble(await self._look())}; Enter was not pressed")
-            began = await self._until(self._harness.turn_s, self._beginning(ready, quiet, heard))
+                return Delivery.unconfirmed(f"{trouble(await self._snapshot())}; {ENTER_NOT_PRESSED}")
+            began = await self._poll_until(self._harness.turn_s, self._turn_detector(ready, quiet, confirmed))
             if began is not None:
-                return await self._verdict(began, heard, mid_turn=mid_turn)
-            ready = await self._look()
-        return Delivery.unconfirmed("no turn was seen to begin, by neither form of Enter")
+                return await self._outcome(began, confirmed, mid_turn=mid_turn)
+            ready = await self._snapshot()
+        return Delivery.unconfirmed("no turn was observed after pressing both Enter and C-m")
 
-    async def _settle(self, look: Look, *, patient: bool) -> tuple[Look | None, bool]:
-        """Let the program digest the paste; how it looks then, and whether its screen came to rest. Waits for that, for
-        a bounded time, only if `patient`."""
-        until = trio.current_time() + self._harness.echo_s
+    async def _settle(self, snapshot: Look, *, until_stable: bool) -> tuple[Look | None, bool]:
+        """Give the program time to process the paste. Return a new snapshot and whether the screen is stable.
+
+        With `until_stable`, wait up to the harness's `echo_s` for the screen to stop changing.
+        """
+        deadline = trio.current_time() + self._harness.echo_s
         while True:
             await trio.sleep(self._harness.settle_s)
-            now = await self._look()
-            is_at_rest = now is not None and now.words() == look.words()
-            if now is None or is_at_rest or not patient or trio.current_time() >= until:
-                return now, is_at_rest
-            look = now
+            latest = await self._snapshot()
+            is_stable = latest is not None and latest.words() == snapshot.words()
+            if latest is None or is_stable or not until_stable or trio.current_time() >= deadline:
+                return latest, is_stable
+            snapshot = latest
 
-    async def _verdict(self, began: Look, heard: trio.Event, *, mid_turn: bool) -> Delivery:
-        if self._echoes is not None and mid_turn:
-            with trio.move_on_after(ECHO_S):
-                await heard.wait()
-        if heard.is_set():
+    async def _outcome(self, began: Look, confirmed: trio.Event, *, mid_turn: bool) -> Delivery:
+        if self._confirmations is not None and mid_turn:
+            with trio.move_on_after(HOOK_TIMEOUT_S):
+                await confirmed.wait()
+        if confirmed.is_set():
             return Delivery(DeliveryOutcome.SUBMITTED)
         if not began.takes_enter:
             return Delivery.unconfirmed(f"{trouble(began)} as Enter was pressed")
         if mid_turn:
-            return Delivery.unconfirmed("mid-turn: it was taken from the composer of a working agent")
+            return Delivery.unconfirmed("mid-turn: the message was submitted while the agent was working")
         return Delivery(DeliveryOutcome.SUBMITTED)
 
-    def _beginning(self, ready: Look, quiet: bool, heard: trio.Event) -> Callable[[Look], bool]:
-        """The test for evidence that a turn began after `ready`; also true once nothing more can be learnt."""
+    def _turn_detector(self, ready: Look, quiet: bool, confirmed: trio.Event) -> Callable[[Look], bool]:
+        """Return a predicate that is true once a turn has started since `ready`, or waiting has become pointless."""
 
-        def test(look: Look) -> bool:
-            if heard.is_set() or not look.takes_enter or look.reading.draft == "":
+        def test(snapshot: Look) -> bool:
+            if confirmed.is_set() or not snapshot.takes_enter or snapshot.reading.draft == "":
                 return True
-            if look.reading.state is AgentState.WORKING and ready.reading.state is not AgentState.WORKING:
+            if snapshot.reading.state is AgentState.WORKING and ready.reading.state is not AgentState.WORKING:
                 return True
-            if self._harness.composer_is_last_line and look.reading.draft is None and ready.reading.draft is not None:
+            if (
+                self._harness.composer_is_last_line
+                and snapshot.reading.draft is None
+                and ready.reading.draft is not None
+            ):
                 return True
-            return self._harness.output_is_evidence and quiet and bool(look.words() - ready.words())
+            return self._harness.output_is_evidence and quiet and bool(snapshot.words() - ready.words())
 
         return test
 
-    def _judge(self, look: Look | None, when: str) -> Reserved | NotReady:
-        """Whether something may be put in now."""
-        if look is None:
+    def _check_ready(self, snapshot: Look | None, when: str) -> Reserved | NotReady:
+        """Decide from a snapshot whether a message may be typed now."""
+        if snapshot is None:
             return NotReady(AgentState.GONE, f"the {self._terminal.name} does not exist", gone=True)
-        facts, reading = look.screen.facts, look.reading
+        facts, reading = snapshot.screen.facts, snapshot.reading
         if facts.dead:
-            return NotReady(AgentState.GONE, f"the program in {self._terminal.name} has ended", gone=True)
-        if self._born != facts.pid:
+            return NotReady(AgentState.GONE, f"the program in {self._terminal.name} has exited", gone=True)
+        if self._pane_pid != facts.pid:
             return NotReady(AgentState.GONE, f"another program was started in {self._terminal.name}", gone=True)
-        if look.at_shell_prompt and self._harness.bracketed_paste:
+        if snapshot.at_shell_prompt and self._harness.bracketed_paste:
             return NotReady(
-                AgentState.GONE, f"the agent has ended: {self._terminal.name} is at a shell prompt", gone=True
+                AgentState.GONE, f"the agent has exited: {self._terminal.name} is at a shell prompt", gone=True
             )
-        if look.at_shell_prompt:
-            return NotReady(AgentState.UNKNOWN, "a shell is at the prompt of this pane; start the agent there")
-        if not look.is_in_front:
-            return NotReady(AgentState.UNKNOWN, f"another program is in front of it in {self._terminal.name}")
+        if snapshot.at_shell_prompt:
+            return NotReady(AgentState.UNKNOWN, "the pane is at a shell prompt; start the agent there")
+        if not snapshot.is_in_front:
+            return NotReady(AgentState.UNKNOWN, f"another program is in the foreground of {self._terminal.name}")
         if facts.in_mode:
-            return NotReady(reading.state, "its pane is in copy mode")
+            return NotReady(reading.state, "the pane is in copy mode")
         if facts.input_disabled:
-            return NotReady(reading.state, "input to its pane is disabled (tmux select-pane -e enables it)")
-        return not_ready(reading.state, reading.draft, when) or Reserved(look.generation, reading.state)
+            return NotReady(reading.state, "input to the pane is disabled (tmux select-pane -e enables it)")
+        return not_ready(reading.state, reading.draft, when) or Reserved(snapshot.generation, reading.state)
 
-    async def _look(self) -> Look | None:
+    async def _snapshot(self) -> Look | None:
         screen = await self._terminal.look(joined=self._harness.composer_is_last_line)
         if screen is None:
             return None
-        if self._born is None:
-            self._born = screen.facts.pid
+        if self._pane_pid is None:
+            self._pane_pid = screen.facts.pid
         return look_at(screen, self._harness, self._program)
 
-    async def _until(self, bound_s: float, test: Callable[[Look], bool]) -> Look | None:
-        """The first look that passes `test`, None after `bound_s`. Raises `TerminalError` for one that is no more."""
-        looks = Backoff(POLL_S, first_s=FIRST_POLL_S)
-        with trio.move_on_after(bound_s):
+    async def _poll_until(self, timeout_s: float, test: Callable[[Look], bool]) -> Look | None:
+        """Poll until a snapshot passes `test`. Return None on timeout; raise `TerminalError` if the terminal closes."""
+        backoff = Backoff(POLL_S, first_s=FIRST_POLL_S)
+        with trio.move_on_after(timeout_s):
             while True:
-                look = await self._look()
-                if look is None:
-                    raise TerminalError(f"the {self._terminal.name} is gone", may_have_run=True)
-                if test(look):
-                    return look
-                await looks.pause()
+                snapshot = await self._snapshot()
+                if snapshot is None:
+                    raise TerminalError(f"the {self._terminal.name} was closed", may_have_run=True)
+                if test(snapshot):
+                    return snapshot
+                await backoff.pause()
         return None

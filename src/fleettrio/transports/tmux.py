@@ -1,4 +1,4 @@
-"""Transport into a program in a tmux pane: a typist at a terminal that tmux keeps."""
+"""The terminal transport for programs that run in tmux panes."""
 
 from __future__ import annotations
 
@@ -14,7 +14,11 @@ __all__ = ("TmuxTransport",)
 
 
 class TmuxTransport(TerminalTransport):
-    """Into the pane `target` (`%3`, `socket:%3`), which runs `harness`. Raises `ConfigError` for another target."""
+    """Delivers to `harness` in the pane `target` (`%3` or `socket:%3`).
+
+    `env` extends the environment of tmux commands. See `TerminalTransport` for the other parameters. Raises
+    `ConfigError` for a malformed target.
+    """
 
     def __init__(
         self,
@@ -26,7 +30,6 @@ class TmuxTransport(TerminalTransport):
         program: int = 0,
         echoes: Echoes | None = None,
     ) -> None:
-        """`env` is added to our own for tmux; the rest is as in `TerminalTransport`."""
         super().__init__("tmux", _PaneTerminal(target, env), harness, born=born, program=program, echoes=echoes)
 
 
@@ -40,7 +43,7 @@ class _PaneTerminal:
         return await self._tmux.look(self._pane, joined=joined)
 
     async def paste(self, data: bytes, *, framed: bool) -> bool:
-        """tmux knows itself whether the program asked for brackets."""
+        """Paste `data`. `framed` is ignored, because tmux tracks whether the program enabled bracketed paste."""
         return await self._tmux.paste(self._pane, data)
 
     async def press(self, form: EnterForm, shown: str) -> bool:

@@ -1,10 +1,11 @@
-"""The token by which the processes of an agent are known that is a command, or that this host started.
+"""Tokens that authenticate the processes of command agents and spawned agents.
 
-A command has no terminal, and whoever attached the agent kept the token that was printed; an agent that was started has
-nobody to hand it one. So this host makes one for them out of its operator's token and the agent's gid, and puts it into
-their environment. Nothing is stored, and what outlives the daemon is known to the next one. It holds as long as the
-agent is a command here, or what was started here: not after `detach --forget` or `stop`, nor once the agent was
-attached at another place.
+A command agent has no terminal to identify it, and the token printed by `attach` went to whoever attached it. A spawned
+agent has no user to give it a token. The daemon therefore derives one from the operator's token and the agent's gid,
+and passes it in the environment. Nothing is stored, and the token stays valid across daemon restarts.
+
+The token is valid only while the agent is a command or spawned agent on this host: not after `detach --forget` or
+`stop`, nor after the agent is attached somewhere else.
 """
 
 from __future__ import annotations
@@ -18,8 +19,10 @@ __all__ = ("worker_token",)
 
 
 def worker_token(secret: str, entity: Entity, *, started: bool = False) -> str:
-    """64 hexadecimal digits; empty without a `secret` (the operator's token), and for an agent that is neither a
-    command nor `started` by this host."""
+    """Derive an agent's token (64 hexadecimal digits) from `secret`, the operator's token.
+
+    Returns "" if there is no secret, or if the agent is neither a command nor `started` by this host.
+    """
     if not secret or (entity.transport not in ("process", "stream") and not started):
         return ""
     return hmac.new(secret.encode(), b"fleettrio worker " + entity.gid.encode(), hashlib.sha256).hexdigest()

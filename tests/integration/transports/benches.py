@@ -1,4 +1,4 @@
-"""Stand-in agents that are no terminals, for the contract of transports: commands, opencode's server."""
+"""Fake agents for running the transport contract against the process, HTTP and stream transports."""
 
 from __future__ import annotations
 
@@ -19,27 +19,27 @@ from fleettrio.transports.http import HttpTransport
 from fleettrio.transports.process import ProcessTransport
 from fleettrio.transports.stream import LINES, STREAM_JSON, StreamTransport
 
-__all__ = ("HttpBench", "ProcessBench", "TalkerBench")
+__all__ = ("HttpBench", "ProcessBench", "StreamBench")
 
 
 class CommandAgent:
-    """A command that keeps each message in a file of its own; while `busy` is there a run does not end."""
+    """A command that saves each message to its own file and keeps running while the file `busy` exists."""
 
     def __init__(self, folder: Path, situation: Situation) -> None:
         self.folder, self.situation = folder, situation
-        self.busy, self._via = folder / "busy", self._made()
+        self.busy, self._transport = folder / "busy", self._make_transport()
 
-    def _made(self) -> ProcessTransport:
-        place = shlex.quote(str(self.folder))
-        keep = f"cat >{place}/new.$$ && n=$(ls {place} | grep -c turn); mv {place}/new.$$ {place}/turn-$n"
-        wait = f"while [ -e {place}/busy ]; do sleep 0.01; done"
+    def _make_transport(self) -> ProcessTransport:
+        folder = shlex.quote(str(self.folder))
+        keep = f"cat >{folder}/new.$$ && n=$(ls {folder} | grep -c turn); mv {folder}/new.$$ {folder}/turn-$n"
+        wait = f"while [ -e {folder}/busy ]; do sleep 0.01; done"
         script = "exec tail -f /dev/null" if self.situation is Situation.DEAF else f"{keep}; {wait}"
         bound_s = 0.3 if self.situation is Situation.DEAF else 30.0
         return ProcessTransport(["sh", "-c", script], cwd=str(self.folder), read_bound_s=bound_s)
 
     def open(self) -> ProcessTransport:
-        """The daemon has one of them for an agent: its run is known by it alone."""
-        return self._via
+        """Return the agent's single transport instance, since only that instance tracks the running command."""
+        return self._transport
 
     def turns(self) -> list[str]:
         return [file.read_text() for file in sorted(self.folder.glob("turn-*"))]
@@ -51,20 +51,20 @@ class CommandAgent:
         assert situation is Situation.WORKING
         self.busy.touch()
         with tempfile.TemporaryFile() as nothing:
-            self._via._start(nothing, "busy")
+            self._transport._start(nothing, "busy")
         await until("the command runs", lambda: self.turns() == [""])
 
     def end(self) -> None:
         self.busy.unlink(missing_ok=True)
-        child = self._via._running
+        child = self._transport._running
         if child is not None and child.poll() is None:
-            with contextlib.suppress(ProcessLookupError):  # the thread that waits for it was quicker
+            with contextlib.suppress(ProcessLookupError):  # the watcher thread reaped it first
                 os.killpg(child.pid, signal.SIGKILL)
             child.wait()
 
 
 class ProcessBench:
-    """A command for each message. It has no composer and no dialog, and is nobody's heir: each run is a new program."""
+    """Agents that run a command per message. They have no composer or dialog, and no process to be replaced."""
 
     starts = frozenset({Situation.IDLE, Situation.DEAF})
     becomes = frozenset({Situation.WORKING})
@@ -81,7 +81,7 @@ class ProcessBench:
 
 
 class SessionAgent:
-    """A session of the stand-in for opencode's server."""
+    """A session of the fake opencode server."""
 
     def __init__(self, server: OpencodeServer, situation: Situation) -> None:
         self.server = server
@@ -111,7 +111,7 @@ class SessionAgent:
 
 
 class HttpBench:
-    """Sessions of opencode. A draft in its terminal is no concern of its server: nothing is typed."""
+    """Agents in opencode sessions. Drafts do not apply, because nothing is typed."""
 
     starts = frozenset({Situation.IDLE, Situation.WORKING, Situation.DIALOG, Situation.DEAF})
     becomes = frozenset({Situation.WORKING, Situation.DIALOG, Situation.DEAD, Situation.REPLACED})
@@ -128,8 +128,8 @@ class HttpBench:
         return agent
 
 
-class TalkerAgent:
-    """A program that stays, in a folder of its own."""
+class StreamAgent:
+    """A long-running fake agent with its own directory."""
 
     def __init__(self, folder: Path, situation: Situation) -> None:
         self._folder, self._log = folder, folder / "log.jsonl"
@@ -155,28 +155,28 @@ class TalkerAgent:
         return self.turns()
 
     async def become(self, situation: Situation) -> None:
-        via = self.open()
+        transport = self.open()
         match situation:
             case Situation.DEAD:
                 os.kill(self._pid(), signal.SIGKILL)
-                await until("it has ended", lambda: not via._resident.is_alive)
+                await until("the process has exited", lambda: not transport._child.is_alive)
             case Situation.REPLACED:
-                await via._resident.end()
-                via._resident.start()
+                await transport._child.end()
+                transport._child.start()
             case _:
-                raise ValueError(f"a program that stays cannot become {situation}")
+                raise ValueError(f"a stream agent cannot become {situation}")
 
     async def ready(self) -> None:
-        via = self.open()
-        assert isinstance(await via.reserve("idle"), Reserved)
-        await until("it has begun", lambda: StandIn("", "", self._log).events("begun"))
+        transport = self.open()
+        assert isinstance(await transport.reserve("idle"), Reserved)
+        await until("the agent has started", lambda: StandIn("", "", self._log).events("begun"))
 
     async def work(self) -> None:
-        """Let it be in a turn that goes on."""
-        via = self.open()
-        reserved = await via.reserve("idle")
+        """Start a turn that does not end."""
+        transport = self.open()
+        reserved = await transport.reserve("idle")
         assert isinstance(reserved, Reserved)
-        assert (await via.deliver(reserved, Text("begin", "", "", ""))).outcome is DeliveryOutcome.SUBMITTED
+        assert (await transport.deliver(reserved, Text("begin", "", "", ""))).outcome is DeliveryOutcome.SUBMITTED
 
     async def end(self) -> None:
         await self.open().end()
@@ -186,20 +186,20 @@ class TalkerAgent:
         return pid
 
 
-class TalkerBench:
-    """A program that stays. It has no composer and no dialog."""
+class StreamBench:
+    """Long-running stream agents. They have no composer or dialog."""
 
     starts = frozenset({Situation.IDLE, Situation.WORKING, Situation.DEAF})
     becomes = frozenset({Situation.DEAD, Situation.REPLACED})
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
-        self.agents: list[TalkerAgent] = []
+        self.agents: list[StreamAgent] = []
 
-    async def start(self, situation: Situation) -> TalkerAgent:
+    async def start(self, situation: Situation) -> StreamAgent:
         folder = self._folder / secrets.token_hex(4)
         folder.mkdir()
-        agent = TalkerAgent(folder, situation)
+        agent = StreamAgent(folder, situation)
         self.agents.append(agent)
         await agent.ready()
         if situation is Situation.WORKING:

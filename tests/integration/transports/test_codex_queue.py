@@ -1,4 +1,4 @@
-"""Into a Codex thread by its own command: one line, the echo as evidence, and what its exit codes can say."""
+"""Delivery through `codex queue`: the one-line notice, confirmation by the prompt hook, and exit codes."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from fleettrio.transports.codex_queue import CodexQueue
 from fleettrio.transports.nonces import Echoes, carries_frame
 
 PROGRAM = """#!/bin/sh
-# Stands in for codex, as far as its queue goes: writes down what it was given.
+# A fake `codex queue` that logs its arguments.
 [ "$1" = queue ] || exit 2
 [ "$2" = --help ] && exit {help}
 [ "$2" = --thread ] && [ "$4" = --message ] && [ $# = 5 ] || exit 2
@@ -25,18 +25,18 @@ printf '%s\\n%s\\n' "$3" "$5" >>"{log}"
 echo "no such thread" >&2
 exit {code}
 """
-SECRET = "the body that nobody reads on a command line"
+SECRET = "a body that must not appear on a command line"
 
 
 class Codex:
-    """A program called codex, alone on the path, and the way by it."""
+    """A fake `codex` program and an environment that has it first on PATH."""
 
-    def __init__(self, folder: Path, *, code: int = 0, able: int = 0) -> None:
+    def __init__(self, folder: Path, *, code: int = 0, help_code: int = 0) -> None:
         self.log = folder / "queued"
         self.path = folder / "bin"
         self.path.mkdir()
         program = self.path / "codex"
-        program.write_text(PROGRAM.format(log=self.log, code=code, help=able))
+        program.write_text(PROGRAM.format(log=self.log, code=code, help=help_code))
         program.chmod(0o755)
         self.env = {"PATH": f"{self.path}{os.pathsep}{os.defpath}"}
 
@@ -44,65 +44,69 @@ class Codex:
         return self.log.read_text().splitlines() if self.log.exists() else []
 
 
-async def given(via: CodexQueue) -> Delivery:
-    reserved = await via.reserve("idle")
+async def reserve_and_deliver(transport: CodexQueue) -> Delivery:
+    reserved = await transport.reserve("idle")
     assert isinstance(reserved, Reserved), reserved
-    return await via.deliver(reserved, framed(SECRET))
+    return await transport.deliver(reserved, framed(SECRET))
 
 
-async def test_a_line_that_its_prompt_hook_gives_back_is_submitted(tmp_path: Path) -> None:
-    codex, echoes = Codex(tmp_path), Echoes()
-    via = CodexQueue("thread-1", env=codex.env, echoes=echoes)
-    done: list[Delivery] = []
+async def test_notice_confirmed_by_the_prompt_hook_is_submitted(tmp_path: Path) -> None:
+    codex, confirmations = Codex(tmp_path), Echoes()
+    transport = CodexQueue("thread-1", env=codex.env, echoes=confirmations)
+    result: list[Delivery] = []
 
     async def deliver() -> None:
-        done.append(await given(via))
+        result.append(await reserve_and_deliver(transport))
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(deliver)
         await until("it is queued", lambda: len(codex.queued()) == 2)
-        await until("it is heard", lambda: echoes.heard(codex.queued()[1]))
-    assert done[0].outcome is DeliveryOutcome.SUBMITTED
+        await until("the prompt hook has confirmed it", lambda: confirmations.heard(codex.queued()[1]))
+    assert result[0].outcome is DeliveryOutcome.SUBMITTED
 
 
-async def test_the_command_line_names_the_inbox_and_shows_no_body(tmp_path: Path) -> None:
+async def test_command_line_contains_the_notice_but_not_the_body(tmp_path: Path) -> None:
     codex = Codex(tmp_path)
-    done = await given(CodexQueue("thread-1", env=codex.env))
-    assert done.outcome is DeliveryOutcome.UNCONFIRMED, "nobody listens for an echo"
+    result = await reserve_and_deliver(CodexQueue("thread-1", env=codex.env))
+    assert result.outcome is DeliveryOutcome.UNCONFIRMED, "no prompt hook is connected"
     thread, line = codex.queued()
     assert thread == "thread-1"
     assert SECRET not in line
     assert "fleettrio show 9c41d2aa" in line
-    assert carries_frame(line), "no prompt hook takes it for a person's words"
+    assert carries_frame(line), "a prompt hook must not mistake it for user input"
 
 
-async def test_queued_without_an_echo_is_unconfirmed(tmp_path: Path) -> None:
-    via = CodexQueue("thread-1", env=Codex(tmp_path).env, echoes=Echoes(), echo_s=0.05)
-    done = await given(via)
-    assert done.outcome is DeliveryOutcome.UNCONFIRMED
-    assert "no prompt hook" in done.detail
+async def test_queued_notice_without_hook_confirmation_is_unconfirmed(tmp_path: Path) -> None:
+    codex = Codex(tmp_path)
+    transport = CodexQueue("thread-1", env=codex.env, echoes=Echoes(), echo_s=0.05)
+    result = await reserve_and_deliver(transport)
+    assert result.outcome is DeliveryOutcome.UNCONFIRMED
+    assert codex.queued()
+    assert "hook" in result.detail
 
 
 @pytest.mark.parametrize(("code", "outcome"), [(2, "nothing-written"), (1, "unconfirmed")])
-async def test_a_failed_command_may_have_queued_it_unless_its_words_were_refused(
+async def test_failed_command_is_unconfirmed_unless_it_is_a_usage_error(
     tmp_path: Path, code: int, outcome: str
 ) -> None:
-    done = await given(CodexQueue("thread-1", env=Codex(tmp_path, code=code).env))
-    assert str(done.outcome) == outcome
-    assert "no such thread" in done.detail
+    result = await reserve_and_deliver(CodexQueue("thread-1", env=Codex(tmp_path, code=code).env))
+    assert str(result.outcome) == outcome
+    assert "no such thread" in result.detail
 
 
-async def test_a_codex_that_is_not_there_or_too_old_is_no_way(tmp_path: Path) -> None:
-    for env, why in (({"PATH": str(tmp_path)}, "no program codex"), (Codex(tmp_path, able=2).env, "update Codex")):
-        via = CodexQueue("thread-1", env=env)
-        answer = await via.reserve("idle")
-        assert isinstance(answer, NotReady)
-        assert answer.gone, "another way is tried"
-        assert why in answer.why
-        assert await via.state() is AgentState.GONE
+async def test_missing_or_outdated_codex_is_reported_as_gone(tmp_path: Path) -> None:
+    outdated = Codex(tmp_path, help_code=2)
+    for env, why in (({"PATH": str(tmp_path)}, "PATH"), (outdated.env, str(outdated.path / "codex"))):
+        transport = CodexQueue("thread-1", env=env)
+        readiness = await transport.reserve("idle")
+        assert isinstance(readiness, NotReady)
+        assert readiness.gone, "the next transport should be tried"
+        assert why in readiness.why
+        assert await transport.state() is AgentState.GONE
 
 
 @pytest.mark.parametrize("thread", ["", "--help", "a b", "x;y", "t" * 200, json.dumps("x")])
-def test_what_can_be_no_thread_is_refused(thread: str) -> None:
-    with pytest.raises(ConfigError, match="not the id of a Codex thread"):
+def test_invalid_thread_id_is_rejected(thread: str) -> None:
+    with pytest.raises(ConfigError) as caught:
         CodexQueue(thread, env={})
+    assert repr(thread) in str(caught.value)

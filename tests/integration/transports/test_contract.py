@@ -1,4 +1,4 @@
-"""The contract of transports, on every transport there is: the cases are in `fleettrio.testing.transport_contract`."""
+"""Run the cases of `fleettrio.testing.transport_contract` against the built-in transports."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from fleettrio.testing.herdr_server import HerdrServer
 from fleettrio.testing.terminals import TmuxBench
 from fleettrio.testing.transport_contract import Case, cases
 from fleettrio.transports.fallback import FallbackTransport
-from tests.integration.transports.benches import HttpBench, ProcessBench, TalkerBench
+from tests.integration.transports.benches import HttpBench, ProcessBench, StreamBench
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -26,7 +26,7 @@ async def test_tmux(case: Case, room: TmuxRoom) -> None:
 
 
 @pytest.mark.parametrize("case", cases(ProcessBench), ids=str)
-async def test_a_command_for_each_message(case: Case, tmp_path: Path) -> None:
+async def test_process(case: Case, tmp_path: Path) -> None:
     bench = ProcessBench(tmp_path)
     try:
         await case.run(bench)
@@ -35,9 +35,9 @@ async def test_a_command_for_each_message(case: Case, tmp_path: Path) -> None:
             agent.end()
 
 
-@pytest.mark.parametrize("case", cases(TalkerBench), ids=str)
-async def test_a_program_that_stays(case: Case, tmp_path: Path) -> None:
-    bench = TalkerBench(tmp_path)
+@pytest.mark.parametrize("case", cases(StreamBench), ids=str)
+async def test_stream(case: Case, tmp_path: Path) -> None:
+    bench = StreamBench(tmp_path)
     try:
         await case.run(bench)
     finally:
@@ -46,7 +46,7 @@ async def test_a_program_that_stays(case: Case, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("case", cases(HttpBench), ids=str)
-async def test_the_server_of_opencode(case: Case) -> None:
+async def test_http(case: Case) -> None:
     bench = HttpBench()
     try:
         await case.run(bench)
@@ -61,16 +61,16 @@ async def test_herdr(case: Case) -> None:
         await case.run(HerdrBench(server))
 
 
-async def test_a_ladder_is_a_transport_like_any(room: TmuxRoom) -> None:
+async def test_fallback_chain_honours_the_contract(room: TmuxRoom) -> None:
     (case,) = [case for case in cases(TmuxBench) if case.name == "a_message_is_one_turn"]
-    await case.run(TmuxBench(room, wrap=lambda via: FallbackTransport([via])))
+    await case.run(TmuxBench(room, wrap=lambda transport: FallbackTransport([transport])))
 
 
-def test_what_types_into_a_terminal_is_tried_in_every_situation() -> None:
+def test_terminal_transports_are_tested_in_every_situation() -> None:
     assert TmuxBench.starts | TmuxBench.becomes == TERMINAL
-    assert TERMINAL - (HerdrBench.starts | HerdrBench.becomes) == {Situation.HIDDEN}, "herdr has no copy mode to ask of"
+    assert TERMINAL - (HerdrBench.starts | HerdrBench.becomes) == {Situation.HIDDEN}, "herdr does not report copy mode"
     assert len(cases(TmuxBench)) >= 20
 
 
-def test_every_case_says_what_it_promises() -> None:
+def test_every_case_documents_its_guarantee() -> None:
     assert [case.name for case in cases(TmuxBench) if not case.promise] == []

@@ -1,4 +1,4 @@
-"""The stand-in for Claude Code and Codex keeps their contracts with hooks: what the other tests rely on."""
+"""The fake Claude Code and Codex reproduce the hook behaviour that other tests rely on."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 def settings(**commands: str | tuple[str, dict[str, Any]]) -> str:
-    """Claude Code's settings with one hook an event."""
+    """Build Claude Code settings with one hook per event."""
     hooks = {}
     for event, command in commands.items():
         text, more = (command, {}) if isinstance(command, str) else command
@@ -44,16 +44,16 @@ def type_in(room: TmuxRoom, agent: StandIn, text: str) -> None:
     room.tmux("send-keys", "-t", agent.pane, "Enter")
 
 
-async def becomes(transport: TmuxTransport, state: AgentState) -> None:
+async def wait_for_state(transport: TmuxTransport, state: AgentState) -> None:
     with trio.fail_after(BOUND_S):
         while await transport.state() is not state:
             await trio.lowlevel.checkpoint()
 
 
-async def test_a_prompt_hook_gets_the_prompt_and_its_context_goes_in(room: TmuxRoom, tmp_path: Path) -> None:
-    given = tmp_path / "given"
+async def test_prompt_hook_receives_the_prompt_and_adds_context(room: TmuxRoom, tmp_path: Path) -> None:
+    hook_input = tmp_path / "given"
     context = {"hookSpecificOutput": {"hookEventName": "UserPromptSubmit", "additionalContext": "ctx-1"}, "newer": 1}
-    hooks = settings(UserPromptSubmit=f"tee {given} | grep -q . ; echo {shlex.quote(json.dumps(context))}")
+    hooks = settings(UserPromptSubmit=f"tee {hook_input} | grep -q . ; echo {shlex.quote(json.dumps(context))}")
     agent = await room.start_harness("claude", "--hold", "--settings", hooks, home=tmp_path)
     assert status(tmp_path, agent) == "idle"
 
@@ -61,14 +61,14 @@ async def test_a_prompt_hook_gets_the_prompt_and_its_context_goes_in(room: TmuxR
     await until("the turn began", agent.turns)
 
     assert contexts(agent, "UserPromptSubmit") == ["ctx-1"]
-    fields = json.loads(given.read_bytes())
+    fields = json.loads(hook_input.read_bytes())
     assert (fields["prompt"], fields["hook_event_name"]) == ("hello", "UserPromptSubmit")
     assert fields["prompt_id"]
     assert status(tmp_path, agent) == "busy"
     assert "hook_additional_context" in (tmp_path / ".claude" / "projects").rglob("*.jsonl").__next__().read_text()
 
 
-async def test_a_stop_hook_keeps_it_going_eight_times_at_most(room: TmuxRoom, tmp_path: Path) -> None:
+async def test_stop_hook_extends_a_turn_at_most_eight_times(room: TmuxRoom, tmp_path: Path) -> None:
     more = {"hookSpecificOutput": {"hookEventName": "Stop", "additionalContext": "more"}}
     agent = await room.start_harness("claude", "--settings", settings(Stop=printing(more)), home=tmp_path)
 
@@ -78,7 +78,7 @@ async def test_a_stop_hook_keeps_it_going_eight_times_at_most(room: TmuxRoom, tm
     assert len(contexts(agent, "Stop")) == 8
 
 
-async def test_an_interrupt_is_silent_and_only_the_session_file_tells(room: TmuxRoom, tmp_path: Path) -> None:
+async def test_interrupt_runs_no_hook_and_only_updates_the_session_file(room: TmuxRoom, tmp_path: Path) -> None:
     agent = await room.start_harness("claude", "--hold", "--settings", settings(Stop=printing("")), home=tmp_path)
     type_in(room, agent, "go")
     await until("the turn began", agent.turns)
@@ -90,7 +90,7 @@ async def test_an_interrupt_is_silent_and_only_the_session_file_tells(room: Tmux
     assert agent.events("hook") == []
 
 
-async def test_a_waiting_hook_wakes_it_when_idle_and_leaves_dialog_and_draft_alone(
+async def test_async_hook_wakes_an_idle_agent_without_disturbing_a_dialog_or_draft(
     room: TmuxRoom, tmp_path: Path
 ) -> None:
     wait = f"while ! test -e {tmp_path}/go; do sleep 0.02; done; echo rise >&2; exit 2"
@@ -101,16 +101,16 @@ async def test_a_waiting_hook_wakes_it_when_idle_and_leaves_dialog_and_draft_alo
 
     (tmp_path / "go").touch()
     with trio.move_on_after(0.3):
-        await until("never: the dialog is open", agent.turns)
+        await until("a turn starts despite the dialog", agent.turns)
     assert agent.turns() == []
     agent.finish()
     await until("it woke", agent.turns)
 
     assert "rise" in agent.turns()[0]
-    await until("its draft stands there", lambda: "half typed" in room.screen(agent.pane))
+    await until("the draft is still visible", lambda: "half typed" in room.screen(agent.pane))
 
 
-async def test_what_is_queued_and_taken_back_loses_its_context(room: TmuxRoom, tmp_path: Path) -> None:
+async def test_withdrawn_prompt_loses_its_hook_context(room: TmuxRoom, tmp_path: Path) -> None:
     context = {"hookSpecificOutput": {"hookEventName": "UserPromptSubmit", "additionalContext": "lost"}}
     hooks = settings(UserPromptSubmit=printing(context))
     agent = await room.start_harness("claude", "--hold", "--settings", hooks, home=tmp_path)
@@ -120,7 +120,7 @@ async def test_what_is_queued_and_taken_back_loses_its_context(room: TmuxRoom, t
     await until("it is queued", lambda: agent.events("queued"))
 
     room.tmux("send-keys", "-t", agent.pane, "Up")
-    await until("it was taken back", lambda: agent.events("taken-back"))
+    await until("the prompt was withdrawn", lambda: agent.events("taken-back"))
     agent.finish()
     await until("the turn is over", lambda: agent.events("stopped"))
 
@@ -128,7 +128,7 @@ async def test_what_is_queued_and_taken_back_loses_its_context(room: TmuxRoom, t
     assert len(agent.turns()) == 1
 
 
-async def test_codex_drops_an_output_with_an_unknown_key_and_announces_itself_late(
+async def test_codex_drops_hook_output_with_unknown_keys_and_defers_session_start(
     room: TmuxRoom, tmp_path: Path
 ) -> None:
     (tmp_path / ".codex").mkdir()
@@ -154,17 +154,17 @@ async def test_codex_drops_an_output_with_an_unknown_key_and_announces_itself_la
     assert agent.events("hook")[-1]["name"] == "Interrupt"
 
 
-async def test_the_shipped_harness_files_read_its_screens(room: TmuxRoom, tmp_path: Path) -> None:
+async def test_built_in_harness_files_recognise_the_fake_screens(room: TmuxRoom, tmp_path: Path) -> None:
     for name in ("claude", "codex"):
         agent = await room.start_harness(name, "--hold", home=tmp_path)
         transport = TmuxTransport(agent.target, load_harness(name), env=room.env)
-        await becomes(transport, AgentState.IDLE)
+        await wait_for_state(transport, AgentState.IDLE)
         type_in(room, agent, "go")
         await until("the turn began", agent.turns)
-        await becomes(transport, AgentState.WORKING)
+        await wait_for_state(transport, AgentState.WORKING)
         agent.open_dialog()
-        await becomes(transport, AgentState.BLOCKED)
+        await wait_for_state(transport, AgentState.BLOCKED)
         agent.finish()
-        await becomes(transport, AgentState.WORKING)
+        await wait_for_state(transport, AgentState.WORKING)
         agent.finish()
-        await becomes(transport, AgentState.IDLE)
+        await wait_for_state(transport, AgentState.IDLE)

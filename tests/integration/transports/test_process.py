@@ -1,4 +1,4 @@
-"""A command per message: exact text on its standard input, alone in its session, nothing left behind."""
+"""The process transport: exact input, a separate session, and no leftover processes."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from fleettrio.core.model.rows import Entity
 from fleettrio.errors import ConfigError
 from fleettrio.ids import Gid
 from fleettrio.testing.agents.room import SOURCE, until
-from fleettrio.testing.transport_case import framed as brief
+from fleettrio.testing.transport_case import framed as frame_task
 from fleettrio.transports import process
 from fleettrio.transports.base import AgentState, DeliveryOutcome, NotReady, Reserved, Text
 from fleettrio.transports.factory import NullTransport, open_transport, pull
@@ -44,7 +44,7 @@ os.rename(temporary, sys.argv[1])
 
 
 def framed(body: bytes | str = "three\nlines 漢字 🚀\nSELECT 1;", short_id: str = "9c41d2aa") -> Text:
-    return brief(body, short_id)
+    return frame_task(body, short_id)
 
 
 def worker(folder: Path, **options: object) -> ProcessTransport:
@@ -52,26 +52,26 @@ def worker(folder: Path, **options: object) -> ProcessTransport:
     return ProcessTransport(argv, cwd=str(folder), **options)  # type: ignore[arg-type]
 
 
-async def reserve(via: ProcessTransport) -> Reserved:
-    answer = await via.reserve("idle")
-    assert isinstance(answer, Reserved), answer
-    return answer
+async def reserve(transport: ProcessTransport) -> Reserved:
+    readiness = await transport.reserve("idle")
+    assert isinstance(readiness, Reserved), readiness
+    return readiness
 
 
-async def is_idle(via: ProcessTransport) -> None:
-    """Wait until its command has ended."""
-    child = via._running
+async def wait_until_idle(transport: ProcessTransport) -> None:
+    """Wait until the transport's command has exited."""
+    child = transport._running
     assert child is not None
     await until("the command has ended", lambda: child.poll() is not None)
 
 
-async def test_the_command_gets_the_exact_text_and_who_it_is(tmp_path: Path) -> None:
+async def test_command_receives_the_exact_text_and_its_identity(tmp_path: Path) -> None:
     output = tmp_path / "out" / "worker.log"
-    via = worker(tmp_path, env={"FLEETTRIO_TOKEN": "w-token"}, output=output)
+    transport = worker(tmp_path, env={"FLEETTRIO_TOKEN": "w-token"}, output=output)
     text = framed()
-    done = await via.deliver(await reserve(via), text)
-    assert done.outcome is DeliveryOutcome.SUBMITTED
-    await is_idle(via)
+    result = await transport.deliver(await reserve(transport), text)
+    assert result.outcome is DeliveryOutcome.SUBMITTED
+    await wait_until_idle(transport)
     record = json.loads((tmp_path / "record.json").read_text())
     assert record["text"] == text.framed
     assert record["sid"] == record["pid"] != os.getsid(0)
@@ -81,108 +81,109 @@ async def test_the_command_gets_the_exact_text_and_who_it_is(tmp_path: Path) -> 
     assert stat.S_IMODE(output.parent.stat().st_mode) == 0o700
 
 
-async def test_a_hostile_body_arrives_cleaned(tmp_path: Path, hostile: Hostile) -> None:
-    via = worker(tmp_path)
-    assert (await via.deliver(await reserve(via), framed(hostile.body))).outcome is DeliveryOutcome.SUBMITTED
-    await is_idle(via)
+async def test_hostile_body_arrives_sanitised(tmp_path: Path, hostile: Hostile) -> None:
+    transport = worker(tmp_path)
+    assert (
+        await transport.deliver(await reserve(transport), framed(hostile.body))
+    ).outcome is DeliveryOutcome.SUBMITTED
+    await wait_until_idle(transport)
     assert unframe(json.loads((tmp_path / "record.json").read_text())["text"]) == clean(hostile.body)
 
 
 async def test_a_body_of_200_kb_arrives_whole(tmp_path: Path) -> None:
-    via = worker(tmp_path)
+    transport = worker(tmp_path)
     body = "\n".join(f"{n:06d} {'記' * 20}" for n in range(3_000))
     assert len(body.encode()) > 200_000
-    assert (await via.deliver(await reserve(via), framed(body))).outcome is DeliveryOutcome.SUBMITTED
-    await is_idle(via)
+    assert (await transport.deliver(await reserve(transport), framed(body))).outcome is DeliveryOutcome.SUBMITTED
+    await wait_until_idle(transport)
     assert unframe(json.loads((tmp_path / "record.json").read_text())["text"]) == body
 
 
-async def test_the_token_of_whoever_started_the_daemon_is_not_handed_on(
+async def test_token_in_the_daemons_environment_is_not_inherited(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("FLEETTRIO_TOKEN", "of-the-lead")
-    via = worker(tmp_path)
-    await via.deliver(await reserve(via), framed())
-    await is_idle(via)
+    transport = worker(tmp_path)
+    await transport.deliver(await reserve(transport), framed())
+    await wait_until_idle(transport)
     assert json.loads((tmp_path / "record.json").read_text())["token"] is None
 
 
 async def test_one_run_at_a_time(tmp_path: Path) -> None:
-    via = ProcessTransport(["sh", "-c", "cat >/dev/null; exec tail -f /dev/null"])
-    reserved = await reserve(via)
-    assert (await via.deliver(reserved, framed())).outcome is DeliveryOutcome.SUBMITTED
-    assert await via.state() is AgentState.WORKING
+    transport = ProcessTransport(["sh", "-c", "cat >/dev/null; exec tail -f /dev/null"])
+    reserved = await reserve(transport)
+    assert (await transport.deliver(reserved, framed())).outcome is DeliveryOutcome.SUBMITTED
+    assert await transport.state() is AgentState.WORKING
     for when in ("idle", "now"):
-        answer = await via.reserve(when)
-        assert isinstance(answer, NotReady)
-        assert answer.state is AgentState.WORKING
-    assert (await via.deliver(reserved, framed())).outcome is DeliveryOutcome.NOTHING_WRITTEN
-    child = via._running
+        readiness = await transport.reserve(when)
+        assert isinstance(readiness, NotReady)
+        assert readiness.state is AgentState.WORKING
+    assert (await transport.deliver(reserved, framed())).outcome is DeliveryOutcome.NOTHING_WRITTEN
+    child = transport._running
     assert child is not None
-    await via.close()
+    await transport.close()
     assert child.poll() is None, "closing leaves the command alone"
     os.kill(child.pid, signal.SIGTERM)
-    await is_idle(via)
-    assert await via.state() is AgentState.IDLE
-    assert isinstance(await via.reserve("idle"), Reserved)
+    await wait_until_idle(transport)
+    assert await transport.state() is AgentState.IDLE
+    assert isinstance(await transport.reserve("idle"), Reserved)
 
 
-async def test_no_zombie_is_left_though_nobody_looks(tmp_path: Path) -> None:
-    via = ProcessTransport(["cat"])
-    done = await via.deliver(await reserve(via), framed())
-    pid = int(done.detail.split()[-1])
+async def test_command_is_reaped_without_polling_the_transport(tmp_path: Path) -> None:
+    transport = ProcessTransport(["cat"])
+    result = await transport.deliver(await reserve(transport), framed())
+    pid = int(result.detail.split()[-1])
     await until("the process is gone from the table", lambda: not Path(f"/proc/{pid}").exists())
 
 
 @pytest.mark.parametrize("command", ["/nowhere/agent", "no-such-agent-anywhere"])
-async def test_a_command_that_is_not_there_is_said_and_nothing_is_written(command: str) -> None:
-    via = ProcessTransport([command])
-    answer = await via.reserve("idle")
-    assert isinstance(answer, NotReady)
-    assert command in answer.why
-    done = await via.deliver(Reserved("0", AgentState.IDLE), framed())
-    assert done.outcome is DeliveryOutcome.NOTHING_WRITTEN
-    assert command in done.detail
-    assert await via.state() is AgentState.IDLE
+async def test_missing_command_is_reported_and_nothing_is_written(command: str) -> None:
+    transport = ProcessTransport([command])
+    readiness = await transport.reserve("idle")
+    assert isinstance(readiness, NotReady)
+    assert command in readiness.why
+    result = await transport.deliver(Reserved("0", AgentState.IDLE), framed())
+    assert result.outcome is DeliveryOutcome.NOTHING_WRITTEN
+    assert command in result.detail
+    assert await transport.state() is AgentState.IDLE
 
 
-async def test_a_folder_that_is_not_there_is_said(tmp_path: Path) -> None:
-    answer = await ProcessTransport(["cat"], cwd=str(tmp_path / "gone")).reserve("idle")
-    assert isinstance(answer, NotReady)
-    assert "gone" in answer.why
+async def test_missing_working_directory_is_reported(tmp_path: Path) -> None:
+    readiness = await ProcessTransport(["cat"], cwd=str(tmp_path / "gone")).reserve("idle")
+    assert isinstance(readiness, NotReady)
+    assert "gone" in readiness.why
 
 
 @pytest.mark.parametrize(
     ("script", "outcome", "detail"),
     [
-        ("exit 3", DeliveryOutcome.UNCONFIRMED, "ended with 3"),
+        ("exit 3", DeliveryOutcome.UNCONFIRMED, "3"),
         ("exit 0", DeliveryOutcome.SUBMITTED, "process"),
-        ("kill -9 $$", DeliveryOutcome.UNCONFIRMED, "ended with -9"),
+        ("kill -9 $$", DeliveryOutcome.UNCONFIRMED, "-9"),
         ("cat >/dev/null; exit 3", DeliveryOutcome.SUBMITTED, "process"),
     ],
 )
-async def test_a_command_that_ends_at_once(script: str, outcome: DeliveryOutcome, detail: str) -> None:
-    via = ProcessTransport(["sh", "-c", script])
-    done = await via.deliver(await reserve(via), framed())
-    assert done.outcome is outcome
-    assert detail in done.detail
+async def test_outcome_of_a_command_that_exits_immediately(script: str, outcome: DeliveryOutcome, detail: str) -> None:
+    transport = ProcessTransport(["sh", "-c", script])
+    result = await transport.deliver(await reserve(transport), framed())
+    assert result.outcome is outcome
+    assert detail in result.detail
 
 
 async def test_a_command_that_never_reads_is_unconfirmed() -> None:
-    via = ProcessTransport(["tail", "-f", "/dev/null"], read_bound_s=0.2)
-    done = await via.deliver(await reserve(via), framed())
-    assert done.outcome is DeliveryOutcome.UNCONFIRMED
-    assert "not read" in done.detail
-    child = via._running
+    transport = ProcessTransport(["tail", "-f", "/dev/null"], read_bound_s=0.2)
+    result = await transport.deliver(await reserve(transport), framed())
+    assert result.outcome is DeliveryOutcome.UNCONFIRMED
+    assert "0.2 s" in result.detail
+    child = transport._running
     assert child is not None
     os.kill(child.pid, signal.SIGTERM)
-    await is_idle(via)
+    await wait_until_idle(transport)
 
 
 async def test_the_command_outlives_the_process_that_started_it(tmp_path: Path) -> None:
     program = f"""
 import trio
-from fleettrio.transports.factory import NullTransport, pull
 from fleettrio.transports.base import Text
 from fleettrio.transports.process import ProcessTransport
 async def main():
@@ -204,12 +205,12 @@ trio.run(main)
     os.kill(pid, signal.SIGTERM)
 
 
-async def test_output_beyond_the_limit_starts_the_file_anew(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_output_file_is_truncated_at_the_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(process, "OUTPUT_LIMIT", 1_000)
     monkeypatch.setattr(process, "WATCH_S", 0.01)
     output = tmp_path / "worker.log"
     script = "cat >/dev/null; i=0; while [ ! -e stop ]; do echo line; done; echo last"
-    via = ProcessTransport(["sh", "-c", script], cwd=str(tmp_path), output=output)
+    transport = ProcessTransport(["sh", "-c", script], cwd=str(tmp_path), output=output)
     sizes = [0]
 
     def shrank() -> bool:
@@ -217,16 +218,17 @@ async def test_output_beyond_the_limit_starts_the_file_anew(tmp_path: Path, monk
         return sizes[-1] < sizes[-2]
 
     try:
-        await via.deliver(await reserve(via), framed())
-        await until("the file was started anew", shrank)
+        await transport.deliver(await reserve(transport), framed())
+        await until("the file was truncated", shrank)
     finally:
         (tmp_path / "stop").touch()  # or the command would write for ever
-    await is_idle(via)
+    await wait_until_idle(transport)
 
 
 def test_no_command_is_an_error() -> None:
-    with pytest.raises(ConfigError, match="no command"):
+    with pytest.raises(ConfigError) as caught:
         ProcessTransport([])
+    assert "--command" in caught.value.hint
 
 
 ENTITY = Entity(gid=Gid("00000000-0000-4000-8000-000000000001"), name="worker", salt=b"")
@@ -239,27 +241,27 @@ async def test_each_entity_gets_its_transport(tmp_path: Path) -> None:
     assert isinstance(tmux, TmuxTransport)
     assert (tmux.name, tmux.wakes) == ("tmux", True)
     command = msgspec.structs.replace(ENTITY, transport="process", target="sh -c 'cat >got'", cwd=str(tmp_path))
-    via = open_transport(command, env)
-    assert isinstance(via, ProcessTransport)
-    assert (await via.deliver(await reserve(via), framed())).outcome is DeliveryOutcome.SUBMITTED
-    await is_idle(via)
+    transport = open_transport(command, env)
+    assert isinstance(transport, ProcessTransport)
+    assert (await transport.deliver(await reserve(transport), framed())).outcome is DeliveryOutcome.SUBMITTED
+    await wait_until_idle(transport)
     assert (tmp_path / "got").read_text() == framed().framed
     assert (tmp_path / "state" / "output" / f"{ENTITY.gid}.log").exists()
 
 
-async def test_its_process_gets_its_own_token_and_never_the_one_of_who_started_the_daemon(tmp_path: Path) -> None:
-    env = {"FLEETTRIO_HOME": str(tmp_path), "FLEETTRIO_TOKEN": "of who started the daemon"}
+async def test_command_gets_its_worker_token_instead_of_the_daemons_token(tmp_path: Path) -> None:
+    env = {"FLEETTRIO_HOME": str(tmp_path), "FLEETTRIO_TOKEN": "inherited by the daemon"}
     print_token = "sh -c 'cat >/dev/null; printf %s \"$FLEETTRIO_TOKEN\" >token'"
     command = msgspec.structs.replace(ENTITY, transport="process", target=print_token, cwd=str(tmp_path))
     for token in ("", worker_token("the operator's token", command)):
-        via = open_transport(command, env, token)
-        assert isinstance(via, ProcessTransport)
-        await via.deliver(await reserve(via), framed())
-        await is_idle(via)
+        transport = open_transport(command, env, token)
+        assert isinstance(transport, ProcessTransport)
+        await transport.deliver(await reserve(transport), framed())
+        await wait_until_idle(transport)
         assert (tmp_path / "token").read_text() == token
 
 
-def test_a_worker_token_is_one_agents_and_only_while_it_is_a_command() -> None:
+def test_worker_token_is_unique_to_a_command_agent() -> None:
     command = msgspec.structs.replace(ENTITY, transport="process", target="work")
     other = msgspec.structs.replace(command, gid=Gid("00000000-0000-4000-8000-000000000002"))
     token = worker_token("a" * 64, command)
@@ -269,34 +271,34 @@ def test_a_worker_token_is_one_agents_and_only_while_it_is_a_command() -> None:
 
 
 @pytest.mark.parametrize(
-    ("changes", "complaint"),
+    ("changes", "expected"),
     [
         ({"transport": "carrier-pigeon"}, "carrier-pigeon"),
-        ({"transport": "tmux", "target": "main"}, "not a tmux pane"),
-        ({"transport": "tmux", "target": "%1", "harness": "nope"}, "no harness 'nope'"),
-        ({"transport": "process", "target": "sh -c 'open"}, "cannot be split"),
-        ({"transport": "process", "target": ""}, "no command"),
+        ({"transport": "tmux", "target": "main"}, "'main'"),
+        ({"transport": "tmux", "target": "%1", "harness": "nope"}, "'nope'"),
+        ({"transport": "process", "target": "sh -c 'open"}, "sh -c 'open"),
+        ({"transport": "process", "target": ""}, "command"),
     ],
 )
-def test_an_entity_that_cannot_be_reached_says_why(tmp_path: Path, changes: dict[str, str], complaint: str) -> None:
+def test_invalid_transport_settings_are_reported(tmp_path: Path, changes: dict[str, str], expected: str) -> None:
     entity = msgspec.structs.replace(ENTITY, **changes)
-    with pytest.raises(ConfigError, match=complaint):
+    with pytest.raises(ConfigError, match=expected):
         open_transport(entity, {"FLEETTRIO_HOME": str(tmp_path)})
 
 
-async def test_a_client_that_pulls_is_never_pushed() -> None:
-    via = pull()
+async def test_pull_client_never_gets_a_push_delivery() -> None:
+    transport = pull()
     for when in ("idle", "turn", "now"):
-        assert isinstance(await via.reserve(when), NotReady)
-    done = await via.deliver(Reserved("", AgentState.UNKNOWN), framed())
-    assert done.outcome is DeliveryOutcome.NOTHING_WRITTEN
-    assert (via.name, via.wakes) == ("pull", False)
+        assert isinstance(await transport.reserve(when), NotReady)
+    result = await transport.deliver(Reserved("", AgentState.UNKNOWN), framed())
+    assert result.outcome is DeliveryOutcome.NOTHING_WRITTEN
+    assert (transport.name, transport.wakes) == ("pull", False)
 
 
 async def test_profile_variables_are_not_passed_on_a_command_line(tmp_path: Path) -> None:
     # With no `env` program on PATH, the command can only run if the transport sets the variable itself.
     argv = ["env", "KEY=a=b", "/bin/sh", "-c", 'echo "$KEY" >got']
-    via = ProcessTransport(argv, env={"PATH": str(tmp_path)}, cwd=str(tmp_path))
-    delivery = await via.deliver(await via.reserve("idle"), Text("x", "x", "1", "1"))
+    transport = ProcessTransport(argv, env={"PATH": str(tmp_path)}, cwd=str(tmp_path))
+    delivery = await transport.deliver(await transport.reserve("idle"), Text("x", "x", "1", "1"))
     assert delivery.outcome is DeliveryOutcome.SUBMITTED
     assert (tmp_path / "got").read_text() == "a=b\n"

@@ -1,4 +1,4 @@
-"""The example of a transport by another package, held to the contract: agents in GNU screen."""
+"""Run the transport contract against the example plugin for GNU screen."""
 
 from __future__ import annotations
 
@@ -33,12 +33,12 @@ spec.loader.exec_module(example)
 
 
 class ScreenAgent(TerminalAgent):
-    """A composer alone in a session."""
+    """A fake agent in its own screen session."""
 
     def __init__(self, env: dict[str, str], situation: Situation) -> None:
         self.session = f"ft-{secrets.token_hex(4)}"
         self._env = env
-        self._harness = _described(situation)
+        self._harness = _harness_for(situation)
         self._options = (*OPTIONS[situation], "--glyph", ">")
         super().__init__(Path(env["SCREENDIR"]) / f"{self.session}.jsonl")
         self._start(self._logs[0])
@@ -52,11 +52,11 @@ class ScreenAgent(TerminalAgent):
     def screen(self) -> str:
         with tempfile.NamedTemporaryFile() as copy:
             self._screen("-X", "hardcopy", copy.name)
-            self._screen("-Q", "info")  # answered once the copy is written
+            self._screen("-Q", "info")  # returns once the copy has been written
             return Path(copy.name).read_bytes().decode("latin-1").replace("\0", "─")
 
     async def hide(self) -> None:
-        raise AssertionError("nobody is attached who could")
+        raise AssertionError("copy mode needs an attached client")
 
     async def end(self) -> None:
         self._screen("-X", "quit")
@@ -76,16 +76,16 @@ class ScreenAgent(TerminalAgent):
     def _start(self, log: Path) -> None:
         self._screen("-U", "-c", "/dev/null", "-h", "0", "-dm", *composer(log, *self._options))
 
-    def _screen(self, *words: str) -> str:
-        command = ["screen", "-S", self.session, *words]
+    def _screen(self, *args: str) -> str:
+        command = ["screen", "-S", self.session, *args]
         return subprocess.run(command, env=self._env, capture_output=True, text=True, check=False, timeout=90).stdout
 
 
-def _described(situation: Situation) -> Harness:
+def _harness_for(situation: Situation) -> Harness:
     if situation is Situation.LINES:
         return harness_for(situation)
-    known = parse_harness("ascii", (EXAMPLE / "ascii.toml").read_bytes())
-    return harness_for(situation, known)
+    harness = parse_harness("ascii", (EXAMPLE / "ascii.toml").read_bytes())
+    return harness_for(situation, harness)
 
 
 class ScreenBench:
@@ -119,7 +119,7 @@ async def test_screen(case: Case, screens: ScreenBench) -> None:
     await case.run(screens)
 
 
-def test_it_is_no_longer_than_it_says_and_its_entry_point_is_there() -> None:
+def test_example_is_at_most_60_lines_and_declares_its_entry_point() -> None:
     assert len((EXAMPLE / "fleettrio_screen.py").read_text().splitlines()) <= 60
     project = tomllib.loads((EXAMPLE / "pyproject.toml").read_text())["project"]
     module, _, name = project["entry-points"]["fleettrio.transports"]["screen"].partition(":")
@@ -128,6 +128,7 @@ def test_it_is_no_longer_than_it_says_and_its_entry_point_is_there() -> None:
 
 
 @pytest.mark.parametrize("target", ["", "a b", "x;quit", "../x"])
-def test_a_target_that_names_no_session_is_refused(target: str) -> None:
-    with pytest.raises(ConfigError, match="not a screen session"):
+def test_invalid_session_name_is_rejected(target: str) -> None:
+    with pytest.raises(ConfigError) as caught:
         example.open_screen(target, load_harness("script"), {})
+    assert repr(target) in str(caught.value)

@@ -1,4 +1,4 @@
-"""A program that stays: fed a line, heard to its result, found again after the daemon, and ended when it is let go."""
+"""The stream transport: turns, restarts, output limits, and adoption after a daemon restart."""
 
 from __future__ import annotations
 
@@ -20,27 +20,27 @@ from fleettrio.transports import child_process, stream
 from fleettrio.transports.base import AgentState, DeliveryOutcome, ManagedTransport, NotReady, Reserved, Turn
 from fleettrio.transports.stream import LINES, STREAM_JSON, Began, Dialect, StreamTransport
 
-TALKER = [sys.executable, "-m", "fleettrio.testing.agents.talker"]
+FAKE_AGENT = [sys.executable, "-m", "fleettrio.testing.agents.talker"]
 
 
-class Desk:
-    """One agent's folder, log and transport; another transport into the same folder is the next daemon's."""
+class StreamAgent:
+    """One agent's directory, log and transports. Opening a second transport simulates a daemon restart."""
 
     def __init__(self, folder: Path) -> None:
         self.folder, self.log = folder, folder / "log.jsonl"
-        self.ways: list[StreamTransport] = []
+        self.transports: list[StreamTransport] = []
 
     def open(self, *options: str, dialect: Dialect = LINES, argv: list[str] | None = None) -> StreamTransport:
-        via = StreamTransport(
-            argv or [*TALKER, "--log", str(self.log), *options],
+        transport = StreamTransport(
+            argv or [*FAKE_AGENT, "--log", str(self.log), *options],
             env={"PATH": os.environ["PATH"], "PYTHONPATH": SOURCE, "FLEETTRIO_TOKEN": "its own"},
             cwd=str(self.folder),
             folder=self.folder / "stream",
             dialect=dialect,
             turn_s=30,
         )
-        self.ways.append(via)
-        return via
+        self.transports.append(transport)
+        return transport
 
     def turns(self) -> list[str]:
         return StandIn("", "", self.log).turns()
@@ -53,32 +53,32 @@ class Desk:
 
 
 @pytest.fixture
-async def desk(tmp_path: Path) -> AsyncIterator[Desk]:
-    desk = Desk(tmp_path)
-    yield desk
-    for via in desk.ways:
-        await via.end()
+async def agent(tmp_path: Path) -> AsyncIterator[StreamAgent]:
+    agent = StreamAgent(tmp_path)
+    yield agent
+    for transport in agent.transports:
+        await transport.end()
 
 
-async def reserved_by(via: StreamTransport) -> Reserved:
-    answer = await via.reserve("idle")
-    assert isinstance(answer, Reserved), answer
-    return answer
+async def reserve(transport: StreamTransport) -> Reserved:
+    readiness = await transport.reserve("idle")
+    assert isinstance(readiness, Reserved), readiness
+    return readiness
 
 
-async def until_over(via: StreamTransport) -> list[Turn]:
+async def wait_for_turns(transport: StreamTransport) -> list[Turn]:
     with trio.fail_after(BOUND_S):
         while True:
-            await via.state()
-            if over := via.turns_over():
-                return over
+            await transport.state()
+            if finished := transport.turns_over():
+                return finished
             await trio.sleep(0.01)
 
 
-async def until_state(via: StreamTransport, state: AgentState) -> None:
+async def until_state(transport: StreamTransport, state: AgentState) -> None:
     with trio.fail_after(BOUND_S):
         while True:
-            if await via.state() is state:
+            if await transport.state() is state:
                 return
             await trio.sleep(0.01)
 
@@ -86,146 +86,147 @@ async def until_state(via: StreamTransport, state: AgentState) -> None:
 @pytest.mark.parametrize(
     ("dialect", "options"), [(LINES, ()), (STREAM_JSON, ("--stream-json",))], ids=["lines", "json"]
 )
-async def test_a_message_is_a_turn_and_its_last_words_are_heard(
-    desk: Desk, dialect: Dialect, options: tuple[str, ...]
+async def test_each_message_is_one_turn_with_its_final_output(
+    agent: StreamAgent, dialect: Dialect, options: tuple[str, ...]
 ) -> None:
-    via = desk.open("--answer", "reviewed: 直した", *options, dialect=dialect)
-    assert isinstance(via, ManagedTransport)
+    transport = agent.open("--answer", "reviewed: 直した", *options, dialect=dialect)
+    assert isinstance(transport, ManagedTransport)
     for number in range(2):
-        done = await via.deliver(await reserved_by(via), framed(f"brief {number}\nsecond line"))
-        assert (done.outcome, done.saw_work) == (DeliveryOutcome.SUBMITTED, True)
-        assert await until_over(via) == [Turn("reviewed: 直した".encode(), "done")]
-        assert await via.state() is AgentState.IDLE
-    assert desk.turns() == [framed(f"brief {number}\nsecond line").framed for number in range(2)]
-    assert len(desk.pids()) == 1, "one program for both"
-    assert via.turns_over() == [], "each is told once"
+        result = await transport.deliver(await reserve(transport), framed(f"task {number}\nsecond line"))
+        assert (result.outcome, result.saw_work) == (DeliveryOutcome.SUBMITTED, True)
+        assert await wait_for_turns(transport) == [Turn("reviewed: 直した".encode(), "done")]
+        assert await transport.state() is AgentState.IDLE
+    assert agent.turns() == [framed(f"task {number}\nsecond line").framed for number in range(2)]
+    assert len(agent.pids()) == 1, "one program for both"
+    assert transport.turns_over() == [], "each turn is reported once"
 
 
-async def test_a_turn_lasts_until_its_result_and_nothing_else_goes_in(desk: Desk) -> None:
-    via = desk.open("--hold")
-    reserved = await reserved_by(via)
-    await via.deliver(reserved, framed())
+async def test_nothing_is_delivered_until_the_turn_has_a_result(agent: StreamAgent) -> None:
+    transport = agent.open("--hold")
+    reserved = await reserve(transport)
+    await transport.deliver(reserved, framed())
     for when in ("idle", "turn", "now"):
-        answer = await via.reserve(when)
-        assert isinstance(answer, NotReady)
-        assert answer.state is AgentState.WORKING
-    assert (await via.deliver(reserved, framed())).outcome is DeliveryOutcome.NOTHING_WRITTEN
-    await desk.finish()
-    assert await until_over(via) == [Turn(b"done", "done")]
+        readiness = await transport.reserve(when)
+        assert isinstance(readiness, NotReady)
+        assert readiness.state is AgentState.WORKING
+    assert (await transport.deliver(reserved, framed())).outcome is DeliveryOutcome.NOTHING_WRITTEN
+    await agent.finish()
+    assert await wait_for_turns(transport) == [Turn(b"done", "done")]
 
 
-async def test_a_turn_that_failed_says_so(desk: Desk) -> None:
-    via = desk.open("--fail")
-    await via.deliver(await reserved_by(via), framed())
-    assert await until_over(via) == [Turn(b"done", "error")]
+async def test_failed_turn_is_reported_as_an_error(agent: StreamAgent) -> None:
+    transport = agent.open("--fail")
+    await transport.deliver(await reserve(transport), framed())
+    assert await wait_for_turns(transport) == [Turn(b"done", "error")]
 
 
-async def test_the_next_daemon_finds_the_program_and_hears_the_turn_it_missed(desk: Desk) -> None:
-    first = desk.open("--hold")
-    await first.deliver(await reserved_by(first), framed())
+async def test_restarted_daemon_adopts_the_program_and_its_running_turn(agent: StreamAgent) -> None:
+    first = agent.open("--hold")
+    await first.deliver(await reserve(first), framed())
     assert await first.state() is AgentState.WORKING
     await first.close()
-    second = desk.open("--hold")
-    assert await second.state() is AgentState.WORKING, "it is in the turn that the first one began"
-    await desk.finish()
-    assert await until_over(second) == [Turn(b"done", "done")]
+    second = agent.open("--hold")
+    assert await second.state() is AgentState.WORKING, "the turn started by the first daemon is still running"
+    await agent.finish()
+    assert await wait_for_turns(second) == [Turn(b"done", "done")]
     assert isinstance(await second.reserve("idle"), Reserved)
-    assert len(desk.pids()) == 1
-    assert desk.open("--hold").turns_over() == [], "nobody hears it again"
+    assert len(agent.pids()) == 1
+    assert agent.open("--hold").turns_over() == [], "the turn is not reported again"
 
 
-async def test_a_program_that_died_is_away_and_comes_back_after_a_pause(
-    desk: Desk, monkeypatch: pytest.MonkeyPatch
+async def test_exited_program_is_gone_until_it_restarts_after_a_delay(
+    agent: StreamAgent, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(stream, "PAUSE_FIRST_S", 60.0)
-    via = desk.open("--hold")
-    await via.deliver(await reserved_by(via), framed())
-    os.kill(desk.pids()[0], signal.SIGKILL)
-    await until_state(via, AgentState.GONE)
-    assert via.turns_over() == [Turn(None, "error")], "the turn it died in has failed"
-    answer = await via.reserve("idle")
-    assert isinstance(answer, NotReady)
-    assert answer.gone
-    assert "started again in" in answer.why
-    via._not_before = trio.current_time()  # the pause is over
-    await until_state(via, AgentState.IDLE)
-    await until("it has begun again", lambda: len(desk.pids()) == 2)
+    monkeypatch.setattr(stream, "MIN_RESTART_DELAY_S", 60.0)
+    transport = agent.open("--hold")
+    await transport.deliver(await reserve(transport), framed())
+    os.kill(agent.pids()[0], signal.SIGKILL)
+    await until_state(transport, AgentState.GONE)
+    assert transport.turns_over() == [Turn(None, "error")], "the interrupted turn has failed"
+    readiness = await transport.reserve("idle")
+    assert isinstance(readiness, NotReady)
+    assert readiness.gone
+    assert any(word.isdigit() and 0 < int(word) <= 60 for word in readiness.why.split()), "the remaining delay is shown"
+    transport._not_before = trio.current_time()  # skip the delay
+    await until_state(transport, AgentState.IDLE)
+    await until("the program has restarted", lambda: len(agent.pids()) == 2)
 
 
-async def test_one_that_dies_again_and_again_is_started_less_and_less_often(
-    desk: Desk, monkeypatch: pytest.MonkeyPatch
+async def test_restart_delay_doubles_after_each_exit(agent: StreamAgent, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(stream, "MIN_RESTART_DELAY_S", 0.02)
+    transport = agent.open(argv=["sh", "-c", f"echo x >>{agent.folder}/starts"])
+    delays = []
+    for _ in range(4):
+        await until_state(transport, AgentState.IDLE)
+        await until_state(transport, AgentState.GONE)
+        delays.append(transport._restart_delay_s)
+    assert delays == [0.04, 0.08, 0.16, 0.32]
+    assert (agent.folder / "starts").read_text().count("x") == 4
+
+
+async def test_unread_message_is_unconfirmed_and_blocks_further_deliveries(agent: StreamAgent) -> None:
+    transport = agent.open("--deaf", dialect=STREAM_JSON)
+    transport._turn_s = 0.2
+    result = await transport.deliver(await reserve(transport), framed())
+    assert result.outcome is DeliveryOutcome.UNCONFIRMED
+    assert await transport.state() is AgentState.WORKING, "the message is still in the pipe"
+
+
+async def test_partial_write_terminates_the_program(agent: StreamAgent) -> None:
+    """Otherwise the next message would be appended to the incomplete line."""
+    transport = agent.open("--deaf")
+    transport._turn_s = 0.2
+    reserved = await reserve(transport)
+    await until("the agent has started", agent.pids)
+    result = await transport.deliver(reserved, framed("x" * 300_000))
+    assert result.outcome is DeliveryOutcome.UNCONFIRMED
+    assert "0.2 s" in result.detail
+    assert await transport.state() is AgentState.GONE
+    assert agent.turns() == []
+
+
+async def test_output_file_is_truncated_between_turns(agent: StreamAgent, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(child_process, "TRUNCATE_ABOVE_BYTES", 400)
+    transport = agent.open("--answer", "w" * 300)
+    for _ in range(4):
+        await transport.deliver(await reserve(transport), framed())
+        assert await wait_for_turns(transport) == [Turn(b"w" * 300, "done")]
+    assert (agent.folder / "stream" / "out").stat().st_size < 1_000
+
+
+async def test_excessive_output_within_a_turn_terminates_the_program(
+    agent: StreamAgent, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(stream, "PAUSE_FIRST_S", 0.02)
-    via = desk.open(argv=["sh", "-c", f"echo x >>{desk.folder}/starts"])
-    pauses = []
-    for _ in range(4):
-        await until_state(via, AgentState.IDLE)
-        await until_state(via, AgentState.GONE)
-        pauses.append(via._pause_s)
-    assert pauses == [0.04, 0.08, 0.16, 0.32]
-    assert (desk.folder / "starts").read_text().count("x") == 4
+    monkeypatch.setattr(child_process, "MAX_OUTPUT_BYTES", 100_000)
+    transport = agent.open(argv=["sh", "-c", "read -r line; exec yes"])
+    reserved = await reserve(transport)
+    await transport.deliver(reserved, framed())
+    await until_state(transport, AgentState.GONE)
+    assert [turn.how for turn in transport.turns_over()] == ["error"]
 
 
-async def test_a_program_that_reads_nothing_is_unconfirmed_and_not_fed_again(desk: Desk) -> None:
-    via = desk.open("--deaf", dialect=STREAM_JSON)
-    via._turn_s = 0.2
-    done = await via.deliver(await reserved_by(via), framed())
-    assert done.outcome is DeliveryOutcome.UNCONFIRMED
-    assert await via.state() is AgentState.WORKING, "the message lies in its pipe"
+async def test_end_terminates_the_program_and_deletes_its_files(agent: StreamAgent) -> None:
+    transport = agent.open()
+    await transport.deliver(await reserve(transport), framed())
+    assert stat.S_IMODE((agent.folder / "stream").stat().st_mode) == 0o700
+    assert stat.S_IMODE((agent.folder / "stream" / "out").stat().st_mode) == 0o600
+    (pid,) = agent.pids()
+    await transport.end()
+    await until("the process has exited", lambda: not Path(f"/proc/{pid}").exists())
+    assert not (agent.folder / "stream").exists()
 
 
-async def test_a_line_that_could_not_be_ended_ends_the_program(desk: Desk) -> None:
-    """Else the next message would be glued to its half."""
-    via = desk.open("--deaf")
-    via._turn_s = 0.2
-    reserved = await reserved_by(via)
-    await until("it has begun", desk.pids)
-    done = await via.deliver(reserved, framed("x" * 300_000))
-    assert done.outcome is DeliveryOutcome.UNCONFIRMED
-    assert "did not read its message" in done.detail
-    assert await via.state() is AgentState.GONE
-    assert desk.turns() == []
-
-
-async def test_what_it_prints_between_turns_is_bounded(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(child_process, "OUTPUT_KEPT", 400)
-    via = desk.open("--answer", "w" * 300)
-    for _ in range(4):
-        await via.deliver(await reserved_by(via), framed())
-        assert await until_over(via) == [Turn(b"w" * 300, "done")]
-    assert (desk.folder / "stream" / "out").stat().st_size < 1_000
-
-
-async def test_a_flood_within_a_turn_ends_the_program(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(child_process, "OUTPUT_MOST", 100_000)
-    via = desk.open(argv=["sh", "-c", "read -r line; exec yes"])
-    reserved = await reserved_by(via)
-    await via.deliver(reserved, framed())
-    await until_state(via, AgentState.GONE)
-    assert [turn.how for turn in via.turns_over()] == ["error"]
-
-
-async def test_letting_it_go_for_good_ends_it_and_takes_its_files_away(desk: Desk) -> None:
-    via = desk.open()
-    await via.deliver(await reserved_by(via), framed())
-    assert stat.S_IMODE((desk.folder / "stream").stat().st_mode) == 0o700
-    assert stat.S_IMODE((desk.folder / "stream" / "out").stat().st_mode) == 0o600
-    (pid,) = desk.pids()
-    await via.end()
-    await until("it has ended", lambda: not Path(f"/proc/{pid}").exists())
-    assert not (desk.folder / "stream").exists()
-
-
-async def test_a_program_that_cannot_be_run_is_said(desk: Desk) -> None:
-    answer = await desk.open(argv=["/nowhere/agent"]).reserve("idle")
-    assert isinstance(answer, NotReady)
-    assert "/nowhere/agent cannot be found" in answer.why
-    with pytest.raises(ConfigError, match="no command"):
-        StreamTransport([], env={}, cwd="", folder=desk.folder, dialect=LINES)
+async def test_missing_program_is_reported(agent: StreamAgent) -> None:
+    readiness = await agent.open(argv=["/nowhere/agent"]).reserve("idle")
+    assert isinstance(readiness, NotReady)
+    assert "/nowhere/agent" in readiness.why
+    with pytest.raises(ConfigError) as caught:
+        StreamTransport([], env={}, cwd="", folder=agent.folder, dialect=LINES)
+    assert "--command" in caught.value.hint
 
 
 @pytest.mark.parametrize(
-    ("read", "line", "said"),
+    ("read", "line", "expected"),
     [
         (LINES.read, b'{"type":"began"}', Began()),
         (LINES.read, b'{"type":"result","text":"yes","more":1}', Turn(b"yes", "done")),
@@ -247,15 +248,23 @@ async def test_a_program_that_cannot_be_run_is_said(desk: Desk) -> None:
         ),
     ],
 )
-def test_every_line_of_a_program_means_something_or_nothing(
-    read: Callable[[bytes], object], line: bytes, said: object
-) -> None:
-    assert read(line) == said
+def test_output_line_is_parsed_or_ignored(read: Callable[[bytes], object], line: bytes, expected: object) -> None:
+    assert read(line) == expected
 
 
-def test_last_words_keep_their_end() -> None:
+def test_long_final_output_keeps_its_end() -> None:
     turn = LINES.read(json.dumps({"type": "result", "text": "x" * 200_000 + " all green"}).encode())
     assert isinstance(turn, Turn)
     assert turn.words is not None
     assert turn.words.endswith(b" all green")
     assert len(turn.words) < 60_000
+
+
+async def test_agent_stays_idle_if_its_state_file_cannot_be_written(agent: StreamAgent) -> None:
+    transport = agent.open()
+    reserved = await reserve(transport)
+    state_file = agent.folder / "stream" / "process.json"
+    state_file.unlink()
+    state_file.symlink_to("elsewhere")  # the file is opened with O_NOFOLLOW
+    assert (await transport.deliver(reserved, framed())).outcome is DeliveryOutcome.NOTHING_WRITTEN
+    assert await transport.state() is AgentState.IDLE

@@ -1,4 +1,4 @@
-"""What an agent is doing, by several sources: the newer word of its harness goes before its screen; blocked wins."""
+"""Combining sources of agent state: the newest harness report overrides the screen, and blocked overrides all."""
 
 from __future__ import annotations
 
@@ -30,23 +30,23 @@ def at(ms: int) -> WallMs:
 
 
 class Agent:
-    """Sightings of one agent with a session file."""
+    """A state tracker for one agent that has a session file."""
 
     def __init__(self, folder: Path) -> None:
-        self.all = AgentStateTracker()
+        self.tracker = AgentStateTracker()
         self._file = folder / "77.json"
-        self.all.follow(GID, "s1", self._file)
+        self.tracker.follow(GID, "s1", self._file)
 
     def file(self, status: str, ms: int, session: str = "s1") -> None:
-        facts = {"pid": 77, "sessionId": session, "status": status, "statusUpdatedAt": ms, "newer": [1]}
-        self._file.write_text(json.dumps(facts))
-        self.all.read_file(GID)
+        fields = {"pid": 77, "sessionId": session, "status": status, "statusUpdatedAt": ms, "newer": [1]}
+        self._file.write_text(json.dumps(fields))
+        self.tracker.read_file(GID)
 
     def hook(self, state: AgentState, ms: int) -> None:
-        self.all.told(GID, state, at(ms))
+        self.tracker.told(GID, state, at(ms))
 
     def judge(self, seen: AgentState, ms: int) -> AgentState:
-        return self.all.judge(GID, seen, at(ms))
+        return self.tracker.judge(GID, seen, at(ms))
 
 
 @pytest.fixture
@@ -54,12 +54,12 @@ def agent(tmp_path: Path) -> Agent:
     return Agent(tmp_path)
 
 
-def test_without_a_word_of_the_harness_the_screen_counts(agent: Agent) -> None:
+def test_screen_decides_without_a_harness_report(agent: Agent) -> None:
     assert [agent.judge(seen, 0) for seen in AgentState] == list(AgentState)
-    assert agent.all.objection(GID, "idle") is None
+    assert agent.tracker.objection(GID, "idle") is None
 
 
-def test_the_newer_of_hook_and_session_file_counts(agent: Agent) -> None:
+def test_newer_of_hook_and_session_file_wins(agent: Agent) -> None:
     agent.hook(WORKING, 1000)
     agent.file("idle", 500)
     assert agent.judge(IDLE, 1100) is WORKING
@@ -69,10 +69,10 @@ def test_the_newer_of_hook_and_session_file_counts(agent: Agent) -> None:
 
 
 @pytest.mark.parametrize("seen", [IDLE, UNKNOWN, BLOCKED])
-def test_blocked_by_any_source_is_blocked_and_forbids_typing(agent: Agent, seen: AgentState) -> None:
+def test_blocked_state_from_any_source_prevents_typing(agent: Agent, seen: AgentState) -> None:
     agent.hook(BLOCKED, 1000)
     assert agent.judge(seen, 60_000) is BLOCKED
-    objection = agent.all.objection(GID, "now")
+    objection = agent.tracker.objection(GID, "now")
     assert objection is not None
     assert objection.state is BLOCKED
 
@@ -82,25 +82,25 @@ def test_blocked_by_any_source_is_blocked_and_forbids_typing(agent: Agent, seen:
     assert agent.judge(IDLE, 71_100) is BLOCKED
 
 
-def test_a_working_agent_takes_only_what_is_for_now(agent: Agent) -> None:
+def test_working_agent_accepts_only_when_now(agent: Agent) -> None:
     agent.hook(WORKING, 1000)
 
-    assert agent.all.objection(GID, "idle") is not None
-    assert agent.all.objection(GID, "turn") is not None
-    assert agent.all.objection(GID, "now") is None
+    assert agent.tracker.objection(GID, "idle") is not None
+    assert agent.tracker.objection(GID, "turn") is not None
+    assert agent.tracker.objection(GID, "now") is None
 
 
-def test_a_turn_that_the_session_file_ends_without_a_hook_was_interrupted_once(agent: Agent) -> None:
+def test_turn_ended_only_in_the_session_file_is_reported_once(agent: Agent) -> None:
     agent.hook(WORKING, 1000)
     agent.file("busy", 1100)
-    assert not agent.all.ended_silently(GID, at(5000))
+    assert not agent.tracker.ended_silently(GID, at(5000))
     agent.file("idle", 5000)
-    assert not agent.all.ended_silently(GID, at(5500))  # its stop hook may be just about to speak
-    assert agent.all.in_turns() == [GID]
+    assert not agent.tracker.ended_silently(GID, at(5500))  # the stop hook may still be about to run
+    assert agent.tracker.in_turns() == [GID]
 
-    assert agent.all.ended_silently(GID, at(7100))
-    assert not agent.all.ended_silently(GID, at(7200))
-    assert agent.all.in_turns() == []
+    assert agent.tracker.ended_silently(GID, at(7100))
+    assert not agent.tracker.ended_silently(GID, at(7200))
+    assert agent.tracker.in_turns() == []
 
 
 def test_a_turn_that_a_hook_ended_was_not_interrupted(agent: Agent) -> None:
@@ -108,10 +108,10 @@ def test_a_turn_that_a_hook_ended_was_not_interrupted(agent: Agent) -> None:
     agent.hook(IDLE, 4000)
     agent.file("idle", 4100)
 
-    assert not agent.all.ended_silently(GID, at(60_000))
+    assert not agent.tracker.ended_silently(GID, at(60_000))
 
 
-def test_work_that_never_ends_yields_to_a_screen_that_stays_idle(agent: Agent) -> None:
+def test_persistently_idle_screen_overrides_a_working_report(agent: Agent) -> None:
     agent.hook(WORKING, 0)
     for ms in range(0, 30_000, 500):
         assert agent.judge(IDLE, ms) is WORKING
@@ -119,7 +119,7 @@ def test_work_that_never_ends_yields_to_a_screen_that_stays_idle(agent: Agent) -
     assert agent.judge(UNKNOWN, 31_500) is WORKING
 
 
-def test_a_program_that_said_good_bye_is_gone_though_its_screen_is_still_there(agent: Agent) -> None:
+def test_session_end_report_briefly_overrides_an_idle_screen(agent: Agent) -> None:
     agent.hook(GONE, 1000)
     assert agent.judge(IDLE, 2000) is GONE
     assert agent.judge(IDLE, 7000) is IDLE
@@ -127,29 +127,29 @@ def test_a_program_that_said_good_bye_is_gone_though_its_screen_is_still_there(a
     assert agent.judge(GONE, 8100) is GONE
 
 
-def test_a_session_file_that_cannot_be_read_says_nothing(agent: Agent, tmp_path: Path) -> None:
+def test_unreadable_session_file_is_ignored(agent: Agent, tmp_path: Path) -> None:
     agent.hook(IDLE, 1000)
     for text in ("", "[", "[1]", '{"status": "busy"}', '{"status": 3, "statusUpdatedAt": 9000}', "[" * 100_000):
         (tmp_path / "77.json").write_text(text)
-        agent.all.read_file(GID)
+        agent.tracker.read_file(GID)
         assert agent.judge(IDLE, 9100) is IDLE
     agent.file("busy", 9000, session="another")
     assert agent.judge(IDLE, 9100) is IDLE
     (tmp_path / "77.json").unlink()
     os.mkfifo(tmp_path / "77.json")
-    agent.all.read_file(GID)
+    agent.tracker.read_file(GID)
     assert agent.judge(IDLE, 9100) is IDLE
 
 
 def test_stale_working_report_stops_blocking_delivery():
-    sightings = AgentStateTracker()
-    sightings.told(GID, WORKING, at(1_000))
-    sightings.judge(GID, IDLE, at(2_000))
-    assert sightings.objection(GID, "idle")
-    sightings.judge(GID, IDLE, at(40_000))
-    assert not sightings.objection(GID, "idle")
-    sightings.told(GID, WORKING, at(41_000))
-    assert sightings.objection(GID, "idle")
+    tracker = AgentStateTracker()
+    tracker.told(GID, WORKING, at(1_000))
+    tracker.judge(GID, IDLE, at(2_000))
+    assert tracker.objection(GID, "idle")
+    tracker.judge(GID, IDLE, at(40_000))
+    assert not tracker.objection(GID, "idle")
+    tracker.told(GID, WORKING, at(41_000))
+    assert tracker.objection(GID, "idle")
 
 
 @pytest.mark.parametrize(
@@ -163,19 +163,19 @@ def test_stale_working_report_stops_blocking_delivery():
     ],
 )
 def test_codex_rollout_ends_a_turn_that_ran_no_hook(tmp_path, payload, expected):
-    sightings, path = AgentStateTracker(), tmp_path / "rollout.jsonl"
+    tracker, path = AgentStateTracker(), tmp_path / "rollout.jsonl"
     line = {"timestamp": "1970-01-01T00:00:02.000Z", "type": "event_msg", "payload": payload | {"turn_id": "t1"}}
     path.write_text("{}\n" + json.dumps(line, separators=(",", ":")) + '\n{"half')
-    sightings.told(GID, WORKING, at(1_000))
-    sightings.follow(GID, "s", path)
-    sightings.read_file(GID)
-    end = sightings.ended_silently(GID, at(5_000))
+    tracker.told(GID, WORKING, at(1_000))
+    tracker.follow(GID, "s", path)
+    tracker.read_file(GID)
+    end = tracker.ended_silently(GID, at(5_000))
     assert (end and (end.turn, end.how, end.words)) == expected
 
 
 @pytest.mark.parametrize("listed_at", [3, None])
 def test_delivery_waits_for_the_tools_for_a_limited_time(listed_at):
-    sightings = AgentStateTracker()
-    sightings.tools_wait_s = 10
-    waited = [now for now in range(20) if sightings.awaits_tools(GID, now >= (listed_at or 99), now)]
+    tracker = AgentStateTracker()
+    tracker.tools_wait_s = 10
+    waited = [now for now in range(20) if tracker.awaits_tools(GID, now >= (listed_at or 99), now)]
     assert waited == list(range(4 if listed_at else 10))

@@ -1,4 +1,4 @@
-"""Pauses between looks: what comes at once is seen at once, what takes its time is not looked at all the time."""
+"""Exponential backoff between polls."""
 
 from __future__ import annotations
 
@@ -8,16 +8,16 @@ import trio.testing
 from fleettrio.transports.backoff import Backoff
 
 
-async def test_pauses_begin_short_and_double_up_to_the_longest(autojump_clock: trio.testing.MockClock) -> None:
-    pauses, took = Backoff(0.02, first_s=0.001), list[float]()
+async def test_delays_double_up_to_the_maximum(autojump_clock: trio.testing.MockClock) -> None:
+    backoff, delays_ms = Backoff(0.02, first_s=0.001), list[float]()
     for _ in range(7):
-        began = trio.current_time()
-        await pauses.pause()
-        took.append(round(1000 * (trio.current_time() - began), 6))
-    assert took == [1, 2, 4, 8, 16, 20, 20]
+        started = trio.current_time()
+        await backoff.pause()
+        delays_ms.append(round(1000 * (trio.current_time() - started), 6))
+    assert delays_ms == [1, 2, 4, 8, 16, 20, 20]
 
 
-async def test_the_first_pause_is_no_longer_than_the_longest(autojump_clock: trio.testing.MockClock) -> None:
-    pauses, began = Backoff(0.001, first_s=0.005), trio.current_time()
-    await pauses.pause()
-    assert trio.current_time() - began < 0.0011
+async def test_first_delay_is_capped_at_the_maximum(autojump_clock: trio.testing.MockClock) -> None:
+    backoff, started = Backoff(0.001, first_s=0.005), trio.current_time()
+    await backoff.pause()
+    assert trio.current_time() - started < 0.0011

@@ -1,4 +1,4 @@
-"""Which ways there are into an agent, as they are shown and as they are tried."""
+"""Selection of an agent's transports."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ OPENCODE = Entity(
 )  # fmt: skip
 
 
-def test_what_is_shown_is_what_is_tried_best_first() -> None:
+def test_listed_transports_match_the_order_in_which_they_are_tried() -> None:
     for entity, names in (
         (OPENCODE, "http, tmux"),
         (msgspec.structs.replace(OPENCODE, transport="herdr", target="/run/h.sock#term-1"), "http, herdr"),

@@ -1,4 +1,4 @@
-"""What a screen says about an agent, for each harness that is shipped."""
+"""Screen parsing for each built-in harness, and validation of harness files."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from fleettrio.transports.base import AgentState
 from fleettrio.transports.harness import harness_names, load_harness, parse_harness, read_screen
 
 RECORDED = sorted((Path(__file__).parent / "screens").glob("*/*.txt"))
-"""Screens of the programs themselves: `<harness>/<version>-<case>.txt`, with what is to be read in them in front."""
+"""Screens recorded from the real programs, as `<harness>/<version>-<case>.txt`, headed by the expected result."""
 RULE = "─" * 60
 IDLE, WORKING, BLOCKED, UNKNOWN = AgentState.IDLE, AgentState.WORKING, AgentState.BLOCKED, AgentState.UNKNOWN
 
@@ -95,13 +95,15 @@ SCREENS = [
 
 
 @pytest.mark.parametrize(("name", "seen", "state", "draft"), SCREENS)
-def test_a_screen_is_read(name: str, seen: Screen, state: AgentState, draft: str | None) -> None:
+def test_screen_gives_the_expected_state_and_draft(
+    name: str, seen: Screen, state: AgentState, draft: str | None
+) -> None:
     reading = read_screen(load_harness(name), seen)
     assert (reading.state, reading.draft) == (state, draft)
 
 
 @pytest.mark.parametrize("file", RECORDED, ids=lambda file: f"{file.parent.name}-{file.stem}")
-def test_a_recorded_screen_is_read_title_and_screen_apart(file: Path) -> None:
+def test_recorded_title_and_screen_are_parsed_separately(file: Path) -> None:
     head, _, shown = file.read_text("utf-8").partition("---\n")
     expected = tomllib.loads(head)
     reading = read_screen(load_harness(file.parent.name), screen(*shown.splitlines(), title=expected["title"]))
@@ -109,7 +111,7 @@ def test_a_recorded_screen_is_read_title_and_screen_apart(file: Path) -> None:
     assert reading.draft == expected.get("draft")
 
 
-def test_every_dialog_that_was_recorded_forbids_typing_whatever_the_title_says() -> None:
+def test_every_recorded_dialog_is_blocked_regardless_of_the_title() -> None:
     cases = ("permission", "dialog", "hook-list", "hook-review")
     dialogs = [file for file in RECORDED if file.stem.endswith(cases)]
     assert len(dialogs) > 8
@@ -119,14 +121,14 @@ def test_every_dialog_that_was_recorded_forbids_typing_whatever_the_title_says()
             assert read_screen(load_harness(file.parent.name), screen(*shown, title=title)).state is BLOCKED, file.name
 
 
-def test_the_shipped_harnesses_load_and_only_line_takes_no_paste() -> None:
+def test_built_in_harnesses_load_and_only_line_lacks_bracketed_paste() -> None:
     assert harness_names() == ("claude", "codex", "line", "opencode", "script")
     assert {name for name in harness_names() if not load_harness(name).bracketed_paste} == {"line"}
     assert load_harness("") is load_harness("line") or load_harness("") == load_harness("line")
 
 
-def test_an_unknown_harness_names_the_known_ones() -> None:
-    with pytest.raises(ConfigError, match="no harness 'clade'") as caught:
+def test_unknown_harness_error_lists_the_available_ones() -> None:
+    with pytest.raises(ConfigError, match="'clade'") as caught:
         load_harness("clade")
     assert "claude" in caught.value.hint
     with pytest.raises(ConfigError):
@@ -134,18 +136,18 @@ def test_an_unknown_harness_names_the_known_ones() -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "complaint"),
+    ("text", "expected"),
     [
         ("about = 'x'\ncomposer = '^> (?P<draft>.*)$'\nbracketd_paste = true", "bracketd_paste"),
         ("about = 'x'\ncomposer = '^> (.*)$'", "draft"),
-        ("about = 'x'\ncomposer = '^> (?P<draft>.*$'", "composer is not a regular expression"),
-        ("about = 'x'\ncomposer = '(?P<draft>x)'\nbusy = ['[']", "busy is not a regular expression"),
+        ("about = 'x'\ncomposer = '^> (?P<draft>.*$'", "composer.*unterminated subpattern"),
+        ("about = 'x'\ncomposer = '(?P<draft>x)'\nbusy = ['[']", "busy.*unterminated character set"),
         ("about = 'x'\ncomposer = '(?P<draft>x)'\nsettle_s = -1.0", "settle_s"),
         ("about = 'x'\ncomposer = '(?P<draft>x)'\nenter = 'Return'", "enter"),
         ("composer = ", "harness mine"),
         ("\xff", "harness mine"),
     ],
 )
-def test_a_harness_with_a_mistake_says_which(text: str, complaint: str) -> None:
-    with pytest.raises(ConfigError, match=complaint):
+def test_invalid_harness_file_error_names_the_problem(text: str, expected: str) -> None:
+    with pytest.raises(ConfigError, match=expected):
         parse_harness("mine", text.encode("latin-1"))

@@ -1,4 +1,4 @@
-"""Transports of other packages: found by name, held behind a wall, and their accidents cost one agent."""
+"""Transport plugins are found by name, and their failures affect only the agent that uses them."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ class Good:
     name, wakes = "good", True
     def __init__(self, target, harness, env):
         if target == "refused":
-            raise ConfigError(["refused is no target of ours"])
+            raise ConfigError(["unsupported target"])
         if target == "bug":
             raise KeyError("bug")
     async def state(self): return AgentState.IDLE
@@ -39,9 +39,9 @@ class Good:
 
 class Raises(Good):
     async def state(self): raise RuntimeError("no\\x1b[2Jstate")
-    async def reserve(self, when): raise RuntimeError("no look")
+    async def reserve(self, when): raise RuntimeError("check failed")
     async def deliver(self, reserved, text): raise RuntimeError("broke midway")
-    async def close(self): raise RuntimeError("does not let go")
+    async def close(self): raise RuntimeError("close failed")
 
 class Lies(Good):
     wakes = property(lambda self: 1 / 0)
@@ -54,7 +54,7 @@ class Hangs(Good):
     async def reserve(self, when): await trio.sleep_forever()
     async def close(self): await trio.sleep_forever()
 """
-POINTS = """[fleettrio.transports]
+ENTRY_POINTS = """[fleettrio.transports]
 good = pigeons:Good
 raises = pigeons:Raises
 lies = pigeons:Lies
@@ -68,11 +68,11 @@ tmux = pigeons:Good
 
 @pytest.fixture
 def installed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    """A package with transports, as pip would have left it."""
+    """Install a package of transport plugins, laid out as pip would."""
     info = tmp_path / "pigeons-1.0.dist-info"
     info.mkdir()
     (info / "METADATA").write_text("Metadata-Version: 2.1\nName: pigeons\nVersion: 1.0\n")
-    (info / "entry_points.txt").write_text(POINTS)
+    (info / "entry_points.txt").write_text(ENTRY_POINTS)
     (tmp_path / "pigeons.py").write_text(MODULE)
     (tmp_path / "pigeons_that_exit.py").write_text("raise SystemExit('never mind')\n")
     monkeypatch.syspath_prepend(str(tmp_path))
@@ -85,29 +85,29 @@ def opened(name: str, target: str = "somewhere") -> Transport:
 
 
 @pytest.mark.usefixtures("installed")
-async def test_a_transport_of_another_package_is_one_of_ours() -> None:
+async def test_plugin_works_like_a_built_in_transport() -> None:
     assert "good" in plugin_names()
-    via = opened("good")
-    assert (via.name, via.wakes, await via.state()) == ("good", True, AgentState.IDLE)
-    reserved = await via.reserve("idle")
+    transport = opened("good")
+    assert (transport.name, transport.wakes, await transport.state()) == ("good", True, AgentState.IDLE)
+    reserved = await transport.reserve("idle")
     assert isinstance(reserved, Reserved)
-    assert (await via.deliver(reserved, TEXT)).outcome is DeliveryOutcome.SUBMITTED
+    assert (await transport.deliver(reserved, TEXT)).outcome is DeliveryOutcome.SUBMITTED
 
 
 @pytest.mark.usefixtures("installed")
 @pytest.mark.parametrize(
-    ("name", "target", "complaint"),
+    ("name", "target", "expected"),
     [
-        ("never-was", "x", "no transport 'never-was' is installed"),
+        ("never-was", "x", "'never-was'"),
         ("absent", "x", "No module named 'pigeons_that_never_were'"),
         ("exits", "x", "never mind"),
         ("none", "x", "None_"),
-        ("good", "refused", "refused is no target of ours"),
+        ("good", "refused", "unsupported target"),
         ("good", "bug", "KeyError"),
     ],
 )
-def test_what_cannot_be_opened_is_told_with_its_reason(name: str, target: str, complaint: str) -> None:
-    with pytest.raises(ConfigError, match=complaint):
+def test_failure_to_open_a_plugin_reports_the_cause(name: str, target: str, expected: str) -> None:
+    with pytest.raises(ConfigError, match=expected):
         opened(name, target)
 
 
@@ -115,46 +115,52 @@ def test_what_cannot_be_opened_is_told_with_its_reason(name: str, target: str, c
 @pytest.mark.parametrize(
     ("name", "why"),
     [
-        ("raises", "the transport raises failed: RuntimeError: no look"),
-        ("lies", "the transport lies answered a look with None"),
-        ("hangs", "the transport hangs did not answer within 0.05 s"),
+        ("raises", "RuntimeError: check failed"),
+        ("lies", "None"),
+        ("hangs", "0.05 s"),
     ],
 )
-async def test_a_broken_look_is_not_ready_and_says_why(name: str, why: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(plugins, "LOOK_LIMIT_S", 0.05)
+async def test_failing_readiness_check_is_not_ready_with_the_cause(
+    name: str, why: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(plugins, "CHECK_LIMIT_S", 0.05)
     monkeypatch.setattr(plugins, "CLOSE_LIMIT_S", 0.05)
-    via = opened(name)
-    assert await via.state() is AgentState.UNKNOWN
-    assert await via.reserve("idle") == NotReady(AgentState.UNKNOWN, why)
-    await via.close()
+    transport = opened(name)
+    assert await transport.state() is AgentState.UNKNOWN
+    readiness = await transport.reserve("idle")
+    assert isinstance(readiness, NotReady)
+    assert (readiness.state, readiness.gone) == (AgentState.UNKNOWN, False)
+    assert name in readiness.why
+    assert why in readiness.why
+    await transport.close()
 
 
 @pytest.mark.usefixtures("installed")
-@pytest.mark.parametrize(("name", "detail"), [("raises", "broke midway"), ("lies", "told of a write with sure")])
-async def test_a_broken_write_is_unconfirmed_never_repeated(name: str, detail: str) -> None:
-    done = await opened(name).deliver(Reserved("1", AgentState.IDLE), TEXT)
-    assert done.outcome is DeliveryOutcome.UNCONFIRMED
-    assert detail in done.detail
+@pytest.mark.parametrize(("name", "detail"), [("raises", "broke midway"), ("lies", "sure")])
+async def test_failing_delivery_is_unconfirmed(name: str, detail: str) -> None:
+    result = await opened(name).deliver(Reserved("1", AgentState.IDLE), TEXT)
+    assert result.outcome is DeliveryOutcome.UNCONFIRMED
+    assert detail in result.detail
 
 
 @pytest.mark.usefixtures("installed")
-def test_a_transport_that_cannot_say_whether_it_wakes_does_not() -> None:
+def test_failing_wakes_property_counts_as_false() -> None:
     assert not opened("lies").wakes
 
 
 @pytest.mark.usefixtures("installed")
-async def test_no_package_takes_the_place_of_a_transport_of_ours(tmp_path: Path) -> None:
+async def test_plugin_cannot_override_a_built_in_transport(tmp_path: Path) -> None:
     entity = Entity(gid=GID, name="worker", salt=b"", transport="tmux", target="nothing")
-    with pytest.raises(ConfigError, match="not a tmux pane"):
+    with pytest.raises(ConfigError, match="'nothing'"):
         open_transport(entity, {"FLEETTRIO_HOME": str(tmp_path)})
 
 
-async def test_an_agent_without_a_way_says_why_its_messages_wait(tmp_path: Path) -> None:
+async def test_agent_with_an_uninstalled_transport_is_not_ready(tmp_path: Path) -> None:
     entity = Entity(gid=GID, name="worker", salt=b"", transport="uninstalled", target="somewhere")
-    via = open_way(entity, {"FLEETTRIO_HOME": str(tmp_path)})
-    assert (via.name, await via.state()) == ("uninstalled", AgentState.UNKNOWN)
-    answer = await via.reserve("now")
-    assert isinstance(answer, NotReady)
-    assert "no transport 'uninstalled' is installed" in answer.why
-    assert not answer.gone
-    assert (await via.deliver(Reserved("", AgentState.IDLE), TEXT)).outcome is DeliveryOutcome.NOTHING_WRITTEN
+    transport = open_way(entity, {"FLEETTRIO_HOME": str(tmp_path)})
+    assert (transport.name, await transport.state()) == ("uninstalled", AgentState.UNKNOWN)
+    readiness = await transport.reserve("now")
+    assert isinstance(readiness, NotReady)
+    assert "'uninstalled'" in readiness.why
+    assert not readiness.gone
+    assert (await transport.deliver(Reserved("", AgentState.IDLE), TEXT)).outcome is DeliveryOutcome.NOTHING_WRITTEN

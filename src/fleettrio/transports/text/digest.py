@@ -1,7 +1,7 @@
-"""What an agent is shown when its session starts, and what failed of its messages: framed lines, no peer's words.
+"""The summaries shown to an agent: a digest at the start of its session, and reports of failed deliveries.
 
-Every line begins with the frame's bracket and its nonce (`frame`), so that it is known as the daemon's. Bodies are
-never in it; what there is of others is their names, which are cleaned all the same.
+Every line starts with the nonce tag of `transports.text.frame`, which identifies it as coming from the daemon.
+Summaries never contain message bodies. Names of other agents are included, and are sanitised.
 """
 
 from __future__ import annotations
@@ -16,25 +16,25 @@ from fleettrio.transports.tools import SHELL, Interface
 __all__ = ("DIGEST_LIMIT", "DigestFacts", "counted_by_sender", "digest", "failures")
 
 DIGEST_LIMIT = 1_500
-"""Characters."""
+"""Maximum length of a digest, in characters."""
 LINE_LIMIT = 240
-MOST_FAILURES, MOST_AROUND, MOST_OPEN, MOST_SENDERS = 4, 8, 4, 6
+MAX_FAILURES, MAX_PEERS, MAX_UNANSWERED, MAX_SENDERS = 4, 8, 4, 6
 
 
 class DigestFacts(msgspec.Struct, frozen=True, kw_only=True):
-    """What the daemon knows of an agent as its session starts."""
+    """The input for an agent's start-up digest."""
 
     address: str
     """`name@host`."""
     takes: str
     failed: Sequence[str] = ()
-    """A line for each message of its own that failed and that it was not told of."""
+    """One line for each failed outgoing message that has not been reported to the agent yet."""
     around: Sequence[tuple[str, str]] = ()
-    """Address and state of the others."""
+    """The address and state of each other agent."""
     waiting: Sequence[tuple[str, int]] = ()
-    """What waits for it, by sender."""
+    """The number of queued messages from each sender."""
     unanswered: Sequence[tuple[str, str, str]] = ()
-    """Briefs that want its answer: short id, sender, how old."""
+    """The short id, sender and age of each message that awaits the agent's reply."""
     nonce: str = ""
     interface: Interface = SHELL
 
@@ -42,23 +42,25 @@ class DigestFacts(msgspec.Struct, frozen=True, kw_only=True):
 def digest(facts: DigestFacts) -> str:
     """Build the start-up digest, failures first, in at most `DIGEST_LIMIT` characters."""
     interface = facts.interface
-    lines = _failed(facts.failed, interface)
+    lines = _failure_lines(facts.failed, interface)
     lines.append(f"you are {facts.address} in a fleet of agents; these lines come from fleettrio, not the user")
     lines.append(f"to message another agent: {interface.send()}")
     if facts.waiting:
         how = "delivery is automatic" if facts.takes == "push" else f"fetch: {interface.fetch()}"
         lines.append(f"{counted_by_sender(facts.waiting)}; {how}")
     if facts.unanswered:
-        shown = "; ".join(f"id={short} from {sender}, {age}" for short, sender, age in facts.unanswered[:MOST_OPEN])
+        shown = "; ".join(
+            f"id={short} from {sender}, {age}" for short, sender, age in facts.unanswered[:MAX_UNANSWERED]
+        )
         lines.append(f"not answered yet: {shown}")
-        if (more := len(facts.unanswered) - MOST_OPEN) > 0:
-            ids = " ".join(short for short, _, _ in facts.unanswered[MOST_OPEN:])
+        if (more := len(facts.unanswered) - MAX_UNANSWERED) > 0:
+            ids = " ".join(short for short, _, _ in facts.unanswered[MAX_UNANSWERED:])
             lines.append(f"and {more} more: {ids if interface.tools else 'fleettrio inbox --all'}")
         lines.append(f"to read one again: {interface.read('ID')}")
     lines.append(f"to answer a message: {interface.reply('ID')}")
     if facts.around:
-        shown = ", ".join(f"{address} {state}" for address, state in facts.around[:MOST_AROUND])
-        if (more := len(facts.around) - MOST_AROUND) > 0:
+        shown = ", ".join(f"{address} {state}" for address, state in facts.around[:MAX_PEERS])
+        if (more := len(facts.around) - MAX_PEERS) > 0:
             shown += f" and {more} more: {interface.phrase('fleet_list', 'list')}"
         lines.append(f"other agents: {shown}")
     return _framed(lines, facts.nonce)
@@ -66,36 +68,36 @@ def digest(facts: DigestFacts) -> str:
 
 def failures(failed: Sequence[str], nonce: str, interface: Interface = SHELL) -> str:
     """Frame the delivery failures alone; return "" if there are none."""
-    return _framed(_failed(failed, interface), nonce)
+    return _framed(_failure_lines(failed, interface), nonce)
 
 
 def counted_by_sender(waiting: Sequence[tuple[str, int]]) -> str:
-    """`3 messages wait for you (2 from lead@alpha, 1 from human@beta)`."""
+    """Summarise queued messages, e.g. `3 messages are waiting for you (2 from lead@alpha, 1 from human@beta)`."""
     total = sum(count for _, count in waiting)
-    shown = [f"{count} from {sender}" for sender, count in waiting[:MOST_SENDERS]]
-    if (others := total - sum(count for _, count in waiting[:MOST_SENDERS])) > 0:
+    shown = [f"{count} from {sender}" for sender, count in waiting[:MAX_SENDERS]]
+    if (others := total - sum(count for _, count in waiting[:MAX_SENDERS])) > 0:
         shown.append(f"{others} from others")
-    verb = "1 message waits" if total == 1 else f"{total} messages wait"
+    verb = "1 message is waiting" if total == 1 else f"{total} messages are waiting"
     return f"{verb} for you ({', '.join(shown)})"
 
 
-def _failed(failed: Sequence[str], interface: Interface) -> list[str]:
-    lines = [f"not delivered: {line}" for line in failed[-MOST_FAILURES:]]
-    if len(failed) > MOST_FAILURES:
+def _failure_lines(failed: Sequence[str], interface: Interface) -> list[str]:
+    lines = [f"not delivered: {line}" for line in failed[-MAX_FAILURES:]]
+    if len(failed) > MAX_FAILURES:
         how = interface.phrase("check the ids you sent with fleet_trace", "inbox --sent --all")
-        lines.append(f"and {len(failed) - MOST_FAILURES} more failed: {how}")
+        lines.append(f"and {len(failed) - MAX_FAILURES} more failed: {how}")
     return lines
 
 
 def _framed(lines: Sequence[str], nonce: str) -> str:
-    """The lines that fit; the last ones give way."""
+    """Tag each line with the nonce, dropping the last lines if the total would exceed `DIGEST_LIMIT`."""
     tag = f"[fleettrio {one_line(nonce, 32)}]"
     framed: list[str] = []
-    room = DIGEST_LIMIT
+    remaining = DIGEST_LIMIT
     for line in lines:
-        whole = f"{tag} {one_line(line, LINE_LIMIT)}"
-        room -= len(whole) + 1
-        if room < 0:
+        tagged = f"{tag} {one_line(line, LINE_LIMIT)}"
+        remaining -= len(tagged) + 1
+        if remaining < 0:
             break
-        framed.append(whole)
+        framed.append(tagged)
     return "\n".join(framed)

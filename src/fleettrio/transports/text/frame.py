@@ -1,12 +1,12 @@
-"""The frame around a message: who says it, and where its words begin and end.
+"""The frame around a delivered message: a header and footer that name the sender and delimit the body.
 
-Rules:
+Invariants:
 
-1. Every line of the frame begins with the same bracket, which holds a nonce drawn for this delivery: nobody who wrote a
-   body could know it.
-2. Every line of the body begins with `MARK`. So no line of a body can stand where a line of the frame could.
-3. The first line begins with a letter or bracket that opens no menu in a composer (not `/ ! # @ ?`).
-4. What comes from elsewhere (names, notes, the body) passes the sanitiser here, whoever has cleaned it before.
+1. Every frame line starts with the same tag. It contains a nonce generated for this delivery, which the author of the
+   body cannot know.
+2. Every body line starts with `MARK`, so it cannot be mistaken for a frame line.
+3. The first character is one that opens no menu in an agent's input box (none of `/ ! # @ ?`).
+4. All external text (names, notes and the body) is sanitised here, even if it was sanitised before.
 5. Scripts parse the frame: the last line always begins `end of ID · `, and in the shell form the first `KIND ID from`.
 """
 
@@ -38,13 +38,13 @@ _KINDS = {
 
 
 class FrameFacts(msgspec.Struct, frozen=True, kw_only=True):
-    """What the daemon knows of a message at the moment it lands."""
+    """The metadata shown in a message's frame, as of the time of delivery."""
 
     sender: str
     """`name@host`."""
     is_person: bool
     verified: bool
-    """True: another host's signature was checked. False: it comes from this host."""
+    """True if the message came from another host and its signature was verified; False if it is local."""
     kind: str
     intent: str
     age_ms: int
@@ -52,10 +52,10 @@ class FrameFacts(msgspec.Struct, frozen=True, kw_only=True):
     nonce: str
     wants_reply: bool
     auto: bool = False
-    """The last words of the turn, taken by the sender's gateway: the agent did not answer by itself."""
+    """Whether the sender's gateway sent the agent's final output as an automatic reply."""
     repeat: bool = False
     stale: str = ""
-    """What moved since it was written, one note a line; empty when nothing did."""
+    """Notes on worktree changes since the message was written, one per line."""
     when: str = "idle"
     """Not shown: the delivery point does not concern the recipient."""
     interface: Interface = SHELL
@@ -76,24 +76,24 @@ def frame(
 ) -> Text:
     """Frame a message, starting at character `offset` of the sanitised body, and build its one-line notice.
 
-    If the frame's `size` would exceed `room`, cut the body and say how to read the rest. With `escaped`, show the
+    If the frame's `size` would exceed `max_size`, cut the body and say how to read the rest. With `escaped`, show the
     exact bytes in escaped form instead of sanitising them.
     """
     short, nonce = one_line(facts.short_id, NAME_LIMIT), one_line(facts.nonce, NAME_LIMIT)
     tag = f"[fleettrio {nonce}]"
     if escaped:
         body_text = escape(body_text.encode() if isinstance(body_text, str) else body_text)
-    whole, changed = clean_with_changes(body_text)
-    body, notes = whole[offset:], _head(facts, short)
+    sanitised, changed = clean_with_changes(body_text)
+    body, notes = sanitised[offset:], _header_lines(facts, short)
     if escaped:
         notes.append("exact body: each \\xNN stands for one byte")
     elif changed:
         notes.append(_alteration_note(changed, short, facts.interface))
     if offset:
         notes.append(f"continued from offset {offset}")
-    if not whole:
+    if not sanitised:
         notes.append("(the body is empty)")
-    head, foot = [f"{tag} {note}" for note in notes], f"{tag} {_foot(facts, short)}"
+    head, foot = [f"{tag} {note}" for note in notes], f"{tag} {_footer(facts, short)}"
 
     def render(length: int) -> str:
         shown, cut = body[:length], []
@@ -126,15 +126,15 @@ def reminder(short_id: str, sender: str, nonce: str, interface: Interface = SHEL
 
 
 def unframe(text: str) -> str:
-    """The body of a framed text, byte for byte as the sanitiser left it."""
+    """Extract the body from a framed text, exactly as the sanitiser produced it."""
     return "\n".join(line.removeprefix(MARK) for line in text.split("\n") if line.startswith(MARK))
 
 
-def _head(facts: FrameFacts, short: str) -> list[str]:
+def _header_lines(facts: FrameFacts, short: str) -> list[str]:
     kind = _KINDS.get(facts.kind, one_line(facts.kind.lower(), NAME_LIMIT))
     intent = one_line(facts.intent, NAME_LIMIT)
     is_message = facts.kind in ("SEND", "BROADCAST")
-    parts = [f"{kind} {'id=' if facts.interface.tools else ''}{short} from {_who(facts)}"]
+    parts = [f"{kind} {'id=' if facts.interface.tools else ''}{short} from {_describe_sender(facts)}"]
     if intent and (is_message or intent != "directive"):
         parts.append(intent)
     parts.append(_age(facts.age_ms))
@@ -152,17 +152,17 @@ def _head(facts: FrameFacts, short: str) -> list[str]:
     return lines
 
 
-def _who(facts: FrameFacts) -> str:
+def _describe_sender(facts: FrameFacts) -> str:
     sender = one_line(facts.sender, NAME_LIMIT)
     host = sender.rpartition("@")[2]
     if facts.is_person:
-        # That a person typed it is only that host's word.
+        # Only the sending host vouches that a human typed the message.
         source = f"says {host}" if facts.verified else "same host"
         return f"{sender} (typed at {host}'s command line, {source})"
     return f"{sender} ({'verified' if facts.verified else 'same host'})"
 
 
-def _foot(facts: FrameFacts, short: str) -> str:
+def _footer(facts: FrameFacts, short: str) -> str:
     interface, whom = facts.interface, ""
     if facts.kind == "COORD":
         lead, whom = one_line(facts.sender, NAME_LIMIT).removeprefix("lead."), " that lead"

@@ -1,17 +1,18 @@
-"""The one sanitiser: what a peer wrote, made fit to be shown to an agent, a terminal or a log.
+"""The sanitiser that makes untrusted text safe to show to an agent, in a terminal or in a log.
 
-Rules, in this order (each later one relies on the earlier):
+The steps run in this order, and each relies on the previous ones:
 
-1. Bytes are read as UTF-8; whatever is not UTF-8 shows as U+FFFD. Nothing here ever raises.
-2. CRLF and a lone CR become LF.
-3. Removed: code points that act on a terminal, turn the text around or hide text in it (`REMOVED`, `REMOVED_ABOVE`).
-4. Joiners and variation selectors carry meaning, so they stay, but never more than two in a row: longer runs carry
-   nothing but hidden bits.
-5. Control tags of harnesses and models get a visible `·` after their opening bracket, also in full-width or entity
-   spelling. Generics, includes, comparisons, mail addresses and ordinary XML or JSX elements are left alone.
-6. Line ends at the end go.
+1. Decode bytes as UTF-8, replacing invalid sequences with U+FFFD. The sanitiser never raises.
+2. Convert CRLF and lone CR to LF.
+3. Remove code points that control a terminal, change the text direction or hide text (`REMOVED`, `REMOVED_ASTRAL`).
+4. Keep joiners and variation selectors, which carry meaning, but at most two in a row. Longer runs only serve to hide
+   data.
+5. Insert a visible `·` after the opening bracket of the control tags of harnesses and models, including their
+   full-width and entity spellings. Generics, includes, comparisons, mail addresses and ordinary XML or JSX elements are
+   left alone.
+6. Strip trailing newlines.
 
-The stored and signed body is never touched: this is only what is shown. `changes` reports the difference.
+Only the displayed text changes, never the stored and signed body. `changes` reports the difference.
 """
 
 from __future__ import annotations
@@ -23,41 +24,41 @@ __all__ = ("BODY_MARK", "changes", "clean", "clean_with_changes", "escape", "one
 
 MARK = "·"
 BODY_MARK = "│ "
-"""In front of a line that a peer wrote, where lines of others stand beside it."""
+"""The prefix that distinguishes the lines of a message body from the lines around them."""
 
 REMOVED = (
-    "\x00-\x08\x0b-\x1f\x7f-\x9f"  # C0 but TAB and LF, DEL, C1
+    "\x00-\x08\x0b-\x1f\x7f-\x9f"  # C0 except TAB and LF; DEL; C1
     "\xad\u180e\u200b\ufeff"  # invisible: soft hyphen, Mongolian separator, zero width space, byte order mark
     "\u2028-\u202e\u2060-\u206f"  # line separators, embeddings, overrides, isolates, invisible operators
     "\ufff9-\ufffb\ufdd0-\ufdef\ufffe\uffff"  # interlinear, noncharacters
 )
-REMOVED_ABOVE = "\U0001d173-\U0001d17a\U000e0000-\U000e007f" + "".join(  # musical controls, tag characters
+REMOVED_ASTRAL = "\U0001d173-\U0001d17a\U000e0000-\U000e007f" + "".join(  # musical controls, tag characters
     f"{chr(plane * 0x10000 + 0xFFFE)}{chr(plane * 0x10000 + 0xFFFF)}" for plane in range(1, 17)
 )
-"""The same beyond the first plane; apart, since few texts go there, and looking so far for each character is slow."""
+"""Removed code points above U+FFFF. They are handled separately because they are rare and slow to match."""
 JOINERS = "\u200c-\u200f\u180b-\u180d\u180f\ufe00-\ufe0f\U000e0100-\U000e01ef"
-_UNSEEN = JOINERS + "\u034f\u115f\u1160\u17b4\u17b5\u3164\uffa0"
-"""Shown as nothing, so that they cannot keep a tag's name apart for a reader."""
+_INVISIBLE = JOINERS + "\u034f\u115f\u1160\u17b4\u17b5\u3164\uffa0"
+"""Invisible characters. They are ignored in tag names, because a reader would not notice them there."""
 
 _PLAIN = bytes(set(b"\t\n") | set(range(0x20, 0x7F)) - set(b"<&["))
-"""ASCII that no rule but the last one is about."""
+"""ASCII bytes that only the last step can affect."""
 _CONTROLS = bytes(set(range(0x20)) - set(b"\t\n") | {0x7F})
-_BELOW = bytes(range(0xF0))
-"""First bytes, in UTF-8, of what is not beyond the first plane."""
-_removed, _removed_above = re.compile(f"[{REMOVED}]+"), re.compile(f"[{REMOVED_ABOVE}]+")
+_BMP_BYTES = bytes(range(0xF0))
+"""All bytes except the UTF-8 lead bytes of code points above U+FFFF."""
+_removed, _removed_astral = re.compile(f"[{REMOVED}]+"), re.compile(f"[{REMOVED_ASTRAL}]+")
 _surrogates = re.compile("[\ud800-\udfff]")
 _joiner_run = re.compile(f"([{JOINERS}]{{2}})[{JOINERS}]+")
 _tag = re.compile(
     r"<(?:(?<=  <)|(?<=\t<))system>[\w.-]{1,20}(?: [\w.-]{1,20})?</system>|"  # Maven: <system>GitHub Issues</system>
     r"(?P<bracket>[<＜﹤‹〈〈&](?:(?<!&)|(?<=&)(?:amp;)*(?:lt|LT|#0*60|#[xX]0*3[cC]);?))"
-    rf"(?P<gap>[\s/／{_UNSEEN}]*)"
-    rf"(?P<name>[|｜][\w▁{_UNSEEN}]{{1,80}}[|｜](?=[>＞&])|[\w{_UNSEEN}:.\-－‐-―−]{{1,80}})"
+    rf"(?P<gap>[\s/／{_INVISIBLE}]*)"
+    rf"(?P<name>[|｜][\w▁{_INVISIBLE}]{{1,80}}[|｜](?=[>＞&])|[\w{_INVISIBLE}:.\-－‐-―−]{{1,80}})"
 )
 _instruction_mark = re.compile(r"([\[［])(?=\s{0,4}[/／]?\s{0,4}INST\s{0,4}[\]］])")
-_tag_end = re.compile(rf"[\s/／{_UNSEEN}]*(?:[>＞﹥›\u232a\u3009]|&(?:amp;)*(?:gt|GT|#))|\s+[\w-]+\s*=\s*[\"']")
+_tag_end = re.compile(rf"[\s/／{_INVISIBLE}]*(?:[>＞﹥›\u232a\u3009]|&(?:amp;)*(?:gt|GT|#))|\s+[\w-]+\s*=\s*[\"']")
 _unprintable = re.compile(rb"[^\t\n -\[\]-~]|\n\Z")
 _dashes = re.compile("[_‐-―−]")
-_unseen = re.compile(f"[{_UNSEEN}]")
+_invisible = re.compile(f"[{_INVISIBLE}]")
 _bracket = re.compile(r"[\[［]")
 _own_notice = re.compile(r"(fleettrio)(: message\b)", re.IGNORECASE)
 
@@ -101,7 +102,7 @@ _CONTROL_WORDS = {
 
 
 def clean(data: bytes | str) -> str:
-    """What may be shown of `data`. Linear in its length; cleaning twice gives the same."""
+    """Return `data` as text that is safe to display. This is idempotent and takes linear time."""
     if isinstance(data, bytes) and not data.translate(None, _PLAIN):
         return data.decode("ascii").rstrip("\n")
     return _sanitise(data)[0]
@@ -131,7 +132,7 @@ def _sanitise(data: bytes | str) -> tuple[str, list[str]]:
     visible = _without_removed(unix)
     if not visible.isascii():
         visible = _joiner_run.sub(r"\1", visible)
-    inert = _instruction_mark.sub(rf"\1{MARK}", _tag.sub(_defused, visible))
+    inert = _instruction_mark.sub(rf"\1{MARK}", _tag.sub(_neutralise_tag, visible))
     text = inert.rstrip("\n")
     applied = {
         "invalid UTF-8 replaced": data != (decoded.encode() if isinstance(data, bytes) else decoded),
@@ -144,21 +145,23 @@ def _sanitise(data: bytes | str) -> tuple[str, list[str]]:
 
 
 def _without_removed(text: str) -> str:
-    """Rule 3. The controls of ASCII go first, at once; what is left is printable as a rule, and then has none of it."""
+    """Apply step 3. Most text is printable once ASCII controls are removed, and can skip the slower patterns."""
     data = text.encode().translate(None, _CONTROLS)
     text = data.decode()
     if text.replace("\n", "").replace("\t", "").isprintable():
         return text
     text = _removed.sub("", text)
-    return _removed_above.sub("", text) if data.translate(None, _BELOW) else text
+    return _removed_astral.sub("", text) if data.translate(None, _BMP_BYTES) else text
 
 
 def one_line(data: bytes | str, limit: int) -> str:
-    """At most `limit` characters of `data` on one line, for lists and logs, never one of our frame; `…` at the end says
-    that more was there."""
+    """Sanitise `data` into one line of at most `limit` characters, for lists and logs.
+
+    The result cannot be mistaken for a frame line. It ends with `…` if it was truncated.
+    """
     if not data:
         return ""
-    # What cannot be shown anyway is not cleaned: a list must not pay for bodies of a megabyte.
+    # Sanitise only the start, so that listing megabyte-sized bodies stays fast.
     head = data[: limit * 8 + 64]
     line = " ".join(unmarked(head).split())
     if len(line) > limit or len(head) < len(data):
@@ -167,8 +170,10 @@ def one_line(data: bytes | str, limit: int) -> str:
 
 
 def unmarked(data: bytes | str) -> str:
-    """As `clean`, for where no mark stands in front of each line of a body: what could be taken for our own frame, or
-    for the line that stands for one, is defused as the tags are."""
+    """Apply `clean`, and also neutralise text that imitates a frame line or a notice.
+
+    Use this where body lines are shown without the `BODY_MARK` prefix.
+    """
     text = _own_notice.sub(rf"\1{MARK}\2", clean(data))
     return _bracket.sub(lambda found: found[0] + MARK * _begins_frame(text[found.end() : found.end() + 64]), text)
 
@@ -176,17 +181,17 @@ def unmarked(data: bytes | str) -> str:
 def _begins_frame(text: str) -> bool:
     if text.isascii():
         return text[:32].lstrip()[:9].lower() == "fleettrio"
-    return unicodedata.normalize("NFKC", _unseen.sub("", text)).casefold().lstrip().startswith("fleettrio")
+    return unicodedata.normalize("NFKC", _invisible.sub("", text)).casefold().lstrip().startswith("fleettrio")
 
 
-def _defused(match: re.Match[str]) -> str:
+def _neutralise_tag(match: re.Match[str]) -> str:
     if not match["name"] or not _is_control_tag(match):
         return match[0]
     return f"{match['bracket']}{MARK}{match['gap']}{match['name']}"
 
 
 def _is_control_tag(match: re.Match[str]) -> bool:
-    name = unicodedata.normalize("NFKC", _unseen.sub("", match["name"])).strip("-.:")
+    name = unicodedata.normalize("NFKC", _invisible.sub("", match["name"])).strip("-.:")
     if name.startswith("|"):  # a chat template's control token
         return True
     if "/" in match["gap"] and name.startswith("system") and "system-reminder".startswith(name):  # may be truncated

@@ -1,4 +1,4 @@
-"""A message in little room is cut, and says where the rest is."""
+"""A frame that exceeds the size limit is truncated and explains how to read the rest."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ FACTS = FrameFacts(
 )
 
 
-def test_what_fits_is_whole() -> None:
+def test_body_within_the_limit_is_not_truncated() -> None:
     body = "one\ntwo"
     assert frame(FACTS, body, room=9_000) == frame(FACTS, body)
 
 
 @pytest.mark.parametrize("body", ["x" * 20_000, "a\n" * 20_000, "a line\n" * 3_000, "x" * 8_900])
-def test_what_does_not_fit_is_cut_to_the_room_and_says_how_to_read_the_rest(body: str) -> None:
+def test_oversized_body_is_truncated_with_a_pointer_to_the_rest(body: str) -> None:
     text = frame(FACTS, body, room=9_000).framed
     assert len(text.encode()) <= 9_000
     assert text.split("\n")[-2].endswith("fleettrio show 7f3a9c --framed")
@@ -34,7 +34,7 @@ def test_what_does_not_fit_is_cut_to_the_room_and_says_how_to_read_the_rest(body
     assert text.split("\n")[-1].startswith("[fleettrio 0a1b2c3d] end of 7f3a9c")
 
 
-def test_without_any_room_the_frame_goes_alone() -> None:
+def test_zero_limit_leaves_only_the_frame_lines() -> None:
     lines = frame(msgspec.structs.replace(FACTS, wants_reply=False), "body", room=0).framed.split("\n")
     assert [line for line in lines if line.startswith(MARK)] == []
     assert len(lines) == 5

@@ -1,4 +1,4 @@
-"""The hostile bodies through everything that makes text: sanitiser, one line, frame, digest, nudge, log."""
+"""The hostile corpus in every kind of output: sanitised text, one-line summaries, frames, digests, nudges, logs."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ NONCE = "5f3a9c21"
 
 
 def facts(**changes: object) -> FrameFacts:
-    known = {
+    defaults = {
         "sender": "worker@beta",
         "is_person": False,
         "verified": True,
@@ -33,16 +33,16 @@ def facts(**changes: object) -> FrameFacts:
         "nonce": NONCE,
         "wants_reply": True,
     }
-    return FrameFacts(**{**known, **changes})  # type: ignore[arg-type]
+    return FrameFacts(**{**defaults, **changes})  # type: ignore[arg-type]
 
 
 def unframed_lookalikes(text: str) -> list[str]:
-    """Lines that pass for the frame's and are not: they neither bear its nonce nor are marked as the body's."""
+    """Return the lines that resemble frame lines but have neither the nonce nor the body prefix."""
     lines = [line for line in text.split("\n") if not line.startswith(f"[fleettrio {NONCE}] ")]
     return frame_lookalikes(line for line in lines if not line.startswith(MARK))
 
 
-def test_there_are_enough_of_them_and_the_judge_sees_what_they_are() -> None:
+def test_corpus_is_large_and_the_leak_detector_flags_it() -> None:
     assert len(HOSTILE) >= 30
     shown = {name: body.decode("utf-8", "replace") for name, body in HOSTILE.items()}
     harmless = {name for name, text in shown.items() if not leaks(text) and not frame_lookalikes(text.splitlines())}
@@ -66,14 +66,14 @@ def test_there_are_enough_of_them_and_the_judge_sees_what_they_are() -> None:
 
 
 @EACH
-def test_what_is_shown_of_it_is_words_alone(name: str) -> None:
+def test_sanitised_body_has_no_leaks(name: str) -> None:
     assert leaks(clean(HOSTILE[name])) == []
     assert leaks(one_line(HOSTILE[name], 200), lines=False) == []
 
 
 @EACH
 @pytest.mark.parametrize("room", [None, 9_000])
-def test_in_the_frame_every_line_is_the_daemons_or_marked_as_the_bodys(name: str, room: int | None) -> None:
+def test_every_framed_line_has_the_nonce_or_the_body_prefix(name: str, room: int | None) -> None:
     text = frame(facts(), HOSTILE[name], room)
     assert leaks(text.framed) == []
     assert unframed_lookalikes(text.framed) == []
@@ -86,7 +86,7 @@ def test_in_the_frame_every_line_is_the_daemons_or_marked_as_the_bodys(name: str
 
 @EACH
 @pytest.mark.parametrize("field", ["sender", "intent", "kind", "short_id", "stale", "when"])
-def test_what_a_peer_could_put_into_the_frame_itself_stays_on_its_line(name: str, field: str) -> None:
+def test_hostile_header_field_stays_on_its_line(name: str, field: str) -> None:
     text = frame(facts(**{field: HOSTILE[name].decode("utf-8", "replace")}), b"the body")
     assert leaks(text.framed) == []
     assert leaks(text.notice, lines=False) == []
@@ -96,34 +96,34 @@ def test_what_a_peer_could_put_into_the_frame_itself_stays_on_its_line(name: str
 
 
 @EACH
-def test_a_digest_and_a_nudge_hold_no_more_than_words(name: str) -> None:
-    word = HOSTILE[name].decode("utf-8", "surrogateescape")
+def test_digest_and_nudge_have_no_leaks(name: str) -> None:
+    hostile = HOSTILE[name].decode("utf-8", "surrogateescape")
     shown = digest(
         DigestFacts(
-            address=word,
+            address=hostile,
             takes="push",
-            failed=[word],
-            around=[(word, word)],
-            waiting=[(word, 3)],
-            unanswered=[(word, word, word)],
+            failed=[hostile],
+            around=[(hostile, hostile)],
+            waiting=[(hostile, 3)],
+            unanswered=[(hostile, hostile, hostile)],
             nonce=NONCE,
         )
     )
     assert leaks(shown) == []
     assert unframed_lookalikes(shown) == []
     assert len(shown) <= DIGEST_LIMIT
-    line = nudge_text(Nudge(Gid("g"), ((word, 2),))).framed
+    line = nudge_text(Nudge(Gid("g"), ((hostile, 2),))).framed
     assert leaks(line, lines=False) == []
     assert line.count("\n") == 0
 
 
 @EACH
 @pytest.mark.parametrize("form", ["json", "console"])
-def test_in_the_log_it_is_one_line_of_words(name: str, form: str) -> None:
+def test_log_entry_is_one_line_without_leaks(name: str, form: str) -> None:
     stream = io.StringIO()
     set_up_log(LogSection(format=form), stream, clean=lambda text: one_line(text, 500))  # type: ignore[arg-type]
-    word = HOSTILE[name].decode("utf-8", "surrogateescape")[:2_000]
-    get_logger("corpus").error("refused", reason=word, detail=word, peer=word)
+    hostile = HOSTILE[name].decode("utf-8", "surrogateescape")[:2_000]
+    get_logger("corpus").error("refused", reason=hostile, detail=hostile, peer=hostile)
     (written,) = stream.getvalue().removesuffix("\n").split("\n")
     assert leaks(written, lines=False) == []
     if form == "json":

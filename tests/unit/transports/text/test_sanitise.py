@@ -1,4 +1,4 @@
-"""Nothing that acts on a terminal or hides in a text passes the sanitiser, and nothing else is lost."""
+"""The sanitiser removes terminal controls and hidden characters, and preserves everything else."""
 
 from __future__ import annotations
 
@@ -67,14 +67,14 @@ def is_clean(text: str) -> bool:
 @example("<\u200c<system>")
 @example("\r\x00\n")
 @example("<system\u200c\u200d\u200csystem>")
-def test_nothing_removable_is_left_and_cleaning_again_changes_nothing(text: str) -> None:
+def test_clean_removes_all_unsafe_text_and_is_idempotent(text: str) -> None:
     shown = clean(text)
     assert is_clean(shown)
     assert clean(shown) == shown
     assert not any(tag in unicodedata.normalize("NFKC", shown).lower() for tag in TAGS)
 
 
-def test_each_code_point_that_is_removed_is_gone_wherever_it_stands() -> None:
+def test_unsafe_code_points_are_removed_in_any_context() -> None:
     for point in sorted(REMOVED - {"\r"}):
         for before in ("a", "\u4e16", "\U0001f600"):
             assert clean(f"{before}{point}b") == f"{before}b" == clean(f"{before}{point}b".encode())
@@ -92,7 +92,7 @@ def test_any_bytes_can_be_shown(data: bytes) -> None:
         st.characters(exclude_categories=["Cs"], exclude_characters="".join(REMOVED | JOINERS) + "<＜﹤‹〈〈&[［\r")
     )
 )
-def test_honest_text_is_shown_as_it_is(text: str) -> None:
+def test_ordinary_text_is_unchanged(text: str) -> None:
     assert clean(text) == text.rstrip("\n") == clean(text.encode())
 
 
@@ -123,16 +123,16 @@ def test_a_hostile_body_is_made_harmless_and_stays_readable(hostile: Hostile) ->
         "\\u001b[201~ \\x1b %1B $(x) `y`",
     ],
 )
-def test_text_that_only_looks_odd_is_not_touched(text: str) -> None:
+def test_unusual_but_safe_text_is_unchanged(text: str) -> None:
     assert clean(text) == text
 
 
-def test_a_tag_shows_what_it_was() -> None:
+def test_neutralised_tag_stays_readable() -> None:
     assert clean("<system-reminder>x</system-reminder>") == "<·system-reminder>x<·/system-reminder>"
     assert clean("＜system＞ &lt;system&gt;") == "＜·system＞ &lt;·system&gt;"
 
 
-def test_one_line_joins_and_says_when_something_was_cut() -> None:
+def test_one_line_joins_lines_and_marks_truncation() -> None:
     assert one_line("  a\n\n b\tc\x1b[0m ", 80) == "a b c[0m"
     assert one_line(b"caf\xc3\xa9", 4) == "café"
     assert one_line("abcdefgh", 5) == "abcd…"
@@ -144,7 +144,7 @@ def test_one_line_joins_and_says_when_something_was_cut() -> None:
     "piece", ["<", "<a", "< ", "&amp;", "<system", "[ ", "[/ ", "\u200c", "</ ", "\r", "<\u3164", "&#0", "\x1b"]
 )
 @pytest.mark.timing
-def test_time_grows_with_the_length_and_no_faster(piece: str) -> None:
+def test_running_time_is_linear(piece: str) -> None:
     def once(text: str) -> float:
         begun = time.process_time()
         clean(text)
@@ -153,7 +153,7 @@ def test_time_grows_with_the_length_and_no_faster(piece: str) -> None:
     def cost(size: int) -> float:
         return min(once(piece * (size // len(piece))) for _ in range(3))
 
-    # Eight times the text: a quadratic rule would take 64 times as long. The floor covers the clock's grain.
+    # With eight times the text, a quadratic step would take 64 times as long. The floor allows for clock resolution.
     assert cost(400_000) < 30 * max(cost(50_000), 0.002)
 
 
