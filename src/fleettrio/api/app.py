@@ -1,4 +1,4 @@
-"""The local socket with all its methods: the whole of what a client can ask of this daemon."""
+"""Assemble all method handlers and serve them on the local socket."""
 
 from __future__ import annotations
 
@@ -52,10 +52,13 @@ async def run_local_socket(
     *,
     task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
 ) -> None:
-    """Serve this host's clients until cancelled; `stop` ends the daemon. Starts, and fails, as `rpc.serve` does."""
+    """Serve local clients until cancelled. The `down` method calls `stop` to shut the daemon down.
+
+    See `api.server.listener.serve` for start-up and errors.
+    """
     uses = TokenUse()
-    messages, people = InspectMethods(executor), OperatorMethods(executor, notifier)
-    parts = (
+    messages, operator = InspectMethods(executor), OperatorMethods(executor, notifier)
+    handlers = (
         messages,
         AttachMethods(executor, uses, Environments(config.paths, os.environ)),
         StatusMethods(executor, config, executor.clock.now().wall, trust, stop, notifier, hooks.last_seen),
@@ -67,27 +70,27 @@ async def run_local_socket(
         PruneMethods(executor, launcher),
         DeadLetterMethods(executor),
         PauseMethods(executor),
-        people,
+        operator,
         hooks,
     )
-    methods = {name: method for part in parts for name, method in part.methods().items()}
-    gone = messages.waiting.gone
-    door = McpEndpoint(McpContext(methods, executor, sessions, gone))
-    methods["attach"] = door.preloading(methods["attach"])
+    methods = {name: method for handler in handlers for name, method in handler.methods().items()}
+    on_disconnect = messages.waiting.gone
+    mcp = McpEndpoint(McpContext(methods, executor, sessions, on_disconnect))
+    methods["attach"] = mcp.preloading(methods["attach"])
     await serve(
         config.paths.socket,
         methods,
         _callers(executor.gateway, uses, operator_token),
         together=messages.sending.together(),
-        streams={"mcp": door.serve},
-        on_close=gone,
-        on_call=people.called,
+        streams={"mcp": mcp.serve},
+        on_close=on_disconnect,
+        on_call=operator.called,
         task_status=task_status,
     )
 
 
 def _callers(gateway: Gateway, uses: TokenUse, operator_token: str) -> CallerRules:
-    """Who may be calling: the agents of this host, those that are only being started included, and its person."""
+    """Build the rules that identify the operator and the local agents, including agents that are still starting."""
     roster, started = gateway.roster, gateway.spawns.started
 
     def entities() -> tuple[Entity, ...]:

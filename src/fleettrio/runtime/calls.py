@@ -1,6 +1,7 @@
-"""Local calls that wait for the core: a task asks, and takes what the core resolves it with.
+"""Match the core's results to the local tasks that are waiting for them.
 
-A call has a number, which goes into the event that asks and comes back in `Resolve` or `Fail`. It is resolved once.
+Each call has a number. The request event carries it to the core, which returns it in `Resolve` or `Fail`. A call is
+resolved once.
 """
 
 from __future__ import annotations
@@ -17,63 +18,64 @@ __all__ = ("CallFailed", "Group", "PendingCalls")
 
 
 class CallFailed(FleetTrioError):
-    """A local call ended with an error; `exit_code` and `reason` are for its client."""
+    """The core failed a local call. The exit code, reason and hints are passed on to the client."""
 
     def __init__(self, fail: Fail) -> None:
         super().__init__(fail.message, hint=fail.hint)
         self.exit_code = fail.code
         self.reason = fail.reason
+        self.tool_hint = fail.tool_hint
 
 
 class Group:
-    """Calls whose results are waited for together."""
+    """A set of calls whose results are awaited together."""
 
-    __slots__ = ("_calls", "_came", "_changed", "open")
+    __slots__ = ("_calls", "_changed", "_results", "open")
 
     def __init__(self, calls: dict[int, Group]) -> None:
         self._calls = calls
-        self._came: list[tuple[int, object]] = []
+        self._results: list[tuple[int, object]] = []
         self._changed = trio.Event()
         self.open: set[int] = set()
-        """Those whose results were not taken yet."""
+        """Calls whose results have not been collected yet."""
 
     def add(self, number: int) -> int:
         self._calls[number] = self
         self.open.add(number)
         return number
 
-    def came(self, number: int, result: object) -> None:
-        self._came.append((number, result))
+    def resolve(self, number: int, result: object) -> None:
+        self._results.append((number, result))
         self._changed.set()
 
     async def some(self) -> list[tuple[int, object]]:
-        """What is there now, at least one; nothing when all were taken. A `Fail` is a result, too.
+        """Wait for at least one result and return all that are ready, including any `Fail`.
 
-        Cancelled, nothing is taken.
+        Return an empty list once every result has been collected. Cancellation loses no results.
         """
-        while self.open and not self._came:
+        while self.open and not self._results:
             self._changed = trio.Event()
             await self._changed.wait()
-        taken, self._came = self._came, []
+        taken, self._results = self._results, []
         for number, _ in taken:
             self.drop(number)
         return taken
 
     def drop(self, number: int) -> None:
-        """A later result is dropped."""
+        """Forget a call and discard its result if one arrives later."""
         self.open.discard(number)
         self._calls.pop(number, None)
 
 
 class PendingCalls:
-    """The local calls that wait for the core: numbered, resolved once."""
+    """The registry of local calls that are waiting for the core."""
 
     def __init__(self) -> None:
         self._numbers = itertools.count(1)
         self._waiting: dict[int, Group] = {}
 
     def new(self, group: Group | None = None) -> int:
-        """A call by itself, whose `result` is waited for, or one of a group."""
+        """Register a call and return its number. Await it with `result`, or through `group` if given."""
         return (group or self.group()).add(next(self._numbers))
 
     def group(self) -> Group:
@@ -81,7 +83,7 @@ class PendingCalls:
 
     def resolve(self, number: int, result: object) -> None:
         if group := self._waiting.get(number):
-            group.came(number, result)
+            group.resolve(number, result)
 
     async def result(
         self,
@@ -89,17 +91,18 @@ class PendingCalls:
         patience: trio.CancelScope | None = None,
         timed_out: Callable[[], Awaitable[None]] | None = None,
     ) -> object:
-        """The call's result; raises `CallFailed`. Cancelled, the call is forgotten: a later result is dropped.
+        """Wait for a call's result, raising `CallFailed` if it failed.
 
-        When `patience` ends without one, `timed_out` tells the core, which ends the call then.
+        If `wait_scope` is cancelled first, `timed_out` asks the core to end the call. If the task is cancelled, the
+        call is forgotten and a later result is discarded.
         """
-        group, came = self._waiting[number], list[tuple[int, object]]()
+        group, results = self._waiting[number], list[tuple[int, object]]()
         try:
             with patience or trio.CancelScope():
-                came = await group.some()
-            if not came and timed_out is not None:
+                results = await group.some()
+            if not results and timed_out is not None:
                 await timed_out()
-            (_, result), *_ = came or await group.some()
+            (_, result), *_ = results or await group.some()
         finally:
             group.drop(number)
         if isinstance(result, Fail):

@@ -1,6 +1,7 @@
-"""What is wrong with this host and its fleet, each with what mends it: the daemon's part of `doctor`.
+"""The daemon's checks for `doctor` and `status`.
 
-What `doctor` says of the agents here: which of them could read this host's key, and whether hooks call.
+`Diagnostics` reports problems with this host and its fleet, each with a suggested fix. `agent_checks` reports whether
+hooks are running and which agents could read this host's key.
 """
 
 from __future__ import annotations
@@ -28,17 +29,17 @@ __all__ = ("Diagnostics", "agent_checks", "broker_word", "may_not_read")
 
 DISK_LOW = 200 * 1024 * 1024
 STUCK_MS = 60_000
-"""A message that could not be put into its agent for so long is a person's business."""
+"""Report a message that has been undeliverable for this long."""
 
-SAFE_FIX = "read the log, mend it, then: fleettrio doctor --fix safe"
-RESTART = "fleettrio config check, then fleettrio down and fleettrio up (agents live on, messages wait)"
+SAFE_FIX = "fix the cause shown in the log, then run: fleettrio doctor --fix safe"
+RESTART = "fleettrio config check, then fleettrio down and fleettrio up (agents keep running, messages stay queued)"
 SCREEN_FIX = (
     "close any menu in its pane; if the client was updated, submit one prompt there so that fleettrio can use the "
     "client's own channel, and update fleettrio (docs/clients.md)"
 )
-COPY_FIX = "end the copy (give it a host id of its own), then here: fleettrio doctor --fix clone"
+CLONE_FIX = "stop the cloned host or give it its own host id, then run here: fleettrio doctor --fix clone"
 
-_WORDS = {
+_LINK_STATES = {
     LinkState.STANDALONE: "standalone",
     LinkState.UP: "connected",
     LinkState.SUSPECT: "suspect",
@@ -46,27 +47,29 @@ _WORDS = {
     LinkState.DOWN: "connecting",
 }
 
-_NAMED = 4
+_MAX_NAMES_SHOWN = 4
 _HOOKED = frozenset({"claude", "codex", "opencode"})
 
 
 def broker_word(link: BrokerLink, *, is_kept_off: bool = False) -> str:
-    """The state of the link in the word of `schema.Status`. `is_kept_off`: nobody tries to connect."""
+    """Return the value for `schema.Status.broker`. `is_kept_off` means that no connection is being attempted."""
     if link.state is LinkState.DOWN and is_kept_off:
         return KEPT_OFF
     if link.state is LinkState.DOWN and "login" in link.detail:
         return "refused-login"
-    return _WORDS[link.state]
+    return _LINK_STATES[link.state]
 
 
-def may_not_read(gateway: Gateway, of_leads: bool) -> tuple[str, str]:
-    """A login without the rights of a reporter: what is said of it, and the command whose lines give them."""
-    option = f" --coordinator {gateway.leads.coord_id}" if of_leads else ""
-    text = f"this host's login may not read the dead letters of the {'leads' if of_leads else 'fleet'}"
+def may_not_read(gateway: Gateway, coordinator: bool) -> tuple[str, str]:
+    """Return the error text for a login without reporter permissions, and the command that shows how to grant them."""
+    option = f" --coordinator {gateway.leads.coord_id}" if coordinator else ""
+    text = f"this host's login may not read the dead letters of the {'leads' if coordinator else 'fleet'}"
     return text, f"fleettrio broker permissions {gateway.settings.me.host}{option} --reporter"
 
 
 class Diagnostics:
+    """Checks the health of the daemon, its broker connections, its peers and its agents."""
+
     def __init__(self, executor: Executor, config: Config, trust: Trust, notifier: Notifier) -> None:
         self._executor = executor
         self._gateway = executor.gateway
@@ -76,7 +79,7 @@ class Diagnostics:
         self._settings = written_settings(config.paths.config_file)
 
     def well(self) -> list[Check]:
-        """What is well and worth saying so."""
+        """Return the passing checks that are worth showing."""
         gateway = self._gateway
         checks = []
         if gateway.link.state in (LinkState.UP, LinkState.STANDALONE):
@@ -86,17 +89,18 @@ class Diagnostics:
             checks.append(Check("lane", True, f"{lane}: {why}" if why else lane))
         leads = gateway.leads
         if leads.is_there and not self._coordinator_problems():
-            reporters = ", ".join(leads.reporters()) or "nobody"
-            detail = f"the lead here is {leads.coord_id}; what dies in a mailbox is told by {reporters}"
+            reporters = ", ".join(leads.reporters()) or "no host"
+            detail = f"this fleet's lead is {leads.coord_id}; dead letters are reported by {reporters}"
             checks.append(Check("coordinator", True, f"{broker_word(self._gateway.coordination.link)}; {detail}"))
         if not gateway.store_error:
             checks.append(Check("store", True, f"{self._executor.store.size_bytes() // 1024} KiB"))
         return checks
 
     def found(self) -> list[Check]:
+        """Return the failing checks."""
         return [
             *self._start_problems(),
-            *self._own_problems(),
+            *self._identity_problems(),
             *self._link_problems(),
             *self._coordinator_problems(),
             *self._reporter_problems(),
@@ -108,12 +112,12 @@ class Diagnostics:
         ]
 
     def out_of_date(self) -> str:
-        """What this daemon cannot take up while it runs; empty when there is nothing."""
+        """Explain why the daemon needs a restart, or return an empty string."""
         settings, fleet_id = written_settings(self._config.paths.config_file), self._gateway.fleet.fleet_id
         if fleet_id != self._gateway.settings.me.fleet_id:
-            return f"this daemon was started before its host was in fleet {fleet_id}"
+            return f"this daemon was started before the host joined fleet {fleet_id}"
         if settings is not None and settings != self._settings:
-            return "fleettrio.toml was changed since this daemon was started"
+            return "fleettrio.toml has changed since this daemon started"
         return ""
 
     def _start_problems(self) -> list[Check]:
@@ -123,89 +127,90 @@ class Diagnostics:
     def _notify_problems(self) -> list[Check]:
         fix = "correct [notify] in fleettrio.toml; fleettrio notify --test"
         return [
-            Check("notify", False, f"nobody was notified by {way}: {problem}", fix)
-            for way, problem in self._notifier.problems.items()
+            Check("notify", False, f"notification by {channel} failed: {problem}", fix)
+            for channel, problem in self._notifier.problems.items()
         ]
 
     @property
     def own_key_is_revoked(self) -> bool:
-        """True when our own fleet file says so; then nobody takes what we say."""
+        """Whether the local fleet file revokes this host's key, so that peers refuse its messages."""
         gateway, me = self._gateway, self._gateway.settings.me
         return gateway.fleet.key(me.host, me.key_gen) == "revoked"
 
     @property
-    def _copy(self) -> str:
-        """What was seen of another machine with our key; until a person has looked, this host stays off the broker."""
+    def _clone_error(self) -> str:
+        """Evidence that another machine uses this host's key. The host stays offline until the operator clears it."""
         return self._gateway.clone_error
 
     @property
-    def _apart(self) -> str:
-        """What a person does about a host that keeps off the broker; empty when it does not."""
-        return COPY_FIX if self._copy else SAFE_FIX if self._gateway.safe else ""
+    def _offline_fix(self) -> str:
+        """The fix for a host that is deliberately disconnected from the broker; empty otherwise."""
+        return CLONE_FIX if self._clone_error else SAFE_FIX if self._gateway.safe else ""
 
     def link_fix(self) -> str:
-        """What a person does about a link that does not take messages now."""
+        """Suggest a fix for an unusable broker connection. Return an empty string if it is up."""
         link = self._gateway.link
         match link.state:
-            case _ if self._apart:
-                return self._apart
+            case _ if self._offline_fix:
+                return self._offline_fix
             case LinkState.UP:
                 return ""
             case LinkState.STANDALONE:
-                return "give this host a broker: fleettrio init --broker URI"
+                return "configure a broker: fleettrio init --broker URI"
             case LinkState.BLOCKED:
                 return "free memory or disk on the broker's machine"
             case LinkState.SUSPECT:
-                return "look at the broker's machine: is it frozen?"
+                return "check whether the broker's machine has frozen"
             case _ if self._is_name_taken():
-                return "end that other daemon, or give this home another host id"
+                return "stop the other daemon, or give this one a different host id"
             case _ if "login" in link.detail:
                 return "correct [broker] user and the password in its password_file"
             case _:
                 return "start the broker, or correct [broker] uris in fleettrio.toml"
 
     def _is_name_taken(self) -> bool:
-        """The broker is well: it keeps our control queue for another connection."""
+        """Return whether another connection has exclusive use of this host's control queue."""
         queue, _ = control_queue(self._gateway.settings.me.host)
         detail = self._gateway.link.detail
         return queue.name in detail and "exclusive" in detail
 
-    def _own_problems(self) -> list[Check]:
+    def _identity_problems(self) -> list[Check]:
         if self._gateway.safe:
-            detail = f"{self._gateway.link.detail}; nothing comes from the broker"
+            detail = f"{self._gateway.link.detail}; no messages are received from the broker"
             return [Check("safe mode", False, detail, SAFE_FIX)]
-        if self._copy:
-            return [Check("own key", False, f"{self._copy}: both have stopped, local messages go on", COPY_FIX)]
+        if self._clone_error:
+            detail = f"{self._clone_error}: both machines have disconnected; local messages are still delivered"
+            return [Check("own key", False, detail, CLONE_FIX)]
         if self.own_key_is_revoked:
             return [Check("own key", False, REVOKED)]
-        say_so = sorted(peer.host for peer in self._peers() if peer.refuses_us == "revoked")
-        if say_so:
-            return [Check("own key", False, f"{REVOKED} (so says {', '.join(say_so)})")]
+        reporters = sorted(peer.host for peer in self._peers() if peer.refuses_us == "revoked")
+        if reporters:
+            return [Check("own key", False, f"{REVOKED} (reported by {', '.join(reporters)})")]
         if self._trust.problem:
-            fix = "give this host's line to the fleet's owner: fleettrio init"
+            fix = "send the fleet owner the host line printed by: fleettrio init"
             return [Check("own key", False, self._trust.problem, fix)]
         return []
 
     def _link_problems(self) -> list[Check]:
         link = self._gateway.link
         match link.state:
-            case _ if self._apart:
+            case _ if self._offline_fix:
                 return []
             case LinkState.UP | LinkState.STANDALONE:
                 return []
             case LinkState.BLOCKED:
-                detail = f"the broker takes no messages: {link.detail}"
+                detail = f"the broker is not accepting messages: {link.detail}"
             case LinkState.SUSPECT:
-                detail = "the broker is connected but does not answer"
+                detail = "the broker is connected but not responding"
             case _ if self._is_name_taken():
                 queue, _ = control_queue(self._gateway.settings.me.host)
-                detail = f"another daemon uses this host's name ({queue.name} is consumed by it)"
+                detail = f"another daemon uses this host's id and is consuming {queue.name}"
             case _:
                 detail = link.detail or "not connected yet"
         return [Check("broker", False, detail, self.link_fix())]
 
     def _coordinator_problems(self) -> list[Check]:
-        """The link to the coordinator's broker, and who the lead here is to other leads."""
+        """Check the connection to the coordinator's broker, and the identity and mailbox of this fleet's lead."""
         leads, settings = self._gateway.leads, self._gateway.settings
         if settings.no_coordinator:
             fix = "fleettrio host import --coordinator FILE, then fleettrio down and fleettrio up"
@@ -217,35 +222,40 @@ class Diagnostics:
             return [Check("coordinator", False, why[1], fix)]
         if self._gateway.coordination.mailbox.state not in ("open", ""):
             detail = f"the mailbox of {leads.coord_id} is {self._gateway.coordination.mailbox.state}"
-            return [Check("coordinator", False, detail, "end the other daemon that uses this coordId")]
+            return [Check("coordinator", False, detail, "stop the other daemon that uses this coordId")]
         return []
 
     def _reporter_problems(self) -> list[Check]:
-        """Dead letters that nobody is told of, unless another host is granted `report`, too."""
+        """Check that this host can read the dead letters it should report.
+
+        If it cannot, senders are only notified if another host also has the `report` grant.
+        """
         sessions = (self._executor.session, False), (self._executor.coordinator, True)
         found = [
-            may_not_read(self._gateway, of_leads) for ports, of_leads in sessions if ports and ports.reports_in_vain
+            may_not_read(self._gateway, coordinator)
+            for ports, coordinator in sessions
+            if ports and ports.reports_in_vain
         ]
-        return [Check("dead letters", False, f"{text}, which it was granted to report", fix) for text, fix in found]
+        return [Check("dead letters", False, f"{text}, despite its report grant", fix) for text, fix in found]
 
     def _store_problems(self) -> list[Check]:
         problems = []
-        mark, now = self._gateway.clock_guard, self._executor.clock.now()
-        if mark.is_ahead(now):
-            detail = (
-                f"the clock is {(mark.highest - now.wall) // 1000} s behind what it was: nothing is put into agents"
+        guard, now = self._gateway.clock_guard, self._executor.clock.now()
+        if guard.is_ahead(now):
+            detail = f"the clock went back by {(guard.highest - now.wall) // 1000} s, so delivery is suspended"
+            problems.append(
+                Check("clock", False, detail, "correct the clock, or accept it: fleettrio doctor --fix clock")
             )
-            problems.append(Check("clock", False, detail, "set it right; if it is right: fleettrio doctor --fix clock"))
         if self._gateway.store_error:
             problems.append(Check("store", False, self._gateway.store_error, "free some disk space"))
         free = shutil.disk_usage(self._config.paths.state_dir).free
         if free < DISK_LOW:
-            detail = f"{free // (1024 * 1024)} MiB are free where messages are kept"
+            detail = f"only {free // (1024 * 1024)} MiB are free on the disk that holds the store"
             problems.append(Check("disk", False, detail, "free some disk space"))
         return problems
 
     def _peers(self) -> list[Peer]:
-        """The hosts that may trouble us: not those that our own fleet file revokes."""
+        """Return the peers to check, excluding those that the local fleet file revokes."""
         fleet = self._gateway.fleet
         return [peer for peer in self._gateway.roster.peers.values() if not is_revoked(fleet, peer.host)]
 
@@ -254,11 +264,11 @@ class Diagnostics:
         for peer in self._peers():
             host = peer.host
             if peer.we_refuse:
-                fix = f"get a fleet file that names {host}: fleettrio host import FILE"
-                problems.append(Check(f"trust {host}", False, f"we refuse {host}: {peer.we_refuse}", fix))
+                fix = f"import a fleet file that lists {host}: fleettrio host import FILE"
+                problems.append(Check(f"trust {host}", False, f"this host refuses {host}: {peer.we_refuse}", fix))
             if peer.refuses_us and peer.refuses_us != "revoked":
                 fix = f"on {host}: fleettrio host import FILE (made here with fleettrio host export)"
-                problems.append(Check(f"trust {host}", False, f"{host} refuses us: {peer.refuses_us}", fix))
+                problems.append(Check(f"trust {host}", False, f"{host} refuses this host: {peer.refuses_us}", fix))
             if abs(peer.offset_ms) > CLOCK_WARN_MS:
                 ahead = "ahead of" if peer.offset_ms > 0 else "behind"
                 detail = f"the clock of {host} is {abs(peer.offset_ms) / 1000:.0f} s {ahead} ours"
@@ -266,96 +276,98 @@ class Diagnostics:
         return problems
 
     def _held_problems(self) -> list[Check]:
-        """What a person holds, and what waits for a person's word."""
+        """Report active pauses, and messages held by the loop guard until the operator resumes them."""
         gateway, now = self._gateway, self._executor.clock.now().wall
         problems = []
         for pause in gateway.pauses:
             what, target = paused_words(pause.target, gateway)
             detail = f"{what} is paused by {pause.by} ({ago(pause.at, now)})"
             problems.append(Check("paused", False, detail, f"fleettrio resume {target}"))
-        flows: dict[str, list[InboxRow]] = {}
+        loops: dict[str, list[InboxRow]] = {}
         for row in gateway.ledger.waiting():
             if row.held == LOOP:
-                flows.setdefault(row.trace_id, []).append(row)
-        for trace_id, rows in flows.items():
+                loops.setdefault(row.trace_id, []).append(row)
+        for trace_id, rows in loops.items():
             row = rows[0]
             address = gateway.roster.address
             who = f"{address(row.sender, row.from_host)} and {address(row.gid, HostId(''))}"
             held = "1 message is held" if len(rows) == 1 else f"{len(rows)} messages are held"
-            fix = f"fleettrio trace {trace_id[-8:]}; to let it go on: fleettrio resume {trace_id[-8:]}"
-            problems.append(Check("loop", False, f"{who} go round in circles ({row.detail}): {held}", fix))
+            fix = f"fleettrio trace {trace_id[-8:]}; to continue: fleettrio resume {trace_id[-8:]}"
+            problems.append(Check("loop", False, f"{who} are in a reply loop ({row.detail}): {held}", fix))
         return problems
 
     def _agent_problems(self) -> list[Check]:
         problems = []
-        for gid, trouble in self._gateway.inbox_state.items():
+        for gid, state in self._gateway.inbox_state.items():
             entity = self._gateway.roster.entities.get(gid)
-            if entity is not None and trouble != "open":
-                fix = "find the other gateway that uses this host's name, and end it"
-                problems.append(Check(f"inbox {entity.name}", False, f"its broker queue is {trouble}", fix))
+            if entity is not None and state != "open":
+                fix = "stop the other daemon that uses this host's id"
+                problems.append(Check(f"inbox {entity.name}", False, f"its broker queue is {state}", fix))
         now = self._executor.clock.now().wall
         for entity in self._gateway.roster.entities.values():
             if problem := self._executor.agent_states.screen_problems.get(entity.gid):
                 problems.append(Check(f"screen {entity.name}", False, f"{entity.name}: {problem}", SCREEN_FIX))
-            problems += self._lane_problems(entity, now)
+            problems += self._queue_problems(entity, now)
         if self._gateway.refusal_counts["conflict"]:
-            problems.append(Check("conflict", False, "a message came with a known id and other bytes", "read the log"))
+            problems.append(Check("conflict", False, "a message reused an id with different content", "read the log"))
         return problems
 
-    def _lane_problems(self, entity: Entity, now: WallMs) -> list[Check]:
-        """What waits for one agent and will not go by itself."""
+    def _queue_problems(self, entity: Entity, now: WallMs) -> list[Check]:
+        """Report an agent whose queued messages will not be delivered without intervention."""
         name, ledger = entity.name, self._gateway.ledger
         lane, is_full = ledger.lane(entity.gid), ledger.is_full(entity.gid)
         head, count = next(lane.in_order(), None), lane.count
         if head is None:
             return []
-        waits = ("1 message waits" if count == 1 else f"{count} messages wait") + (", its inbox is full" * is_full)
+        backlog = f"{count} message{'s' * (count != 1)} queued" + (", its inbox is full" * is_full)
         if entity.status == "away":
-            fix = f"start it and `fleettrio attach --name {name} …`"
-            return [Check(f"agent {name}", False, f"{name} is away, {waits}", fix)]
+            fix = f"start it and run `fleettrio attach --name {name} …`"
+            return [Check(f"agent {name}", False, f"{name} is away, {backlog}", fix)]
         why, since = self._gateway.why_queued(entity.gid)
         since = max(since, head.arrived_at)
-        if why and now - since > STUCK_MS and not self._is_all_closed():
-            fix = f"look at its pane {entity.target}" if entity.transport == "tmux" else f"look at what {name} does"
-            detail = f"{name} has taken nothing for {ago(since, now)} ({why}), {waits}"
+        if why and now - since > STUCK_MS and not self._is_delivery_suspended():
+            fix = f"check its pane {entity.target}" if entity.transport == "tmux" else f"check what {name} is doing"
+            detail = f"{name} has accepted no messages for {ago(since, now)} ({why}), {backlog}"
             return [Check(f"agent {name}", False, detail, fix)]
         if is_full:
-            fix = f"no more is taken until {name} takes some: fleettrio inbox --take"
+            fix = f"{name} must fetch messages before more are accepted: fleettrio inbox --take"
             if entity.takes == "push":
-                fix = f"no more is taken until {name} takes some: let it finish its work"
-            return [Check(f"agent {name}", False, f"the inbox of {name} is full, {count} messages wait", fix)]
+                fix = f"wait for {name} to finish its work; no more messages are accepted until then"
+            return [Check(f"agent {name}", False, f"the inbox of {name} is full, {count} messages queued", fix)]
         return []
 
-    def _is_all_closed(self) -> bool:
-        """Nothing is put into any agent now, which is a problem of its own."""
+    def _is_delivery_suspended(self) -> bool:
+        """Return whether delivery to all agents is suspended, which a separate check reports."""
         return bool(self._gateway.push_suspended) or self._gateway.clock_guard.is_ahead(self._executor.clock.now())
 
 
 def agent_checks(gateway: Gateway, config: Config, seen: Mapping[str, WallMs], now: WallMs) -> list[Check]:
-    """`seen`: harness → when one of its hooks last called, since the daemon began."""
-    here = [agent for agent in gateway.roster.entities.values() if agent.harness and agent.status != "away"]
-    checks = [_hooks(harness, seen.get(harness), now) for harness in sorted({a.harness for a in here} & _HOOKED)]
-    open_ones = [agent for agent in here if not _is_boxed(agent, gateway, config)]
-    return [*checks, _sandbox(open_ones)] if here else checks
+    """Report on hooks and sandboxing. `seen` maps each harness to its latest hook call since the daemon started."""
+    local = [agent for agent in gateway.roster.entities.values() if agent.harness and agent.status != "away"]
+    checks = [_hooks(harness, seen.get(harness), now) for harness in sorted({a.harness for a in local} & _HOOKED)]
+    unsandboxed = [agent for agent in local if not _is_sandboxed(agent, gateway, config)]
+    return [*checks, _sandbox(unsandboxed)] if local else checks
 
 
 def _hooks(harness: str, at: WallMs | None, now: WallMs) -> Check:
     if at is None:
-        detail = f"none has called since the daemon began; a test: fleettrio doctor --probe {harness}"
+        detail = f"no hook has run since the daemon started; test with: fleettrio doctor --probe {harness}"
     else:
         detail = f"last called {ago(at, now)} ago"
     return Check(f"hooks {harness}", ok=True, detail=detail)
 
 
-def _is_boxed(agent: Entity, gateway: Gateway, config: Config) -> bool:
+def _is_sandboxed(agent: Entity, gateway: Gateway, config: Config) -> bool:
     spawn = gateway.spawns.started(agent.gid)
     return spawn is not None and any(p.sandbox for p in config.profiles if p.name == spawn.profile)
 
 
 def _sandbox(agents: list[Entity]) -> Check:
-    """No fault: most people want it so. They should know."""
+    """List unsandboxed agents. The check always passes, because most users choose this set-up."""
     if not agents:
-        return Check("sandbox", ok=True, detail="every agent here runs in one")
-    names = ", ".join(sorted(agent.name for agent in agents)[:_NAMED]) + ", …" * (len(agents) > _NAMED)
-    detail = f"none around {names}: as your user they could read this host's key in the end (docs/spawn.md)"
+        return Check("sandbox", ok=True, detail="every local agent is sandboxed")
+    names = ", ".join(sorted(agent.name for agent in agents)[:_MAX_NAMES_SHOWN]) + ", …" * (
+        len(agents) > _MAX_NAMES_SHOWN
+    )
+    detail = f"not sandboxed: {names}; they run as your user and could read this host's key (docs/spawn.md)"
     return Check("sandbox", ok=True, detail=detail)

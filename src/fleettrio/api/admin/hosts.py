@@ -1,7 +1,4 @@
-"""What this host's person decides about hosts: a clock is right, a copy is gone, a host is forgotten.
-
-The trust of a running daemon: the fleet file as the disk has it now, effective from the next delivery on.
-"""
+"""Operator actions that clear a host's fault states, forget peers and reload the fleet file."""
 
 from __future__ import annotations
 
@@ -23,6 +20,8 @@ __all__ = ("HostMethods", "Trust")
 
 
 class HostMethods:
+    """Handlers for `doctor --fix` and for forgetting a host. Only the operator may call them."""
+
     def __init__(self, executor: Executor) -> None:
         self._executor = executor
 
@@ -35,55 +34,57 @@ class HostMethods:
         }
 
     async def accept_clock(self, _params: schema.Empty, caller: Caller, _connection: Connection) -> schema.Done:
-        _require_person(caller, "says that a clock is right")
+        _require_operator(caller, "accept a clock change")
         await self._executor.handle(ev.ClockAccepted())
-        return schema.Done("the clock is taken as it is; deliveries go on")
+        return schema.Done("accepted the current clock; delivery has resumed")
 
     async def copy_ended(self, _params: schema.Empty, caller: Caller, _connection: Connection) -> schema.Done:
-        _require_person(caller, "says that no other machine uses this host's key")
+        _require_operator(caller, "clear a clone alert")
         if not self._executor.gateway.clone_error:
-            return schema.Done("no other machine was seen with this host's key: nothing to do")
-        await self._ask(ask.CloneCleared(call := self._executor.calls.new()), call)
-        return schema.Done("this host connects to the broker again")
+            return schema.Done("no clone of this host was detected: nothing to do")
+        await self._request(ask.CloneCleared(call := self._executor.calls.new()), call)
+        return schema.Done("reconnecting to the broker")
 
     async def leave_safe(self, _params: schema.Empty, caller: Caller, _connection: Connection) -> schema.Done:
-        _require_person(caller, "says that this host is well again")
+        _require_operator(caller, "turn off safe mode")
         if not self._executor.gateway.safe:
-            return schema.Done("this host does not run in safe mode: nothing to do")
+            return schema.Done("this host is not in safe mode: nothing to do")
         self._executor.store.in_hand.leave_safe()
         self._executor.gateway.keep_safe("")
-        return schema.Done("this host connects to the broker again")
+        return schema.Done("reconnecting to the broker")
 
     async def forget_host(self, params: schema.ForgetHost, caller: Caller, _connection: Connection) -> schema.Done:
-        _require_person(caller, "makes this host forget another one")
+        _require_operator(caller, "forget a host")
         host = HostId(params.host)
-        await self._ask(ask.ForgetRequested(call := self._executor.calls.new(), host), call)
-        return schema.Done(f"{host} and its agents are forgotten here; it is known again when it is heard")
+        await self._request(ask.ForgetRequested(call := self._executor.calls.new(), host), call)
+        return schema.Done(f"forgot {host} and its agents; they will reappear if that host comes online")
 
-    async def _ask(self, request: ask.Request, call: int) -> None:
+    async def _request(self, request: ask.Request, call: int) -> None:
         await self._executor.handle(request)
         await self._executor.calls.result(call)
 
 
-def _require_person(caller: Caller, what: str) -> None:
+def _require_operator(caller: Caller, action: str) -> None:
     if not caller.is_person:
-        raise CallError(FAILED, "not-a-person", f"only a person {what}", "run it at a terminal")
+        raise CallError(FAILED, "not-a-person", f"only the operator can {action}", "run it at a terminal")
 
 
 class Trust:
+    """Reloads the fleet files into a running daemon. Changes apply from the next delivery."""
+
     def __init__(self, config: Config, identity: Identity, verifier: Verifier, executor: Executor) -> None:
         self.problem = identity.problem
-        """Why other hosts will refuse us, empty when our own fleet file trusts our key."""
+        """The reason other hosts will refuse this one; empty if the local fleet file trusts its key."""
         self._config = config
         self._verifier = verifier
         self._executor = executor
         self.coordinator: Verifier | None = None
-        """Judges what comes from the coordinator's broker."""
+        """Verifies messages from the coordinator's broker."""
 
     async def reload(self) -> Fleet:
-        """Read the fleet files again. Raises `ConfigError`, and then everything stays as it was.
+        """Reload the fleet files. If one is invalid, raise `ConfigError` and change nothing.
 
-        Cancelled after the file was read, the new trust holds all the same.
+        Once the files have been read, the new trust applies even if the call is cancelled.
         """
         identity = load_identity(self._config.paths, self._config)
         leads = load_fleet(self._config.paths.of_coordinator) if self.coordinator else None

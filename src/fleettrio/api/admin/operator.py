@@ -1,4 +1,4 @@
-"""The methods for the person: what happened while nobody was there, what waits, and how the person is told."""
+"""Track the operator's activity, summarise events since they were last active, and test notifications."""
 
 from __future__ import annotations
 
@@ -20,13 +20,15 @@ from fleettrio.wire.envelope import Kind
 __all__ = ("OperatorMethods",)
 
 AWAY_MS = 15 * 60_000
-NOTED_EVERY_MS = 10_000
-MOST_MAIL = 5
+ACTIVITY_INTERVAL_MS = 10_000
+MAX_PREVIEWS = 5
 _ORDER = ("answered", "delivered", "failed", "expired", "unconfirmed", "unknown")
-_HOSTS = {"silent": "{} fell silent", "left": "{} was ended", "back": "{} is back"}
+_HOST_EVENTS = {"silent": "{} became unresponsive", "left": "{} shut down", "back": "{} is back online"}
 
 
 class OperatorMethods:
+    """Handlers for `beside`, the summary shown when the operator returns, and `notify`."""
+
     def __init__(self, executor: Executor, notifier: Notifier) -> None:
         self._executor = executor
         self._gateway = executor.gateway
@@ -37,68 +39,74 @@ class OperatorMethods:
         return {"beside": self.beside, "notify": self.notify}
 
     async def called(self, method: str, caller: Caller, connection: Connection) -> None:
-        """Every request passes by here first: a person's at a terminal says that the person is there."""
+        """Record operator activity if the request comes from the operator's terminal. Runs before every request."""
         terminal = connection.ancestors[0].tty if connection.ancestors else ""
         if not caller.is_person or not terminal or method in ("hello", "beside"):
             return
         self._notifier.terminal = terminal
-        if self._now() >= self._gateway.operator_seen_at + NOTED_EVERY_MS:
+        if self._now() >= self._gateway.operator_seen_at + ACTIVITY_INTERVAL_MS:
             await self._executor.handle(OperatorActed())
 
     async def beside(self, _params: schema.Empty, caller: Caller, connection: Connection) -> operator.Beside:
-        """What the caller finds on coming back. It counts as being there, once it is told."""
-        found = operator.Beside()
+        """Return the caller's queued messages and, for a returning operator, a summary of missed events.
+
+        The call counts as operator activity only after the summary has been built.
+        """
+        summary = operator.Beside()
         if caller.gid and not caller.problem:
             gid = Gid(caller.gid)
             rows = await self._executor.store.inbox_rows(gid, open_only=True, limit=200)
-            first = sorted(rows, key=lambda row: row.kind != Kind.ASK)[:MOST_MAIL]
-            found.mail = await self._viewer.received(first)
-            found.waiting = await self._executor.store.count_inbox(gid, open_only=True)
+            first = sorted(rows, key=lambda row: row.kind != Kind.ASK)[:MAX_PREVIEWS]
+            summary.mail = await self._viewer.received(first)
+            summary.waiting = await self._executor.store.count_inbox(gid, open_only=True)
         seen_at = self._gateway.operator_seen_at
         if caller.is_person and connection.ancestors and connection.ancestors[0].tty:
             if 0 < seen_at < self._now() - AWAY_MS:
-                person = self._gateway.settings.me.human
-                found.away_since = seen_at
-                found.meanwhile = _lines(await self._executor.store.since(seen_at, person))
+                operator_gid = self._gateway.settings.me.human
+                summary.away_since = seen_at
+                summary.meanwhile = _summarise(await self._executor.store.since(seen_at, operator_gid))
             await self.called("", caller, connection)
-        return found
+        return summary
 
     async def notify(self, params: operator.Notify, caller: Caller, _connection: Connection) -> operator.Notified:
         section = self._notifier.section
         if params.test:
             if not caller.is_person:
-                raise CallError(FAILED, "not-a-person", "only a person tries this out", "run it at a terminal")
+                raise CallError(FAILED, "not-a-person", "only the operator can send a test", "run it at a terminal")
             if not section.is_on:
-                text = "nobody is notified: [notify] in fleettrio.toml names no way"
-                raise CallError(FAILED, "no-way", text, "give it a command, bell = true or a url")
+                text = "no notification channel is configured"
+                raise CallError(
+                    FAILED, "no-way", text, "set command, url or bell = true under [notify] in fleettrio.toml"
+                )
             host = self._gateway.settings.me.host
             await self._notifier.tell(Notify(what="test", text=f"fleettrio on {host} can reach you"))
         configured = {"command": bool(section.command), "bell": section.bell, "url": bool(section.url)}
-        ways = [
+        channels = [
             operator.Way(name, self._notifier.problems.get(name, "")) for name, is_on in configured.items() if is_on
         ]
-        return operator.Notified(list(section.on) if ways else [], ways)
+        return operator.Notified(list(section.on) if channels else [], channels)
 
     def _now(self) -> WallMs:
         return self._executor.clock.now().wall
 
 
-def _lines(meanwhile: Meanwhile) -> list[str]:
-    """A few lines; one of them when nothing happened at all."""
+def _summarise(activity: Meanwhile) -> list[str]:
+    """Summarise the events in a few lines, always at least one."""
     lines = []
-    if meanwhile.sent:
-        said = ", ".join(f"{meanwhile.sent[word]} {word}" for word in _ORDER if meanwhile.sent[word])
-        lines.append(f"sent from here: {said} (fleettrio inbox --sent --all)")
-    if meanwhile.came:
-        lines.append(f"{_many(meanwhile.came, 'message')} came for you (fleettrio inbox --all)")
-    if meanwhile.blocked:
-        lines.append(f"waited at a dialog: {', '.join(meanwhile.blocked)}")
-    if meanwhile.loops:
-        lines.append(f"{_many(meanwhile.loops, 'loop')} held (fleettrio doctor)")
-    if meanwhile.hosts:
-        lines.append("hosts: " + ", ".join(_HOSTS.get(how, "{}").format(h) for h, how in meanwhile.hosts.items()))
+    if activity.sent:
+        counts = ", ".join(f"{activity.sent[state]} {state}" for state in _ORDER if activity.sent[state])
+        lines.append(f"sent from this host: {counts} (fleettrio inbox --sent --all)")
+    if activity.came:
+        lines.append(f"{_plural(activity.came, 'message')} received (fleettrio inbox --all)")
+    if activity.blocked:
+        lines.append(f"blocked by a dialog: {', '.join(activity.blocked)}")
+    if activity.loops:
+        lines.append(f"{_plural(activity.loops, 'loop')} held (fleettrio doctor)")
+    if activity.hosts:
+        events = (_HOST_EVENTS.get(event, "{}").format(host) for host, event in activity.hosts.items())
+        lines.append("hosts: " + ", ".join(events))
     return lines or ["nothing happened"]
 
 
-def _many(count: int, what: str) -> str:
-    return f"{count} {what}{'s' * (count != 1)}"
+def _plural(count: int, noun: str) -> str:
+    return f"{count} {noun}{'s' * (count != 1)}"

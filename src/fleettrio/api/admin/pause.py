@@ -1,7 +1,8 @@
-"""The methods of the red button: what a target means, and which hosts are told.
+"""The `pause` and `resume` methods: resolve the target and send the request to each affected host.
 
-What is asked of every host (all, a flow) is done when those did it that this host may tell: one that never granted
-`pause` is named, and is no failure. An agent or a host that was named is one host's affair, and its no is a failure.
+A fleet-wide request (everything, or a trace) succeeds once every host that allows it has applied it. A host that has
+not granted `pause` is listed as refusing, which is not a failure. If the target is a single agent or host, a refusal is
+a failure.
 """
 
 from __future__ import annotations
@@ -27,11 +28,13 @@ from fleettrio.wire.gids import is_trace_id
 
 __all__ = ("PauseMethods",)
 
-WORD_LIMIT_S = 4.0
-"""For the word of another host: it may sleep, and does it when it wakes."""
+RECEIPT_TIMEOUT_S = 4.0
+"""How long to wait for a host's receipt. A host that is asleep applies the request when it wakes."""
 
 
 class PauseMethods:
+    """Handlers for pausing and resuming delivery."""
+
     def __init__(self, executor: Executor) -> None:
         self._executor = executor
         self._gateway = executor.gateway
@@ -42,38 +45,43 @@ class PauseMethods:
         return {"pause": self.pause, "resume": self.resume}
 
     async def pause(self, params: schema.Pause, caller: Caller, connection: Connection) -> schema.Paused:
-        return await self._give(params, caller, connection, on=True)
+        return await self._set_paused(params, caller, connection, on=True)
 
     async def resume(self, params: schema.Pause, caller: Caller, connection: Connection) -> schema.Paused:
-        return await self._give(params, caller, connection, on=False)
+        return await self._set_paused(params, caller, connection, on=False)
 
-    # --- inside
+    # --- helpers
 
-    async def _give(self, params: schema.Pause, caller: Caller, connection: Connection, *, on: bool) -> schema.Paused:
+    async def _set_paused(
+        self, params: schema.Pause, caller: Caller, connection: Connection, *, on: bool
+    ) -> schema.Paused:
         if not caller.gid:
-            raise CallError(FAILED, "no-identity", caller.problem or "nobody says who is calling", caller.hint)
+            raise CallError(FAILED, "no-identity", caller.problem or "cannot identify the caller", caller.hint)
         if params.all == bool(params.target):
             example = f"fleettrio {'pause' if on else 'resume'} worker"
             raise CallError(USAGE, "usage", "name an agent, a host or a trace, or give --all", example)
-        target, words, hosts, is_whole = await self._target(params, Gid(caller.gid))
-        if not caller.is_person and (not on or is_whole):
-            text = "only a person resumes" if not on else "only a person pauses a host or everything"
-            raise CallError(FAILED, "not-a-person", text, "ask the person at this host")
+        target, label, hosts, is_broad = await self._target(params, Gid(caller.gid))
+        if not caller.is_person and (not on or is_broad):
+            text = "only the operator can " + ("pause a host or the whole fleet" if on else "resume delivery")
+            raise CallError(FAILED, "not-a-person", text, "ask this host's operator")
         trace_id = self._executor.new_trace_id()
-        whose = "" if target == ALL or is_trace_id(target) else words.removeprefix("host ")
-        told = [
-            await self._at(
-                host, target, Gid(caller.gid), trace_id, connection, on=on, whose=whose if host != hosts[-1] else ""
+        remote = "" if target == ALL or is_trace_id(target) else label.removeprefix("host ")
+        results = [
+            await self._send_to(
+                host, target, Gid(caller.gid), trace_id, connection, on=on, remote=remote if host != hosts[-1] else ""
             )
             for host in hosts
         ]
-        return schema.Paused(words, told)
+        return schema.Paused(label, results)
 
     async def _target(self, params: schema.Pause, gid: Gid) -> tuple[str, str, list[HostId], bool]:
-        """What travels, what a person reads, which hosts are told (this one first, the one it is on last), and whether
-        it is more than one agent or trace."""
+        """Resolve the target of a request.
+
+        Return its wire value, its display name, the hosts to notify (this host first, the target's host last), and
+        whether it covers more than one agent or trace.
+        """
         if params.all:
-            return ALL, "everything", self._everywhere(), True
+            return ALL, "everything", self._all_hosts(), True
         name, roster = params.target, self._gateway.roster
         found = roster.resolve_here(name)
         if isinstance(found, Target):
@@ -82,8 +90,14 @@ class PauseMethods:
         if name in {self._me, *roster.fleet_hosts, *roster.peers}:
             return name, f"host {name}", list(dict.fromkeys((self._me, HostId(name)))), True
         if "@" not in name and (trace_id := await self._trace(name, gid)):
-            return trace_id, f"trace {trace_id}", self._everywhere(), False
-        raise CallError(FAILED, "no-such-target", f"{name!r} is not an agent, host, trace or message here", found.hint)
+            return trace_id, f"trace {trace_id}", self._all_hosts(), False
+        raise CallError(
+            FAILED,
+            "no-such-target",
+            f"{name!r} is not a known agent, host, trace or message",
+            found.hint,
+            found.tool_hint,
+        )
 
     async def _trace(self, name: str, gid: Gid) -> str:
         if is_trace_id(name):
@@ -100,14 +114,25 @@ class PauseMethods:
             raise
         return inbox[0].trace_id if inbox else sent[0].trace_id
 
-    def _everywhere(self) -> list[HostId]:
+    def _all_hosts(self) -> list[HostId]:
         fleet = self._gateway.fleet
         return [self._me, *sorted(host for host in fleet.hosts if host != self._me)]
 
-    async def _at(
-        self, host: HostId, target: str, sender: Gid, trace_id: TraceId, connection: Connection, *, on: bool, whose: str
+    async def _send_to(
+        self,
+        host: HostId,
+        target: str,
+        sender: Gid,
+        trace_id: TraceId,
+        connection: Connection,
+        *,
+        on: bool,
+        remote: str,
     ) -> schema.PausedAt:
-        """Tell `host`. `whose`: who it is that lives on another host; empty for one of `host`, or for all."""
+        """Send the request to `host`.
+
+        `remote` names the target if it is on a different host, and is otherwise empty.
+        """
         executor = self._executor
         msg_id = executor.new_msg_id()
         call = executor.calls.new()
@@ -121,32 +146,32 @@ class PauseMethods:
                 raise
             return schema.PausedAt(host, "failed", str(problem))
         assert isinstance(result, Accepted)
-        row = await self._word(result.rows[0], sender, connection)
-        is_everywhere = target == ALL or is_trace_id(target)
-        done = "holds it; what comes is still taken in"
-        if whose:
-            done = f"holds what comes from {whose}, which is still taken in"
-        return self._said(row, host, done if on else row.detail or "lets it go on", is_everywhere=is_everywhere)
+        row = await self._await_receipt(result.rows[0], sender, connection)
+        is_fleet_wide = target == ALL or is_trace_id(target)
+        done = "paused; new messages are queued"
+        if remote:
+            done = f"paused; new messages from {remote} are queued"
+        return self._host_result(row, host, done if on else row.detail or "resumed", is_fleet_wide=is_fleet_wide)
 
-    async def _word(self, row: SentRow, sender: Gid, connection: Connection) -> SentRow:
-        """The row with the word of its host, or as it is when that does not come in time."""
+    async def _await_receipt(self, row: SentRow, sender: Gid, connection: Connection) -> SentRow:
+        """Wait a limited time for the host's receipt, then return the row's current version."""
         executor = self._executor
         call = executor.calls.new()
         await executor.handle(WaitRequested(call, connection.session, sender, (row,), "delivered"))
-        with trio.move_on_after(WORD_LIMIT_S):
+        with trio.move_on_after(RECEIPT_TIMEOUT_S):
             await executor.calls.result(call)
         return await self._lookup.fresh(row)
 
-    def _said(self, row: SentRow, host: HostId, done: str, *, is_everywhere: bool) -> schema.PausedAt:
+    def _host_result(self, row: SentRow, host: HostId, done: str, *, is_fleet_wide: bool) -> schema.PausedAt:
         match row.state:
             case SentState.DONE:
                 return schema.PausedAt(host, "done", done)
             case SentState.FAILED:
                 if refusal := refusal_of(row):
-                    state = "refused" if is_everywhere and refusal == NOT_GRANTED else "failed"
+                    state = "refused" if is_fleet_wide and refusal == NOT_GRANTED else "failed"
                     return schema.PausedAt(host, state, why_refused(row, host, self._gateway))
                 about, short = (reasons.FAILED, row.reason, row.detail), short_id(row.msg_id)
                 why = reasons.reason_text(*about, who=host, host=host, short=short)
                 return schema.PausedAt(host, "failed", why)
             case _:
-                return schema.PausedAt(host, "waiting", "has not answered yet; it does it when it is heard again")
+                return schema.PausedAt(host, "waiting", "no response yet; the request applies once the host is online")

@@ -1,7 +1,4 @@
-"""The methods that tell how this host and its fleet are: status, list, ping, doctor, reload, down.
-
-The fleet as this host sees it: hosts, agents, and who the lead here is to other leads.
-"""
+"""The methods that report on and control the daemon: hello, status, list, ping, doctor, reload and down."""
 
 from __future__ import annotations
 
@@ -39,21 +36,23 @@ _AT_A_TERMINAL = "run it at a terminal"
 
 
 class FleetView:
-    def __init__(self, executor: Executor, config: Config, trust: Trust, problems: Diagnostics) -> None:
+    """Builds this host's view of the fleet: hosts, agents and the connection to other fleets."""
+
+    def __init__(self, executor: Executor, config: Config, trust: Trust, diagnostics: Diagnostics) -> None:
         self._executor = executor
         self._gateway = executor.gateway
         self._config = config
         self._trust = trust
-        self._problems = problems
+        self._diagnostics = diagnostics
 
     def fleet(self) -> schema.Fleet:
         gateway, me = self._gateway, self._gateway.settings.me
         hosts = [self._own_host()]
         known = {host for host in gateway.fleet.hosts if host != me.host} | set(gateway.roster.peers)
         hosts += [self._host(host) for host in sorted(known - {me.host})]
-        here = (*gateway.roster.entities.values(), *gateway.roster.starting.values())
-        agents = [self._agent(entity) for entity in here]
-        agents += [self._other(other) for other in gateway.roster.others.values()]
+        local = (*gateway.roster.entities.values(), *gateway.roster.starting.values())
+        agents = [self._agent(entity) for entity in local]
+        agents += [self._remote_agent(remote) for remote in gateway.roster.others.values()]
         agents.sort(key=lambda a: (a.host != me.host, a.host, a.name))
         return schema.Fleet(me.host, me.fleet_id, hosts, agents, self._coordination())
 
@@ -75,7 +74,7 @@ class FleetView:
         return schema.HostView(
             host=gateway.settings.me.host,
             is_self=True,
-            status="revoked" if self._problems.own_key_is_revoked else "up",
+            status="revoked" if self._diagnostics.own_key_is_revoked else "up",
             heard_at=self._executor.clock.now().wall,
             offset_ms=0,
             version=gateway.settings.version,
@@ -110,12 +109,12 @@ class FleetView:
         )
 
     def _agent(self, entity: Entity) -> schema.AgentView:
-        gateway, host, sightings = self._gateway, self._gateway.settings.me.host, self._executor.agent_states
+        gateway, host, agent_states = self._gateway, self._gateway.settings.me.host, self._executor.agent_states
         spawn = gateway.spawns.started(entity.gid)
         inbox = gateway.inbox_state.get(entity.gid, "opening")
         if not gateway.link.is_open:
             inbox = "local" if gateway.link.state is LinkState.STANDALONE else "opening"
-        ways = ("hook", *ways_of(entity)) if sightings.has_hooks(entity.gid) else ways_of(entity)
+        transports = ("hook", *ways_of(entity)) if agent_states.has_hooks(entity.gid) else ways_of(entity)
         return schema.AgentView(
             gid=entity.gid,
             name=entity.name,
@@ -127,7 +126,7 @@ class FleetView:
             status=entity.status,
             since=entity.since,
             harness=entity.harness,
-            path=", ".join(ways),
+            path=", ".join(transports),
             wakes=entity.wakes,
             waiting=gateway.ledger.lane(entity.gid).count,
             full=gateway.ledger.is_full(entity.gid),
@@ -137,31 +136,33 @@ class FleetView:
             attach=attach_command(self._config.paths, entity),
             session=entity.session,
             pid=entity.process,
-            problem=sightings.screen_problems.get(entity.gid, ""),
+            problem=agent_states.screen_problems.get(entity.gid, ""),
         )
 
-    def _other(self, other: PeerEntity) -> schema.AgentView:
-        peer = self._gateway.roster.peers.get(other.host)
-        silent = self._gateway.roster.is_silent(other.host, self._executor.clock.now().wall)
+    def _remote_agent(self, remote: PeerEntity) -> schema.AgentView:
+        peer = self._gateway.roster.peers.get(remote.host)
+        silent = self._gateway.roster.is_silent(remote.host, self._executor.clock.now().wall)
         return schema.AgentView(
-            gid=other.gid,
-            name=other.name,
-            host=other.host,
-            address=f"{other.name}@{other.host}",
-            role=other.role,
-            takes=other.takes,
-            groups=list(other.groups),
-            status="unknown" if silent else other.status,
-            since=peer.heard_at if silent and peer else other.since,
-            harness=other.harness,
+            gid=remote.gid,
+            name=remote.name,
+            host=remote.host,
+            address=f"{remote.name}@{remote.host}",
+            role=remote.role,
+            takes=remote.takes,
+            groups=list(remote.groups),
+            status="unknown" if silent else remote.status,
+            since=peer.heard_at if silent and peer else remote.since,
+            harness=remote.harness,
             path="",
-            wakes=other.wakes,
+            wakes=remote.wakes,
             waiting=0,
-            full=other.full,
+            full=remote.full,
         )
 
 
 class StatusMethods:
+    """Handlers for status queries and daemon control."""
+
     def __init__(
         self,
         executor: Executor,
@@ -174,8 +175,8 @@ class StatusMethods:
     ) -> None:
         self._executor = executor
         self._gateway = executor.gateway
-        self._problems = Diagnostics(executor, config, trust, notifier)
-        self._view = FleetView(executor, config, trust, self._problems)
+        self._diagnostics = Diagnostics(executor, config, trust, notifier)
+        self._view = FleetView(executor, config, trust, self._diagnostics)
         self._config = config
         self._started_at = started_at
         self._trust = trust
@@ -194,7 +195,7 @@ class StatusMethods:
         }
 
     async def hello(self, _params: schema.Hello, caller: Caller, _connection: Connection) -> schema.Welcome:
-        """Who the caller is to this daemon; a caller without an identity is told why."""
+        """Return the caller's identity, or the reason it could not be identified."""
         settings = self._gateway.settings
         return schema.Welcome(
             host=settings.me.host,
@@ -210,7 +211,7 @@ class StatusMethods:
     async def status(self, _params: schema.Empty, _caller: Caller, _connection: Connection) -> schema.Status:
         gateway, link = self._gateway, self._gateway.link
         fleet = self._view.fleet()
-        problems = self._problems.found()
+        problems = self._diagnostics.found()
         return schema.Status(
             host=gateway.settings.me.host,
             fleet_id=gateway.settings.me.fleet_id,
@@ -228,7 +229,7 @@ class StatusMethods:
             refused=dict(gateway.refusal_counts + gateway.coordination.refusals.by_reason),
             problems=[f"{check.detail}: {check.fix}" if check.fix else check.detail for check in problems],
             next_step=self._next_step(problems, fleet),
-            out_of_date=self._problems.out_of_date(),
+            out_of_date=self._diagnostics.out_of_date(),
             fleet=fleet,
         )
 
@@ -246,61 +247,64 @@ class StatusMethods:
         elif params.target in gateway.fleet.hosts or params.target == me.host:
             host = HostId(params.target)
         else:
-            raise CallError(FAILED, "no-such-target", f"no host or agent {params.target!r} is known here", target.hint)
+            raise CallError(
+                FAILED, "no-such-target", f"unknown host or agent {params.target!r}", target.hint, target.tool_hint
+            )
         name, status = (agent.name, agent.status) if agent else ("", "")
         if host == me.host:
             return schema.Pong(host, 0.0, gateway.settings.version, 0, True, name, status)
-        self._unless_in_vain(host)
+        self._check_reachable(host)
         call = self._executor.calls.new()
         msg_id = self._executor.new_msg_id()
         await self._executor.handle(ask.PingRequested(call, host, msg_id))
         with trio.move_on_after(PING_S):
             try:
-                heard = await self._executor.calls.result(call)
+                pong = await self._executor.calls.result(call)
             except trio.Cancelled:
                 with trio.CancelScope(shield=True, deadline=trio.current_time() + 1):
                     await self._executor.handle(ask.CallEnded(call, connection.session, gone=False))
                 raise
-            assert isinstance(heard, calls.PongReceived)
-            if heard.refused:
-                raise _refused(host, heard.refused)
-            return schema.Pong(host, heard.rtt_ms, heard.version, heard.offset_ms, True, name, status)
-        # A stranger's host is told of a refusal once a second at most: this one may have gone untold.
+            assert isinstance(pong, calls.PongReceived)
+            if pong.refused:
+                raise _refused(host, pong.refused)
+            return schema.Pong(host, pong.rtt_ms, pong.version, pong.offset_ms, True, name, status)
+        # A host sends at most one refusal a second to an untrusted peer, so this ping's may have been suppressed.
         peer = gateway.roster.peers.get(host)
         if peer and peer.refuses_us:
             raise _refused(host, peer.refuses_us)
         if peer and peer.has_left:
-            text = f"{host} did not answer within {PING_S:.0f} s: its daemon was ended at {clock(peer.heard_at)}"
+            text = f"{host} did not answer within {PING_S:.0f} s: its daemon shut down at {clock(peer.heard_at)}"
             raise CallError(5, "no-answer", text, f"on {host}: fleettrio up")
-        raise CallError(
-            5, "no-answer", f"{host} did not answer within {PING_S:.0f} s", "`fleettrio list`: is it heard?"
-        )
+        text = f"{host} did not answer within {PING_S:.0f} s"
+        hint, tool_hint = "`fleettrio list` shows whether it is online", "fleet_list shows whether it is online"
+        raise CallError(5, "no-answer", text, hint, tool_hint)
 
-    def _unless_in_vain(self, host: HostId) -> None:
-        """Raise at once where no answer can come."""
+    def _check_reachable(self, host: HostId) -> None:
+        """Raise `CallError` immediately if a ping to `host` cannot be answered."""
         if is_revoked(self._gateway.fleet, host):
-            hint = "it comes back only under another host id, which the owner adds"
-            raise CallError(FAILED, "revoked", f"{host} is revoked: nothing of it is taken here any more", hint)
-        if self._problems.own_key_is_revoked:
-            raise CallError(FAILED, "revoked", "nobody answers this host", REVOKED)
+            hint = "it can only rejoin under a new host id, added by the fleet owner"
+            raise CallError(FAILED, "revoked", f"{host} is revoked, so its messages are refused", hint)
+        if self._diagnostics.own_key_is_revoked:
+            raise CallError(FAILED, "revoked", "this host is revoked, so other hosts will not respond", REVOKED)
         if why := self._gateway.link.why_not():
-            raise CallError(NO_BROKER, why[0], why[1], self._problems.link_fix())
+            raise CallError(NO_BROKER, why[0], why[1], self._diagnostics.link_fix())
 
     async def doctor(self, _params: schema.Empty, _caller: Caller, _connection: Connection) -> schema.DoctorReport:
         agents = agent_checks(self._gateway, self._config, self._hooks_seen, self._executor.clock.now().wall)
-        return schema.DoctorReport([*self._problems.well(), *agents, *self._problems.found()])
+        return schema.DoctorReport([*self._diagnostics.well(), *agents, *self._diagnostics.found()])
 
     async def reload(self, _params: schema.Empty, caller: Caller, _connection: Connection) -> schema.Reloaded:
         if not caller.is_person:
-            raise CallError(FAILED, "not-a-person", "only a person changes whom this host trusts", _AT_A_TERMINAL)
+            raise CallError(FAILED, "not-a-person", "only the operator can reload the fleet file", _AT_A_TERMINAL)
         fleet = await self._trust.reload()
-        return schema.Reloaded(fleet.fleet_id, fleet.rev, sorted(fleet.hosts), self._problems.out_of_date())
+        return schema.Reloaded(fleet.fleet_id, fleet.rev, sorted(fleet.hosts), self._diagnostics.out_of_date())
 
     async def down(self, _params: schema.Empty, caller: Caller, _connection: Connection) -> schema.Done:
         if not caller.is_person:
-            raise CallError(FAILED, "not-a-person", "only a person ends the daemon", _AT_A_TERMINAL)
+            raise CallError(FAILED, "not-a-person", "only the operator can stop the daemon", _AT_A_TERMINAL)
         self._stop()
-        return schema.Done(f"the daemon on {self._gateway.settings.me.host} ends; agents live on, messages wait")
+        host = self._gateway.settings.me.host
+        return schema.Done(f"stopping the daemon on {host}; agents keep running and messages stay queued")
 
     def _next_step(self, problems: list[schema.Check], fleet: schema.Fleet) -> str:
         if problems:
@@ -312,10 +316,10 @@ class StatusMethods:
 
 def _refused(host: HostId, reason: str) -> CallError:
     hint = REVOKED if reason == "revoked" else f"on {host}: fleettrio host import FILE (from `fleettrio host export`)"
-    return CallError(FAILED, "refused", f"{host} refuses us: {reason}", hint)
+    return CallError(FAILED, "refused", f"{host} refuses this host: {reason}", hint)
 
 
 def _home(paths: Paths) -> str:
-    """The folder a person knows this home by: FLEETTRIO_HOME, else the one with its state."""
+    """Return the directory to show as the home: FLEETTRIO_HOME if set, otherwise the state directory."""
     is_one_folder = paths.state_dir.parent == paths.config_dir
     return str(paths.config_dir if is_one_folder else paths.state_dir)

@@ -1,4 +1,7 @@
-"""The methods of claims. The arbiter decides, on whatever host it is; who claims is who calls."""
+"""The methods that acquire, release and list work claims.
+
+The caller is always the claimant. Each claim is decided by its arbiter, which may be another host.
+"""
 
 from __future__ import annotations
 
@@ -18,10 +21,12 @@ from fleettrio.schema import claims as schema
 __all__ = ("ClaimMethods", "check_key")
 
 LIMIT_S = 10.0
-"""For an arbiter elsewhere: a person waits."""
+"""Timeout for a remote arbiter, short enough for interactive use."""
 
 
 class ClaimMethods:
+    """Handlers that forward claim requests to the arbiter."""
+
     def __init__(self, executor: Executor) -> None:
         self._executor = executor
         self._gateway = executor.gateway
@@ -32,54 +37,56 @@ class ClaimMethods:
     async def claim(self, params: schema.Claim, caller: Caller, connection: Connection) -> schema.Claimed:
         host, key = self._arbiter(params.key)
         check_key(key)
-        args = {**self._who(caller, key), "lapsed": params.lapsed}
+        args = {**self._claim_args(caller, key), "lapsed": params.lapsed}
         return _claimed(await self._executor.call_gateway(host, "claim", args, LIMIT_S), host)
 
     async def release(self, params: schema.Release, caller: Caller, connection: Connection) -> base.Done:
         host, key = self._arbiter(params.key)
-        args = {**self._who(caller, key), **({} if params.fence is None else {"fence": params.fence})}
+        args = {**self._claim_args(caller, key), **({} if params.fence is None else {"fence": params.fence})}
         await self._executor.call_gateway(host, "release", args, LIMIT_S)
-        return base.Done(f"{key!r} is free again at {host}")
+        return base.Done(f"released {key!r} on {host}")
 
     async def claims(self, params: schema.ListClaims, caller: Caller, connection: Connection) -> schema.Claims:
         host = self._known_host(params.host) if params.host else self._gateway.settings.me.host
-        said = await self._executor.call_gateway(host, "claims", {}, LIMIT_S)
-        listed = said.get("claims") if isinstance(said, dict) else None
+        response = await self._executor.call_gateway(host, "claims", {}, LIMIT_S)
+        listed = response.get("claims") if isinstance(response, dict) else None
         if not isinstance(listed, list | tuple):
             raise _not_understood(host)
-        return schema.Claims(host, [_claimed(item, host) for item in listed], bool(said.get("cut")))
+        return schema.Claims(host, [_claimed(item, host) for item in listed], bool(response.get("cut")))
 
     def _arbiter(self, key: str) -> tuple[HostId, str]:
         named, bare = split_key(key)
         return (self._gateway.settings.me.host, bare) if named is None else (self._known_host(named), bare)
 
     def _known_host(self, name: str) -> HostId:
-        """A host that is not known must not become a key of this host: two would hold the same."""
+        """Validate an arbiter's name. Treating an unknown host as part of a local key could give it two holders."""
         host, roster = HostId(name), self._gateway.roster
         if not roster.is_of_fleet(host):
             known = ", ".join(sorted({self._gateway.settings.me.host, *roster.fleet_hosts}))
-            raise CallError(USAGE, "no-such-host", no_such_arbiter(host), f"a key without a colon, or one of {known}")
+            raise CallError(
+                USAGE, "no-such-host", no_such_arbiter(host), f"omit the host prefix, or use one of {known}"
+            )
         return host
 
-    def _who(self, caller: Caller, key: str) -> Mapping[str, Any]:
+    def _claim_args(self, caller: Caller, key: str) -> Mapping[str, Any]:
         entity: Entity | None = self._gateway.roster.entities.get(Gid(caller.gid))
         if entity is None:
-            problem = caller.problem or "nobody says who is calling"
+            problem = caller.problem or "cannot identify the caller"
             raise CallError(FAILED, "no-identity", problem, caller.hint or "fleettrio attach")
         return {"key": key, "gid": str(entity.gid), "salt": entity.salt}
 
 
 def check_key(key: str) -> None:
-    """Raises CallError for what nobody should claim; `key` may name its arbiter."""
+    """Raise `CallError` if a claim key is invalid. The key may have a `host:` prefix."""
     if problem := key_problem(split_key(key)[1]):
-        raise CallError(USAGE, "bad-key", problem, "name what is worked on: issue-149, or beta:issue-149")
+        raise CallError(USAGE, "bad-key", problem, "name the work item, such as issue-149 or beta:issue-149")
 
 
-def _claimed(said: Any, arbiter: HostId) -> schema.Claimed:
-    """What an arbiter said, which may be another version's, or a hostile one's."""
-    match said:
+def _claimed(response: Any, arbiter: HostId) -> schema.Claimed:
+    """Validate an arbiter's response, which may come from another version or a hostile host."""
+    match response:
         case {"key": str(key), "name": str(name), "fence": int(fence), "at": int(at), "lapsed": bool(lapsed)}:
-            granted = said.get("granted") is True
+            granted = response.get("granted") is True
             return schema.Claimed(
                 key=key, arbiter=arbiter, granted=granted, holder=name, fence=fence, at=at, lapsed=lapsed
             )
@@ -87,5 +94,6 @@ def _claimed(said: Any, arbiter: HostId) -> schema.Claimed:
 
 
 def _not_understood(host: HostId) -> CallError:
-    text = f"{host} gave an answer that this host does not understand"
-    return CallError(FAILED, "not-understood", text, "compare the versions: fleettrio list")
+    text = f"{host} sent an invalid response"
+    hint, tool_hint = "compare the versions: fleettrio list", "ask the user to compare the hosts' fleettrio versions"
+    return CallError(FAILED, "not-understood", text, hint, tool_hint)

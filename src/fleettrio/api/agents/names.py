@@ -1,11 +1,10 @@
-"""Whose a name is: an agent is its name on its host.
+"""Decide who may use an agent name, and choose default names.
 
-Rules:
-1. One live session holds a name. A person may take it all the same.
-2. A name that nobody holds goes to a person, to its own token, to its own pane, or to the same harness in the same
-   folder.
-3. Who gives no name gets the first of `<harness>-<folder>[-n]` that is new, or that the same harness had in the same
-   folder and holds no more: what is started again has its id and inbox again.
+1. A name belongs to one live session at a time. The operator may take it over.
+2. An unused existing name may be reclaimed by the operator, by its token holder, from its own pane, or by the same
+   harness in the same directory.
+3. The default name is the first `<harness>-<folder>[-n]` that is new, or that the same harness used in the same
+   directory and has released. A restarted agent therefore gets its id and inbox back.
 """
 
 from __future__ import annotations
@@ -27,13 +26,13 @@ from fleettrio.panes.tmux import Tmux, parse_target
 __all__ = ("Names", "Place")
 
 _COMMANDS = ("process", "stream")
-_MOST_NAMES = 1_000
+_MAX_NAMES = 1_000
 _LIVE_S = 600.0
-"""An agent without a place is live for so long after it showed its token."""
+"""An agent without a pane or process counts as live for this long after it last used its token."""
 
 
 class Place(msgspec.Struct, frozen=True):
-    """Where an agent was found: what its transport needs, and how its processes are recognised."""
+    """An agent's location: its transport target, and the details that identify its processes."""
 
     transport: str
     target: str
@@ -43,89 +42,91 @@ class Place(msgspec.Struct, frozen=True):
     harness: str = ""
     session: str = ""
     program: Process | None = None
-    """The harness, where it is not the pane's first process."""
+    """The harness process, if it is not the pane's first process."""
     found: str = ""
-    """For the person: what is there."""
+    """A description of the location for the operator."""
 
 
 class Names:
+    """Applies the naming rules to attach requests."""
+
     def __init__(self, gateway: Gateway, uses: TokenUse) -> None:
         self._gateway = gateway
         self._uses = uses
 
     async def of_nameless(self, params: schema.Attach) -> str:
-        """A name for who gives none."""
+        """Choose a name for an agent that did not supply one."""
         folder = re.sub(r"[^a-z0-9-]+", "-", Path(params.cwd or "/").name.lower()).strip("-") or "agent"
         base = f"{params.harness or 'agent'}-{folder}"[:28].rstrip("-")
-        for number in range(1, _MOST_NAMES):
+        for number in range(1, _MAX_NAMES):
             name = base if number == 1 else f"{base}-{number}"
             known = self._gateway.roster.by_name(name)
-            if known is None or await self._is_left(known, params):
+            if known is None or await self._is_reusable(known, params):
                 return name
-        raise CallError(FAILED, "no-name-left", f"{base} to {base}-{_MOST_NAMES - 1} are all taken", "give one: --name")
+        raise CallError(FAILED, "no-name-left", f"{base} to {base}-{_MAX_NAMES - 1} are all taken", "use --name")
 
-    async def _is_left(self, known: Entity, params: schema.Attach) -> bool:
-        """Whether the same harness had it in the same folder, and holds it no more."""
-        if not (params.harness and params.cwd and _same_home(known, params)) or known.transport in _COMMANDS:
+    async def _is_reusable(self, known: Entity, params: schema.Attach) -> bool:
+        """Return whether the same harness used this name in the same directory and has released it."""
+        if not (params.harness and params.cwd and _same_harness_and_cwd(known, params)) or known.transport in _COMMANDS:
             return False
-        is_ours = known.status in ("starting", "stopping") or self._gateway.spawns.started(known.gid) is not None
-        return not is_ours and not await self._is_live(known)
+        is_spawned = known.status in ("starting", "stopping") or self._gateway.spawns.started(known.gid) is not None
+        return not is_spawned and not await self._is_live(known)
 
-    async def check(self, known: Entity, params: schema.Attach, caller: Caller, place: Place) -> None:
-        """Whether who attaches may have the name that `known` bears. Raises `CallError`."""
+    async def check(self, known: Entity, params: schema.Attach, caller: Caller, location: Place) -> None:
+        """Raise `CallError` unless the caller may attach under the name of `known`."""
         if known.gid == self._gateway.settings.me.human:
-            raise CallError(USAGE, "bad-name", "that name is the person's")
+            raise CallError(USAGE, "bad-name", "that name is reserved for the operator")
         if known.status in ("starting", "stopping"):
-            text = f"{known.name} is {known.status}: nobody can take its name now"
-            raise CallError(FAILED, "name-held", text, "take another name, or try again in a moment")
-        is_same = _is_same_place(known, place)
+            text = f"{known.name} is {known.status}, so its name is unavailable"
+            raise CallError(FAILED, "name-held", text, "choose another name, or try again in a moment")
+        is_same = _is_same_location(known, location)
         is_live = not is_same and await self._is_live(known)
         if is_live and caller.is_person and not params.take:
-            text = f"{known.name} is held by a live session ({_where(known)})"
-            raise CallError(FAILED, "name-held", text, "take another name; a person may use --take")
+            text = f"{known.name} is held by a live session ({_describe_location(known)})"
+            raise CallError(FAILED, "name-held", text, "choose another name, or take it over with --take")
         if caller.is_person:
             return
-        if not is_same and (known.transport in _COMMANDS or await self._has_its_pane(known)):
-            text = f"{known.name} has its place still ({_where(known)})"
-            raise CallError(FAILED, "name-held", text, "take another name; a person may use --take")
+        if not is_same and (known.transport in _COMMANDS or await self._is_pane_alive(known)):
+            text = f"{known.name} is still attached ({_describe_location(known)})"
+            raise CallError(FAILED, "name-held", text, "choose another name, or ask the operator to use --take")
         if known.gid == caller.gid or known.name == caller.terminal_of:
             return
-        if is_live or not _same_home(known, params) or params.cwd == "" or caller.rule != "mark":
-            text = f"{known.name} is known here: a person may take it back, or its harness in its folder once it ended"
-            raise CallError(FAILED, "name-known", text, "take another name, or ask a person")
+        if is_live or not _same_harness_and_cwd(known, params) or params.cwd == "" or caller.rule != "mark":
+            text = f"{known.name} exists; only the operator, or its harness restarted in its directory, can reuse it"
+            raise CallError(FAILED, "name-known", text, "choose another name, or ask the operator")
 
     async def _is_live(self, entity: Entity) -> bool:
         if entity.status in ("away", "gone"):
             return False
         if entity.transport == "tmux":
-            return await self._has_its_pane(entity)
+            return await self._is_pane_alive(entity)
         return process_of(entity.pid) is not None or self._uses.idle_s(entity.gid) < _LIVE_S
 
-    async def _has_its_pane(self, entity: Entity) -> bool:
+    async def _is_pane_alive(self, entity: Entity) -> bool:
         if entity.transport != "tmux":
             return False
         if entity.program:
             return Process(entity.program, entity.started).is_alive
         socket, pane = parse_target(entity.target)
-        facts = await Tmux(socket).facts(pane)
-        return facts is not None and not facts.dead and facts.pid == entity.pid
+        info = await Tmux(socket).facts(pane)
+        return info is not None and not info.dead and info.pid == entity.pid
 
 
-def _is_same_place(known: Entity, place: Place) -> bool:
-    if not place.tty:
-        return bool(place.target) and (place.transport, place.target) == (known.transport, known.target)
-    if (place.tty, place.pid) != (known.tty, known.pid):
+def _is_same_location(known: Entity, location: Place) -> bool:
+    if not location.tty:
+        return bool(location.target) and (location.transport, location.target) == (known.transport, known.target)
+    if (location.tty, location.pid) != (known.tty, known.pid):
         return False
-    # Two programs at one shell's prompt, one of them stopped, are two sessions.
+    # Two programs started from one shell are separate sessions, even if one is suspended.
     program = Process(known.program, known.started)
-    return not known.program or program == place.program or not program.is_alive
+    return not known.program or program == location.program or not program.is_alive
 
 
-def _same_home(known: Entity, params: schema.Attach) -> bool:
+def _same_harness_and_cwd(known: Entity, params: schema.Attach) -> bool:
     return (known.harness, known.cwd) == (params.harness, params.cwd)
 
 
-def _where(entity: Entity) -> str:
+def _describe_location(entity: Entity) -> str:
     if entity.transport == "tmux":
         return f"pane {entity.target}"
     if entity.target:

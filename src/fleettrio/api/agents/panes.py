@@ -1,13 +1,12 @@
-"""Where an agent that already runs lives: a pane of tmux, or a terminal in herdr; what runs there, and what it does.
+"""Inspect the tmux pane or herdr terminal of a running agent before attaching it.
 
-Rules:
-1. A pane that is dead, or is none, is told; so is one in which another program runs than was said. Nothing is guessed:
-   a program that nobody described is one that gets single lines.
-2. What is started in the pane afterwards speaks for the agent: its terminal is the agent's, and its program, where that
+1. A dead or missing pane is an error, as is one that runs a different harness than requested. An unrecognised program
+   is never guessed at: it receives one line per message.
+2. Processes started later in the pane are identified as the agent, by the terminal and by the harness process if that
    is not the pane's first process.
-3. It is looked at, and nothing is typed.
-4. Two agents do not live in one place, or each would get what is for the other; but one of two programs of a shell may
-   be suspended.
+3. Inspection never types into the pane.
+4. Two agents cannot share a pane, because each would receive the other's messages. The exception is two programs of one
+   shell, of which one may be suspended.
 """
 
 from __future__ import annotations
@@ -40,12 +39,15 @@ from fleettrio.transports.tmux import TmuxTransport
 
 __all__ = ("Found", "check_free", "in_herdr", "in_pane")
 
-_MOST_FILE = 65_536
+_MAX_FILE_BYTES = 65_536
 _SESSION = re.compile(r"[A-Za-z0-9_.:-]{1,128}")
 
 
 class Found(msgspec.Struct, frozen=True):
-    """What an attach found. Its processes are known by `tty` and `pid`; `program`: the harness in front of a shell."""
+    """The result of inspecting a pane.
+
+    `tty` and `pid` identify the pane's processes. `program` is the harness, if a shell runs it in the foreground.
+    """
 
     transport: str
     target: str
@@ -55,43 +57,43 @@ class Found(msgspec.Struct, frozen=True):
     program: Process | None = None
     session: str = ""
     words: str = ""
-    """For the person: what is there, and whether it would take a message now."""
+    """A description for the operator: the program, and whether it is ready for a message."""
 
 
 async def in_pane(params: schema.Attach, caller: Caller, connection: Connection) -> Found:
-    """The agent in the tmux pane `params.pane`. Raises `CallError`."""
+    """Inspect the tmux pane `params.pane`. Raises `CallError` if it cannot be attached."""
     try:
         socket, pane = parse_target(params.pane)
-        facts = await Tmux(socket).facts(pane)
+        info = await Tmux(socket).facts(pane)
     except ConfigError as error:
         raise CallError(USAGE, "no-pane", str(error), error.hint) from error
     except TmuxError as error:
         raise CallError(FAILED, "no-pane", str(error), error.hint) from error
-    if facts is None or facts.dead:
-        what = "is dead" if facts else "does not exist"
-        hint = "tmux list-panes -a shows what is there"
+    if info is None or info.dead:
+        what = "is dead" if info else "does not exist"
+        hint = "list the panes with `tmux list-panes -a`"
         raise CallError(FAILED, "no-pane", f"the pane {params.pane} {what}", hint)
-    permissions.check_pane(params.pane, facts.tty, facts.pid, caller, connection)
-    front = await trio.to_thread.run_sync(foreground, facts)
-    there = harness_of(front.words)
-    # A command in the pane itself attaches it before the agent is started there.
-    is_own = not there and any(is_terminal(facts.tty, facts.pid, process) for process in connection.ancestors)
+    permissions.check_pane(params.pane, info.tty, info.pid, caller, connection)
+    front = await trio.to_thread.run_sync(foreground, info)
+    detected = harness_of(front.words)
+    # When run from inside the pane, `attach` precedes the start of the agent.
+    is_own = not detected and any(is_terminal(info.tty, info.pid, process) for process in connection.ancestors)
     if not is_own:
-        _check_harness(params, there, front)
-    harness = params.harness or there
-    program = process_of(front.group) if there and front.group not in (0, facts.pid) else None
-    session = await trio.to_thread.run_sync(_session_of, there, front.group)
+        _check_harness(params, detected, front)
+    harness = params.harness or detected
+    program = process_of(front.group) if detected and front.group not in (0, info.pid) else None
+    session = await trio.to_thread.run_sync(_session_of, detected, front.group)
     where = f"pane {params.pane}"
     if is_own:
-        words = f"{where}; start {harness or 'the agent'} there next"
+        description = f"{where}; start {harness or 'the agent'} there next"
     else:
-        via = TmuxTransport(params.pane, load_harness(harness), born=facts.pid)
-        words = await _words(via, harness, _program_of(front, facts), where, session)
-    return Found("tmux", params.pane, harness, facts.tty, facts.pid, program, session, words)
+        transport = TmuxTransport(params.pane, load_harness(harness), born=info.pid)
+        description = await _describe(transport, harness, _program_of(front, info), where, session)
+    return Found("tmux", params.pane, harness, info.tty, info.pid, program, session, description)
 
 
 async def in_herdr(params: schema.Attach, caller: Caller, connection: Connection) -> Found:
-    """The agent in herdr that `params.target` names (`SOCKET#` and terminal, pane or name). Raises `CallError`."""
+    """Inspect the herdr agent at `params.target` (`SOCKET#` plus a terminal, pane or name). Raises `CallError`."""
     try:
         socket, name = target_of(params.target)
         herdr = Herdr(socket)
@@ -101,62 +103,66 @@ async def in_herdr(params: schema.Attach, caller: Caller, connection: Connection
     except ConfigError as error:
         raise CallError(USAGE, "no-agent", str(error), error.hint) from error
     except HerdrError as error:
-        hint = error.hint or "herdr agent list shows who is there"
+        hint = error.hint or "check `herdr agent list`"
         raise CallError(FAILED, "no-agent", str(error), hint) from error
     tty, pid = process.tty or "", process.shell_pid or 0
     permissions.check_pane(f"{agent.pane_id} of herdr", tty, pid, caller, connection)
     kind = one_line(agent.agent or "", 40)
     if params.harness and kind in harness_names() and kind != params.harness:
-        raise _wrong(params.harness, f"herdr's {agent.pane_id}", kind)
+        raise _wrong_harness(params.harness, f"herdr's {agent.pane_id}", kind)
     harness = params.harness or (kind if kind in harness_names() else "")
     session = agent.session if _SESSION.fullmatch(agent.session) else ""
     target = f"{socket}#{agent.terminal_id}"
-    via = HerdrTransport(target, load_harness(harness), session=session)
-    words = await _words(via, harness, kind, f"pane {agent.pane_id} of herdr {version}", session)
-    return Found("herdr", target, harness, tty, pid, None, session, words)
+    transport = HerdrTransport(target, load_harness(harness), session=session)
+    description = await _describe(transport, harness, kind, f"pane {agent.pane_id} of herdr {version}", session)
+    return Found("herdr", target, harness, tty, pid, None, session, description)
 
 
-def check_free(place: Place, name: str, entities: Iterable[Entity]) -> None:
-    """Raises `CallError` when another agent than `name` lives in that pane or terminal of herdr."""
+def check_free(location: Place, name: str, entities: Iterable[Entity]) -> None:
+    """Raise `CallError` if an agent other than `name` is attached to this tmux pane or herdr terminal."""
     for entity in entities:
         if entity.transport not in ("tmux", "herdr") or entity.name == name or entity.status in ("away", "gone"):
             continue
         program = Process(entity.program, entity.started)
-        is_another = entity.program > 0 and (place.program not in (None, program) or not program.is_alive)
-        # A pane of tmux has several names (`%3`, `socket:%3`); a terminal of herdr has one.
-        is_pane = entity.transport == "tmux" and bool(place.tty) and (entity.tty, entity.pid) == (place.tty, place.pid)
-        is_there = is_pane or (bool(place.target) and entity.target == place.target)
-        if is_there and not is_another:
-            text = f"{entity.name} lives there already ({entity.target})"
-            hint = f"fleettrio detach {entity.name}, or attach it again by its own name"
+        is_another = entity.program > 0 and (location.program not in (None, program) or not program.is_alive)
+        # A tmux pane has several names (`%3`, `socket:%3`), whereas a herdr terminal has only one.
+        is_pane = (
+            entity.transport == "tmux"
+            and bool(location.tty)
+            and (entity.tty, entity.pid) == (location.tty, location.pid)
+        )
+        is_occupied = is_pane or (bool(location.target) and entity.target == location.target)
+        if is_occupied and not is_another:
+            text = f"{entity.name} is already attached to {entity.target}"
+            hint = f"fleettrio detach {entity.name}, or reattach under that name"
             raise CallError(FAILED, "place-held", text, hint)
 
 
-def _check_harness(params: schema.Attach, there: str, front: Foreground) -> None:
-    """Raises `CallError` when something else runs there than the person thinks, or nothing yet."""
+def _check_harness(params: schema.Attach, detected: str, front: Foreground) -> None:
+    """Raise `CallError` if the pane runs a different harness than requested, or only a shell."""
     wanted = load_harness(params.harness).programs if params.harness else frozenset()
     if not wanted:
         return
-    if there and there != params.harness:
-        raise _wrong(params.harness, f"pane {params.pane}", there)
+    if detected and detected != params.harness:
+        raise _wrong_harness(params.harness, f"pane {params.pane}", detected)
     if front.at_shell_prompt:
-        text = f"a shell is at the prompt of pane {params.pane}, and no {params.harness}"
+        text = f"pane {params.pane} is at a shell prompt; {params.harness} is not running there"
         raise CallError(FAILED, "wrong-harness", text, f"start it there: fleettrio {params.harness}")
 
 
-def _wrong(wanted: str, where: str, there: str) -> CallError:
-    text = f"{there} runs in {where}, not {wanted}"
-    return CallError(FAILED, "wrong-harness", text, f"give --harness {there}, or none: it is seen which one it is")
+def _wrong_harness(wanted: str, where: str, detected: str) -> CallError:
+    text = f"{where} is running {detected}, not {wanted}"
+    return CallError(FAILED, "wrong-harness", text, f"use --harness {detected}, or omit it to detect the harness")
 
 
-def _program_of(front: Foreground, facts: PaneFacts) -> str:
-    return one_line(front.words[-1] if front.words else facts.command, 40)
+def _program_of(front: Foreground, info: PaneFacts) -> str:
+    return one_line(front.words[-1] if front.words else info.command, 40)
 
 
-async def _words(via: Transport, harness: str, program: str, where: str, session: str) -> str:
-    found = await via.reserve("idle")
-    await via.close()
-    if via.name == "herdr" and isinstance(found, NotReady) and found.gone:
+async def _describe(transport: Transport, harness: str, program: str, where: str, session: str) -> str:
+    found = await transport.reserve("idle")
+    await transport.close()
+    if transport.name == "herdr" and isinstance(found, NotReady) and found.gone:
         raise CallError(FAILED, "no-agent", f"cannot attach {where}: {found.why}", "check `herdr agent list`")
     unknown = "not recognised: it gets one line per message; for a known client, attach with --harness NAME"
     what = harness or f"{program or 'a program'} ({unknown})"
@@ -165,7 +171,7 @@ async def _words(via: Transport, harness: str, program: str, where: str, session
 
 
 def _session_of(harness: str, pid: int) -> str:
-    """What Claude Code calls its session, by the file that it keeps for its process. Blocks; empty when unknown."""
+    """Read Claude Code's session id from its per-process file, or return an empty string. May block."""
     if harness != "claude" or pid <= 0:
         return ""
     try:
@@ -173,11 +179,11 @@ def _session_of(harness: str, pid: int) -> str:
         named = [os.fsdecode(one.partition(b"=")[2]) for one in environment if one.startswith(b"CLAUDE_CONFIG_DIR=")]
         folder = Path(named[0]) if named and named[0] else Path.home() / ".claude"
         with open(folder / "sessions" / f"{pid}.json", "rb") as file:
-            said = msgspec.json.decode(file.read(_MOST_FILE), type=_SessionFile)
+            record = msgspec.json.decode(file.read(_MAX_FILE_BYTES), type=_SessionFile)
     except (OSError, msgspec.MsgspecError):
         return ""
-    is_its_own = said.pid in (0, pid) and _SESSION.fullmatch(said.session) is not None
-    return said.session if is_its_own else ""
+    is_valid = record.pid in (0, pid) and _SESSION.fullmatch(record.session) is not None
+    return record.session if is_valid else ""
 
 
 class _SessionFile(msgspec.Struct):

@@ -1,7 +1,7 @@
-"""What was left behind by agents that are gone: panes, git worktrees, inbox queues at the broker.
+"""The `prune` method: find the panes, git worktrees and broker queues of agents that no longer exist.
 
-Ends leave nothing behind as a rule. A daemon that died in the middle of one, a broker that was away, work that was not
-committed: for these there is `prune`. It looks first and takes nothing away unless it is told to.
+Stopping an agent normally removes these. They remain if the daemon crashed meanwhile, the broker was unreachable or a
+worktree had uncommitted changes. By default, `prune` only lists them.
 """
 
 from __future__ import annotations
@@ -22,10 +22,12 @@ from fleettrio.runtime.executor import Executor, SessionPorts
 __all__ = ("PruneMethods",)
 
 REAP_S = 15.0
-LOOK_AGAIN_S = 0.1
+POLL_S = 0.1
 
 
 class PruneMethods:
+    """The handler for `prune`. Only the operator may call it."""
+
     def __init__(self, executor: Executor, launcher: Launcher) -> None:
         self._executor = executor
         self._gateway = executor.gateway
@@ -36,39 +38,39 @@ class PruneMethods:
 
     async def prune(self, params: schema.Prune, caller: Caller, _connection: Connection) -> schema.Pruned:
         if not caller.is_person:
-            raise CallError(FAILED, "not-a-person", "only a person takes away what is left", "run it at a terminal")
+            raise CallError(FAILED, "not-a-person", "only the operator can prune", "run it at a terminal")
         orphans = [*await self._panes(params.take), *await self._worktrees(params.take)]
         if session := self._executor.session:
             orphans += await self._inboxes(session, params.take)
         return schema.Pruned(orphans)
 
-    async def _panes(self, take: bool) -> list[schema.Orphan]:
+    async def _panes(self, remove: bool) -> list[schema.Orphan]:
         found = []
         for spawn_id, pane in (await self._launcher.running()).items():
             if self._gateway.spawns.started(spawn_id) is not None:
                 continue
             orphan = schema.Orphan("pane", pane.pane, f"process {pane.pid}, of {spawn_id}")
-            if take:
+            if remove:
                 await self._launcher.end_pane(pane)
                 orphan.gone = True
             found.append(orphan)
         return found
 
-    async def _worktrees(self, take: bool) -> list[schema.Orphan]:
+    async def _worktrees(self, remove: bool) -> list[schema.Orphan]:
         alive = {row.spawn_id[:8] for row in self._gateway.spawns.rows.values() if row.state is not SpawnState.ENDED}
         found = []
         for path in await trio.to_thread.run_sync(self._launcher.worktrees):
             if path.name.rpartition("-")[2] in alive:
                 continue
-            orphan = schema.Orphan("worktree", str(path), "its agent is gone")
-            if take:
+            orphan = schema.Orphan("worktree", str(path), "its agent no longer exists")
+            if remove:
                 orphan.detail = await self._launcher.drop_worktree(path) or "removed"
                 orphan.gone = not await trio.Path(path).exists()
             found.append(orphan)
         return found
 
-    async def _inboxes(self, session: SessionPorts, take: bool) -> list[schema.Orphan]:
-        """Queues of agents that this host once had. What lies in them is refused and told, as when an agent goes."""
+    async def _inboxes(self, session: SessionPorts, remove: bool) -> list[schema.Orphan]:
+        """Find the queues of former local agents. Removing one refuses its messages and notifies their senders."""
         host, entities = self._gateway.settings.me.host, self._gateway.roster.entities
         gone = {*await self._executor.store.gone_agents(), *self._gateway.spawns.rows}
         found = []
@@ -78,11 +80,11 @@ class PruneMethods:
             count = await session.broker.message_count(queue)
             if count is None:
                 continue
-            orphan = schema.Orphan("inbox", queue, f"{count} messages wait in it")
-            if take:
+            orphan = schema.Orphan("inbox", queue, f"{count} messages queued")
+            if remove:
                 session.inboxes.send_nowait(do.CloseInbox(owner))
                 orphan.gone = await _is_reaped(session, queue)
-                orphan.detail = "taken away" if orphan.gone else "it could not be emptied in time; try again"
+                orphan.detail = "removed" if orphan.gone else "it could not be emptied in time; try again"
             found.append(orphan)
         return found
 
@@ -90,8 +92,8 @@ class PruneMethods:
 async def _is_reaped(session: SessionPorts, queue: str) -> bool:
     try:
         with trio.move_on_after(REAP_S):
-            while await session.broker.message_count(queue) is not None:  # noqa: ASYNC110 - the broker tells nobody
-                await trio.sleep(LOOK_AGAIN_S)
+            while await session.broker.message_count(queue) is not None:  # noqa: ASYNC110 - no event to wait for
+                await trio.sleep(POLL_S)
             return True
     except FleetTrioError:
         return False  # the session ended

@@ -1,4 +1,4 @@
-"""The methods that start and end agents, here or on another host. Whether that may be is decided by the core, there."""
+"""The `spawn` and `stop` methods. The core of the target host, local or remote, authorises each request."""
 
 from __future__ import annotations
 
@@ -24,6 +24,8 @@ __all__ = ("SpawnMethods",)
 
 
 class SpawnMethods:
+    """Handlers for starting and stopping agents."""
+
     def __init__(self, executor: Executor) -> None:
         self._executor = executor
         self._gateway = executor.gateway
@@ -33,15 +35,16 @@ class SpawnMethods:
         return {"spawn": self.spawn, "stop": self.stop}
 
     async def spawn(self, params: schema.Spawn, caller: Caller, connection: Connection) -> schema.Ordered:
-        """Ends with the broker's verdict; what comes of it is waited for as for a message."""
+        """Send a SPAWN request and return its publish result. Clients wait for the outcome as for any message."""
         sender, host = _identity(caller), self._host(params.host)
         if params.name and not is_name(params.name):
-            text = f"{params.name!r} is not a name for an agent: a-z, 0-9 and -, at most 32"
-            raise CallError(USAGE, "bad-name", text, "leave --name out, and it is named after its profile")
+            text = f"invalid agent name {params.name!r}: use at most 32 of a-z, 0-9 and -"
+            hint, tool_hint = "omit --name to name it after its profile", "omit name to name it after its profile"
+            raise CallError(USAGE, "bad-name", text, hint, tool_hint)
         if params.cwd and not PurePath(params.cwd).is_absolute():
-            raise CallError(USAGE, "usage", f"{params.cwd!r} is a relative path", f"give the whole path, as on {host}")
+            raise CallError(USAGE, "usage", f"{params.cwd!r} is a relative path", f"use an absolute path on {host}")
         salt, brief_id = secrets.token_bytes(16), self._new_id()
-        asked = ask.SpawnRequested(
+        request = ask.SpawnRequested(
             call=self._executor.calls.new(),
             sender=sender,
             host=host,
@@ -57,14 +60,14 @@ class SpawnMethods:
             brief=params.brief,
         )
         gid = derive_gid(self._gateway.settings.me.fleet_id, host, salt)
-        ordered = await self._order(asked, gid)
-        ordered.brief = brief_id if params.brief is not None else ""
-        return ordered
+        result = await self._submit(request, gid, caller)
+        result.brief = brief_id if params.brief is not None else ""
+        return result
 
     async def stop(self, params: schema.Stop, caller: Caller, connection: Connection) -> schema.Ordered:
         sender = _identity(caller)
         gid, host = await self._target(params.target, sender)
-        asked = ask.StopRequested(
+        request = ask.StopRequested(
             call=self._executor.calls.new(),
             sender=sender,
             host=host,
@@ -73,35 +76,38 @@ class SpawnMethods:
             trace_id=TraceId(secrets.token_hex(16)),
             reason=params.reason,
         )
-        return await self._order(asked, gid)
+        return await self._submit(request, gid, caller)
 
-    async def _order(self, asked: ask.SpawnRequested | ask.StopRequested, gid: Gid) -> schema.Ordered:
-        await self._executor.handle(asked)
-        accepted = await self._executor.calls.result(asked.call)
+    async def _submit(
+        self, request: ask.SpawnRequested | ask.StopRequested, gid: Gid, caller: Caller
+    ) -> schema.Ordered:
+        await self._executor.handle(request)
+        accepted = await self._executor.calls.result(request.call)
         assert isinstance(accepted, calls.Accepted)
         row = await self._lookup.fresh(accepted.rows[0])
-        view = sent_view(row, self._gateway, self._executor.clock.now().wall)
-        return schema.Ordered(view, gid, asked.host)
+        view = sent_view(row, self._gateway, self._executor.clock.now().wall, tools=caller.uses_tools)
+        return schema.Ordered(view, gid, request.host)
 
     async def _target(self, target: str, sender: Gid) -> tuple[Gid, HostId]:
-        """Whom `target` means and where it lives; also one that nobody can send to yet."""
+        """Resolve `target` to a gid and host, including agents that cannot receive messages yet."""
         me, roster = self._gateway.settings.me, self._gateway.roster
         found = roster.resolve_here(target)
         if isinstance(found, Target):
             return found.gid, found.host
         name, _, host = target.partition("@")
-        here = roster.by_name(name)
-        if here is not None and host in ("", me.host):
-            return here.gid, me.host
+        local = roster.by_name(name)
+        if local is not None and host in ("", me.host):
+            return local.gid, me.host
         if is_gid(name) and host:
             return Gid(name), self._host(host)
         try:
             row = await self._lookup.sent(target, sender)
         except CallError:
-            raise CallError(FAILED, "no-such-recipient", found.message, found.hint) from None
+            raise CallError(FAILED, "no-such-recipient", found.message, found.hint, found.tool_hint) from None
         spawn_id = decode_envelope(row.header).spawn_id if row.kind == Kind.SPAWN else None
         if spawn_id is None:
-            raise CallError(USAGE, "usage", f"{target} is a message and not an agent", "`fleettrio list`")
+            hint, tool_hint = "`fleettrio list` shows the agents", "fleet_list shows the agents"
+            raise CallError(USAGE, "usage", f"{target} is a message, not an agent", hint, tool_hint)
         return Gid(spawn_id), row.to_host
 
     def _host(self, host: str) -> HostId:
@@ -110,8 +116,8 @@ class SpawnMethods:
         if host in ("", *known):
             return HostId(host or me.host)
         near = difflib.get_close_matches(host, known, 1)
-        hint = f"did you mean {near[0]}?" if near else f"hosts known here: {', '.join(sorted(known))}"
-        raise CallError(FAILED, "no-such-host", f"no host {host!r} is known here", hint)
+        hint = f"did you mean {near[0]}?" if near else f"known hosts: {', '.join(sorted(known))}"
+        raise CallError(FAILED, "no-such-host", f"unknown host {host!r}", hint)
 
     def _new_id(self) -> MsgId:
         return self._executor.new_msg_id()
@@ -119,5 +125,5 @@ class SpawnMethods:
 
 def _identity(caller: Caller) -> Gid:
     if caller.problem or not caller.gid:
-        raise CallError(FAILED, "no-identity", caller.problem or "nobody says who is calling", caller.hint)
+        raise CallError(FAILED, "no-identity", caller.problem or "cannot identify the caller", caller.hint)
     return Gid(caller.gid)

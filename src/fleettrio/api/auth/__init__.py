@@ -1,0 +1,1 @@
+"""Identification of local callers by process ancestry, terminal or token."""

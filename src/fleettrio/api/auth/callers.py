@@ -1,22 +1,23 @@
-"""Who is calling on the local socket. Rules, first that applies:
+"""Identify the caller of a request on the local socket.
 
-1. The nearest ancestor of the peer process that is a registered agent, or that sits on a registered agent's terminal:
-   that agent, whatever token it shows or hides. An agent that is away keeps its terminal for as long as its pane
-   lives: who calls from there is refused, and may only attach it again. A terminal is its agent's only in the session
-   of its pane's process: the system gives a closed pane's terminal to the next pane.
-   Codex may run all sessions in one background server: what that inherited, ancestors and token, is of whoever came
-   first, and counts for nobody. Behind it the session counts that it started the caller for.
-2. A token: the entity it was given to; the operator's token is the person. A token nobody knows is refused, never
-   passed over: an agent whose token was taken away must not turn into the person at its terminal.
-3. A harness mark in its or an ancestor's environment, and not registered: refused.
-4. A controlling terminal: the person.
-5. Else a token is required.
+A process of another user is always refused. Otherwise the first matching rule applies:
 
-Another user's process is refused before all of them. Nothing here looks at the system: that is for `processes`.
+1. If the peer process or an ancestor is a registered agent, or runs on an agent's terminal, the caller is the nearest
+   such agent, regardless of any token.
 
-The agents of this host by what a caller is known by: process, terminal, session, token.
+   - An away agent keeps its terminal while its pane exists. Callers there are refused and may only reattach it.
+   - A terminal belongs to an agent only within the session of its pane's process, because the system reuses the
+     terminals of closed panes.
+   - Codex may run all sessions in one background server. Its ancestors and token come from whichever session started
+     it, so they are ignored. Its children are identified by the session that it started them for.
 
-Made once for the agents as they are: judging a call takes no longer where there are many.
+2. A token identifies the entity or operator that it was issued to. An unknown token is refused, never ignored: an agent
+   whose token was revoked must not become the operator through its terminal.
+3. An unregistered process is refused if its environment, or an ancestor's, has a variable that marks a harness.
+4. A process with a controlling terminal is the operator.
+5. Any other process needs a token.
+
+This module does not read process information itself; `api.auth.processes` does.
 """
 
 from __future__ import annotations
@@ -34,11 +35,11 @@ from fleettrio.core.model.rows import Entity
 from fleettrio.ids import Gid
 
 __all__ = (
+    "AgentIndex",
     "Caller",
     "CallerRules",
     "Process",
     "ProcessTable",
-    "Registered",
     "TokenUse",
     "below_server",
     "hash_token",
@@ -47,12 +48,17 @@ __all__ = (
 )
 
 _ABSENT = frozenset({"away", "gone"})
-"""States in which an entity's process has ended: its pid may be somebody else's by now."""
+"""States in which an entity's process has exited, so its pid may have been reused."""
 
-_MOST_ANCESTORS = 64
+_MAX_ANCESTORS = 64
 
 
-class Registered:
+class AgentIndex:
+    """Local agents indexed by process, terminal, session and token.
+
+    The index is rebuilt only when the agents change, so look-ups do not slow down as their number grows.
+    """
+
     def __init__(self, entities: tuple[Entity, ...] = ()) -> None:
         self.entities = entities
         self._by_gid = {entity.gid: entity for entity in entities}
@@ -71,52 +77,52 @@ class Registered:
                 self._by_token.setdefault(entity.token_hash, entity)
 
     def at(self, pid: int, tty: str) -> Iterator[Entity]:
-        """Those that are there, and are the process `pid` or may sit on the terminal `tty`."""
-        near = (*self._by_process.get(pid, ()), *self._by_terminal.get(tty, ()))
-        return (entity for entity in near if entity.status not in _ABSENT)
+        """Return the running agents with process `pid` or terminal `tty`."""
+        candidates = (*self._by_process.get(pid, ()), *self._by_terminal.get(tty, ()))
+        return (entity for entity in candidates if entity.status not in _ABSENT)
 
     def away_from(self, tty: str) -> Iterator[Entity]:
-        """Those whose terminal it was, and is while they are away."""
-        # Of one that was started at a shell's prompt the terminal is the person's again.
+        """Return the away agents that still own the terminal `tty`."""
+        # If the agent was started from a shell prompt, the terminal reverts to the operator.
         return (one for one in self._by_terminal.get(tty, ()) if one.status == "away" and not one.program)
 
     def of_session(self, name: str) -> Entity | None:
-        """Whom a harness calls so."""
+        """Return the agent with this harness session id."""
         return self._by_session.get(name)
 
     def of_gid(self, gid: Gid | None) -> Entity | None:
         return self._by_gid.get(gid) if gid else None
 
-    def of_token(self, shown: bytes) -> Entity | None:
-        """Whose token has this hash: how long looking it up takes says nothing about the token."""
-        return self._by_token.get(shown)
+    def of_token(self, token_hash: bytes) -> Entity | None:
+        """Return the agent with this token hash. Looking up a hash leaks no timing information about the token."""
+        return self._by_token.get(token_hash)
 
 
 class Process(msgspec.Struct, frozen=True):
-    """What the rules need to know of one process."""
+    """The details of a process that are used to identify a caller."""
 
     pid: int
     ppid: int
     tty: str = ""
-    """Path of its controlling terminal, empty without one."""
+    """The path of the controlling terminal, or empty if there is none."""
     marks: tuple[str, ...] = ()
-    """The harness marks in the environment it was started with."""
+    """The variables in its initial environment that mark a harness."""
     session: int = 0
-    """Its session: the pid of the process that began it, as a pane's first one does; 0 when it cannot be told."""
+    """The pid of the session leader, such as a pane's first process, or 0 if unknown."""
     thread: str = ""
-    """What its harness calls the session that started it, by its environment."""
+    """The harness session id in its environment."""
     is_server: bool = False
-    """It works for several sessions of a harness: nothing that it inherited says for which one."""
+    """Whether it serves several harness sessions, so that its inherited state identifies none of them."""
     token: bytes = b""
-    """Of such a server: hash of the token in its environment, which is that of whoever happened to start it."""
+    """For a shared server, the hash of the token that it inherited from the session that started it."""
 
 
 ProcessTable = Callable[[int], Process | None]
-"""Looks one process up by pid; None when it is gone or cannot be read."""
+"""Looks up a process by pid. Returns None if it has exited or cannot be read."""
 
 
 class Caller(msgspec.Struct, frozen=True):
-    """The identity a request speaks for. With a `problem` it has none, and `hint` says how to get one."""
+    """The identity behind a request. If `problem` is set, the caller is unidentified and `hint` suggests a fix."""
 
     gid: str = ""
     name: str = ""
@@ -124,10 +130,14 @@ class Caller(msgspec.Struct, frozen=True):
     problem: str = ""
     hint: str = ""
     rule: str = ""
-    """Which rule decided: `process`, `session`, `token`, `terminal`; with a problem `away`, `mark`, `nobody` (the last
-    one, a token is required), or empty."""
+    """The rule that matched: `process`, `session`, `token` or `terminal`.
+
+    For an unidentified caller it is `away`, `mark`, `nobody` (a token is required) or empty.
+    """
     terminal_of: str = ""
-    """With the rule `away`: the agent whose terminal it calls from."""
+    """For the rule `away`, the name of the agent that owns the caller's terminal."""
+    uses_tools: bool = False
+    """Whether the request comes from an MCP tool, so that status text should name tools instead of commands."""
 
 
 _UNKNOWN_THREAD = Caller(
@@ -138,12 +148,12 @@ _UNKNOWN_THREAD = Caller(
 
 
 def hash_token(token: str) -> bytes:
-    """What is stored of a token: BLAKE2b-256. The token itself is 32 random bytes, so no salt is needed."""
+    """Hash a token for storage with BLAKE2b-256. Tokens are 32 random bytes, so no salt is needed."""
     return hashlib.blake2b(token.encode("utf-8", "surrogatepass"), digest_size=32).digest()
 
 
 class TokenUse:
-    """When each agent last showed its token, since this daemon's start: all there is to see of one without a place."""
+    """Records in memory when each agent last used its token, the only sign of life without a pane or process."""
 
     def __init__(self, now: Callable[[], float] = time.monotonic) -> None:
         self._now = now
@@ -153,15 +163,15 @@ class TokenUse:
         self._at[gid] = self._now()
 
     def idle_s(self, gid: str) -> float:
-        """Seconds since then; endless for one that never did."""
+        """Return the seconds since the token was last used, or infinity if it never was."""
         return self._now() - self._at.get(gid, float("-inf"))
 
 
 def lineage(pid: int, read: ProcessTable) -> tuple[Process, ...]:
-    """The process `pid` and its ancestors, nearest first; empty when it is gone. Reads, so may block."""
+    """Return the process `pid` and its ancestors, nearest first, or nothing if it has exited. May block."""
     found: list[Process] = []
     seen: set[int] = set()
-    while pid > 0 and pid not in seen and len(found) < _MOST_ANCESTORS:
+    while pid > 0 and pid not in seen and len(found) < _MAX_ANCESTORS:
         seen.add(pid)
         process = read(pid)
         if process is None:
@@ -172,12 +182,12 @@ def lineage(pid: int, read: ProcessTable) -> tuple[Process, ...]:
 
 
 class CallerRules:
-    """The rules with what they are judged by.
+    """Applies the identification rules to requests.
 
-    `entities` gives the entities of this host as they are now. `human` is the gid of the person; `operator_hash` is the
-    `hash_token` of the operator's token, empty when there is none; `extra_tokens` gives hashes of tokens that are not
-    stored with their agents. `uid` is the user this daemon runs as; `read` looks a process up; `uses` is told of every
-    agent's token shown.
+    `uid` is the daemon's user and `human` is the operator's gid. `entities` returns the current local entities, and
+    `read` looks up a process. `operator_hash` is the hash of the operator's token, or empty if there is none.
+    `extra_tokens` returns the hashes of tokens that are not stored with their agents. `uses` records every use of an
+    agent's token.
     """
 
     def __init__(
@@ -198,10 +208,10 @@ class CallerRules:
         self._operator_hash = operator_hash
         self._extra_tokens = extra_tokens
         self._read = read
-        self._registered = Registered()
+        self._index = AgentIndex()
 
     def lineage(self, pid: int) -> tuple[Process, ...]:
-        """The caller's process and its ancestors. May block: call it in a thread."""
+        """Return the caller's process and its ancestors. May block, so call it in a thread."""
         return lineage(pid, self._read)
 
     def decide(self, ancestors: tuple[Process, ...], uid: int, token: str) -> Caller:
@@ -222,31 +232,31 @@ class CallerRules:
             or _by_mark(ancestors)
             or self._by_terminal(ancestors)
             or Caller(
-                problem="no terminal and no token: nobody says who is calling",
+                problem="cannot identify the caller: it has no terminal and no token",
                 hint="at a terminal, `fleettrio token create --name ci` prints the FLEETTRIO_TOKEN to export here",
                 rule="nobody",
             )
         )
 
-    def _agents(self) -> Registered:
+    def _agents(self) -> AgentIndex:
         entities = tuple(self._entities())
-        if entities != self._registered.entities:
-            self._registered = Registered(entities)
-        return self._registered
+        if entities != self._index.entities:
+            self._index = AgentIndex(entities)
+        return self._index
 
-    def _by_token(self, token: str, agents: Registered) -> Caller | None:
+    def _by_token(self, token: str, agents: AgentIndex) -> Caller | None:
         if not token:
             return None
-        shown = hash_token(token)
-        if self._operator_hash and hmac.compare_digest(shown, self._operator_hash):
+        token_hash = hash_token(token)
+        if self._operator_hash and hmac.compare_digest(token_hash, self._operator_hash):
             return Caller(self._human, "human", True, rule="token")
-        entity = agents.of_token(shown) or agents.of_gid(self._extra_tokens().get(shown))
+        entity = agents.of_token(token_hash) or agents.of_gid(self._extra_tokens().get(token_hash))
         if entity is not None:
             self._uses.note(entity.gid)
             return Caller(entity.gid, entity.name, rule="token")
         return Caller(
             problem="the token in FLEETTRIO_TOKEN is not known here",
-            hint="unset FLEETTRIO_TOKEN, then `fleettrio attach --name NAME` gives a new one",
+            hint="unset FLEETTRIO_TOKEN, then get a new token with `fleettrio attach --name NAME`",
         )
 
     def _by_terminal(self, ancestors: tuple[Process, ...]) -> Caller | None:
@@ -255,7 +265,7 @@ class CallerRules:
         return None
 
 
-def _by_process(ancestors: tuple[Process, ...], agents: Registered) -> Caller | None:
+def _by_process(ancestors: tuple[Process, ...], agents: AgentIndex) -> Caller | None:
     for process in ancestors:
         for entity in agents.at(process.pid, process.tty):
             if entity.process == process.pid or is_terminal(entity.tty, entity.pid, process):
@@ -272,18 +282,18 @@ def _by_process(ancestors: tuple[Process, ...], agents: Registered) -> Caller | 
 
 
 def below_server(ancestors: tuple[Process, ...]) -> tuple[Process, ...]:
-    """The caller and its ancestors up to a server that a harness shares between sessions, without that."""
+    """Return the caller and its ancestors up to, but excluding, a server shared between harness sessions."""
     return tuple(itertools.takewhile(lambda process: not process.is_server, ancestors))
 
 
-def _by_thread(own: tuple[Process, ...], agents: Registered) -> Caller | None:
-    """By the session that the server itself started this for: the outermost process cannot have set its own."""
+def _by_thread(own: tuple[Process, ...], agents: AgentIndex) -> Caller | None:
+    """Identify the caller by the session id of the server's direct child, which only the server can have set."""
     entity = agents.of_session(own[-1].thread if own else "")
     return Caller(entity.gid, entity.name, rule="session") if entity else None
 
 
 def is_terminal(tty: str, pid: int, process: Process) -> bool:
-    """Whether `process` sits on the terminal `tty` in the session that the process `pid` began (0: in any)."""
+    """Return whether `process` runs on `tty` in the session led by `pid`. A `pid` of 0 matches any session."""
     return bool(tty) and process.tty == tty and (not pid or process.session in (0, pid))
 
 
@@ -291,8 +301,8 @@ def _by_mark(ancestors: tuple[Process, ...]) -> Caller | None:
     for process in ancestors:
         if process.marks:
             return Caller(
-                problem=f"an agent's harness started this ({process.marks[0]} in process {process.pid}), "
-                "and the agent is not attached",
+                problem=f"the caller was started by an agent's harness ({process.marks[0]} in process {process.pid}), "
+                "but that agent is not attached",
                 hint="fleettrio attach --name NAME",
                 rule="mark",
             )

@@ -1,1 +1,5 @@
-"""What harnesses tell by their hooks, and what they are told: a dialect each, one meaning."""
+"""Hook handling for harnesses, the programs that agents run in.
+
+`claude`, `codex` and `opencode` parse each harness's hook input into the common types in `events`. `handler` applies
+those events and returns queued messages as hook output.
+"""

@@ -1,4 +1,4 @@
-"""How Claude Code speaks with its hooks (seen with 2.1.332 and 2.1.197)."""
+"""Claude Code's hook input and output formats, as observed in 2.1.332 and 2.1.197."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from fleettrio.api.hooks.events import EventType, Fields, HookEvent
 
 __all__ = ("Claude",)
 
-_WHAT = {
+_EVENT_TYPES = {
     "SessionStart": EventType.SESSION_BEGAN,
     "UserPromptSubmit": EventType.PROMPT,
     "PreToolUse": EventType.AT_WORK,
@@ -21,14 +21,14 @@ _WHAT = {
     "StopFailure": EventType.FAILED,
     "SessionEnd": EventType.SESSION_OVER,
 }
-_NOTICES = {
+_NOTIFICATION_TYPES = {
     "permission_prompt": EventType.ASKS,
     "elicitation_dialog": EventType.ASKS,
     "idle_prompt": EventType.AT_REST,
 }
 
 Event = Literal["SessionStart", "UserPromptSubmit", "PreToolUse", "PostToolUse", "Stop"]
-_TAKING: dict[str, Event] = {event: event for event in get_args(Event)}
+_CONTEXT_EVENTS: dict[str, Event] = {event: event for event in get_args(Event)}
 
 
 class _Specific(msgspec.Struct, rename="camel", frozen=True):
@@ -37,12 +37,17 @@ class _Specific(msgspec.Struct, rename="camel", frozen=True):
 
 
 class _Output(msgspec.Struct, rename="camel", frozen=True):
-    """No `decision`: a stop goes on for context alone, and a reason would show the hook's command line to the model."""
+    """Hook output without a `decision`.
+
+    Context alone continues a stopping turn, and a reason would show the hook's command line to the model.
+    """
 
     hook_specific_output: _Specific
 
 
 class Claude:
+    """The `Dialect` for Claude Code."""
+
     name = "claude"
     queues = True
     begins_idle = True
@@ -50,13 +55,13 @@ class Claude:
     def read(self, data: bytes) -> HookEvent:
         fields = Fields.parse(data)
         event = fields.text("hook_event_name")
-        what = _WHAT.get(event, EventType.OTHER)
+        kind = _EVENT_TYPES.get(event, EventType.OTHER)
         if event == "Notification":
-            what = _NOTICES.get(fields.text("notification_type"), EventType.OTHER)
+            kind = _NOTIFICATION_TYPES.get(fields.text("notification_type"), EventType.OTHER)
         if event == "SessionStart" and fields.text("source") == "compact":
-            what = EventType.OTHER  # in the middle of a session that goes on
+            kind = EventType.OTHER  # compaction does not start a new session
         return HookEvent(
-            what=what,
+            what=kind,
             event=event,
             session=fields.text("session_id"),
             turn=fields.text("prompt_id"),
@@ -67,11 +72,11 @@ class Claude:
             is_within=bool(fields.text("agent_id")),
         )
 
-    def takes_context(self, told: HookEvent) -> bool:
-        return told.event in _TAKING
+    def takes_context(self, event: HookEvent) -> bool:
+        return event.event in _CONTEXT_EVENTS
 
-    def alters(self, told: HookEvent, text: str) -> bool:
+    def alters(self, event: HookEvent, text: str) -> bool:
         return False
 
-    def context(self, told: HookEvent, text: str) -> bytes:
-        return msgspec.json.encode(_Output(_Specific(_TAKING[told.event], text)))
+    def context(self, event: HookEvent, text: str) -> bytes:
+        return msgspec.json.encode(_Output(_Specific(_CONTEXT_EVENTS[event.event], text)))

@@ -1,4 +1,4 @@
-"""How Codex speaks with its hooks (seen with 0.171.0). One key that it does not know, and it drops the whole output."""
+"""Codex's hook input and output formats, as observed in 0.171.0. Codex discards output that has any unknown key."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from fleettrio.api.hooks.events import EventType, Fields, HookEvent
 
 __all__ = ("Codex",)
 
-_WHAT = {
+_EVENT_TYPES = {
     "SessionStart": EventType.SESSION_BEGAN,
     "UserPromptSubmit": EventType.PROMPT,
     "PreToolUse": EventType.AT_WORK,
@@ -23,7 +23,7 @@ _WHAT = {
 }
 
 Event = Literal["SessionStart", "UserPromptSubmit", "PreToolUse", "PostToolUse"]
-_TAKING: dict[str, Event] = {event: event for event in get_args(Event)}
+_CONTEXT_EVENTS: dict[str, Event] = {event: event for event in get_args(Event)}
 
 
 class _Specific(msgspec.Struct, rename="camel", frozen=True):
@@ -35,14 +35,16 @@ class _Output(msgspec.Struct, rename="camel", frozen=True):
     hook_specific_output: _Specific
 
 
-class _GoOn(msgspec.Struct, frozen=True):
-    """At a turn's end there is no context; the reason becomes the next thing the model is told."""
+class _Continue(msgspec.Struct, frozen=True):
+    """Output that continues a turn. A Stop hook cannot add context, so `reason` becomes the model's next input."""
 
     reason: str
     decision: Literal["block"] = "block"
 
 
 class Codex:
+    """The `Dialect` for Codex."""
+
     name = "codex"
     queues = False
     begins_idle = False
@@ -51,7 +53,7 @@ class Codex:
         fields = Fields.parse(data)
         event = fields.text("hook_event_name")
         return HookEvent(
-            what=_WHAT.get(event, EventType.OTHER),
+            what=_EVENT_TYPES.get(event, EventType.OTHER),
             event=event,
             session=fields.text("session_id"),
             turn=fields.text("turn_id"),
@@ -61,14 +63,14 @@ class Codex:
             is_within=bool(fields.text("agent_id")),
         )
 
-    def takes_context(self, told: HookEvent) -> bool:
-        return told.event in _TAKING or told.event == "Stop"
+    def takes_context(self, event: HookEvent) -> bool:
+        return event.event in _CONTEXT_EVENTS or event.event == "Stop"
 
-    def alters(self, told: HookEvent, text: str) -> bool:
+    def alters(self, event: HookEvent, text: str) -> bool:
         """Codex XML-escapes the reason of a Stop hook."""
-        return told.event == "Stop" and any(character in text for character in "<>&")
+        return event.event == "Stop" and any(character in text for character in "<>&")
 
-    def context(self, told: HookEvent, text: str) -> bytes:
-        if told.event == "Stop":
-            return msgspec.json.encode(_GoOn(text))
-        return msgspec.json.encode(_Output(_Specific(_TAKING[told.event], text)))
+    def context(self, event: HookEvent, text: str) -> bytes:
+        if event.event == "Stop":
+            return msgspec.json.encode(_Continue(text))
+        return msgspec.json.encode(_Output(_Specific(_CONTEXT_EVENTS[event.event], text)))

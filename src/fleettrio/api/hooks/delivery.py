@@ -1,7 +1,7 @@
-"""What an agent takes by a call of its own, for those who serve such calls: hooks, and the call that wakes it.
+"""Deliver messages through an agent's hooks, including the background hook that wakes an idle agent.
 
-The core decides what may land and marks it before anything is shown (`core.inbound.hook_delivery`); here it gets its frame. Polls of
-an agent go by `pull` and `confirm` (`api.messages.wait`), as those of any client.
+The core (`core.inbound.hook_delivery`) selects and marks the messages before any text is returned; this module frames
+them. An agent that polls uses `pull` and `confirm` (`api.messages.wait`) like any other client.
 """
 
 from __future__ import annotations
@@ -29,16 +29,16 @@ from fleettrio.transports.text.frame import reminder
 
 __all__ = ("Handed", "Handing")
 
-LOOK_S = 2.0
-"""A call that does not wait for messages waits so long at most for a look at the work tree."""
-_BETWEEN = 2
+DRIFT_CHECK_TIMEOUT_S = 2.0
+"""The longest that a non-waiting call waits for a worktree drift check."""
+_SEPARATOR_SIZE = 2
 """Characters between two messages."""
 
 log = get_logger("handing")
 
 
 class Handed(msgspec.Struct, frozen=True):
-    """One message for one agent, marked as handed out: it is never given again."""
+    """A message that is marked as being delivered to an agent. It is never returned a second time."""
 
     msg_id: MsgId
     short: str
@@ -48,6 +48,8 @@ class Handed(msgspec.Struct, frozen=True):
 
 
 class Handing:
+    """Fetches messages for hooks, and reports confirmations and turn ends to the core."""
+
     def __init__(self, executor: Executor) -> None:
         self._executor = executor
 
@@ -63,15 +65,18 @@ class Handing:
         patience: trio.CancelScope | None = None,
         takes_task: bool = True,
     ) -> list[Handed]:
-        """What may land in the agent `gid` now: at most `most` messages in about `room` characters; nothing there, wait
-        until `patience` ends. `via` is `hook`, or `rewake`: that one takes only while the agent is at rest.
+        """Return up to `limit` deliverable messages for `gid`, in about `budget` characters.
 
-        Each is committed `injecting` before this returns; what is not shown after all is `unconfirmed` (`seen`).
-        Cancelled before that nothing was taken; cancelled later, what was taken is `unconfirmed` at once.
+        If there are none, wait until `wait_scope` ends. `via` is `hook`, or `rewake`, which delivers only while the
+        agent is idle.
+
+        Each message is committed as `injecting` before this returns, and becomes `unconfirmed` unless `confirm` is
+        called for it. Cancellation before the commit takes nothing. After it, the messages become `unconfirmed`
+        immediately.
         """
         executor = self._executor
         call, wait = executor.calls.new(), patience is not None
-        asked = HookDeliveryRequested(
+        request = HookDeliveryRequested(
             call=call,
             session=connection.session,
             gid=gid,
@@ -82,8 +87,8 @@ class Handing:
             wait=wait,
             takes_task=takes_task,
         )
-        await executor.handle(asked)
-        offered = await result_within(executor, call, connection, patience or trio.move_on_after(LOOK_S))
+        await executor.handle(request)
+        offered = await result_within(executor, call, connection, patience or trio.move_on_after(DRIFT_CHECK_TIMEOUT_S))
         if offered is None:
             return []
         assert isinstance(offered, Offered)
@@ -91,18 +96,20 @@ class Handing:
             return await self._framed(offered.keys, room)
 
     async def seen(self, gid: Gid, *, nonces: Iterable[str], turn: str = "") -> None:
-        """The agent shows that it has what was delivered with these nonces. Evidence that comes late counts, too."""
+        """Record that the agent received the messages with these nonces. Late confirmations also count."""
         if ids := self._executor.nonces.delivered(nonces, gid):
             await self._executor.handle(HookDeliveryObserved(gid, ids, turn))
 
-    async def turn_ended(self, gid: Gid, words: bytes | None, how: str, turn: str = "") -> None:
-        """The turn of this agent is over: `words` and `how` as in `core.model.events.TurnEnded`. First of all that its last
-        hook says: what it took by calls is known to be in it by then, and what it takes next belongs to the next turn.
+    async def turn_ended(self, gid: Gid, output: bytes | None, how: str, turn: str = "") -> None:
+        """Report the end of a turn, with the agent's final output (see `core.model.events.TurnEnded`).
+
+        Call this before the turn's last hook fetches messages. Those fetched so far belong to this turn, and later ones
+        to the next.
         """
-        await self._executor.handle(turn_ended(gid, words, how, self._executor, turn))
+        await self._executor.handle(turn_ended(gid, output, how, self._executor, turn))
 
     async def nag(self, gid: Gid) -> str:
-        """What to say to an agent whose turn is about to end without an answer that it owes; empty: let it end."""
+        """Return a reminder of the agent's unanswered messages, or an empty string if its turn may end."""
         executor = self._executor
         call = executor.calls.new()
         await executor.handle(ReplyReminderRequested(call, gid))
@@ -115,16 +122,16 @@ class Handing:
         nonce = self._executor.nonces.draw(row.msg_id, row.gid)
         return reminder(short, sender, nonce, interface_of(row.gid, self._executor))
 
-    async def _framed(self, keys: Sequence[Key], room: int) -> list[Handed]:
-        """All of them, each cut to what those before it left."""
-        handed: list[Handed] = []
+    async def _framed(self, keys: Sequence[Key], budget: int) -> list[Handed]:
+        """Frame every message, truncating each to the space that the earlier ones left."""
+        messages: list[Handed] = []
         rows = [row for row in await self._executor.store.known(keys) if row is not None]
         for number, row in enumerate(rows, 1):
             try:
-                text = await framed(row, self._executor, max(0, room - FRAME_ROOM * (len(rows) - number)))
-            except StoreError as error:  # it stays marked: nobody sees it, and it is told as unconfirmed
-                log.error("not handed out", msg_id=row.msg_id, reason=str(error))
+                text = await framed(row, self._executor, max(0, budget - FRAME_ROOM * (len(rows) - number)))
+            except StoreError as error:  # the message stays marked and will be reported as unconfirmed
+                log.error("cannot load message for hook delivery", msg_id=row.msg_id, reason=str(error))
                 continue
-            room -= len(text.framed.encode()) + _BETWEEN
-            handed.append(Handed(row.msg_id, short_id(row.msg_id), text.nonce, text, row))
-        return handed
+            budget -= len(text.framed.encode()) + _SEPARATOR_SIZE
+            messages.append(Handed(row.msg_id, short_id(row.msg_id), text.nonce, text, row))
+        return messages

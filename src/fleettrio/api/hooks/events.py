@@ -1,7 +1,7 @@
-"""What a hook told, in words that all harnesses share, and what a dialect is.
+"""Harness-independent hook events, and the `Dialect` protocol that parses them.
 
-A field that a newer harness adds is passed over; one that is missing or of another type is as if it were not there.
-What goes out is built from types that hold nothing but what that harness takes at that event.
+Input is parsed leniently: unknown fields are ignored, and a field of the wrong type counts as missing. Output is built
+from types that contain only the keys that the harness accepts for that event.
 """
 
 from __future__ import annotations
@@ -17,55 +17,57 @@ __all__ = ("Dialect", "EventType", "Fields", "HookEvent", "Unreadable")
 
 
 class EventType(enum.StrEnum):
-    """What happened."""
+    """The kinds of hook event."""
 
     SESSION_BEGAN = "session-began"
     PROMPT = "prompt"
     AT_WORK = "at-work"
-    """In the middle of a turn: a tool was, or will be, used."""
+    """The agent is about to use a tool, or has just used one."""
     ASKS = "asks"
-    """It waits for a person: a permission prompt, a dialog."""
+    """The agent is waiting for the user at a permission prompt or dialog."""
     TURN_OVER = "turn-over"
     INTERRUPTED = "interrupted"
     FAILED = "failed"
-    """The turn ended in an error of the harness or its model."""
+    """The turn ended with a harness or model error."""
     AT_REST = "at-rest"
     SESSION_OVER = "session-over"
     OTHER = "other"
 
 
 class Unreadable(Exception):
-    """What the hook was given is no object in JSON."""
+    """The hook input is not a JSON object."""
 
 
 class HookEvent(msgspec.Struct, frozen=True, kw_only=True):
+    """A parsed hook event."""
+
     what: EventType
     event: str
-    """The harness's own name for it."""
+    """The harness's own name for the event."""
     session: str = ""
     turn: str = ""
     """Id of the prompt or turn; empty when the harness gives none."""
     prompt: str = ""
     words: str | None = None
-    """The last thing the agent said in its turn."""
+    """The agent's final output in this turn."""
     transcript: str = ""
     api: str = ""
     """URL of the harness's own server."""
     is_clear: bool = False
-    """A session that ends only to begin anew in the same program."""
+    """Whether the session is ending only to be replaced by a new one in the same process."""
     is_within: bool = False
-    """Of a helper that the agent started in its own session: its events are not the agent's."""
+    """Whether the event comes from a subagent rather than from the agent itself."""
 
 
 class Fields:
-    """An object of JSON, read leniently."""
+    """Lenient access to the fields of a JSON object."""
 
     def __init__(self, values: Mapping[str, Any]) -> None:
         self._values = values
 
     @classmethod
     def parse(cls, data: bytes) -> Fields:
-        """Raises `Unreadable`."""
+        """Parse a JSON object. Raises `Unreadable` for any other input."""
         try:
             values = json.loads(data.decode("utf-8", "replace"))
         except (ValueError, RecursionError) as problem:
@@ -78,28 +80,28 @@ class Fields:
         return self.text_or_none(name) or ""
 
     def text_or_none(self, name: str) -> str | None:
-        """Lone surrogates become question marks: no text of ours has any."""
+        """Return a string field, or None. Lone surrogates become question marks, so the text is valid UTF-8."""
         value = self._values.get(name)
         return value.encode("utf-8", "replace").decode() if isinstance(value, str) else None
 
 
 class Dialect(Protocol):
-    """How one harness speaks with its hooks."""
+    """The hook input and output formats of one harness."""
 
     name: str
     queues: bool
-    """Its prompt hook runs when a prompt is queued, too: a person may take that back."""
+    """Whether the prompt hook also runs for a queued prompt, which the user may still withdraw."""
     begins_idle: bool
-    """A session begins before its first prompt; False: with it."""
+    """Whether a session starts before its first prompt, rather than with it."""
 
     def read(self, data: bytes) -> HookEvent:
-        """What the hook was given. Raises `Unreadable`."""
+        """Parse hook input. Raises `Unreadable` unless it is a JSON object."""
 
-    def takes_context(self, told: HookEvent) -> bool:
-        """Whether something can be put in at this event."""
+    def takes_context(self, event: HookEvent) -> bool:
+        """Return whether the hook's output can add text to the model's context at this event."""
 
-    def alters(self, told: HookEvent, text: str) -> bool:
-        """Whether the harness would change `text` on its way to the model."""
+    def alters(self, event: HookEvent, text: str) -> bool:
+        """Return whether the harness would change `text` on its way to the model."""
 
-    def context(self, told: HookEvent, text: str) -> bytes:
-        """What the hook prints so that the agent gets `text`; at a turn's end it goes on with it."""
+    def context(self, event: HookEvent, text: str) -> bytes:
+        """Encode the hook output that passes `text` to the agent. At the end of a turn, this continues the turn."""

@@ -1,17 +1,15 @@
-"""A harness's hook called: what happened goes to the core, what may land is handed out. Rules:
+"""Handle hook calls: report each event to the core and return deliverable messages as the hook's output.
 
-1. Which agent it is for is decided by the caller rules (`api.server.sessions`). For a session that nobody attached nothing
-   happens and nothing is said.
-2. Nothing that a hook is given makes it fail: what cannot be read is logged, counted and answered with nothing.
-3. Told twice, it happened once, and is answered once.
-4. The operator's prompt takes queued messages; a turn's end and a tool result take those whose `when` allows it. A
-   session's start takes nothing, nor does a prompt that is only queued: the operator may withdraw it.
-5. A turn goes on for us at most `GOES_ON` times, for new messages only.
-6. `live` decides which turn an event belongs to and what it proves. Output for a prompt can be lost with that prompt,
-   so it is looked up in the transcript (`evidence`). Saved events (`spool`) are applied before newer ones.
-7. No text of ours names a command line or a token: the harness shows both to the model where it can.
-
-A hook that runs twice for one event says it twice: the same words of the same session within a moment are one.
+1. `api.server.sessions` determines the agent. Hooks of unattached sessions have no effect and no output.
+2. No input makes a hook fail. Unreadable input is logged, counted and gets an empty response.
+3. A hook may run twice for one event. Identical input within `DUPLICATE_WINDOW_S` is applied and answered once.
+4. An operator's prompt delivers queued messages; a turn end or tool result delivers those whose `when` allows it. A
+   session start delivers nothing, nor does a queued prompt, which the operator may withdraw.
+5. A turn is continued at most `MAX_CONTINUATIONS` times, and only for new messages.
+6. `api.hooks.turn_tracker` assigns events to turns and decides which deliveries they confirm. Output for a prompt can
+   be lost with that prompt, so `api.hooks.transcript` verifies it. Saved events (`api.hooks.spool`) are applied before
+   newer ones.
+7. Output never contains the hook's command line or a token, because the harness may show it to the model.
 """
 
 from __future__ import annotations
@@ -51,16 +49,16 @@ from fleettrio.transports.base import AgentState
 from fleettrio.transports.nonces import nonces_in, short_ids_in
 from fleettrio.transports.session_files import find_status_file
 
-__all__ = ("DIALECTS", "ROOM", "Hooks", "Once")
+__all__ = ("DIALECTS", "MAX_CONTEXT_CHARS", "Hooks", "Once")
 
-MOMENT_S = 1.0
-"""Two hooks of one event run side by side, and no turn of a model is as short as that."""
+DUPLICATE_WINDOW_S = 1.0
+"""Duplicate hooks run concurrently, and no model turn is this short."""
 MAX_RECENT_EVENTS = 1024
 
-ROOM = 9_000
-"""Characters of context. From 10 000 on Claude Code shows the beginning only, and Codex cuts the middle out."""
-MOST = 20
-GOES_ON = 4
+MAX_CONTEXT_CHARS = 9_000
+"""From 10,000 characters, Claude Code shows only the beginning of the context and Codex cuts out the middle."""
+MAX_MESSAGES = 20
+MAX_CONTINUATIONS = 4
 REPLAY_S = 1.0
 APPLY_LIMIT_S = 30.0
 TOOLS_POLL_S, SCREEN_POLL_S = 0.1, 1.0
@@ -85,36 +83,38 @@ _STATES = {
 }
 _NOTHING = schema.HookAnswer()
 _SAVED = Connection(pid=0, uid=-1)
-"""Stands for the connection of a hook that has exited."""
+"""A placeholder connection for spooled events, whose hook has already exited."""
 
 log = get_logger("hooks")
 
 
 class Once:
+    """Detects hooks that run twice for the same event."""
+
     def __init__(self) -> None:
-        self._heard: OrderedDict[bytes, float] = OrderedDict()
+        self._seen: OrderedDict[bytes, float] = OrderedDict()
 
     def is_repeat(self, gid: Gid, data: bytes, now_s: float) -> bool:
-        """True when `data` was told of `gid` a moment ago; from the first time on it counts as told."""
+        """Record a hook input, and return whether `gid` sent the same input within `DUPLICATE_WINDOW_S`."""
         key = hashlib.blake2b(data, digest_size=16, key=gid.encode()[:64]).digest()
-        at = self._heard.get(key)
-        if at is not None and abs(now_s - at) < MOMENT_S:
+        at = self._seen.get(key)
+        if at is not None and abs(now_s - at) < DUPLICATE_WINDOW_S:
             return True
-        self._heard[key] = now_s
-        self._heard.move_to_end(key)
-        while len(self._heard) > MAX_RECENT_EVENTS:
-            self._heard.popitem(last=False)
+        self._seen[key] = now_s
+        self._seen.move_to_end(key)
+        while len(self._seen) > MAX_RECENT_EVENTS:
+            self._seen.popitem(last=False)
         return False
 
 
 @dataclasses.dataclass(slots=True)
 class _Agent:
-    live: TurnTracker
-    introduced: str
-    """The session that has had the start-up digest."""
+    turns: TurnTracker
+    digest_session: str
+    """The session that has received the start-up digest."""
     lock: trio.Lock = dataclasses.field(default_factory=trio.Lock)
-    went_on: int = 0
-    """How often its turn was continued since the last prompt."""
+    continuations: int = 0
+    """The number of times the turn was continued since the last prompt."""
     transcript: str = ""
     status_file: Path | None = None
 
@@ -122,7 +122,7 @@ class _Agent:
 @dataclasses.dataclass(frozen=True, slots=True)
 class _Call:
     entity: Entity
-    told: HookEvent
+    event: HookEvent
     dialect: Dialect
     connection: Connection
     program: int
@@ -131,25 +131,32 @@ class _Call:
 
     @property
     def takes_context(self) -> bool:
-        return self.connection is not _SAVED and self.dialect.takes_context(self.told)
+        return self.connection is not _SAVED and self.dialect.takes_context(self.event)
 
 
 class Hooks:
+    """Handlers for `hook` and `hook.wait`."""
+
     def __init__(
-        self, executor: Executor, sessions: Sessions, evidence: Evidence, digests: Digests, spool: Spool | None = None
+        self,
+        executor: Executor,
+        sessions: Sessions,
+        transcripts: Evidence,
+        digests: Digests,
+        spool: Spool | None = None,
     ) -> None:
         self._executor = executor
         self._sessions = sessions
-        self._handing = evidence.handing
-        self._evidence = evidence
+        self._deliverer = transcripts.handing
+        self._transcripts = transcripts
         self._digests = digests
         self._spool = spool
         self._replaying = trio.Lock()
         self._agents: dict[Gid, _Agent] = {}
-        self._once = Once()
+        self._duplicates = Once()
         self._waiting: dict[Gid, trio.CancelScope] = {}
         self.last_seen: dict[str, WallMs] = {}
-        """Harness → when one of its hooks last called for an agent."""
+        """The time of each harness's latest hook call for an attached agent."""
 
     def methods(self) -> dict[str, Handler]:
         return {"hook": self.hook, "hook.wait": self.wait}
@@ -168,34 +175,42 @@ class Hooks:
             await self._replay()
 
     async def wait(self, params: schema.Hook, caller: Caller, connection: Connection) -> schema.HookAnswer:
-        """Wait until something wakes the agent. The newest call of an agent waits; an older one ends with what it has
-        by then, mostly nothing."""
+        """Wait for messages that should wake the agent.
+
+        Only an agent's newest call keeps waiting. An older call returns any messages that it has already taken.
+        """
         call = self._identify(params, caller, connection)
-        if call is None or call.told.is_within:
+        if call is None or call.event.is_within:
             return _NOTHING
-        gid, sightings = call.entity.gid, self._executor.agent_states
-        sightings.called(gid)
+        gid, agent_states = call.entity.gid, self._executor.agent_states
+        agent_states.called(gid)
         if before := self._waiting.get(gid):
             before.cancel()
         # opencode does not report which session is on the screen, so typing is safer while that is recognised.
         is_fallback = call.dialect.name == "opencode"
-        handed: list[Handed] = []
-        self._waiting[gid] = patience = trio.CancelScope()
+        messages: list[Handed] = []
+        self._waiting[gid] = scope = trio.CancelScope()
         try:
-            while not handed and self._waiting.get(gid) is patience:
-                self._waiting[gid] = patience = trio.move_on_after(SCREEN_POLL_S) if is_fallback else trio.CancelScope()
-                if is_fallback and gid not in sightings.screen_problems:
+            while not messages and self._waiting.get(gid) is scope:
+                self._waiting[gid] = scope = trio.move_on_after(SCREEN_POLL_S) if is_fallback else trio.CancelScope()
+                if is_fallback and gid not in agent_states.screen_problems:
                     await trio.sleep(SCREEN_POLL_S)
                 elif awaits_tools(gid, self._executor, lead_s=3 * TOOLS_POLL_S):  # ahead of typing
                     await trio.sleep(TOOLS_POLL_S)
                 else:
-                    handed = await self._handing.take(
-                        gid, whens=ALL_WHENS, room=ROOM, most=MOST, via=REWAKE, connection=connection, patience=patience
+                    messages = await self._deliverer.take(
+                        gid,
+                        whens=ALL_WHENS,
+                        room=MAX_CONTEXT_CHARS,
+                        most=MAX_MESSAGES,
+                        via=REWAKE,
+                        connection=connection,
+                        patience=scope,
                     )
         finally:
-            if self._waiting.get(gid) is patience:
+            if self._waiting.get(gid) is scope:
                 del self._waiting[gid]
-        return schema.HookAnswer(stderr=_joined(handed).encode(), code=2) if handed else _NOTHING
+        return schema.HookAnswer(stderr=_joined(messages).encode(), code=2) if messages else _NOTHING
 
     async def _replay(self) -> None:
         async with self._replaying:
@@ -215,20 +230,20 @@ class Hooks:
             COUNTERS.count("hook-unreadable", "harness")
             return None
         try:
-            told = dialect.read(params.input)
+            event = dialect.read(params.input)
         except Unreadable as problem:
             log.warning("hook cannot be read", harness=dialect.name, reason=str(problem)[:200])
             COUNTERS.count("hook-unreadable", dialect.name)
             return None
         program, ancestors = _number(params.env, b"CLAUDE_PID"), connection.ancestors
         entity = self._sessions.entity_of(
-            caller, connection, harness=dialect.name, session=told.session, program=program
+            caller, connection, harness=dialect.name, session=event.session, program=program
         )
         if entity is None and (connection is _SAVED or below_server(ancestors) != ancestors):
-            entity = self._sessions.recipient_of(told.prompt, dialect.name)
+            entity = self._sessions.recipient_of(event.prompt, dialect.name)
         COUNTERS.count("hook" if entity else "hook-dormant", dialect.name)
         at = min(_number(params.env, b"STAMP") / 1e9 or float("inf"), time.monotonic())
-        return _Call(entity, told, dialect, connection, program, at) if entity else None
+        return _Call(entity, event, dialect, connection, program, at) if entity else None
 
     async def _handle(self, params: schema.Hook, caller: Caller, connection: Connection) -> schema.HookAnswer:
         call = self._identify(params, caller, connection)
@@ -240,10 +255,10 @@ class Hooks:
             self._agents[entity.gid] = _Agent(TurnTracker(entity.gid, entity.session, turn), entity.session)
         agent = self._agents[entity.gid]
         async with agent.lock:
-            if self._once.is_repeat(entity.gid, params.input, call.at):
+            if self._duplicates.is_repeat(entity.gid, params.input, call.at):
                 COUNTERS.count("hook-repeated", dialect.name)
                 if connection is _SAVED:
-                    agent.live.output_lost()
+                    agent.turns.output_lost()
                 return _NOTHING
             self.last_seen[dialect.name] = self._executor.clock.now().wall
             text = ""
@@ -251,57 +266,59 @@ class Hooks:
             with trio.CancelScope(shield=True, deadline=trio.current_time() + APPLY_LIMIT_S):
                 try:
                     text = await self._apply(call, agent)
-                except FleetTrioError as problem:  # whoever waits for this hook is a person at a prompt
-                    log.error("hook", agent=entity.name, hook_event=call.told.event, reason=str(problem))
+                except FleetTrioError as problem:  # never fail the hook: a user is waiting at the prompt
+                    log.error("hook", agent=entity.name, hook_event=call.event.event, reason=str(problem))
                     COUNTERS.count("hook-failed", dialect.name)
-        return schema.HookAnswer(dialect.context(call.told, text)) if text else _NOTHING
+        return schema.HookAnswer(dialect.context(call.event, text)) if text else _NOTHING
 
     # --- events
 
     async def _apply(self, call: _Call, agent: _Agent) -> str:
         """Report the event to the core and return the text for the agent, if any."""
-        gid, told = call.entity.gid, call.told
-        if told.is_within:
-            if told.what is EventType.ASKS:  # a subagent's dialog blocks the whole agent
+        gid, event = call.entity.gid, call.event
+        if event.is_within:
+            if event.what is EventType.ASKS:  # a subagent's dialog blocks the whole agent
                 await self._report(call, EventType.ASKS)
             return ""
-        ids = self._messages_in(told.prompt, gid)
-        step = agent.live.observe(told, call.at, ids, queues=call.dialect.queues, mid_turn=self._is_mid_turn(call, ids))
+        ids = self._messages_in(event.prompt, gid)
+        step = agent.turns.observe(
+            event, call.at, ids, queues=call.dialect.queues, mid_turn=self._is_mid_turn(call, ids)
+        )
         if step.is_late:
             await self._executor.handle(*step.events)
-            self._executor.echoes.heard(told.prompt)
+            self._executor.echoes.heard(event.prompt)
             await self._end_turn(gid, step)
             return ""
-        if told.what in (EventType.PROMPT, EventType.AT_WORK, EventType.ASKS) and not step.is_queued:
-            await self._report(call, told.what)  # first, so that the evidence releases no further message
+        if event.what in (EventType.PROMPT, EventType.AT_WORK, EventType.ASKS) and not step.is_queued:
+            await self._report(call, event.what)  # first, so that the confirmation releases no further message
         await self._executor.handle(*step.events)
-        self._executor.echoes.heard(told.prompt)
+        self._executor.echoes.heard(event.prompt)
         await self._follow(call, agent)
-        if told.what in (EventType.AT_WORK, EventType.TURN_OVER):
+        if event.what in (EventType.AT_WORK, EventType.TURN_OVER):
             await self._sessions.confirm_tool_results(gid)
         return await self._respond(call, agent, step)
 
     async def _respond(self, call: _Call, agent: _Agent, step: Step) -> str:
-        gid, told = call.entity.gid, call.told
-        match told.what:
+        gid, event = call.entity.gid, call.event
+        match event.what:
             case EventType.SESSION_BEGAN:
                 if call.dialect.begins_idle:
-                    await self._report(call, told.what)
-                agent.introduced = ""
+                    await self._report(call, event.what)
+                agent.digest_session = ""
                 return await self._digest(call, agent)
             case EventType.PROMPT if not step.is_queued and call.takes_context:
-                agent.went_on = 0
+                agent.continuations = 0
                 notes = await self._digest(call, agent) or await self._digests.framed_failures(gid)
-                return await self._context(call, agent, step, notes[: ROOM // 2])
+                return await self._context(call, agent, step, notes[: MAX_CONTEXT_CHARS // 2])
             case EventType.AT_WORK if call.takes_context:
                 return await self._context(call, agent, step)
             case EventType.TURN_OVER | EventType.INTERRUPTED | EventType.FAILED:
-                return await self._turn_over(call, agent, step)
+                return await self._on_turn_end(call, agent, step)
             case EventType.AT_REST:
-                await self._report(call, told.what)
+                await self._report(call, event.what)
             # Codex and opencode also end sessions while they keep running; their terminal shows when they exit.
-            case EventType.SESSION_OVER if not told.is_clear and (call.dialect.begins_idle or not call.entity.pid):
-                await self._report(call, told.what)
+            case EventType.SESSION_OVER if not event.is_clear and (call.dialect.begins_idle or not call.entity.pid):
+                await self._report(call, event.what)
         return ""
 
     def _messages_in(self, prompt: str, gid: Gid) -> tuple[MsgId, ...]:
@@ -313,7 +330,7 @@ class Hooks:
     def _is_mid_turn(self, call: _Call, ids: tuple[MsgId, ...]) -> bool:
         """Judge by the agent's state where the turn id cannot tell: there is none, or the turn's start was missed."""
         gid, executor = call.entity.gid, self._executor
-        if not call.told.turn:
+        if not call.event.turn:
             return executor.agent_states.of_harness(gid) is AgentState.WORKING
         row = executor.gateway.being_injected(gid)
         is_working = call.entity.status == "working" and executor.agent_states.of_harness(gid) is None
@@ -321,78 +338,79 @@ class Hooks:
 
     async def _follow(self, call: _Call, agent: _Agent) -> None:
         """Record the agent's current session and the file that holds its state."""
-        entity, told = call.entity, call.told
-        if told.session not in ("", entity.session) or told.api not in ("", entity.api):
-            await self._sessions.note(entity.gid, session=told.session, api=told.api)
+        entity, event = call.entity, call.event
+        if event.session not in ("", entity.session) or event.api not in ("", entity.api):
+            await self._sessions.note(entity.gid, session=event.session, api=event.api)
         self._watch_sessions()
         if call.dialect.name == "codex":
-            file = Path(told.transcript) if told.transcript else None
-        elif told.transcript != agent.transcript or agent.status_file is None or told.what is EventType.SESSION_BEGAN:
+            file = Path(event.transcript) if event.transcript else None
+        elif event.transcript != agent.transcript or agent.status_file is None or event.what is EventType.SESSION_BEGAN:
             pids = (entity.process, *(process.pid for process in call.connection.ancestors))
-            file = await trio.to_thread.run_sync(find_status_file, told.transcript, call.program, pids)
-            agent.transcript, agent.status_file = told.transcript, file
+            file = await trio.to_thread.run_sync(find_status_file, event.transcript, call.program, pids)
+            agent.transcript, agent.status_file = event.transcript, file
         else:
             return
-        self._executor.agent_states.follow(entity.gid, told.session, file)
+        self._executor.agent_states.follow(entity.gid, event.session, file)
 
     async def _digest(self, call: _Call, agent: _Agent) -> str:
         """Return the start-up digest at the first event of a session that can carry it."""
-        was_missed = call.entity.harness and agent.introduced != call.told.session
-        if not (call.told.what is EventType.SESSION_BEGAN or was_missed) or not call.takes_context:
+        was_missed = call.entity.harness and agent.digest_session != call.event.session
+        if not (call.event.what is EventType.SESSION_BEGAN or was_missed) or not call.takes_context:
             return ""
-        agent.introduced = call.told.session
+        agent.digest_session = call.event.session
         return await self._digests.digest_of(call.entity.gid)
 
-    async def _turn_over(self, call: _Call, agent: _Agent, step: Step) -> str:
+    async def _on_turn_end(self, call: _Call, agent: _Agent, step: Step) -> str:
         """Settle the turn's tasks, then continue it with the next message that may be delivered here."""
-        gid, may_go_on = call.entity.gid, agent.went_on < GOES_ON and call.takes_context
-        await self._evidence.search(gid)
-        text = await self._handing.nag(gid) if may_go_on else ""
+        gid, may_continue = call.entity.gid, agent.continuations < MAX_CONTINUATIONS and call.takes_context
+        await self._transcripts.search(gid)
+        text = await self._deliverer.nag(gid) if may_continue else ""
         if not text:
             await self._end_turn(gid, step)
-            text = await self._context(call, agent, step) if may_go_on else ""
+            text = await self._context(call, agent, step) if may_continue else ""
         if text:
-            agent.went_on += 1
+            agent.continuations += 1
             await self._executor.handle(TurnSeen(gid, step.turn))
-        await self._report(call, EventType.AT_WORK if text or agent.live.has_queued else call.told.what)
+        await self._report(call, EventType.AT_WORK if text or agent.turns.has_queued else call.event.what)
         return text
 
     async def _end_turn(self, gid: Gid, step: Step) -> None:
         if end := step.end:
-            await self._handing.turn_ended(gid, end.words.encode() if end.words else None, ENDS[end.what], step.turn)
+            await self._deliverer.turn_ended(gid, end.words.encode() if end.words else None, ENDS[end.what], step.turn)
 
     async def _context(self, call: _Call, agent: _Agent, step: Step, notes: str = "") -> str:
         """Take and frame the messages that may be delivered at this event, after `notes`."""
-        gid, told = call.entity.gid, call.told
-        handed = await self._handing.take(
+        gid, event = call.entity.gid, call.event
+        messages = await self._deliverer.take(
             gid,
-            whens=_WHENS[told.what],
-            room=ROOM - len(notes),
-            most=MOST,
+            whens=_WHENS[event.what],
+            room=MAX_CONTEXT_CHARS - len(notes),
+            most=MAX_MESSAGES,
             via="hook",
             connection=call.connection,
-            takes_task=told.what is not EventType.PROMPT or is_typed(told.prompt),
+            takes_task=event.what is not EventType.PROMPT or is_typed(event.prompt),
         )
-        if handed and told.transcript:
-            self._evidence.look_for(gid, told.transcript, [one.nonce for one in handed], step.turn)
-        if agent.status_file is None or told.what is not EventType.PROMPT:
-            agent.live.returned(one.msg_id for one in handed)
+        if messages and event.transcript:
+            self._transcripts.look_for(gid, event.transcript, [message.nonce for message in messages], step.turn)
+        if agent.status_file is None or event.what is not EventType.PROMPT:
+            agent.turns.returned(message.msg_id for message in messages)
         texts = [
-            one.text.tagged_notice if call.dialect.alters(told, one.text.framed) else one.text.framed for one in handed
+            message.text.tagged_notice if call.dialect.alters(event, message.text.framed) else message.text.framed
+            for message in messages
         ]
         return "\n\n".join(filter(None, (notes, *texts)))
 
-    async def _report(self, call: _Call, what: EventType) -> None:
+    async def _report(self, call: _Call, kind: EventType) -> None:
         """Record the agent's state, for the core and for the transports."""
-        gid, state = call.entity.gid, _STATES[what]
+        gid, state = call.entity.gid, _STATES[kind]
         age_ms = round((time.monotonic() - call.at) * 1000) if call.connection is _SAVED else 0
         self._executor.agent_states.told(gid, state, WallMs(self._executor.clock.now().wall - age_ms))
         status = "away" if state is AgentState.GONE else str(state)
         await self._executor.handle(AgentSeen(gid, status, looked=True))
 
 
-def _joined(handed: list[Handed]) -> str:
-    return "\n\n".join(one.text.framed for one in handed)
+def _joined(messages: list[Handed]) -> str:
+    return "\n\n".join(message.text.framed for message in messages)
 
 
 def _number(env: bytes, variable: bytes) -> int:

@@ -1,4 +1,4 @@
-"""How our plugin in opencode speaks (`integrations/harnesses/opencode_plugin.js`)."""
+"""The input and output formats of the opencode plugin (`integrations/harnesses/opencode_plugin.js`)."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from fleettrio.api.hooks.events import EventType, Fields, HookEvent
 
 __all__ = ("OpenCode",)
 
-_WHAT = {
+_EVENT_TYPES = {
     "plugin.started": EventType.OTHER,
     "session.created": EventType.SESSION_BEGAN,
     "chat.message": EventType.PROMPT,
@@ -29,6 +29,8 @@ class _Output(msgspec.Struct, frozen=True):
 
 
 class OpenCode:
+    """The `Dialect` for opencode."""
+
     name = "opencode"
     queues = False
     begins_idle = False
@@ -37,7 +39,7 @@ class OpenCode:
         fields = Fields.parse(data)
         event = fields.text("event")
         return HookEvent(
-            what=_WHAT.get(event, EventType.OTHER),
+            what=_EVENT_TYPES.get(event, EventType.OTHER),
             event=event,
             session=fields.text("session"),
             turn=fields.text("message"),
@@ -47,11 +49,11 @@ class OpenCode:
             is_within=bool(fields.text("parent")),
         )
 
-    def takes_context(self, told: HookEvent) -> bool:
-        return told.what is EventType.PROMPT
+    def takes_context(self, event: HookEvent) -> bool:
+        return event.what is EventType.PROMPT
 
-    def alters(self, told: HookEvent, text: str) -> bool:
+    def alters(self, event: HookEvent, text: str) -> bool:
         return False
 
-    def context(self, told: HookEvent, text: str) -> bytes:
+    def context(self, event: HookEvent, text: str) -> bytes:
         return msgspec.json.encode(_Output(text))

@@ -25,6 +25,8 @@ log = get_logger("hooks")
 
 
 class Spool:
+    """The directory of saved hook events."""
+
     def __init__(self, folder: Path) -> None:
         self._folder = folder
         self._sessions: set[str] | None = None

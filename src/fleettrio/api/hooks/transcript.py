@@ -1,7 +1,7 @@
-"""Looks for what hooks handed out in the transcript of its session: what stands there went into the model.
+"""Confirm hook deliveries by finding their nonces in the session transcript.
 
-A prompt that another hook stops, or that its person takes back, loses the context that was printed for it, and nothing
-says so; the transcript has only what went in.
+If another hook blocks a prompt or the user withdraws it, the context added for that prompt is silently lost. The
+transcript records only the text that reached the model.
 """
 
 from __future__ import annotations
@@ -19,12 +19,12 @@ from fleettrio.transports.session_files import read_tail
 
 __all__ = ("Evidence", "run_evidence")
 
-WAITING = 256
-BOUND_S = 30.0
-"""Evidence that comes late still counts; later than that the next hook tells."""
-LOOK_S = 0.25
-TAIL = 1024 * 1024
-"""Bytes at the end of a transcript that are looked at."""
+MAX_SEARCHES = 256
+SEARCH_TIMEOUT_S = 30.0
+"""How long to keep searching. After that, confirmation is left to the next hook."""
+POLL_S = 0.25
+TAIL_BYTES = 1024 * 1024
+"""The number of bytes to search at the end of a transcript."""
 
 log = get_logger("hooks")
 
@@ -39,18 +39,18 @@ class _Search:
 
 
 class Evidence:
-    """What is looked for. Full, it takes nothing more: then the next hook tells."""
+    """A bounded list of pending transcript searches. When it is full, confirmation is left to the next hook."""
 
-    def __init__(self, handing: Handing) -> None:
-        self.handing = handing
+    def __init__(self, deliverer: Handing) -> None:
+        self.handing = deliverer
         self._searches: list[_Search] = []
         self._added = trio.Event()
 
     def look_for(self, gid: Gid, transcript: str, nonces: Iterable[str], turn: str) -> None:
-        if len(self._searches) >= WAITING:
-            log.warning("too many transcripts to look at", gid=gid)
+        if len(self._searches) >= MAX_SEARCHES:
+            log.warning("too many pending transcript searches", gid=gid)
             return
-        self._searches.append(_Search(gid, transcript, set(nonces), turn, trio.current_time() + BOUND_S))
+        self._searches.append(_Search(gid, transcript, set(nonces), turn, trio.current_time() + SEARCH_TIMEOUT_S))
         self._added.set()
 
     async def wait(self) -> None:
@@ -67,22 +67,22 @@ class Evidence:
             try:
                 await self.handing.seen(search.gid, nonces=found, turn=search.turn)
             except FleetTrioError as problem:
-                log.error("evidence not taken", gid=search.gid, reason=str(problem))
+                log.error("cannot record delivery confirmation", gid=search.gid, reason=str(problem))
         now = trio.current_time()
         self._searches = [search for search in self._searches if search.nonces and search.until > now]
 
 
-async def run_evidence(evidence: Evidence, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-    """Look until cancelled; while nothing is looked for, sleep. Cancelled, nothing is lost: other evidence may come."""
+async def run_evidence(watcher: Evidence, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+    """Poll transcripts while searches are pending. Cancellation is safe, since later hooks can still confirm."""
     task_status.started()
     while True:
-        await evidence.wait()
-        await evidence.search()
-        await trio.sleep(LOOK_S)
+        await watcher.wait()
+        await watcher.search()
+        await trio.sleep(POLL_S)
 
 
 def _find(path: str, nonces: frozenset[str]) -> set[str]:
     """Return the nonces that the end of a Claude Code or Codex transcript records as model input."""
-    lines = read_tail(path, TAIL).split(b"\n")
+    lines = read_tail(path, TAIL_BYTES).split(b"\n")
     inputs = [line for line in lines if b"hook_additional_context" in line or b'"type":"response_item"' in line]
     return {nonce for nonce in nonces if any(nonce.encode() in line for line in inputs)}

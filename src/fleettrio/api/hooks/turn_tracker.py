@@ -26,7 +26,7 @@ __all__ = ("ENDS", "Step", "TurnTracker", "is_typed")
 
 ENDS = {EventType.TURN_OVER: "done", EventType.INTERRUPTED: "interrupt", EventType.FAILED: "error"}
 """Events that end a turn, with their `TurnEnded.how`."""
-_OF_A_TURN = {EventType.PROMPT, EventType.AT_WORK, EventType.ASKS, *ENDS}
+_TURN_EVENTS = {EventType.PROMPT, EventType.AT_WORK, EventType.ASKS, *ENDS}
 _HISTORY = 32
 
 
@@ -80,23 +80,23 @@ class TurnTracker:
             turn.returned.clear()
 
     def observe(
-        self, told: HookEvent, at: float, ids: tuple[MsgId, ...] = (), *, queues: bool = False, mid_turn: bool = False
+        self, event: HookEvent, at: float, ids: tuple[MsgId, ...] = (), *, queues: bool = False, mid_turn: bool = False
     ) -> Step:
         """Interpret an event whose hook started at the monotonic time `at`.
 
         `ids` are the messages in its prompt. `queues` enables rule 4. `mid_turn` says that the agent is known to have
         been working when the prompt was submitted.
         """
-        is_prompt = told.what is EventType.PROMPT
-        name = told.turn or (self._turn if mid_turn or not is_prompt else "") or f"@{at}"
-        step = Step(name, self._is_late(told, name, at))
+        is_prompt = event.what is EventType.PROMPT
+        name = event.turn or (self._turn if mid_turn or not is_prompt else "") or f"@{at}"
+        step = Step(name, self._is_late(event, name, at))
         if not step.is_late:
             self._newest = at
-            if told.session not in ("", self.session):
+            if event.session not in ("", self.session):
                 self._old_sessions.append(self.session)
-                self.session = told.session
+                self.session = event.session
                 self._queued, self._queued_typed = [], False
-        if told.what not in _OF_A_TURN:
+        if event.what not in _TURN_EVENTS:
             return step
         is_new = name not in self._turns
         turn = self._turns.setdefault(name, _Turn(at))
@@ -107,21 +107,21 @@ class TurnTracker:
             step.events.append(TurnSeen(self._gid, name))
         if is_prompt:
             step.is_queued = queues and (mid_turn or turn.began_at < at)
-            self._prompt(step, turn, told, at, ids)
+            self._prompt(step, turn, event, at, ids)
         else:
-            self._progress(step, turn, told, at, is_new=is_new)
+            self._progress(step, turn, event, at, is_new=is_new)
         return step
 
-    def _is_late(self, told: HookEvent, turn: str, at: float) -> bool:
+    def _is_late(self, event: HookEvent, turn: str, at: float) -> bool:
         if at < self._newest:
             return True
-        is_elsewhere = bool(self.session) and told.session not in ("", self.session)
-        if is_elsewhere and told.what not in (EventType.SESSION_BEGAN, EventType.PROMPT):
-            return told.what is EventType.SESSION_OVER or told.session in self._old_sessions
-        return told.what in _OF_A_TURN and turn != self._turn and turn in self._turns
+        is_elsewhere = bool(self.session) and event.session not in ("", self.session)
+        if is_elsewhere and event.what not in (EventType.SESSION_BEGAN, EventType.PROMPT):
+            return event.what is EventType.SESSION_OVER or event.session in self._old_sessions
+        return event.what in _TURN_EVENTS and turn != self._turn and turn in self._turns
 
-    def _prompt(self, step: Step, turn: _Turn, told: HookEvent, at: float, ids: tuple[MsgId, ...]) -> None:
-        if is_typed(told.prompt):
+    def _prompt(self, step: Step, turn: _Turn, event: HookEvent, at: float, ids: tuple[MsgId, ...]) -> None:
+        if is_typed(event.prompt):
             turn.is_typed = True
             step.events.append(PromptTyped(self._gid, step.turn, step.is_queued and not step.is_late))
         if ids:
@@ -130,23 +130,23 @@ class TurnTracker:
             step.end = turn.end if ids and not (step.is_queued or turn.prompted_at or turn.is_typed) else None
         elif step.is_queued:
             self._queued += ids
-            self._queued_typed |= is_typed(told.prompt)
+            self._queued_typed |= is_typed(event.prompt)
         else:
             turn.prompted_at = at
             self._queued, self._queued_typed = [], False
 
-    def _progress(self, step: Step, turn: _Turn, told: HookEvent, at: float, *, is_new: bool) -> None:
+    def _progress(self, step: Step, turn: _Turn, event: HookEvent, at: float, *, is_new: bool) -> None:
         received: list[MsgId] = []
-        if not step.is_late and (is_new or told.what is EventType.AT_WORK):
+        if not step.is_late and (is_new or event.what is EventType.AT_WORK):
             if self._queued_typed:
                 step.events.append(PromptTyped(self._gid, step.turn))
             received, self._queued, self._queued_typed = self._queued, [], False
-        if not step.is_late and told.what not in (EventType.INTERRUPTED, EventType.FAILED):
+        if not step.is_late and event.what not in (EventType.INTERRUPTED, EventType.FAILED):
             received, turn.returned = [*received, *turn.returned], []
         if received:
             step.events.append(HookDeliveryObserved(self._gid, tuple(received), step.turn))
-        if told.what in ENDS and at >= turn.prompted_at:
-            step.end, turn.end = told, turn.end or told
+        if event.what in ENDS and at >= turn.prompted_at:
+            step.end, turn.end = event, turn.end or event
 
 
 def is_typed(prompt: str) -> bool:

@@ -1,8 +1,7 @@
-"""MCP inside the daemon: one server of the official SDK for each client that `fleettrio mcp` carries here.
+"""The MCP server inside the daemon. Each client relayed by `fleettrio mcp` gets its own SDK server.
 
-    shim ── lines ──► wire ──► the SDK's server ──► tools ──► the methods of the local socket
+    shim ── lines ──► streams ──► the SDK's server ──► tools ──► the methods of the local socket
 
-What a tool does is what the socket's methods do; here is only how a model asks for it and how it is told. The SDK is
-imported on demand (`door`), since it costs a second and tens of megabytes; `server` and `wire` alone
-know it.
+Tools only translate arguments and results; the socket methods do the work. Importing the SDK costs about a second and
+tens of megabytes, so `endpoint` loads it on demand and only `server` and `streams` import it.
 """

@@ -1,4 +1,4 @@
-"""The tools about agents and their work: who is there, what happened, start and end, who works on what."""
+"""Tools for listing, spawning and stopping agents, tracing messages and claiming work."""
 
 from __future__ import annotations
 
@@ -14,50 +14,50 @@ from fleettrio.transports.text.sanitise import one_line
 
 __all__ = ("claim", "list_fleet", "spawn", "stop", "trace")
 
-MOST_TRACED = 50
+MAX_TRACED = 50
 
 
-async def list_fleet(call: Call, _said: args.ListArgs) -> ToolResult:
+async def list_fleet(call: Call, _params: args.ListArgs) -> ToolResult:
     fleet: Fleet = await call.ask("list")
     agents = [_agent(view) for view in fleet.agents]
     hosts = [_host(view) for view in fleet.hosts]
-    facts: dict[str, Any] = {"you": f"{call.caller.name}@{fleet.host}", "agents": agents, "hosts": hosts}
+    data: dict[str, Any] = {"you": f"{call.caller.name}@{fleet.host}", "agents": agents, "hosts": hosts}
     if fleet.coordination is not None:
-        facts["leads"] = fleet.coordination.others
-    lines = [f"you are {facts['you']}", *(_line(fact) for fact in agents), *(_line(fact) for fact in hosts)]
-    return ToolResult(facts, "\n".join(lines))
+        data["leads"] = fleet.coordination.others
+    lines = [f"you are {data['you']}", *(_line(entry) for entry in agents), *(_line(entry) for entry in hosts)]
+    return ToolResult(data, "\n".join(lines))
 
 
 def _agent(view: AgentView) -> dict[str, Any]:
-    facts: dict[str, Any] = {"name": view.address, "status": view.status}
+    data: dict[str, Any] = {"name": view.address, "status": view.status}
     more = {"role": view.role, "groups": view.groups, "waiting": view.waiting, "paused": view.paused}
-    return {**facts, **{key: value for key, value in more.items() if value}}
+    return {**data, **{key: value for key, value in more.items() if value}}
 
 
 def _host(view: HostView) -> dict[str, Any]:
     return {"host": view.host, "status": view.status, **({"profiles": view.profiles} if view.profiles else {})}
 
 
-def _line(fact: dict[str, Any]) -> str:
-    first, *rest = fact.values()
-    words = (", ".join(str(word) for word in value) if isinstance(value, list) else str(value) for value in rest)
-    return f"{first}: {' · '.join(words)}"
+def _line(entry: dict[str, Any]) -> str:
+    first, *rest = entry.values()
+    columns = (", ".join(str(item) for item in value) if isinstance(value, list) else str(value) for value in rest)
+    return f"{first}: {' · '.join(columns)}"
 
 
-async def trace(call: Call, said: args.TraceArgs) -> ToolResult:
-    traced: Traced = await call.ask("trace", id=said.id, local=False)
-    messages = [_step(call, view) for view in _each_once(traced.messages)][:MOST_TRACED]
-    facts: dict[str, Any] = {"trace": traced.trace_id, "messages": messages}
+async def trace(call: Call, params: args.TraceArgs) -> ToolResult:
+    traced: Traced = await call.ask("trace", id=params.id, local=False)
+    messages = [_trace_entry(call, view) for view in _deduplicate(traced.messages)][:MAX_TRACED]
+    data: dict[str, Any] = {"trace": traced.trace_id, "messages": messages}
     if traced.others:
-        facts["between_others"] = traced.others
+        data["between_others"] = traced.others
     if traced.silent:
-        facts["no_word_from"] = traced.silent
+        data["no_word_from"] = traced.silent
     lines = [f"{m['id']} {m['kind']} {m['from']} to {m['to']}: {m['says']}" for m in messages]
-    return ToolResult(facts, "\n".join(lines) or "No messages found.")
+    return ToolResult(data, "\n".join(lines) or "No messages found.")
 
 
-def _each_once(views: list[MessageView]) -> list[MessageView]:
-    """A message as its sender knows it where that is known, else as its recipient does."""
+def _deduplicate(views: list[MessageView]) -> list[MessageView]:
+    """Keep one view per message and recipient, preferring the sender's view."""
     found: dict[tuple[str, str], MessageView] = {}
     for view in views:
         known = found.get((view.msg_id, view.gid))
@@ -66,23 +66,23 @@ def _each_once(views: list[MessageView]) -> list[MessageView]:
     return list(found.values())
 
 
-def _step(call: Call, view: MessageView) -> dict[str, Any]:
+def _trace_entry(call: Call, view: MessageView) -> dict[str, Any]:
     (sent,) = sent_facts(call, [view])
     return {"id": view.short, "kind": view.kind.lower(), "from": view.sender, **sent}
 
 
-async def spawn(call: Call, said: args.SpawnArgs) -> ToolResult:
+async def spawn(call: Call, params: args.SpawnArgs) -> ToolResult:
     ordered: Ordered = await call.ask(
         "spawn",
-        profile=said.profile,
-        host=said.host,
-        name=said.name,
-        cwd=said.cwd,
-        worktree=said.worktree,
-        groups=said.groups,
-        brief=said.brief.encode() if said.brief else None,
+        profile=params.profile,
+        host=params.host,
+        name=params.name,
+        cwd=params.cwd,
+        worktree=params.worktree,
+        groups=params.groups,
+        brief=params.brief.encode() if params.brief else None,
     )
-    result = await _followed(call, ordered, said.wait_s)
+    result = await _await_outcome(call, ordered, params.wait_s)
     if not ordered.brief or result.is_error:
         return result
     return ToolResult(
@@ -90,27 +90,27 @@ async def spawn(call: Call, said: args.SpawnArgs) -> ToolResult:
     )
 
 
-async def stop(call: Call, said: args.StopArgs) -> ToolResult:
-    ordered: Ordered = await call.ask("stop", target=said.target, reason=said.reason)
-    return await _followed(call, ordered, said.wait_s)
+async def stop(call: Call, params: args.StopArgs) -> ToolResult:
+    ordered: Ordered = await call.ask("stop", target=params.target, reason=params.reason)
+    return await _await_outcome(call, ordered, params.wait_s)
 
 
-async def _followed(call: Call, ordered: Ordered, wait_s: float) -> ToolResult:
-    """What came of it; whoever ends itself is nobody afterwards, and waits for nothing."""
+async def _await_outcome(call: Call, ordered: Ordered, wait_s: float) -> ToolResult:
+    """Wait for the outcome of a spawn or stop. An agent that stops itself loses its identity, so it cannot wait."""
     if not wait_s or failed([ordered.message]) or ordered.gid == ordered.message.sender_gid:
         return report(call, [ordered.message])
     return await wait_for(call, [ordered.message.msg_id], "delivered", wait_s)
 
 
-async def claim(call: Call, said: args.ClaimArgs) -> ToolResult:
-    if said.release and said.lapsed:
+async def claim(call: Call, params: args.ClaimArgs) -> ToolResult:
+    if params.release and params.lapsed:
         raise Refusal("usage", "release and lapsed cannot be combined", "claim first, release when you are done")
-    if said.release:
-        done = await call.ask("release", key=said.key)
-        return ToolResult({"key": said.key, "released": True}, one_line(done.detail, 400))
-    held: Claimed = await call.ask("claim", key=said.key, lapsed=said.lapsed)
-    facts = {"key": held.key, "yours": held.granted, "holder": held.holder, "fence": held.fence, "host": held.arbiter}
+    if params.release:
+        done = await call.ask("release", key=params.key)
+        return ToolResult({"key": params.key, "released": True}, one_line(done.detail, 400))
+    held: Claimed = await call.ask("claim", key=params.key, lapsed=params.lapsed)
+    data = {"key": held.key, "yours": held.granted, "holder": held.holder, "fence": held.fence, "host": held.arbiter}
     if held.granted:
-        return ToolResult(facts, f"{held.key} is yours (fence {held.fence}, decided by {held.arbiter})")
+        return ToolResult(data, f"{held.key} is yours (fence {held.fence}, decided by {held.arbiter})")
     more = ", who has been offline for 10 minutes: lapsed=true takes it over" if held.lapsed else ""
-    return ToolResult({**facts, "lapsed": held.lapsed}, f"{held.key} is held by {held.holder}{more}", is_error=True)
+    return ToolResult({**data, "lapsed": held.lapsed}, f"{held.key} is held by {held.holder}{more}", is_error=True)

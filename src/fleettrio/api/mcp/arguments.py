@@ -1,4 +1,4 @@
-"""What the tools take. A field's description is what a model reads of it, so each word of it is paid for."""
+"""Argument types of the MCP tools. Keep field descriptions short: they use up the model's context."""
 
 from __future__ import annotations
 
@@ -40,6 +40,8 @@ class _Args(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class SendArgs(_Args, kw_only=True):
+    """Arguments of `fleet_send`."""
+
     to: Annotated[str | list[str], Meta(description="name, name@host, role:x, or a list")] = ""
     text: Text
     wait: Annotated[Literal["no", "answer", "delivered"], Meta(description="what to wait for; default no")] = "no"
@@ -55,6 +57,8 @@ class SendArgs(_Args, kw_only=True):
 
 
 class PollArgs(_Args):
+    """Arguments of `fleet_poll`."""
+
     sender: Annotated[str, Meta(description="filter by sender")] = field(default="", name="from")
     re: Annotated[list[str], Meta(description="wait for replies to these sent message ids")] = []
     wait_s: WaitS = 50
@@ -63,17 +67,23 @@ class PollArgs(_Args):
 
 
 class ReplyArgs(_Args):
+    """Arguments of `fleet_reply`."""
+
     id: Annotated[str, Meta(description="message id, or @last")]
     text: Text
 
 
 class ReadArgs(_Args):
+    """Arguments of `fleet_read`."""
+
     id: str
     offset: Annotated[int, Meta(ge=0, description="from the 'cut' line; default 0")] = 0
     escaped: Annotated[bool, Meta(description="exact bytes of an altered message")] = False
 
 
 class AskArgs(_Args):
+    """Arguments of `fleet_ask`."""
+
     to: str
     text: Text
     wait_s: WaitS = 50
@@ -81,19 +91,25 @@ class AskArgs(_Args):
 
 
 class AnswerArgs(_Args):
+    """Arguments of `fleet_answer`."""
+
     id: Annotated[str, Meta(description="question id")]
     text: Text
 
 
 class ListArgs(_Args):
-    pass
+    """Arguments of `fleet_list`."""
 
 
 class TraceArgs(_Args):
+    """Arguments of `fleet_trace`."""
+
     id: Annotated[str, Meta(description="message or trace id, or @last")]
 
 
 class SpawnArgs(_Args):
+    """Arguments of `fleet_spawn`."""
+
     profile: str
     host: Annotated[str, Meta(description="default: this host")] = ""
     name: str = ""
@@ -105,12 +121,16 @@ class SpawnArgs(_Args):
 
 
 class StopArgs(_Args):
+    """Arguments of `fleet_stop`."""
+
     target: Annotated[str, Meta(description="name, name@host, or the spawn's id")]
     reason: str = ""
     wait_s: WaitS = 50
 
 
 class BroadcastArgs(_Args):
+    """Arguments of `fleet_broadcast`."""
+
     text: Text
     group: Annotated[str, Meta(description="group name; default all")] = "all"
     when: When = "idle"
@@ -119,6 +139,8 @@ class BroadcastArgs(_Args):
 
 
 class ClaimArgs(_Args):
+    """Arguments of `claim`."""
+
     key: Annotated[str, Meta(description="work item, e.g. issue-149 or host:issue-149")]
     release: Annotated[bool, Meta(description="release your claim")] = False
     lapsed: Annotated[bool, Meta(description="take over from a holder offline for 10 minutes")] = False

@@ -1,4 +1,7 @@
-"""The tools under the names of another bus, for agents that were taught those; they confirm the cursor themselves."""
+"""Compatibility tools (`--names seed4`) for agents written for another message bus.
+
+Unlike the standard tools, these require an explicit acknowledgement with `inbox_ack`.
+"""
 
 from __future__ import annotations
 
@@ -25,10 +28,12 @@ __all__ = (
     "session_wake",
 )
 
-_FIRST = 3
+_MAX_PREVIEWS = 3
 
 
 class MsgSendArgs(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+    """Arguments of `msg_send`."""
+
     to: str = ""
     body: Text
     kind: Literal["directive", "handoff", "warning", "reply", "ack"] = "directive"
@@ -39,50 +44,55 @@ class MsgSendArgs(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
 
 
 class InboxReadArgs(msgspec.Struct, forbid_unknown_fields=True):
+    """Arguments of `inbox_read`."""
+
     wait_s: Annotated[float, Meta(ge=0, description="seconds; default 0, max 50")] = 0
     limit: Limit = 20
 
 
 class InboxAckArgs(msgspec.Struct, forbid_unknown_fields=True):
+    """Arguments of `inbox_ack`."""
+
     cursor: Annotated[int, Meta(ge=0, description="from the last result; default: all")] = 0
 
 
 class SessionWakeArgs(msgspec.Struct, forbid_unknown_fields=True):
-    pass
+    """Arguments of `session_wake`."""
 
 
-async def msg_send(call: Call, said: MsgSendArgs) -> ToolResult:
-    if said.kind == "ack":
+async def msg_send(call: Call, params: MsgSendArgs) -> ToolResult:
+    if params.kind == "ack":
         raise Refusal("usage", "acknowledgements are not sent: they would wake the other agent", "use inbox_ack")
-    if said.kind == "reply":
-        result = await call.ask("reply", re=said.reply_to or "@last", body=said.body.encode())
+    if params.kind == "reply":
+        result = await call.ask("reply", re=params.reply_to or "@last", body=params.body.encode())
         return report(call, result.messages)
     result = await call.ask(
         "send",
-        to=[said.to] if said.to else [],
-        body=said.body.encode(),
-        intent=said.kind,
-        when=said.when,
-        expires_s=said.expires_s or None,
-        claim=said.claim,
+        to=[params.to] if params.to else [],
+        body=params.body.encode(),
+        intent=params.kind,
+        when=params.when,
+        expires_s=params.expires_s or None,
+        claim=params.claim,
         cwd=call.cwd,
     )
     return report(call, result.messages)
 
 
-async def inbox_read(call: Call, said: InboxReadArgs) -> ToolResult:
-    return await take(call, sender="", limit=said.limit, wait_s=said.wait_s)
+async def inbox_read(call: Call, params: InboxReadArgs) -> ToolResult:
+    return await take(call, sender="", limit=params.limit, wait_s=params.wait_s)
 
 
-async def inbox_ack(_call: Call, _said: InboxAckArgs) -> ToolResult:
-    """What it confirms was confirmed before it ran, as for every call."""
+async def inbox_ack(_call: Call, _params: InboxAckArgs) -> ToolResult:
+    """Report success. As for every tool, the acknowledgement happens before the handler runs."""
     return ToolResult({"acked": True}, "Marked as read.")
 
 
-async def session_wake(call: Call, _said: SessionWakeArgs) -> ToolResult:
-    rows: InboxRows = await call.ask("inbox", limit=_FIRST)
+async def session_wake(call: Call, _params: SessionWakeArgs) -> ToolResult:
+    rows: InboxRows = await call.ask("inbox", limit=_MAX_PREVIEWS)
     first = [
-        {"id": view.short, "from": view.sender, "begins": one_line(view.preview, 80)} for view in rows.messages[:_FIRST]
+        {"id": view.short, "from": view.sender, "begins": one_line(view.preview, 80)}
+        for view in rows.messages[:_MAX_PREVIEWS]
     ]
-    lines = [f"{rows.total} unread", *(f"{fact['id']} from {fact['from']}: {fact['begins']}" for fact in first)]
+    lines = [f"{rows.total} unread", *(f"{entry['id']} from {entry['from']}: {entry['begins']}" for entry in first)]
     return ToolResult({"unread": rows.total, "first": first}, "\n".join(lines))

@@ -1,4 +1,4 @@
-"""One call of a tool: who makes it, what it may ask of the daemon, how it tells that it still waits."""
+"""The context of a tool call: its caller, access to the socket methods, and progress reporting."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from fleettrio.api.server import jsonrpc
 from fleettrio.api.server.leases import Lease
 from fleettrio.api.server.service import Connection, Handler
 from fleettrio.api.server.sessions import Sessions
-from fleettrio.api.views.hints import in_tools
 from fleettrio.config.decoding import complaint
 from fleettrio.errors import FleetTrioError, ProtocolMisuse
+from fleettrio.runtime.calls import CallFailed
 from fleettrio.runtime.executor import Executor
 from fleettrio.schema import METHODS
 from fleettrio.transports.tools import Interface
@@ -22,7 +22,7 @@ from fleettrio.transports.tools import Interface
 __all__ = ("Call", "McpContext", "Refusal", "ToolResult")
 
 PROGRESS_S = 5.0
-"""So often a client that wants to know is told that the call still waits."""
+"""Interval between progress notifications, for clients that request them."""
 
 Progress = Callable[[float, float | None, str | None], Awaitable[None]]
 Checkpoint = Callable[[dict[str, Any], str], Awaitable[None]]
@@ -30,17 +30,17 @@ Checkpoint = Callable[[dict[str, Any], str], Awaitable[None]]
 
 
 class McpContext(msgspec.Struct, frozen=True):
-    """What every client's tools work with."""
+    """Daemon services shared by all MCP clients."""
 
     methods: Mapping[str, Handler]
     executor: Executor
     sessions: Sessions
     gone: Callable[[Connection], Awaitable[None]]
-    """A session of the core ended without a word."""
+    """Closes a core session without acknowledging its messages."""
 
 
 class ToolResult(msgspec.Struct, frozen=True):
-    """What a tool says: facts for programs, and the same as text."""
+    """A tool's result, as structured data and as equivalent text."""
 
     facts: dict[str, Any]
     text: str
@@ -48,7 +48,7 @@ class ToolResult(msgspec.Struct, frozen=True):
 
 
 class Refusal(FleetTrioError):
-    """A call that cannot be done: `reason` is one word, `hint` says what to do."""
+    """A failed tool call. `reason` is a machine-readable code and `hint` suggests the next step."""
 
     def __init__(self, reason: str, message: str, hint: str = "") -> None:
         super().__init__(message, hint=hint)
@@ -56,16 +56,16 @@ class Refusal(FleetTrioError):
 
     def said(self, interface: Interface) -> ToolResult:
         error, hint = interface.qualify(str(self)), interface.qualify(self.hint)
-        facts = {"error": error, "reason": self.reason, **({"hint": hint} if hint else {})}
-        return ToolResult(facts, f"{error}\n{hint}" if hint else error, is_error=True)
+        data = {"error": error, "reason": self.reason, **({"hint": hint} if hint else {})}
+        return ToolResult(data, f"{error}\n{hint}" if hint else error, is_error=True)
 
 
 class Call:
-    """What a tool is run with. `ask` calls a method of the local socket as this caller."""
+    """One tool call. `request` invokes socket methods on behalf of its caller."""
 
     def __init__(
         self,
-        house: McpContext,
+        context: McpContext,
         caller: Caller,
         lease: Lease,
         interface: Interface,
@@ -75,8 +75,8 @@ class Call:
         cwd: str = "",
         progress: Progress | None = None,
     ) -> None:
-        self.house = house
-        self.caller = caller
+        self.house = context
+        self.caller = msgspec.structs.replace(caller, uses_tools=True)
         self.interface = interface
         self.checkpoint = checkpoint
         self.until = until
@@ -86,9 +86,9 @@ class Call:
         self._progress = progress
 
     async def ask(self, method: str, /, **params: Any) -> Any:
-        """The result of a method; raises `Refusal` for what it refuses, and for parameters out of their bounds.
+        """Call a socket method. Raises `Refusal` if it fails or a parameter is invalid.
 
-        Cancelled, the request is given up as if its client had gone.
+        Cancellation abandons the request as if the client had disconnected.
         """
         try:
             typed = msgspec.convert(params, METHODS[method][0], builtin_types=(bytes,))
@@ -99,15 +99,16 @@ class Call:
             raise
         except FleetTrioError as problem:
             body = jsonrpc.failure(problem)
-            raise Refusal(body.data.reason, in_tools(body.message), in_tools(body.data.hint)) from None
+            tool_hint = problem.tool_hint if isinstance(problem, jsonrpc.CallError | CallFailed) else ""
+            raise Refusal(body.data.reason, body.message, tool_hint or body.data.hint) from None
 
     def offered(self, cursor: int) -> None:
-        """The answer holds what has this cursor: the next call confirms it."""
+        """Record that the result contains messages up to `cursor`, for the next call to acknowledge."""
         self._lease.cursor = max(self._lease.cursor, cursor)
 
-    async def patiently(self, wait_s: float, look: Callable[[float], Awaitable[bool]]) -> None:
-        """Call `look(limit_s)` until it is true, for `wait_s` in all; a client that wants to know hears of it."""
+    async def patiently(self, wait_s: float, attempt: Callable[[float], Awaitable[bool]]) -> None:
+        """Call `attempt(limit_s)` until it returns True or `wait_s` has passed, reporting progress in between."""
         step, spent = PROGRESS_S if self._progress else wait_s, 0.0
-        while not await look(min(step, wait_s - spent)) and (spent := spent + step) < wait_s:
+        while not await attempt(min(step, wait_s - spent)) and (spent := spent + step) < wait_s:
             if self._progress:
                 await self._progress(spent, wait_s, "nothing yet")

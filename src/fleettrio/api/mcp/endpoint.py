@@ -1,4 +1,4 @@
-"""Where MCP comes in: the method that makes a connection a client of MCP. The SDK is loaded on demand."""
+"""The socket method that switches a connection to MCP."""
 
 from __future__ import annotations
 
@@ -12,19 +12,21 @@ from fleettrio.api.server.listener import Connection, Handler, Lines
 from fleettrio.schema import Attach, Mcp
 from fleettrio.transports.tools import MCP_HARNESSES
 
-if TYPE_CHECKING:  # the SDK is behind it
+if TYPE_CHECKING:  # importing this loads the SDK
     from fleettrio.api.mcp.server import Server
 
 __all__ = ("McpEndpoint",)
 
 
 class McpEndpoint:
-    def __init__(self, house: McpContext) -> None:
-        self._house = house
+    """Serves MCP connections, loading the SDK on first use."""
+
+    def __init__(self, context: McpContext) -> None:
+        self._context = context
         self._server: Server | None = None
 
     async def serve(self, params: Mcp, lines: Lines) -> None:
-        """Be the MCP server of one client until it goes. Cancelled, what it was offered waits again."""
+        """Serve one client until it disconnects. Cancellation requeues its unacknowledged messages."""
         await (await self._loaded()).serve(params, lines)
 
     def preloading(self, attach: Handler) -> Handler:
@@ -39,12 +41,12 @@ class McpEndpoint:
 
     async def _loaded(self) -> Server:
         if self._server is None:
-            self._server = await trio.to_thread.run_sync(_load, self._house)
+            self._server = await trio.to_thread.run_sync(_load, self._context)
         return self._server
 
 
-def _load(house: McpContext) -> Server:
-    """In a thread: the first import takes about a second."""
+def _load(context: McpContext) -> Server:
+    """Import and create the server. Run this in a thread, because the first import takes about a second."""
     from fleettrio.api.mcp.server import Server
 
-    return Server(house)
+    return Server(context)

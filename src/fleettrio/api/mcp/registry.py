@@ -1,4 +1,4 @@
-"""The table of tools: name, words, arguments, what runs. A test holds the words to their budget and to the docs."""
+"""The table of MCP tools. Tests check it against a token budget and against the documentation."""
 
 from __future__ import annotations
 
@@ -22,75 +22,77 @@ __all__ = ("TOOLS", "Tool", "find_tool", "tools_for")
 
 @dataclasses.dataclass(frozen=True)
 class Tool:
+    """A tool's name, description, argument type and handler."""
+
     name: str
     description: str
-    takes: type[msgspec.Struct]
+    args_type: type[msgspec.Struct]
     run: Callable[[Call, Any], Awaitable[ToolResult]]
     reads_only: bool = False
     for_leads: bool = False
-    """Listed for agents with a role that may use it; whoever else calls it is told by the core whether it may."""
+    """List the tool only for agents with a role other than worker. Others can call it, subject to the core's checks."""
     names: str = ""
-    """The set that it belongs to; empty: everybody's."""
-    keeps: bool = False
-    """It confirms nothing that was given before: the client does that itself."""
+    """The optional tool set that this tool belongs to; empty for a standard tool."""
+    manual_ack: bool = False
+    """Calling the tool does not acknowledge earlier results, because the client does that explicitly."""
 
     @functools.cached_property
     def schema(self) -> dict[str, Any]:
         """The JSON Schema of its arguments."""
-        _, parts = msgspec.json.schema_components([self.takes])
-        whole: dict[str, Any] = parts[self.takes.__name__]
-        properties = {name: _plain(part) for name, part in whole["properties"].items()}
+        _, parts = msgspec.json.schema_components([self.args_type])
+        whole: dict[str, Any] = parts[self.args_type.__name__]
+        properties = {name: _without_empty_default(part) for name, part in whole["properties"].items()}
         required = {"required": whole["required"]} if whole.get("required") else {}
         return {"type": "object", "properties": properties, **required, "additionalProperties": False}
 
     def read(self, arguments: Mapping[str, Any]) -> Any:
-        """The arguments as its type; raises `Refusal`, which says which one is wrong and what is taken."""
-        if bad := _unspeakable(arguments):
+        """Validate and convert arguments. Raises `Refusal`, naming the invalid argument and the accepted values."""
+        if bad := _find_surrogate(arguments):
             text = f"{self.name}: {bad} contains an unpaired surrogate"
             raise Refusal("usage", text, "remove it, then call again")
         try:
-            parsed = msgspec.convert(arguments, self.takes, strict=False)
+            parsed = msgspec.convert(arguments, self.args_type, strict=False)
         except msgspec.ValidationError as problem:
-            said = complaint(problem)
-            raise Refusal("usage", f"{self.name}: {said}", self._takes(said.partition(":")[0])) from None
-        clamped = {name: most for name, most in args.MAXIMA.items() if getattr(parsed, name, 0) > most}
+            message = complaint(problem)
+            raise Refusal("usage", f"{self.name}: {message}", self._usage_hint(message.partition(":")[0])) from None
+        clamped = {name: maximum for name, maximum in args.MAXIMA.items() if getattr(parsed, name, 0) > maximum}
         return msgspec.structs.replace(parsed, **clamped)
 
-    def _takes(self, name: str) -> str:
-        """What is taken: of words and of seconds which, with an example; else which arguments there are."""
+    def _usage_hint(self, name: str) -> str:
+        """Describe the valid values of an enum or duration argument. For any other name, list the arguments."""
         part = self.schema["properties"].get(name, {})
-        if words := part.get("enum"):
-            return f"{name} is one of {', '.join(words)}"
+        if choices := part.get("enum"):
+            return f"{name} is one of {', '.join(choices)}"
         if name.endswith("_s") and part:
-            least = f"from {part['minimum']:g}" if "minimum" in part else f"above {part['exclusiveMinimum']:g}"
-            most = f" to {args.MAXIMA[name]:g}" if name in args.MAXIMA else ""
-            return f"{name} is a number of seconds {least}{most}, for example 30"
-        return f"it takes: {', '.join(self.schema['properties']) or 'nothing'}"
+            minimum = f"from {part['minimum']:g}" if "minimum" in part else f"above {part['exclusiveMinimum']:g}"
+            maximum = f" to {args.MAXIMA[name]:g}" if name in args.MAXIMA else ""
+            return f"{name} is a number of seconds {minimum}{maximum}, for example 30"
+        return f"arguments: {', '.join(self.schema['properties']) or 'none'}"
 
     def confirms(self, arguments: Any) -> int | None:
-        """The cursor up to which its call confirms what was given before; None: all of it."""
-        return getattr(arguments, "cursor", 0) or (0 if self.keeps else None)
+        """Return the cursor up to which this call acknowledges earlier results, or None for all of them."""
+        return getattr(arguments, "cursor", 0) or (0 if self.manual_ack else None)
 
 
-def _plain(part: dict[str, Any]) -> dict[str, Any]:
-    """Without defaults that say nothing."""
+def _without_empty_default(part: dict[str, Any]) -> dict[str, Any]:
+    """Remove empty and zero defaults from a property's schema."""
     return {key: value for key, value in part.items() if key != "default" or value not in ("", 0, False, [])}
 
 
-def _unspeakable(value: Any, name: str = "") -> str:
-    """Where something is that UTF-8 cannot say; empty when nothing is."""
+def _find_surrogate(value: Any, name: str = "") -> str:
+    """Return the name of an argument that cannot be encoded as UTF-8, or an empty string."""
     match value:
         case str():
             try:
                 value.encode()
             except UnicodeEncodeError:
-                return one_line(name, 40) or "a text"
+                return one_line(name, 40) or "a string"
         case dict():
-            for key, inside in value.items():
-                if bad := _unspeakable(key, "a name") or _unspeakable(inside, name or key):
+            for key, item in value.items():
+                if bad := _find_surrogate(key, "a name") or _find_surrogate(item, name or key):
                     return bad
         case list():
-            return next((bad for inside in value if (bad := _unspeakable(inside, name))), "")
+            return next((bad for item in value if (bad := _find_surrogate(item, name))), "")
     return ""
 
 
@@ -155,7 +157,7 @@ TOOLS = (
         compat_tools.MsgSendArgs,
         compat_tools.msg_send,
         names="seed4",
-        keeps=True,
+        manual_ack=True,
     ),
     Tool(
         "inbox_read",
@@ -163,7 +165,7 @@ TOOLS = (
         compat_tools.InboxReadArgs,
         compat_tools.inbox_read,
         names="seed4",
-        keeps=True,
+        manual_ack=True,
     ),
     Tool(
         "inbox_ack",
@@ -179,19 +181,19 @@ TOOLS = (
         compat_tools.session_wake,
         True,
         names="seed4",
-        keeps=True,
+        manual_ack=True,
     ),
 )
 
 
 def tools_for(role: str, names: str) -> list[Tool]:
-    """What a client is shown: by the role of the agent it is (empty: none, or nobody), and the set it asked for."""
+    """Return the tools to list for an agent's role (empty if it has none) and the requested tool set."""
     leads = role not in ("", WORKER)
     return [tool for tool in TOOLS if tool.names in ("", names) and (leads or not tool.for_leads)]
 
 
 def find_tool(name: str, names: str) -> Tool:
-    """The tool of that name, listed or not. Raises `Refusal`, with the nearest one."""
+    """Find a tool by name, whether or not it is listed. Raises `Refusal`, suggesting the closest match."""
     known = {tool.name: tool for tool in TOOLS if tool.names in ("", names)}
     if name in known:
         return known[name]

@@ -1,4 +1,4 @@
-"""The SDK's server, and the client behind each of its connections."""
+"""Run the MCP SDK's server for each connection and dispatch its tool calls."""
 
 from __future__ import annotations
 
@@ -37,14 +37,14 @@ _Context = ServerRequestContext[dict[str, Any], Any]
 
 
 class Server:
-    """Serves clients one by one, each on a connection of its own."""
+    """Creates a separate SDK server for each connection."""
 
-    def __init__(self, house: McpContext) -> None:
-        self._house = house
+    def __init__(self, context: McpContext) -> None:
+        self._context = context
 
     async def serve(self, params: Mcp, lines: Lines) -> None:
-        """Speak MCP over `lines` until the client goes. Cancelled, what it was offered waits again."""
-        client = _Client(self._house, params, lines)
+        """Serve MCP over `lines` until the client disconnects. Cancellation requeues its unacknowledged messages."""
+        client = _Client(self._context, params, lines)
         sdk = SdkServer(
             "fleettrio",
             version=__version__,
@@ -52,45 +52,45 @@ class Server:
             on_list_tools=client.list_tools,
             on_call_tool=client.call_tool,
         )
-        sdk.middleware.clear()  # spans for a tracing that is not there
-        outward = Outward(lines)
+        sdk.middleware.clear()  # the default middleware only creates tracing spans, which nothing collects
+        writer = Outward(lines)
         try:
-            with self._house.executor.tools.connected(client.registered):
-                await sdk.run(Inward(lines, outward), outward, sdk.create_initialization_options())
+            with self._context.executor.tools.connected(client.registered):
+                await sdk.run(Inward(lines, writer), writer, sdk.create_initialization_options())
         finally:
             await client.leases.close()
 
 
 class _Client:
-    """One client: what it may see, and its calls."""
+    """The state and request handlers of one MCP client."""
 
-    def __init__(self, house: McpContext, params: Mcp, lines: Lines) -> None:
-        self._house = house
+    def __init__(self, context: McpContext, params: Mcp, lines: Lines) -> None:
+        self._context = context
         self._params = params
         self._lines = lines
-        self.leases = Leases(lines.connection, self._confirm, house.gone)
-        house.sessions.leases.add(self.leases)
+        self.leases = Leases(lines.connection, self._confirm, context.gone)
+        context.sessions.leases.add(self.leases)
         self.registered = ToolClient(Interface())
 
     async def list_tools(self, ctx: _Context, params: types.PaginatedRequestParams | None) -> types.ListToolsResult:
-        roster = self._house.executor.gateway.roster
+        roster = self._context.executor.gateway.roster
         entity = roster.entities.get(Gid(self._register(ctx).gid))
         self.registered.identify = lambda: self._agent_gid(self._caller(ctx))
         tools = tools_for(entity.role if entity else "", self._params.names)
         return types.ListToolsResult(tools=[described(tool, self.registered.interface) for tool in tools])
 
     async def call_tool(self, ctx: _Context, params: types.CallToolRequestParams) -> types.CallToolResult:
-        """What a tool says; every refusal is a result that says what to do, never an error of the protocol."""
+        """Run a tool. A refusal becomes an error result with a hint, never a protocol error."""
         caller = self._register(ctx)
         try:
             tool = find_tool(params.name, self._params.names)
             arguments = tool.read(params.arguments or {})
             if caller.problem or not caller.gid:
                 raise Refusal("no-identity", caller.problem or "the caller could not be identified", caller.hint)
-            said = await self._run(ctx, tool, arguments, caller)
+            result = await self._run(ctx, tool, arguments, caller)
         except Refusal as refusal:
             return _result(refusal.said(self.registered.interface))
-        return _result(said)
+        return _result(result)
 
     async def _run(self, ctx: _Context, tool: Tool, arguments: Any, caller: Caller) -> ToolResult:
         request = ctx.request
@@ -98,7 +98,7 @@ class _Client:
         async with self.leases.session(caller.gid, tool.confirms(arguments)) as lease:
             request.on_unanswered.append(functools.partial(self.leases.drop, lease, lease.calls))
             call = Call(
-                self._house,
+                self._context,
                 caller,
                 lease,
                 self.registered.interface,
@@ -127,30 +127,32 @@ class _Client:
         return "" if caller.is_person else caller.gid
 
     def _caller(self, ctx: _Context) -> Caller:
-        """Who calls now: by the rules of the socket, or by the session that the harness names in the call."""
+        """Identify the caller by the socket's rules, or by the session id that the harness sends with the call."""
         caller = self._lines.caller()
         thread = (ctx.meta or {}).get("threadId")
         session = thread if isinstance(thread, str) else ""
         harness = _harness_of(ctx)
-        entity = self._house.sessions.entity_of(caller, self._lines.connection, harness=harness, session=session)
+        entity = self._context.sessions.entity_of(caller, self._lines.connection, harness=harness, session=session)
         if entity is not None:
             return caller if entity.gid == caller.gid else Caller(entity.gid, entity.name, rule="session")
         if caller.is_person or caller.problem:
             return caller
-        return Caller(problem=f"this is another program inside the session of {caller.name}", hint=_ATTACH)
+        return Caller(
+            problem=f"the caller is a separate program running inside the session of {caller.name}", hint=_ATTACH
+        )
 
     def _cwd_of(self, caller: Caller) -> str:
-        """Where the caller stands; a server that several sessions share stands in one of their folders."""
-        entity = self._house.executor.gateway.roster.entities.get(Gid(caller.gid))
+        """Return the caller's working directory. A shared server's own directory may belong to another session."""
+        entity = self._context.executor.gateway.roster.entities.get(Gid(caller.gid))
         return entity.cwd if entity and caller.rule == "session" else self._params.cwd
 
     async def _confirm(self, lease: Lease, cursor: int) -> None:
         caller = Caller(lease.gid)
-        await self._house.methods["confirm"](Confirm(cursor), caller, lease.connection)
+        await self._context.methods["confirm"](Confirm(cursor), caller, lease.connection)
 
 
 def _harness_of(ctx: _Context) -> str:
-    """Which harness the client says it is; empty for another program."""
+    """Return the harness that the client identifies itself as, or an empty string for other programs."""
     client = ctx.session.client_params
     name = client.client_info.name.casefold() if client is not None else ""
     return next((harness for harness in MCP_HARNESSES if name.startswith(harness)), "")
@@ -161,7 +163,7 @@ def _wants_progress(meta: Mapping[str, Any] | None) -> bool:
 
 
 def described(tool: Tool, interface: Interface = SHELL) -> types.Tool:
-    """As a client reads of it."""
+    """Convert a tool to its `tools/list` entry."""
     return types.Tool(
         name=tool.name,
         description=interface.qualify(tool.description),
@@ -170,24 +172,24 @@ def described(tool: Tool, interface: Interface = SHELL) -> types.Tool:
     )
 
 
-def _result(said: ToolResult) -> types.CallToolResult:
-    """For models that are shown the text, and for those that are shown the facts: each is the whole of it."""
+def _result(result: ToolResult) -> types.CallToolResult:
+    """Build the SDK's result. The text and the structured data are each complete, as a client may show only one."""
     return types.CallToolResult(
-        content=[types.TextContent(type="text", text=clean(said.text))],
-        structured_content=_cleaned(said.facts),
-        is_error=said.is_error,
+        content=[types.TextContent(type="text", text=clean(result.text))],
+        structured_content=_cleaned(result.facts),
+        is_error=result.is_error,
     )
 
 
 def _cleaned(value: Any) -> Any:
-    """Facts without anything in them that acts on a terminal or passes for a harness."""
+    """Recursively remove terminal control sequences and text that imitates a harness."""
     match value:
         case str():
             return clean(value)
         case dict():
-            return {key: _cleaned(inside) for key, inside in value.items()}
+            return {key: _cleaned(item) for key, item in value.items()}
         case list() | tuple():
-            return [_cleaned(inside) for inside in value]
+            return [_cleaned(item) for item in value]
         case float() if not math.isfinite(value):
             return None
     return value

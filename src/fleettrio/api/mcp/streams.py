@@ -1,12 +1,12 @@
-"""Lines of the local socket as the SDK's streams of messages, and back.
+"""Adapt the local socket's lines to the MCP SDK's message streams.
 
-Rules:
-1. A line that is no message of MCP is answered with an error, under its id where it has one that may be; the next line
-   is read. With an id that is neither text nor a whole number it is a request all the same, and none of MCP.
-2. At most `MOST_OPEN` requests of a client are open; one more is answered `busy`.
-3. A request that its client took back is told so (`Request.unanswered`), also when its answer and that word have
-   crossed: a client shows nothing of an answer that it does not expect any more.
-4. Text may hold lone surrogates, which JSON can spell and UTF-8 cannot: they pass in, and are escaped on their way out.
+1. An invalid line gets an error response, with its id if that is valid, and reading continues. A line whose id is
+   neither a string nor an integer is an invalid request, not a notification.
+2. A client may have at most `MAX_OPEN` open requests. Further requests are refused as busy.
+3. Cancelling a request calls `Request.unanswered`, even if the response was already sent, because the client discards
+   responses that it no longer expects.
+4. Strings may contain lone surrogates, which JSON allows but UTF-8 does not. They are accepted on input and escaped on
+   output.
 """
 
 from __future__ import annotations
@@ -32,20 +32,20 @@ _BUSY = "too many calls are open: try again in a second"
 
 @dataclasses.dataclass(eq=False, slots=True)
 class Request:
-    """One request of a client. `on_unanswered` are run when no answer goes out, or the client did not want it."""
+    """An open request. The `on_unanswered` callbacks run if no response is sent or the client discards it."""
 
     on_unanswered: list[Callable[[], Awaitable[None]]] = dataclasses.field(default_factory=list)
 
     async def unanswered(self) -> None:
-        for tell in self.on_unanswered:
-            await tell()
+        for callback in self.on_unanswered:
+            await callback()
 
 
 class _Stream:
-    """What the SDK wants of both: closing does nothing, the connection ends by itself."""
+    """The closing interface that the SDK requires of both streams."""
 
     async def aclose(self) -> None:
-        """The connection's owner closes it."""
+        """Do nothing: the connection's owner closes the socket."""
 
     async def __aenter__(self) -> Self:
         return self
@@ -57,20 +57,20 @@ class _Stream:
 
 
 class Outward(_Stream):
-    """What the SDK says, as lines."""
+    """Writes the SDK's messages to the client as lines."""
 
     def __init__(self, lines: Lines) -> None:
         self._lines = lines
         self.open: dict[str | int, Request] = {}
         self._answered: dict[str | int, Request] = {}
-        """The latest ones, which may still be taken back."""
+        """Recently answered requests, which the client may still cancel."""
 
     async def send(self, item: SessionMessage, /) -> None:
         message = item.message
         if isinstance(message, types.JSONRPCResponse | types.JSONRPCError) and message.id is not None:
             self._note_answer(message.id)
-        plain = message.model_dump(by_alias=True, exclude_unset=True)
-        await self._lines.send(json.dumps(plain, separators=(",", ":")).encode() + b"\n")
+        data = message.model_dump(by_alias=True, exclude_unset=True)
+        await self._lines.send(json.dumps(data, separators=(",", ":")).encode() + b"\n")
 
     def _note_answer(self, request_id: str | int) -> None:
         if (request := self.open.pop(request_id, None)) is None:
@@ -79,23 +79,23 @@ class Outward(_Stream):
         if len(self._answered) > MOST_OPEN:
             del self._answered[next(iter(self._answered))]
 
-    async def taken_back(self, request_id: object) -> None:
-        """The client gave a request up that may have its answer already."""
+    async def cancelled(self, request_id: object) -> None:
+        """Handle a cancellation that arrived after the response was sent."""
         if isinstance(request_id, str | int) and (request := self._answered.pop(request_id, None)):
             await request.unanswered()
 
     async def refuse(self, request_id: str | int | None, code: int, text: str) -> None:
-        """Answer a line that the SDK never sees."""
+        """Send an error for a line that is not passed to the SDK."""
         error = {"jsonrpc": "2.0", "id": request_id, "error": {"code": code, "message": text}}
         await self._lines.send(json.dumps(error).encode() + b"\n")
 
 
 class Inward(_Stream):
-    """What the client says, as messages."""
+    """Reads the client's lines as SDK messages."""
 
-    def __init__(self, lines: Lines, outward: Outward) -> None:
+    def __init__(self, lines: Lines, writer: Outward) -> None:
         self._lines = lines
-        self._outward = outward
+        self._writer = writer
 
     def __aiter__(self) -> Self:
         return self
@@ -116,33 +116,33 @@ class Inward(_Stream):
         return await self.__anext__()
 
     async def _read(self, line: bytes) -> SessionMessage | None:
-        plain: Any = None
+        data: Any = None
         try:
-            plain = json.loads(line)
-            if isinstance(plain, dict) and _has_strange_id(plain):
-                await self._outward.refuse(None, types.INVALID_REQUEST, "an id is a text or a whole number")
+            data = json.loads(line)
+            if isinstance(data, dict) and _has_invalid_id(data):
+                await self._writer.refuse(None, types.INVALID_REQUEST, "the id must be a string or an integer")
                 return None
-            message = types.jsonrpc_message_adapter.validate_python(plain, by_name=False)
+            message = types.jsonrpc_message_adapter.validate_python(data, by_name=False)
         except pydantic.ValidationError:
-            request_id = plain.get("id") if isinstance(plain, dict) else None
-            await self._outward.refuse(request_id, types.INVALID_REQUEST, "not a JSON-RPC 2.0 message")
+            request_id = data.get("id") if isinstance(data, dict) else None
+            await self._writer.refuse(request_id, types.INVALID_REQUEST, "not a JSON-RPC 2.0 message")
             return None
         except (ValueError, RecursionError) as problem:
-            await self._outward.refuse(None, types.PARSE_ERROR, f"not JSON: {problem}")
+            await self._writer.refuse(None, types.PARSE_ERROR, f"not JSON: {problem}")
             return None
         if isinstance(message, types.JSONRPCRequest):
             return await self._begin(message)
         if isinstance(message, types.JSONRPCNotification) and message.method == "notifications/cancelled":
-            await self._outward.taken_back((message.params or {}).get("requestId"))
+            await self._writer.cancelled((message.params or {}).get("requestId"))
         return SessionMessage(message)
 
     async def _begin(self, message: types.JSONRPCRequest) -> SessionMessage | None:
-        opened = self._outward.open
+        opened = self._writer.open
         if message.id in opened:
-            await self._outward.refuse(message.id, types.INVALID_REQUEST, "a request with this id is open already")
+            await self._writer.refuse(message.id, types.INVALID_REQUEST, "a request with this id is already open")
             return None
         if len(opened) >= MOST_OPEN:
-            await self._outward.refuse(message.id, -32000, _BUSY)
+            await self._writer.refuse(message.id, -32000, _BUSY)
             return None
         request = opened[message.id] = Request()
 
@@ -154,7 +154,7 @@ class Inward(_Stream):
         return SessionMessage(message, metadata)
 
 
-def _has_strange_id(plain: dict[str, Any]) -> bool:
-    """It has an id that no request has; only the error of a client that could not read ours may have none."""
-    request_id = plain.get("id", "")
-    return type(request_id) not in (str, int) and not (request_id is None and "error" in plain)
+def _has_invalid_id(data: dict[str, Any]) -> bool:
+    """Return whether the id is invalid. Only an error response may have a null id."""
+    request_id = data.get("id", "")
+    return type(request_id) not in (str, int) and not (request_id is None and "error" in data)

@@ -1,0 +1,1 @@
+"""Socket methods for sending, receiving, inspecting and tracing messages."""

@@ -1,4 +1,4 @@
-"""The methods of ask and answer. A call that asks is a turn of its own: when it is over, so is the question."""
+"""The `ask` and `answer` methods. A question stays open only as long as its asker waits for it."""
 
 from __future__ import annotations
 
@@ -23,10 +23,12 @@ from fleettrio.wire.kinds import Kind
 
 __all__ = ("AskMethods",)
 
-_OVER = frozenset({SentState.FAILED, SentState.EXPIRED})
+_FAILED_STATES = frozenset({SentState.FAILED, SentState.EXPIRED})
 
 
 class AskMethods:
+    """Handlers for questions and their answers."""
+
     def __init__(self, executor: Executor, messages: InspectMethods) -> None:
         self._executor = executor
         self._messages = messages
@@ -37,9 +39,9 @@ class AskMethods:
 
     async def ask(self, params: Ask, caller: Caller, connection: Connection) -> Waited:
         sender = identity_of(caller)
-        lives_ms = lifetime_ms(params.timeout_s, Kind.ASK)
+        expires_in_ms = lifetime_ms(params.timeout_s, Kind.ASK)
         call = self._executor.calls.new()
-        asked = AskRequested(
+        request = AskRequested(
             call=call,
             session=connection.session,
             sender=sender,
@@ -48,14 +50,14 @@ class AskMethods:
             msg_id=self._new_id(),
             trace_id=self._executor.new_trace_id(),
             turn_id=TurnId(os.urandom(16).hex()),
-            expires_in_ms=lives_ms,
+            expires_in_ms=expires_in_ms,
             has_call=params.wait,
         )
-        await self._executor.handle(asked)
-        result = await self._messages.sending.accepted(await result_of(self._executor, call, connection))
-        is_over = not params.wait or any(view.state in _OVER for view in result.messages)
-        if is_over or not params.limit_s:
-            return Waited(is_over, result.messages, [], 0)
+        await self._executor.handle(request)
+        result = await self._messages.sending.accepted(await result_of(self._executor, call, connection), caller)
+        is_done = not params.wait or any(view.state in _FAILED_STATES for view in result.messages)
+        if is_done or not params.limit_s:
+            return Waited(is_done, result.messages, [], 0)
         wait = Wait([result.messages[0].msg_id], "answer", params.limit_s)
         return await self._messages.waiting.wait(wait, caller, connection)
 
@@ -64,11 +66,11 @@ class AskMethods:
         question = await self._lookup.received(params.id, sender)
         if question.gid != sender:
             name = self._executor.gateway.roster.address(question.gid, self._executor.gateway.settings.me.host)
-            raise CallError(FAILED, "not-yours", f"it was asked of {name}, and only {name} can answer it", "")
+            raise CallError(FAILED, "not-yours", f"only {name} can answer this question", "")
         call = self._executor.calls.new()
-        asked = AnswerRequested(call=call, sender=sender, question=question, body=params.body, msg_id=self._new_id())
-        await self._executor.handle(asked)
-        return await self._messages.sending.accepted(await result_of(self._executor, call, connection))
+        request = AnswerRequested(call=call, sender=sender, question=question, body=params.body, msg_id=self._new_id())
+        await self._executor.handle(request)
+        return await self._messages.sending.accepted(await result_of(self._executor, call, connection), caller)
 
     def _new_id(self) -> MsgId:
         return self._executor.new_msg_id()

@@ -1,7 +1,7 @@
-"""What a sender believes about the code its message is about: taken by the daemon, in the folder the sender stands in.
+"""Snapshot the sender's git worktree, so that the recipient can detect a stale message.
 
-The daemon looks and not the command, so that every client gets it and a command starts as quickly as before. It reads
-with the daemon's rights, hence the rule: an agent is believed about its own work tree only, a person about any.
+The daemon takes the snapshot, so every client gets the feature and the CLI starts no slower. Because files are read
+with the daemon's permissions, an agent may only snapshot its own worktree. The operator may snapshot any.
 """
 
 from __future__ import annotations
@@ -23,53 +23,55 @@ __all__ = ("WorktreeSnapshots",)
 
 
 class WorktreeSnapshots:
+    """Takes worktree snapshots for outgoing messages."""
+
     def __init__(self, executor: Executor) -> None:
         self._executor = executor
         self._roster = executor.gateway.roster
 
     async def of(self, params: schema.Send, caller: Caller) -> tuple[WorktreeSnapshot | None, frozenset[Gid]]:
-        """What the sender sees, and which entities here work in the same tree; None where there is nothing to say.
+        """Return the sender's snapshot, or None, and the local entities that share its worktree.
 
-        Without `paths`, the tracked files that the body names are what the message is about. Raises `CallError` when
-        the caller asked for what cannot be had.
+        Without `paths`, the snapshot covers the tracked files mentioned in the body. Raises `CallError` if a path is
+        invalid, or if the request needs a snapshot and none can be taken.
         """
         if not params.cwd and not params.paths and params.on_stale != "drop":
             return None, frozenset()
         with trio.move_on_after(LIMIT_S):
-            return await self._look(params, caller)
-        return self._nothing(params, f"the disk with {params.cwd} did not answer within a second")
+            return await self._snapshot(params, caller)
+        return self._without_snapshot(params, f"reading {params.cwd} took more than a second")
 
-    async def _look(self, params: schema.Send, caller: Caller) -> tuple[WorktreeSnapshot | None, frozenset[Gid]]:
+    async def _snapshot(self, params: schema.Send, caller: Caller) -> tuple[WorktreeSnapshot | None, frozenset[Gid]]:
         trees = await trees_of([params.cwd, *(e.cwd for e in self._roster.entities.values() if e.cwd)])
         own = self._roster.entities.get(Gid(caller.gid))
         is_own_tree = own is not None and params.cwd in trees and trees.get(own.cwd) == trees[params.cwd]
-        belief = None
+        snapshot = None
         if caller.is_person or is_own_tree:
             mentions = [] if params.paths else mentioned(params.body.decode("utf-8", "ignore"))
             try:
-                belief = await believe(params.cwd, params.paths, mentions)
+                snapshot = await believe(params.cwd, params.paths, mentions)
             except NotJudged as error:
-                text = f"the message cannot be about that: {error}"
-                raise CallError(USAGE, "bad-path", text, "--path names files of the work tree") from None
-        if belief is None:
-            return self._nothing(params, _why_not(params, caller, trees))
+                hint, tool_hint = "--path must name files in the worktree", "paths must name files in the worktree"
+                raise CallError(USAGE, "bad-path", f"invalid path: {error}", hint, tool_hint) from None
+        if snapshot is None:
+            return self._without_snapshot(params, _unavailable_reason(params, caller, trees))
         if own is not None and is_own_tree:
-            await self._executor.handle(TreeMoved(own.gid, belief.repo, belief.head))
-        shared = (e.gid for e in self._roster.entities.values() if trees.get(e.cwd) == belief.tree)
-        return belief, frozenset(shared)
+            await self._executor.handle(TreeMoved(own.gid, snapshot.repo, snapshot.head))
+        shared = (e.gid for e in self._roster.entities.values() if trees.get(e.cwd) == snapshot.tree)
+        return snapshot, frozenset(shared)
 
     @staticmethod
-    def _nothing(params: schema.Send, why: str) -> tuple[None, frozenset[Gid]]:
-        """A message goes without a belief, unless its sender asked for what needs one."""
+    def _without_snapshot(params: schema.Send, why: str) -> tuple[None, frozenset[Gid]]:
+        """Continue without a snapshot, or raise `CallError` if the request needs one."""
         if params.paths or params.on_stale == "drop":
-            text = f"--path and --on-stale drop need to know what you see in a work tree: {why}"
-            raise CallError(USAGE, "no-work-tree", text, "leave the option away")
+            text = f"cannot take a snapshot of your worktree: {why}"
+            raise CallError(USAGE, "no-work-tree", text, "omit --path and --on-stale drop", tool_hint="omit paths")
         return None, frozenset()
 
 
-def _why_not(params: schema.Send, caller: Caller, trees: dict[str, str]) -> str:
+def _unavailable_reason(params: schema.Send, caller: Caller, trees: dict[str, str]) -> str:
     if params.cwd not in trees:
-        return f"{params.cwd or 'where you are'} is in no git work tree"
+        return f"{params.cwd or 'the current directory'} is not in a git worktree"
     if not caller.is_person:
-        return f"{trees[params.cwd]} is not the one that {caller.name} is attached in"
+        return f"{trees[params.cwd]} is not the worktree that {caller.name} is attached in"
     return f"{trees[params.cwd]} has no commit, is a shallow clone, or git did not answer within a second"

@@ -1,4 +1,4 @@
-"""The methods that look at messages and call them back; sending and waiting are beside them."""
+"""The methods that list, show and cancel messages."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from fleettrio.api.messages.wait import WaitMethods
 from fleettrio.api.server.listener import CallError, Connection, Handler
 from fleettrio.api.server.permissions import identity_of
 from fleettrio.api.server.results import result_of
-from fleettrio.api.views.lookup import Lookup
+from fleettrio.api.views.lookup import FIND_RECEIVED_ID, Lookup
 from fleettrio.api.views.messages import Viewer
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.rows import InboxRow, ScheduledJob
@@ -27,20 +27,26 @@ from fleettrio.wire.envelope import Kind
 __all__ = ("InspectMethods",)
 
 CANCEL_WAIT_S = 4.0
-_UNDONE_BY: dict[str, str] = {Kind.SPAWN: "fleettrio stop {id}", Kind.PAUSE: "fleettrio resume, with what was paused"}
-"""What ends that which an order brought about."""
+_UNDO_HINTS: dict[str, tuple[str, str]] = {
+    Kind.SPAWN: ("fleettrio stop {id}", "fleet_stop with target {id}"),
+    Kind.PAUSE: ("fleettrio resume TARGET", ""),
+}
+"""The command, and the tool if there is one, that undoes each control request."""
+_SHOW_HINTS = ("fleettrio show {id}", "fleet_trace with id {id}")
 
 
 class InspectMethods:
+    """Handlers for inspecting messages. `methods` also includes the send and wait handlers."""
+
     def __init__(self, executor: Executor) -> None:
         self._executor = executor
         self._gateway = executor.gateway
         self._store = executor.store
         self._lookup = Lookup(executor)
-        self._later = ScheduledSends(executor)
+        self._scheduled = ScheduledSends(executor)
         self._viewer = Viewer(executor, self._lookup)
         self.waiting = WaitMethods(executor, self._lookup, self._viewer)
-        self.sending = SendMethods(executor, self._lookup, self._later, self._viewer)
+        self.sending = SendMethods(executor, self._lookup, self._scheduled, self._viewer)
 
     def methods(self) -> dict[str, Handler]:
         return {
@@ -54,15 +60,14 @@ class InspectMethods:
         }
 
     async def cancel(self, params: schema.Cancel, caller: Caller, connection: Connection) -> schema.Shown:
-        if due := await self._due_later(params.id, identity_of(caller), or_came=False):
-            return schema.Shown(await self._later.cancel(due), [])
+        if job := await self._find_scheduled(params.id, identity_of(caller), count_received=False):
+            return schema.Shown(await self._scheduled.cancel(job), [])
         rows = await self._lookup.all_sent(params.id, identity_of(caller))
         if rows[0].kind not in CALLED_BACK:
-            text = (
-                f"{short_id(rows[0].msg_id)} is a {rows[0].kind}, which is not called back: another request undoes it"
-            )
-            hint = _UNDONE_BY.get(rows[0].kind, "fleettrio show {id}").format(id=short_id(rows[0].msg_id))
-            raise CallError(FAILED, "not-called-back", text, hint)
+            short, kind = short_id(rows[0].msg_id), rows[0].kind
+            text = f"{short} is a {kind} request and cannot be cancelled"
+            hint, tool_hint = (template.format(id=short) for template in _UNDO_HINTS.get(kind, _SHOW_HINTS))
+            raise CallError(FAILED, "not-called-back", text, hint, tool_hint)
         for row in rows:
             call = self._executor.calls.new()
             await self._executor.handle(ask.CancelRequested(call, row))
@@ -76,15 +81,15 @@ class InspectMethods:
             rows = [await self._lookup.fresh(row) for row in rows]
         return schema.Shown(await self._viewer.sent(rows), await self._viewer.journal([rows[0].msg_id]))
 
-    # --- looking
+    # --- queries
 
     async def inbox(self, params: schema.Inbox, caller: Caller, connection: Connection) -> schema.InboxRows:
         gid = identity_of(caller)
         limit = max(1, min(params.limit, 1_000))
         if params.sent:
-            later = self._later.views(self._later.of(gid))
-            views = later[:limit] + await self._viewer.sent(await self._store.sent_rows(gid, limit=limit))
-            total = len(later) + await self._store.count_sent(gid)
+            scheduled = self._scheduled.views(self._scheduled.of(gid))
+            views = scheduled[:limit] + await self._viewer.sent(await self._store.sent_rows(gid, limit=limit))
+            total = len(scheduled) + await self._store.count_sent(gid)
         else:
             rows = await self._store.inbox_rows(gid, open_only=not params.all, limit=limit)
             views = await self._viewer.received(sorted(rows, key=lambda row: not _is_open_question(row)))
@@ -93,13 +98,13 @@ class InspectMethods:
 
     async def show(self, params: schema.Show, caller: Caller, connection: Connection) -> schema.Shown:
         gid = identity_of(caller)
-        if due := await self._due_later(params.id, gid, or_came=True):
-            return schema.Shown(self._later.views([due]), await self._viewer.journal([due.id]))
+        if job := await self._find_scheduled(params.id, gid, count_received=True):
+            return schema.Shown(self._scheduled.views([job]), await self._viewer.journal([job.id]))
         inbox, sent = await self._lookup.both(params.id, gid)
         if gid != self._gateway.settings.me.human:
             inbox, sent = [r for r in inbox if gid in (r.gid, r.sender)], [r for r in sent if gid in (r.gid, r.sender)]
             if not inbox and not sent:
-                raise CallError(FAILED, "not-yours", f"{params.id} is between others", "fleettrio inbox --all")
+                raise CallError(FAILED, "not-yours", f"you did not send or receive {params.id}", *FIND_RECEIVED_ID)
         views = await self._viewer.sent(sent) + await self._viewer.received(inbox)
         ids = sorted({view.msg_id for view in views})
         return schema.Shown(views, await self._viewer.journal([MsgId(i) for i in ids]))
@@ -112,26 +117,29 @@ class InspectMethods:
         row, body = await self._received(params.id, caller)
         return schema.Framed(row.msg_id, framed_to_read(row, body, self._executor).framed)
 
-    # --- inside
+    # --- helpers
 
-    async def _due_later(self, message_id: str, gid: Gid, *, or_came: bool) -> ScheduledJob | None:
-        """What is due later, when `message_id` names it. `@last` does while nothing was sent since it was asked for;
-        `or_came`: and nothing came."""
+    async def _find_scheduled(self, message_id: str, gid: Gid, *, count_received: bool) -> ScheduledJob | None:
+        """Return the scheduled send that `message_id` refers to, if any.
+
+        `@last` refers to it only if nothing was sent after it was scheduled and, with `count_received`, nothing was
+        received either.
+        """
         if message_id != "@last":
-            return self._later.find(message_id, gid)
-        due = self._later.latest(gid)
-        if due is None:
+            return self._scheduled.find(message_id, gid)
+        job = self._scheduled.latest(gid)
+        if job is None:
             return None
-        sent, came = await self._store.last_sent(gid), await self._store.last_in(gid) if or_came else None
-        newer = (sent and (sent.ts, sent.msg_id) > (due.made_at, due.id)) or (came and came.at > due.made_at)
-        return None if newer else due
+        sent, received = await self._store.last_sent(gid), await self._store.last_in(gid) if count_received else None
+        newer = (sent and (sent.ts, sent.msg_id) > (job.made_at, job.id)) or (received and received.at > job.made_at)
+        return None if newer else job
 
     async def _received(self, message_id: str, caller: Caller) -> tuple[InboxRow, bytes]:
-        """A message that came to the caller, and its body."""
+        """Return a message that the caller received, and its body."""
         row = await self._lookup.to_read(message_id, identity_of(caller))
         stored = await self._store.message(row.msg_id, row.gid)
         if stored is None:
-            text = f"the body of {short_id(row.msg_id)} is not kept any more"
+            text = f"the body of {short_id(row.msg_id)} is no longer stored"
             raise CallError(FAILED, "no-body", text, "bodies are kept until two days after the message expired")
         return row, stored.body
 
@@ -140,5 +148,5 @@ class InspectMethods:
 
 
 def _is_open_question(row: InboxRow) -> bool:
-    """Somebody waits for its answer right now: it is listed first."""
+    """Return whether an asker is still waiting for an answer. Such rows are listed first."""
     return row.kind == Kind.ASK and row.state.is_open

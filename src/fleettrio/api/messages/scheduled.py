@@ -1,4 +1,4 @@
-"""Messages that are due later, as their sender sees and ends them: nothing but a note of this host, until its time."""
+"""List and cancel scheduled sends. Until it is due, a scheduled send exists only as a job on this host."""
 
 from __future__ import annotations
 
@@ -18,65 +18,67 @@ __all__ = ("ScheduledSends",)
 
 
 class ScheduledSends:
+    """Presents the scheduler's send jobs as messages."""
+
     def __init__(self, executor: Executor) -> None:
         self._executor = executor
         self._gateway = executor.gateway
 
     def of(self, gid: Gid) -> list[ScheduledJob]:
-        """What `gid` has asked for and is not sent yet, the next one first; the person sees all of this host's."""
+        """Return the scheduled sends of `gid`, earliest first. The operator sees all of this host's."""
         human = self._gateway.settings.me.human
-        mine = [due for due in self._gateway.scheduler if due.what == SEND and gid in (due.sender, human)]
-        return sorted(mine, key=lambda due: due.at)
+        mine = [job for job in self._gateway.scheduler if job.what == SEND and gid in (job.sender, human)]
+        return sorted(mine, key=lambda job: job.at)
 
     def find(self, message_id: str, gid: Gid) -> ScheduledJob | None:
-        """The one that a full id, or an ending of at least 4, names; None when there is none, or more than one."""
+        """Find a job by full id or a suffix of at least 4 characters. Return None unless exactly one matches."""
         if len(message_id) < SHORTEST_PART:
             return None
-        found = [due for due in self.of(gid) if due.id.endswith(message_id)]
+        found = [job for job in self.of(gid) if job.id.endswith(message_id)]
         return found[0] if len(found) == 1 else None
 
     def latest(self, gid: Gid) -> ScheduledJob | None:
-        """The one that `gid` itself asked for last."""
-        mine = (due for due in self._gateway.scheduler if due.what == SEND and due.sender == gid)
-        return max(mine, key=lambda due: (due.made_at, due.id), default=None)
+        """Return the send that `gid` scheduled most recently."""
+        mine = (job for job in self._gateway.scheduler if job.what == SEND and job.sender == gid)
+        return max(mine, key=lambda job: (job.made_at, job.id), default=None)
 
-    async def cancel(self, due: ScheduledJob) -> list[MessageView]:
-        """Call it off. As it was, when its time has come meanwhile."""
+    async def cancel(self, job: ScheduledJob) -> list[MessageView]:
+        """Cancel a job and return its views. If it became due in the meantime, the views are unchanged."""
         call = self._executor.calls.new()
-        await self._executor.handle(ScheduleCancelled(call, due.id))
-        called_off = await self._executor.calls.result(call)
-        return self.views([due], is_off=called_off is not None)
+        await self._executor.handle(ScheduleCancelled(call, job.id))
+        cancelled = await self._executor.calls.result(call)
+        return self.views([job], is_cancelled=cancelled is not None)
 
-    def views(self, dues: Sequence[ScheduledJob], *, is_off: bool = False) -> list[MessageView]:
-        return [view for due in dues for view in self._of_one(due, is_off=is_off)]
+    def views(self, jobs: Sequence[ScheduledJob], *, is_cancelled: bool = False) -> list[MessageView]:
+        return [view for job in jobs for view in self._job_views(job, is_cancelled=is_cancelled)]
 
-    def _of_one(self, due: ScheduledJob, *, is_off: bool) -> list[MessageView]:
+    def _job_views(self, job: ScheduledJob, *, is_cancelled: bool) -> list[MessageView]:
         roster, me = self._gateway.roster, self._gateway.settings.me
-        at = dated(due.at, self._executor.clock.now().wall)
+        at = dated(job.at, self._executor.clock.now().wall)
         views = []
-        for msg_id, address in Scheduler.recipients(due):
+        for msg_id, address in Scheduler.recipients(job):
             target = roster.resolve(address)
-            who = f"{target.name}@{target.host}" if isinstance(target, Target) else address
-            sentence = f"goes out to {who} at {at}; `fleettrio cancel {short_id(msg_id)}` calls it off"
-            if is_off:
-                sentence = f"called off: it was not sent to {who}, and will not be"
+            recipient = f"{target.name}@{target.host}" if isinstance(target, Target) else address
+            sentence = f"scheduled for {recipient} at {at}; cancel with `fleettrio cancel {short_id(msg_id)}`"
+            if is_cancelled:
+                sentence = f"cancelled before it was sent to {recipient}"
             views.append(
                 MessageView(
                     msg_id=msg_id,
                     short=short_id(msg_id),
                     kind="SEND",
                     direction="out",
-                    sender=roster.address(due.sender, me.host),
-                    recipient=who,
+                    sender=roster.address(job.sender, me.host),
+                    recipient=recipient,
                     gid=target.gid if isinstance(target, Target) else "",
-                    state="recalled" if is_off else "scheduled",
+                    state="recalled" if is_cancelled else "scheduled",
                     reason="",
                     detail="",
                     sentence=sentence,
                     trace_id="",
-                    ts=due.made_at,
+                    ts=job.made_at,
                     expires_at=0,
-                    at=due.at,
+                    at=job.at,
                     via="",
                     size=0,
                     re=None,

@@ -1,9 +1,7 @@
-"""The methods that send: they ask the core for messages and word what it says.
+"""The methods that send messages: validate the request, pass it to the core and format the result.
 
-However many messages are asked for at once (`send_many`, or several `send` that were read together), the core gets
-them together, and each is answered when it has its verdicts.
-
-Spans of time that a caller gave in seconds: in milliseconds, or why not, what is taken, and an example.
+The messages of one `send_many` call, or of several `send` requests read at once, reach the core as a single batch. Each
+is answered as soon as its own publish results are known.
 """
 
 from __future__ import annotations
@@ -37,51 +35,63 @@ from fleettrio.wire.kinds import Kind, longest_lifetime_ms, span_text
 
 __all__ = ("SendMethods", "later_ms", "lifetime_ms")
 
-_LIVES = {
-    Kind.SEND: ("a message with when={when}", "--expires 10m"),
-    Kind.BROADCAST: ("a broadcast", "--expires 10m"),
-    Kind.COORD: ("coordination", "--expires 10m"),
-    Kind.ASK: ("a question", "--timeout 2m"),
+_EXPIRES_EXAMPLE = ("--expires 10m", "expires_s=600")
+_LIFETIMES = {
+    Kind.SEND: ("a message with when={when}", _EXPIRES_EXAMPLE),
+    Kind.BROADCAST: ("a broadcast", _EXPIRES_EXAMPLE),
+    Kind.COORD: ("a message to another fleet", _EXPIRES_EXAMPLE),
+    Kind.ASK: ("a question", ("--timeout 2m", "timeout_s=120")),
 }
-_MOST_LATER_MS = 365 * 86_400_000
-_SAID_IN_UNITS = (1000, 10**12)
+"""For error messages: the subject of each duration, and a valid example as a flag and as a tool argument."""
+_DELAYS = {
+    "--after": ("a scheduled send", ("--after 30m", "after_s=1800")),
+    "--remind": ("a reminder", ("--remind 30m", "remind_s=1800")),
+}
+_MAX_DELAY_MS = 365 * 86_400_000
+_FORMATTED_RANGE_MS = (1000, 10**12)
 
 _NO_ROWS: tuple[SentRow, ...] = ()
-_NOBODY = frozenset[Gid]()
+_NO_GIDS = frozenset[Gid]()
 _Event = ask.SendRequested | ask.ScheduleRequested
-_Word = Callable[[_Event, object, WallMs], schema.SendResult | schema.Sent]
+_Formatter = Callable[[_Event, object, WallMs], schema.SendResult | schema.Sent]
 
 
 def lifetime_ms(seconds: float, kind: Kind, when: str = "idle") -> int:
-    """How long a message of this kind shall live. Raises CallError."""
-    what, example = _LIVES[kind]
-    return _checked(seconds, what.format(when=when), longest_lifetime_ms(kind, when), example)
+    """Convert a message lifetime to milliseconds. Raises `CallError` if it is out of range for `kind`."""
+    subject, example = _LIFETIMES[kind]
+    return _validate_duration(seconds, subject.format(when=when), longest_lifetime_ms(kind, when), example)
 
 
 def later_ms(seconds: float, option: str) -> int:
-    """For what is to happen so long from now; 0 is for what is not. Raises CallError."""
-    return _checked(seconds, option, _MOST_LATER_MS, f"{option} 30m") if seconds else 0
+    """Convert the delay given for `option` to milliseconds; 0 means unset. Raises `CallError` if out of range."""
+    if not seconds:
+        return 0
+    subject, example = _DELAYS[option]
+    return _validate_duration(seconds, subject, _MAX_DELAY_MS, example)
 
 
-def _checked(seconds: float, what: str, most_ms: int, example: str) -> int:
+def _validate_duration(seconds: float, subject: str, max_ms: int, example: tuple[str, str]) -> int:
     ms = seconds * 1000
-    if 1 <= ms <= most_ms:
+    if 1 <= ms <= max_ms:
         return int(ms)
-    least_said, most_said = _SAID_IN_UNITS
-    said = span_text(int(ms)) if least_said <= ms < most_said else f"{seconds:g} s"
-    wrong = "too short" if ms < 1 else "too long" if ms > most_ms else "no time"  # the last: not a number
-    text = f"{said} is {wrong} for {what}: from 1 ms to {span_text(most_ms)} is taken"
-    raise CallError(USAGE, "lifetime", text, f"for example {example}")
+    low, high = _FORMATTED_RANGE_MS
+    duration = span_text(int(ms)) if low <= ms < high else f"{seconds:g} s"
+    wrong = "too short" if ms < 1 else "too long" if ms > max_ms else "not a valid duration"  # the last is NaN
+    text = f"{duration} is {wrong} for {subject}: the range is 1 ms to {span_text(max_ms)}"
+    flag, argument = example
+    raise CallError(USAGE, "lifetime", text, f"for example {flag}", tool_hint=f"for example {argument}")
 
 
 class SendMethods:
-    def __init__(self, executor: Executor, lookup: Lookup, later: ScheduledSends, viewer: Viewer) -> None:
+    """Handlers for sends, broadcasts, replies and retries."""
+
+    def __init__(self, executor: Executor, lookup: Lookup, scheduled: ScheduledSends, viewer: Viewer) -> None:
         self._executor = executor
         self._gateway = executor.gateway
         self._lookup = lookup
-        self._later = later
+        self._scheduled = scheduled
         self._viewer = viewer
-        self._beliefs = WorktreeSnapshots(executor)
+        self._snapshots = WorktreeSnapshots(executor)
 
     def methods(self) -> dict[str, Handler]:
         return {
@@ -94,59 +104,61 @@ class SendMethods:
         }
 
     def together(self) -> dict[str, BatchHandler]:
-        """What begins together when it was read together: a send that has to look nothing up first."""
-        return {"send": BatchHandler(_is_plain, self._send_together)}
+        """Return the batch handlers. Only sends that need no look-up are batched."""
+        return {"send": BatchHandler(_is_plain, self._send_batch)}
 
-    # --- one, or many
+    # --- direct messages
 
     async def send(self, params: schema.Send, caller: Caller, connection: Connection) -> schema.SendResult:
         found: list[schema.SendResult | FleetTrioError] = []
-        await self._send_together([BatchItem(params, found.append)], caller, connection)
+        await self._send_batch([BatchItem(params, found.append)], caller, connection)
         (result,) = found
         if isinstance(result, FleetTrioError):
             raise result
         return result
 
     async def send_many(self, params: schema.SendMany, caller: Caller, connection: Connection) -> schema.SentMany:
-        """Each is sent, or is not, whatever becomes of the others."""
+        """Send several messages. Each succeeds or fails independently."""
         sent = [schema.Sent() for _ in params.messages]
 
         def keep(number: int, result: schema.Sent | FleetTrioError) -> None:
             sent[number] = not_sent(result) if isinstance(result, FleetTrioError) else result
 
-        asked = [BatchItem(each, partial(keep, number)) for number, each in enumerate(params.messages)]
-        await self._ask(asked, caller, connection, self._brief)
+        items = [BatchItem(each, partial(keep, number)) for number, each in enumerate(params.messages)]
+        await self._submit(items, caller, connection, self._compact_result)
         return schema.SentMany(sent)
 
-    async def _send_together(self, asked: Sequence[BatchItem], caller: Caller, connection: Connection) -> None:
-        await self._ask(asked, caller, connection, self._whole)
+    async def _send_batch(self, items: Sequence[BatchItem], caller: Caller, connection: Connection) -> None:
+        await self._submit(items, caller, connection, partial(self._full_result, caller))
 
-    async def _ask(self, asked: Sequence[BatchItem], caller: Caller, connection: Connection, word: _Word) -> None:
-        """Ask the core for all of them together, and give each the word for its result when it has it."""
+    async def _submit(
+        self, items: Sequence[BatchItem], caller: Caller, connection: Connection, to_result: _Formatter
+    ) -> None:
+        """Submit the sends to the core as one batch, and answer each as its result arrives."""
         sender, wall = identity_of(caller), self._now()
-        known = await self._known([one.params.key for one in asked], sender)
+        known = await self._rows_by_key([item.params.key for item in items], sender)
         group, answers = self._executor.calls.group(), dict[int, Callable[[Any], None]]()
         events: dict[int, _Event] = {}
-        for one in asked:
+        for item in items:
             call = self._executor.calls.new(group)
             try:
-                rows = known.get(one.params.key, _NO_ROWS)
-                events[call] = await self._asked(one.params, caller, sender, call, rows, wall)
+                rows = known.get(item.params.key, _NO_ROWS)
+                events[call] = await self._build_request(item.params, caller, sender, call, rows, wall)
             except FleetTrioError as problem:
                 group.drop(call)
-                one.answer(problem)
+                item.answer(problem)
             else:
-                answers[call] = one.answer
+                answers[call] = item.answer
         async with or_given_up(self._executor, group.open, connection):
-            glances = self._executor.glances(self._neighbours(events.values()))
-            await self._executor.handle(*glances, *events.values())
-            while came := await group.some():
+            checks = self._executor.glances(self._local_push_recipients(events.values()))
+            await self._executor.handle(*checks, *events.values())
+            while results := await group.some():
                 now = self._now()
-                for call, result in came:
-                    answers[call](CallFailed(result) if type(result) is Fail else word(events[call], result, now))
+                for call, result in results:
+                    answers[call](CallFailed(result) if type(result) is Fail else to_result(events[call], result, now))
 
-    def _neighbours(self, events: Iterable[_Event]) -> Iterator[Gid]:
-        """Those of this host who are written to and get it put in."""
+    def _local_push_recipients(self, events: Iterable[_Event]) -> Iterator[Gid]:
+        """Yield the local recipients that use push delivery."""
         if not self._executor.lanes:
             return
         for event in events:
@@ -155,23 +167,24 @@ class SendMethods:
                 if isinstance(target, Target) and target.gid in self._executor.lanes:
                     yield target.gid
 
-    async def _asked(
+    async def _build_request(
         self, params: schema.Send, caller: Caller, sender: Gid, call: int, known: tuple[SentRow, ...], wall: WallMs
     ) -> _Event:
-        """What the core is asked for. Raises `CallError` for what cannot be sent, as far as it is seen here."""
+        """Validate a send and build its core request. Raises `CallError` for invalid parameters."""
         if not params.to:
-            raise CallError(USAGE, "usage", "no recipient was named", "fleettrio send NAME 'text'")
+            hint, tool_hint = "fleettrio send NAME 'text'", "call fleet_send with `to`"
+            raise CallError(USAGE, "usage", "no recipient was given", hint, tool_hint)
         if params.after_s and params.key:
-            text = "--key goes with what is sent now: what is due later is there once, and can be called off"
-            raise CallError(USAGE, "usage", text, "fleettrio cancel ID")
+            text = "--key cannot be combined with --after"
+            raise CallError(USAGE, "usage", text, "omit --key; `fleettrio cancel ID` removes a scheduled send")
         expires_s, after_ms = params.expires_s, later_ms(params.after_s, "--after")
         expires_in_ms = None if expires_s is None else lifetime_ms(expires_s, Kind.SEND, params.when)
         if params.claim:
             check_key(params.claim)
-        to = self._each_once(self._all_of_role(params) if params.claim else params.to)
+        to = self._unique_recipients(self._expand_roles(params) if params.claim else params.to)
         supersedes = await self._lookup.replaced(params.supersedes, sender, to) if params.supersedes else None
-        belief, shared = (None, _NOBODY) if _is_plain(params) else await self._beliefs.of(params, caller)
-        asked = ask.SendRequested(
+        snapshot, shared = (None, _NO_GIDS) if _is_plain(params) else await self._snapshots.of(params, caller)
+        request = ask.SendRequested(
             call=call,
             sender=sender,
             to=to,
@@ -186,21 +199,21 @@ class SendMethods:
             live=params.live,
             supersedes=supersedes,
             on_stale="drop" if params.on_stale == "drop" else None,
-            belief=belief,
+            belief=snapshot,
             shared=shared,
             claim=params.claim,
             remind_ms=later_ms(params.remind_s, "--remind") or None,
             key=params.key,
             known=known,
         )
-        return ask.ScheduleRequested(call, asked, after_ms) if after_ms else asked
+        return ask.ScheduleRequested(call, request, after_ms) if after_ms else request
 
-    # --- others
+    # --- other message kinds
 
     async def broadcast(self, params: schema.Broadcast, caller: Caller, connection: Connection) -> schema.SendResult:
         sender = identity_of(caller)
-        lives_ms = None if params.expires_s is None else lifetime_ms(params.expires_s, Kind.BROADCAST)
-        known = await self._keyed(params.key, sender)
+        expires_in_ms = None if params.expires_s is None else lifetime_ms(params.expires_s, Kind.BROADCAST)
+        known = await self._rows_for_key(params.key, sender)
         call = self._executor.calls.new()
         await self._executor.handle(
             ask.BroadcastRequested(
@@ -213,18 +226,18 @@ class SendMethods:
                 when=params.when,
                 intent=params.intent,
                 priority=params.priority,
-                expires_in_ms=lives_ms,
+                expires_in_ms=expires_in_ms,
                 wants_reply=params.wants_reply,
                 key=params.key,
                 known=known,
             )
         )
-        return await self.accepted(await result_of(self._executor, call, connection))
+        return await self.accepted(await result_of(self._executor, call, connection), caller)
 
     async def coord(self, params: schema.Coord, caller: Caller, connection: Connection) -> schema.SendResult:
         sender = identity_of(caller)
-        lives_ms = None if params.expires_s is None else lifetime_ms(params.expires_s, Kind.COORD)
-        known = await self._keyed(params.key, sender)
+        expires_in_ms = None if params.expires_s is None else lifetime_ms(params.expires_s, Kind.COORD)
+        known = await self._rows_for_key(params.key, sender)
         call = self._executor.calls.new()
         await self._executor.handle(
             ask.CoordRequested(
@@ -234,16 +247,16 @@ class SendMethods:
                 body=params.body,
                 msg_id=self._executor.new_msg_id(),
                 trace_id=self._executor.new_trace_id(),
-                expires_in_ms=lives_ms,
+                expires_in_ms=expires_in_ms,
                 key=params.key,
                 known=known,
             )
         )
-        return await self.accepted(await result_of(self._executor, call, connection))
+        return await self.accepted(await result_of(self._executor, call, connection), caller)
 
     async def reply(self, params: schema.Reply, caller: Caller, connection: Connection) -> schema.SendResult:
         sender = identity_of(caller)
-        known = await self._keyed(params.key, sender)
+        known = await self._rows_for_key(params.key, sender)
         original = await self._lookup.to_reply(params.re, sender)
         call = self._executor.calls.new()
         await self._executor.handle(
@@ -257,30 +270,30 @@ class SendMethods:
                 known=known,
             )
         )
-        return await self.accepted(await result_of(self._executor, call, connection))
+        return await self.accepted(await result_of(self._executor, call, connection), caller)
 
     async def retry(self, params: schema.Retry, caller: Caller, connection: Connection) -> schema.SendResult:
         row, *members = await self._lookup.all_sent(params.id, identity_of(caller))
         if leaf_of(row.header, params.body) != row.leaf:
-            text = f"this is not the body of {short_id(row.msg_id)}: a retry is the same bytes"
-            raise CallError(USAGE, "other-body", text, "give the very body again, or send a new message")
+            text = f"cannot retry {short_id(row.msg_id)} with a different body"
+            raise CallError(USAGE, "other-body", text, "pass the original body, or send a new message")
         call = self._executor.calls.new()
-        again = ask.BroadcastRetryRequested(call, (row, *members), params.body)
-        await self._executor.handle(again if row.is_head else ask.RetryRequested(call, row, params.body))
-        return await self.accepted(await result_of(self._executor, call, connection))
+        retry = ask.BroadcastRetryRequested(call, (row, *members), params.body)
+        await self._executor.handle(retry if row.is_head else ask.RetryRequested(call, row, params.body))
+        return await self.accepted(await result_of(self._executor, call, connection), caller)
 
-    # --- inside
+    # --- helpers
 
-    def _all_of_role(self, params: schema.Send) -> list[str]:
-        """A message with a claim goes to all who match, and lands with one."""
+    def _expand_roles(self, params: schema.Send) -> list[str]:
+        """Expand `role:` addresses. A message with a claim is sent to every match and delivered to one."""
         roster, to = self._gateway.roster, list[str]()
         for address in params.to:
             matching = roster.matching(address) if address.startswith("role:") else ()
             to += [target.gid for target in matching] or [address]
         return to
 
-    def _each_once(self, to: Sequence[str]) -> tuple[str, ...]:
-        """The addresses, each recipient once however often and by whatever name it was given."""
+    def _unique_recipients(self, to: Sequence[str]) -> tuple[str, ...]:
+        """Remove addresses that resolve to the same recipient as an earlier one."""
         if len(to) == 1:
             return tuple(to)
         found: dict[str, str] = {}
@@ -289,30 +302,31 @@ class SendMethods:
             found.setdefault(target.gid if isinstance(target, Target) else address, address)
         return tuple(found.values())
 
-    async def _known(self, keys: Iterable[str], sender: Gid) -> Mapping[str, tuple[SentRow, ...]]:
-        """What the store has under each of the sender's idempotency keys."""
+    async def _rows_by_key(self, keys: Iterable[str], sender: Gid) -> Mapping[str, tuple[SentRow, ...]]:
+        """Return the stored rows for each of the sender's idempotency keys."""
         given = {key for key in keys if key}
         return await self._executor.store.keyed(given, sender) if given else {}
 
-    async def _keyed(self, key: str, sender: Gid) -> tuple[SentRow, ...]:
-        return (await self._known([key], sender)).get(key, _NO_ROWS)
+    async def _rows_for_key(self, key: str, sender: Gid) -> tuple[SentRow, ...]:
+        return (await self._rows_by_key([key], sender)).get(key, _NO_ROWS)
 
-    async def accepted(self, result: object) -> schema.SendResult:
-        """The result of a call that ended with verdicts."""
+    async def accepted(self, result: object, caller: Caller) -> schema.SendResult:
+        """Convert the core's `Accepted` result to a response for `caller`."""
         rows = self._rows(result)
-        return schema.SendResult(_trace_of(rows), await self._viewer.sent(rows))
+        return schema.SendResult(_trace_of(rows), await self._viewer.sent(rows, tools=caller.uses_tools))
 
-    def _whole(self, event: _Event, result: object, now: WallMs) -> schema.SendResult:
-        """The same of a send, which goes to nobody but its recipients, now or later."""
+    def _full_result(self, caller: Caller, event: _Event, result: object, now: WallMs) -> schema.SendResult:
+        """Build the response to an immediate or scheduled `send`. Unlike `accepted`, this never reads the store."""
         if isinstance(event, ask.ScheduleRequested):
             assert isinstance(result, ScheduledJob)
-            return schema.SendResult(event.send.trace_id, self._later.views([result]))
+            return schema.SendResult(event.send.trace_id, self._scheduled.views([result]))
         rows = self._rows(result)
-        return schema.SendResult(_trace_of(rows), [sent_view(row, self._gateway, now) for row in rows])
+        views = [sent_view(row, self._gateway, now, tools=caller.uses_tools) for row in rows]
+        return schema.SendResult(_trace_of(rows), views)
 
-    def _brief(self, _: _Event, result: object, now: WallMs) -> schema.Sent:
+    def _compact_result(self, _: _Event, result: object, now: WallMs) -> schema.Sent:
         if isinstance(result, ScheduledJob):
-            return schema.Sent([schema.SentWord(v.msg_id, v.gid, v.state) for v in self._later.views([result])])
+            return schema.Sent([schema.SentWord(v.msg_id, v.gid, v.state) for v in self._scheduled.views([result])])
         return schema.Sent([sent_word(row) for row in self._rows(result)])
 
     def _rows(self, result: object) -> list[SentRow]:
@@ -324,7 +338,7 @@ class SendMethods:
 
 
 def _is_plain(params: schema.Send) -> bool:
-    """Nothing has to be looked up before it is sent."""
+    """Return whether a send needs neither a store look-up nor a worktree snapshot."""
     return not (params.key or params.supersedes or params.cwd or params.paths or params.on_stale == "drop")
 
 
@@ -333,6 +347,6 @@ def _trace_of(rows: Sequence[SentRow]) -> TraceId:
 
 
 def not_sent(problem: FleetTrioError) -> schema.Sent:
-    """The words for a message that could not be sent."""
+    """Convert an error to the `send_many` result of one message."""
     body = failure(problem)
     return schema.Sent(error=schema.NotSent(body.data.reason, body.message, body.data.hint, body.data.exit))

@@ -1,19 +1,14 @@
-"""The method `trace`: everything that belongs together, over all hosts of the fleet.
+"""The `trace` method: collect related messages and journal entries from every host in the fleet.
 
-What this host knows comes from its store; the others are asked (`core.control.trace`). A person sees all of it, an agent the
-messages it is party to, and how many more there are.
+Local rows come from the store, and other hosts are queried through `core.control.trace`. Remote rows are untrusted, and
+malformed ones are skipped. The operator sees the whole trace. An agent sees the messages that it sent or received, and
+a count of the others.
 
-What another host tells of a trace (`core.control.trace`), read as rows of our own.
+Entries are merged into one timeline by these rules:
 
-Nothing in it is believed to be well formed. A row that is not what it must be is left
-out: it is that host's to mend.
-
-What several hosts tell of one flow, in one order: by cause where it is known, else by their clocks set right.
-
-Rules:
-1. What one host tells stays in its own order.
-2. Nothing happens to a message elsewhere before its sender's host had it; no answer is before what it answers.
-3. Beyond that the corrected clock decides, which is as good as what we know of that host's clock.
+1. Each host's entries keep their order.
+2. A message appears on its sender's host before any other host, and a reply follows the message that it answers.
+3. Otherwise timestamps decide, corrected by each host's estimated clock offset.
 """
 
 from __future__ import annotations
@@ -31,7 +26,7 @@ from fleettrio.api.server.listener import CallError, Connection, Handler
 from fleettrio.api.server.permissions import identity_of
 from fleettrio.api.server.results import result_of
 from fleettrio.api.views.broadcast import group_name
-from fleettrio.api.views.lookup import Lookup
+from fleettrio.api.views.lookup import FIND_ID, Lookup
 from fleettrio.api.views.messages import Viewer, inbox_view, sent_view
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model import requests as ask
@@ -44,34 +39,34 @@ from fleettrio.runtime.executor import Executor
 from fleettrio.schema import JournalLine, MessageView
 from fleettrio.wire.gids import is_gid, is_msg_id, is_name, is_trace_id
 
-__all__ = ("TraceMethods", "ordered_lines", "ordered_messages", "read_told", "set_right")
+__all__ = ("TraceMethods", "ordered_lines", "ordered_messages", "parse_remote_rows", "set_right")
 
 K = TypeVar("K", bound=Hashable)
 
-_LONGEST = 200
+_MAX_FIELD = 200
 
-MOST_LINES = 1_000
+MAX_JOURNAL_LINES = 1_000
 
 
 def set_right(view: MessageView, offsets: Mapping[str, int]) -> MessageView:
-    """The view with its times by this host's clock; `offsets`: ms by which each host's clock is ahead of it."""
-    by_sender, by_teller = offsets.get(_host(view.sender), 0), offsets.get(view.host, 0)
+    """Convert a view's timestamps to the local clock. `offsets` gives how far each host's clock is ahead, in ms."""
+    sender_offset, reporter_offset = offsets.get(_host(view.sender), 0), offsets.get(view.host, 0)
     return msgspec.structs.replace(
-        view, ts=view.ts - by_sender, expires_at=view.expires_at - by_sender, at=view.at - by_teller
+        view, ts=view.ts - sender_offset, expires_at=view.expires_at - sender_offset, at=view.at - reporter_offset
     )
 
 
 def ordered_messages(views: Sequence[MessageView]) -> list[MessageView]:
-    """Each message after what it answers; of one message the sender's view first."""
+    """Sort messages so that replies follow their originals and the sender's view precedes the recipient's."""
     at = {view.msg_id: view.ts for view in views}
     causes = [(view.re, view.msg_id) for view in views if view.re in at and view.re != view.msg_id]
-    place = {msg_id: number for number, msg_id in enumerate(_ordered(at, causes))}
-    return sorted(views, key=lambda v: (place[v.msg_id], v.direction != "out", not v.is_head))
+    position = {msg_id: number for number, msg_id in enumerate(_ordered(at, causes))}
+    return sorted(views, key=lambda v: (position[v.msg_id], v.direction != "out", not v.is_head))
 
 
 def ordered_lines(lines: Sequence[JournalLine], views: Iterable[MessageView]) -> list[JournalLine]:
-    """The lines of all hosts; those of each host are given in its order."""
-    home = {view.msg_id: _host(view.sender) for view in views}
+    """Merge the journal entries of all hosts. Each host's entries must already be in order."""
+    origin = {view.msg_id: _host(view.sender) for view in views}
     causes, last, first = list[tuple[int, int]](), dict[str, int](), dict[tuple[str, str], int]()
     for number, line in enumerate(lines):
         if line.host in last:
@@ -80,14 +75,14 @@ def ordered_lines(lines: Sequence[JournalLine], views: Iterable[MessageView]) ->
         if line.msg_id:
             first.setdefault((line.msg_id, line.host), number)
     for (msg_id, host), number in first.items():
-        sent = first.get((msg_id, home.get(msg_id, "")))
-        if sent is not None and home[msg_id] != host:
+        sent = first.get((msg_id, origin.get(msg_id, "")))
+        if sent is not None and origin[msg_id] != host:
             causes.append((sent, number))
     return [lines[number] for number in _ordered({n: line.at for n, line in enumerate(lines)}, causes)]
 
 
 def _ordered(at: Mapping[K, int], causes: Iterable[tuple[K, K]]) -> list[K]:
-    """The keys, earliest first, none before one of its causes. Causes that go round in a circle are not believed."""
+    """Sort keys by time, keeping each effect after its causes. A cycle is broken at the earliest remaining key."""
     after: dict[K, list[K]] = {}
     open_causes = dict.fromkeys(at, 0)
     for cause, effect in causes:
@@ -116,34 +111,38 @@ def _host(address: str) -> str:
     return address.rpartition("@")[2]
 
 
-def read_told(
-    rows: Sequence[Mapping[str, Any]], host: HostId, trace_id: TraceId, gateway: Gateway, now: WallMs
+def parse_remote_rows(
+    rows: Sequence[Mapping[str, Any]], host: HostId, trace_id: TraceId, gateway: Gateway, now: WallMs, tools: bool
 ) -> tuple[list[MessageView], list[JournalLine]]:
-    """The messages and the journal lines in an answer of `host`, as it told them."""
+    """Parse the trace response of `host` into message views and journal entries, without correcting clocks."""
     views, lines = [], []
-    for told in rows:
-        read = _Row(told, host, trace_id, gateway, now)
-        if told.get("row") == "step":
-            lines.append(read.line())
-        elif (view := read.view()) is not None:
+    for fields in rows:
+        row = _RemoteRow(fields, host, trace_id, gateway, now)
+        if fields.get("row") == "step":
+            lines.append(row.line())
+        elif (view := row.view(tools)) is not None:
             views.append(view)
     return views, lines
 
 
-class _Row:
-    def __init__(self, told: Mapping[str, Any], host: HostId, trace_id: TraceId, gateway: Gateway, now: WallMs) -> None:
-        self._told = told
+class _RemoteRow:
+    """One untrusted row of another host's trace response."""
+
+    def __init__(
+        self, fields: Mapping[str, Any], host: HostId, trace_id: TraceId, gateway: Gateway, now: WallMs
+    ) -> None:
+        self._fields = fields
         self._host = host
         self._trace_id = trace_id
         self._gateway = gateway
         self._now = now
 
     def _text(self, name: str) -> str:
-        value = self._told.get(name, "")
-        return value[:_LONGEST] if isinstance(value, str) else ""
+        value = self._fields.get(name, "")
+        return value[:_MAX_FIELD] if isinstance(value, str) else ""
 
     def _number(self, name: str) -> int:
-        value = self._told.get(name, 0)
+        value = self._fields.get(name, 0)
         return value if type(value) is int and value >= 0 else 0
 
     def line(self) -> JournalLine:
@@ -159,20 +158,20 @@ class _Row:
             reason=self._text("reason"),
             detail=self._text("detail"),
             host=self._host,
-            who=self._known(gid, "") or (f"{name}@{self._host}" if is_name(name) else ""),
+            who=self._roster_address(gid, "") or (f"{name}@{self._host}" if is_name(name) else ""),
             ms=self._number("ms"),
         )
 
-    def view(self) -> MessageView | None:
+    def view(self, tools: bool) -> MessageView | None:
         if not (is_msg_id(self._text("msgId")) and is_gid(self._text("gid")) and is_gid(self._text("sender"))):
             return None
         try:
-            view = self._sent() if self._told.get("row") == "out" else self._received()
-        except ValueError:  # a state of a later version
+            view = self._sent(tools) if self._fields.get("row") == "out" else self._received(tools)
+        except ValueError:  # a state added in a later version
             return None
         return msgspec.structs.replace(view, host=self._host)
 
-    def _sent(self) -> MessageView:
+    def _sent(self, tools: bool) -> MessageView:
         row = SentRow(
             **self._common(),
             to_host=HostId(self._text("toHost")),
@@ -180,14 +179,14 @@ class _Row:
             header=b"",
             state=SentState(self._text("state")),
             answered_by=MsgId(self._text("answeredBy")) or None,
-            late=self._told.get("late") is True,
+            late=self._fields.get("late") is True,
         )
-        view = sent_view(row, self._gateway, self._now)
-        sender = self._known(row.sender, self._host) or self._named() or view.sender
-        sentence = f"sent to {group_name(row.to)}; {self._host} counts" if row.is_head else view.sentence
+        view = sent_view(row, self._gateway, self._now, tools=tools)
+        sender = self._roster_address(row.sender, self._host) or self._reported_address() or view.sender
+        sentence = f"sent to {group_name(row.to)}; {self._host} has the totals" if row.is_head else view.sentence
         return msgspec.structs.replace(view, sender=sender, sentence=sentence)
 
-    def _received(self) -> MessageView:
+    def _received(self, tools: bool) -> MessageView:
         row = InboxRow(
             **self._common(),
             leaf=Leaf(b""),
@@ -198,8 +197,10 @@ class _Row:
             size=self._number("size"),
             held=self._text("held"),
         )
-        view = inbox_view(row, self._gateway, self._now)
-        recipient = self._known(row.gid, self._host) or self._named() or f"{row.gid[:8]}@{self._host}"
+        view = inbox_view(row, self._gateway, self._now, tools=tools)
+        recipient = (
+            self._roster_address(row.gid, self._host) or self._reported_address() or f"{row.gid[:8]}@{self._host}"
+        )
         return msgspec.structs.replace(view, recipient=recipient)
 
     def _common(self) -> dict[str, Any]:
@@ -220,29 +221,29 @@ class _Row:
             "about": self._text("about"),
         }
 
-    def _named(self) -> str:
-        """The address it gives to an entity of its own; nobody else's name is its to give."""
+    def _reported_address(self) -> str:
+        """Return the address in the row, if it is on the reporting host. A host may only name its own entities."""
         name, _, host = self._text("name").partition("@")
         return f"{name}@{host}" if is_name(name) and host == self._host else ""
 
-    def _known(self, gid: str, host: str) -> str:
+    def _roster_address(self, gid: str, host: str) -> str:
         if host and gid == gateway_of(self._gateway.settings.me.fleet_id, HostId(host)):
-            return host  # its daemon, which takes orders
+            return host  # the daemon itself, which receives control requests
         known = self._gateway.roster.knows(Gid(gid))
         return self._gateway.roster.address(Gid(gid), HostId(host)) if known else ""
 
 
 @dataclasses.dataclass(slots=True)
-class _Flow:
-    """What is known of a trace, by all who told."""
+class _Trace:
+    """The trace data collected from all hosts that responded."""
 
     messages: list[schema.MessageView]
     journal: list[schema.JournalLine]
     silent: list[str] = dataclasses.field(default_factory=list)
     cut: list[str] = dataclasses.field(default_factory=list)
 
-    def of_party(self, gid: Gid) -> int:
-        """Leave only what `gid` is party to; returns how many messages were between others."""
+    def restrict_to(self, gid: Gid) -> int:
+        """Keep only the messages that `gid` sent or received, and return how many were removed."""
         all_ids = {view.msg_id for view in self.messages}
         self.messages = [view for view in self.messages if gid in (view.gid, view.sender_gid)]
         ids = {view.msg_id for view in self.messages}
@@ -251,6 +252,8 @@ class _Flow:
 
 
 class TraceMethods:
+    """The handler for `trace`."""
+
     def __init__(self, executor: Executor) -> None:
         self._executor = executor
         self._gateway = executor.gateway
@@ -264,19 +267,19 @@ class TraceMethods:
     async def trace(self, params: schema.Trace, caller: Caller, connection: Connection) -> schema.Traced:
         gid = identity_of(caller)
         trace_id = await self._trace_id(params.id, gid)
-        flow = await self._here(trace_id)
+        trace = await self._load_local(trace_id, caller.uses_tools)
         if not params.local:
-            await self._elsewhere(trace_id, connection, flow)
-        others = 0 if caller.is_person else flow.of_party(gid)
-        if not (flow.messages or flow.journal or others):
-            text = f"nothing is known of the trace {trace_id}"
-            raise CallError(FAILED, "no-such-trace", text, "fleettrio inbox --all, fleettrio inbox --sent")
-        messages = ordered_messages(flow.messages)
-        lines = ordered_lines(flow.journal, messages)
-        return schema.Traced(trace_id, messages, lines, flow.silent, others, flow.cut)
+            await self._add_remote(trace_id, connection, trace, caller.uses_tools)
+        others = 0 if caller.is_person else trace.restrict_to(gid)
+        if not (trace.messages or trace.journal or others):
+            text = f"trace {trace_id} was not found"
+            raise CallError(FAILED, "no-such-trace", text, *FIND_ID)
+        messages = ordered_messages(trace.messages)
+        lines = ordered_lines(trace.journal, messages)
+        return schema.Traced(trace_id, messages, lines, trace.silent, others, trace.cut)
 
     async def _trace_id(self, given: str, gid: Gid) -> TraceId:
-        """Of a trace, of one of its messages, or a part of either. A whole one may be known elsewhere alone."""
+        """Resolve a full or partial trace or message id. A full trace id need not be known locally."""
         if is_trace_id(given.lower()):
             return TraceId(given.lower())
         inbox, sent = await self._store.by_trace(given) if given != "@last" else ([], [])
@@ -284,30 +287,30 @@ class TraceMethods:
             inbox, sent = await self._lookup.both(given, gid)
         traces = {row.trace_id for row in inbox} | {row.trace_id for row in sent}
         if len(traces) > 1:
-            endings = ", ".join(sorted(trace[-8:] for trace in traces)[:6])
-            text = f"the ids of several traces end, or begin, with {given!r}: {endings}"
-            raise CallError(USAGE, "ambiguous", text, "give one of those")
+            candidates = ", ".join(sorted(trace[-8:] for trace in traces)[:6])
+            text = f"{given!r} matches several traces: {candidates}"
+            raise CallError(USAGE, "ambiguous", text, "use one of these ids")
         return traces.pop()
 
-    async def _here(self, trace_id: TraceId) -> _Flow:
+    async def _load_local(self, trace_id: TraceId, tools: bool) -> _Trace:
         inbox, sent = await self._store.by_trace(trace_id)
-        views = await self._viewer.sent(sent) + await self._viewer.received(inbox)
-        journal = await self._store.journal(trace_id=trace_id, limit=MOST_LINES)
-        return _Flow(views, self._viewer.lines(journal))
+        views = await self._viewer.sent(sent, tools=tools) + await self._viewer.received(inbox, tools=tools)
+        journal = await self._store.journal(trace_id=trace_id, limit=MAX_JOURNAL_LINES)
+        return _Trace(views, self._viewer.lines(journal))
 
-    async def _elsewhere(self, trace_id: TraceId, connection: Connection, flow: _Flow) -> None:
-        """Add what the other hosts know; whoever did not answer in time is named."""
+    async def _add_remote(self, trace_id: TraceId, connection: Connection, trace: _Trace, tools: bool) -> None:
+        """Add the rows of the other hosts, and record which hosts did not respond in time."""
         call = self._executor.calls.new()
         await self._executor.handle(ask.TraceRequested(call, trace_id))
-        heard = await result_of(self._executor, call, connection)
-        assert isinstance(heard, TraceCollected)
-        flow.silent = [*heard.silent]
+        collected = await result_of(self._executor, call, connection)
+        assert isinstance(collected, TraceCollected)
+        trace.silent = [*collected.silent]
         now = self._executor.clock.now().wall
         peers = self._gateway.roster.peers
-        offsets = {host: peers[host].offset_ms for host in heard.answers if host in peers}
-        for host, (rows, is_cut) in sorted(heard.answers.items()):
-            views, lines = read_told(rows, host, trace_id, self._gateway, now)
-            flow.messages += views
-            flow.journal += [msgspec.structs.replace(line, at=line.at - offsets.get(host, 0)) for line in lines]
-            flow.cut += [host] if is_cut else []
-        flow.messages = [set_right(view, {str(host): ms for host, ms in offsets.items()}) for view in flow.messages]
+        offsets = {host: peers[host].offset_ms for host in collected.answers if host in peers}
+        for host, (rows, is_cut) in sorted(collected.answers.items()):
+            views, lines = parse_remote_rows(rows, host, trace_id, self._gateway, now, tools)
+            trace.messages += views
+            trace.journal += [msgspec.structs.replace(line, at=line.at - offsets.get(host, 0)) for line in lines]
+            trace.cut += [host] if is_cut else []
+        trace.messages = [set_right(view, {str(host): ms for host, ms in offsets.items()}) for view in trace.messages]

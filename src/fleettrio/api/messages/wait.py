@@ -1,6 +1,7 @@
-"""The methods in which a client waits: for what becomes of its messages, for what comes for it.
+"""The long-polling methods, which wait for replies, delivery receipts or new messages.
 
-A call that waited its time without a result says "nothing yet, call again"; its client counts as listening until then.
+A call that times out returns an empty result. Its client is expected to call again, and still counts as listening in
+between.
 """
 
 from __future__ import annotations
@@ -26,14 +27,18 @@ from fleettrio.ids import Gid, short_id
 from fleettrio.runtime.executor import Executor
 from fleettrio.runtime.tasks.drift import announce_place
 from fleettrio.runtime.tasks.framing import framed_to_read
+from fleettrio.transports.tools import SHELL, Interface
 from fleettrio.wire.gids import is_gid
 
-__all__ = ("MOST_WAIT_S", "WaitMethods")
+__all__ = ("MAX_WAIT_S", "WaitMethods")
 
-MOST_WAIT_S = 50.0
+MAX_WAIT_S = 50.0
+_TOOLS = Interface(tools=True)
 
 
 class WaitMethods:
+    """Handlers for `wait`, `pull` and `confirm`."""
+
     def __init__(self, executor: Executor, lookup: Lookup, viewer: Viewer) -> None:
         self._executor = executor
         self._gateway = executor.gateway
@@ -48,41 +53,44 @@ class WaitMethods:
     async def wait(self, params: schema.Wait, caller: Caller, connection: Connection) -> schema.Waited:
         gid = identity_of(caller)
         if params.until not in ("answer", "delivered"):
-            raise CallError(USAGE, "usage", f"cannot wait until {params.until!r}", "answer or delivered")
+            raise CallError(USAGE, "usage", f"cannot wait until {params.until!r}", "use answer or delivered")
         rows = [row for message_id in params.ids for row in await self._lookup.all_sent(message_id, gid)]
         waited_for = tuple(row for row in rows if not row.is_head)
         call = self._executor.calls.new()
         await self._executor.handle(ask.WaitRequested(call, connection.session, gid, waited_for, params.until))
-        limit_s = min(params.limit_s, MOST_WAIT_S)
+        limit_s = min(params.limit_s, MAX_WAIT_S)
         if (result := await result_within(self._executor, call, connection, trio.move_on_after(limit_s))) is not None:
             assert isinstance(result, calls.WaitResult)
             is_framed = params.framed and not caller.is_person
             async with or_given_up(self._executor, (call,), connection):
-                views = await self._viewer.sent([*(row for row in rows if row.is_head), *result.rows])
+                parents = (row for row in rows if row.is_head)
+                views = await self._viewer.sent([*parents, *result.rows], tools=caller.uses_tools)
                 answers, questions = [
-                    await self.handed(keys, is_framed=is_framed) for keys in (result.answers, result.questions)
+                    await self._load_messages(keys, is_framed=is_framed) for keys in (result.answers, result.questions)
                 ]
             return schema.Waited(not questions, views, answers, result.cursor, questions)
         await self._executor.handle(ask.CallAgain(connection.session, gid))
-        return schema.Waited(False, await self._viewer.sent([await self._lookup.fresh(row) for row in rows]), [], 0)
+        rows = [await self._lookup.fresh(row) for row in rows]
+        return schema.Waited(False, await self._viewer.sent(rows, tools=caller.uses_tools), [], 0)
 
     async def pull(self, params: schema.Pull, caller: Caller, connection: Connection) -> schema.Pulled:
         gid = identity_of(caller)
         sender = self._sender_gid(params.sender) if params.sender else None
         limit = max(1, min(params.limit, 200))
+        interface = _TOOLS if caller.uses_tools else SHELL
         await announce_place(gid, self._executor)
         call = self._executor.calls.new()
-        wait = params.wait_s > 0 and not self._gateway.unreported_failures(gid)  # what failed is told at once
+        wait = params.wait_s > 0 and not self._gateway.unreported_failures(gid)  # report failures without waiting
         await self._executor.handle(ask.PullRequested(call, connection.session, gid, limit, wait, sender))
-        limit_s = min(params.wait_s, MOST_WAIT_S) if wait else MOST_WAIT_S
+        limit_s = min(params.wait_s, MAX_WAIT_S) if wait else MAX_WAIT_S
         if (result := await result_within(self._executor, call, connection, trio.move_on_after(limit_s))) is not None:
             assert isinstance(result, calls.Offered)
             async with or_given_up(self._executor, (call,), connection):
-                failed = await self._digests.take_failures(gid)
-                return schema.Pulled(await self.handed(result.keys), result.cursor, failed)
+                failed = await self._digests.take_failures(gid, interface)
+                return schema.Pulled(await self._load_messages(result.keys), result.cursor, failed)
         if wait:
             await self._executor.handle(ask.CallAgain(connection.session, gid))
-        return schema.Pulled([], 0, await self._digests.take_failures(gid))
+        return schema.Pulled([], 0, await self._digests.take_failures(gid, interface))
 
     async def confirm(self, params: schema.Confirm, caller: Caller, connection: Connection) -> schema.Done:
         identity_of(caller)
@@ -92,15 +100,15 @@ class WaitMethods:
         return schema.Done()
 
     async def gone(self, connection: Connection) -> None:
-        """A client's connection ended: what it was offered and did not confirm waits again."""
+        """Requeue the messages that a disconnected client was offered but did not acknowledge."""
         await self._executor.handle(ask.CallEnded(None, connection.session, gone=True))
 
-    # --- inside
+    # --- helpers
 
-    async def handed(self, keys: Sequence[Key], *, is_framed: bool = False) -> list[schema.InboxMessage]:
-        """Messages as a client gets them; `is_framed`: an agent reads them as they come out of its call."""
-        here = [self._gateway.ledger.get(key) for key in keys]
-        rows = here if all(here) else await self._store.known(keys)
+    async def _load_messages(self, keys: Sequence[Key], *, is_framed: bool = False) -> list[schema.InboxMessage]:
+        """Load messages and their bodies for a client. With `is_framed`, add the framed text that an agent reads."""
+        cached = [self._gateway.ledger.get(key) for key in keys]
+        rows = cached if all(cached) else await self._store.known(keys)
         stored = await self._store.messages(keys) if keys else []
         return [
             schema.InboxMessage(
@@ -132,4 +140,4 @@ class WaitMethods:
         target = self._gateway.roster.resolve(address)
         if isinstance(target, Target):
             return target.gid
-        raise CallError(FAILED, "no-such-sender", target.message, target.hint)
+        raise CallError(FAILED, "no-such-sender", target.message, target.hint, target.tool_hint)

@@ -1,10 +1,7 @@
-"""One client of the local socket: its requests are read and begun, its answers written as they are ready.
+"""Serve one client of the local socket: read its requests, run them and write the responses.
 
-`api.server.listener` has the rules.
-
-The lines of one connection of the local socket, in and out, each way bounded.
-
-What came in one read is there at once, line by line; what is ready to go out together goes out in one write.
+Both directions are bounded. Lines that arrive in one read are processed together, and responses that are ready at the
+same time go out in one write. `api.server.listener` lists the invariants.
 """
 
 from __future__ import annotations
@@ -24,7 +21,7 @@ from fleettrio.errors import USAGE, FleetTrioError, ProtocolMisuse
 from fleettrio.observe import COUNTERS, get_logger
 from fleettrio.schema import Done, Hello
 
-__all__ = ("ConnectionHandler", "Incoming", "Outgoing", "survived")
+__all__ = ("ConnectionHandler", "LineReader", "WriteQueue", "survived")
 
 CHUNK = 64 * 1024
 
@@ -32,39 +29,39 @@ log = get_logger("rpc")
 
 
 Start = Callable[..., None]
-"""`start(function, *arguments)`: a task of the connection's."""
+"""`start(function, *arguments)` starts a task in the connection's nursery."""
 
 
-class Incoming:
-    """Bounded lines of a stream."""
+class LineReader:
+    """Splits a stream into lines of bounded length."""
 
     def __init__(self, stream: trio.SocketStream, limit: int) -> None:
         self._stream = stream
         self._limit = limit
         self._buffer = bytearray()
-        self._at = 0
-        """Where the next line begins."""
+        self._offset = 0
+        """Offset of the next line in the buffer."""
 
     def ready(self) -> bytes | None:
-        """The next line, when it is there as a whole. Raises `BadRequest` for one that is too long."""
-        end = self._buffer.find(b"\n", self._at)
+        """Return the next line if it is already buffered. Raises `BadRequest` if it is too long."""
+        end = self._buffer.find(b"\n", self._offset)
         if end < 0:
             return None
-        if end - self._at > self._limit:
+        if end - self._offset > self._limit:
             raise jsonrpc.too_long(self._limit)
-        line = bytes(self._buffer[self._at : end])
-        self._at = end + 1
+        line = bytes(self._buffer[self._offset : end])
+        self._offset = end + 1
         return line
 
     async def next(self) -> bytes | None:
-        """The next line without its newline; None at the end of the stream, where a piece of a line is dropped.
+        """Read the next line, without its newline. At end of stream, drop any partial line and return None.
 
-        Raises `BadRequest` for one that is too long. Cancelled, nothing is lost.
+        Raises `BadRequest` if the line is too long. Cancellation loses no data.
         """
         if (line := self.ready()) is not None:
             return line
-        del self._buffer[: self._at]
-        self._at = 0
+        del self._buffer[: self._offset]
+        self._offset = 0
         while True:
             searched = len(self._buffer)
             if searched > self._limit:
@@ -80,35 +77,35 @@ class Incoming:
                 return self.ready()
 
 
-class Outgoing:
-    """What waits to be written to a client, in order."""
+class WriteQueue:
+    """A FIFO queue of lines to write to a client."""
 
-    def __init__(self, most: int) -> None:
-        self._most = most
+    def __init__(self, capacity: int) -> None:
+        self._capacity = capacity
         self._lines: list[bytes] = []
-        self._is_last = False
+        self._has_ended = False
         self._filled = trio.Event()
         self._taken = trio.Event()
 
     def put(self, line: bytes) -> None:
-        """Add a line; how many there may be is its giver's to know."""
+        """Queue a line without waiting. The caller must bound the number of lines."""
         self._lines.append(line)
         self._filled.set()
 
     async def send(self, line: bytes) -> None:
-        """Add a line; waits while too many are on their way. Cancelled while it waits, it is not added."""
-        while len(self._lines) >= self._most:
+        """Queue a line, waiting while the queue is full. If cancelled, the line is not queued."""
+        while len(self._lines) >= self._capacity:
             await self._taken.wait()
         self.put(line)
 
     def end(self) -> None:
-        """Nothing comes after what is there now."""
-        self._is_last = True
+        """Signal that no more lines will be queued."""
+        self._has_ended = True
         self._filled.set()
 
     async def take(self) -> list[bytes]:
-        """All that is there, once there is something; empty when everything was taken and nothing comes any more."""
-        while not self._lines and not self._is_last:
+        """Wait for lines and return all of them. Return an empty list once the queue has ended and is drained."""
+        while not self._lines and not self._has_ended:
             self._filled = trio.Event()
             await self._filled.wait()
         lines, self._lines = self._lines, []
@@ -118,20 +115,20 @@ class Outgoing:
 
 
 class ConnectionHandler:
-    """One connection's two loops: one reads and starts requests, one writes what is ready."""
+    """The read loop and write loop of one connection."""
 
     def __init__(self, service: Service, stream: trio.SocketStream, connection: Connection) -> None:
         self._service = service
         self._stream = stream
         self.connection = connection
-        self._in = Incoming(stream, service.limits.line_bytes)
-        self._out = Outgoing(service.limits.outbox)
+        self._in = LineReader(stream, service.limits.line_bytes)
+        self._out = WriteQueue(service.limits.outbox)
         self._running = 0
         self._unwritten = 0
-        """Those of them whose answers wait to be written: nothing else bounds these."""
+        """Batched responses that are queued but not written. They count as running, since nothing else bounds them."""
 
     async def write(self, scope: trio.CancelScope) -> None:
-        """Write answers until the last one, or until the client stops reading; then end the connection."""
+        """Write responses until the queue ends or the client stops reading, then cancel `scope`."""
         while lines := await self._out.take():
             self._running -= self._unwritten
             self._unwritten = 0
@@ -151,7 +148,7 @@ class ConnectionHandler:
         return True
 
     async def read(self, start: Start) -> bool:
-        """Read requests and `start` them, to the end; True when that is the client's: nobody is there for answers."""
+        """Read and start requests until the connection ends. Return True if the client disconnected."""
         while True:
             groups: dict[str, list[tuple[Request, Any]]] = {}
             try:
@@ -164,13 +161,13 @@ class ConnectionHandler:
                         return False
                     line = self._in.ready()
             except BadRequest as problem:
-                # What follows in the stream is the rest of that line: there is no way back to a line's start.
+                # The rest of the oversized line is still in the stream, so reading cannot continue.
                 await self.send(jsonrpc.encode_error(None, problem.body))
                 self._out.end()
                 return False
             finally:
                 for method, group in groups.items():
-                    start(self._run_together, method, group)
+                    start(self._run_batch, method, group)
 
     async def next(self) -> bytes | None:
         return await self._in.next()
@@ -183,8 +180,9 @@ class ConnectionHandler:
         return self._service.callers.decide(connection.ancestors, connection.uid, connection.token)
 
     async def _start(self, line: bytes, groups: dict[str, list[tuple[Request, Any]]], start: Start) -> bool:
-        """Start the request in `line`, or put it to those that begin together. False when it took the connection over,
-        and that is at its end now.
+        """Start the request in `line`, or add it to a batch in `groups`.
+
+        Return False if the request switched the connection to another protocol, which has now finished.
         """
         try:
             request = jsonrpc.parse_request(line)
@@ -192,9 +190,9 @@ class ConnectionHandler:
             await self.send(jsonrpc.encode_error(None, problem.body))
             return True
         if request.method in self._service.streams:
-            return await self._become(request)
+            return await self._switch_protocol(request)
         if self._running >= self._service.limits.in_flight:
-            await self._refuse(request, jsonrpc.busy(f"{self._running} requests of this connection are open"))
+            await self._refuse(request, jsonrpc.busy(f"this connection has {self._running} open requests"))
             return True
         try:
             params = jsonrpc.parse_params(request)
@@ -202,27 +200,27 @@ class ConnectionHandler:
             await self._refuse(request, problem.body)
             return True
         self._running += 1
-        if isinstance(params, Hello):  # it says who asks for what stands behind it, and is answered first
+        if isinstance(params, Hello):  # it identifies the caller of later requests, so it must finish first
             await self._run(request, params)
             return True
-        together = self._service.together.get(request.method)
-        if together is not None and together.takes(params):
+        batch_handler = self._service.together.get(request.method)
+        if batch_handler is not None and batch_handler.takes(params):
             groups.setdefault(request.method, []).append((request, params))
         else:
             start(self._run, request, params)
         return True
 
-    async def _refuse(self, request: Request, why: jsonrpc.ErrorBody) -> None:
+    async def _refuse(self, request: Request, error: jsonrpc.ErrorBody) -> None:
         if not request.is_notification:
-            await self.send(jsonrpc.encode_error(request.id, why))
+            await self.send(jsonrpc.encode_error(request.id, error))
 
-    async def _become(self, request: Request) -> bool:
-        """Let the connection be another protocol's to its end."""
+    async def _switch_protocol(self, request: Request) -> bool:
+        """Switch the connection to another protocol for the rest of its life."""
         try:
             params = jsonrpc.parse_params(request)
         except BadRequest as problem:
             await self.send(jsonrpc.encode_error(request.id, problem.body))
-            return False  # what follows is the other protocol's, and nobody speaks it
+            return False  # the remaining input is in the other protocol
         self.connection.token = getattr(params, "token", "")
         await self.send(jsonrpc.encode(request.id, Done()))
         with survived(request.method):
@@ -244,21 +242,21 @@ class ConnectionHandler:
         if isinstance(params, Hello):
             self.connection.token = params.token
         try:
-            return await handler(params, await self._called(method), self.connection)
+            return await handler(params, await self._begin_call(method), self.connection)
         except ProtocolMisuse:
             raise
         except FleetTrioError as problem:
             return jsonrpc.failure(problem)
 
-    async def _called(self, method: str) -> Caller:
-        """Who calls; whoever has to know of it was told."""
+    async def _begin_call(self, method: str) -> Caller:
+        """Identify the caller and run the `on_call` callback."""
         caller = self.caller()
         if self._service.on_call is not None:
             await self._service.on_call(method, caller, self.connection)
         return caller
 
-    async def _run_together(self, method: str, group: Sequence[tuple[Request, Any]]) -> None:
-        """Carry out requests without a task for each; each is answered when it is ready."""
+    async def _run_batch(self, method: str, group: Sequence[tuple[Request, Any]]) -> None:
+        """Run a batch of requests in one task, answering each as soon as it is ready."""
         open_requests = dict(enumerate(request for request, _ in group))
 
         def answer(number: int, result: Any) -> None:
@@ -270,11 +268,11 @@ class ConnectionHandler:
             found = jsonrpc.failure(result) if isinstance(result, FleetTrioError) else result
             self._out.put(jsonrpc.encode(request.id, found))
 
-        asked = [BatchItem(params, functools.partial(answer, number)) for number, (_, params) in enumerate(group)]
+        items = [BatchItem(params, functools.partial(answer, number)) for number, (_, params) in enumerate(group)]
         failed: Any = jsonrpc.internal_error(method)
         with survived(method):
             try:
-                await self._service.together[method].begin(asked, await self._called(method), self.connection)
+                await self._service.together[method].begin(items, await self._begin_call(method), self.connection)
             except ProtocolMisuse:
                 raise
             except FleetTrioError as problem:
@@ -285,7 +283,7 @@ class ConnectionHandler:
 
 @contextlib.contextmanager
 def survived(method: str) -> Iterator[None]:
-    """The one place where what nobody foresaw in the handling of a client ends: told with its traceback."""
+    """Log and count unexpected exceptions from serving a client. This is the only place that suppresses them."""
     try:
         yield
     except* Exception:

@@ -1,6 +1,7 @@
-"""The lines of the local socket: JSON-RPC 2.0 requests, answers and errors, between bytes and types. No I/O.
+"""Encode and decode the JSON-RPC 2.0 lines of the local socket. No I/O.
 
-One error shape: `{code, message, data: {reason, hint, exit}}`. A failure of ours has code -32000 and says its `reason`.
+Every error has the shape `{code, message, data: {reason, hint, exit}}`. Application errors use code -32000 and are
+distinguished by `reason`.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ __all__ = (
     "too_long",
 )
 
-_PARSE, _INVALID, _NO_METHOD, _BAD_PARAMS, _INTERNAL, _NOT_DONE = -32700, -32600, -32601, -32602, -32603, -32000
+_PARSE, _INVALID, _NO_METHOD, _BAD_PARAMS, _INTERNAL, _APP_ERROR = -32700, -32600, -32601, -32602, -32603, -32000
 _RETRY_MS = 1000
 _SHAPE = 'a request is one line: {"jsonrpc":"2.0","id":1,"method":"status","params":{}}'
 _UNREADABLE = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
@@ -41,16 +42,21 @@ RequestId = int | str | msgspec.UnsetType | None
 
 
 class CallError(FleetTrioError):
-    """A request that cannot be done. `exit_code` is what the CLI exits with, `reason` one word for programs."""
+    """An expected failure of a request.
 
-    def __init__(self, exit_code: int, reason: str, message: str, hint: str = "") -> None:
+    `exit_code` is the CLI's exit code and `reason` is a machine-readable code. `tool_hint`, if set, replaces `hint` for
+    MCP clients, which may have no shell to run a command in.
+    """
+
+    def __init__(self, exit_code: int, reason: str, message: str, hint: str = "", tool_hint: str = "") -> None:
         super().__init__(message, hint=hint)
         self.exit_code = exit_code
         self.reason = reason
+        self.tool_hint = tool_hint
 
 
 class ErrorData(msgspec.Struct, omit_defaults=True):
-    """`exit` is the CLI's exit code; with `retry_ms` the same request may be repeated after so long."""
+    """Error details. `exit` is the CLI's exit code; if `retry_ms` is set, the client may retry after that delay."""
 
     reason: str
     hint: str
@@ -59,12 +65,16 @@ class ErrorData(msgspec.Struct, omit_defaults=True):
 
 
 class ErrorBody(msgspec.Struct):
+    """The `error` member of a response."""
+
     code: int
     message: str
     data: ErrorData
 
 
 class Request(msgspec.Struct, forbid_unknown_fields=True):
+    """A request whose parameters have not been decoded yet."""
+
     method: str
     jsonrpc: str
     id: int | str | msgspec.UnsetType | None = msgspec.UNSET
@@ -72,17 +82,17 @@ class Request(msgspec.Struct, forbid_unknown_fields=True):
 
     @property
     def is_notification(self) -> bool:
-        """True when it is to be carried out and not answered."""
+        """Whether the request has no id and therefore gets no response."""
         return self.id is msgspec.UNSET
 
 
-class _Answer(msgspec.Struct):
+class _Response(msgspec.Struct):
     id: int | str | None
     result: Any
     jsonrpc: str = "2.0"
 
 
-class _Refusal(msgspec.Struct):
+class _ErrorResponse(msgspec.Struct):
     id: int | str | None
     error: ErrorBody
     jsonrpc: str = "2.0"
@@ -94,7 +104,7 @@ _ENCODER = msgspec.json.Encoder()
 
 
 class BadRequest(Exception):
-    """Bytes that are no request of ours; `body` is the error to answer with."""
+    """An invalid request. `body` is the error to respond with."""
 
     def __init__(self, code: int, message: str, hint: str, reason: str = "bad-request") -> None:
         super().__init__(message)
@@ -102,9 +112,9 @@ class BadRequest(Exception):
 
 
 def parse_request(line: bytes) -> Request:
-    """One line as a request; its params are not read yet. Raises BadRequest."""
+    """Parse one line, leaving the parameters undecoded. Raises `BadRequest`."""
     if line.lstrip().startswith(b"["):
-        raise BadRequest(_INVALID, "batches are not taken", "send one request a line")
+        raise BadRequest(_INVALID, "batches are not supported", "send one request per line")
     try:
         request = _REQUEST.decode(line)
     except msgspec.ValidationError as problem:
@@ -117,64 +127,64 @@ def parse_request(line: bytes) -> Request:
 
 
 def parse_params(request: Request) -> msgspec.Struct:
-    """The parameters, of the method's type, unknown ones refused. Raises BadRequest, also for an unknown method."""
+    """Decode a request's parameters. Raises `BadRequest` if the method or a parameter is unknown or invalid."""
     if request.method not in METHODS:
         near = difflib.get_close_matches(request.method[:80], METHODS, n=1)
-        hint = f"did you mean {near[0]!r}?" if near else f"there are: {', '.join(METHODS)}"
-        raise BadRequest(_NO_METHOD, f"no method {request.method[:80]!r}", hint, "no-such-method")
+        hint = f"did you mean {near[0]!r}?" if near else f"available methods: {', '.join(METHODS)}"
+        raise BadRequest(_NO_METHOD, f"unknown method {request.method[:80]!r}", hint, "no-such-method")
     kind = METHODS[request.method][0]
     try:
         return _PARAMS[request.method].decode(request.params)
     except msgspec.ValidationError as problem:
-        # A bad value is told with what a good one is; what is missing or unknown, with what there is.
-        hint = "correct it, and ask again" if str(problem).startswith("Expected") else _takes(kind)
+        # The message for a bad value describes valid ones. For a missing or unknown field, list the parameters.
+        hint = "correct the value and try again" if str(problem).startswith("Expected") else _parameters_hint(kind)
         raise BadRequest(_BAD_PARAMS, f"{request.method}: {complaint(problem)}", hint) from None
     except _UNREADABLE as problem:
-        raise BadRequest(_BAD_PARAMS, f"{request.method}: {problem}", _takes(kind)) from None
+        raise BadRequest(_BAD_PARAMS, f"{request.method}: {problem}", _parameters_hint(kind)) from None
 
 
-def _takes(kind: type[msgspec.Struct]) -> str:
-    return "it takes: " + (", ".join(field.encode_name for field in msgspec.structs.fields(kind)) or "nothing")
+def _parameters_hint(kind: type[msgspec.Struct]) -> str:
+    return "parameters: " + (", ".join(field.encode_name for field in msgspec.structs.fields(kind)) or "none")
 
 
 def encode(request_id: RequestId, result: Any) -> bytes:
-    """The line of an answer, or of an error where the result is one."""
+    """Encode a response line. An `ErrorBody` becomes an error response."""
     if isinstance(result, ErrorBody):
         return encode_error(request_id, result)
-    return _ENCODER.encode(_Answer(_echoed(request_id), result)) + b"\n"
+    return _ENCODER.encode(_Response(_response_id(request_id), result)) + b"\n"
 
 
 def encode_error(request_id: RequestId, body: ErrorBody) -> bytes:
-    """The line of an error; id None where it is about the connection and not about one request."""
-    return _ENCODER.encode(_Refusal(_echoed(request_id), body)) + b"\n"
+    """Encode an error line. The id is None if the error concerns the whole connection."""
+    return _ENCODER.encode(_ErrorResponse(_response_id(request_id), body)) + b"\n"
 
 
-def _echoed(request_id: RequestId) -> int | str | None:
+def _response_id(request_id: RequestId) -> int | str | None:
     return None if request_id is msgspec.UNSET else request_id
 
 
 def too_long(limit: int) -> BadRequest:
-    """A line over the limit."""
+    """Build the error for a line that exceeds `limit` bytes."""
     return BadRequest(_INVALID, f"a request is longer than {limit} bytes", "send a smaller body")
 
 
-def busy(what: str) -> ErrorBody:
-    """Too much at once: come back in a second."""
+def busy(detail: str) -> ErrorBody:
+    """Build the overload error, which tells the client when to retry."""
     hint = f"try again in {_RETRY_MS // 1000} s"
-    return ErrorBody(_NOT_DONE, f"too busy: {what}", ErrorData("busy", hint, FAILED, _RETRY_MS))
+    return ErrorBody(_APP_ERROR, f"too busy: {detail}", ErrorData("busy", hint, FAILED, _RETRY_MS))
 
 
 def internal_error(method: str) -> ErrorBody:
-    """A bug of ours: what it was stands in the log, for it may hold what is not this caller's to see."""
-    hint = "the daemon's log says what it was (`fleettrio config path` shows where)"
+    """Build the error for a bug. Details go only to the log, because they may contain other callers' data."""
+    hint = "see the daemon's log (`fleettrio config path` shows its location)"
     return ErrorBody(_INTERNAL, f"{method[:80]} failed in the daemon", ErrorData("internal-error", hint, FAILED))
 
 
 def failure(problem: FleetTrioError) -> ErrorBody:
-    """What a caller gets for an expected failure."""
+    """Convert an expected exception to an error body."""
     if isinstance(problem, CallError | CallFailed):
-        return ErrorBody(_NOT_DONE, str(problem), ErrorData(problem.reason, problem.hint, problem.exit_code))
+        return ErrorBody(_APP_ERROR, str(problem), ErrorData(problem.reason, problem.hint, problem.exit_code))
     if isinstance(problem, SessionLost):
-        hint = problem.hint or "try again; `fleettrio status` shows the link"
-        return ErrorBody(_NOT_DONE, str(problem), ErrorData("broker-unreachable", hint, NO_BROKER))
-    return ErrorBody(_NOT_DONE, str(problem), ErrorData("failed", problem.hint or "fleettrio doctor", FAILED))
+        hint = problem.hint or "try again; `fleettrio status` shows the broker connection"
+        return ErrorBody(_APP_ERROR, str(problem), ErrorData("broker-unreachable", hint, NO_BROKER))
+    return ErrorBody(_APP_ERROR, str(problem), ErrorData("failed", problem.hint or "fleettrio doctor", FAILED))

@@ -1,12 +1,11 @@
-"""What a client was given and has not confirmed: the cursors that a model need not think about.
+"""Track and acknowledge the messages returned to an MCP client, so that the model need not manage cursors.
 
-Rules:
-1. Each call has a session of its own towards the core while it runs; one after the other they share it. So the cursor
-   of one call says nothing of what another call, which was given up, was offered.
-2. The next call of the same agent confirms what the calls before it were given, as far as they were answered. So does
-   a hook that reports a tool result or a completed turn: the model may make no further call.
-3. A call that was given up, or whose answer did not go out, confirms nothing: its session is gone, and what it was
-   offered waits again, marked as a repeat.
+1. Concurrent calls use separate core sessions, and consecutive calls reuse one. One call's cursor therefore never
+   covers messages offered to another call that was cancelled.
+2. An agent's next call acknowledges the messages returned by its earlier, completed calls. So does a hook that reports
+   a tool result or a completed turn, because the model may make no further call.
+3. A call that was cancelled, or whose response was not sent, acknowledges nothing. Its session is closed, and its
+   messages are requeued and marked as possible redeliveries.
 """
 
 from __future__ import annotations
@@ -22,40 +21,40 @@ from fleettrio.api.server.listener import Connection
 
 __all__ = ("Lease", "Leases")
 
-_END_S = 2.0
+_CLOSE_TIMEOUT_S = 2.0
 
 
 @dataclasses.dataclass(eq=False, slots=True)
 class Lease:
-    """A session of the core for one call at a time."""
+    """A core session that serves one call at a time."""
 
     gid: str
     connection: Connection
     cursor: int = 0
-    """Up to here its calls were offered something that is not confirmed yet."""
+    """The highest cursor that was offered and is not yet acknowledged."""
     calls: int = 0
-    """How many it has served."""
+    """The number of calls served."""
     dropped: bool = False
 
 
 class Leases:
-    """Those of one client. `confirm` and `gone` tell the core."""
+    """The leases of one client. The callbacks report acknowledgements and closed sessions to the core."""
 
     def __init__(
         self,
         connection: Connection,
         confirm: Callable[[Lease, int], Awaitable[None]],
-        gone: Callable[[Connection], Awaitable[None]],
+        on_close: Callable[[Connection], Awaitable[None]],
     ) -> None:
         self._connection = connection
         self._confirm = confirm
-        self._gone = gone
+        self._on_close = on_close
         self._free: list[Lease] = []
 
     async def take(self, gid: str, upto: int | None = None) -> Lease:
-        """A session for a call of `gid`, confirming what was given before it (with `upto`, to that cursor).
+        """Acknowledge the earlier results of `gid`, up to the cursor `upto` if given, and return a free lease.
 
-        Cancelled, what was confirmed by then stays so.
+        Cancellation does not undo acknowledgements that were already made.
         """
         mine = [lease for lease in self._free if lease.gid == gid]
         await self.confirm(gid, upto)
@@ -75,21 +74,22 @@ class Leases:
                 await self._confirm(one, cursor)
 
     async def drop(self, lease: Lease, call: int) -> None:
-        """Its `call` was given up, or nobody wanted its answer. Runs to its end, bounded, also when cancelled.
+        """Close a lease because call number `call` was cancelled or its response was discarded.
 
-        With a later call on it, what that one was given is confirmed already, or its own affair.
+        Do nothing if a later call has reused the lease, since that call is now responsible for its messages. Closing is
+        shielded from cancellation for a bounded time.
         """
         if lease.calls != call or lease.dropped:
             return
         lease.dropped = True
         if lease in self._free:
             self._free.remove(lease)
-        with trio.CancelScope(shield=True, deadline=trio.current_time() + _END_S):
-            await self._gone(lease.connection)
+        with trio.CancelScope(shield=True, deadline=trio.current_time() + _CLOSE_TIMEOUT_S):
+            await self._on_close(lease.connection)
 
     @contextlib.asynccontextmanager
     async def session(self, gid: str, upto: int | None = None) -> AsyncIterator[Lease]:
-        """As `take`, given back at the end, or dropped when that is an exception."""
+        """Hold a lease for the duration of a call. Drop it if the call raises, and otherwise free it for reuse."""
         lease = await self.take(gid, upto)
         try:
             yield lease
@@ -100,6 +100,6 @@ class Leases:
             self._free.append(lease)
 
     async def close(self) -> None:
-        """The client went: all that it did not confirm waits again."""
+        """Requeue all unacknowledged messages after the client has disconnected."""
         for lease in list(self._free):
             await self.drop(lease, lease.calls)

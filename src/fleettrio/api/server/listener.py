@@ -1,24 +1,20 @@
-"""The local socket: newline-delimited JSON-RPC 2.0 over a Unix socket, straight on Trio.
+"""The local socket: newline-delimited JSON-RPC 2.0 over a Unix socket.
 
-Rules that must not break:
+Invariants:
 
-1. The folder is 0700 and the socket 0600; a socket file is removed only when nobody answers on it.
-2. One line is one request. Requests of one connection run at the same time; answers come in the order they are ready.
-   But a `hello` is over before what stands behind it begins: it says who asks.
-   Those of one method that were read together may begin together, and answers that are ready together are one write;
-   nothing waits for company.
-3. No client can hold anything up: its line, its open requests, its send buffer and the time it may take to read are
-   bounded, each on its own connection.
-4. When a connection ends, its running requests are cancelled, then `on_close` runs.
-5. Errors that are part of the contract become an answer. Any other exception is a bug: it is logged, its request is
-   answered with `internal-error`, and connection and daemon go on. Outside a request it closes that connection only.
-6. A connection may become another protocol's (`streams`): its lines are that one's from then on, with the same bounds.
+1. The directory has mode 0700 and the socket 0600. A socket file is removed only if nothing listens on it, or if this
+   daemon created it.
+2. Each line is one request. A connection's requests run concurrently and are answered as they complete. The exception
+   is `hello`, which identifies the caller and so finishes before later requests start. Requests for one method that are
+   read together may run as a batch, and responses that are ready together share a write. Nothing is delayed to fill a
+   batch.
+3. No client can block another. Line length, open requests, the send buffer and write time are bounded per connection.
+4. When a connection ends, its running requests are cancelled and then `on_close` runs.
+5. Expected errors become error responses. Any other exception is a bug: it is logged, the request fails with
+   `internal-error`, and both the connection and the daemon continue. Outside a request, it closes only that connection.
+6. A method in `streams` switches the connection to another protocol, with the same bounds.
 
-A client keeps its side open until the answer is there: end-of-file means that it is gone.
-
-The socket file of the local socket, and who is at its other end.
-
-The folder is 0700 and the socket 0600; a socket file is removed only when nobody answers on it, or when it is ours.
+A client must keep its side open until it has the response, because end-of-file counts as a disconnect.
 """
 
 from __future__ import annotations
@@ -71,7 +67,7 @@ __all__ = (
 _CLOSE_LIMIT_S = 2.0
 OnClose = Callable[[Connection], Awaitable[None]]
 
-_SHORT_OF = frozenset(
+_TRANSIENT_ERRORS = frozenset(
     {errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOBUFS, errno.ECONNABORTED, errno.EPROTO, errno.EPERM}
 )
 
@@ -88,13 +84,13 @@ async def serve(
     limits: Limits | None = None,
     task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
 ) -> None:
-    """Serve `methods` on the socket at `path` until cancelled; those in `streams` take the connection over.
+    """Serve `methods` on the socket at `path` until cancelled.
 
-    `on_call` runs before each request, once for those that begin together; `on_close` once for each connection after
-    its last request ended, within 2 s. `started()` is called when clients can connect. Raises FleetTrioError when the
-    socket cannot be made or another daemon answers on it.
+    Methods in `streams` take over the connection. `on_call` runs before each request or batch. `on_close` runs once per
+    connection, after its last request has ended, and is limited to 2 s. `started()` is called once clients can connect.
+    Raises `FleetTrioError` if the socket cannot be created or another daemon is listening on it.
 
-    Cancelled: every connection is closed, every running request cancelled, the socket file removed.
+    Cancellation closes every connection, cancels every running request and removes the socket file.
     """
     listener = listen(path)
     remove = remover(path)
@@ -104,22 +100,22 @@ async def serve(
         async with trio.open_nursery() as nursery:
             task_status.started()
             while True:
-                nursery.start_soon(server.take, await accept(listener))
+                nursery.start_soon(server.handle, await accept(listener))
     finally:
         listener.close()
         remove()
 
 
 class _Server:
-    """What all connections share."""
+    """State shared by all connections."""
 
     def __init__(self, service: Service, on_close: OnClose | None) -> None:
         self._service = service
         self._on_close = on_close
         self._open = 0
 
-    async def take(self, stream: trio.SocketStream) -> None:
-        """Serve one accepted client to its end."""
+    async def handle(self, stream: trio.SocketStream) -> None:
+        """Serve an accepted connection until it closes."""
         self._open += 1
         try:
             if self._open > self._service.limits.connections:
@@ -132,7 +128,7 @@ class _Server:
                     await self._serve_one(stream)
         finally:
             self._open -= 1
-            # Not `aclose()`: it is a checkpoint, where a shutdown would put Cancelled in place of a bug's exception.
+            # Avoid `aclose()`: it is a checkpoint, so during shutdown `Cancelled` could mask another exception.
             stream.socket.close()
 
     async def _serve_one(self, stream: trio.SocketStream) -> None:
@@ -140,14 +136,14 @@ class _Server:
             connection = Connection(*peer_of(stream.socket))
         except OSError:  # the client has already disconnected
             return
-        # In a thread: reading a stuck process's environment blocks.
+        # Use a thread, because reading a stuck process's environment blocks.
         lineage = self._service.callers.lineage
         connection.ancestors = await trio.to_thread.run_sync(lineage, connection.pid, abandon_on_cancel=True)
-        talk = ConnectionHandler(self._service, stream, connection)
+        handler = ConnectionHandler(self._service, stream, connection)
         try:
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(talk.write, nursery.cancel_scope)
-                if await talk.read(nursery.start_soon):
+                nursery.start_soon(handler.write, nursery.cancel_scope)
+                if await handler.read(nursery.start_soon):
                     nursery.cancel_scope.cancel()
         finally:
             if self._on_close is not None:
@@ -156,41 +152,41 @@ class _Server:
 
 
 def listen(path: pathlib.Path) -> trio.socket.SocketType:
-    """A bound, listening socket at `path`, for its owner alone. Raises FleetTrioError when that cannot be."""
+    """Create a listening socket at `path` that only this user can access. Raises `FleetTrioError` on failure."""
     folder = path.parent
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-    facts = folder.lstat()
-    if not stat.S_ISDIR(facts.st_mode) or facts.st_uid != os.getuid():
+    info = folder.lstat()
+    if not stat.S_ISDIR(info.st_mode) or info.st_uid != os.getuid():
         raise FleetTrioError(
-            f"{folder} is not a folder of this user, so the socket in it would not be safe",
-            hint="set FLEETTRIO_HOME to a folder of your own",
+            f"cannot create the socket safely: {folder} is not a directory owned by you",
+            hint="set FLEETTRIO_HOME to a directory that you own",
         )
     folder.chmod(0o700)
     _remove_stale(path)
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
         listener.bind(os.fspath(path))
-        # Nobody can connect before listen(), so the mode is right before the first client.
+        # Clients cannot connect before listen(), so there is no window with the wrong mode.
         path.chmod(0o600)
         listener.listen(128)
         return trio.socket.from_stdlib_socket(listener)
     except OSError as problem:
         listener.close()
         raise FleetTrioError(
-            f"cannot make the socket {path}: {problem.strerror or problem}",
-            hint="set FLEETTRIO_HOME to a folder with a short path that you may write to",
+            f"cannot create the socket {path}: {problem.strerror or problem}",
+            hint="set FLEETTRIO_HOME to a writable directory with a short path",
         ) from problem
 
 
 async def accept(listener: trio.socket.SocketType) -> trio.SocketStream:
-    """The next client. Cancelled, no client is lost: it stays in the backlog."""
+    """Accept the next client. If cancelled, the client stays in the backlog."""
     while True:
         try:
             client, _ = await listener.accept()
         except OSError as problem:
-            if problem.errno not in _SHORT_OF:
+            if problem.errno not in _TRANSIENT_ERRORS:
                 raise
-            await trio.sleep(0.1)  # the client keeps its place in the backlog until something is free
+            await trio.sleep(0.1)  # the client stays in the backlog until resources are available
         else:
             return trio.SocketStream(client)
 
@@ -201,21 +197,21 @@ def _remove_stale(path: pathlib.Path) -> None:
     except FileNotFoundError:
         return
     if not stat.S_ISSOCK(mode):
-        raise FleetTrioError(f"{path} is in the way: it is not a socket", hint=f"move it away: mv {path} {path}.old")
+        raise FleetTrioError(f"{path} exists and is not a socket", hint=f"move it away: mv {path} {path}.old")
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
         probe.settimeout(1.0)
-        answer = probe.connect_ex(os.fspath(path))
-    if answer in (errno.ECONNREFUSED, errno.ENOENT):
+        result = probe.connect_ex(os.fspath(path))
+    if result in (errno.ECONNREFUSED, errno.ENOENT):
         path.unlink(missing_ok=True)
         return
     raise FleetTrioError(
-        f"another fleettrio daemon answers on {path}",
-        hint="`fleettrio status` shows it, `fleettrio down` ends it",
+        f"another fleettrio daemon is listening on {path}",
+        hint="check it with `fleettrio status`, or stop it with `fleettrio down`",
     )
 
 
 def remover(path: pathlib.Path) -> Callable[[], None]:
-    """Removes the socket file, unless another daemon has put its own there since."""
+    """Return a function that removes the socket file, unless another daemon has replaced it."""
     inode = path.stat().st_ino
 
     def remove() -> None:
@@ -227,7 +223,7 @@ def remover(path: pathlib.Path) -> Callable[[], None]:
 
 
 def peer_of(client: trio.socket.SocketType) -> tuple[int, int]:
-    """`(pid, uid)` of the process at the other end. On macOS, raises `OSError` once that has disconnected."""
+    """Return the peer's `(pid, uid)`. On macOS, raises `OSError` if the peer has disconnected."""
     if sys.platform == "darwin":
         sol_local, local_peercred, local_peerpid = 0, 1, 2
         _version, uid = struct.unpack("=II", client.getsockopt(sol_local, local_peercred, 8))

@@ -1,4 +1,4 @@
-"""Waiting for what the core makes of a client's request."""
+"""Wait for the core's result of a client request."""
 
 from __future__ import annotations
 
@@ -15,24 +15,27 @@ __all__ = ("or_given_up", "result_of", "result_within")
 
 
 async def result_of(executor: Executor, call: int, connection: Connection) -> object:
-    """The call's result; raises `CallFailed`. Cancelled before it, the core forgets the call."""
+    """Wait for a call's result, raising `CallFailed` if it failed. If cancelled, the core forgets the call."""
     async with or_given_up(executor, (call,), connection):
         return await executor.calls.result(call)
 
 
 async def result_within(executor: Executor, call: int, connection: Connection, patience: trio.CancelScope) -> object:
-    """The same for a call that waits: None if there is no result when `patience` ends, by its deadline or cancelled.
+    """Wait like `result_of`, but return None if `wait_scope` expires or is cancelled first.
 
-    What was decided for it in the last moment counts: it is recorded as given to this client, so it must get there.
+    A result decided just before the timeout is still returned. The core has recorded it as given to this client, so it
+    must not be lost.
     """
     timed_out = functools.partial(executor.handle, CallTimedOut(call, connection.session))
     async with or_given_up(executor, (call,), connection):
         return await executor.calls.result(call, patience, timed_out)
 
 
-class or_given_up:  # noqa: N801 - a context manager that reads as a word; a generator is dearer, and this is hot
-    """What calls come to is read, or made ready for their client, inside: cancelled there, the core is told of those
-    that are in `calls` then."""
+class or_given_up:  # noqa: N801 - used like a function; a class is faster than a generator on this hot path
+    """A context manager that, if its body is cancelled, tells the core to end the calls still in `calls`.
+
+    Wrap both the wait for a result and the preparation of the response.
+    """
 
     def __init__(self, executor: Executor, calls: Collection[int], connection: Connection) -> None:
         self._executor = executor

@@ -1,7 +1,4 @@
-"""What is served to the clients of the local socket: which methods, by whom, within which bounds. What one client is.
-
-`api.server.listener` has the rules. Whoever serves a method is given its parameters, who calls, and the connection it came by.
-"""
+"""Types shared by the socket server and its method handlers. `api.server.listener` lists the invariants."""
 
 from __future__ import annotations
 
@@ -18,23 +15,24 @@ __all__ = ("BatchHandler", "BatchItem", "Connection", "Handler", "Limits", "Line
 
 
 class Limits(msgspec.Struct, frozen=True, kw_only=True):
-    """Bounds of the socket, per connection but for `connections`."""
+    """Resource limits. All except `connections` apply per connection."""
 
     line_bytes: int = 2 * 1024 * 1024
-    """A body of 1 MiB in base64, and room."""
+    """Enough for a 1 MiB body in base64, plus overhead."""
     in_flight: int = 64
     connections: int = 256
     outbox: int = 16
-    """Answers that wait to be written, of those that can wait for room."""
+    """The number of queued responses at which unbatched requests wait for the writer."""
     write_s: float = 10.0
-    """A client that takes nothing for so long is dropped."""
+    """A client that reads nothing for this long is disconnected."""
 
 
 @dataclasses.dataclass(eq=False, slots=True)
 class Connection:
-    """One client. `session` is unique for the life of the daemon; `token` is what its last `hello` showed.
+    """One connected client.
 
-    `ancestors` are its process and what started that, nearest first.
+    `session` is unique for the life of the daemon. `token` comes from the latest `hello`. `ancestors` lists the
+    client's process and its ancestors, nearest first.
     """
 
     pid: int
@@ -45,55 +43,55 @@ class Connection:
 
 
 Handler = Callable[[Any, Caller, Connection], Awaitable[Any]]
-"""`await handler(params, caller, connection) -> result`, both of the types in `schema.METHODS`.
+"""`await handler(params, caller, connection) -> result`, with the types listed in `schema.METHODS`.
 
-Cancelled when the client goes.
+A handler is cancelled when its client disconnects.
 """
 
 
 class BatchItem(msgspec.Struct, frozen=True):
-    """One of several requests that begin together."""
+    """One request in a batch."""
 
     params: Any
     answer: Callable[[Any], None]
-    """Called once, with its result or with the `FleetTrioError` that it fails with."""
+    """Called once, with the result or a `FleetTrioError`."""
 
 
 class BatchHandler(NamedTuple):
-    """How requests of one method that were read together are carried out without a task for each."""
+    """Runs requests for one method that were read together, without a task for each."""
 
     takes: Callable[[Any], bool]
-    """Whether one with these parameters can be; else the method's handler has it."""
+    """Returns whether a request with these parameters can be batched. If not, the normal handler runs it."""
     begin: Callable[[Sequence[BatchItem], Caller, Connection], Awaitable[None]]
-    """Returns when all of them have their answers. Cancelled when the client goes."""
+    """Runs a batch and returns once every request is answered. Cancelled when the client disconnects."""
 
 
 OnCall = Callable[[str, Caller, Connection], Awaitable[None]]
-"""Told of each request before it is carried out: its method, who asks."""
+"""Called before each request with its method name, caller and connection."""
 
 
 class Lines(Protocol):
-    """The lines of a connection that became another protocol's."""
+    """Line-based access to a connection that has switched to another protocol."""
 
     @property
     def connection(self) -> Connection: ...
 
     def caller(self) -> Caller:
-        """Who calls, judged anew."""
+        """Identify the caller. The result is not cached."""
 
     async def next(self) -> bytes | None:
-        """The client's next line; None when it is gone. Raises BadRequest for one that is too long."""
+        """Read the next line, or None after a disconnect. Raises `BadRequest` if it is too long."""
 
     async def send(self, line: bytes) -> None:
-        """Give the client a whole line; waits while too many are on their way."""
+        """Queue a complete line for the client, waiting while the queue is full."""
 
 
 Stream = Callable[[Any, Lines], Awaitable[None]]
-"""`await stream(params, lines)`: serve a connection to its end. Cancelled at the daemon's."""
+"""`await stream(params, lines)` serves a connection until it closes. Cancelled at daemon shutdown."""
 
 
 class Service(msgspec.Struct, frozen=True):
-    """What is served to every client."""
+    """The handlers and settings shared by all connections."""
 
     methods: Mapping[str, Handler]
     together: Mapping[str, BatchHandler]

@@ -1,16 +1,17 @@
-"""Which agent a call of a hook or an MCP server is for: sessions of harnesses, and the entities that they are.
+"""Determine which agent a hook or MCP call belongs to.
 
-Rules, first that applies:
-1. The agent among the caller's ancestors, or on whose terminal it sits (`callers`). Codex may run hooks in a server
-   that it shares between sessions: its ancestors are nobody's.
-2. The session that the harness names (a hook's input, `_meta.threadId`), when an agent here is known by it. It is this
-   session's alone; a token is inherited by all that is started with it.
-3. The token it shows.
-4. The agent for which the nonce in its prompt was drawn. This binds a new thread of the shared Codex server.
-5. Nobody. The session is *dormant*: nothing is handed to it, and nothing is said.
+The first matching rule applies:
 
-A harness that an agent starts inside its own session is nobody, although its ancestors are the agent's: the message is
-for the one whose name it bears.
+1. The agent that is an ancestor of the caller or owns its terminal (`api.auth.callers`). Codex may run hooks in a
+   server shared between sessions, whose ancestors are ignored.
+2. The agent bound to the session id in the hook input or `_meta.threadId`. A session id is more specific than a token,
+   which every child process inherits.
+3. The owner of the caller's token.
+4. The agent for which the nonce in the prompt was issued. This binds a new thread of the shared Codex server.
+5. Otherwise the session is *dormant*: it receives no messages and no output.
+
+A harness that an agent starts inside its own session is also dormant. It shares the agent's ancestors, but must not
+receive the agent's messages.
 """
 
 from __future__ import annotations
@@ -29,11 +30,13 @@ __all__ = ("Sessions",)
 
 
 class Sessions:
+    """Maps harness sessions to local agents."""
+
     def __init__(self, executor: Executor) -> None:
         self._executor = executor
         self._roster = executor.gateway.roster
         self.leases = weakref.WeakSet[Leases]()
-        """Those of each MCP connection."""
+        """The leases of each MCP connection."""
 
     async def confirm_tool_results(self, gid: Gid) -> None:
         """Acknowledge the messages that MCP tools returned to this agent."""
@@ -43,7 +46,10 @@ class Sessions:
     def entity_of(
         self, caller: Caller, connection: Connection, *, harness: str = "", session: str = "", program: int = 0
     ) -> Entity | None:
-        """The agent a call is for; None: dormant. `session` is what the harness says of itself, `program` its pid."""
+        """Return the agent that a call belongs to, or None if the session is dormant.
+
+        `session` is the session id reported by the harness, and `program` is the harness's pid.
+        """
         entity = self._roster.entities.get(Gid(caller.gid)) if caller.gid and not caller.is_person else None
         if entity is not None and caller.rule == "process" and _is_nested(entity, program, connection):
             return None
@@ -59,13 +65,13 @@ class Sessions:
         return entity if entity and entity.harness == harness and not entity.is_let_go else None
 
     async def note(self, gid: Gid, *, session: str = "", api: str = "") -> None:
-        """Keep what an agent's harness calls its session now, and where it is asked; empty for what is not known."""
+        """Record an agent's current session id and its harness's API URL. Pass an empty string if unknown."""
         await self._executor.handle(SessionSeen(gid, session, api))
 
 
 def _is_nested(entity: Entity, program: int, connection: Connection) -> bool:
-    """Whether another harness stands between the caller and the agent."""
+    """Return whether the caller runs under another harness that the agent started."""
     pids = [process.pid for process in connection.ancestors]
-    if not {program, entity.program} <= set(pids):  # of an agent whose own process is not known nothing can be said
+    if not {program, entity.program} <= set(pids):  # nesting can only be detected if both processes are known
         return False
     return pids.index(program) < pids.index(entity.program)

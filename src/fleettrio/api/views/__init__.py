@@ -1,0 +1,1 @@
+"""Message look-up, and conversion of stored rows to the views and status text that clients show."""

@@ -1,4 +1,4 @@
-"""What became of a broadcast, all members together: `7 of 8 injected, 1 expired`."""
+"""Summarise the outcome of a broadcast in one line, such as `7 of 8 injected, 1 expired`."""
 
 from __future__ import annotations
 
@@ -10,49 +10,48 @@ from fleettrio.core.model.topology import EVERYBODY
 
 __all__ = ("group_name", "in_order", "tally")
 
-_WORDS = {
-    SentState.ACCEPTED: "on its way",
-    SentState.WRITTEN: "on its way",
+_LABELS = {
+    SentState.ACCEPTED: "sending",
+    SentState.WRITTEN: "sending",
     SentState.CONFIRMED: "waiting",
     SentState.OUTCOME_UNKNOWN: "unknown",
 }
-_ORDER = ("answered", "injected", "drained", "held", "waiting", "on its way", "unconfirmed", "unknown")
-"""The good ends first, then what is open; other ends follow."""
+_ORDER = ("answered", "injected", "drained", "held", "waiting", "sending", "unconfirmed", "unknown")
+"""Display order: successful outcomes, then pending ones. Unlisted outcomes come last."""
 
 
 def group_name(to: str) -> str:
-    """Whom a broadcast key means."""
+    """Return the display name of a broadcast routing key."""
     group = to.partition(".")[2]
     return "everybody" if group == EVERYBODY else f"group {group}"
 
 
 def tally(head: SentRow, members: Iterable[SentRow]) -> str:
-    """The members that were known when it went out by what became of them, then the others that reported."""
+    """Count recipients by outcome: first those known at send time, then any others that sent a receipt."""
     rows = list(members)
-    known = _counted(row for row in rows if not row.late)
-    late = _counted(row for row in rows if row.late)
+    known = _count_outcomes(row for row in rows if not row.late)
+    late = _count_outcomes(row for row in rows if row.late)
     total = sum(known.values())
     if not total:
-        where = "nobody is known here" if head.to == f"broadcast.{EVERYBODY}" else f"nobody is in {group_name(head.to)}"
-        said = f"{where}, as far as this host knows"
+        summary = "no known recipients" + ("" if head.to == f"broadcast.{EVERYBODY}" else f" in {group_name(head.to)}")
     else:
         (first, count), *others = known.items()
-        said = ", ".join([f"{count} of {total} {first}", *(f"{number} {word}" for word, number in others)])
-    more = ", ".join(f"{number} {word}" for word, number in late.items())
+        summary = ", ".join([f"{count} of {total} {first}", *(f"{number} {label}" for label, number in others)])
+    more = ", ".join(f"{number} {label}" for label, number in late.items())
     failed = head.state is SentState.FAILED and f"; it did not leave this host: {head.reason}"
-    return said + (f"; others beside them: {more}" if more else "") + (failed or "")
+    return summary + (f"; additional recipients: {more}" if more else "") + (failed or "")
 
 
 def in_order(rows: Sequence[SentRow]) -> list[SentRow]:
-    """The rows of messages with each broadcast's head before its members; the messages stay in their order."""
-    first = {row.msg_id: place for place, row in reversed(list(enumerate(rows)))}
+    """Move each broadcast's parent row ahead of its members, preserving the order of messages."""
+    first = {row.msg_id: index for index, row in reversed(list(enumerate(rows)))}
     return sorted(rows, key=lambda row: (first[row.msg_id], not row.is_head))
 
 
-def _counted(rows: Iterable[SentRow]) -> dict[str, int]:
-    words = Counter("answered" if row.answered_by else _WORDS.get(row.state, str(row.state)) for row in rows)
-    return dict(sorted(words.items(), key=lambda item: (_place(item[0]), item[0])))
+def _count_outcomes(rows: Iterable[SentRow]) -> dict[str, int]:
+    counts = Counter("answered" if row.answered_by else _LABELS.get(row.state, str(row.state)) for row in rows)
+    return dict(sorted(counts.items(), key=lambda item: (_rank(item[0]), item[0])))
 
 
-def _place(word: str) -> int:
-    return _ORDER.index(word) if word in _ORDER else len(_ORDER)
+def _rank(label: str) -> int:
+    return _ORDER.index(label) if label in _ORDER else len(_ORDER)

@@ -1,4 +1,4 @@
-"""Which message an id on a command line means: a full id, a unique ending or beginning of at least 4, or `@last`."""
+"""Resolve message references: a full id, a unique prefix or suffix of at least 4 characters, or `@last`."""
 
 from __future__ import annotations
 
@@ -13,11 +13,20 @@ from fleettrio.ids import Gid, MsgId, short_id
 from fleettrio.runtime.executor import Executor
 from fleettrio.store.queries import SHORTEST_PART
 
-__all__ = ("Lookup",)
+__all__ = ("FIND_ID", "FIND_RECEIVED_ID", "FIND_SENT_ID", "Lookup")
+
+
+# Pairs of a `CallError` hint and its tool hint.
+FIND_ID = (
+    "find the id with `fleettrio inbox --all` or `fleettrio inbox --sent`",
+    "use an id from a message or a fleet_send result",
+)
+FIND_RECEIVED_ID = ("fleettrio inbox --all", "use the id of a message you received")
+FIND_SENT_ID = ("fleettrio inbox --sent", "use an id from a fleet_send result")
 
 
 class Lookup:
-    """An agent finds its own messages; the person at this host finds all of them."""
+    """Finds messages by reference. An agent can access its own messages; the operator can access all local ones."""
 
     def __init__(self, executor: Executor) -> None:
         self._gateway = executor.gateway
@@ -25,57 +34,67 @@ class Lookup:
         self._human = executor.gateway.settings.me.human
 
     async def both(self, message_id: str, gid: Gid, *, or_older: bool = False) -> tuple[list[InboxRow], list[SentRow]]:
-        """What `message_id` names; `or_older` as in the store."""
+        """Return the inbox and outbox rows of a message. `or_older` is passed to the store's `find`."""
         if message_id == "@last":
             received, sent = await self._store.last_in(gid), await self._store.last_sent(gid)
             newest = max((row for row in (received, sent) if row is not None), key=lambda r: r.at, default=None)
             if newest is None:
-                raise CallError(FAILED, "no-such-message", "nothing was sent or received yet", "fleettrio inbox --all")
+                raise CallError(FAILED, "no-such-message", "you have not sent or received a message", *FIND_RECEIVED_ID)
             message_id = newest.msg_id
         if len(message_id) < SHORTEST_PART:
             raise CallError(USAGE, "usage", f"{message_id!r} is too short for an id", "give at least its last 4 digits")
         inbox, sent_rows = await self._store.find(message_id, or_older=or_older)
-        if not inbox and not sent_rows:  # decided, and on its way to the disk
+        if not inbox and not sent_rows:  # the message may be accepted but not yet committed
             sent_rows = [row for row in self._gateway.outbox.rows.values() if row.msg_id.endswith(message_id)]
         ids = {row.msg_id for row in inbox} | {row.msg_id for row in sent_rows}
         if not ids:
-            text = f"no id of a message here ends, or begins, with {message_id!r}"
-            raise CallError(FAILED, "no-such-message", text, "fleettrio inbox --all, fleettrio inbox --sent")
+            text = f"no message id starts or ends with {message_id!r}"
+            raise CallError(FAILED, "no-such-message", text, *FIND_ID)
         if len(ids) > 1:
-            endings = ", ".join(sorted(short_id(i) for i in ids)[:6])
-            text = f"the ids of several messages end, or begin, with {message_id!r}: {endings}"
-            raise CallError(USAGE, "ambiguous", text, "give one of those")
+            candidates = ", ".join(sorted(short_id(i) for i in ids)[:6])
+            text = f"{message_id!r} matches several messages: {candidates}"
+            raise CallError(USAGE, "ambiguous", text, "use one of these ids")
         return inbox, sent_rows
 
     async def received(self, message_id: str, gid: Gid) -> InboxRow:
-        """A message that came to `gid` (the person may look at all of this host's)."""
+        """Return a received message that `gid` may access. `@last` is the newest one that it received."""
         if message_id == "@last":
             return await self._last(await self._store.last_in(gid), gid)
         return await self.to_read(message_id, gid)
 
     async def to_read(self, message_id: str, gid: Gid) -> InboxRow:
-        """The same where `@last` is what it is for `both`: of a message that went out nothing is kept to be read."""
+        """Return a received message whose body is to be read.
+
+        As in `both`, `@last` may refer to a sent message. That raises `CallError`, because sent bodies are not stored.
+        """
         inbox, sent = await self.both(message_id, gid)
-        mine = [row for row in inbox if gid in (row.gid, self._human)]
-        if mine:
-            return next((row for row in mine if row.gid == gid), mine[0])
+        accessible = [row for row in inbox if gid in (row.gid, self._human)]
+        if accessible:
+            return next((row for row in accessible if row.gid == gid), accessible[0])
         if not any(row.sender == gid for row in sent):
-            raise CallError(FAILED, "not-yours", f"{message_id} did not come to you", "fleettrio inbox --all")
-        text, hint = f"{short_id(sent[0].msg_id)} is one that you sent: its text is not kept", "fleettrio inbox --all"
+            raise CallError(FAILED, "not-yours", f"message {message_id} was not sent to you", *FIND_RECEIVED_ID)
+        text = f"you sent {short_id(sent[0].msg_id)}, and the bodies of sent messages are not stored"
+        hint, tool_hint = FIND_RECEIVED_ID
         if last := await self._store.last_in(gid):
-            text += f"; the last that came to you is {short_id(last.msg_id)}"
-            hint = f"fleettrio show {short_id(last.msg_id)} --framed"
-        raise CallError(FAILED, "not-kept", text, hint)
+            short = short_id(last.msg_id)
+            text += f"; the last message you received is {short}"
+            hint, tool_hint = f"fleettrio show {short} --framed", f"fleet_read with id {short}"
+        raise CallError(FAILED, "not-kept", text, hint, tool_hint)
 
     async def to_reply(self, message_id: str, gid: Gid) -> InboxRow:
-        """The same for a reply: `@last` is the newest that a reply may go to, never the answer to a question."""
+        """Return the message to reply to.
+
+        `@last` is the newest that accepts replies, never the answer to a question.
+        """
         if message_id == "@last":
             return await self._last(await self._store.last_to_reply(gid), gid)
-        return self._at_hand(message_id, gid) or await self.received(message_id, gid)
+        return self._in_memory(message_id, gid) or await self.received(message_id, gid)
 
-    def _at_hand(self, message_id: str, gid: Gid) -> InboxRow | None:
-        """What most replies are to, found without a look at the store: a message by its full id, or that which was put
-        into its agent last, by as much of it as the agent is shown."""
+    def _in_memory(self, message_id: str, gid: Gid) -> InboxRow | None:
+        """Find a message without querying the store.
+
+        This covers most replies: those that give a full id, or the short id of the message delivered last.
+        """
         latest = self._gateway.last_injected(gid)
         if latest is not None and message_id == short_id(latest.msg_id):
             return latest
@@ -85,51 +104,53 @@ class Lookup:
         if row is not None:
             return row
         if waiting := self._gateway.ledger.lane(gid).count:
-            waits = "1 message waits" if waiting == 1 else f"{waiting} messages wait"
-            text = f"{waits} for you, and you have taken none yet"
-            raise CallError(FAILED, "not-taken", text, "fleettrio inbox --take")
-        raise CallError(FAILED, "no-such-message", "no such message came to you yet", "fleettrio inbox --all")
+            text = f"you have not fetched a message yet ({waiting} queued)"
+            raise CallError(FAILED, "not-taken", text, "fleettrio inbox --take", tool_hint="call fleet_poll first")
+        raise CallError(FAILED, "no-such-message", "you have not received a matching message", *FIND_RECEIVED_ID)
 
     async def sent(self, message_id: str, gid: Gid) -> SentRow:
-        """A message that `gid` sent; of a broadcast its head."""
+        """Return a message that `gid` sent. For a broadcast, return the parent row."""
         return (await self.all_sent(message_id, gid))[0]
 
     async def all_sent(self, message_id: str, gid: Gid) -> list[SentRow]:
-        """All rows of a message that `gid` sent: the head of a broadcast, then its members."""
+        """Return all rows of a message that `gid` sent. A broadcast's parent precedes its members."""
         if message_id == "@last":
             row = await self._store.last_sent(gid)
             if row is None:
-                raise CallError(FAILED, "no-such-message", "you sent nothing yet", "fleettrio inbox --sent")
+                raise CallError(FAILED, "no-such-message", "you have not sent a message", *FIND_SENT_ID)
             message_id = row.msg_id
         _, sent = await self.both(message_id, gid, or_older=True)
-        mine = [row for row in sent if gid in (row.sender, self._human)]
-        if not mine:
-            raise CallError(FAILED, "not-yours", f"{message_id} was not sent by you", "fleettrio inbox --sent")
-        return [await self.fresh(row) for row in in_order(mine)]
+        accessible = [row for row in sent if gid in (row.sender, self._human)]
+        if not accessible:
+            raise CallError(FAILED, "not-yours", f"{message_id} was not sent by you", *FIND_SENT_ID)
+        return [await self.fresh(row) for row in in_order(accessible)]
 
     async def members(self, head: SentRow) -> list[SentRow]:
-        """The rows that a broadcast has beside its head."""
+        """Return the per-recipient rows of a broadcast."""
         _, rows = await self._store.find(head.msg_id)
         return [await self.fresh(row) for row in rows if not row.is_head]
 
     async def replaced(self, message_id: str, sender: Gid, to: Sequence[str]) -> MsgId:
-        """The message that a new one to `to` takes the place of: it went to one of them."""
+        """Return the id of the message to supersede, after checking that it went to one of the addresses in `to`."""
         older = await self.sent(message_id, sender)
         _, rows = await self._store.find(older.msg_id)
         resolved = [self._gateway.roster.resolve(address) for address in to]
         gids = {target.gid for target in resolved if isinstance(target, Target)}
-        # An address that nobody has is told by the send itself.
+        # The send itself reports unknown addresses.
         if len(gids) == len(to) and not gids & {row.gid for row in rows}:
             short, reached = short_id(older.msg_id), [row for row in rows if not row.is_head]
-            went = [self._gateway.roster.address(row.gid, row.to_host) for row in reached]
-            how = "was broadcast, and reached" if older.is_head else "went to"
-            text = f"{short} {how} {', '.join(went) or 'nobody'}: what replaces it goes to the same agent"
+            recipients = [self._gateway.roster.address(row.gid, row.to_host) for row in reached]
+            how = "was broadcast to" if older.is_head else "was sent to"
+            text = f"{short} {how} {', '.join(recipients) or 'no agents'}; its replacement must go to the same agent"
+            if not recipients:
+                raise CallError(USAGE, "usage", text)
+            hint = f"fleettrio send {recipients[0]} --supersedes {short} 'text'"
             raise CallError(
-                USAGE, "usage", text, f"fleettrio send {went[0]} --supersedes {short} 'text'" if went else ""
+                USAGE, "usage", text, hint, tool_hint=f"fleet_send to {recipients[0]} with supersedes {short}"
             )
         return older.msg_id
 
     async def fresh(self, row: SentRow) -> SentRow:
-        """The row as it is now: the core's, else the store's."""
+        """Return the current version of `row`, from memory if possible and otherwise from the store."""
         latest = self._gateway.outbox.get(row.key)
         return latest or await self._store.sent(row.msg_id, row.gid) or row

@@ -1,6 +1,6 @@
-"""Rows as people and programs see them: a state, and one sentence that says where a message is, why, and what to do.
+"""Convert inbox, outbox and journal rows to the views that the socket returns.
 
-The messages of this host as its clients see them: rows as they are now, with what only the store has beside them.
+Throughout, `tools` selects status text for MCP clients (see `api.views.status_text`).
 """
 
 from __future__ import annotations
@@ -34,32 +34,31 @@ _EXIT: dict[str, int] = {
     SentState.UNCONFIRMED: UNKNOWN,
 }
 PREVIEW = 60
-"""Characters of a body, or of what an order asks for."""
+"""Maximum length of a preview, in characters."""
 _NO_ANSWER = {ENDED: "no answer", AUTO: "auto"}
 _NO_BROKER = ("broker-unreachable", "broker-blocked", "host-silent")
 
-MOST_LINES = 200
+MAX_JOURNAL_LINES = 200
 
 
 def is_revoked(fleet: Fleet, host: HostId) -> bool:
-    """True when our own fleet file revokes every key of `host`."""
-    gone = {gen for name, gen in fleet.revoked if name == host}
+    """Return whether the fleet file revokes every key of `host`."""
+    revoked = {gen for name, gen in fleet.revoked if name == host}
     entry = fleet.hosts.get(host)
-    return bool(gone) and (entry is None or all(key.gen in gone for key in entry.keys))
+    return bool(revoked) and (entry is None or all(key.gen in revoked for key in entry.keys))
 
 
-def sent_view(row: SentRow, gateway: Gateway, now: WallMs, members: Sequence[SentRow] = ()) -> MessageView:
-    """A message that an entity of this host sent. `members`: for the head of a broadcast, the rows it has beside it."""
+def sent_view(
+    row: SentRow, gateway: Gateway, now: WallMs, members: Sequence[SentRow] = (), *, tools: bool = False
+) -> MessageView:
+    """Build the view of a sent message. For a broadcast's parent row, `members` are the per-recipient rows."""
     recipient = group_name(row.to) if row.is_head else gateway.leads.correspondent(row)
     if row.kind == Kind.SPAWN and row.state is SentState.READY:
         recipient = f"{row.detail}@{row.to_host}"
-    elif (row.gid, row.to_host) == (
-        gateway.settings.me.gid,
-        gateway.settings.me.host,
-    ):  # an order to this host, named as it is to others
-        recipient = row.to_host
-    sentence = tally(row, members) if row.is_head else sent_sentence(row, recipient, gateway, now)
-    state, exit_code = _standing(row)
+    elif (row.gid, row.to_host) == (gateway.settings.me.gid, gateway.settings.me.host):
+        recipient = row.to_host  # a control request to this host: use the name that other hosts see
+    sentence = tally(row, members) if row.is_head else sent_sentence(row, recipient, gateway, now, tools=tools)
+    state, exit_code = _state_and_exit_code(row)
     if row.is_head and members and row.state is not SentState.FAILED:
         exit_code = 0
     return MessageView(
@@ -94,26 +93,26 @@ def sent_view(row: SentRow, gateway: Gateway, now: WallMs, members: Sequence[Sen
 
 
 def sent_word(row: SentRow) -> SentWord:
-    """The same in the fewest words."""
-    state, exit_code = _standing(row)
+    """Build the compact status of a sent message, as `send_many` returns it."""
+    state, exit_code = _state_and_exit_code(row)
     return SentWord(row.msg_id, row.gid, state, _reason(row), row.detail, exit_code)
 
 
-def _standing(row: SentRow) -> tuple[str, int]:
-    """The state that is shown, and the exit code for it."""
+def _state_and_exit_code(row: SentRow) -> tuple[str, int]:
+    """Return the state to display and its exit code."""
     if row.answer == ENDED and not row.answered_by:
         return ENDED, FAILED
     state = "waiting" if row.state is SentState.CONFIRMED else "answered" if row.answered_by else str(row.state)
-    is_cut_off = row.state is SentState.FAILED and row.reason in _NO_BROKER
-    return state, NO_BROKER if is_cut_off else _EXIT.get(row.state, 0)
+    is_unreachable = row.state is SentState.FAILED and row.reason in _NO_BROKER
+    return state, NO_BROKER if is_unreachable else _EXIT.get(row.state, 0)
 
 
 def _reason(row: SentRow) -> str:
     return row.reason or _NO_ANSWER.get(row.answer, "")
 
 
-def inbox_view(row: InboxRow, gateway: Gateway, now: WallMs, preview: str = "") -> MessageView:
-    """A message that came to an entity of this host."""
+def inbox_view(row: InboxRow, gateway: Gateway, now: WallMs, preview: str = "", *, tools: bool = False) -> MessageView:
+    """Build the view of a received message."""
     name = gateway.roster.address(row.gid, gateway.settings.me.host)
     return MessageView(
         msg_id=row.msg_id,
@@ -126,7 +125,7 @@ def inbox_view(row: InboxRow, gateway: Gateway, now: WallMs, preview: str = "") 
         state=str(row.state),
         reason=row.reason or (gateway.pauses.word(row) if row.state is InboxState.WAITING else ""),
         detail=row.detail,
-        sentence=inbox_sentence(row, name, gateway, now),
+        sentence=inbox_sentence(row, name, gateway, now, tools=tools),
         trace_id=row.trace_id,
         ts=row.ts,
         expires_at=row.expires_at,
@@ -152,36 +151,41 @@ def journal_line(row: JournalRow, host: str, who: str = "") -> JournalLine:
         trace_id=row.trace_id or "",
         peer=row.peer,
         reason=row.reason,
-        detail=_at_time(row) if row.what.startswith("due ") else row.detail,
+        detail=_due_time(row) if row.what.startswith("due ") else row.detail,
         host=host,
         who=who,
         ms=row.ms,
     )
 
 
-def _at_time(row: JournalRow) -> str:
-    """When what is put off is due: the store has it in milliseconds."""
+def _due_time(row: JournalRow) -> str:
+    """Format a scheduled job's due time, which the journal stores in milliseconds."""
     at = row.detail.removeprefix("at ")
     return f"at {dated(int(at), row.at)}" if at.isdecimal() else row.detail
 
 
 class Viewer:
+    """Builds views that need extra data from the store: broadcast members, previews and journal entries."""
+
     def __init__(self, executor: Executor, lookup: Lookup) -> None:
         self._executor = executor
         self._gateway = executor.gateway
         self._store = executor.store
         self._lookup = lookup
 
-    async def sent(self, rows: Sequence[SentRow]) -> list[MessageView]:
-        """Sent messages; a broadcast's head comes first and counts its members, given or not."""
+    async def sent(self, rows: Sequence[SentRow], *, tools: bool = False) -> list[MessageView]:
+        """Build views of sent messages.
+
+        A broadcast's parent comes first and counts all members, even those not in `rows`.
+        """
         views = []
         for row in in_order(rows):
             members = await self._lookup.members(row) if row.is_head else ()
-            views.append(sent_view(row, self._gateway, self._now(), members))
+            views.append(sent_view(row, self._gateway, self._now(), members, tools=tools))
         return views
 
-    async def received(self, rows: Sequence[InboxRow]) -> list[MessageView]:
-        """Messages that came here, with the beginning of their bodies."""
+    async def received(self, rows: Sequence[InboxRow], *, tools: bool = False) -> list[MessageView]:
+        """Build views of received messages, with body previews."""
         stored = await self._store.messages([row.key for row in rows]) if rows else []
         return [
             inbox_view(
@@ -189,13 +193,14 @@ class Viewer:
                 self._gateway,
                 self._now(),
                 one_line(message.body[:400], PREVIEW) if message and row.kind in MESSAGE_KINDS else "",
+                tools=tools,
             )
             for row, message in zip(rows, stored, strict=True)
         ]
 
     async def journal(self, msg_ids: Sequence[MsgId]) -> list[JournalLine]:
-        """What happened to these messages here, oldest first."""
-        return self.lines(await self._store.journal(msg_ids=msg_ids, limit=MOST_LINES))
+        """Return the local journal entries of these messages, oldest first."""
+        return self.lines(await self._store.journal(msg_ids=msg_ids, limit=MAX_JOURNAL_LINES))
 
     def lines(self, steps: Sequence[JournalRow]) -> list[JournalLine]:
         roster, host = self._gateway.roster, self._gateway.settings.me.host

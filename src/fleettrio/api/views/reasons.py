@@ -1,9 +1,8 @@
-"""What a reason means, in words of a person, and what to do about it: one table for each word that has reasons.
+"""Explanations of reason codes, with one table per message state.
 
-A line is a sentence without its full stop. `{who}` is the recipient, `{host}` its host, `{id}` the short id of the
-message. A part that invents a reason adds its line here; a reason without one is shown as it is, with its detail.
-
-Why another host refused a message, in a sentence that ends with what mends it.
+Each entry is a template without a final full stop. `{who}` is the recipient, `{host}` its host and `{id}` the short
+message id. `{retry}` and `{list}` expand to a command, or to a tool for MCP clients. Add an entry for every new reason
+code; a code without one is shown verbatim, followed by its detail.
 """
 
 from __future__ import annotations
@@ -34,149 +33,164 @@ __all__ = (
     "why_refused",
 )
 
-_RETRY = "`fleettrio send --retry {id}` with the same body sends it again"
+_COMMANDS = {"retry": "`fleettrio send --retry {id}` and the same body", "list": "`fleettrio list`"}
+_TOOLS = {"retry": "fleet_send", "list": "fleet_list"}
 
 FAILED: Mapping[str, str] = {
-    "abandoned": "whoever asked waits no longer",
-    "broker-blocked": f"the broker takes no messages just now (memory or disk alarm); when it does, {_RETRY}",
-    "broker-unreachable": f"the broker could not be reached, so it never left this host; {_RETRY}",
-    "busy": f"too many messages waited for the broker; {_RETRY}",
-    "claim-undecided": "nobody can decide who has its claim",
-    "crash-suspect": "{host} came down twice in the middle of it and set it aside unread; `fleettrio dlq list` there",
-    "crashed-mid-spawn": "{host} came down while it started the agent; ask for it again",
-    "delivery-limit": f"the broker gave it out too often without an end; {_RETRY}",
-    "host-silent": "{host} was not heard; `fleettrio ping {host}`",
-    "inbox-full": "the inbox of {who} is full; it takes messages again when some were read",
-    "ledger-lost": "the store of {host} is younger than the message: nobody knows whether it was delivered",
-    "lost-with-broker": "the broker lost it: a question lives only as long as the connection; ask again",
-    "nacked": "the inbox of {who} is full at the broker; try again later",
-    "no-such-recipient": "nobody of that name is known; `fleettrio list` shows who is there",
-    "no-waiter": "{who} does not listen just now; send it as a message instead",
-    "overflow": f"the inbox of {{who}} was full at the broker, which pushed it out; later, {_RETRY}",
-    "recipient-gone": "{who} is gone for good",
-    "revoked": "the key of this host is not trusted at {host} any more",
-    "spawn-failed": "its agent was not started",
-    "spawn-interrupted": f"the daemon here ended before its agent was ready; once that is there, {_RETRY}",
+    "abandoned": "the asker stopped waiting",
+    "broker-blocked": "the broker has a memory or disk alarm; once it clears, resend with {retry}",
+    "broker-unreachable": "the broker was unreachable, so the message never left this host; resend with {retry}",
+    "busy": "too many messages were queued for the broker; resend with {retry}",
+    "claim-undecided": "the message's claim could not be decided",
+    "crash-suspect": "{host} crashed twice on this message and dead-lettered it; run `fleettrio dlq list` there",
+    "crashed-mid-spawn": "{host} crashed while starting the agent; spawn it again",
+    "delivery-limit": "the broker's redelivery limit was reached; resend with {retry}",
+    "host-silent": "{host} is unresponsive; check with `fleettrio ping {host}`",
+    "inbox-full": "the inbox of {who} is full; try again after it has read some messages",
+    "ledger-lost": "the store on {host} was recreated after the message was sent, so it may have been delivered",
+    "lost-with-broker": "the question was lost when the broker connection closed; ask again",
+    "nacked": "the broker queue of {who} is full; try again later",
+    "no-such-recipient": "no agent has that name; {list} shows the known agents",
+    "no-waiter": "{who} is not listening for questions; send a message instead",
+    "overflow": "the broker dropped it because the queue of {who} was full; resend later with {retry}",
+    "recipient-gone": "{who} no longer exists",
+    "revoked": "{host} no longer trusts this host's key",
+    "spawn-failed": "the agent could not be started",
+    "spawn-interrupted": "the local daemon stopped before the agent was ready; once it is, resend with {retry}",
     "stopped": "the agent was stopped",
-    "store": "this host could not record it; free some disk space, `fleettrio doctor`",
-    "too-late": "{who} does not wait for the answer any more, so it was dropped",
-    "unroutable": "no inbox of {who} is on the broker; `fleettrio list` shows who is there",
+    "store": "this host could not store the message; free some disk space and run `fleettrio doctor`",
+    "too-late": "the answer was dropped because {who} is no longer waiting for it",
+    "unroutable": "{who} has no queue on the broker; {list} shows the known agents",
 }
-"""Why it was not delivered, and will not be by itself."""
+"""Reasons for a failed delivery. Failed messages are not retried automatically."""
 
 NO_WAITER: Mapping[str, str] = {
-    "answered": "{who} has an answer already",
-    "backlog": "the inbox of {who} is full, so a question would not be seen in time; send it as a message instead",
-    "loop": "agents go on asking each other without a person; what a person says to one of them begins the count anew",
-    "paused": "{who} is paused; a person lets it go on: `fleettrio resume`",
-    "restarted": "the daemon of {host} was started anew, so nobody there has the question any more; ask again",
+    "answered": "{who} already has an answer",
+    "backlog": "the inbox of {who} is full, so a question would not be seen in time; send a message instead",
+    "loop": "agents keep asking each other without operator input; a message from the operator resets the count",
+    "paused": "{who} is paused until the operator runs `fleettrio resume`",
+    "restarted": "the daemon on {host} restarted and lost the question; ask again",
 }
-"""Why nobody listens to a question, or waits for an answer, where more is known."""
+"""More specific explanations of `no-waiter` and `too-late`, keyed by the row's detail."""
 
 REFUSALS: Mapping[str, str] = {
-    "conflict": "another message has its id there: somebody changed one of the two",
-    "crash-suspect": "it came down twice in the middle of it and set it aside unread; `fleettrio dlq list` there",
-    "expired": "it had expired when it came",
-    "future": "it was sent from the future: one of the two clocks is wrong; `fleettrio doctor` on both",
-    "internal-error": "it could not handle it; the log there says more",
-    "malformed": "it is not well formed; do both run the same version? `fleettrio list`",
-    "not-an-agent": "only agents are stopped: not the person at a host, nor its daemon",
-    "not-a-person": "only a person may do that: resume, or pause a host or everything",
-    "not-party": "it was about a message between others",
-    "recipient-gone": "{who} is gone for good",
-    "too-many": "too many pauses are in force there; `fleettrio resume --all` on {host}",
-    "unknown-kind": "its version does not know this kind of message; update fleettrio on {host}",
-    "version": "it is of a newer version than {host} speaks; update fleettrio on {host}",
-    "wrong-host": "it does not come from the host that it claims",
-    "wrong-recipient": "{who} does not take what goes to that key (any more)",
+    "conflict": "a different message with the same id is stored there, so one of them was altered",
+    "crash-suspect": "the daemon crashed twice on this message and dead-lettered it; run `fleettrio dlq list` there",
+    "expired": "the message expired before it arrived",
+    "future": "the timestamp is in the future, so one of the clocks is wrong; run `fleettrio doctor` on both hosts",
+    "internal-error": "internal error; see the log on {host}",
+    "malformed": "the message is malformed; check that both hosts run the same version",
+    "not-an-agent": "only agents can be stopped, not a host's operator or daemon",
+    "not-a-person": "only an operator can resume, or pause a host or the whole fleet",
+    "not-party": "the request concerns a message between other parties",
+    "recipient-gone": "{who} no longer exists",
+    "too-many": "too many pauses are active; run `fleettrio resume --all` on {host}",
+    "unknown-kind": "this message kind is not supported there; update fleettrio on {host}",
+    "version": "the message uses a newer protocol version; update fleettrio on {host}",
+    "wrong-host": "the message does not come from the host that it names",
+    "wrong-recipient": "{who} is not subscribed to that routing key",
 }
-"""Why its host did not take it in. What is about trust or a grant has a command that mends it (`sentences`)."""
+"""Reasons for a refusal by the recipient's host. `why_refused` handles trust failures and missing grants."""
 
 HELD: Mapping[str, str] = {
-    "claim": "it waits for its claim: who of those who were asked has it, is not decided",
-    "loop": "it is held: agents answer each other without a person; `fleettrio resume {id}` on {host} lets it go on",
-    "paused": "it is held: somebody paused it; `fleettrio status` on {host} says who, and what lets it go on",
+    "claim": "the claim has not been granted to any recipient yet",
+    "loop": "agents are replying to each other in a loop; to continue, run `fleettrio resume {id}` on {host}",
+    "paused": "delivery is paused; `fleettrio status` on {host} shows who paused it and how to resume",
     "screen": "delivery is blocked; run `fleettrio doctor` on {host}",
-    "look": "the work tree is looked at first",
+    "look": "the worktree is being checked for changes",
 }
-"""Why it waits although its agent could take it."""
+"""Reasons for holding a message although its recipient could accept it."""
 
 UNCONFIRMED: Mapping[str, str] = {
-    "crashed": "the daemon ended in the middle of writing it",
-    "ledger-lost": "the store there is younger than the message: it may have been delivered before",
-    "mid-turn": "it was typed while the agent worked",
-    "not-observed": "no turn was seen to begin",
-    "offered": "it was handed out, and nobody said that it arrived",
+    "crashed": "the daemon stopped during delivery",
+    "ledger-lost": "the recipient's store was recreated, so the message may have been delivered earlier",
+    "mid-turn": "it was typed while the agent was working",
+    "not-observed": "the agent was not seen to start a turn",
+    "offered": "the client fetched it but did not acknowledge it",
 }
-"""Why nobody knows whether it arrived. It is never repeated by itself."""
+"""Reasons why a delivery could not be confirmed. Such messages are never resent automatically."""
 
 UNKNOWN: Mapping[str, str] = {
-    "gateway-restarted": "this host's daemon ended before the broker had confirmed it",
-    "partly": f"an inbox at the broker took no more, so it is not known who has it; {_RETRY} to those who have not",
+    "gateway-restarted": "the local daemon stopped before the broker confirmed it",
+    # No tool can retry under the same id, and a new broadcast would reach some recipients twice.
+    "partly": f"a broker queue was full, so some recipients may have missed it; resend with {_COMMANDS['retry']}",
 }
-"""Why nothing is known yet."""
+"""Reasons why the outcome is not known yet."""
 
 ENDED: Mapping[str, str] = {
-    "drained": "{who} took it",
-    "expired": "it was not, and will not be, delivered to {who}: its time was over",
-    "recalled": "it was not, and will not be, delivered to {who}: it was called back",
-    "superseded": "it was not, and will not be, delivered to {who}: a later message replaces it",
-    "failed": "it was not, and will not be, delivered to {who}",
-    "ready": "{who} is there and takes messages",
+    "drained": "fetched by {who}",
+    "expired": "not delivered to {who} in time",
+    "recalled": "cancelled before delivery to {who}",
+    "superseded": "replaced by a later message before delivery to {who}",
+    "failed": "not delivered to {who}",
+    "ready": "{who} is running and accepts messages",
     "done": "done",
 }
-"""What a last word means where it has no reason."""
+"""Default explanation of each terminal state."""
 
 NOT_GRANTED = "not-authorised"
 REVOKED = (
-    "this host's key was revoked by the fleet's owner; to come back it needs a new host id in a new FLEETTRIO_HOME"
-    " (`fleettrio init --host NEWID`), which the owner adds"
+    "the fleet owner revoked this host's key; to rejoin, run `fleettrio init --host NEWID` in a new FLEETTRIO_HOME"
+    " and ask the owner to add that host"
 )
-"""For a revoked host. An import mends nothing there, so nothing else may be advised."""
+"""The only advice to give a revoked host: importing a fleet file would not help."""
 
 
 def reason_text(
-    table: Mapping[str, str], reason: str, detail: str, *, who: str = "", host: str = "", short: str = ""
+    table: Mapping[str, str],
+    reason: str,
+    detail: str,
+    *,
+    who: str = "",
+    host: str = "",
+    short: str = "",
+    tools: bool = False,
 ) -> str:
-    """The line of `reason`, which may have a tail (`spawn: no profile`), with what is known in particular."""
-    line = table.get(reason) or table.get(reason.partition(":")[0].partition("(")[0])
-    said = line.format(who=who, host=host, id=short) if line else reason
-    return f"{said} ({detail})" if line and detail else f"{said}: {detail}" if detail else said
+    """Explain `reason` using `table`, and append `detail`.
+
+    A suffix, as in `spawn: no profile`, is ignored for the look-up. With `tools`, advice names MCP tools.
+    """
+    template = table.get(reason) or table.get(reason.partition(":")[0].partition("(")[0])
+    if not template:
+        return f"{reason}: {detail}" if detail else reason
+    actions = {name: action.format(id=short) for name, action in (_TOOLS if tools else _COMMANDS).items()}
+    text = template.format(who=who, host=host, id=short, **actions)
+    return f"{text} ({detail})" if detail else text
 
 
 def why_refused(row: SentRow, recipient: str, gateway: Gateway) -> str:
-    """Why the host of `recipient` refused what it was sent, and what mends it."""
+    """Explain why the recipient's host refused a message, and how to fix it."""
     reason = refusal_of(row)
     if reason == NOT_GRANTED:
         return _not_granted(row, gateway)
     if reason in TRUST_REASONS:
-        return f"{reason}{f' ({row.detail})' if row.detail else ''}. {_mend(reason, row)}"
+        return f"{reason}{f' ({row.detail})' if row.detail else ''}. {_trust_fix(reason, row)}"
     return reason_text(REFUSALS, reason, row.detail, who=recipient, host=row.to_host, short=short_id(row.msg_id))
 
 
 def refusal_of(row: SentRow) -> str:
-    """The reason for which another host refused it; empty when none did."""
+    """Return the reason code of a remote refusal, or an empty string if the message was not refused."""
     return row.reason.removeprefix(REFUSED).partition(" at ")[0] if row.reason.startswith(REFUSED) else ""
 
 
 def _not_granted(row: SentRow, gateway: Gateway) -> str:
-    """Which grant is missing, and the command that gives it beside those that this host has."""
+    """Name the missing grant and the command that adds it to this host's existing grants."""
     me, grant = gateway.settings.me.host, grant_for(row.kind)
     if row.kind == Kind.SPAWN and (named := re.search(r"spawn:[a-z0-9-]+", row.detail)):
         grant = named[0]
     grants = ",".join(sorted(gateway.fleet.grants(me) | {grant}))
-    what = row.detail or f"{me} was not granted {grant}"
-    line = f"LINE is what `fleettrio init` prints on {me}"
-    return f"{what}; on the owner's host: `fleettrio host add LINE --grants {grants}` ({line})"
+    problem = row.detail or f"{me} was not granted {grant}"
+    line = f"LINE is the output of `fleettrio init` on {me}"
+    return f"{problem}; on the owner's host: `fleettrio host add LINE --grants {grants}` ({line})"
 
 
-def _mend(reason: str, row: SentRow) -> str:
+def _trust_fix(reason: str, row: SentRow) -> str:
     host = row.to_host
     match reason:
         case "unknown-host" | "key-generation":
-            return f"On {host}: `fleettrio host import FILE` with your fleet file (`fleettrio host export`)"
+            return f"Run `fleettrio host export` here, then `fleettrio host import FILE` on {host}"
         case "wrong-fleet":
-            return f"The two hosts are of different fleets: compare `fleettrio host list` here and on {host}"
+            return f"The two hosts belong to different fleets: compare `fleettrio host list` here and on {host}"
         case "revoked":
             return REVOKED[0].upper() + REVOKED[1:]
         case _:

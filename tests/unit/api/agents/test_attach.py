@@ -1,4 +1,4 @@
-"""Who may attach what, take a name back, and let an agent go: on a host with its real store and real panes."""
+"""Permissions for attaching, reclaiming a name and detaching, with a real store and real panes."""
 
 from __future__ import annotations
 
@@ -32,13 +32,13 @@ HARNESS = (
     Process(900_001, 900_000),
     Process(900_000, 1, "/dev/pts/900"),
 )
-"""A command of a harness (900001), which a person's shell started (900000)."""
+"""A command run by a harness (900001) that was started from the operator's shell (900000)."""
 PERSON = (Process(910_000, 1, "/dev/pts/910"),)
-NOBODY = (Process(920_000, 1),)
+UNIDENTIFIED = (Process(920_000, 1),)
 
 
-class Desk:
-    """The daemon's side of `attach` and `detach`, for callers made up of processes and tokens."""
+class AttachApi:
+    """Calls `attach` and `detach` on behalf of fake processes and tokens."""
 
     def __init__(self, shell: Shell, folder: Path) -> None:
         self.shell = shell
@@ -70,13 +70,13 @@ class Desk:
 
 
 @pytest.fixture
-def desk(tmp_path: Path) -> Callable[[], AbstractAsyncContextManager[Desk]]:
+def desk(tmp_path: Path) -> Callable[[], AbstractAsyncContextManager[AttachApi]]:
     @asynccontextmanager
-    async def open_desk() -> AsyncIterator[Desk]:
+    async def open_api() -> AsyncIterator[AttachApi]:
         async with running("alpha", tmp_path, MemoryBroker(), connected=False) as shell:
-            yield Desk(shell, tmp_path)
+            yield AttachApi(shell, tmp_path)
 
-    return open_desk
+    return open_api
 
 
 @pytest.fixture
@@ -86,142 +86,146 @@ def room(monkeypatch: pytest.MonkeyPatch) -> Iterator[TmuxRoom]:
         yield room
 
 
-Desks = Callable[[], AbstractAsyncContextManager[Desk]]
+Desks = Callable[[], AbstractAsyncContextManager[AttachApi]]
 
 
 def in_pane(room: TmuxRoom, pane: str, *marks: str) -> tuple[Process, ...]:
-    """A command in that pane, started by its first process."""
+    """Return the ancestry of a command started by the pane's first process."""
     tty, pid = room.fact(pane, "pane_tty"), int(room.fact(pane, "pane_pid"))
     return Process(900_003, pid, tty, marks, pid), Process(pid, 1, tty, (), pid)
 
 
-async def test_without_terminal_token_or_harness_nobody_gets_an_identity(desk: Desks) -> None:
-    async with desk() as it:
-        refused = await it.refused(NOBODY, name="x")
-        assert (refused.reason, "no terminal and no token" in str(refused)) == ("no-identity", True)
-        assert (await it.refused(PERSON, "a token nobody knows", name="x")).reason == "no-identity"
-        assert it.shell.gateway.roster.by_name("x") is None
+async def test_caller_without_terminal_token_or_harness_cannot_attach(desk: Desks) -> None:
+    async with desk() as api:
+        refused = await api.refused(UNIDENTIFIED, name="x")
+        assert (refused.reason, "fleettrio token create" in refused.hint) == ("no-identity", True)
+        assert (await api.refused(PERSON, "unknown token", name="x")).reason == "no-identity"
+        assert api.shell.gateway.roster.by_name("x") is None
 
 
-async def test_an_agent_that_is_not_attached_gets_a_new_name_for_itself_alone(desk: Desks, room: TmuxRoom) -> None:
-    async with desk() as it:
+async def test_unattached_agent_can_attach_only_itself(desk: Desks, room: TmuxRoom) -> None:
+    async with desk() as api:
         pane = f"{room.socket}:{room.run(['cat'])}"
-        assert (await it.refused(HARNESS, name="x", pane=pane)).reason == "not-yours"
-        assert (await it.refused(HARNESS, name="x", command=["cat"])).reason == "not-a-person"
-        assert (await it.refused(HARNESS, name="x", take=True)).reason == "not-a-person"
-        attached = await it.attach(HARNESS, name="x")
-        assert it.who(HARNESS, attached.token).name == "x"
-        assert (await it.refused(HARNESS, attached.token, name="y")).reason == "attached-already"
+        assert (await api.refused(HARNESS, name="x", pane=pane)).reason == "not-yours"
+        assert (await api.refused(HARNESS, name="x", command=["cat"])).reason == "not-a-person"
+        assert (await api.refused(HARNESS, name="x", take=True)).reason == "not-a-person"
+        attached = await api.attach(HARNESS, name="x")
+        assert api.who(HARNESS, attached.token).name == "x"
+        assert (await api.refused(HARNESS, attached.token, name="y")).reason == "attached-already"
 
 
-async def test_an_agent_attaches_the_pane_it_runs_in(desk: Desks, room: TmuxRoom) -> None:
-    async with desk() as it:
+async def test_agent_can_attach_its_own_pane(desk: Desks, room: TmuxRoom) -> None:
+    async with desk() as api:
         pane = room.run(["cat"])
         caller = in_pane(room, pane, "CLAUDECODE")
-        await it.attach(caller, name="x", pane=f"{room.socket}:{pane}")
-        assert (it.who(caller).name, it.who(caller[1:]).name) == ("x", "x")
+        await api.attach(caller, name="x", pane=f"{room.socket}:{pane}")
+        assert (api.who(caller).name, api.who(caller[1:]).name) == ("x", "x")
 
 
-async def test_a_process_must_be_a_living_one_of_this_user_and_none_the_daemon_descends_from(desk: Desks) -> None:
-    async with desk() as it:
+async def test_missing_process_or_ancestor_of_the_daemon_is_refused(desk: Desks) -> None:
+    async with desk() as api:
         for process in lineage(os.getpid(), read_process):
-            assert (await it.refused(PERSON, name="x", pid=process.pid)).reason == "bad-pid"
-        assert (await it.refused(PERSON, name="x", pid=1)).reason == "bad-pid"
-        refused = await it.refused(PERSON, name="x", pid=2**31 - 1)
-        assert "no process 2147483647 of this user is running" in str(refused)
+            assert (await api.refused(PERSON, name="x", pid=process.pid)).reason == "bad-pid"
+        assert (await api.refused(PERSON, name="x", pid=1)).reason == "bad-pid"
+        refused = await api.refused(PERSON, name="x", pid=2**31 - 1)
+        assert (refused.reason, "2147483647" in str(refused)) == ("bad-pid", True)
 
 
 @pytest.mark.parametrize("role", ["r" * 65, "two\nlines", "\x1b[31mred"])
-async def test_a_role_that_cannot_be_told_to_other_hosts_is_refused(desk: Desks, role: str) -> None:
-    async with desk() as it:
-        refused = await it.refused(PERSON, name="x", role=role)
-        assert (refused.exit_code, str(refused)) == (2, "a role is at most 64 printable characters")
+async def test_overlong_or_unprintable_role_is_refused(desk: Desks, role: str) -> None:
+    async with desk() as api:
+        refused = await api.refused(PERSON, name="x", role=role)
+        assert (refused.exit_code, refused.reason, "64" in str(refused)) == (2, "bad-role", True)
 
 
-async def test_a_command_whose_program_does_not_exist_is_refused_at_once(desk: Desks) -> None:
-    async with desk() as at:
-        refused = await at.refused(PERSON, name="batch", command=["cat;", "exit", "3"])
+async def test_command_with_a_missing_program_is_refused(desk: Desks) -> None:
+    async with desk() as api:
+        refused = await api.refused(PERSON, name="batch", command=["cat;", "exit", "3"])
         assert (refused.reason, refused.exit_code) == ("no-program", 2)
-        await at.attach(PERSON, name="batch", command=["cat"])
+        await api.attach(PERSON, name="batch", command=["cat"])
 
 
-async def test_only_a_person_detaches_an_agent(desk: Desks) -> None:
-    async with desk() as it:
-        token = (await it.attach(PERSON, name="x")).token
-        for processes, shown in ((HARNESS, token), (HARNESS, ""), (NOBODY, "")):
-            with pytest.raises(CallError, match="only a person detaches"):
-                await it.detach(processes, "x", shown)
-        assert (await it.detach(PERSON, "x")).detail.startswith("x is away")
+async def test_only_the_operator_can_detach(desk: Desks) -> None:
+    async with desk() as api:
+        token = (await api.attach(PERSON, name="x")).token
+        for processes, presented in ((HARNESS, token), (HARNESS, ""), (UNIDENTIFIED, "")):
+            with pytest.raises(CallError) as refused:
+                await api.detach(processes, "x", presented)
+            assert refused.value.reason == "not-a-person"
+        await api.detach(PERSON, "x")
+        assert api.shell.gateway.roster.by_name("x").status == "away"
 
 
-async def test_the_terminal_of_an_agent_that_is_away_takes_only_that_pane_back(desk: Desks, room: TmuxRoom) -> None:
-    async with desk() as it:
+async def test_terminal_of_an_away_agent_can_reattach_only_that_pane(desk: Desks, room: TmuxRoom) -> None:
+    async with desk() as api:
         pane = room.run(["cat"])
-        target, there = f"{room.socket}:{pane}", in_pane(room, pane)
-        await it.attach(PERSON, name="worker", pane=target)
-        await it.detach(PERSON, "worker")
-        assert it.who(there).hint == "fleettrio attach --name worker --here"
-        assert (await it.refused(there, name="worker")).reason == "no-identity"
+        target, pane_caller = f"{room.socket}:{pane}", in_pane(room, pane)
+        await api.attach(PERSON, name="worker", pane=target)
+        await api.detach(PERSON, "worker")
+        assert api.who(pane_caller).hint == "fleettrio attach --name worker --here"
+        assert (await api.refused(pane_caller, name="worker")).reason == "no-identity"
         other = f"{room.socket}:{room.run(['cat'])}"
-        assert (await it.refused(there, name="worker", pane=other)).reason == "not-yours"
-        again = await it.attach(there, name="worker", pane=target)
-        assert (again.is_new, it.who(there).name) == (False, "worker")
+        assert (await api.refused(pane_caller, name="worker", pane=other)).reason == "not-yours"
+        again = await api.attach(pane_caller, name="worker", pane=target)
+        assert (again.is_new, api.who(pane_caller).name) == (False, "worker")
 
 
-async def test_an_agent_with_its_token_cannot_leave_its_pane_and_become_the_person(desk: Desks, room: TmuxRoom) -> None:
-    """Its program left the pane's processes behind, and shows the token that it has."""
-    async with desk() as it:
+async def test_agent_cannot_use_its_token_to_unregister_its_pane(desk: Desks, room: TmuxRoom) -> None:
+    """A process that escaped the pane presents the token. Unregistering would make the pane the operator's."""
+    async with desk() as api:
         pane = room.run(["cat"])
-        token = (await it.attach(PERSON, name="worker", pane=f"{room.socket}:{pane}")).token
-        assert (await it.refused(NOBODY, token, name="worker")).reason == "name-held"
-        assert it.who(in_pane(room, pane)).name == "worker"
+        token = (await api.attach(PERSON, name="worker", pane=f"{room.socket}:{pane}")).token
+        assert (await api.refused(UNIDENTIFIED, token, name="worker")).reason == "name-held"
+        assert api.who(in_pane(room, pane)).name == "worker"
 
 
-async def test_a_known_name_comes_back_by_its_token(desk: Desks) -> None:
-    async with desk() as it:
-        first = await it.attach(PERSON, name="ci")
-        again = await it.attach(NOBODY, first.token, name="ci")
+async def test_token_holder_can_reclaim_its_name(desk: Desks) -> None:
+    async with desk() as api:
+        first = await api.attach(PERSON, name="ci")
+        again = await api.attach(UNIDENTIFIED, first.token, name="ci")
         assert (again.gid, again.is_new) == (first.gid, False)
-        assert it.who(NOBODY, again.token).name == "ci"
+        assert api.who(UNIDENTIFIED, again.token).name == "ci"
 
 
-async def test_a_name_whose_token_was_used_lately_is_live(desk: Desks) -> None:
-    async with desk() as it:
+async def test_name_is_live_while_its_token_was_used_recently(desk: Desks) -> None:
+    async with desk() as api:
         home = {"name": "lead", "cwd": "/home/ann/shop"}
-        token = (await it.attach(HARNESS, "", **home)).token
-        it.who(NOBODY, token)
-        it.seconds += 599
-        assert (await it.refused(HARNESS, "", **home)).reason == "name-known"
-        assert (await it.refused(PERSON, "", **home)).reason == "name-held"
-        it.seconds += 2
-        assert (await it.refused(HARNESS, name="lead", cwd="/elsewhere")).reason == "name-known"
-        assert not (await it.attach(HARNESS, "", **home)).is_new
+        token = (await api.attach(HARNESS, "", **home)).token
+        api.who(UNIDENTIFIED, token)
+        api.seconds += 599
+        assert (await api.refused(HARNESS, "", **home)).reason == "name-known"
+        assert (await api.refused(PERSON, "", **home)).reason == "name-held"
+        api.seconds += 2
+        assert (await api.refused(HARNESS, name="lead", cwd="/elsewhere")).reason == "name-known"
+        assert not (await api.attach(HARNESS, "", **home)).is_new
 
 
-async def test_a_person_takes_a_live_name_on_purpose(desk: Desks) -> None:
-    async with desk() as it:
-        token = (await it.attach(PERSON, name="lead")).token
-        it.who(NOBODY, token)
-        await it.attach(PERSON, name="lead", take=True)
-        assert "not known" in it.who(NOBODY, token).problem
+async def test_operator_can_take_over_a_live_name(desk: Desks) -> None:
+    async with desk() as api:
+        token = (await api.attach(PERSON, name="lead")).token
+        api.who(UNIDENTIFIED, token)
+        await api.attach(PERSON, name="lead", take=True)
+        previous = api.who(UNIDENTIFIED, token)
+        assert (previous.gid, "FLEETTRIO_TOKEN" in previous.problem) == ("", True)
 
 
 @pytest.mark.parametrize("name", ["worker", ""])
-async def test_only_a_person_has_the_fleet_file_read_again(tmp_path: Path, name: str) -> None:
+async def test_only_the_operator_can_reload_the_fleet_file(tmp_path: Path, name: str) -> None:
     config = load_config({"FLEETTRIO_HOME": str(tmp_path / "home")})
     async with running("alpha", tmp_path, MemoryBroker(), connected=False) as shell:
         trust = Trust(config, load_identity(config.paths, config), shell.verifier, shell.executor)
         notifier = Notifier(config.notify, shell.executor, {})
-        health = StatusMethods(shell.executor, config, WallMs(0), trust, lambda: None, notifier, {})
+        methods = StatusMethods(shell.executor, config, WallMs(0), trust, lambda: None, notifier, {})
         connection = Connection(pid=1, uid=os.getuid())
-        with pytest.raises(CallError, match="only a person changes whom this host trusts"):
-            await health.reload(schema.Empty(), Caller(gid=name, name=name), connection)
-        reloaded = await health.reload(schema.Empty(), Caller("gid", "human", True), connection)
+        with pytest.raises(CallError) as refused:
+            await methods.reload(schema.Empty(), Caller(gid=name, name=name), connection)
+        assert refused.value.reason == "not-a-person"
+        reloaded = await methods.reload(schema.Empty(), Caller("gid", "human", True), connection)
         assert reloaded.fleet_id == shell.gateway.fleet.fleet_id
 
 
 async def test_only_the_operator_supplies_an_environment(desk: Desks, tmp_path: Path) -> None:
-    async with desk() as it:
-        await it.attach(HARNESS, name="a", env=b"PATH=/a")
-        await it.attach(PERSON, name="b", env=b"PATH=/b")
+    async with desk() as api:
+        await api.attach(HARNESS, name="a", env=b"PATH=/a")
+        await api.attach(PERSON, name="b", env=b"PATH=/b")
     assert [file.read_bytes() for file in (tmp_path / "environments").iterdir()] == [b"PATH=/b"]

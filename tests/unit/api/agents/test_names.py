@@ -1,4 +1,4 @@
-"""A bare name on a command that does harm means an agent of this host, whoever else is called so."""
+"""For destructive commands, a name without a host refers only to a local agent."""
 
 from __future__ import annotations
 
@@ -21,23 +21,23 @@ from fleettrio.transports.environments import Environments
 from tests.support.core.builders import gid_of
 from tests.support.runtime_host import running
 
-HERE = Connection(pid=1, uid=0)
+CONNECTION = Connection(pid=1, uid=0)
 
 
 @pytest.mark.parametrize("command", ["stop", "pause", "resume", "detach"])
-async def test_nobody_elsewhere_is_ended_or_held_by_a_bare_name(tmp_path: Path, command: str) -> None:
+async def test_bare_name_never_targets_a_remote_agent(tmp_path: Path, command: str) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), [], connected=False) as shell:
         twin = PeerEntity(gid=gid_of("twin", "beta"), host=HostId("beta"), name="twin")
         shell.gateway.roster.others[twin.gid] = twin
-        person = Caller(shell.gid("human"), "human", True)
+        operator = Caller(shell.gid("human"), "human", True)
         environments = Environments(Paths(tmp_path, tmp_path, tmp_path), {})
-        orders: dict[str, tuple[Handler, object]] = {
+        requests: dict[str, tuple[Handler, object]] = {
             "stop": (SpawnMethods(shell.executor).stop, schema.Stop("twin")),
             "pause": (PauseMethods(shell.executor).pause, Pause(target="twin")),
             "resume": (PauseMethods(shell.executor).resume, Pause(target="twin")),
             "detach": (AttachMethods(shell.executor, TokenUse(), environments).detach, schema.Detach("twin", True)),
         }
-        method, params = orders[command]
+        method, params = requests[command]
         with pytest.raises(CallError) as refused:
-            await method(params, person, HERE)
-        assert (refused.value.exit_code, refused.value.hint) == (3, "did you mean twin@beta?")
+            await method(params, operator, CONNECTION)
+        assert (refused.value.exit_code, "twin@beta" in refused.value.hint) == (3, True)

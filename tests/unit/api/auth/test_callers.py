@@ -1,4 +1,4 @@
-"""Who is calling: the rules on made-up process tables, and the reader on real processes."""
+"""Caller identification with fake process tables, and process reading with real processes."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def decide(
 
 
 @pytest.fixture
-def patient_ps(monkeypatch: pytest.MonkeyPatch) -> None:
+def long_ps_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("fleettrio.api.auth.processes.PS_LIMIT_S", 60.0)
 
 
@@ -52,13 +52,13 @@ def processes(*chain: Process) -> dict[int, Process]:
     return {process.pid: process for process in chain}
 
 
-def test_the_nearest_registered_ancestor_speaks() -> None:
+def test_nearest_registered_ancestor_identifies_the_caller() -> None:
     table = processes(Process(50, 40), Process(40, 30), Process(30, 20), Process(20, 1), Process(1, 0))
     found = decide(table, 50, entity("outer", pid=20), entity("inner", pid=40))
     assert (found.name, found.gid, found.is_person, found.rule) == ("inner", "gid-inner", False, "process")
 
 
-def test_a_registered_agent_cannot_borrow_another_ones_token_nor_the_operators() -> None:
+def test_registered_agent_cannot_use_another_token() -> None:
     table = processes(Process(50, 40, TTY), Process(40, 1))
     agents = entity("worker", pid=40), entity("lead", token="lead-token")
     assert decide(table, 50, *agents, token="lead-token").name == "worker"
@@ -66,41 +66,41 @@ def test_a_registered_agent_cannot_borrow_another_ones_token_nor_the_operators()
     assert decide(table, 50, *agents, token="rubbish").name == "worker"
 
 
-def test_the_terminal_of_an_agents_pane_is_that_agent_not_the_person() -> None:
+def test_terminal_of_an_agent_identifies_that_agent() -> None:
     found = decide(processes(Process(50, 1, TTY)), 50, entity("worker", tty=TTY))
     assert (found.name, found.is_person) == ("worker", False)
 
 
-def test_leaving_the_terminal_does_not_shake_off_the_pane() -> None:
+def test_process_that_left_the_terminal_is_still_the_agent() -> None:
     """`setsid` takes the terminal away from a process, not from its ancestors."""
     table = processes(Process(51, 50, ""), Process(50, 1, TTY))
     assert decide(table, 51, entity("worker", tty=TTY)).name == "worker"
 
 
 @pytest.mark.parametrize("status", ["away", "gone"])
-def test_the_pid_of_a_session_that_ended_is_nobodys(status: str) -> None:
+def test_pid_of_an_ended_session_is_ignored(status: str) -> None:
     table = processes(Process(50, 40, TTY), Process(40, 1))
     assert decide(table, 50, entity("worker", pid=40, status=status)).name == "human"
 
 
-def test_the_terminal_of_an_agent_that_is_away_is_not_the_persons_while_its_pane_lives() -> None:
-    """The agent ended, its pane's shell goes on; whoever types there, or was left running there, is told what to do."""
+def test_caller_on_the_terminal_of_an_away_agent_is_refused() -> None:
+    """The agent has exited but its pane's shell is still running. Callers there are told how to reattach."""
     table = processes(Process(50, 40, TTY, session=40), Process(40, 1, TTY, session=40))
     found = decide(table, 50, entity("worker", pid=40, tty=TTY, status="away"), token="operator")
     assert (found.gid, found.is_person) == ("", False)
-    assert found.problem == "this is the terminal of worker, which is away"
+    assert (found.rule, found.terminal_of, "worker" in found.problem) == ("away", "worker", True)
     assert found.hint == "fleettrio attach --name worker --here"
 
 
 @pytest.mark.parametrize("status", ["idle", "away"])
-def test_a_closed_panes_terminal_that_the_next_pane_got_is_not_the_old_agents(status: str) -> None:
+def test_reused_terminal_does_not_identify_the_previous_agent(status: str) -> None:
     table = processes(Process(50, 90, TTY, session=90), Process(90, 1, TTY, session=90))
     assert decide(table, 50, entity("worker", pid=40, tty=TTY, status=status)).name == "human"
     newcomer = entity("newcomer", pid=90, tty=TTY)
     assert decide(table, 50, newcomer, entity("worker", pid=40, tty=TTY, status=status)).name == "newcomer"
 
 
-def test_the_use_of_a_token_is_remembered_and_nobody_elses() -> None:
+def test_token_use_is_recorded_per_agent() -> None:
     seconds = iter([100.0, 160.0, 160.0])
     uses = TokenUse(lambda: next(seconds))
     agents = (entity("a", token="one"), entity("b", token="two"))
@@ -109,36 +109,36 @@ def test_the_use_of_a_token_is_remembered_and_nobody_elses() -> None:
     assert uses.idle_s("gid-b") == float("inf")
 
 
-def test_a_token_is_the_entity_it_was_given_to() -> None:
+def test_token_identifies_its_entity() -> None:
     found = decide(processes(Process(50, 1)), 50, entity("a", token="one"), entity("ci", token="two"), token="two")
     assert (found.name, found.rule, found.is_person) == ("ci", "token", False)
 
 
-def test_a_token_comes_before_the_harness_mark_and_the_terminal() -> None:
+def test_token_takes_precedence_over_harness_mark_and_terminal() -> None:
     table = processes(Process(50, 1, TTY, ("CLAUDECODE",)))
     assert decide(table, 50, entity("ci", token="two"), token="two").name == "ci"
 
 
-def test_the_operators_token_is_the_person() -> None:
+def test_operator_token_identifies_the_operator() -> None:
     found = decide(processes(Process(50, 1)), 50, token="operator")
     assert (found.gid, found.name, found.is_person) == (HUMAN, "human", True)
 
 
-def test_without_an_operators_token_the_empty_one_opens_nothing() -> None:
+def test_no_token_matches_when_the_operator_has_none() -> None:
     rules = CallerRules(uid=UID, human=HUMAN, entities=lambda: (entity("a"),), read=lambda pid: Process(pid, 0))
     assert rules.decide(rules.lineage(50), UID, "").problem
     assert rules.decide(rules.lineage(50), UID, "x").problem
 
 
 def test_an_unknown_token_is_refused_even_at_a_terminal() -> None:
-    found = decide(processes(Process(50, 1, TTY)), 50, token="of an agent that was forgotten")
+    found = decide(processes(Process(50, 1, TTY)), 50, token="revoked token")
     assert not found.name
-    assert "not known" in found.problem
+    assert "FLEETTRIO_TOKEN" in found.problem
     assert "unset FLEETTRIO_TOKEN" in found.hint
 
 
 @pytest.mark.parametrize("mark", HARNESS_MARKS)
-def test_an_agent_that_is_not_attached_is_refused_also_at_a_terminal(mark: str) -> None:
+def test_unattached_agent_is_refused_even_at_a_terminal(mark: str) -> None:
     table = processes(Process(50, 40, TTY), Process(40, 1, TTY, (mark,)))
     found = decide(table, 50)
     assert (found.gid, found.is_person) == ("", False)
@@ -146,39 +146,39 @@ def test_an_agent_that_is_not_attached_is_refused_also_at_a_terminal(mark: str) 
     assert "fleettrio attach" in found.hint
 
 
-def test_a_terminal_of_the_same_user_is_the_person() -> None:
+def test_terminal_of_the_same_user_identifies_the_operator() -> None:
     found = decide(processes(Process(50, 40, TTY), Process(40, 1)), 50)
     assert (found.gid, found.name, found.is_person, found.rule) == (HUMAN, "human", True, "terminal")
 
 
-def test_the_terminal_must_be_the_callers_own() -> None:
+def test_terminal_of_an_ancestor_does_not_identify_the_operator() -> None:
     assert decide(processes(Process(50, 40), Process(40, 1, TTY)), 50).problem
 
 
 def test_cron_and_ci_need_a_token() -> None:
     found = decide(processes(Process(50, 1), Process(1, 0)), 50)
     assert found.problem
-    assert "at a terminal, `fleettrio token create" in found.hint
+    assert "fleettrio token create" in found.hint
     assert found.rule == "nobody"
 
 
-def test_another_user_is_refused_whatever_it_shows() -> None:
+def test_another_user_is_refused_regardless_of_token() -> None:
     table = processes(Process(50, 40, TTY), Process(40, 1))
     found = decide(table, 50, entity("worker", pid=40), token="operator", uid=UID + 1)
     assert not found.gid
-    assert "user 1001" in found.problem
+    assert "1001" in found.problem
 
 
-def test_a_process_that_is_gone_has_no_ancestors_and_needs_a_token() -> None:
+def test_exited_process_needs_a_token() -> None:
     assert decide({}, 50, entity("worker", pid=50)).problem
     assert decide({}, 50, entity("ci", token="two"), token="two").name == "ci"
 
 
-def test_a_ring_of_parents_ends() -> None:
+def test_lineage_stops_at_a_cycle() -> None:
     assert len(lineage(5, processes(Process(5, 6), Process(6, 5)).get)) == 2
 
 
-def test_the_mark_of_a_real_process_is_seen_and_its_parent_is_us() -> None:
+def test_mark_and_parent_of_a_real_process_are_read() -> None:
     with real_process({"CLAUDECODE": "1"}) as child:
         found = read_process(child.pid)
         assert found is not None
@@ -196,13 +196,13 @@ def test_a_real_process_without_mark_or_terminal() -> None:
         assert (found.marks, found.tty) == ((), "")
 
 
-def test_ps_says_the_same_as_proc(patient_ps: None) -> None:
+def test_ps_and_proc_agree(long_ps_timeout: None) -> None:
     with real_process({"CODEX_THREAD_ID": "t"}) as child:
         assert _read_ps(child.pid) == read_process(child.pid)
     assert _read_ps(child.pid) is None
 
 
-def test_the_terminal_of_a_real_process_is_named_as_the_system_names_it() -> None:
+def test_terminal_name_matches_ttyname() -> None:
     ours, theirs = pty.openpty()
     name = os.ttyname(theirs)
     become_owner = f"import fcntl, termios, sys; fcntl.ioctl(0, termios.TIOCSCTTY, 0); {_WAIT}"
@@ -220,7 +220,7 @@ def test_the_terminal_of_a_real_process_is_named_as_the_system_names_it() -> Non
             os.close(theirs)
 
 
-def test_a_process_that_ended_is_none() -> None:
+def test_reading_an_exited_process_returns_none() -> None:
     with real_process({}) as child:
         pid = child.pid
     assert read_process(pid) is None
@@ -229,8 +229,8 @@ def test_a_process_that_ended_is_none() -> None:
 _WAIT = "import signal; print('ready', flush=True); signal.pause()"
 
 
-class real_process:  # noqa: N801  reads as a statement
-    """A process of our own in a session of its own, with just this environment."""
+class real_process:  # noqa: N801 - used like a function
+    """Run a child process in a new session, with only the given environment."""
 
     def __init__(self, env: dict[str, str], command: tuple[str, ...] = (sys.executable, "-S", "-c")) -> None:
         self._env = env
@@ -261,7 +261,7 @@ FIRST = "token-of-the-session-that-started-the-server"
 SHARED = Process(60, 40, is_server=True, token=hash_token(FIRST), marks=("CODEX_THREAD_ID",))
 
 
-def test_behind_a_server_that_sessions_share_neither_its_ancestors_nor_its_token_say_who_calls() -> None:
+def test_ancestors_and_token_of_a_shared_server_are_ignored() -> None:
     table = processes(Process(62, 60), SHARED, Process(40, 1, TTY))
     first = entity("first", pid=40, tty=TTY, token=FIRST)
     assert decide(table, 60, first).name == ""
@@ -269,7 +269,7 @@ def test_behind_a_server_that_sessions_share_neither_its_ancestors_nor_its_token
     assert decide(table, 62, first, entity("ci", token="own"), token="own").name == "ci"
 
 
-def test_behind_a_shared_server_the_session_that_it_works_for_speaks_whatever_its_child_says() -> None:
+def test_session_id_set_by_a_shared_server_cannot_be_overridden() -> None:
     table = processes(Process(63, 62, thread="s-one"), Process(62, 60, thread="s-two"), SHARED, Process(40, 1, TTY))
     first = msgspec.structs.replace(entity("first", pid=40, token=FIRST), session="s-one")
     second = msgspec.structs.replace(entity("second"), session="s-two")
@@ -277,21 +277,21 @@ def test_behind_a_shared_server_the_session_that_it_works_for_speaks_whatever_it
     assert (found.name, found.rule) == ("second", "session")
 
 
-def test_the_terminal_of_a_harness_that_a_person_started_at_a_prompt_is_the_persons_again_when_it_ended() -> None:
+def test_terminal_reverts_to_the_operator_when_a_harness_started_from_a_shell_exits() -> None:
     table = processes(Process(50, 40, TTY, session=40), Process(40, 1, TTY, session=40))
-    there = msgspec.structs.replace(entity("worker", pid=40, tty=TTY), program=45)
-    assert decide(table, 50, there).name == "worker"
-    assert decide(table, 50, msgspec.structs.replace(there, status="away")).is_person
+    worker = msgspec.structs.replace(entity("worker", pid=40, tty=TTY), program=45)
+    assert decide(table, 50, worker).name == "worker"
+    assert decide(table, 50, msgspec.structs.replace(worker, status="away")).is_person
 
 
-def test_the_children_of_a_harness_without_a_terminal_speak_for_it() -> None:
-    """Hooks and MCP servers have none: the harness itself is the ancestor, its pane's shell is not theirs to name."""
+def test_child_of_a_harness_is_identified_without_a_terminal() -> None:
+    """Hooks and MCP servers have no terminal, so they are identified by their ancestor, the harness."""
     table = processes(Process(52, 45), Process(45, 40, TTY, session=40), Process(40, 1, TTY, session=40))
     worker = msgspec.structs.replace(entity("worker", pid=40, tty=TTY), program=45)
     assert decide(table, 52, worker).rule == "process"
 
 
-def test_codexs_server_is_told_by_its_command_line_and_its_token_is_known(tmp_path: Path, patient_ps: None) -> None:
+def test_codex_server_is_recognised_and_its_token_is_hashed(tmp_path: Path, long_ps_timeout: None) -> None:
     program = tmp_path / "codex"
     program.write_text(f"#!{sys.executable} -S\nimport sys\nexec(sys.argv[-1])\n")
     program.chmod(0o755)

@@ -1,4 +1,4 @@
-"""What an agent takes by a call of its own, on a real store: marked on disk before it is shown, framed, cut to fit."""
+"""Hook delivery with a real store: messages are marked on disk first, then framed and truncated to fit."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ HOOK = Connection(pid=1, uid=1)
 
 @pytest.fixture
 async def beta(tmp_path: Path) -> AsyncIterator[Shell]:
-    """A host whose agent is reached by its own calls alone."""
+    """A host whose agent receives messages only through hooks and polls."""
     worker = agent("worker", "beta")
     async with running("beta", tmp_path, MemoryBroker(), [worker], connected=False, deliver=False) as shell:
         yield shell
@@ -47,50 +47,50 @@ async def take(beta: Shell, *, room: int = 9_000, via: str = "hook", wait_s: flo
     )
 
 
-async def brief(beta: Shell, body: bytes = b"do it", **fields) -> MsgId:
+async def send_task(beta: Shell, body: bytes = b"do it", **fields) -> MsgId:
     msg_id, _ = await beta.send("worker", body, **fields)
     return msg_id
 
 
-async def test_a_hook_gets_the_framed_text_of_what_is_marked_on_disk(beta: Shell) -> None:
-    msg_id = await brief(beta)
-    (handed,) = await take(beta)
+async def test_hook_gets_a_framed_message_that_is_marked_on_disk(beta: Shell) -> None:
+    msg_id = await send_task(beta)
+    (delivered,) = await take(beta)
     assert await beta.is_state(msg_id, "worker", "injecting")
-    assert (handed.msg_id, unframe(handed.text.framed)) == (msg_id, "do it")
-    assert f"[fleettrio {handed.nonce}] message {handed.short} from human@beta" in handed.text.framed
+    assert (delivered.msg_id, unframe(delivered.text.framed)) == (msg_id, "do it")
+    assert f"[fleettrio {delivered.nonce}] message {delivered.short} from human@beta" in delivered.text.framed
     assert await take(beta) == []
 
 
-async def test_its_nonce_in_the_prompt_is_evidence_and_nobody_elses_is(beta: Shell) -> None:
-    msg_id = await brief(beta)
-    (handed,) = await take(beta)
-    handing = Handing(beta.executor)
-    await handing.seen(beta.gid("worker"), nonces=["00000000"])
-    await handing.seen(beta.gid("human"), nonces=[handed.nonce])
+async def test_only_the_right_nonce_from_the_recipient_confirms_delivery(beta: Shell) -> None:
+    msg_id = await send_task(beta)
+    (delivered,) = await take(beta)
+    deliverer = Handing(beta.executor)
+    await deliverer.seen(beta.gid("worker"), nonces=["00000000"])
+    await deliverer.seen(beta.gid("human"), nonces=[delivered.nonce])
     assert await beta.is_state(msg_id, "worker", "injecting")
-    await handing.seen(beta.gid("worker"), nonces=[handed.nonce])
+    await deliverer.seen(beta.gid("worker"), nonces=[delivered.nonce])
     assert await beta.is_state(msg_id, "worker", "injected")
 
 
-async def test_several_messages_share_the_room_and_none_is_lost(beta: Shell) -> None:
-    ids = [await brief(beta, b"\n".join([b"%d" % n] * 500), wants_reply=False) for n in range(5)]
-    handed = await take(beta)
-    assert [one.msg_id for one in handed] == ids
-    assert len("\n\n".join(one.text.framed for one in handed)) <= 9_000
-    assert all(f"end of {one.short}" in one.text.framed for one in handed)
+async def test_messages_share_the_budget_and_none_is_lost(beta: Shell) -> None:
+    ids = [await send_task(beta, b"\n".join([b"%d" % n] * 500), wants_reply=False) for n in range(5)]
+    delivered = await take(beta)
+    assert [one.msg_id for one in delivered] == ids
+    assert len("\n\n".join(one.text.framed for one in delivered)) <= 9_000
+    assert all(f"end of {one.short}" in one.text.framed for one in delivered)
 
 
-async def test_a_message_that_does_not_fit_alone_goes_as_its_head(beta: Shell) -> None:
-    msg_id = await brief(beta, b"x" * 200_000)
-    (handed,) = await take(beta)
-    assert len(handed.text.framed) <= 9_000
-    assert f"fleettrio show {handed.short} --framed" in handed.text.framed
+async def test_oversized_message_is_truncated(beta: Shell) -> None:
+    msg_id = await send_task(beta, b"x" * 200_000)
+    (delivered,) = await take(beta)
+    assert len(delivered.text.framed) <= 9_000
+    assert f"fleettrio show {delivered.short} --framed" in delivered.text.framed
     stored = await beta.store.message(msg_id, beta.gid("worker"))
     assert stored is not None
     assert len(stored.body) == 200_000
 
 
-async def test_a_call_that_waits_gets_what_comes(beta: Shell) -> None:
+async def test_waiting_call_receives_a_new_message(beta: Shell) -> None:
     taken: list[Handed] = []
 
     async def wait() -> None:
@@ -99,23 +99,23 @@ async def test_a_call_that_waits_gets_what_comes(beta: Shell) -> None:
     async with trio.open_nursery() as nursery:
         nursery.start_soon(wait)
         await trio.testing.wait_all_tasks_blocked()
-        msg_id = await brief(beta)
+        msg_id = await send_task(beta)
     assert [one.msg_id for one in taken] == [msg_id]
 
 
-async def test_a_call_that_is_cancelled_takes_nothing(beta: Shell) -> None:
+async def test_cancelled_call_consumes_no_message(beta: Shell) -> None:
     async with trio.open_nursery() as nursery:
         nursery.start_soon(lambda: take(beta, via="rewake", wait_s=10))
         await trio.testing.wait_all_tasks_blocked()
         nursery.cancel_scope.cancel()
-    msg_id = await brief(beta)
+    msg_id = await send_task(beta)
     assert [one.msg_id for one in await take(beta)] == [msg_id]
 
 
-async def test_a_call_whose_client_dies_before_it_has_the_text_leaves_it_unconfirmed(
+async def test_disconnect_after_marking_leaves_the_message_unconfirmed(
     beta: Shell, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    msg_id = await brief(beta)
+    msg_id = await send_task(beta)
 
     async def stuck(_: object) -> None:
         await trio.sleep_forever()
@@ -130,11 +130,11 @@ async def test_a_call_whose_client_dies_before_it_has_the_text_leaves_it_unconfi
     assert await take(beta) == []
 
 
-async def test_a_poll_of_the_agent_answers_as_a_pull_does_and_is_confirmed_so(beta: Shell) -> None:
+async def test_push_agent_can_pull_and_confirm(beta: Shell) -> None:
     lookup = Lookup(beta.executor)
     waiting = WaitMethods(beta.executor, lookup, Viewer(beta.executor, lookup))
     worker = Caller(beta.gid("worker"), "worker")
-    msg_id = await brief(beta)
+    msg_id = await send_task(beta)
     pulled = await waiting.pull(Pull(), worker, HOOK)
     assert [(one.msg_id, one.body) for one in pulled.messages] == [(msg_id, b"do it")]
     assert await beta.is_state(msg_id, "worker", "injecting")
@@ -142,33 +142,33 @@ async def test_a_poll_of_the_agent_answers_as_a_pull_does_and_is_confirmed_so(be
     assert await beta.is_state(msg_id, "worker", "injected")
 
 
-async def test_a_poll_whose_client_dies_before_it_confirms_is_unconfirmed_and_not_given_again(beta: Shell) -> None:
+async def test_unacknowledged_poll_is_unconfirmed_and_not_redelivered(beta: Shell) -> None:
     lookup = Lookup(beta.executor)
     waiting = WaitMethods(beta.executor, lookup, Viewer(beta.executor, lookup))
     worker = Caller(beta.gid("worker"), "worker")
-    msg_id = await brief(beta)
+    msg_id = await send_task(beta)
     await waiting.pull(Pull(), worker, HOOK)
     await waiting.gone(HOOK)
     assert await beta.is_state(msg_id, "worker", "unconfirmed")
     assert (await waiting.pull(Pull(), worker, Connection(pid=2, uid=1))).messages == []
 
 
-async def test_the_end_of_a_turn_answers_each_of_its_messages_with_its_last_words(beta: Shell) -> None:
-    handing, gid = Handing(beta.executor), beta.gid("worker")
-    ids = [await brief(beta, when="now") for _ in range(3)]
-    await handing.seen(gid, nonces=[one.nonce for one in await take(beta)])
-    await handing.turn_ended(gid, b"all is well", "done")
+async def test_final_output_answers_every_message_of_the_turn(beta: Shell) -> None:
+    deliverer, gid = Handing(beta.executor), beta.gid("worker")
+    ids = [await send_task(beta, when="now") for _ in range(3)]
+    await deliverer.seen(gid, nonces=[one.nonce for one in await take(beta)])
+    await deliverer.turn_ended(gid, b"all is well", "done")
     rows = await beta.store.known([(msg_id, gid) for msg_id in ids])
     assert [row.answer for row in rows if row] == ["auto"] * 3
 
 
-async def test_an_agent_is_reminded_of_what_it_did_not_answer_by_its_id(beta: Shell) -> None:
-    handing, gid = Handing(beta.executor), beta.gid("worker")
+async def test_agent_is_reminded_once_of_an_unanswered_message(beta: Shell) -> None:
+    deliverer, gid = Handing(beta.executor), beta.gid("worker")
     await beta.executor.handle(AttachRequested(beta.executor.calls.new(), agent("worker", "beta", reply="nag")))
-    await brief(beta)
-    (handed,) = await take(beta)
-    await handing.seen(gid, nonces=[handed.nonce])
-    text = await handing.nag(gid)
+    await send_task(beta)
+    (delivered,) = await take(beta)
+    await deliverer.seen(gid, nonces=[delivered.nonce])
+    text = await deliverer.nag(gid)
     assert "human@beta" in text
-    assert f"fleettrio reply {handed.short}" in text
-    assert await handing.nag(gid) == ""
+    assert f"fleettrio reply {delivered.short}" in text
+    assert await deliverer.nag(gid) == ""

@@ -1,4 +1,4 @@
-"""What each harness tells by its hooks is read leniently, and what it is told has not a key that it does not take."""
+"""Hook input is parsed leniently, and hook output has only the keys that each harness accepts."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ EVENTS = ("SessionStart", "UserPromptSubmit", "PreToolUse", "PostToolUse", "Stop
 CONTEXT_EVENTS = EVENTS[:4]
 
 
-def told(dialect: Dialect, event: str, **fields: Any) -> HookEvent:
+def parse(dialect: Dialect, event: str, **fields: Any) -> HookEvent:
     name = "event" if dialect.name == "opencode" else "hook_event_name"
     return dialect.read(json.dumps({name: event, **fields}).encode())
 
@@ -29,33 +29,33 @@ def told(dialect: Dialect, event: str, **fields: Any) -> HookEvent:
 @pytest.mark.parametrize("event", CONTEXT_EVENTS)
 @pytest.mark.parametrize("dialect", [Claude(), Codex()], ids=lambda dialect: dialect.name)
 def test_context_is_the_whole_output(dialect: Dialect, event: str) -> None:
-    output = json.loads(dialect.context(told(dialect, event), "grüße\n│ x"))
+    output = json.loads(dialect.context(parse(dialect, event), "grüße\n│ x"))
     assert output == {"hookSpecificOutput": {"hookEventName": event, "additionalContext": "grüße\n│ x"}}
 
 
-def test_claude_goes_on_for_context_alone_and_codex_for_a_reason() -> None:
+def test_turn_is_continued_by_context_in_claude_and_by_reason_in_codex() -> None:
     """A reason would show Claude's model the command line of the hook; Codex has no context at a turn's end."""
-    goes_on = json.loads(Claude().context(told(Claude(), "Stop"), "more"))
-    assert goes_on == {"hookSpecificOutput": {"hookEventName": "Stop", "additionalContext": "more"}}
-    assert json.loads(Codex().context(told(Codex(), "Stop"), "more")) == {"decision": "block", "reason": "more"}
+    output = json.loads(Claude().context(parse(Claude(), "Stop"), "more"))
+    assert output == {"hookSpecificOutput": {"hookEventName": "Stop", "additionalContext": "more"}}
+    assert json.loads(Codex().context(parse(Codex(), "Stop"), "more")) == {"decision": "block", "reason": "more"}
 
 
 @pytest.mark.parametrize("dialect", DIALECTS.values(), ids=lambda dialect: dialect.name)
-def test_nothing_is_said_at_an_event_that_takes_nothing(dialect: Dialect) -> None:
+def test_other_events_accept_no_context(dialect: Dialect) -> None:
     for event in ("PermissionRequest", "SessionEnd", "Notification", "Interrupt", "session.idle", "NewerEvent", ""):
-        assert not dialect.takes_context(told(dialect, event))
+        assert not dialect.takes_context(parse(dialect, event))
 
 
-def test_every_event_that_is_asked_for_is_understood() -> None:
+def test_every_subscribed_event_is_recognised() -> None:
     notices = {"Notification": {"notification_type": "permission_prompt"}}
     for event in claude.EVENTS:
-        assert told(Claude(), event, **notices.get(event, {})).what is not EventType.OTHER
+        assert parse(Claude(), event, **notices.get(event, {})).what is not EventType.OTHER
     for event in codex.EVENTS:
-        assert told(Codex(), event).what is not EventType.OTHER
+        assert parse(Codex(), event).what is not EventType.OTHER
 
 
 @pytest.mark.parametrize(
-    ("kind", "what"),
+    ("kind", "expected"),
     [
         ("permission_prompt", EventType.ASKS),
         ("idle_prompt", EventType.AT_REST),
@@ -63,27 +63,27 @@ def test_every_event_that_is_asked_for_is_understood() -> None:
         ("", EventType.OTHER),
     ],
 )
-def test_notifications_are_what_they_say(kind: str, what: EventType) -> None:
-    assert told(Claude(), "Notification", notification_type=kind).what is what
+def test_notification_type_determines_the_event_type(kind: str, expected: EventType) -> None:
+    assert parse(Claude(), "Notification", notification_type=kind).what is expected
 
 
-def test_a_session_that_is_compacted_or_cleared_goes_on() -> None:
-    assert told(Claude(), "SessionStart", source="compact").what is EventType.OTHER
-    assert told(Claude(), "SessionEnd", reason="clear").is_clear
-    assert not told(Claude(), "SessionEnd", reason="prompt_input_exit").is_clear
+def test_compacting_or_clearing_does_not_end_the_agent() -> None:
+    assert parse(Claude(), "SessionStart", source="compact").what is EventType.OTHER
+    assert parse(Claude(), "SessionEnd", reason="clear").is_clear
+    assert not parse(Claude(), "SessionEnd", reason="prompt_input_exit").is_clear
 
 
 @pytest.mark.parametrize("dialect", DIALECTS.values(), ids=lambda dialect: dialect.name)
-def test_fields_of_another_type_are_as_if_they_were_not_there(dialect: Dialect) -> None:
+def test_fields_of_the_wrong_type_count_as_missing(dialect: Dialect) -> None:
     odd = {"session_id": 7, "session": [], "prompt": {"a": 1}, "last_assistant_message": 1, "agent_id": None}
-    found = told(dialect, "UserPromptSubmit", **odd)
+    found = parse(dialect, "UserPromptSubmit", **odd)
     assert (found.session, found.prompt, found.words, found.is_within) == ("", "", None, False)
     assert dialect.read(b'{"hook_event_name": []}').event == ""
 
 
 @pytest.mark.parametrize("data", [b"", b"{", b"[]", b"null", b"7", b"[" * 100_000, b"\xff"])
 @pytest.mark.parametrize("dialect", DIALECTS.values(), ids=lambda dialect: dialect.name)
-def test_what_is_no_object_is_unreadable(dialect: Dialect, data: bytes) -> None:
+def test_input_other_than_a_json_object_is_unreadable(dialect: Dialect, data: bytes) -> None:
     with pytest.raises(Unreadable):
         dialect.read(data)
 
@@ -96,40 +96,38 @@ _VALUES = st.recursive(
 )
 
 
-@settings(deadline=None)  # a slow machine is no fault
+@settings(deadline=None)  # tolerate slow machines
 @given(st.sampled_from(list(DIALECTS.values())), st.binary(max_size=200))
-def test_any_bytes_are_read_or_unreadable(dialect: Dialect, data: bytes) -> None:
+def test_arbitrary_bytes_parse_or_raise_unreadable(dialect: Dialect, data: bytes) -> None:
     try:
         dialect.read(data)
     except Unreadable:
         return
 
 
-@settings(deadline=None)  # a slow machine is no fault
+@settings(deadline=None)  # tolerate slow machines
 @given(st.sampled_from(list(DIALECTS.values())), st.dictionaries(_NAMES, _VALUES))
-def test_any_object_is_read_and_whatever_takes_context_can_be_told_something(
-    dialect: Dialect, values: dict[str, Any]
-) -> None:
+def test_arbitrary_objects_parse_and_produce_valid_output(dialect: Dialect, values: dict[str, Any]) -> None:
     found = dialect.read(json.dumps(values).encode())
     found.prompt.encode()
     if dialect.takes_context(found):
         assert json.loads(dialect.context(found, "x"))
 
 
-def test_lone_surrogates_are_no_text_and_break_nothing() -> None:
+def test_lone_surrogates_are_replaced() -> None:
     found = Claude().read(b'{"hook_event_name": "Stop", "last_assistant_message": "a \\ud83d b", "prompt": "\\udfff"}')
     assert (found.words, found.prompt) == ("a ? b", "?")
 
 
-def test_a_helper_of_the_agent_is_not_the_agent() -> None:
-    assert told(Claude(), "PostToolUse", agent_id="a1").is_within
-    assert told(OpenCode(), "session.idle", parent="ses_1").is_within
+def test_subagent_events_are_flagged() -> None:
+    assert parse(Claude(), "PostToolUse", agent_id="a1").is_within
+    assert parse(OpenCode(), "session.idle", parent="ses_1").is_within
 
 
-def test_the_same_words_within_a_moment_are_one_event_and_later_another() -> None:
-    once, one, other = Once(), Gid("beta.one"), Gid("beta.other")
-    assert not once.is_repeat(one, b"{}", 10.0)
-    assert once.is_repeat(one, b"{}", 10.2)
-    assert not once.is_repeat(other, b"{}", 10.2)
-    assert not once.is_repeat(one, b"{ }", 10.2)
-    assert not once.is_repeat(one, b"{}", 11.5)
+def test_identical_input_is_a_duplicate_only_within_the_window() -> None:
+    duplicates, one, other = Once(), Gid("beta.one"), Gid("beta.other")
+    assert not duplicates.is_repeat(one, b"{}", 10.0)
+    assert duplicates.is_repeat(one, b"{}", 10.2)
+    assert not duplicates.is_repeat(other, b"{}", 10.2)
+    assert not duplicates.is_repeat(one, b"{ }", 10.2)
+    assert not duplicates.is_repeat(one, b"{}", 11.5)

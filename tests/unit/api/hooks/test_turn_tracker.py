@@ -30,18 +30,18 @@ SHARED_SERVER = Connection(pid=1, uid=1, ancestors=(Process(5, 4), Process(4, 1,
 class Client:
     def __init__(self, shell, harness, folder):
         self.shell, self.harness, self.gid, self.folder = shell, harness, shell.gid("worker"), folder
-        self.handing, self.sessions = Handing(shell.executor), Sessions(shell.executor)
+        self.deliverer, self.sessions = Handing(shell.executor), Sessions(shell.executor)
         digests = Digests(shell.executor)
-        self.hooks = Hooks(shell.executor, self.sessions, Evidence(self.handing), digests, Spool(folder))
+        self.hooks = Hooks(shell.executor, self.sessions, Evidence(self.deliverer), digests, Spool(folder))
         self.caller, self.connection = Caller(self.gid, "worker"), PIPE
 
     @property
     def entity(self):
         return self.shell.executor.gateway.roster.entities[self.gid]
 
-    def input(self, event, turn="", session="session-1", said=None, **fields):
+    def input(self, event, turn="", session="session-1", output=None, **fields):
         fields |= {"hook_event_name": event, "prompt_id": turn, "turn_id": turn, "session_id": session}
-        return json.dumps(fields | {"last_assistant_message": said}).encode()
+        return json.dumps(fields | {"last_assistant_message": output}).encode()
 
     async def hook(self, *arguments, **fields):
         params = Hook(self.harness, self.input(*arguments, **fields))
@@ -53,8 +53,8 @@ class Client:
     async def task(self):
         """Deliver a task and return its frame."""
         await self.shell.send("worker")
-        (handed,) = await self.handing.take(self.gid, whens=ALL, room=9000, most=1, via="hook", connection=PIPE)
-        return handed.text.framed
+        (message,) = await self.deliverer.take(self.gid, whens=ALL, room=9000, most=1, via="hook", connection=PIPE)
+        return message.text.framed
 
     async def replies(self):
         rows = self.shell.executor.gateway.ledger.lane(self.shell.gid("human"))
@@ -79,9 +79,9 @@ codex = pytest.mark.parametrize("harness", ["codex"])
 async def test_late_end_of_the_previous_turn_changes_nothing(client):
     await client.hook("UserPromptSubmit", "t1", prompt="mine")
     await client.hook("UserPromptSubmit", "t2", prompt=await client.task())
-    await client.hook("Stop", "t1", said="private")
+    await client.hook("Stop", "t1", output="private")
     assert client.entity.status == "working"
-    await client.hook("Stop", "t2", said="answer")
+    await client.hook("Stop", "t2", output="answer")
     assert await client.replies() == [b"answer"]
 
 
@@ -105,7 +105,7 @@ async def test_end_of_a_cleared_thread_does_not_end_the_task(client, ends_first)
     if ends_first:
         await client.hook("UserPromptSubmit", "t1", prompt=frame)
     assert client.entity.session == "session-1"
-    await client.hook("Stop", "t1", said="answer")
+    await client.hook("Stop", "t1", output="answer")
     assert await client.replies() == [b"answer"]
 
 
@@ -116,7 +116,7 @@ async def test_queued_operator_prompt_withholds_the_reply_only_if_it_joins_the_t
     await client.hook("UserPromptSubmit", "t1", prompt="mine")
     if joins:
         await client.hook("PostToolUse", "t1")
-    await client.hook("Stop", "t1", said="text")
+    await client.hook("Stop", "t1", output="text")
     assert await client.replies() == ([] if joins else [b"text"])
 
 
@@ -124,8 +124,8 @@ async def test_queued_operator_prompt_withholds_the_reply_only_if_it_joins_the_t
 async def test_queued_task_is_answered_by_the_following_turn(client):
     await client.hook("UserPromptSubmit", "t1", prompt="mine")
     await client.hook("UserPromptSubmit", "t1", prompt=await client.task())
-    await client.hook("Stop", "t1", said="private")
-    await client.hook("Stop", "t2", said="answer")
+    await client.hook("Stop", "t1", output="private")
+    await client.hook("Stop", "t2", output="answer")
     assert await client.replies() == [b"answer"]
 
 
@@ -137,7 +137,7 @@ async def test_nonce_binds_one_thread_of_the_shared_server(client):
     assert b"worker@beta" in await client.hook("UserPromptSubmit", "t1", prompt=frame)
     await client.hook("UserPromptSubmit", "t2", session="pasted-elsewhere", prompt=frame)
     assert client.entity.session == "session-1"
-    await client.hook("Stop", "t1", said="answer")
+    await client.hook("Stop", "t1", output="answer")
     assert await client.replies() == [b"answer"]
 
 
@@ -145,9 +145,9 @@ async def test_nonce_binds_one_thread_of_the_shared_server(client):
 @pytest.mark.parametrize(("body", "is_inline"), [(b"plain text", True), (b"Promise<User>", False)])
 async def test_stop_hook_announces_a_body_that_codex_would_escape(client, body, is_inline):
     await client.shell.send("worker", body, when="turn")
-    output = await client.hook("Stop", "t1", said="earlier")
+    output = await client.hook("Stop", "t1", output="earlier")
     assert (body in output, b"fleet_read" in output) == (is_inline, not is_inline)
-    await client.hook("Stop", "t1", said="answer")
+    await client.hook("Stop", "t1", output="answer")
     assert await client.replies() == [b"answer"]
 
 
@@ -164,7 +164,7 @@ async def test_store_records_which_turn_may_answer(client, prompts, stored):
 async def test_saved_events_are_replayed_in_order_and_deleted(client):
     await client.hook("SessionStart")
     client.save("UserPromptSubmit", "t1", prompt=await client.task())
-    client.save("Stop", "t1", said="answer")
+    client.save("Stop", "t1", output="answer")
     async with trio.open_nursery() as nursery:
         await nursery.start(client.hooks.run_replay)
         nursery.cancel_scope.cancel()

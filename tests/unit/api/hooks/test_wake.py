@@ -1,4 +1,4 @@
-"""The call that stays behind to wake an agent: the newest waits, and none of them loses what it was given."""
+"""The background hook that wakes an agent: only the newest call waits, and no call loses a message."""
 
 from __future__ import annotations
 
@@ -26,44 +26,44 @@ from tests.support.runtime_host import Shell, running, until
 STOPPED = json.dumps({"hook_event_name": "Stop", "session_id": "s-1", "transcript_path": "", "cwd": "/"}).encode()
 
 
-class Waking:
-    """The calls of one agent, and what each came to."""
+class WakeCalls:
+    """Runs `hook.wait` calls for one agent and records their results."""
 
     def __init__(self, shell: Shell) -> None:
         executor = shell.executor
         self.hooks = Hooks(executor, Sessions(executor), Evidence(Handing(executor)), Digests(executor))
         self.caller = Caller(shell.gid("worker"), "worker")
-        self.said: dict[int, HookAnswer] = {}
+        self.results: dict[int, HookAnswer] = {}
 
     async def call(self, number: int) -> None:
-        self.said[number] = await self.hooks.wait(Hook("claude", STOPPED), self.caller, Connection(pid=number, uid=1))
+        self.results[number] = await self.hooks.wait(
+            Hook("claude", STOPPED), self.caller, Connection(pid=number, uid=1)
+        )
 
 
 @pytest.fixture
 async def beta(tmp_path: Path) -> AsyncIterator[Shell]:
-    """A host whose agent is reached by its own calls alone."""
+    """A host whose agent receives messages only through hooks and polls."""
     worker = agent("worker", "beta")
     async with running("beta", tmp_path, MemoryBroker(), [worker], connected=False, deliver=False) as shell:
         yield shell
 
 
-async def test_a_newer_call_takes_over_and_the_older_one_ends_with_nothing(beta: Shell) -> None:
-    waking = Waking(beta)
+async def test_newer_call_replaces_the_older_one(beta: Shell) -> None:
+    calls = WakeCalls(beta)
     async with trio.open_nursery() as nursery:
         for number in (1, 2):
-            nursery.start_soon(waking.call, number)
+            nursery.start_soon(calls.call, number)
             await trio.testing.wait_all_tasks_blocked()
-        assert waking.said == {1: HookAnswer()}
+        assert calls.results == {1: HookAnswer()}
         await beta.send("worker", b"wake up")
-    assert b"wake up" in waking.said[2].stderr
-    assert waking.said[2].code == 2
+    assert b"wake up" in calls.results[2].stderr
+    assert calls.results[2].code == 2
 
 
-async def test_an_older_call_that_was_given_a_message_wakes_the_agent_with_it(
-    beta: Shell, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """The newer call comes while what the older one was given is read, as when a turn ends just then."""
-    waking, is_reading, may_read = Waking(beta), trio.Event(), trio.Event()
+async def test_replaced_call_still_returns_the_message_it_took(beta: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The newer call arrives while the older one is loading its message, as when a turn ends at that moment."""
+    calls, is_reading, may_read = WakeCalls(beta), trio.Event(), trio.Event()
     read = beta.store.known
 
     async def slow(keys: object) -> object:
@@ -72,15 +72,15 @@ async def test_an_older_call_that_was_given_a_message_wakes_the_agent_with_it(
         return await read(keys)  # type: ignore[arg-type]
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(waking.call, 1)
+        nursery.start_soon(calls.call, 1)
         await trio.testing.wait_all_tasks_blocked()
         monkeypatch.setattr(beta.store, "known", slow)
         nursery.start_soon(functools.partial(beta.send, "worker", b"wake up"))
         await is_reading.wait()
-        nursery.start_soon(waking.call, 2)
+        nursery.start_soon(calls.call, 2)
         await trio.testing.wait_all_tasks_blocked()
         may_read.set()
-        await until(lambda: 1 in waking.said, "the answer to the first call")
-        assert b"wake up" in waking.said[1].stderr
-        assert 2 not in waking.said
+        await until(lambda: 1 in calls.results, "the answer to the first call")
+        assert b"wake up" in calls.results[1].stderr
+        assert 2 not in calls.results
         nursery.cancel_scope.cancel()

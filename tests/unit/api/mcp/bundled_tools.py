@@ -1,4 +1,4 @@
-"""The table of tools that the MCP program brings along, as the code of the daemon has it."""
+"""Generate `integrations/tools.json`, the MCP shim's copy of the daemon's tool table."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ __all__ = ("as_it_should_be", "draw")
 
 
 def as_it_should_be() -> dict[str, Any]:
-    """What nobody in particular is shown, and what each further set adds."""
+    """Return the tools listed for a caller without a role, and the additions of each optional set."""
     sets = {tool.names: tools_for("", tool.names) for tool in TOOLS}
     own = [tool.name for tool in sets[""]]
     listed = {
@@ -29,5 +29,5 @@ def as_it_should_be() -> dict[str, Any]:
 
 
 def draw() -> None:
-    """Write it."""
+    """Regenerate the file."""
     Path(TABLE).write_text(json.dumps(as_it_should_be(), indent=1) + "\n", encoding="utf-8")

@@ -1,4 +1,4 @@
-"""The tools of MCP as a model sees them: few words, and the same as in the documentation."""
+"""The MCP tool table fits its token budget and matches the documentation."""
 
 from __future__ import annotations
 
@@ -18,26 +18,26 @@ from tests.unit.api.mcp.bundled_tools import as_it_should_be
 
 PAGE = (Path(__file__).parents[4] / "docs" / "mcp.md").read_text(encoding="utf-8")
 ROWS = re.findall(r"^\| `(\w+)` \| [^|]+\| ([^|]*)\|$", PAGE, re.MULTILINE)
-CHARACTERS_A_TOKEN = 3.0
-"""A low guess: names and JSON cut into more tokens than prose, which has four or five."""
+CHARACTERS_PER_TOKEN = 3.0
+"""A conservative estimate: prose has four or five characters per token, but names and JSON have fewer."""
 
 
-def _words(tool: Tool) -> str:
+def _listing(tool: Tool) -> str:
     return json.dumps({"name": tool.name, "description": tool.description, "inputSchema": tool.schema})
 
 
 def test_all_tools_of_a_lead_together_cost_at_most_2500_tokens() -> None:
-    everything = "".join(map(_words, tools_for("lead", ""))) + INSTRUCTIONS
-    assert len(everything) / CHARACTERS_A_TOKEN <= 2_500
+    everything = "".join(map(_listing, tools_for("lead", ""))) + INSTRUCTIONS
+    assert len(everything) / CHARACTERS_PER_TOKEN <= 2_500
 
 
 def test_the_documentation_has_every_tool_with_its_arguments_in_order() -> None:
-    drawn = [(name, re.findall(r"`(\w+)`", arguments)) for name, arguments in ROWS]
-    assert drawn == [(tool.name, list(tool.schema["properties"])) for tool in TOOLS]
+    documented = [(name, re.findall(r"`(\w+)`", arguments)) for name, arguments in ROWS]
+    assert documented == [(tool.name, list(tool.schema["properties"])) for tool in TOOLS]
 
 
 @pytest.mark.parametrize("tool", TOOLS, ids=lambda tool: tool.name)
-def test_a_schema_is_one_flat_object_that_any_client_reads(tool: Tool) -> None:
+def test_schema_is_a_flat_object_without_references(tool: Tool) -> None:
     schema = json.loads(json.dumps(tool.schema))
     assert schema["type"] == "object"
     assert "$ref" not in json.dumps(schema)
@@ -65,20 +65,21 @@ def test_which_tools_are_listed_depends_on_the_role_and_the_set_asked_for(role: 
     assert len(tools_for(role, names)) == 10 + more
 
 
-def test_a_tool_that_is_not_listed_can_be_called_and_one_of_another_set_cannot() -> None:
+def test_unlisted_tool_is_callable_unless_it_belongs_to_another_set() -> None:
     assert find_tool("fleet_stop", "").name == "fleet_stop"
-    with pytest.raises(Refusal, match="no tool"):
+    with pytest.raises(Refusal) as refused:
         find_tool("msg_send", "")
+    assert refused.value.reason == "no-such-tool"
 
 
-def test_numbers_that_a_model_wrote_as_text_are_numbers() -> None:
+def test_numeric_strings_are_converted() -> None:
     assert find_tool("fleet_poll", "").read({"wait_s": "5", "limit": "3"}).wait_s == 5.0
 
 
-def test_the_tools_that_the_program_brings_along_are_those_of_the_daemon() -> None:
-    assert json.loads(Path(TABLE).read_bytes()) == as_it_should_be(), "`make docs` writes it anew"
+def test_bundled_tool_table_is_up_to_date() -> None:
+    assert json.loads(Path(TABLE).read_bytes()) == as_it_should_be(), "regenerate it with `make docs`"
 
 
 @pytest.mark.parametrize("to", ["a, b@c", ["a", "b@c"], '["a", "b@c"]', "a,b@c"])
-def test_several_recipients_may_be_given_as_clients_give_lists(to: str | list[str]) -> None:
+def test_recipient_lists_are_accepted_in_several_formats(to: str | list[str]) -> None:
     assert names(find_tool("fleet_send", "").read({"to": to, "text": "x"}).to) == ["a", "b@c"]

@@ -1,4 +1,4 @@
-"""A broadcast as its sender sees it: counted, listed, sent again, taken back."""
+"""Summarising, listing, retrying and cancelling a broadcast."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ import pytest
 
 from fleettrio import schema
 from fleettrio.api.messages.inspect import InspectMethods
+from fleettrio.api.server.listener import CallError
 from fleettrio.runtime.calls import CallFailed
 from fleettrio.testing.broker_model.session import MemoryBroker
 from tests.support.core.builders import agent
@@ -17,32 +18,33 @@ from tests.unit.api.messages.test_inspect import HERE, who
 AGENTS = [agent("worker", "alpha", takes="pull", transport="pull", groups=("all",))]
 
 
-async def test_what_did_not_leave_this_host_is_sent_again_with_the_same_bytes_and_only_those(tmp_path: Path) -> None:
+async def test_failed_broadcast_can_be_retried_only_with_the_same_body(tmp_path: Path) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
         messages = InspectMethods(shell.executor)
         sent = await messages.sending.broadcast(schema.Broadcast(body=b"hear"), who(shell, "human"), HERE)
         head, *members = sent.messages
         assert (head.is_head, head.state, head.exit_code, head.recipient) == (True, "failed", 8, "everybody")
-        assert "did not leave this host" in head.sentence
+        assert "broker-unreachable" in head.sentence
         assert {member.recipient for member in members} == {"worker@alpha"}
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=True) as shell:
-        messages, person = InspectMethods(shell.executor), who(shell, "human")
-        with pytest.raises(Exception, match="not the body"):
-            await messages.sending.retry(schema.Retry(head.short, b"other"), person, HERE)
-        again = await messages.sending.retry(schema.Retry(head.short, b"hear"), person, HERE)
+        messages, operator = InspectMethods(shell.executor), who(shell, "human")
+        with pytest.raises(CallError) as mismatch:
+            await messages.sending.retry(schema.Retry(head.short, b"other"), operator, HERE)
+        assert mismatch.value.reason == "other-body"
+        again = await messages.sending.retry(schema.Retry(head.short, b"hear"), operator, HERE)
         assert (again.messages[0].state, again.messages[0].exit_code) == ("done", 0)
         with pytest.raises(CallFailed) as refused:
-            await messages.sending.retry(schema.Retry(head.short, b"hear"), person, HERE)
+            await messages.sending.retry(schema.Retry(head.short, b"hear"), operator, HERE)
         assert refused.value.reason == "not-retryable"
 
 
-async def test_a_broadcast_is_taken_back_from_everybody_who_has_not_got_it(tmp_path: Path) -> None:
+async def test_cancel_recalls_a_broadcast_from_pending_recipients(tmp_path: Path) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
-        messages, person = InspectMethods(shell.executor), who(shell, "human")
-        sent = await messages.sending.broadcast(schema.Broadcast(body=b"hear"), person, HERE)
-        shown = await messages.cancel(schema.Cancel(sent.messages[0].short), person, HERE)
+        messages, operator = InspectMethods(shell.executor), who(shell, "human")
+        sent = await messages.sending.broadcast(schema.Broadcast(body=b"hear"), operator, HERE)
+        shown = await messages.cancel(schema.Cancel(sent.messages[0].short), operator, HERE)
         head, *members = shown.messages
         assert [member.state for member in members] == ["recalled"]
         assert head.sentence.startswith("1 of 1 recalled")
-        listed = await messages.inbox(schema.Inbox(sent=True), person, HERE)
+        listed = await messages.inbox(schema.Inbox(sent=True), operator, HERE)
         assert [view.is_head for view in listed.messages] == [True, False]

@@ -1,8 +1,9 @@
-"""What a client gets for its sends and its looks, on a host with its real store."""
+"""Sending and inspecting messages on a host with a real store."""
 
 from __future__ import annotations
 
 import re
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -26,10 +27,17 @@ from tests.support.core.builders import agent
 from tests.support.hostile_corpus import HOSTILE, leaks
 from tests.support.runtime_host import Shell, Stays, running, until, until_stored
 
-MOMENT = r"at (\d{4}-\d\d-\d\d \d\d:\d\d|\d\d:\d\d:\d\d)"
+TIMESTAMP = r"at (\d{4}-\d\d-\d\d \d\d:\d\d|\d\d:\d\d:\d\d)"
 HERE = Connection(pid=1, uid=0)
 NAMES = ("lead", "worker", "stranger")
 AGENTS = [agent(name, "alpha", takes="pull", transport="pull") for name in NAMES]
+
+
+@contextmanager
+def fails_with(reason: str, match: str | None = None):
+    with pytest.raises(CallError, match=match) as refused:
+        yield refused
+    assert refused.value.reason == reason
 
 
 def who(shell: Shell, name: str) -> Caller:
@@ -46,26 +54,26 @@ async def test_the_same_recipient_by_name_address_and_gid_gets_one_message(tmp_p
         assert shell.gateway.ledger.lane(shell.gid("worker")).count == 1
 
 
-async def test_the_last_message_to_reply_to_is_no_answer_and_one_that_waits_is_said_to_wait(tmp_path: Path) -> None:
+async def test_reply_to_last_distinguishes_an_empty_inbox_from_unfetched_messages(tmp_path: Path) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
         messages, lead = InspectMethods(shell.executor), who(shell, "lead")
         reply = schema.Reply(re="@last", body=b"done")
-        with pytest.raises(CallError, match="no such message came to you yet"):
+        with fails_with("no-such-message"):
             await messages.sending.reply(reply, lead, HERE)
         await messages.sending.send(schema.Send(to=["lead"], body=b"do it"), who(shell, "human"), HERE)
-        with pytest.raises(CallError, match="1 message waits for you") as refused:
+        with fails_with("not-taken", match="1") as refused:
             await messages.sending.reply(reply, lead, HERE)
         assert "inbox --take" in refused.value.hint
 
 
-async def test_what_goes_out_on_another_day_is_said_with_its_date(tmp_path: Path) -> None:
+async def test_send_scheduled_for_another_day_shows_its_date(tmp_path: Path) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
-        asked = schema.Send(to=["worker"], body=b"x", after_s=3 * 86_400)
-        (due,) = (await InspectMethods(shell.executor).sending.send(asked, who(shell, "lead"), HERE)).messages
-        assert re.search(r"goes out to worker@alpha at \d{4}-\d\d-\d\d \d\d:\d\d;", due.sentence), due.sentence
+        request = schema.Send(to=["worker"], body=b"x", after_s=3 * 86_400)
+        (scheduled,) = (await InspectMethods(shell.executor).sending.send(request, who(shell, "lead"), HERE)).messages
+        assert re.search(r"worker@alpha .* \d{4}-\d\d-\d\d \d\d:\d\d;", scheduled.sentence), scheduled.sentence
 
 
-async def test_the_last_one_is_what_was_asked_for_last_also_when_it_goes_out_later(tmp_path: Path) -> None:
+async def test_last_includes_scheduled_sends(tmp_path: Path) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
         messages, lead, human = InspectMethods(shell.executor), who(shell, "lead"), who(shell, "human")
         last = schema.Cancel("@last")
@@ -73,17 +81,17 @@ async def test_the_last_one_is_what_was_asked_for_last_also_when_it_goes_out_lat
         async def send(caller: Caller, after_s: float = 0.0) -> str:
             then = shell.executor.clock.now().wall
             await until(lambda: shell.executor.clock.now().wall > then, "the next millisecond")
-            asked = schema.Send(to=["worker"], body=b"x", after_s=after_s)
-            return (await messages.sending.send(asked, caller, HERE)).messages[0].msg_id
+            request = schema.Send(to=["worker"], body=b"x", after_s=after_s)
+            return (await messages.sending.send(request, caller, HERE)).messages[0].msg_id
 
         now = await send(lead)
-        due = await send(lead, after_s=600)
+        scheduled = await send(lead, after_s=600)
         await send(human, after_s=600)
         shown = await messages.show(schema.Show("@last"), lead, HERE)
-        assert shown.messages[0].msg_id == due
-        assert re.fullmatch(MOMENT, shown.journal[0].detail), shown.journal
-        called_off = (await messages.cancel(last, lead, HERE)).messages[0]
-        assert (called_off.msg_id, called_off.state) == (due, "recalled")
+        assert shown.messages[0].msg_id == scheduled
+        assert re.fullmatch(TIMESTAMP, shown.journal[0].detail), shown.journal
+        cancelled = (await messages.cancel(last, lead, HERE)).messages[0]
+        assert (cancelled.msg_id, cancelled.state) == (scheduled, "recalled")
         assert await shell.is_state(MsgId(now), "worker", "waiting")
         assert (await messages.cancel(last, lead, HERE)).messages[0].msg_id == now
 
@@ -92,21 +100,21 @@ async def test_the_last_one_is_what_was_asked_for_last_also_when_it_goes_out_lat
         assert (await messages.cancel(last, lead, HERE)).messages[0].msg_id == newest
 
 
-async def test_a_neighbour_at_rest_that_is_seen_without_waiting_is_fed_without_a_look(tmp_path: Path) -> None:
+async def test_idle_local_agent_gets_a_message_without_a_blocking_readiness_check(tmp_path: Path) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), [agent("worker", "alpha")], connected=False) as shell:
         pane, sending = shell.panes[shell.gid("worker")], InspectMethods(shell.executor).sending
         pane.__class__ = Stays
-        await until(shell.executor.lanes[shell.gid("worker")].glance, "its delivery at rest")
+        await until(shell.executor.lanes[shell.gid("worker")].glance, "the delivery worker to be idle")
         (sent,) = (await sending.send(schema.Send(to=["worker"], body=b"x"), who(shell, "human"), HERE)).messages
         await until_stored(lambda: shell.is_state(MsgId(sent.msg_id), "worker", "injected"))
         assert (len(pane.texts), pane.looking.is_set()) == (1, False)
 
         pane.not_ready = "it is working"
         await sending.send(schema.Send(to=["worker"], body=b"y"), who(shell, "human"), HERE)
-        await until(pane.looking.is_set, "a look, as for any other")
+        await until(pane.looking.is_set, "a normal readiness check")
 
 
-async def test_a_reply_to_what_was_put_in_last_needs_no_look_at_the_store(
+async def test_reply_to_the_latest_delivery_does_not_query_the_store(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with running("beta", tmp_path, MemoryBroker(), [agent("worker", "beta")], connected=False) as shell:
@@ -114,28 +122,28 @@ async def test_a_reply_to_what_was_put_in_last_needs_no_look_at_the_store(
         await until(lambda: len(shell.panes[shell.gid("worker")].texts) == 1, "the first text")
         latest, _ = await shell.send("worker", b"two")
         await until(lambda: len(shell.panes[shell.gid("worker")].texts) == 2, "the second text")
-        looked, find = list[str](), shell.store.find
+        queries, find = list[str](), shell.store.find
 
         async def found(ending: str, *, or_older: bool = False) -> tuple[list[InboxRow], list[SentRow]]:
-            looked.append(ending)
+            queries.append(ending)
             return await find(ending, or_older=or_older)
 
         monkeypatch.setattr(shell.store, "find", found)
         lookup, worker = Lookup(shell.executor), shell.gid("worker")
         for name in (short_id(latest), latest, older):
             assert (await lookup.to_reply(name, worker)).msg_id in (latest, older)
-        assert looked == []
+        assert queries == []
         assert (await lookup.to_reply(short_id(older), worker)).msg_id == older
-        with pytest.raises(CallError, match="did not come to you"):
+        with fails_with("not-yours"):
             await lookup.to_reply(short_id(latest), Gid("nobody"))
-        assert looked == [short_id(older), short_id(latest)]
+        assert queries == [short_id(older), short_id(latest)]
 
 
-async def test_the_last_message_is_the_same_one_whatever_is_asked_of_it(tmp_path: Path) -> None:
+async def test_last_means_the_same_message_for_show_body_and_framed(tmp_path: Path) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
         messages, lead, worker = InspectMethods(shell.executor), who(shell, "lead"), who(shell, "worker")
         await messages.sending.send(schema.Send(to=["worker"], body=b"do it"), lead, HERE)
-        with pytest.raises(CallError, match="is one that you sent: its text is not kept"):
+        with fails_with("not-kept"):
             await messages.body(schema.BodyOf("@last"), lead, HERE)
         await messages.sending.send(schema.Send(to=["lead"], body=b"which one?"), worker, HERE)
         await messages.waiting.pull(schema.Pull(), lead, HERE)
@@ -145,30 +153,30 @@ async def test_the_last_message_is_the_same_one_whatever_is_asked_of_it(tmp_path
         await until(lambda: shell.executor.clock.now().wall > shown.at, "the next millisecond")
         sent = await messages.sending.send(schema.Send(to=["worker"], body=b"the blue one"), lead, HERE)
         assert (await messages.show(schema.Show("@last"), lead, HERE)).messages[0].msg_id == sent.messages[0].msg_id
-        with pytest.raises(CallError, match=f"the last that came to you is {shown.short}") as refused:
+        with fails_with("not-kept", match=shown.short) as refused:
             await messages.framed(schema.BodyOf("@last"), lead, HERE)
         assert refused.value.hint == f"fleettrio show {shown.short} --framed"
 
 
-async def test_whoever_replaces_a_broadcast_is_told_whom_it_reached_and_no_id_of_nobody(tmp_path: Path) -> None:
+async def test_superseding_a_broadcast_without_recipients_is_refused_without_a_hint(tmp_path: Path) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
         messages, lead = InspectMethods(shell.executor), who(shell, "lead")
-        await messages.sending.broadcast(schema.Broadcast(group="all", body=b"one"), lead, HERE)
-        with pytest.raises(CallError, match="was broadcast, and reached nobody") as refused:
+        sent = await messages.sending.broadcast(schema.Broadcast(group="all", body=b"one"), lead, HERE)
+        with fails_with("usage", match=sent.messages[0].short) as refused:
             await messages.sending.send(schema.Send(to=["worker"], body=b"two", supersedes="@last"), lead, HERE)
         assert refused.value.hint == ""
 
 
 @pytest.mark.parametrize("seconds", [0.0, -5.0, 1e-9])
-async def test_a_message_that_is_over_before_it_begins_is_refused(tmp_path: Path, seconds: float) -> None:
+async def test_lifetime_below_a_millisecond_is_refused(tmp_path: Path, seconds: float) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
         request = schema.Send(to=["worker"], body=b"x", expires_s=seconds)
-        with pytest.raises(CallError, match="too short for a message") as refused:
+        with fails_with("lifetime") as refused:
             await InspectMethods(shell.executor).sending.send(request, who(shell, "human"), HERE)
         assert (refused.value.exit_code, "10m" in refused.value.hint) == (2, True)
 
 
-async def test_a_key_with_another_body_is_a_conflict_also_after_a_restart(tmp_path: Path) -> None:
+async def test_key_reused_with_another_body_conflicts_after_a_restart(tmp_path: Path) -> None:
     for body in (b"first", b"first", b"second"):
         async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
             request = schema.Send(to=["worker"], body=body, key="k")
@@ -181,7 +189,7 @@ async def test_a_key_with_another_body_is_a_conflict_also_after_a_restart(tmp_pa
             assert shell.gateway.ledger.lane(shell.gid("worker")).count == 1
 
 
-async def test_an_agent_sees_of_a_trace_what_it_is_party_to_and_how_much_more_there_is(tmp_path: Path) -> None:
+async def test_trace_shows_an_agent_its_own_messages_and_counts_the_rest(tmp_path: Path) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
         messages = InspectMethods(shell.executor)
         to_two = schema.Send(to=["worker", "human"], body=b"secret plan")
@@ -203,11 +211,11 @@ async def test_an_agent_sees_of_a_trace_what_it_is_party_to_and_how_much_more_th
         }
 
 
-async def test_what_replaces_a_message_goes_to_the_same_agent(tmp_path: Path) -> None:
+async def test_replacement_must_go_to_the_same_agent(tmp_path: Path) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
         messages, lead = InspectMethods(shell.executor), who(shell, "lead")
         first = (await messages.sending.send(schema.Send(to=["worker"], body=b"one"), lead, HERE)).messages[0]
-        with pytest.raises(CallError, match="went to worker@alpha") as refused:
+        with pytest.raises(CallError, match="worker@alpha") as refused:
             await messages.sending.send(schema.Send(to=["stranger"], body=b"two", supersedes=first.msg_id), lead, HERE)
         assert refused.value.exit_code == 2
         await messages.sending.send(
@@ -216,26 +224,28 @@ async def test_what_replaces_a_message_goes_to_the_same_agent(tmp_path: Path) ->
         assert await shell.is_state(MsgId(first.msg_id), "worker", "superseded")
 
 
-async def test_a_start_is_not_called_back_and_what_ends_it_is_said(tmp_path: Path) -> None:
+async def test_cancelling_a_spawn_is_refused_and_suggests_stop(tmp_path: Path) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
-        asked = schema.Spawn(profile="nothing")
-        order = await SpawnMethods(shell.executor).spawn(asked, who(shell, "human"), HERE)
-        assert order.message.recipient == "alpha"  # by the name that this host has for others
-        with pytest.raises(CallError, match="not called back") as refused:
-            await InspectMethods(shell.executor).cancel(schema.Cancel(order.message.msg_id), who(shell, "human"), HERE)
-        assert (refused.value.exit_code, refused.value.hint) == (3, f"fleettrio stop {order.message.short}")
+        request = schema.Spawn(profile="nothing")
+        spawned = await SpawnMethods(shell.executor).spawn(request, who(shell, "human"), HERE)
+        assert spawned.message.recipient == "alpha"  # the name that other hosts see
+        with fails_with("not-called-back") as refused:
+            await InspectMethods(shell.executor).cancel(
+                schema.Cancel(spawned.message.msg_id), who(shell, "human"), HERE
+            )
+        assert (refused.value.exit_code, refused.value.hint) == (3, f"fleettrio stop {spawned.message.short}")
 
 
-async def test_what_a_start_asks_for_is_shown_in_words_and_never_its_raw_bytes(tmp_path: Path) -> None:
+async def test_spawn_request_is_shown_as_a_summary(tmp_path: Path) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
         messages, me = InspectMethods(shell.executor), who(shell, "human")
-        order = await SpawnMethods(shell.executor).spawn(schema.Spawn(profile="coder", name="w3"), me, HERE)
-        shown = await messages.show(schema.Show(order.message.msg_id), me, HERE)
+        spawned = await SpawnMethods(shell.executor).spawn(schema.Spawn(profile="coder", name="w3"), me, HERE)
+        shown = await messages.show(schema.Show(spawned.message.msg_id), me, HERE)
         assert [view.preview for view in shown.messages] == ["spawn coder as w3"] * 2
-        assert (await messages.body(schema.BodyOf(order.message.msg_id), me, HERE)).text == "spawn coder as w3"
+        assert (await messages.body(schema.BodyOf(spawned.message.msg_id), me, HERE)).text == "spawn coder as w3"
 
 
-async def test_a_message_is_read_in_its_frame_whole_and_clean_with_a_nonce_of_its_own(tmp_path: Path) -> None:
+async def test_framed_message_is_complete_and_sanitised_with_a_fresh_nonce(tmp_path: Path) -> None:
     body = b"\n".join(hostile[:600] for hostile in HOSTILE.values())
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
         messages, worker = InspectMethods(shell.executor), who(shell, "worker")
@@ -248,14 +258,14 @@ async def test_a_message_is_read_in_its_frame_whole_and_clean_with_a_nonce_of_it
             assert unframe(text) == clean(body)
             assert leaks(text) == []
             assert text.startswith("[fleettrio ")
-            assert f"message {sent.short} from lead@alpha (same host)" in text.split("\n")[0]
+            assert f"message {sent.short} from lead@alpha" in text.split("\n")[0]
         first, second = (text[len("[fleettrio ") :].partition("]")[0] for text in texts)
         assert first != second
-        with pytest.raises(CallError, match="did not come to you"):
+        with fails_with("not-yours"):
             await messages.framed(schema.BodyOf(sent.msg_id), who(shell, "stranger"), HERE)
 
 
-async def test_an_agent_that_waits_gets_its_answer_framed_and_the_person_the_bytes_alone(tmp_path: Path) -> None:
+async def test_wait_frames_replies_for_agents_but_not_for_the_operator(tmp_path: Path) -> None:
     body = b"\n".join(hostile[:600] for hostile in HOSTILE.values())
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
         messages = InspectMethods(shell.executor)
@@ -271,10 +281,10 @@ async def test_an_agent_that_waits_gets_its_answer_framed_and_the_person_the_byt
             else:
                 assert unframe(answer.framed) == clean(body)
                 assert leaks(answer.framed) == []
-                assert f"reply {answer.short} from worker@alpha (same host)" in answer.framed.split("\n")[0]
+                assert f"reply {answer.short} from worker@alpha" in answer.framed.split("\n")[0]
 
 
-async def test_that_a_message_was_looked_up_is_no_evidence_that_it_was_delivered(tmp_path: Path) -> None:
+async def test_reading_a_message_does_not_confirm_delivery(tmp_path: Path) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
         messages, worker = InspectMethods(shell.executor), who(shell, "worker")
         sent = (await messages.sending.send(schema.Send(to=["worker"], body=b"hi"), who(shell, "lead"), HERE)).messages[
@@ -285,15 +295,15 @@ async def test_that_a_message_was_looked_up_is_no_evidence_that_it_was_delivered
         assert shell.executor.nonces.delivered(nonces_in(text), shell.gid("worker")) == ()
 
 
-async def test_an_order_is_framed_in_words_and_never_as_its_raw_bytes(tmp_path: Path) -> None:
+async def test_control_request_is_framed_as_a_summary(tmp_path: Path) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
         me = who(shell, "human")
-        order = await SpawnMethods(shell.executor).spawn(schema.Spawn(profile="coder", name="w3"), me, HERE)
-        framed = await InspectMethods(shell.executor).framed(schema.BodyOf(order.message.msg_id), me, HERE)
+        spawned = await SpawnMethods(shell.executor).spawn(schema.Spawn(profile="coder", name="w3"), me, HERE)
+        framed = await InspectMethods(shell.executor).framed(schema.BodyOf(spawned.message.msg_id), me, HERE)
         assert unframe(framed.text) == "spawn coder as w3"
 
 
-async def test_what_an_agent_sent_before_it_was_let_go_for_good_still_says_its_name(tmp_path: Path) -> None:
+async def test_message_keeps_the_name_of_a_forgotten_sender(tmp_path: Path) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
         messages, worker = InspectMethods(shell.executor), who(shell, "worker")
         sent = (await messages.sending.send(schema.Send(to=["worker"], body=b"hi"), who(shell, "lead"), HERE)).messages[
@@ -304,4 +314,4 @@ async def test_what_an_agent_sent_before_it_was_let_go_for_good_still_says_its_n
         await shell.executor.calls.result(call)
 
         framed = await messages.framed(schema.BodyOf(sent.msg_id), worker, HERE)
-        assert f"message {sent.short} from lead@alpha (same host)" in framed.text.split("\n")[0]
+        assert f"message {sent.short} from lead@alpha" in framed.text.split("\n")[0]

@@ -1,4 +1,4 @@
-"""Calls that wait, on a real store: what was decided for a call in its last moment reaches its client."""
+"""Long polls with a real store: a result decided just before the timeout still reaches the client."""
 
 from __future__ import annotations
 
@@ -29,13 +29,13 @@ from tests.support.runtime_host import Shell, running, until
 T = TypeVar("T")
 
 CLIENT, HOOK = Connection(pid=1, uid=1, session="client"), Connection(pid=2, uid=1, session="hook")
-MOMENT_S = 2.0
-"""Long enough for something to be decided within it, also by a machine that is busy with other things."""
+TIMEOUT_S = 2.0
+"""Long enough for the core to decide a result, even on a busy machine."""
 
 
 @pytest.fixture
 async def beta(tmp_path: Path) -> AsyncIterator[Shell]:
-    """A host with an agent that is reached by its own calls, and one that fetches its mail."""
+    """A host with one agent that uses hooks and one that pulls its messages."""
     agents = [agent("worker", "beta"), agent("lead", "beta", takes="pull", transport="pull")]
     async with running("beta", tmp_path, MemoryBroker(), agents, connected=False, deliver=False) as shell:
         yield shell
@@ -51,8 +51,8 @@ def caller(beta: Shell, name: str) -> Caller:
     return Caller(beta.gid(name), name)
 
 
-class _Held:
-    """A transaction of which nobody hears before `may_end`."""
+class _DelayedTicket:
+    """A transaction whose commit is not reported until `may_end` is set."""
 
     def __init__(self, ticket: Ticket, may_end: trio.Event) -> None:
         self._ticket, self._may_end = ticket, may_end
@@ -64,24 +64,24 @@ class _Held:
 
 @contextlib.contextmanager
 def busy_disk(beta: Shell, monkeypatch: pytest.MonkeyPatch) -> Iterator[trio.Event]:
-    """Nothing that is recorded from now on is on the disk before the event is set."""
+    """Delay the completion of new store writes until the yielded event is set."""
     may_end, submit = trio.Event(), beta.store.submit
 
-    def held(actions: Sequence[do.StoreAction], at: WallMs, *, may_wait: bool = False) -> _Held:
-        return _Held(submit(actions, at, may_wait=may_wait), may_end)
+    def held(actions: Sequence[do.StoreAction], at: WallMs, *, may_wait: bool = False) -> _DelayedTicket:
+        return _DelayedTicket(submit(actions, at, may_wait=may_wait), may_end)
 
     with monkeypatch.context() as patch:
         patch.setattr(beta.store, "submit", held)
         yield may_end
 
 
-async def in_its_last_moment(
+async def race_with_timeout(
     beta: Shell,
     monkeypatch: pytest.MonkeyPatch,
     wait: Callable[[], Awaitable[T]],
-    come: Callable[[], Awaitable[object]],
+    send: Callable[[], Awaitable[object]],
 ) -> T:
-    """What `wait` returns when `come` is decided within its time, and on the disk only after it."""
+    """Return the result of `wait` when `send` is processed before its timeout but committed after it."""
     results: list[T] = []
 
     async def waits() -> None:
@@ -92,14 +92,14 @@ async def in_its_last_moment(
         await until(lambda: any(map(beta.gateway.components.calls.is_open, range(99))), "the call")
         began = trio.current_time()
         with busy_disk(beta, monkeypatch) as may_end:
-            nursery.start_soon(come)
-            await until(lambda: trio.current_time() > began + 2 * MOMENT_S, "the end of the call's time")
+            nursery.start_soon(send)
+            await until(lambda: trio.current_time() > began + 2 * TIMEOUT_S, "the call's timeout")
             assert results == []
             may_end.set()
     return results[0]
 
 
-async def brief(beta: Shell, to: str = "worker") -> MsgId:
+async def send_task(beta: Shell, to: str = "worker") -> MsgId:
     msg_id, _ = await beta.send(to, b"do it")
     return msg_id
 
@@ -107,20 +107,20 @@ async def brief(beta: Shell, to: str = "worker") -> MsgId:
 async def test_an_answer_that_comes_at_the_end_of_a_wait_is_its_result(
     beta: Shell, waiting: WaitMethods, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    sent = await brief(beta)
-    handing = Handing(beta.executor)
-    handed = await handing.take(beta.gid("worker"), whens=ALL, room=9_000, most=20, via="hook", connection=HOOK)
-    await handing.seen(beta.gid("worker"), nonces=[handed[0].nonce])
+    sent = await send_task(beta)
+    deliverer = Handing(beta.executor)
+    delivered = await deliverer.take(beta.gid("worker"), whens=ALL, room=9_000, most=20, via="hook", connection=HOOK)
+    await deliverer.seen(beta.gid("worker"), nonces=[delivered[0].nonce])
 
     async def reply() -> None:
         call = beta.executor.calls.new()
         replied = ask.ReplyRequested(
-            call=call, sender=beta.gid("worker"), original=handed[0].row, body=b"done", msg_id=beta.new_id()
+            call=call, sender=beta.gid("worker"), original=delivered[0].row, body=b"done", msg_id=beta.new_id()
         )
         await beta.executor.handle(replied)
 
-    waited = await in_its_last_moment(
-        beta, monkeypatch, lambda: waiting.wait(Wait([sent], "answer", MOMENT_S), caller(beta, "human"), CLIENT), reply
+    waited = await race_with_timeout(
+        beta, monkeypatch, lambda: waiting.wait(Wait([sent], "answer", TIMEOUT_S), caller(beta, "human"), CLIENT), reply
     )
     assert [answer.body for answer in waited.answers] == [b"done"]
     assert waited.done
@@ -129,43 +129,41 @@ async def test_an_answer_that_comes_at_the_end_of_a_wait_is_its_result(
 async def test_a_message_that_comes_at_the_end_of_a_pull_is_its_result(
     beta: Shell, waiting: WaitMethods, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    pulled = await in_its_last_moment(
+    pulled = await race_with_timeout(
         beta,
         monkeypatch,
-        lambda: waiting.pull(Pull(wait_s=MOMENT_S), caller(beta, "lead"), CLIENT),
-        lambda: brief(beta, "lead"),
+        lambda: waiting.pull(Pull(wait_s=TIMEOUT_S), caller(beta, "lead"), CLIENT),
+        lambda: send_task(beta, "lead"),
     )
     assert [message.body for message in pulled.messages] == [b"do it"]
     assert pulled.cursor
 
 
-async def test_a_brief_that_comes_at_the_end_of_a_call_that_wakes_is_handed_out_by_it(
+async def test_a_task_that_comes_at_the_end_of_a_wake_call_is_its_result(
     beta: Shell, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    handing = Handing(beta.executor)
-    handed = await in_its_last_moment(
+    deliverer = Handing(beta.executor)
+    delivered = await race_with_timeout(
         beta,
         monkeypatch,
-        lambda: handing.take(
+        lambda: deliverer.take(
             beta.gid("worker"),
             whens=ALL,
             room=9_000,
             most=20,
             via="rewake",
             connection=HOOK,
-            patience=trio.move_on_after(MOMENT_S),
+            patience=trio.move_on_after(TIMEOUT_S),
         ),
-        lambda: brief(beta),
+        lambda: send_task(beta),
     )
-    assert len(handed) == 1
-    assert await beta.is_state(handed[0].msg_id, "worker", "injecting")
+    assert len(delivered) == 1
+    assert await beta.is_state(delivered[0].msg_id, "worker", "injecting")
 
 
-async def test_a_call_to_which_nothing_came_is_over_and_what_comes_later_waits(
-    beta: Shell, waiting: WaitMethods
-) -> None:
+async def test_message_after_a_timeout_stays_queued(beta: Shell, waiting: WaitMethods) -> None:
     lead = caller(beta, "lead")
-    assert (await waiting.pull(Pull(wait_s=MOMENT_S), lead, CLIENT)).messages == []
-    msg_id = await brief(beta, "lead")
+    assert (await waiting.pull(Pull(wait_s=TIMEOUT_S), lead, CLIENT)).messages == []
+    msg_id = await send_task(beta, "lead")
     assert await beta.is_state(msg_id, "lead", "waiting")
     assert [message.msg_id for message in (await waiting.pull(Pull(), lead, CLIENT)).messages] == [msg_id]

@@ -1,4 +1,4 @@
-"""A call that the core refuses ends with the core's own exit code and reason, not with a general failure."""
+"""A call that the core refuses keeps the core's exit code and reason."""
 
 from __future__ import annotations
 

@@ -1,8 +1,9 @@
-"""Which call confirms what: leases, and the requests that were taken back."""
+"""Acknowledgement of MCP results through leases, and cancellation in the MCP streams."""
 
 from __future__ import annotations
 
 import json
+from typing import Any
 
 import pytest
 import trio
@@ -15,8 +16,8 @@ from fleettrio.api.server.leases import Lease, Leases
 from fleettrio.api.server.listener import Connection
 
 
-class Desk:
-    """What the core is told."""
+class FakeCore:
+    """Records the acknowledgements and closed sessions that `Leases` reports."""
 
     def __init__(self) -> None:
         self.confirmed: list[tuple[str, int]] = []
@@ -30,150 +31,150 @@ class Desk:
         self.gone.append(connection.session)
 
     async def call(self, gid: str, cursor: int, upto: int | None = None) -> Lease:
-        """A call that was offered something."""
+        """Run a call that returns messages up to `cursor`."""
         async with self.leases.session(gid, upto) as lease:
             lease.cursor = cursor
         return lease
 
 
 async def test_the_next_call_of_the_same_agent_confirms() -> None:
-    desk = Desk()
-    await desk.call("a", 1)
-    await desk.call("b", 2)
-    assert desk.confirmed == []
-    await desk.call("a", 0)
-    await desk.call("a", 0)
-    assert desk.confirmed == [("a", 1)]
+    core = FakeCore()
+    await core.call("a", 1)
+    await core.call("b", 2)
+    assert core.confirmed == []
+    await core.call("a", 0)
+    await core.call("a", 0)
+    assert core.confirmed == [("a", 1)]
 
 
-async def test_calls_at_the_same_time_have_sessions_of_their_own_and_later_ones_share() -> None:
-    desk = Desk()
-    async with desk.leases.session("a") as one, desk.leases.session("a") as two:
+async def test_concurrent_calls_use_separate_sessions_that_later_calls_reuse() -> None:
+    core = FakeCore()
+    async with core.leases.session("a") as one, core.leases.session("a") as two:
         assert one.connection.session != two.connection.session
         two.cursor = 7
-    async with desk.leases.session("a") as three:
+    async with core.leases.session("a") as three:
         assert three in (one, two)
-    assert desk.confirmed == [("a", 7)]
+    assert core.confirmed == [("a", 7)]
 
 
-async def test_a_call_that_was_given_up_confirms_nothing_and_what_it_was_offered_waits_again() -> None:
-    desk = Desk()
+async def test_cancelled_call_closes_its_session_without_acknowledging() -> None:
+    core = FakeCore()
     with trio.CancelScope() as scope:
-        async with desk.leases.session("a") as lease:
+        async with core.leases.session("a") as lease:
             lease.cursor = 5
             scope.cancel()
             await trio.lowlevel.checkpoint()
-    await desk.call("a", 0)
-    assert desk.confirmed == []
-    assert desk.gone == [lease.connection.session]
+    await core.call("a", 0)
+    assert core.confirmed == []
+    assert core.gone == [lease.connection.session]
 
 
-async def test_an_answer_that_nobody_wanted_is_undone_unless_a_later_call_confirmed_it() -> None:
-    desk = Desk()
-    lease = await desk.call("a", 1)
-    await desk.leases.drop(lease, lease.calls)
-    await desk.leases.drop(lease, lease.calls)
-    again = await desk.call("a", 2)
+async def test_discarded_response_closes_the_session_unless_a_later_call_reused_it() -> None:
+    core = FakeCore()
+    lease = await core.call("a", 1)
+    await core.leases.drop(lease, lease.calls)
+    await core.leases.drop(lease, lease.calls)
+    again = await core.call("a", 2)
     number = again.calls
-    await desk.call("a", 0)
-    await desk.leases.drop(again, number)
-    assert desk.confirmed == [("a", 2)]
-    assert desk.gone == [lease.connection.session]
+    await core.call("a", 0)
+    await core.leases.drop(again, number)
+    assert core.confirmed == [("a", 2)]
+    assert core.gone == [lease.connection.session]
 
 
-async def test_a_cursor_confirms_up_to_itself_and_a_call_that_keeps_confirms_nothing() -> None:
-    desk = Desk()
-    await desk.call("a", 4)
-    await desk.call("a", 6, upto=0)
-    await desk.call("a", 6, upto=4)
-    await desk.call("a", 0)
-    assert desk.confirmed == [("a", 4), ("a", 6)]
+async def test_explicit_cursor_limits_the_acknowledgement() -> None:
+    core = FakeCore()
+    await core.call("a", 4)
+    await core.call("a", 6, upto=0)
+    await core.call("a", 6, upto=4)
+    await core.call("a", 0)
+    assert core.confirmed == [("a", 4), ("a", 6)]
 
 
-async def test_a_client_that_goes_leaves_what_it_did_not_confirm() -> None:
-    desk = Desk()
-    lease = await desk.call("a", 1)
-    await desk.leases.close()
-    assert desk.gone == [lease.connection.session]
-    assert desk.confirmed == []
+async def test_disconnect_closes_sessions_without_acknowledging() -> None:
+    core = FakeCore()
+    lease = await core.call("a", 1)
+    await core.leases.close()
+    assert core.gone == [lease.connection.session]
+    assert core.confirmed == []
 
 
-class Talk:
-    """A connection that was given these lines."""
+class FakeLines:
+    """A connection with scripted input that records its output."""
 
     def __init__(self, *lines: bytes) -> None:
         self.connection = Connection(1, 1)
-        self.given = list(lines)
-        self.said: list[dict[str, object]] = []
+        self.incoming = list(lines)
+        self.sent: list[dict[str, Any]] = []
 
     def caller(self) -> Caller:
         return Caller()
 
     async def next(self) -> bytes | None:
-        return self.given.pop(0) if self.given else None
+        return self.incoming.pop(0) if self.incoming else None
 
     async def send(self, line: bytes) -> None:
-        self.said.append(json.loads(line))
+        self.sent.append(json.loads(line))
 
 
 def _request(number: int | str) -> bytes:
     return json.dumps({"jsonrpc": "2.0", "id": number, "method": "tools/call", "params": {}}).encode()
 
 
-async def _read(talk: Talk) -> tuple[list[SessionMessage], Outward]:
-    outward = Outward(talk)
-    return [message async for message in Inward(talk, outward)], outward
+async def _read(lines: FakeLines) -> tuple[list[SessionMessage], Outward]:
+    writer = Outward(lines)
+    return [message async for message in Inward(lines, writer)], writer
 
 
-async def test_more_requests_than_fit_are_answered_busy() -> None:
-    talk = Talk(*(_request(number) for number in range(MOST_OPEN + 1)))
-    messages, outward = await _read(talk)
-    assert len(messages) == len(outward.open) == MOST_OPEN
-    assert talk.said[0]["id"] == MOST_OPEN
-    await outward.send(SessionMessage(JSONRPCResponse(jsonrpc="2.0", id=3, result={})))
-    assert 3 not in outward.open
+async def test_requests_over_the_limit_are_refused() -> None:
+    lines = FakeLines(*(_request(number) for number in range(MOST_OPEN + 1)))
+    messages, writer = await _read(lines)
+    assert len(messages) == len(writer.open) == MOST_OPEN
+    assert lines.sent[0]["id"] == MOST_OPEN
+    await writer.send(SessionMessage(JSONRPCResponse(jsonrpc="2.0", id=3, result={})))
+    assert 3 not in writer.open
 
 
-async def test_the_same_id_twice_at_a_time_is_refused() -> None:
-    talk = Talk(_request("a"), _request("a"))
-    messages, _ = await _read(talk)
+async def test_duplicate_open_request_id_is_refused() -> None:
+    lines = FakeLines(_request("a"), _request("a"))
+    messages, _ = await _read(lines)
     assert len(messages) == 1
-    assert "open already" in str(talk.said)
+    assert [(line["id"], line["error"]["code"]) for line in lines.sent] == [("a", -32600)]
 
 
 @pytest.mark.parametrize(
     "line",
     [b"{", b"[]", b'"text"', b'{"jsonrpc":"1.0","id":1,"method":"a"}', b"[" * 100_000, b"1" * 5_000, b"\xff\xfe"],
 )
-async def test_a_line_that_is_no_message_is_answered_and_the_next_is_read(line: bytes) -> None:
-    talk = Talk(line, b"  ", _request(1))
-    messages, _ = await _read(talk)
+async def test_invalid_line_gets_an_error_and_reading_continues(line: bytes) -> None:
+    lines = FakeLines(line, b"  ", _request(1))
+    messages, _ = await _read(lines)
     assert len(messages) == 1
-    assert "error" in talk.said[0]
+    assert "error" in lines.sent[0]
 
 
-async def test_halves_of_surrogate_pairs_pass_both_ways() -> None:
-    talk = Talk(b'{"jsonrpc":"2.0","id":1,"method":"\\ud83d","params":{"a":"\\udc00"}}')
-    (message,), outward = await _read(talk)
+async def test_lone_surrogates_pass_in_both_directions() -> None:
+    lines = FakeLines(b'{"jsonrpc":"2.0","id":1,"method":"\\ud83d","params":{"a":"\\udc00"}}')
+    (message,), writer = await _read(lines)
     assert isinstance(message.message, JSONRPCRequest)
     assert message.message.method == "\ud83d"
-    await outward.send(SessionMessage(JSONRPCResponse(jsonrpc="2.0", id=1, result={"a": "\ud83d"})))
-    assert talk.said == [{"jsonrpc": "2.0", "id": 1, "result": {"a": "\ud83d"}}]
+    await writer.send(SessionMessage(JSONRPCResponse(jsonrpc="2.0", id=1, result={"a": "\ud83d"})))
+    assert lines.sent == [{"jsonrpc": "2.0", "id": 1, "result": {"a": "\ud83d"}}]
 
 
-async def test_taking_back_what_was_answered_is_heard_once() -> None:
-    heard: list[str] = []
+async def test_cancellation_after_the_response_is_reported_once() -> None:
+    events: list[str] = []
 
     async def note() -> None:
-        heard.append("taken back")
+        events.append("cancelled")
 
     cancelled = b'{"jsonrpc":"2.0","method":"notifications/cancelled","params":{"requestId":1}}'
-    talk = Talk(_request(1))
-    _, outward = await _read(talk)
-    request = outward.open[1]
+    lines = FakeLines(_request(1))
+    _, writer = await _read(lines)
+    request = writer.open[1]
     assert isinstance(request, Request)
     request.on_unanswered.append(note)
-    await outward.send(SessionMessage(JSONRPCResponse(jsonrpc="2.0", id=1, result={})))
-    talk.given = [cancelled, cancelled]
-    assert [item.message async for item in Inward(talk, outward)]
-    assert heard == ["taken back"]
+    await writer.send(SessionMessage(JSONRPCResponse(jsonrpc="2.0", id=1, result={})))
+    lines.incoming = [cancelled, cancelled]
+    assert [item.message async for item in Inward(lines, writer)]
+    assert events == ["cancelled"]

@@ -1,4 +1,4 @@
-"""The local socket under use and abuse, over a real Unix socket with small handlers."""
+"""The socket server with valid and invalid clients, over a real Unix socket with stub handlers."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from fleettrio.errors import FleetTrioError, ProtocolMisuse, SessionLost
 
 HUMAN = "00000000-0000-4000-8000-000000000001"
 OPERATOR = "operator-token"
-BOUND_S = 90.0
+TIMEOUT_S = 90.0
 
 
 @pytest.fixture
@@ -72,7 +72,7 @@ async def serving(
 
 
 class Peer:
-    """A client that sends whatever bytes it likes."""
+    """A client that can send arbitrary bytes."""
 
     def __init__(self, stream: trio.SocketStream) -> None:
         self.stream = stream
@@ -90,7 +90,7 @@ class Peer:
         return found
 
     async def line(self) -> bytes | None:
-        with trio.fail_after(BOUND_S):
+        with trio.fail_after(TIMEOUT_S):
             while b"\n" not in self.buffer:
                 try:
                     chunk = await self.stream.receive_some(1 << 20)
@@ -166,7 +166,7 @@ async def test_a_slow_request_does_not_hold_up_a_quick_one_of_the_same_client(pa
         (FleetTrioError("disk full"), "failed", "doctor", 3),
     ],
 )
-async def test_an_expected_failure_becomes_an_answer_that_says_what_to_do(
+async def test_expected_failure_becomes_an_error_response_with_a_hint(
     path: pathlib.Path, problem: FleetTrioError, reason: str, hint: str, exit_code: int
 ) -> None:
     async def failing(params: Any, caller: Caller, connection: Connection) -> schema.Done:
@@ -182,7 +182,7 @@ async def test_an_expected_failure_becomes_an_answer_that_says_what_to_do(
 
 
 @pytest.mark.parametrize("problem", [ProtocolMisuse("secret"), ZeroDivisionError("secret"), RuntimeError("secret")])
-async def test_a_bug_costs_its_request_and_is_in_the_log_and_the_daemon_goes_on(
+async def test_unexpected_exception_is_logged_and_fails_only_its_request(
     path: pathlib.Path, problem: Exception
 ) -> None:
     async def buggy(params: Any, caller: Caller, connection: Connection) -> schema.Done:
@@ -201,7 +201,7 @@ async def test_a_bug_costs_its_request_and_is_in_the_log_and_the_daemon_goes_on(
     assert [(line["event"], line["method"], line["exc_info"]) for line in lines] == [("internal error", "down", True)]
 
 
-async def test_a_bug_at_the_end_of_a_connection_is_survived_too(path: pathlib.Path) -> None:
+async def test_server_survives_an_exception_in_on_close(path: pathlib.Path) -> None:
     closed = trio.Event()
 
     async def on_close(connection: Connection) -> None:
@@ -212,7 +212,7 @@ async def test_a_bug_at_the_end_of_a_connection_is_survived_too(path: pathlib.Pa
         async with connected(path) as peer:
             await peer.ask("down")
             await peer.answer()
-        with trio.fail_after(BOUND_S):
+        with trio.fail_after(TIMEOUT_S):
             await closed.wait()
         async with connected(path) as peer:
             await peer.ask("down")
@@ -220,7 +220,7 @@ async def test_a_bug_at_the_end_of_a_connection_is_survived_too(path: pathlib.Pa
 
 
 @pytest.mark.parametrize(
-    ("method", "params", "word"),
+    ("method", "params", "field"),
     [
         ("attach", {"pid": 2**63}, "pid"),
         ("attach", {"pid": -1}, "pid"),
@@ -235,23 +235,23 @@ async def test_a_bug_at_the_end_of_a_connection_is_survived_too(path: pathlib.Pa
     ],
 )
 async def test_a_parameter_out_of_bounds_is_named(
-    path: pathlib.Path, method: str, params: dict[str, Any], word: str
+    path: pathlib.Path, method: str, params: dict[str, Any], field: str
 ) -> None:
     async with serving(path, {method: done}), connected(path) as peer:
         await peer.ask(method, params)
         error = (await peer.answer())["error"]
-    assert error["message"].startswith(f"{method}: {word}")
+    assert error["message"].startswith(f"{method}: {field}")
     assert (error["code"], error["data"]["exit"]) == (-32602, 2)
 
 
 @pytest.mark.parametrize(
-    ("line", "code", "words"),
+    ("line", "code", "fragment"),
     [
-        (b"this is not json", -32700, "not JSON"),
-        (b'{"jsonrpc":"2.0","id":1,"method":"down"', -32700, "not JSON"),
-        (b'{"jsonrpc":"2.0","id":1,"method":"do\xff\xfewn"}', -32700, "not JSON"),
+        (b"this is not json", -32700, "JSON"),
+        (b'{"jsonrpc":"2.0","id":1,"method":"down"', -32700, "JSON"),
+        (b'{"jsonrpc":"2.0","id":1,"method":"do\xff\xfewn"}', -32700, "JSON"),
         (b"[" * 100_000, -32600, "batches"),
-        (b'{"a":' * 100_000, -32600, "not a JSON-RPC request"),
+        (b'{"a":' * 100_000, -32600, "JSON-RPC"),
         (b'[{"jsonrpc":"2.0","id":1,"method":"down"}]', -32600, "batches"),
         (b'{"id":1,"method":"down"}', -32600, "jsonrpc"),
         (b'{"jsonrpc":"1.0","id":1,"method":"down"}', -32600, "2.0"),
@@ -262,24 +262,24 @@ async def test_a_parameter_out_of_bounds_is_named(
         (b'{"jsonrpc":"2.0","id":1,"method":"show","params":{"id":"x","extra":1}}', -32602, "extra"),
         (b'{"jsonrpc":"2.0","id":1,"method":"show","params":[]}', -32602, "show"),
         (b'{"jsonrpc":"2.0","id":1,"method":"reply","params":{"re":"x","body":"%%"}}', -32602, "body"),
-        (b'{"jsonrpc":"2.0","id":1,"method":"show","params":{"id":' + b"[" * 100_000, -32700, "not JSON"),
+        (b'{"jsonrpc":"2.0","id":1,"method":"show","params":{"id":' + b"[" * 100_000, -32700, "JSON"),
     ],
 )
-async def test_a_bad_request_costs_one_answer_and_the_next_one_works(
-    path: pathlib.Path, line: bytes, code: int, words: str
+async def test_bad_request_gets_an_error_and_the_connection_continues(
+    path: pathlib.Path, line: bytes, code: int, fragment: str
 ) -> None:
     async with serving(path, {"down": done, "show": done, "reply": done}), connected(path) as peer:
         await peer.stream.send_all(line + b"\n")
         error = (await peer.answer())["error"]
         assert error["code"] == code
-        assert words in error["message"]
+        assert fragment in error["message"]
         assert error["data"]["hint"]
         assert error["data"]["exit"] == 2
         await peer.ask("down", request_id=9)
         assert (await peer.answer())["id"] == 9
 
 
-async def test_a_near_miss_of_a_method_is_named(path: pathlib.Path) -> None:
+async def test_misspelt_method_gets_a_suggestion(path: pathlib.Path) -> None:
     async with serving(path, {"down": done}), connected(path) as peer:
         await peer.ask("statsu")
         assert "status" in (await peer.answer())["error"]["data"]["hint"]
@@ -294,13 +294,13 @@ async def test_a_notification_is_carried_out_and_not_answered(path: pathlib.Path
 
     async with serving(path, {"down": noted, "doctor": done}), connected(path) as peer:
         await peer.stream.send_all(b'{"jsonrpc":"2.0","method":"down"}\n\n')
-        with trio.fail_after(BOUND_S):
+        with trio.fail_after(TIMEOUT_S):
             await ran.wait()
         await peer.ask("doctor", request_id=2)
         assert (await peer.answer())["id"] == 2
 
 
-async def test_a_line_without_end_is_answered_and_the_client_let_go_others_go_on(path: pathlib.Path) -> None:
+async def test_oversized_line_closes_only_that_connection(path: pathlib.Path) -> None:
     limits = Limits(line_bytes=100_000)
     async with serving(path, {"down": done}, limits=limits), connected(path) as other:
         async with connected(path) as peer:
@@ -312,7 +312,7 @@ async def test_a_line_without_end_is_answered_and_the_client_let_go_others_go_on
         assert "result" in await other.answer()
 
 
-async def test_too_many_open_requests_are_told_when_to_come_back(path: pathlib.Path) -> None:
+async def test_request_over_the_limit_is_refused_with_a_retry_delay(path: pathlib.Path) -> None:
     release = trio.Event()
 
     async def slow(params: Any, caller: Caller, connection: Connection) -> schema.Done:
@@ -326,14 +326,14 @@ async def test_too_many_open_requests_are_told_when_to_come_back(path: pathlib.P
         assert refused["id"] == 4
         assert refused["error"]["data"]["reason"] == "busy"
         assert refused["error"]["data"]["retry_ms"] > 0
-        assert "try again" in refused["error"]["data"]["hint"]
+        assert "1 s" in refused["error"]["data"]["hint"]
         release.set()
         assert {(await peer.answer())["id"] for _ in range(4)} == {0, 1, 2, 3}
         await peer.ask("down", request_id=5)
         assert "result" in await peer.answer()
 
 
-async def test_too_many_clients_are_told_when_to_come_back(path: pathlib.Path) -> None:
+async def test_connection_over_the_limit_is_refused_as_busy(path: pathlib.Path) -> None:
     async with serving(path, {"down": done}, limits=Limits(connections=2)):
         async with connected(path) as one, connected(path) as two:
             for peer in (one, two):
@@ -342,15 +342,15 @@ async def test_too_many_clients_are_told_when_to_come_back(path: pathlib.Path) -
             async with connected(path) as three:
                 assert (await three.answer())["error"]["data"]["reason"] == "busy"
                 assert await three.line() is None
-        with trio.fail_after(BOUND_S):
-            while True:  # the daemon notices that the others left in its own time
+        with trio.fail_after(TIMEOUT_S):
+            while True:  # the daemon notices the disconnects asynchronously
                 async with connected(path) as four:
                     await four.ask("down")
                     if "result" in await four.answer():
                         break
 
 
-async def test_a_client_that_reads_nothing_is_dropped_and_holds_nobody_up(path: pathlib.Path) -> None:
+async def test_client_that_stops_reading_is_dropped_without_blocking_others(path: pathlib.Path) -> None:
     closed = trio.Event()
 
     async def large(params: Any, caller: Caller, connection: Connection) -> schema.Body:
@@ -369,13 +369,13 @@ async def test_a_client_that_reads_nothing_is_dropped_and_holds_nobody_up(path: 
             await stuck.ask("body", {"id": "x"}, request_id=number)
         await other.ask("down")
         assert "result" in await other.answer()
-        with trio.fail_after(BOUND_S):
+        with trio.fail_after(TIMEOUT_S):
             await closed.wait()
         await other.ask("down")
         assert "result" in await other.answer()
 
 
-async def test_when_a_client_goes_its_requests_are_cancelled_and_then_its_end_is_told(path: pathlib.Path) -> None:
+async def test_disconnect_cancels_requests_before_on_close_runs(path: pathlib.Path) -> None:
     events: list[str] = []
     waiting, closed = trio.Event(), trio.Event()
 
@@ -395,15 +395,15 @@ async def test_when_a_client_goes_its_requests_are_cancelled_and_then_its_end_is
     async with serving(path, {"down": slow}, on_close=on_close):
         async with connected(path) as peer:
             await peer.ask("down")
-            with trio.fail_after(BOUND_S):
+            with trio.fail_after(TIMEOUT_S):
                 await waiting.wait()
-        with trio.fail_after(BOUND_S):
+        with trio.fail_after(TIMEOUT_S):
             await closed.wait()
     assert [event.split()[0] for event in events] == ["cancelled", "closed"]
     assert events[0].split()[1] == events[1].split()[1]
 
 
-async def test_offers_go_back_at_shutdown_too(path: pathlib.Path) -> None:
+async def test_on_close_runs_at_shutdown(path: pathlib.Path) -> None:
     closed: list[str] = []
 
     async def on_close(connection: Connection) -> None:
@@ -420,7 +420,7 @@ async def test_offers_go_back_at_shutdown_too(path: pathlib.Path) -> None:
 async def connected_after_serving(
     path: pathlib.Path, on_close: Callable[[Connection], Awaitable[None]]
 ) -> AsyncIterator[Peer]:
-    """The client stays connected while the daemon ends."""
+    """Yield a client that stays connected while the server shuts down."""
     async with serving(path, {"down": done}, on_close=on_close):
         peer = Peer(await trio.open_unix_socket(path))
         yield peer
@@ -428,32 +428,32 @@ async def connected_after_serving(
     await peer.stream.aclose()
 
 
-async def test_the_kernel_says_who_connects_and_hello_brings_the_token(path: pathlib.Path) -> None:
+async def test_pid_comes_from_the_kernel_and_the_token_from_hello(path: pathlib.Path) -> None:
     async with serving(path, {"hello": hello}), connected(path) as peer:
         await peer.ask("hello")
-        nobody = (await peer.answer())["result"]
-        assert nobody["pid"] == os.getpid()
-        assert "token" in nobody["caller_problem"]
+        unidentified = (await peer.answer())["result"]
+        assert unidentified["pid"] == os.getpid()
+        assert "token" in unidentified["caller_problem"]
         await peer.ask("hello", {"token": OPERATOR})
-        person = (await peer.answer())["result"]
-        assert (person["caller"], person["is_person"], person["gid"]) == ("human", True, HUMAN)
+        operator = (await peer.answer())["result"]
+        assert (operator["caller"], operator["is_person"], operator["gid"]) == ("human", True, HUMAN)
 
 
-async def test_hello_counts_for_what_comes_with_it_in_one_piece_and_is_answered_first(path: pathlib.Path) -> None:
-    """Trio starts tasks in any order: twenty clients, so that none has luck."""
+async def test_hello_completes_before_pipelined_requests(path: pathlib.Path) -> None:
+    """Trio schedules tasks in random order, so repeat twenty times to rule out a pass by chance."""
     callers: list[str] = []
 
     async def down(params: schema.Empty, caller: Caller, connection: Connection) -> schema.Done:
         callers.append(caller.name)
         return schema.Done("done")
 
-    said = [{"id": 1, "method": "hello", "params": {"token": OPERATOR}}, {"id": 2, "method": "down", "params": {}}]
-    piece = b"".join(json.dumps({"jsonrpc": "2.0", **line}).encode() + b"\n" for line in said)
+    requests = [{"id": 1, "method": "hello", "params": {"token": OPERATOR}}, {"id": 2, "method": "down", "params": {}}]
+    data = b"".join(json.dumps({"jsonrpc": "2.0", **line}).encode() + b"\n" for line in requests)
     async with serving(path, {"hello": hello, "down": down}):
         for _ in range(20):
             async with connected(path) as peer:
-                await peer.stream.send_all(piece)
-                assert [(await peer.answer())["id"] for _ in said] == [1, 2]
+                await peer.stream.send_all(data)
+                assert [(await peer.answer())["id"] for _ in requests] == [1, 2]
     assert callers == ["human"] * 20
 
 
@@ -462,18 +462,18 @@ async def test_another_users_process_has_no_identity(path: pathlib.Path) -> None
         await peer.ask("hello", {"token": OPERATOR})
         welcome = (await peer.answer())["result"]
         assert welcome["caller"] == ""
-        assert f"user {os.getuid()}" in welcome["caller_problem"]
+        assert str(os.getuid()) in welcome["caller_problem"].split()
 
 
-async def test_folder_and_socket_are_their_owners_alone_and_the_socket_goes_with_the_daemon(path: pathlib.Path) -> None:
+async def test_socket_is_private_and_removed_at_shutdown(path: pathlib.Path) -> None:
     path.parent.mkdir(mode=0o755)
     async with serving(path, {}):
         assert mode_of(path) == 0o600
         assert mode_of(path.parent) == 0o700
-    assert not is_there(path)
+    assert not is_socket(path)
 
 
-def is_there(path: pathlib.Path) -> bool:
+def is_socket(path: pathlib.Path) -> bool:
     return path.is_socket()
 
 
@@ -481,7 +481,7 @@ def mode_of(path: pathlib.Path) -> int:
     return stat.S_IMODE(path.stat().st_mode)
 
 
-async def test_a_socket_left_behind_is_replaced(path: pathlib.Path) -> None:
+async def test_stale_socket_is_replaced(path: pathlib.Path) -> None:
     path.parent.mkdir(mode=0o700)
     with socket.socket(socket.AF_UNIX) as dead:
         dead.bind(str(path))
@@ -490,29 +490,32 @@ async def test_a_socket_left_behind_is_replaced(path: pathlib.Path) -> None:
         assert "result" in await peer.answer()
 
 
-async def test_a_socket_on_which_a_daemon_answers_is_left_alone(path: pathlib.Path) -> None:
+async def test_socket_of_a_running_daemon_is_left_alone(path: pathlib.Path) -> None:
     async with serving(path, {"down": done}):
-        with pytest.raises(FleetTrioError, match="another fleettrio daemon answers"):
+        with pytest.raises(FleetTrioError) as refused:
             await serve(path, {}, rules())
+        assert "fleettrio down" in refused.value.hint
         async with connected(path) as peer:
             await peer.ask("down")
             assert "result" in await peer.answer()
 
 
-def test_a_file_in_the_way_is_left_alone(path: pathlib.Path) -> None:
+def test_regular_file_at_the_socket_path_is_left_alone(path: pathlib.Path) -> None:
     path.parent.mkdir(mode=0o700)
     path.write_text("precious")
-    with pytest.raises(FleetTrioError, match="in the way"):
+    with pytest.raises(FleetTrioError) as refused:
         trio.run(serve, path, {}, rules())
+    assert f"mv {path} " in refused.value.hint
     assert path.read_text() == "precious"
 
 
-async def test_a_folder_that_is_a_link_is_refused(path: pathlib.Path) -> None:
+async def test_symlinked_socket_directory_is_refused(path: pathlib.Path) -> None:
     target = path.parent.parent / "elsewhere"
     target.mkdir()
     path.parent.symlink_to(target)
-    with pytest.raises(FleetTrioError, match="not a folder of this user"):
+    with pytest.raises(FleetTrioError) as refused:
         await serve(path, {}, rules())
+    assert str(path.parent) in str(refused.value).split()
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""Which agent a hook or an MCP server is for: on a host with its real store."""
+"""Mapping hook and MCP calls to agents, on a host with a real store."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ SERVER = Process(60, 40, is_server=True, token=hash_token("first"))
 
 
 class Hooks:
-    """The daemon's side of a hook whose ancestors and token are made up."""
+    """Resolves hook calls with fake ancestors and tokens."""
 
     def __init__(self, shell: Shell) -> None:
         self.shell = shell
@@ -28,10 +28,10 @@ class Hooks:
         roster, human = shell.gateway.roster, shell.gateway.settings.me.human
         self.rules = CallerRules(uid=os.getuid(), human=human, entities=roster.entities.values, read=read_process)
 
-    async def agent(self, name: str, *, token: str = "", pid: int = 0, program: int = 0, **facts: str) -> Entity:
+    async def agent(self, name: str, *, token: str = "", pid: int = 0, program: int = 0, **fields: str) -> Entity:
         me, salt = self.shell.gateway.settings.me, name.encode().ljust(16)
         gid, hashed = derive_gid(me.fleet_id, me.host, salt), hash_token(token) if token else b""
-        entity = Entity(gid=gid, name=name, salt=salt, pid=pid, program=program, token_hash=hashed, **facts)  # type: ignore[arg-type]
+        entity = Entity(gid=gid, name=name, salt=salt, pid=pid, program=program, token_hash=hashed, **fields)  # type: ignore[arg-type]
         await self.shell.executor.handle(AttachRequested(self.shell.executor.calls.new(), entity))
         return entity
 
@@ -42,7 +42,7 @@ class Hooks:
         return found.name if found else ""
 
 
-async def test_a_hook_is_for_the_agent_whose_process_started_it_then_for_the_session_then_for_the_token(
+async def test_process_takes_precedence_over_session_and_session_over_token(
     tmp_path: Path,
 ) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), connected=False) as shell:
@@ -56,10 +56,10 @@ async def test_a_hook_is_for_the_agent_whose_process_started_it_then_for_the_ses
         assert hooks.name(stranger, token="token-a", session="s-unknown") == "a"
         assert hooks.name(stranger, session="s-b") == "b"
         assert hooks.name(stranger, session="s-unknown") == ""
-        assert hooks.name(Process(71, 1, TTY), session="s-unknown") == "", "a person at a terminal is no agent"
+        assert hooks.name(Process(71, 1, TTY), session="s-unknown") == "", "the operator is not an agent"
 
 
-async def test_a_shared_server_of_codex_hands_no_session_the_mail_of_the_one_that_started_it(tmp_path: Path) -> None:
+async def test_sessions_of_a_shared_codex_server_do_not_inherit_the_first_identity(tmp_path: Path) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), connected=False) as shell:
         hooks = Hooks(shell)
         await hooks.agent("first", pid=40, program=40, session="s-1", token="first", harness="codex")
@@ -70,17 +70,17 @@ async def test_a_shared_server_of_codex_hands_no_session_the_mail_of_the_one_tha
         assert hooks.name(*chain, token="first", session="s-3", harness="codex") == ""
 
 
-async def test_a_harness_that_an_agent_starts_is_not_that_agent(tmp_path: Path) -> None:
+async def test_nested_harness_is_not_identified_as_the_agent(tmp_path: Path) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), connected=False) as shell:
         hooks = Hooks(shell)
         await hooks.agent("a", pid=40, program=45, harness="claude")
         inner = Process(50, 49), Process(49, 47), Process(47, 45), Process(45, 40), Process(40, 1, TTY)
         assert hooks.name(*inner, program=45) == "a"
         assert hooks.name(*inner, program=47) == ""
-        assert hooks.name(*inner, harness="codex") == "", "another program than the one that has the name"
+        assert hooks.name(*inner, harness="codex") == "", "the agent uses a different harness"
 
 
-async def test_the_session_that_was_noted_is_kept_over_a_restart_of_the_daemon(tmp_path: Path) -> None:
+async def test_session_id_survives_a_restart(tmp_path: Path) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), connected=False) as shell:
         hooks = Hooks(shell)
         agent = await hooks.agent("a", session="s-1")

@@ -1,7 +1,10 @@
-"""What `show` says of questions, answers and briefs, at both hosts: one sentence where it is, why, and what to do."""
+"""Status text of questions, answers and tasks on the sending and receiving hosts."""
 
 from __future__ import annotations
 
+import re
+
+from fleettrio.api.views import reasons
 from fleettrio.api.views.messages import inbox_view, sent_view
 from fleettrio.core.model import events as ev
 from fleettrio.ids import MsgId, short_id
@@ -19,73 +22,76 @@ def received(host: Host, msg_id: MsgId, name: str) -> MessageView:
     return inbox_view(host.row(msg_id, name), host.gateway, host.clock.now.wall)
 
 
-def test_a_question_says_how_it_is_answered_and_that_it_was() -> None:
+def transcript(*views: MessageView) -> str:
+    """Join the status texts, masking the time of day and the details that the core supplies."""
+    texts = [view.sentence.replace(view.detail, "DETAIL") if view.detail else view.sentence for view in views]
+    return "".join(re.sub(r"\d\d:\d\d:\d\d", "TIME", text) + "\n" for text in texts)
+
+
+def test_status_of_an_open_and_an_answered_question(snapshot) -> None:
     world, alpha, beta = pair()
     listening(alpha)
     question = asking(beta)
     world.settle()
-    assert "lead@alpha has not answered yet" in sent(beta, question).sentence
+    pending = sent(beta, question)
     assert f"fleettrio answer {short_id(question)} 'TEXT'" in received(alpha, question, "lead").sentence
     waiting(beta, question)
     reply, _ = answering(alpha, question)
     world.settle()
     assert (sent(beta, question).state, sent(beta, question).exit_code) == ("answered", 0)
-    assert "lead@alpha answered it" in received(alpha, question, "lead").sentence
+    snapshot("question_answered", transcript(pending, received(alpha, question, "lead")))
     late, _ = answering(alpha, question)
     world.settle()
-    assert sent(alpha, late).sentence == "failed: worker@beta has an answer already"
+    assert reasons.NO_WAITER["answered"].format(who="worker@beta") in sent(alpha, late).sentence
     assert sent(alpha, late).exit_code == 3
     assert reply != late
 
 
-def test_a_question_without_an_answer_says_why() -> None:
+def test_unanswered_question_shows_the_reason(snapshot) -> None:
     world, alpha, beta = pair()
-    unheard = asking(beta)
+    first = asking(beta)
     world.settle()
-    assert "lead@alpha does not listen just now" in sent(beta, unheard).sentence
-    assert "did not listen" in received(alpha, unheard, "lead").sentence
+    ignored = sent(beta, first), received(alpha, first, "lead")
     listening(alpha)
-    left = asking(beta)
+    lost = asking(beta)
     world.settle()
     alpha.start()
     alpha.open()
     world.settle()
-    assert "the daemon of alpha was started anew" in sent(beta, left).sentence
+    assert reasons.NO_WAITER["restarted"].format(host="alpha") in sent(beta, lost).sentence
     listening(alpha)
     question = asking(beta)
     world.settle()
     beta.cancel(question)
     world.settle()
-    assert sent(beta, question).sentence.startswith("taken back: whoever asked waits no longer")
-    assert "taken back" in received(alpha, question, "lead").sentence
+    snapshot("question_unanswered", transcript(*ignored, sent(beta, question), received(alpha, question, "lead")))
 
 
-def test_a_brief_says_that_its_agent_is_at_work_and_that_it_ended_without_an_answer() -> None:
+def test_status_of_a_task_in_progress_and_ended_without_a_reply(snapshot) -> None:
     world, alpha, beta = pair()
-    brief = alpha.send("worker@beta", sender="lead")
+    task = alpha.send("worker@beta", sender="lead")
     world.settle()
-    beta.put_in(brief, "worker")
+    beta.put_in(task, "worker")
     beta.run(ev.AgentSeen(beta.gid("worker"), "working", looked=True))
     beta.wait(2)
     world.settle()
-    assert "worker@beta works on it" in sent(alpha, brief).sentence
+    working = sent(alpha, task)
     beta.run(ev.AgentSeen(beta.gid("worker"), "idle", looked=True))
     beta.wait(3)
     world.settle()
-    view = sent(alpha, brief)
+    view = sent(alpha, task)
     assert (view.state, view.reason, view.exit_code) == ("ended", "no answer", 3)
-    assert "ended its turn without answering" in view.sentence
-    assert "not answered" in received(beta, brief, "worker").sentence
+    snapshot("task_unanswered", transcript(working, view, received(beta, task, "worker")))
     beta.run(ev.TurnEnded(beta.gid("worker"), b"", "done"))
 
 
-def test_last_words_are_called_so() -> None:
+def test_automatic_reply_is_labelled(snapshot) -> None:
     world, alpha, beta = pair()
-    brief = alpha.send("worker@beta", sender="lead")
+    task = alpha.send("worker@beta", sender="lead")
     world.settle()
-    beta.put_in(brief, "worker")
+    beta.put_in(task, "worker")
     beta.run(ev.TurnEnded(beta.gid("worker"), b"all is well", "done", (beta.new_id(),)))
     world.settle()
-    view = sent(alpha, brief)
+    view = sent(alpha, task)
     assert (view.state, view.reason, view.exit_code) == ("answered", "auto", 0)
-    assert "the last words of its turn" in view.sentence
+    snapshot("task_auto_reply", transcript(view))

@@ -1,4 +1,4 @@
-"""A broadcast in one line: the members that were known, by what became of them; the others beside them."""
+"""The one-line summary of a broadcast's outcomes."""
 
 from __future__ import annotations
 
@@ -34,33 +34,35 @@ def members(*states: str, late: bool = False, answered: bool = False) -> list[Se
     ]
 
 
-def test_the_good_ends_come_first_and_are_counted_against_all() -> None:
+def test_successful_outcomes_come_first_with_the_total() -> None:
     assert tally(HEAD, members("expired", *["injected"] * 7)) == "7 of 8 injected, 1 expired"
 
 
-def test_answers_count_before_everything_else() -> None:
+def test_answered_takes_precedence_over_the_delivery_state() -> None:
     rows = [*members("injected", "injected", answered=True), *members("confirmed", "failed")]
     assert tally(HEAD, rows) == "2 of 4 answered, 1 waiting, 1 failed"
 
 
-def test_who_was_not_known_is_counted_beside_the_others() -> None:
+def test_recipients_unknown_at_send_time_are_counted_separately() -> None:
     rows = [*members("injected"), *members("injected", "injected", late=True)]
-    assert tally(HEAD, rows) == "1 of 1 injected; others beside them: 2 injected"
+    known, additional = tally(HEAD, rows).split("; ")
+    assert known == "1 of 1 injected"
+    assert additional.endswith(": 2 injected")
 
 
-def test_nobody_is_said() -> None:
-    assert tally(HEAD, []) == "nobody is known here, as far as this host knows"
+def test_summary_without_recipients(snapshot) -> None:
     ui = msgspec.structs.replace(HEAD, to="broadcast.ui")
-    assert tally(ui, []) == "nobody is in group ui, as far as this host knows"
+    snapshot("broadcast_empty", f"{tally(HEAD, [])}\n{tally(ui, [])}\n")
 
 
-def test_what_did_not_leave_this_host_says_so() -> None:
+def test_failed_publish_is_reported_with_its_reason() -> None:
     failed = msgspec.structs.replace(HEAD, state=SentState.FAILED, reason="broker-unreachable")
-    said = tally(failed, members("injected", "failed"))
-    assert said == "1 of 2 injected, 1 failed; it did not leave this host: broker-unreachable"
+    summary = tally(failed, members("injected", "failed"))
+    assert summary.startswith("1 of 2 injected, 1 failed; ")
+    assert summary.endswith("broker-unreachable")
 
 
-def test_the_head_stands_before_its_members_and_messages_keep_their_order() -> None:
+def test_parent_precedes_its_members_and_messages_keep_their_order() -> None:
     other = msgspec.structs.replace(HEAD, msg_id=MsgId("n"), to_host=HostId("beta"))
     one, two = members("injected", "expired")
     assert in_order([one, two, HEAD, other]) == [HEAD, one, two, other]

@@ -1,66 +1,175 @@
-"""What the daemon advises, as a model reads it: where there is a tool, the tool is named."""
+"""MCP clients may have no shell, so their hints and status text name tools instead of commands."""
 
 from __future__ import annotations
 
 import ast
 import re
-from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import AsyncMock
 
+import msgspec
 import pytest
 
 import fleettrio
-from fleettrio.api.views.hints import in_tools
+from fleettrio import schema
+from fleettrio.api.auth.callers import Caller
+from fleettrio.api.mcp.context import Call, McpContext, Refusal
+from fleettrio.api.messages.inspect import InspectMethods
+from fleettrio.api.messages.trace import TraceMethods
+from fleettrio.api.server import jsonrpc
+from fleettrio.api.server.leases import Lease
+from fleettrio.api.server.listener import CallError, Connection
+from fleettrio.api.server.sessions import Sessions
+from fleettrio.api.views import reasons
+from fleettrio.api.views.status_text import inbox_sentence, sent_sentence
+from fleettrio.core.model.actions import Fail
+from fleettrio.core.model.rows import InboxState, SentState
+from fleettrio.ids import short_id
+from fleettrio.runtime.calls import CallFailed
+from fleettrio.testing.broker_model.session import MemoryBroker
+from fleettrio.transports.tools import Interface
+from tests.support.core.builders import agent
+from tests.support.runtime_host import Shell, running
+from tests.unit.api.views.test_status_text import rows
 
 SOURCES = Path(fleettrio.__file__).parent
 HAVE_A_TOOL = re.compile(
     r"fleettrio (?:send|reply|ask|answer|list|trace|show|inbox|stop|spawn|claim|release|broadcast)\b"
 )
-ONLY_A_COMMAND = {
-    "`fleettrio send --retry 0a` with the same body sends it again to those who have not",
-    "the same again is safe: fleettrio send --retry 0a",
-}
-"""The same message again is no new message, and no tool sends it."""
+HAVE_AN_ARGUMENT = re.compile(r"--(?:expires|timeout|remind|path|supersedes|coord)\b")
+HINT_POSITIONS = {"Fail": 4, "CallError": 3, "UnknownRecipient": 1}
+"""The index of the `hint` argument. `message` precedes it and `tool_hint` follows it."""
+CONNECTION = Connection(pid=1, uid=0)
+
+
+@pytest.fixture
+async def host(tmp_path):
+    agents = [agent(name, "alpha", takes="pull", transport="pull") for name in ("lead", "worker")]
+    async with running("alpha", tmp_path, MemoryBroker(), agents, connected=False) as shell:
+        yield shell
+
+
+def tool_call(host: Shell, **handlers) -> Call:
+    executor, gid = host.executor, host.gid("lead")
+    methods = InspectMethods(executor).methods() | TraceMethods(executor).methods() | handlers
+    context = McpContext(methods, executor, Sessions(executor), AsyncMock())
+    return Call(context, Caller(gid, "lead"), Lease(gid, CONNECTION), Interface(), checkpoint=AsyncMock())
+
+
+@pytest.mark.parametrize(("tool_hint", "expected"), [("tool", "tool"), ("", "command")])
+async def test_refusal_prefers_the_tool_hint(host, tool_hint, expected):
+    fields = 3, "reason", "message", "command", tool_hint
+    for error in (CallError(*fields), CallFailed(Fail(1, *fields))):
+        with pytest.raises(Refusal) as refused:
+            await tool_call(host, list=AsyncMock(side_effect=error)).ask("list")
+        assert (refused.value.reason, str(refused.value), refused.value.hint) == ("reason", "message", expected)
+        assert jsonrpc.failure(error).data.hint == "command"
+
+
+@pytest.mark.parametrize("package", ["api", "core"])
+def test_every_hint_with_a_command_has_a_tool_hint(package):
+    files = sorted(SOURCES.glob(f"{package}/**/*.py"))
+    assert files
+    assert [f"{file}:{line}" for file in files for line in missing_tool_hints(file.read_text(encoding="utf-8"))] == []
+
+
+def missing_tool_hints(source: str) -> list[int]:
+    """Return the lines of errors that would show an MCP client a command or flag that has a tool equivalent.
+
+    A variable is resolved to its nearest preceding assignment. A forwarded `x.message, x.hint` needs a tool hint too.
+    """
+    nodes = list(ast.walk(ast.parse(source)))
+    assignments: list[tuple[ast.expr, ast.expr]] = []
+    for node in nodes:
+        match node:
+            case ast.Assign([ast.Tuple(targets)], ast.Tuple(values)):
+                assignments += zip(targets, values, strict=False)
+            case ast.Assign([target], value):
+                assignments.append((target, value))
+
+    def text_of(node: ast.expr) -> str:
+        code = ast.unparse(node)
+        earlier = [
+            value for name, value in assignments if getattr(name, "id", "") == code and name.lineno < node.lineno
+        ]
+        return ast.unparse(max(earlier, key=lambda value: value.lineno, default=node))
+
+    lines = []
+    for call in nodes:
+        if isinstance(call, ast.Call) and (at := HINT_POSITIONS.get(ast.unparse(call.func).rpartition(".")[2])):
+            given = dict(zip(("message", "hint", "tool_hint"), map(text_of, call.args[at - 1 :]), strict=False))
+            given |= {keyword.arg: text_of(keyword.value) for keyword in call.keywords if keyword.arg}
+            shown = f"{given.get('message')} {given.get('tool_hint', given.get('hint'))}"
+            is_forwarded = re.fullmatch(r"(\w+)\.message \1\.hint", shown)
+            if HAVE_A_TOOL.search(shown) or HAVE_AN_ARGUMENT.search(shown) or is_forwarded:
+                lines.append(call.lineno)
+    return lines
 
 
 @pytest.mark.parametrize(
-    ("advice", "said"),
+    ("source", "lines"),
     [
-        ("`fleettrio list` shows who is there", "fleet_list shows who is there"),
-        ("fleettrio reply ID 'TEXT'", "fleet_reply with id ID"),
-        ("a answers it: fleettrio answer 1234abcd 'TEXT'", "a answers it: fleet_answer with id 1234abcd"),
-        (
-            "it failed; `fleettrio show 1234abcd` tells where it is",
-            "it failed; fleet_trace with id 1234abcd tells where it is",
-        ),
-        ("`fleettrio show` tells where it is", "fleet_trace tells where it is"),
-        ("waits for a, who fetches it: fleettrio inbox --take", "queued until a reads its inbox"),
-        ("later, `fleettrio send --retry 12ab` with the same body sends it again", "later, fleet_send sends it again"),
-        ("fleettrio send --coord west 'text'", "fleet_send with coord west"),
-        ("`fleettrio resume 12ab` on beta lets it go on", "`fleettrio resume 12ab` on beta lets it go on"),
-        ("fleettrio attach --name NAME", "fleettrio attach --name NAME"),
-        ("write it as the last argument", "say it in text"),
-        ("give a shorter --expires", "give a shorter expires_s"),
+        ("Fail(1, 2, 'r', 'm', 'fleettrio list')", [1]),
+        ("hint = f'fleettrio show {x}'\nCallError(2, 'r', 'm', hint)", [2]),
+        ("CallError(2, 'r', 'bad --expires', 'h', 't')", [1]),
+        ("do.Fail(1, 2, 'r', found.message, found.hint)", [1]),
+        ("Fail(1, 2, 'r', 'm', 'fleettrio list', tool_hint='fleet_list')", []),
+        ("CallError(2, 'r', 'm', 'fleettrio doctor')", []),
     ],
 )
-def test_a_command_that_has_a_tool_becomes_it_and_any_other_stays(advice: str, said: str) -> None:
-    assert in_tools(advice) == said
+def test_source_check_detects_missing_tool_hints(source, lines):
+    assert missing_tool_hints(source) == lines
 
 
-def _advice() -> Iterator[str]:
-    """Every text in the code of the API and the core, with something in the place of what is filled in."""
-    for file in (*SOURCES.glob("core/**/*.py"), *SOURCES.glob("api/**/*.py")):
-        nodes: list[ast.AST] = [ast.parse(file.read_text(encoding="utf-8"))]
-        while nodes:
-            node = nodes.pop()
-            if isinstance(node, ast.JoinedStr):
-                yield "".join(str(part.value) if isinstance(part, ast.Constant) else "0a" for part in node.values)
-            elif isinstance(node, ast.Constant) and isinstance(node.value, str):
-                yield node.value.replace("{id}", "0a")
-            else:
-                nodes.extend(ast.iter_child_nodes(node))
+@pytest.mark.parametrize(
+    ("method", "params", "tool"),
+    [
+        ("send", {"to": ["zzzz"], "body": b"x"}, "fleet_list"),
+        ("pull", {"sender": "zzzz"}, "fleet_list"),
+        ("trace", {"id": "ffffffff"}, "fleet_send"),
+        ("wait", {"ids": ["@last"]}, "fleet_send"),
+    ],
+)
+async def test_failed_lookup_suggests_a_tool(host, method, params, tool):
+    with pytest.raises(Refusal) as refused:
+        await tool_call(host).ask(method, **params)
+    assert tool in refused.value.hint
 
 
-def test_no_advice_of_the_daemon_reaches_a_model_as_a_command_where_there_is_a_tool() -> None:
-    left = {text for text in map(in_tools, _advice()) if HAVE_A_TOOL.search(text)}
-    assert {text for text in left if not any(known in text for known in ONLY_A_COMMAND)} == set()
+async def test_status_of_a_queued_message_depends_on_the_client(host):
+    call = tool_call(host)
+    sent = await call.ask("send", to=["worker"], body=b"x")
+    msg_id = sent.messages[0].msg_id
+    waited = await call.ask("wait", ids=[msg_id], limit_s=0)
+    traced = await call.ask("trace", id=msg_id, local=True)
+    for view in (*sent.messages, *waited.messages, *traced.messages):
+        assert not HAVE_A_TOOL.search(view.sentence)
+    shown = await InspectMethods(host.executor).show(schema.Show(msg_id), Caller(host.gid("lead")), CONNECTION)
+    assert ["fleettrio inbox --take" in view.sentence for view in shown.messages] == [True, True]
+
+
+@pytest.mark.parametrize("reason", reasons.FAILED)
+def test_failure_text_replaces_each_command_with_a_tool(reason):
+    alpha, _, sent, received = rows()
+    sent = msgspec.structs.replace(sent, state=SentState.FAILED, reason=reason)
+    received = msgspec.structs.replace(received, state=InboxState.FAILED, reason=reason)
+    args = "worker@beta", alpha.gateway, alpha.clock.now.wall
+    has_command = bool(HAVE_A_TOOL.search(sent_sentence(sent, *args)))
+    for text in (sent_sentence(sent, *args, tools=True), inbox_sentence(received, *args, tools=True)):
+        assert not HAVE_A_TOOL.search(text)
+        assert ("fleet_" in text) == has_command
+
+
+def test_other_reasons_need_no_tool_variant():
+    tables = reasons.NO_WAITER, reasons.REFUSALS, reasons.HELD, reasons.UNCONFIRMED, reasons.UNKNOWN, reasons.ENDED
+    found = [
+        reason for table in tables for reason in table if HAVE_A_TOOL.search(reasons.reason_text(table, reason, ""))
+    ]
+    assert found == ["partly"]  # no tool retries a broadcast under the same id
+
+
+def test_open_question_suggests_the_answer_tool():
+    _, beta, _, row = rows()
+    row = msgspec.structs.replace(row, kind="ASK")
+    text = inbox_sentence(row, "worker@beta", beta.gateway, beta.clock.now.wall, tools=True)
+    assert re.search(f"fleet_answer .*{short_id(row.msg_id)}", text)

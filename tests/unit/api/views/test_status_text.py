@@ -1,4 +1,4 @@
-"""Every state and every reason is a sentence a person can use, at either side."""
+"""Every state and reason code has usable status text, for both the sender and the recipient."""
 
 from __future__ import annotations
 
@@ -35,36 +35,37 @@ def is_sentence(text: str) -> bool:
 
 
 @pytest.mark.parametrize("state", SentState)
-def test_every_state_of_a_sent_message_is_said(state: SentState) -> None:
+def test_every_outbox_state_has_status_text(state: SentState) -> None:
     alpha, _, row, _ = rows()
-    said = sent_sentence(msgspec.structs.replace(row, state=state), "worker@beta", alpha.gateway, alpha.clock.now.wall)
-    assert is_sentence(said)
+    text = sent_sentence(msgspec.structs.replace(row, state=state), "worker@beta", alpha.gateway, alpha.clock.now.wall)
+    assert is_sentence(text)
 
 
 @pytest.mark.parametrize("state", InboxState)
-def test_every_state_of_a_message_that_came_is_said(state: InboxState) -> None:
+def test_every_inbox_state_has_status_text(state: InboxState) -> None:
     _, beta, _, row = rows()
-    said = inbox_sentence(msgspec.structs.replace(row, state=state), "worker@beta", beta.gateway, beta.clock.now.wall)
-    assert is_sentence(said)
+    text = inbox_sentence(msgspec.structs.replace(row, state=state), "worker@beta", beta.gateway, beta.clock.now.wall)
+    assert is_sentence(text)
 
 
 @pytest.mark.parametrize(("state", "reason"), [(s, r) for s, table in TABLES.items() for r in table])
-def test_every_reason_at_the_sender_is_said_in_words(state: str, reason: str) -> None:
+def test_every_reason_is_explained_with_its_detail(state: str, reason: str) -> None:
     alpha, _, row, _ = rows()
     row = msgspec.structs.replace(row, state=SentState(state), reason=reason, detail="more of it", said_by="peer")
-    said = sent_sentence(row, "worker@beta", alpha.gateway, alpha.clock.now.wall)
-    assert is_sentence(said)
-    assert "more of it" in said
-    assert said != f"{state}: {reason}"
+    text = sent_sentence(row, "worker@beta", alpha.gateway, alpha.clock.now.wall)
+    assert is_sentence(text)
+    assert "more of it" in text
+    assert text != f"{state}: {reason}"
 
 
 @pytest.mark.parametrize("reason", reasons.REFUSALS)
-def test_every_refusal_says_who_refused_and_why(reason: str) -> None:
+def test_refusal_names_the_host_and_the_reason(reason: str) -> None:
     alpha, _, row, _ = rows()
     row = msgspec.structs.replace(row, state=SentState.FAILED, reason=f"{REFUSED}{reason} at beta", said_by="peer")
-    said = sent_sentence(row, "worker@beta", alpha.gateway, alpha.clock.now.wall)
-    assert said.startswith("beta refused it: ")
-    assert is_sentence(said)
+    text = sent_sentence(row, "worker@beta", alpha.gateway, alpha.clock.now.wall)
+    assert text.startswith("beta ")
+    assert reasons.REFUSALS[reason].format(who="worker@beta", host="beta") in text
+    assert is_sentence(text)
 
 
 @pytest.mark.parametrize(
@@ -79,48 +80,48 @@ def test_a_missing_grant_is_named_with_the_command_that_adds_it(kind: str, detai
     alpha, _, row, _ = rows()
     refused = f"{REFUSED}not-authorised at beta"
     row = msgspec.structs.replace(row, kind=kind, state=SentState.FAILED, reason=refused, detail=detail, said_by="peer")
-    said = sent_sentence(row, "worker@beta", alpha.gateway, alpha.clock.now.wall)
-    assert said.startswith(f"beta refused it: alpha was not granted {grant}; on the owner's host: `fleettrio host add ")
-    assert f"--grants {','.join(sorted({'ask', 'broadcast', 'reply', 'send', grant}))}`" in said
+    text = sent_sentence(row, "worker@beta", alpha.gateway, alpha.clock.now.wall)
+    assert re.match(rf"beta .* alpha .* {grant}; .*`fleettrio host add ", text)
+    assert f"--grants {','.join(sorted({'ask', 'broadcast', 'reply', 'send', grant}))}`" in text
 
 
 @pytest.mark.parametrize("held", reasons.HELD)
-def test_what_is_held_says_why_and_what_lets_it_go_on(held: str) -> None:
+def test_held_message_shows_the_reason(held: str) -> None:
     _, beta, _, row = rows()
     row = msgspec.structs.replace(row, held=held)
-    said = inbox_sentence(row, "worker@beta", beta.gateway, beta.clock.now.wall)
-    assert reasons.HELD[held].format(id=short_id(row.msg_id), host="beta") in said
+    text = inbox_sentence(row, "worker@beta", beta.gateway, beta.clock.now.wall)
+    assert reasons.HELD[held].format(id=short_id(row.msg_id), host="beta") in text
 
 
-def test_the_sender_is_told_of_a_loop_and_not_of_a_recipient_that_does_not_take_it() -> None:
+def test_sender_sees_a_loop_hold_and_how_to_resume() -> None:
     alpha, _, row, _ = rows()
-    row = msgspec.structs.replace(row, state=SentState.HELD, reason="loop", detail="8 answers without a person")
-    said = sent_sentence(row, "worker@beta", alpha.gateway, alpha.clock.now.wall)
-    assert "has not taken it" not in said
-    assert f"`fleettrio resume {short_id(row.msg_id)}` on beta" in said
-    assert "8 answers without a person" in said
+    row = msgspec.structs.replace(row, state=SentState.HELD, reason="loop", detail="8 replies in a row")
+    text = sent_sentence(row, "worker@beta", alpha.gateway, alpha.clock.now.wall)
+    assert reasons.HELD["loop"].format(id=short_id(row.msg_id), host="beta") in text
+    assert f"`fleettrio resume {short_id(row.msg_id)}`" in text
+    assert row.detail in text
 
 
-def test_a_moment_that_is_not_today_is_said_with_its_date() -> None:
+def test_time_on_another_day_includes_the_date() -> None:
     alpha, _, row, _ = rows()
-    wall = WallMs(alpha.clock.now.wall + 600_000)  # beta is silent by now
+    wall = WallMs(alpha.clock.now.wall + 600_000)  # beta counts as unresponsive by now
     in_two_weeks = msgspec.structs.replace(row, expires_at=WallMs(wall + 14 * 24 * 3_600_000))
-    said = sent_sentence(in_two_weeks, "worker@beta", alpha.gateway, wall)
-    assert re.search(r"expires \d{4}-\d\d-\d\d \d\d:\d\d\)", said), said
-    said = sent_sentence(msgspec.structs.replace(row, expires_at=wall), "worker@beta", alpha.gateway, wall)
-    assert re.search(r"expires \d\d:\d\d:\d\d\)", said), said
+    text = sent_sentence(in_two_weeks, "worker@beta", alpha.gateway, wall)
+    assert re.search(r"expires \d{4}-\d\d-\d\d \d\d:\d\d\)", text), text
+    text = sent_sentence(msgspec.structs.replace(row, expires_at=wall), "worker@beta", alpha.gateway, wall)
+    assert re.search(r"expires \d\d:\d\d:\d\d\)", text), text
 
 
-@pytest.mark.parametrize(("target", "told"), [("all", "--all"), ("beta", "beta"), ("worker", "worker@beta")])
-def test_what_is_paused_names_what_resume_is_to_be_given(target: str, told: str) -> None:
+@pytest.mark.parametrize(("target", "argument"), [("all", "--all"), ("beta", "beta"), ("worker", "worker@beta")])
+def test_paused_message_shows_the_resume_command(target: str, argument: str) -> None:
     _, beta, _, row = rows()
     press(beta, beta.gid("worker") if target == "worker" else target)
-    said = inbox_sentence(row, "worker@beta", beta.gateway, beta.clock.now.wall)
-    assert f"`fleettrio resume {told}`" in said
+    text = inbox_sentence(row, "worker@beta", beta.gateway, beta.clock.now.wall)
+    assert f"`fleettrio resume {argument}`" in text
 
 
-def test_a_reason_without_a_line_is_shown_as_it_is() -> None:
+def test_unknown_reason_is_shown_verbatim() -> None:
     alpha, _, row, _ = rows()
     row = msgspec.structs.replace(row, state=SentState.FAILED, reason="spawn: limit", detail="3 of 3", said_by="peer")
-    said = sent_sentence(row, "worker@beta", alpha.gateway, alpha.clock.now.wall)
-    assert said == "failed: spawn: limit: 3 of 3"
+    text = sent_sentence(row, "worker@beta", alpha.gateway, alpha.clock.now.wall)
+    assert text == "failed: spawn: limit: 3 of 3"
