@@ -1,8 +1,8 @@
-"""Build the compiled hot path, where that is wanted and possible; everything else is in pyproject.toml.
+"""Build the optional Cython extension. All other build settings are in pyproject.toml.
 
-FLEETTRIO_EXTENSIONS   yes: fail when it cannot be built; no: leave it out; unset: leave it out when it cannot be built
-FLEETTRIO_TRACE=1      line tracing for coverage; never in a wheel
-FLEETTRIO_DEBUG=1      no optimisation, debug symbols, and an annotated `_fast.html` beside the source
+FLEETTRIO_EXTENSIONS   yes: require the extension; no: skip it; unset: build it if possible
+FLEETTRIO_TRACE=1      enable line tracing for coverage; never use this for a wheel
+FLEETTRIO_DEBUG=1      disable optimisation, add debug symbols and write an annotated `_fast.html` next to the source
 """
 
 from __future__ import annotations
@@ -39,9 +39,9 @@ def extensions() -> list[Extension]:
     built: list[Extension] = cythonize(
         [extension], annotate=debug, force=trace or debug, compiler_directives={"linetrace": trace}
     )
-    for made in built:
-        # setuptools then says that it could not be built, and goes on without it. (Cython forgets it when set above.)
-        made.optional = wanted != "yes"
+    for module in built:
+        # setuptools only warns if an optional extension fails to build. Set this here, as cythonize() drops the flag.
+        module.optional = wanted != "yes"
     return built
 
 

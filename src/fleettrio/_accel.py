@@ -1,6 +1,7 @@
-"""Choose the compiled hot path when it is there and works; `_pure` otherwise. The only module that imports `_fast`.
+"""Export the hot-path functions from the compiled `_fast` if it loads, and from `_pure` otherwise.
 
-`IMPLEMENTATION` is `compiled` or `pure`; `PROBLEM` says why it is not compiled, empty when it is or was not wanted.
+No other module imports `_fast`. `IMPLEMENTATION` is `compiled` or `pure`. `PROBLEM` holds the reason why the extension
+failed to load, and is empty if it loaded or was disabled.
 """
 
 from __future__ import annotations
@@ -104,11 +105,11 @@ if not TYPE_CHECKING and not os.environ.get("FLEETTRIO_NO_EXTENSIONS"):
 
         IMPLEMENTATION = "compiled"
     except ImportError as error:
-        # Not built, built for another Python, or libsodium's functions are not where PyNaCl ships them.
+        # The extension is not built, was built for another Python, or cannot find libsodium's functions in PyNaCl.
         PROBLEM = str(error)
 
 if TYPE_CHECKING or IMPLEMENTATION == "pure":
-    # All of it, also when a part of the other was there: the two are never mixed.
+    # Import every name, even after a partial import above, so that the two implementations are never mixed.
     from fleettrio._pure import (
         FrameReader,
         Layout,

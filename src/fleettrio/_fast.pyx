@@ -1,17 +1,16 @@
 # cython: language_level=3, embedsignature=True, binding=True, boundscheck=True, cdivision=True
-"""Compiled twin of `_pure`: same names, results, errors and texts. No policy here; the rules stand there.
+"""The compiled implementation of `fleettrio._pure`, with the same names, results, exceptions and error messages.
 
-Rules of its own:
+`_pure` is the reference and documents the behaviour. This extension also follows these rules:
 
-1. No loop over fields, leaves, frames or signatures calls into Python: what touches objects is one C function per
-   item, beside the loop.
-2. Bytes from outside are read by functions that take where they end, and never move past it.
-3. What is as it should be is read and written here. What is not goes, whole, to the twin: its word on what is wrong is
-   the only one.
-4. Cryptography is libsodium's, out of the library file that PyNaCl ships. Signatures and much data are worked on
-   without the GIL, over objects that a tuple of ours keeps alive and that nobody can change.
+1. Loops over fields, leaves, frames or signatures never call into Python directly. Work on Python objects goes in a
+   separate C function that is called once per item.
+2. Functions that read untrusted bytes take the buffer's size and never read past it.
+3. Only valid input is handled here. Anything else is passed unchanged to `_pure`, which reports the error.
+4. Cryptography comes from the libsodium bundled with PyNaCl. Signatures and large inputs are processed without the GIL,
+   on immutable objects that a private tuple keeps alive.
 
-One extension in several files, by what they are about: it is there, whole, or not.
+The source is split by topic into `_fast_parts/`, but builds as one extension that loads completely or not at all.
 """
 
 from cpython.bytes cimport (
@@ -36,7 +35,7 @@ from libc.string cimport memcmp, memcpy
 import os
 
 import nacl._sodium
-# The bindings initialise the library: it picks its fastest code for this processor.
+# Importing the bindings initialises libsodium, which selects the fastest code for this processor.
 import nacl.bindings
 
 from fleettrio import _pure
@@ -67,7 +66,7 @@ __all__ = (
 )
 
 cdef enum:
-    KEPT_GIL = 16384  # bytes that are hashed sooner than another thread could make use of the GIL
+    RELEASE_GIL_ABOVE = 16384  # bytes; hashing less than this is too quick for another thread to benefit
 
 include "_fast_parts/sodium.pxi"
 include "_fast_parts/text.pxi"

@@ -1,4 +1,4 @@
-"""What the wire tests send to each other: alpha's lead and beta's worker, their keys and their fleet."""
+"""Envelopes, keys and a fleet for wire tests, with a lead on host alpha and a worker on host beta."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ LEAD, WORKER = derive_gid(FLEET_ID, ALPHA, LEAD_SALT), derive_gid(FLEET_ID, BETA
 
 @dataclasses.dataclass(frozen=True)
 class Queue:
-    """A queue with one key."""
+    """A `QueueOwner` with a single routing key."""
 
     key: str = WORKER
 
@@ -51,8 +51,8 @@ class Queue:
 
 
 def envelope(**changes: Any) -> Envelope:
-    """A SEND from alpha's lead to beta's worker, or what `changes` make of it."""
-    made: dict[str, Any] = {
+    """Build a SEND from alpha's lead to beta's worker, with `changes` applied."""
+    defaults: dict[str, Any] = {
         "kind": Kind.SEND,
         "msg_id": new_msg_id(NOW, bytes(9) + b"\1"),
         "trace_id": TraceId("0af7651916cd43dd8448eb211c80319c"),
@@ -65,7 +65,7 @@ def envelope(**changes: Any) -> Envelope:
         "expires_at": WallMs(NOW + 10_000),
         "depth": 0,
     }
-    return Envelope(**(made | changes))
+    return Envelope(**(defaults | changes))
 
 
 def presence(to: str) -> Envelope:
@@ -82,14 +82,14 @@ def fleet(**changes: Any) -> Fleet:
         host: FleetHost(host, (HostKey(host, 1, signer(host).public_key), HostKey(host, 2, signer(host, 2).public_key)))
         for host in (ALPHA, BETA)
     }
-    made = Fleet(FLEET_ID, 3, WallMs(NOW + 1000), hosts, frozenset({(BETA, 2)}), signer(HostId("owner")).public_key)
-    return msgspec.structs.replace(made, **changes)
+    defaults = Fleet(FLEET_ID, 3, WallMs(NOW + 1000), hosts, frozenset({(BETA, 2)}), signer(HostId("owner")).public_key)
+    return msgspec.structs.replace(defaults, **changes)
 
 
 def delivered(
     sent: Envelope, body: bytes = b"body\n", *, by: Signer | None = None, hint: str = "prod", cc: bool = False
 ) -> Parsed:
-    """`sent` as a delivery that was read."""
+    """Sign `sent` and parse it as a delivery."""
     header = encode_envelope(sent)
     [(sig, _)] = (by or signer()).sign([(header, body)])
     headers = RawHeaders(fleet=header, sig=sig, fleet_id=hint, has_cc=cc)

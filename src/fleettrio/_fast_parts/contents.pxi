@@ -1,11 +1,11 @@
-# Content headers and header tables. See `_pure/contents.py`, which reads what is not plainly good.
+# Parse AMQP content headers and header tables. Unusual or invalid input falls back to `_pure/contents.py`.
 
 cdef enum:
     FLEET_ID_LIMIT = 63
     DEAD_LIMIT = 400
 
 cdef struct Span:
-    const uint8_t *data  # NULL: not there
+    const uint8_t *data  # NULL if absent
     Py_ssize_t size
 
 cdef struct Table:
@@ -28,7 +28,7 @@ cdef object content_header = _pure.ContentHeader
 
 
 def read_header_table(bytes table not None):
-    """Read an AMQP field table, its four bytes of length first. Never raises; see `RawHeaders.problem`."""
+    """Parse an AMQP field table, including its 4-byte length prefix. Never raises; see `RawHeaders.problem`."""
     cdef Table read
     if _walk(<const uint8_t *> PyBytes_AS_STRING(table), PyBytes_GET_SIZE(table), &read):
         return _headers(&read)
@@ -36,10 +36,10 @@ def read_header_table(bytes table not None):
 
 
 def read_content_header(bytes payload not None):
-    """Read the payload of a content header frame: class, weight, body size, flags, properties.
+    """Parse the payload of a content header frame: class, weight, body size, flags and properties.
 
-    Raises `ValueError` only where the first twelve bytes are missing. Those are the broker's own, not a publisher's,
-    and without the body size nothing behind this frame can be read.
+    Raises `ValueError` only if the payload is shorter than 12 bytes. The broker writes those bytes, not the publisher,
+    and without the body size the following frames cannot be parsed.
     """
     cdef Content read
     cdef PyObject *values[3]
@@ -70,12 +70,12 @@ cdef inline object _span_bytes(const Span *span):
 
 
 cdef inline object _span_text(const Span *span):
-    """Of what is ASCII."""
+    """Convert an ASCII span to a string."""
     return "" if span.data == NULL else _text(span.data, span.size)
 
 
 cdef bint _scan_content(const uint8_t *data, Py_ssize_t size, Content *read) noexcept nogil:
-    """False: the reference looks closer."""
+    """Parse a content header into `read`. Return False to fall back to `_pure`."""
     cdef Py_ssize_t at = 14, index, width
     cdef uint64_t flags
     cdef Span span
@@ -101,7 +101,7 @@ cdef bint _scan_content(const uint8_t *data, Py_ssize_t size, Content *read) noe
                 return False
             at += width
         else:
-            if not _take_span(data, size, &at, 1, &span):
+            if not _read_span(data, size, &at, 1, &span):
                 return False
             if index == 8:
                 if not _is_ascii(span.data, span.size):
@@ -118,10 +118,10 @@ cdef inline uint64_t _number(const uint8_t *data, Py_ssize_t width) noexcept nog
     return number
 
 
-cdef bint _take_span(
+cdef bint _read_span(
     const uint8_t *data, Py_ssize_t size, Py_ssize_t *position, Py_ssize_t width, Span *span
 ) noexcept nogil:
-    """A value with its length in front, `width` bytes wide."""
+    """Read a value that has a length prefix of `width` bytes."""
     cdef uint64_t length
     if width > size - position[0]:
         return False
@@ -142,34 +142,34 @@ cdef inline void _clear(Table *table) noexcept nogil:
 
 
 cdef bint _walk(const uint8_t *data, Py_ssize_t size, Table *table) noexcept nogil:
-    """Take what is ours out of a table that fills `size` bytes. False: the reference looks closer."""
+    """Extract fleettrio's headers from a table of exactly `size` bytes. Return False to fall back to `_pure`."""
     cdef Py_ssize_t at = 0
     cdef Span key, value
     cdef uint8_t kind
     _clear(table)
-    if not _take_span(data, size, &at, 4, &value) or at != size:
+    if not _read_span(data, size, &at, 4, &value) or at != size:
         return False
     at = 4
     while at < size:
-        if not _take_span(data, size, &at, 1, &key) or at == size:
+        if not _read_span(data, size, &at, 1, &key) or at == size:
             return False
         kind = data[at]
         at += 1
-        if kind == 83 or kind == 120 or kind == 65 or kind == 70:  # S x A F: counted, whatever is nested in them
-            if not _take_span(data, size, &at, 4, &value):
+        if kind == 83 or kind == 120 or kind == 65 or kind == 70:  # S x A F: length-prefixed, whatever they contain
+            if not _read_span(data, size, &at, 4, &value):
                 return False
         else:
             value.data, value.size = data + at, _fixed_size(kind)
             if value.size < 0 or value.size > size - at:
                 return False
             at += value.size
-        if not _take_entry(&key, kind, &value, table):
+        if not _store_entry(&key, kind, &value, table):
             return False
     return True
 
 
 cdef inline Py_ssize_t _fixed_size(uint8_t kind) noexcept nogil:
-    """Of a field value of that type; -1: there is no such type."""
+    """Return the size of a fixed-size field type, or -1 for an unknown type."""
     if kind == 86:  # V
         return 0
     if kind == 116 or kind == 98 or kind == 66:  # t b B
@@ -185,39 +185,39 @@ cdef inline Py_ssize_t _fixed_size(uint8_t kind) noexcept nogil:
     return -1
 
 
-cdef bint _take_entry(const Span *key, uint8_t kind, const Span *value, Table *table) noexcept nogil:
-    if _named(key, b"fleet", 5):
-        return _take_ours(kind, value, &table.fleet)
-    if _named(key, b"sig", 3):
-        return _take_ours(kind, value, &table.sig)
-    if _named(key, b"proof", 5):
-        return _take_ours(kind, value, &table.proof)
-    if _named(key, b"hop", 3):
-        return _take_ours(kind, value, &table.hop)
-    if _named(key, b"fleet-id", 8):
-        return _take_hint(kind, value, &table.fleet_id, FLEET_ID_LIMIT)
-    if _named(key, b"dead", 4):
-        return _take_hint(kind, value, &table.dead, DEAD_LIMIT)
-    if _named(key, b"CC", 2) or _named(key, b"BCC", 3):
+cdef bint _store_entry(const Span *key, uint8_t kind, const Span *value, Table *table) noexcept nogil:
+    if _key_equals(key, b"fleet", 5):
+        return _store_bytes(kind, value, &table.fleet)
+    if _key_equals(key, b"sig", 3):
+        return _store_bytes(kind, value, &table.sig)
+    if _key_equals(key, b"proof", 5):
+        return _store_bytes(kind, value, &table.proof)
+    if _key_equals(key, b"hop", 3):
+        return _store_bytes(kind, value, &table.hop)
+    if _key_equals(key, b"fleet-id", 8):
+        return _store_hint(kind, value, &table.fleet_id, FLEET_ID_LIMIT)
+    if _key_equals(key, b"dead", 4):
+        return _store_hint(kind, value, &table.dead, DEAD_LIMIT)
+    if _key_equals(key, b"CC", 2) or _key_equals(key, b"BCC", 3):
         table.has_cc = True
-    elif _named(key, b"x-death", 7) and kind == 65:
+    elif _key_equals(key, b"x-death", 7) and kind == 65:
         table.deaths = value[0]
     return True
 
 
-cdef inline bint _named(const Span *key, const char *name, Py_ssize_t size) noexcept nogil:
-    return _is(key.data, key.size, name, size)
+cdef inline bint _key_equals(const Span *key, const char *name, Py_ssize_t size) noexcept nogil:
+    return _equals(key.data, key.size, name, size)
 
 
-cdef inline bint _take_ours(uint8_t kind, const Span *value, Span *place) noexcept nogil:
-    """Bytes, and once; two of them are a problem, or the first counts: the reference knows."""
+cdef inline bint _store_bytes(uint8_t kind, const Span *value, Span *place) noexcept nogil:
+    """Store a byte string header. Return False for another type or a repeated header, which `_pure` handles."""
     if place.data != NULL or not (kind == 83 or kind == 120):
         return False
     place[0] = value[0]
     return True
 
 
-cdef inline bint _take_hint(uint8_t kind, const Span *value, Span *place, Py_ssize_t limit) noexcept nogil:
+cdef inline bint _store_hint(uint8_t kind, const Span *value, Span *place, Py_ssize_t limit) noexcept nogil:
     if not (kind == 83 or kind == 120):
         return True
     if place.data != NULL:

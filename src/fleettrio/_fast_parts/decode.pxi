@@ -1,9 +1,9 @@
-# The signed header, read. See `_pure/header.py`, which says what is wrong with the others.
+# Decode the signed header. Invalid input falls back to `_pure/header.py`, which reports the error.
 
 def decode_header(bytes data not None):
-    """The fields of a header, in the order of its bytes.
+    """Decode a header and return its fields in encoded order.
 
-    Raises `MalformedEnvelope`, naming the byte, for anything that is not canonical to the last bit.
+    Raises `MalformedEnvelope` with the byte offset if the encoding is not strictly canonical.
     """
     cdef dict fields = {}
     if _read_fields(<const uint8_t *> PyBytes_AS_STRING(data), PyBytes_GET_SIZE(data), fields):
@@ -12,7 +12,7 @@ def decode_header(bytes data not None):
 
 
 cdef bint _read_fields(const uint8_t *data, Py_ssize_t size, dict fields) except -1:
-    """False: it is not canonical."""
+    """Decode a header into `fields`. Return False if it is not canonical."""
     cdef Item key, value
     cdef Py_ssize_t at = 0, start, last = 0, last_size = 0
     cdef uint64_t left
@@ -24,7 +24,7 @@ cdef bint _read_fields(const uint8_t *data, Py_ssize_t size, dict fields) except
         start = at
         if not _scan_item(data, size, &at, &key) or key.major != TEXT or key.number > MAX_KEY:
             return False
-        # Both have their sizes in front: of different ones, that decides.
+        # Encoded keys start with their length, so comparing the bytes sorts shorter keys first.
         if last_size and memcmp(data + last, data + start, min(last_size, at - start)) >= 0:
             return False
         last, last_size = start, at - start

@@ -1,40 +1,40 @@
-# The signed header, written. See `_pure/header.py`, which says what is wrong with the others, and writes long ones.
+# Encode the signed header. Invalid input and headers with many fields fall back to `_pure/header.py`.
 
 cdef enum:
-    MOST_NAMED = 64
+    MAX_ENTRIES = 64
 
-cdef struct Named:
+cdef struct MapEntry:
     Item key
     Item value
 
 
 def encode_header(fields):
-    """The canonical bytes of `fields`.
+    """Encode `fields` as a canonical header.
 
-    Raises `MalformedEnvelope`, naming the field, for anything that a header cannot hold, and for over 4 KiB.
+    Raises `MalformedEnvelope` if the result exceeds 4 KiB, or, naming the field, for an unsupported key or value.
     """
-    cdef dict held = fields if type(fields) is dict else dict(fields)
-    header = _encode(held)
-    return _pure.encode_header(held) if header is None else header
+    cdef dict mapping = fields if type(fields) is dict else dict(fields)
+    header = _encode(mapping)
+    return _pure.encode_header(mapping) if header is None else header
 
 
-cdef object _encode(dict held):
-    """None: it cannot be, or is over the bounds here."""
-    # The entries point into keys and values; no Python code runs between here and the last copy that could free one.
-    cdef Named entries[MOST_NAMED]
-    cdef Py_ssize_t count = PyDict_Size(held), position = 0, at = 0, size
+cdef object _encode(dict mapping):
+    """Encode a header, or return None if it is invalid or exceeds this implementation's limits."""
+    # The entries borrow from the keys and values. No Python code that could free them runs before the last copy.
+    cdef MapEntry entries[MAX_ENTRIES]
+    cdef Py_ssize_t count = PyDict_Size(mapping), position = 0, at = 0, size
     cdef PyObject *key = NULL
     cdef PyObject *value = NULL
     cdef uint8_t *out
-    if count > MOST_NAMED:
+    if count > MAX_ENTRIES:
         return None
     size = _head_size(count)
-    while at < count and _next(held, &position, &key, &value):
-        if not _take_named(key, value, &entries[at]):
+    while at < count and _next(mapping, &position, &key, &value):
+        if not _load_map_entry(key, value, &entries[at]):
             size = MAX_HEADER + 1
             break
         size += _item_size(&entries[at].key) + _item_size(&entries[at].value)
-        _sift_named(entries, at)
+        _sift_map_entry(entries, at)
         at += 1
     if size > MAX_HEADER:
         return None
@@ -45,11 +45,11 @@ cdef object _encode(dict held):
     return header
 
 
-cdef inline bint _next(dict held, Py_ssize_t *position, PyObject **key, PyObject **value) noexcept:
-    return PyDict_Next(held, position, key, value)
+cdef inline bint _next(dict mapping, Py_ssize_t *position, PyObject **key, PyObject **value) noexcept:
+    return PyDict_Next(mapping, position, key, value)
 
 
-cdef bint _take_named(PyObject *key, PyObject *value, Named *entry) except -1:
+cdef bint _load_map_entry(PyObject *key, PyObject *value, MapEntry *entry) except -1:
     return (
         _item_of(<object> key, &entry.key)
         and entry.key.major == TEXT
@@ -58,9 +58,9 @@ cdef bint _take_named(PyObject *key, PyObject *value, Named *entry) except -1:
     )
 
 
-cdef void _sift_named(Named *entries, Py_ssize_t at) noexcept nogil:
-    """Put the last one where it belongs: callers give the fields in much the same order."""
-    cdef Named moving = entries[at]
+cdef void _sift_map_entry(MapEntry *entries, Py_ssize_t at) noexcept nogil:
+    """Move the last entry into sorted position. Insertion sort suits callers, whose field order hardly varies."""
+    cdef MapEntry moving = entries[at]
     while at > 0 and _key_before(&moving.key, &entries[at - 1].key):
         entries[at] = entries[at - 1]
         at -= 1

@@ -1,4 +1,4 @@
-# The syntax of names and ids. See `_pure/forms.py`; all of it is ASCII, so bytes of UTF-8 are looked at.
+# Syntax checks for names and ids; see `_pure/forms.py`. Valid values are ASCII, so these work on UTF-8 bytes.
 
 cdef inline bint _is_hex(const uint8_t *data, Py_ssize_t size) noexcept nogil:
     cdef Py_ssize_t at
@@ -27,9 +27,9 @@ cdef bint _is_name(const uint8_t *data, Py_ssize_t size) noexcept nogil:
         if not (97 <= data[at] <= 122 or 48 <= data[at] <= 57 or data[at] == 45):
             return False
     return not (
-        _is(data, size, b"human", 5) or _is(data, size, b"user", 4) or _is(data, size, b"operator", 8)
-        or _is(data, size, b"system", 6) or _is(data, size, b"gateway", 7) or _is(data, size, b"all", 3)
-        or _is(data, size, b"last", 4)
+        _equals(data, size, b"human", 5) or _equals(data, size, b"user", 4) or _equals(data, size, b"operator", 8)
+        or _equals(data, size, b"system", 6) or _equals(data, size, b"gateway", 7) or _equals(data, size, b"all", 3)
+        or _equals(data, size, b"last", 4)
     )
 
 
@@ -44,7 +44,7 @@ cdef bint _is_word(const uint8_t *data, Py_ssize_t size) noexcept nogil:
 
 
 cdef Py_ssize_t _dot(const uint8_t *data, Py_ssize_t size) noexcept nogil:
-    """Where the first dot is; -1: there is none."""
+    """Return the index of the first dot, or -1."""
     cdef Py_ssize_t at
     for at in range(size):
         if data[at] == 46:
@@ -58,27 +58,27 @@ cdef bint _is_key(const uint8_t *data, Py_ssize_t size) noexcept nogil:
     cdef Py_ssize_t rest_size = size - dot - 1
     if dot < 0:
         return _is_uuid(data, size, 56) or _is_name(data, size)
-    if _is(data, dot, b"roster", 6):
+    if _equals(data, dot, b"roster", 6):
         second = _dot(rest, rest_size)
         return second >= 0 and _is_name(rest, second) and (
-            _is(rest + second + 1, rest_size - second - 1, b"_gateway", 8)
+            _equals(rest + second + 1, rest_size - second - 1, b"_gateway", 8)
             or _is_uuid(rest + second + 1, rest_size - second - 1, 56)
         )
-    if _is(data, dot, b"broadcast", 9):
-        return _is(rest, rest_size, b"all", 3) or _is_name(rest, rest_size)
-    return _is(data, dot, b"lead", 4) and _is_name(rest, rest_size)
+    if _equals(data, dot, b"broadcast", 9):
+        return _equals(rest, rest_size, b"all", 3) or _is_name(rest, rest_size)
+    return _equals(data, dot, b"lead", 4) and _is_name(rest, rest_size)
 
 
 cdef int _form_bytes(object text, const uint8_t **data, Py_ssize_t *size) except -1:
-    """What is no Unicode has no form."""
+    """Get the UTF-8 bytes of `text`. A string that cannot be encoded yields no bytes, so it fails every check."""
     if not PyUnicode_Check(text):
-        raise TypeError(f"text is needed, not {type(text).__name__}")
+        raise TypeError(f"expected str, got {type(text).__name__}")
     _utf8_of(text, data, size)
     return 0
 
 
 def is_name(value):
-    """Whether `value` may name an agent, a group, a profile or a host: the syntax holds and it is not reserved."""
+    """Return whether `value` is a valid, unreserved name for an agent, group, profile or host."""
     cdef const uint8_t *data = NULL
     cdef Py_ssize_t size = 0
     _form_bytes(value, &data, &size)
@@ -86,7 +86,7 @@ def is_name(value):
 
 
 def is_gid(value):
-    """Whether it is a UUID version 8 in lower case."""
+    """Return whether `value` is a lower-case version 8 UUID."""
     cdef const uint8_t *data = NULL
     cdef Py_ssize_t size = 0
     _form_bytes(value, &data, &size)
@@ -94,7 +94,7 @@ def is_gid(value):
 
 
 def is_msg_id(value):
-    """Whether it is a UUID version 7 in lower case."""
+    """Return whether `value` is a lower-case version 7 UUID."""
     cdef const uint8_t *data = NULL
     cdef Py_ssize_t size = 0
     _form_bytes(value, &data, &size)
@@ -102,7 +102,7 @@ def is_msg_id(value):
 
 
 def is_trace_id(value):
-    """Whether it is 32 hex digits in lower case."""
+    """Return whether `value` is 32 lower-case hex digits."""
     cdef const uint8_t *data = NULL
     cdef Py_ssize_t size = 0
     _form_bytes(value, &data, &size)
@@ -110,7 +110,7 @@ def is_trace_id(value):
 
 
 def is_word(value):
-    """Whether it is a kind's name: 1 to 24 capitals and underscores."""
+    """Return whether `value` can name a message kind: 1 to 24 capital letters and underscores."""
     cdef const uint8_t *data = NULL
     cdef Py_ssize_t size = 0
     _form_bytes(value, &data, &size)
@@ -118,7 +118,7 @@ def is_word(value):
 
 
 def is_key(value):
-    """Whether it has the form of a routing key."""
+    """Return whether `value` is a well-formed routing key."""
     cdef const uint8_t *data = NULL
     cdef Py_ssize_t size = 0
     _form_bytes(value, &data, &size)

@@ -1,4 +1,4 @@
-# Single items of canonical CBOR (RFC 8949, section 4.2.1): heads in their shortest form, values that are not nested.
+# Read and write single, non-nested items of canonical CBOR (RFC 8949, section 4.2.1).
 
 cdef enum:
     MAX_HEADER = 4096
@@ -15,13 +15,13 @@ cdef enum:
     TRUE = 0xF5
 
 cdef struct Item:
-    const uint8_t *data  # of text and bytes
-    uint64_t number      # its size, or the number itself
+    const uint8_t *data  # the content of text and bytes
+    uint64_t number  # the length of `data`, or the integer value
     uint8_t major
 
 
 cdef bint _item_of(object value, Item *item) except -1:
-    """Point `item` at what the object holds; False: a header holds nothing such."""
+    """Point `item` at the contents of `value`. Return False if a header cannot contain such a value."""
     cdef Py_ssize_t size = 0
     cdef int overflow = 0
     cdef long long small
@@ -46,10 +46,10 @@ cdef bint _item_of(object value, Item *item) except -1:
         item.number = <uint64_t> small if small >= 0 else <uint64_t> (-1 - small)
         return True
     item.major = UINT if overflow > 0 else NEGATIVE
-    return _large(value if overflow > 0 else PyNumber_Invert(value), item)
+    return _load_uint64(value if overflow > 0 else PyNumber_Invert(value), item)
 
 
-cdef bint _large(object value, Item *item) except -1:
+cdef bint _load_uint64(object value, Item *item) except -1:
     try:
         item.number = PyLong_AsUnsignedLongLong(value)
     except OverflowError:
@@ -58,7 +58,7 @@ cdef bint _large(object value, Item *item) except -1:
 
 
 cdef inline bint _scan_item(const uint8_t *data, Py_ssize_t size, Py_ssize_t *position, Item *item) noexcept nogil:
-    """One item in its shortest form; of a map the head alone."""
+    """Read one item, which must be in its shortest form. For a map, read only the head."""
     cdef Py_ssize_t at = position[0], width, end
     cdef uint64_t number
     if at >= size:

@@ -1,18 +1,18 @@
-# Whether bytes are plain canonical CBOR. See `_pure/plain.py`.
+# Check that bytes are plain canonical CBOR. See `_pure/plain.py`.
 
 cdef enum:
     LIST = 4
 
 
 def is_plain(bytes data not None, int depth):
-    """Whether `data` is one such map, and nothing in it lies more than `depth` containers deep."""
+    """Return whether `data` is exactly one plain canonical CBOR map, nested at most `depth` levels."""
     cdef const uint8_t *start = <const uint8_t *> PyBytes_AS_STRING(data)
     cdef Py_ssize_t size = PyBytes_GET_SIZE(data)
     return size > 0 and start[0] >> 5 == MAP and _end_of(start, size, 0, depth) == size
 
 
 cdef Py_ssize_t _end_of(const uint8_t *data, Py_ssize_t size, Py_ssize_t at, int depth) noexcept nogil:
-    """Where the item at `at` ends; -1 when it is none."""
+    """Return the end offset of the item at `at`, or -1 if it is invalid."""
     cdef uint64_t number = 0
     cdef uint8_t major
     if at >= size:
@@ -37,7 +37,7 @@ cdef Py_ssize_t _end_of(const uint8_t *data, Py_ssize_t size, Py_ssize_t at, int
 cdef Py_ssize_t _end_of_all(
     const uint8_t *data, Py_ssize_t size, Py_ssize_t at, int depth, uint64_t count, bint is_map
 ) noexcept nogil:
-    """Where the `count` items or entries from `at` end; -1 when they are none, or their keys are not in order."""
+    """Return the end offset of `count` list items or map entries, or -1 if any is invalid or out of order."""
     cdef Py_ssize_t key = at, key_size = 0, start
     cdef uint64_t done = 0
     while done < count:
@@ -60,7 +60,7 @@ cdef Py_ssize_t _end_of_all(
 
 
 cdef Py_ssize_t _head_of(const uint8_t *data, Py_ssize_t size, Py_ssize_t at, uint64_t *number) noexcept nogil:
-    """The number of the item at `at`; where its content begins, or -1 when that is not its shortest form."""
+    """Read an item's argument into `number`. Return the content's offset, or -1 if the head is not canonical."""
     cdef Py_ssize_t width, end
     number[0] = data[at] & 0x1F
     if number[0] < 24:

@@ -1,13 +1,13 @@
-# Many publishes into one piece of bytes. See `_pure/publishes.py`, which says what is wrong with the others.
+# Encode a batch of publishes into one buffer. Unusual or invalid messages fall back to `_pure/publishes.py`.
 
 cdef enum:
-    MOST_HEADERS = 32
+    MAX_TABLE_ENTRIES = 32
     SHORT = 255
 
 cdef struct Out:
     uint8_t *data
     Py_ssize_t size
-    Py_ssize_t room
+    Py_ssize_t capacity
 
 cdef struct Entry:
     Span key
@@ -23,73 +23,73 @@ cdef struct Publish:
     bint persistent
     uint64_t expiration_ms
     uint64_t id
-    Entry entries[MOST_HEADERS]
+    Entry entries[MAX_TABLE_ENTRIES]
     Py_ssize_t count
     Py_ssize_t table_size
 
 
 def encode_publishes(channel, frame_max, max_table, messages):
-    """The frames of all `messages` on AMQP channel `channel`, in order, and why some are left out, by their index.
+    """Encode `messages` for `channel`, in order. Return the frames and, by index, the reasons for skipped messages.
 
-    `frame_max` is what was negotiated, in bytes, 0 for no limit. Left out is what AMQP cannot carry, or what would have
-    the broker close the connection: a name over 255 bytes, a header table over `max_table` bytes or over the frame
-    size, which cannot be split, and text that is no Unicode.
+    `frame_max` is the negotiated frame size in bytes, or 0 for no limit. A message is skipped if AMQP cannot carry it
+    or it would make the broker close the connection: a name exceeds 255 bytes, the header table exceeds `max_table`
+    bytes or one frame, or a string cannot be encoded as UTF-8.
     """
-    cdef tuple held = tuple(messages)
-    cdef Py_ssize_t at, count = len(held), most_frame = frame_max, most_table = max_table
-    cdef dict left_out = {}
+    cdef tuple batch = tuple(messages)
+    cdef Py_ssize_t at, count = len(batch), frame_limit = frame_max, table_limit = max_table
+    cdef dict skipped = {}
     cdef Out out
     if not 0 <= channel < 65536:
-        raise ValueError(f"there is no AMQP channel {channel}")
+        raise ValueError(f"invalid AMQP channel number: {channel}")
     cdef uint64_t number = channel
-    out.data, out.size, out.room = NULL, 0, 0
+    out.data, out.size, out.capacity = NULL, 0, 0
     try:
         for at in range(count):
-            _put_publish(&out, number, most_frame, most_table, held, at, left_out)
-        return PyBytes_FromStringAndSize(<const char *> out.data, out.size), left_out
+            _put_publish(&out, number, frame_limit, table_limit, batch, at, skipped)
+        return PyBytes_FromStringAndSize(<const char *> out.data, out.size), skipped
     finally:
         PyMem_Free(out.data)
 
 
 cdef int _put_publish(
-    Out *out, uint64_t channel, Py_ssize_t frame_max, Py_ssize_t max_table, tuple held, Py_ssize_t at, dict left_out
+    Out *out, uint64_t channel, Py_ssize_t frame_max, Py_ssize_t max_table, tuple batch, Py_ssize_t at, dict skipped
 ) except -1:
     cdef Publish publish
-    cdef object message = held[at]
-    # What the spans of `publish` point into lives as long as these.
+    cdef object message = batch[at]
+    # These references keep alive the objects that the spans in `publish` point into.
     exchange, routing_key, content_type = message.exchange, message.routing_key, message.content_type
     headers, body = message.headers, message.body
-    cdef Py_ssize_t header_size, whole
+    cdef Py_ssize_t header_size, total_size
     if (
         PyUnicode_Check(exchange) and PyUnicode_Check(routing_key) and PyUnicode_Check(content_type)
         and PyBytes_CheckExact(body) and PyDict_CheckExact(headers)
-        and _take_short(exchange, &publish.exchange) and _take_short(routing_key, &publish.routing_key)
-        and _take_short(content_type, &publish.content_type) and _take_table(<dict> headers, &publish)
-        and publish.table_size <= max_table and _take_decimal(message.id, &publish.id)
-        and _take_decimal(message.expiration_ms, &publish.expiration_ms)
+        and _load_short(exchange, &publish.exchange) and _load_short(routing_key, &publish.routing_key)
+        and _load_short(content_type, &publish.content_type) and _load_table(<dict> headers, &publish)
+        and publish.table_size <= max_table and _load_decimal(message.id, &publish.id)
+        and _load_decimal(message.expiration_ms, &publish.expiration_ms)
     ):
         publish.body.data, publish.body.size = <const uint8_t *> PyBytes_AS_STRING(body), PyBytes_GET_SIZE(body)
         publish.mandatory, publish.persistent = bool(message.mandatory), bool(message.persistent)
         header_size = _content_size(&publish)
         if frame_max == 0 or header_size + OVERHEAD <= frame_max:
-            whole = _publish_size(&publish, header_size, frame_max)
-            _reserve(out, whole)
+            total_size = _publish_size(&publish, header_size, frame_max)
+            _reserve(out, total_size)
             _write_publish(out.data + out.size, &publish, channel, header_size, frame_max)
-            out.size += whole
+            out.size += total_size
             return 0
-    frames, why = _pure.encode_publishes(channel, frame_max, max_table, (message,))
-    if why:
-        left_out[at] = why[0]
+    frames, reason = _pure.encode_publishes(channel, frame_max, max_table, (message,))
+    if reason:
+        skipped[at] = reason[0]
     _append(out, frames)
     return 0
 
 
-cdef inline bint _take_short(object text, Span *span) noexcept:
+cdef inline bint _load_short(object text, Span *span) noexcept:
     return _utf8_of(text, &span.data, &span.size) and span.size <= SHORT
 
 
-cdef bint _take_decimal(object value, uint64_t *number) except -1:
-    """What is over 63 bits is the reference's; what is negative counts as nothing, where it may be so."""
+cdef bint _load_decimal(object value, uint64_t *number) except -1:
+    """Load a non-negative integer of at most 63 bits. Return False to leave any other value to `_pure`."""
     cdef int overflow = 0
     if not PyLong_CheckExact(value):
         return False
@@ -98,16 +98,16 @@ cdef bint _take_decimal(object value, uint64_t *number) except -1:
     return overflow == 0 and small >= 0
 
 
-cdef bint _take_table(dict headers, Publish *publish) except -1:
-    """Its entries, in order of their keys."""
+cdef bint _load_table(dict headers, Publish *publish) except -1:
+    """Load the entries of a header table, sorted by key."""
     cdef Py_ssize_t position = 0, at
     cdef PyObject *key = NULL
     cdef PyObject *value = NULL
     publish.count, publish.table_size = 0, 4
-    if PyDict_Size(headers) > MOST_HEADERS:
+    if PyDict_Size(headers) > MAX_TABLE_ENTRIES:
         return False
     while _next(headers, &position, &key, &value):
-        if not _take_header(key, value, &publish.entries[publish.count]):
+        if not _load_header(key, value, &publish.entries[publish.count]):
             return False
         at = publish.count
         publish.count += 1
@@ -116,10 +116,10 @@ cdef bint _take_table(dict headers, Publish *publish) except -1:
     return True
 
 
-cdef bint _take_header(PyObject *borrowed_key, PyObject *borrowed_value, Entry *entry) except -1:
+cdef bint _load_header(PyObject *borrowed_key, PyObject *borrowed_value, Entry *entry) except -1:
     cdef object key = <object> borrowed_key
     cdef object value = <object> borrowed_value
-    if not PyUnicode_Check(key) or not _take_short(key, &entry.key):
+    if not PyUnicode_Check(key) or not _load_short(key, &entry.key):
         return False
     if PyBytes_CheckExact(value):
         entry.kind = 120
@@ -132,7 +132,7 @@ cdef bint _take_header(PyObject *borrowed_key, PyObject *borrowed_value, Entry *
 
 
 cdef void _sift(Entry *entries, Py_ssize_t at) noexcept nogil:
-    """Put the last one where it belongs: those before it are in order."""
+    """Move the last entry into position among the sorted entries before it."""
     cdef Entry moving = entries[at]
     while at > 0 and _sorts_before(&moving.key, &entries[at - 1].key):
         entries[at] = entries[at - 1]
@@ -141,7 +141,7 @@ cdef void _sift(Entry *entries, Py_ssize_t at) noexcept nogil:
 
 
 cdef inline bint _sorts_before(const Span *one, const Span *other) noexcept nogil:
-    """By code points, which is by bytes of UTF-8."""
+    """Compare by UTF-8 bytes, which gives the same order as comparing code points."""
     cdef int order = memcmp(one.data, other.data, min(one.size, other.size))
     return order < 0 or (order == 0 and one.size < other.size)
 
@@ -155,7 +155,7 @@ cdef inline Py_ssize_t _digits(uint64_t number) noexcept nogil:
 
 
 cdef Py_ssize_t _content_size(const Publish *publish) noexcept nogil:
-    """Of the payload of the content header: properties content type, headers, delivery mode, expiration, message id."""
+    """Return the content header's payload size, with content type, headers, delivery mode, expiration and id."""
     cdef Py_ssize_t size = 14 + publish.table_size + 1 + 1 + _digits(publish.id)
     if publish.content_type.size:
         size += 1 + publish.content_type.size
@@ -175,7 +175,7 @@ cdef Py_ssize_t _publish_size(const Publish *publish, Py_ssize_t header_size, Py
 cdef void _write_publish(
     uint8_t *out, const Publish *publish, uint64_t channel, Py_ssize_t header_size, Py_ssize_t frame_max
 ) noexcept nogil:
-    """Into as many bytes as `_publish_size` said."""
+    """Write the frames of one publish. `out` must have space for `_publish_size` bytes."""
     cdef Py_ssize_t at = 0, step
     out = _begin_frame(out, 1, channel, 9 + publish.exchange.size + publish.routing_key.size)
     out = _put_number(out, 60 << 32 | 40 << 16, 6)
@@ -243,7 +243,7 @@ cdef inline uint8_t *_put_short(uint8_t *out, const Span *span) noexcept nogil:
 
 
 cdef inline uint8_t *_put_decimal(uint8_t *out, uint64_t number) noexcept nogil:
-    """As a short string."""
+    """Write `number` in decimal as an AMQP short string."""
     cdef Py_ssize_t size = _digits(number), at
     out[0] = <uint8_t> size
     for at in range(size):
@@ -253,15 +253,15 @@ cdef inline uint8_t *_put_decimal(uint8_t *out, uint64_t number) noexcept nogil:
 
 
 cdef int _reserve(Out *out, Py_ssize_t size) except -1:
-    cdef Py_ssize_t room
+    cdef Py_ssize_t capacity
     cdef uint8_t *data
-    if size <= out.room - out.size:
+    if size <= out.capacity - out.size:
         return 0
-    room = max(2 * out.room, out.size + size, <Py_ssize_t> 4096)
-    data = <uint8_t *> PyMem_Realloc(out.data, room)
+    capacity = max(2 * out.capacity, out.size + size, <Py_ssize_t> 4096)
+    data = <uint8_t *> PyMem_Realloc(out.data, capacity)
     if data == NULL:
         raise MemoryError
-    out.data, out.room = data, room
+    out.data, out.capacity = data, capacity
     return 0
 
 
@@ -273,8 +273,8 @@ cdef int _append(Out *out, bytes frames) except -1:
 
 
 def table_size(table):
-    """Bytes of `table` on the wire: its length, then each key (short string), type, length and value."""
+    """Return the encoded size of `table`: its length prefix, then each key, type, value length and value."""
     cdef Publish publish
-    if PyDict_CheckExact(table) and _take_table(<dict> table, &publish):
+    if PyDict_CheckExact(table) and _load_table(<dict> table, &publish):
         return publish.table_size
     return _pure.table_size(table)

@@ -1,8 +1,8 @@
-# What was seen. See `_pure/seen.py`.
+# A bounded set of recently seen ids. See `_pure/seen.py`.
 #
-# A ring has the ids in order of age; a table with open addressing and linear probing has their places in it, beside 32
-# bits of their hashes. Both are as large from the start as they will ever be, and the system gives the memory when it
-# is touched: nothing is ever moved or grown, and to forget one costs as much as to remember one. 28 to 40 bytes an id.
+# A ring buffer holds the ids in insertion order. A hash table with open addressing and linear probing holds each id's
+# ring index and 32 bits of its hash. Both are allocated at full size, and the OS commits pages on first use. Nothing is
+# ever resized, and eviction costs the same as insertion. Each id takes 28 to 40 bytes.
 
 cdef extern from "sys/mman.h" nogil:
     void *mmap(void *where, size_t size, int protection, int flags, int file, long offset)
@@ -19,22 +19,22 @@ cdef extern from *:
     #define FLEETTRIO_HUGE(where, size) ((void) 0)
     #endif
     #ifdef __GNUC__
-    #define FLEETTRIO_SOON(where) __builtin_prefetch(where, 1)
+    #define FLEETTRIO_PREFETCH(where) __builtin_prefetch(where, 1)
     #else
-    #define FLEETTRIO_SOON(where) ((void) 0)
+    #define FLEETTRIO_PREFETCH(where) ((void) 0)
     #endif
     """
     void FLEETTRIO_HUGE(void *where, size_t size) noexcept nogil
-    void FLEETTRIO_SOON(const void *where) noexcept nogil
+    void FLEETTRIO_PREFETCH(const void *where) noexcept nogil
 
 cdef enum:
     ID_SIZE = 16
-    AHEAD = 32         # ids that are looked up together
-    HUGE = 2097152     # bytes from which a table is worth large pages: each id is in another one
+    CHUNK = 32  # ids that are prefetched together
+    HUGE = 2097152  # use huge pages from this size in bytes, since each lookup touches a different page
 
 
 cdef class SeenSet:
-    """Bounded set of ids of 16 bytes: it remembers the last `capacity` that were new, and forgets the oldest first."""
+    """A set of at most `capacity` 16-byte ids that evicts the oldest id first."""
 
     cdef readonly Py_ssize_t capacity
     cdef Py_ssize_t count
@@ -42,13 +42,13 @@ cdef class SeenSet:
     cdef uint64_t mask
     cdef uint64_t secret[2]
     cdef uint8_t *ring
-    cdef uint64_t *table  # hash, then 1 + place in the ring; 0: empty
+    cdef uint64_t *table  # high half: hash; low half: ring index + 1; 0 if empty
 
     def __cinit__(self, Py_ssize_t capacity):
         cdef uint64_t slots = 4
         cdef bytes secret = os.urandom(16)
         if not 1 <= capacity <= 1 << 28:
-            raise ValueError("a SeenSet holds at least one id, and at most 2**28")
+            raise ValueError("capacity must be between 1 and 2**28")
         while slots < <uint64_t> capacity + <uint64_t> capacity // 2:
             slots *= 2
         self.capacity = capacity
@@ -66,20 +66,20 @@ cdef class SeenSet:
         _unmap(self.table, (self.mask + 1) * sizeof(uint64_t))
 
     def add(self, bytes key not None):
-        """Remember `key`; False when it was known (it does not become younger by that)."""
+        """Add `key` and return whether it was new. Adding a key again does not delay its eviction."""
         if PyBytes_GET_SIZE(key) != ID_SIZE:
-            raise ValueError("an id has 16 bytes")
+            raise ValueError("an id must be 16 bytes")
         return _add(self, <const uint8_t *> PyBytes_AS_STRING(key), _hash_id(self, PyBytes_AS_STRING(key)))
 
     def add_many(self, keys):
-        """`add` each, in order."""
-        cdef tuple held = tuple(keys)
-        cdef Py_ssize_t at = 0, count = len(held)
-        cdef list news = []
+        """Add each key in order and return whether each was new."""
+        cdef tuple batch = tuple(keys)
+        cdef Py_ssize_t at = 0, count = len(batch)
+        cdef list results = []
         while at < count:
-            _look_ahead(self, held, at, min(count - at, <Py_ssize_t> AHEAD), news)
-            at += AHEAD
-        return news
+            _add_chunk(self, batch, at, min(count - at, <Py_ssize_t> CHUNK), results)
+            at += CHUNK
+        return results
 
     def __contains__(self, key):
         if not PyBytes_Check(key) or PyBytes_GET_SIZE(key) != ID_SIZE:
@@ -92,7 +92,7 @@ cdef class SeenSet:
 
 
 cdef void *_map(size_t size) except NULL:
-    """Memory that is all zeros, and that is none, where it is much, before it is touched."""
+    """Allocate zeroed memory. Large blocks are mapped, so they use no physical memory until touched."""
     cdef void *where
     if size < HUGE:
         where = calloc(size, 1)
@@ -113,30 +113,30 @@ cdef void _unmap(void *where, size_t size) noexcept:
         free(where)
 
 
-cdef int _look_ahead(SeenSet self, tuple keys, Py_ssize_t first, Py_ssize_t count, list news) except -1:
-    """Add some, whose slots are fetched from memory all at once."""
-    cdef const uint8_t *data[AHEAD]
-    cdef uint32_t hashes[AHEAD]
+cdef int _add_chunk(SeenSet self, tuple keys, Py_ssize_t first, Py_ssize_t count, list results) except -1:
+    """Add `count` keys, prefetching all their table slots first."""
+    cdef const uint8_t *data[CHUNK]
+    cdef uint32_t hashes[CHUNK]
     cdef Py_ssize_t at
     for at in range(count):
-        if not _take_id(keys, first + at, &data[at]):
-            count = at  # those before it are added, as by `add`
+        if not _load_id(keys, first + at, &data[at]):
+            count = at  # still add the keys before the invalid one, as repeated calls to `add` would
             break
         hashes[at] = _hash_id(self, data[at])
-        FLEETTRIO_SOON(&self.table[hashes[at] & self.mask])
+        FLEETTRIO_PREFETCH(&self.table[hashes[at] & self.mask])
     for at in range(count):
-        _put_news(news, _add(self, data[at], hashes[at]))
-    if first + count < len(keys) and count < AHEAD:
-        raise ValueError("an id has 16 bytes")
+        _append_is_new(results, _add(self, data[at], hashes[at]))
+    if first + count < len(keys) and count < CHUNK:
+        raise ValueError("an id must be 16 bytes")
     return 0
 
 
-cdef inline int _put_news(list news, bint is_new) except -1:
-    news.append(is_new)
+cdef inline int _append_is_new(list results, bint is_new) except -1:
+    results.append(is_new)
     return 0
 
 
-cdef inline bint _take_id(tuple keys, Py_ssize_t at, const uint8_t **data) except -1:
+cdef inline bint _load_id(tuple keys, Py_ssize_t at, const uint8_t **data) except -1:
     cdef bytes key = <bytes?> keys[at]
     data[0] = <const uint8_t *> PyBytes_AS_STRING(key)
     return PyBytes_GET_SIZE(key) == ID_SIZE
@@ -157,7 +157,7 @@ cdef inline const uint8_t *_id_of(SeenSet self, uint64_t entry) noexcept nogil:
 
 
 cdef inline uint64_t _find_slot(SeenSet self, const uint8_t *key, uint32_t hashed) noexcept nogil:
-    """Where it is in the table, or the empty slot where it would be."""
+    """Return the slot that holds `key`, or the empty slot where it belongs."""
     cdef uint64_t slot = hashed & self.mask
     while self.table[slot]:
         if self.table[slot] >> 32 == hashed and memcmp(_id_of(self, self.table[slot]), key, ID_SIZE) == 0:
@@ -177,15 +177,15 @@ cdef bint _add(SeenSet self, const uint8_t *key, uint32_t hashed) noexcept nogil
     else:
         place = self.oldest
         self.oldest = place + 1 if place + 1 < self.capacity else 0
-        _forget(self, self.ring + ID_SIZE * place)
+        _evict(self, self.ring + ID_SIZE * place)
         slot = _find_slot(self, key, hashed)
     memcpy(self.ring + ID_SIZE * place, key, ID_SIZE)
     self.table[slot] = <uint64_t> hashed << 32 | <uint64_t> (place + 1)
     return True
 
 
-cdef void _forget(SeenSet self, const uint8_t *key) noexcept nogil:
-    """Empty its slot, and move those behind it up that would not be found any more (Knuth, 6.4, algorithm R)."""
+cdef void _evict(SeenSet self, const uint8_t *key) noexcept nogil:
+    """Remove `key` and shift back the entries that would become unreachable (Knuth, 6.4, algorithm R)."""
     cdef uint64_t hole = _find_slot(self, key, _hash_id(self, key)), slot = hole, home
     while True:
         slot = (slot + 1) & self.mask

@@ -1,4 +1,4 @@
-# Signatures, verified without the GIL, many of them on several cores. See `_pure/trees.py`.
+# Verify signatures without the GIL, using several cores for large batches. See `_pure/trees.py`.
 
 cdef extern from "pthread.h" nogil:
     ctypedef struct pthread_t:
@@ -7,15 +7,15 @@ cdef extern from "pthread.h" nogil:
     int pthread_join(pthread_t thread, void **result)
 
 cdef enum:
-    MOST_THREADS = 16
-    LEAST_SHARE = 8  # signatures that are worth a thread: it costs as much as one of them
+    MAX_THREADS = 16
+    MIN_PER_THREAD = 8  # starting a thread costs about as much as verifying one signature
 
 cdef struct Check:
     const uint8_t *key
     const uint8_t *signature
     const uint8_t *message
     unsigned long long size
-    bint whole  # key and signature have their lengths
+    bint lengths_ok  # the key is 32 bytes and the signature 64
     bint good
 
 cdef struct Share:
@@ -26,28 +26,28 @@ cdef Py_ssize_t cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaf
 
 
 def verify_many(items):
-    """Whether each `(public key, signature, message)` holds, by libsodium; a wrong length is False, not an error."""
-    cdef tuple held = tuple(items)
-    cdef Py_ssize_t count = len(held), at
-    cdef list verdicts = []
+    """Verify each `(public key, signature, message)` with libsodium. A wrong length gives False, not an error."""
+    cdef tuple batch = tuple(items)
+    cdef Py_ssize_t count = len(batch), at
+    cdef list results = []
     cdef Check *checks = <Check *> PyMem_Malloc((count + 1) * sizeof(Check))
     if checks == NULL:
         raise MemoryError
     try:
         for at in range(count):
-            _take_check(&checks[at], held, at)
+            _load_check(&checks[at], batch, at)
         with nogil:
             _verify_all(checks, count)
         for at in range(count):
-            _put_verdict(&checks[at], verdicts)
-        return verdicts
+            _append_result(&checks[at], results)
+        return results
     finally:
         PyMem_Free(checks)
 
 
-cdef int _take_check(Check *check, tuple held, Py_ssize_t at) except -1:
-    """A tuple of bytes and nothing else: only those stay as they are while the GIL is given away."""
-    cdef tuple item = <tuple?> held[at]
+cdef int _load_check(Check *check, tuple batch, Py_ssize_t at) except -1:
+    """Load one item. It must be a tuple of bytes, which cannot change while the GIL is released."""
+    cdef tuple item = <tuple?> batch[at]
     key, signature, message = item
     if not (PyBytes_Check(key) and PyBytes_Check(signature) and PyBytes_Check(message)):
         raise TypeError("key, signature and message must be bytes")
@@ -55,21 +55,21 @@ cdef int _take_check(Check *check, tuple held, Py_ssize_t at) except -1:
     check.signature = <const uint8_t *> PyBytes_AS_STRING(signature)
     check.message = <const uint8_t *> PyBytes_AS_STRING(message)
     check.size = <unsigned long long> PyBytes_GET_SIZE(message)
-    check.whole = PyBytes_GET_SIZE(key) == 32 and PyBytes_GET_SIZE(signature) == 64
+    check.lengths_ok = PyBytes_GET_SIZE(key) == 32 and PyBytes_GET_SIZE(signature) == 64
     check.good = False
     return 0
 
 
-cdef int _put_verdict(const Check *check, list verdicts) except -1:
-    verdicts.append(check.good)
+cdef int _append_result(const Check *check, list results) except -1:
+    results.append(check.good)
     return 0
 
 
 cdef void _verify_all(Check *checks, Py_ssize_t count) noexcept nogil:
-    """In shares of one size, the first here, the others in threads that end before this does."""
-    cdef pthread_t threads[MOST_THREADS]
-    cdef Share shares[MOST_THREADS]
-    cdef Py_ssize_t wanted = min(cores, <Py_ssize_t> MOST_THREADS, count // LEAST_SHARE), started = 1, at, first
+    """Split the checks evenly between this thread and new threads, and join those before returning."""
+    cdef pthread_t threads[MAX_THREADS]
+    cdef Share shares[MAX_THREADS]
+    cdef Py_ssize_t wanted = min(cores, <Py_ssize_t> MAX_THREADS, count // MIN_PER_THREAD), started = 1, at, first
     if wanted < 2:
         _verify_share(checks, count)
         return
@@ -97,7 +97,7 @@ cdef void *_run_share(void *argument) noexcept nogil:
 cdef void _verify_share(Check *checks, Py_ssize_t count) noexcept nogil:
     cdef Py_ssize_t at
     for at in range(count):
-        if checks[at].whole:
+        if checks[at].lengths_ok:
             checks[at].good = sodium_verify(
                 checks[at].signature, checks[at].message, checks[at].size, checks[at].key
             ) == 0

@@ -1,4 +1,4 @@
-# libsodium's functions, out of the library file that PyNaCl ships; a system's own is another one, or none.
+# Load libsodium's functions from the library bundled with PyNaCl. The system's copy may differ or be missing.
 
 cdef extern from "dlfcn.h" nogil:
     void *dlopen(const char *path, int flags)
@@ -29,7 +29,7 @@ cdef enum:
 cdef void *_find(void *library, const char *name) except NULL:
     cdef void *found = dlsym(library, name)
     if found == NULL:
-        raise ImportError(f"the library of PyNaCl has no {name.decode()}")
+        raise ImportError(f"PyNaCl's library does not export {name.decode()}")
     return found
 
 
@@ -38,7 +38,7 @@ cdef int _open_sodium() except -1:
     cdef bytes path = os.fsencode(nacl._sodium.__file__)
     cdef void *library = dlopen(path, RTLD_NOW)
     if library == NULL:
-        raise ImportError(f"the library of PyNaCl cannot be opened: {nacl._sodium.__file__}")
+        raise ImportError(f"cannot open PyNaCl's library: {nacl._sodium.__file__}")
     sodium_verify = <verify_function> _find(library, b"crypto_sign_ed25519_verify_detached")
     sodium_hash = <hash_function> _find(library, b"crypto_generichash_blake2b")
     sodium_hash_init = <hash_init_function> _find(library, b"crypto_generichash_blake2b_init")

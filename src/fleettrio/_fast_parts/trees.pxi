@@ -1,4 +1,4 @@
-# Leaves, trees and proofs. See `_pure/trees.py`.
+# Merkle leaves, trees and proofs. See `_pure/trees.py`.
 
 cdef enum:
     MAX_BATCH = 256
@@ -14,28 +14,28 @@ cdef struct Message:
     Py_ssize_t proof_size
     uint8_t leaf[32]
     uint8_t root[32]
-    Py_ssize_t count  # messages under the signature; 0: the proof has not the shape of one
+    Py_ssize_t count  # size of the signed batch; 0 if the proof is malformed
 
 
-cdef struct Way:
-    # From a leaf up to a root, by a proof that was one.
+cdef struct Path:
+    # The nodes from leaf to root for the most recent well-formed proof.
     Py_ssize_t index
-    Py_ssize_t count  # 0: no way was gone yet
+    Py_ssize_t count  # 0 if no path is cached
     uint8_t nodes[32 * (MAX_LEVELS + 1)]
-    Py_ssize_t at[MAX_LEVELS + 1]  # where in the proof the siblings above each level begin
+    Py_ssize_t at[MAX_LEVELS + 1]  # for each level, the offset in the proof of its remaining siblings
     const uint8_t *proof
     Py_ssize_t size
 
 
-cdef void _measure_each(Message *messages, Py_ssize_t count) noexcept nogil:
-    """Their leaves, and where their proofs lead from there. Neighbours in a batch meet soon, and go on together."""
+cdef void _hash_each(Message *messages, Py_ssize_t count) noexcept nogil:
+    """Compute each message's leaf and root. Adjacent messages of a batch share most of their path, which is reused."""
     cdef Py_ssize_t at
-    cdef Way way
-    way.count = 0
+    cdef Path path
+    path.count = 0
     for at in range(count):
         _hash_leaf(&messages[at])
         memcpy(messages[at].root, messages[at].leaf, 32)
-        messages[at].count = _climb(messages[at].root, messages[at].proof, messages[at].proof_size, &way)
+        messages[at].count = _climb(messages[at].root, messages[at].proof, messages[at].proof_size, &path)
 
 
 cdef void _hash_leaf(Message *message) noexcept nogil:
@@ -53,7 +53,7 @@ cdef void _hash_leaf(Message *message) noexcept nogil:
     sodium_hash_final(state, message.leaf, 32)
 
 
-cdef int _take_parts(Message *message, bytes header, bytes body) except -1:
+cdef int _load_parts(Message *message, bytes header, bytes body) except -1:
     if header is None or body is None:
         raise TypeError("header and body must be bytes")
     message.header = <const uint8_t *> PyBytes_AS_STRING(header)
@@ -68,10 +68,10 @@ cdef int _take_parts(Message *message, bytes header, bytes body) except -1:
 
 
 def leaf_of(bytes header not None, bytes body not None):
-    """BLAKE2b-256 over the exact bytes of header and body (32 bytes)."""
+    """Return a message's 32-byte leaf: the BLAKE2b-256 hash of its exact header and body bytes."""
     cdef Message message
-    _take_parts(&message, header, body)
-    if message.header_size + message.body_size > KEPT_GIL:
+    _load_parts(&message, header, body)
+    if message.header_size + message.body_size > RELEASE_GIL_ABOVE:
         with nogil:
             _hash_leaf(&message)
     else:
@@ -80,50 +80,50 @@ def leaf_of(bytes header not None, bytes body not None):
 
 
 def leaves_of(messages):
-    """`leaf_of` each `(header, body)`."""
+    """Return the leaf of each `(header, body)` pair."""
     cdef list leaves = []
-    _measure_all(tuple(messages), leaves, 2)
+    _hash_all(tuple(messages), leaves, 2)
     return leaves
 
 
 def roots_of(messages):
-    """For each `(header, body, proof)` its leaf, the root and the size of its batch; or its leaf and what is wrong.
+    """Apply `leaf_of` and `root_of` to each `(header, body, proof)`.
 
-    As `leaf_of` and `root_of` say it.
+    Each result is `(leaf, root, batch size)`, or `(leaf, error message)` if the proof is malformed.
     """
     cdef list found = []
-    _measure_all(tuple(messages), found, 3)
+    _hash_all(tuple(messages), found, 3)
     return found
 
 
-cdef int _measure_all(tuple held, list found, Py_ssize_t parts) except -1:
-    cdef Py_ssize_t count = len(held), at, size = 0
+cdef int _hash_all(tuple batch, list found, Py_ssize_t parts) except -1:
+    cdef Py_ssize_t count = len(batch), at, size = 0
     cdef Message *messages = <Message *> PyMem_Malloc((count + 1) * sizeof(Message))
     if messages == NULL:
         raise MemoryError
     try:
         for at in range(count):
-            _take_message(&messages[at], held, at, parts)
+            _load_message(&messages[at], batch, at, parts)
             size += messages[at].header_size + messages[at].body_size + messages[at].proof_size
-        if size > KEPT_GIL:
+        if size > RELEASE_GIL_ABOVE:
             with nogil:
-                _measure_each(messages, count)
+                _hash_each(messages, count)
         else:
-            _measure_each(messages, count)
+            _hash_each(messages, count)
         for at in range(count):
-            _put_measured(&messages[at], held, at, parts, found)
+            _append_hashes(&messages[at], batch, at, parts, found)
     finally:
         PyMem_Free(messages)
     return 0
 
 
-cdef int _take_message(Message *message, tuple held, Py_ssize_t at, Py_ssize_t parts) except -1:
-    """A tuple of bytes and nothing else: only those stay as they are while the GIL is given away."""
-    cdef tuple item = <tuple?> held[at]
+cdef int _load_message(Message *message, tuple batch, Py_ssize_t at, Py_ssize_t parts) except -1:
+    """Load one message. It must be a tuple of bytes, which cannot change while the GIL is released."""
+    cdef tuple item = <tuple?> batch[at]
     cdef bytes proof
     if len(item) != parts:
-        raise ValueError(f"a message has {parts} parts here, not {len(item)}")
-    _take_parts(message, <bytes?> item[0], <bytes?> item[1])
+        raise ValueError(f"a message must have {parts} parts, not {len(item)}")
+    _load_parts(message, <bytes?> item[0], <bytes?> item[1])
     if parts == 3:
         proof = <bytes?> item[2]
         message.proof = <const uint8_t *> PyBytes_AS_STRING(proof)
@@ -131,12 +131,12 @@ cdef int _take_message(Message *message, tuple held, Py_ssize_t at, Py_ssize_t p
     return 0
 
 
-cdef int _put_measured(Message *message, tuple held, Py_ssize_t at, Py_ssize_t parts, list found) except -1:
+cdef int _append_hashes(Message *message, tuple batch, Py_ssize_t at, Py_ssize_t parts, list found) except -1:
     leaf = PyBytes_FromStringAndSize(<const char *> message.leaf, 32)
     if parts == 2:
         found.append(leaf)
     elif message.count == 0:
-        found.extend(_pure.roots_of((held[at],)))
+        found.extend(_pure.roots_of((batch[at],)))
     elif message.count == 1:
         found.append((leaf, leaf, 1))
     else:
@@ -159,25 +159,25 @@ cdef struct Tree:
 
 
 def merkle(leaves):
-    """Root over 1 to 256 leaves and a proof for each; the proof of a lone leaf is empty.
+    """Return the Merkle root of 1 to 256 leaves and a proof for each. The proof of a single leaf is empty.
 
-    An odd node is promoted unchanged. Raises `ValueError` for another number of leaves, or another length of one.
+    An unpaired node is promoted unchanged. Raises `ValueError` for an invalid number of leaves or leaf size.
     """
-    cdef tuple held = tuple(leaves)
-    cdef Py_ssize_t count = len(held), at
+    cdef tuple batch = tuple(leaves)
+    cdef Py_ssize_t count = len(batch), at
     cdef list proofs = []
     cdef Tree *tree
     if not 1 <= count <= MAX_BATCH:
-        raise ValueError(f"a batch has 1 to 256 leaves, not {count}")
+        raise ValueError(f"a batch must have 1 to 256 leaves, not {count}")
     tree = <Tree *> PyMem_Malloc(sizeof(Tree))
     if tree == NULL:
         raise MemoryError
     try:
         for at in range(count):
-            _take_leaf(tree, held, at)
+            _load_leaf(tree, batch, at)
         if count == 1:
-            return held[0], [b""]
-        _grow(tree, count)
+            return batch[0], [b""]
+        _build_tree(tree, count)
         for at in range(count):
             _put_proof(tree, proofs, at)
         return PyBytes_FromStringAndSize(<const char *> tree.level, 32), proofs
@@ -185,10 +185,10 @@ def merkle(leaves):
         PyMem_Free(tree)
 
 
-cdef int _take_leaf(Tree *tree, tuple held, Py_ssize_t at) except -1:
-    cdef bytes leaf = held[at]
+cdef int _load_leaf(Tree *tree, tuple batch, Py_ssize_t at) except -1:
+    cdef bytes leaf = batch[at]
     if leaf is None or PyBytes_GET_SIZE(leaf) != 32:
-        raise ValueError("a leaf has 32 bytes")
+        raise ValueError("a leaf must be 32 bytes")
     memcpy(tree.level + 32 * at, PyBytes_AS_STRING(leaf), 32)
     return 0
 
@@ -198,8 +198,8 @@ cdef int _put_proof(Tree *tree, list proofs, Py_ssize_t at) except -1:
     return 0
 
 
-cdef void _grow(Tree *tree, Py_ssize_t count) noexcept nogil:
-    """From the leaves in `level` to the root in its first 32 bytes; the proofs take their siblings on the way up."""
+cdef void _build_tree(Tree *tree, Py_ssize_t count) noexcept nogil:
+    """Reduce the leaves in `level` to the root, in its first 32 bytes, appending siblings to each proof."""
     cdef Py_ssize_t at, sibling, width = count
     cdef int depth = 0
     cdef uint8_t *proof
@@ -225,26 +225,26 @@ cdef void _grow(Tree *tree, Py_ssize_t count) noexcept nogil:
 
 
 def root_of(bytes leaf not None, bytes proof not None):
-    """Root that `proof` leads to from `leaf`, and the number of messages in its batch.
+    """Return the root computed from `leaf` and `proof`, and the number of messages in the batch.
 
-    Raises `MalformedEnvelope` when the proof has another shape than a tree of that size gives.
+    Raises `MalformedEnvelope` if the shape of the proof does not match a tree of that size.
     """
     cdef uint8_t node[32]
     cdef Py_ssize_t count
-    cdef Way way
-    way.count = 0
+    cdef Path path
+    path.count = 0
     if PyBytes_GET_SIZE(leaf) == 32:
         memcpy(node, PyBytes_AS_STRING(leaf), 32)
-        count = _climb(node, <const uint8_t *> PyBytes_AS_STRING(proof), PyBytes_GET_SIZE(proof), &way)
+        count = _climb(node, <const uint8_t *> PyBytes_AS_STRING(proof), PyBytes_GET_SIZE(proof), &path)
         if count:
             return PyBytes_FromStringAndSize(<const char *> node, 32), count
     return _pure.root_of(leaf, proof)
 
 
-cdef Py_ssize_t _climb(uint8_t *node, const uint8_t *proof, Py_ssize_t size, Way *way) noexcept nogil:
-    """From a leaf to its root, both in `node`; the size of its batch, or 0 for a proof that is none.
+cdef Py_ssize_t _climb(uint8_t *node, const uint8_t *proof, Py_ssize_t size, Path *path) noexcept nogil:
+    """Replace the leaf in `node` with its root. Return the batch size, or 0 if the proof is malformed.
 
-    Where it comes to a node that was passed on the way gone before, with the same siblings above, the rest is known.
+    Hashing stops early at a node of the cached path that has the same remaining siblings, since the root is then known.
     """
     cdef Py_ssize_t index, place, count, width, at = 4
     cdef int level = 0, top
@@ -255,17 +255,17 @@ cdef Py_ssize_t _climb(uint8_t *node, const uint8_t *proof, Py_ssize_t size, Way
     index, count = <Py_ssize_t> proof[0] << 8 | proof[1], <Py_ssize_t> proof[2] << 8 | proof[3]
     if count < 2 or count > MAX_BATCH or index >= count:
         return 0
-    if way.count != count:
-        way.count = 0
+    if path.count != count:
+        path.count = 0
     width, place = count, index
     while width > 1:
-        if way.count and way.index >> level == place and _meets(way, level, node, proof + at, size - at):
+        if path.count and path.index >> level == place and _joins_path(path, level, node, proof + at, size - at):
             break
-        memcpy(way.nodes + 32 * level, node, 32)
-        way.at[level] = at
+        memcpy(path.nodes + 32 * level, node, 32)
+        path.at[level] = at
         if (place ^ 1) < width:
             if size - at < 32:
-                way.count = 0
+                path.count = 0
                 return 0
             if place & 1:
                 _node(node, proof + at, node)
@@ -278,13 +278,13 @@ cdef Py_ssize_t _climb(uint8_t *node, const uint8_t *proof, Py_ssize_t size, Way
     top = _levels(count)
     if width == 1:
         if at != size:
-            way.count = 0
+            path.count = 0
             return 0
-        memcpy(way.nodes + 32 * top, node, 32)
+        memcpy(path.nodes + 32 * top, node, 32)
     else:
-        _follow(way, level, top, at)
-        memcpy(node, way.nodes + 32 * top, 32)
-    way.index, way.count, way.proof, way.size = index, count, proof, size
+        _shift_offsets(path, level, top, at)
+        memcpy(node, path.nodes + 32 * top, 32)
+    path.index, path.count, path.proof, path.size = index, count, proof, size
     return count
 
 
@@ -296,19 +296,19 @@ cdef inline int _levels(Py_ssize_t width) noexcept nogil:
     return levels
 
 
-cdef inline bint _meets(
-    const Way *way, int level, const uint8_t *node, const uint8_t *rest, Py_ssize_t size
+cdef inline bint _joins_path(
+    const Path *path, int level, const uint8_t *node, const uint8_t *rest, Py_ssize_t size
 ) noexcept nogil:
     return (
-        way.size - way.at[level] == size
-        and memcmp(way.nodes + 32 * level, node, 32) == 0
-        and memcmp(way.proof + way.at[level], rest, size) == 0
+        path.size - path.at[level] == size
+        and memcmp(path.nodes + 32 * level, node, 32) == 0
+        and memcmp(path.proof + path.at[level], rest, size) == 0
     )
 
 
-cdef inline void _follow(Way *way, int level, int top, Py_ssize_t at) noexcept nogil:
-    """What is above was gone with another proof, in which it began elsewhere."""
-    cdef Py_ssize_t moved = at - way.at[level]
+cdef inline void _shift_offsets(Path *path, int level, int top, Py_ssize_t at) noexcept nogil:
+    """Adjust the cached offsets from `level` upwards, which referred to the previous proof, to the new proof."""
+    cdef Py_ssize_t moved = at - path.at[level]
     while level < top:
-        way.at[level] += moved
+        path.at[level] += moved
         level += 1

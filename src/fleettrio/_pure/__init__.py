@@ -1,13 +1,14 @@
-"""Reference implementation of the hot path; `_fast` is its compiled twin: same names, results, errors and texts.
+"""The pure-Python reference implementation of the hot path: CBOR headers, Merkle signatures and AMQP framing.
 
-Rules (`docs/wire.md`):
+The compiled `fleettrio._fast` has the same names, results, exceptions and error messages. Change this package first,
+and `_fast` in the same commit.
 
-1. A header has one form; what is decoded encodes to the same bytes.
-2. One signature covers a tree of up to 256 leaves; a proof leads from leaf to root.
-3. What a peer can cause is `MalformedEnvelope`, `False` for a signature, a `problem` of one message or `Broken` for a
-   connection; what only we can cause is `ValueError`.
+Invariants (see `docs/wire.md`):
 
-Change this one first, and `_fast` in the same commit.
+1. A header has exactly one encoding, so decoding and re-encoding it gives the same bytes.
+2. One signature covers a Merkle tree of up to 256 leaves. A proof links a leaf to the root.
+3. Bad input from a peer results in `MalformedEnvelope`, `False` for a signature, a `problem` on one message, or
+   `Broken` for a connection. Programming errors raise `ValueError`.
 """
 
 from __future__ import annotations

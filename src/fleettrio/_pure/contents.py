@@ -1,30 +1,30 @@
-"""Reading the content header of a message: its size, and of its properties the table of ours.
+"""Parse an AMQP content header for its body size and fleettrio's entries in the header table.
 
-Reading never raises and never recurses: any account that may write one exchange can put any bytes into a content
-header, and a reader that fails on them takes the whole connection with it, again after every reconnect. So what is ours
-is taken, everything else is skipped by its length, and what cannot be walked is a `problem` of that one message.
+The parser never recurses, and never raises on a publisher's data. Any account that can write to an exchange can put
+arbitrary bytes in a content header, and a failing parser would close the connection after every reconnect. So unknown
+entries are skipped by their length, and a parse error is recorded as the `problem` of that one message.
 """
 
 from __future__ import annotations
 
 import msgspec
 
-from fleettrio._pure.tables import Cut, take, take_counted, take_value
+from fleettrio._pure.tables import DecodeError, take, take_counted, take_value
 
 __all__ = ("ContentHeader", "RawHeaders", "read_content_header", "read_header_table")
 
 _BYTES = frozenset(b"Sx")
 _ARRAY = ord("A")
-_OURS = {b"fleet": "fleet", b"sig": "sig", b"proof": "proof", b"hop": "hop"}
-_ONCE = frozenset({b"fleet", b"sig", b"proof"})
+_ENVELOPE_HEADERS = {b"fleet": "fleet", b"sig": "sig", b"proof": "proof", b"hop": "hop"}
+_UNIQUE_HEADERS = frozenset({b"fleet", b"sig", b"proof"})
 _FLEET_ID_LIMIT = 63
 _DEAD_LIMIT = 400
 
 
 class RawHeaders(msgspec.Struct, frozen=True, gc=False):
-    """What the poison-proof reader took from a header table; everything else was skipped by length.
+    """The entries of an AMQP header table that fleettrio uses.
 
-    `problem` says why the table could not be walked to its end (empty when it could).
+    `problem` describes why the table is invalid, and is empty otherwise.
     """
 
     fleet: bytes | None = None
@@ -32,43 +32,43 @@ class RawHeaders(msgspec.Struct, frozen=True, gc=False):
     proof: bytes | None = None
     hop: bytes | None = None
     fleet_id: str = ""
-    """The unsigned hint, for the wording of `wrong-fleet` alone."""
+    """An unsigned hint, used only to explain a refusal as `wrong-fleet`."""
     dead: str = ""
-    """What the reporter noted when it set a dead letter aside: reason, queue, wall ms, its host. A hint."""
+    """An unsigned note from the host that reported this dead letter: reason, queue, wall-clock ms and host."""
     has_cc: bool = False
     problem: str = ""
     x_death: bytes = b""
-    """What the broker notes when it dead-letters a message, unread; or what a publisher put there."""
+    """The unparsed `x-death` header. The broker writes it when dead-lettering, but a publisher can also set it."""
 
 
 class ContentHeader(msgspec.Struct, frozen=True):
-    """What is taken from the content header of a delivery or a return."""
+    """The parsed content header of a delivery or a return."""
 
     body_size: int
     message_id: str
-    """Set by the AMQP client library of the publisher; matches a return to its publish, proves nothing."""
+    """Set by the publisher's AMQP client to match a return to its publish. It is not authenticated."""
     headers: RawHeaders
 
 
 def read_header_table(table: bytes) -> RawHeaders:
-    """Read an AMQP field table, its four bytes of length first. Never raises; see `RawHeaders.problem`."""
-    taken: dict[bytes, bytes] = {}
+    """Parse an AMQP field table, including its 4-byte length prefix. Never raises; see `RawHeaders.problem`."""
+    values: dict[bytes, bytes] = {}
     fleet_id, dead, has_cc, problem, x_death = "", "", False, "", b""
     try:
         payload, end = take_counted(table, 0, 4)
         if end != len(table):
-            raise Cut(f"{len(table) - end} bytes behind its end")
+            raise DecodeError(f"{len(table) - end} trailing bytes")
         at = 0
         while at < len(payload):
             key, at = take_counted(payload, at, 1)
             kind, value, at = take_value(payload, at)
-            if key in _OURS:
+            if key in _ENVELOPE_HEADERS:
                 if kind not in _BYTES:
                     problem = problem or f"header {key.decode()} is not a byte array"
-                elif key not in taken:
-                    taken[key] = value
-                elif key in _ONCE:
-                    problem = problem or f"header {key.decode()} is there twice"
+                elif key not in values:
+                    values[key] = value
+                elif key in _UNIQUE_HEADERS:
+                    problem = problem or f"header {key.decode()} appears twice"
             elif key in (b"CC", b"BCC"):
                 has_cc = True
             elif key == b"x-death" and kind == _ARRAY:
@@ -77,10 +77,10 @@ def read_header_table(table: bytes) -> RawHeaders:
                 fleet_id = value[:_FLEET_ID_LIMIT].decode("ascii", "replace")
             elif key == b"dead" and kind in _BYTES and not dead:
                 dead = value[:_DEAD_LIMIT].decode("ascii", "replace")
-    except Cut as cut:
-        problem = problem or f"header table: {cut}"
+    except DecodeError as error:
+        problem = problem or f"header table: {error}"
     return RawHeaders(
-        **{name: taken.get(key) for key, name in _OURS.items()},
+        **{name: values.get(key) for key, name in _ENVELOPE_HEADERS.items()},
         fleet_id=fleet_id,
         dead=dead,
         has_cc=has_cc,
@@ -106,20 +106,20 @@ _PROPERTIES = (
     ("app_id", _SHORT),
     ("cluster_id", _SHORT),
 )
-"""The basic properties in the order of their flags, from bit 15 down: a fixed size, or what carries its own length."""
+"""The basic properties in flag order from bit 15 down, each with its size or the negated width of its length prefix."""
 
 
 def read_content_header(payload: bytes) -> ContentHeader:
-    """Read the payload of a content header frame: class, weight, body size, flags, properties.
+    """Parse the payload of a content header frame: class, weight, body size, flags and properties.
 
-    Raises `ValueError` only where the first twelve bytes are missing. Those are the broker's own, not a publisher's,
-    and without the body size nothing behind this frame can be read.
+    Raises `ValueError` only if the payload is shorter than 12 bytes. The broker writes those bytes, not the publisher,
+    and without the body size the following frames cannot be parsed.
     """
     if len(payload) < 12:
-        raise ValueError(f"a content header of {len(payload)} bytes: the broker does not speak AMQP 0-9-1")
+        raise ValueError(f"a content header of {len(payload)} bytes is too short for AMQP 0-9-1")
     headers, message_id = RawHeaders(), ""
     try:
-        flags, at = _take_flags(payload)
+        flags, at = _read_flags(payload)
         for index, (name, size) in enumerate(_PROPERTIES):
             if not flags & (0x8000 >> index):
                 continue
@@ -133,13 +133,13 @@ def read_content_header(payload: bytes) -> ContentHeader:
                     message_id = value.decode("utf-8", "replace")
             else:
                 _, at = take(payload, at, size)
-    except Cut as cut:
-        headers = msgspec.structs.replace(headers, problem=headers.problem or f"message properties: {cut}")
+    except DecodeError as error:
+        headers = msgspec.structs.replace(headers, problem=headers.problem or f"message properties: {error}")
     return ContentHeader(int.from_bytes(payload[4:12], "big"), message_id, headers)
 
 
-def _take_flags(payload: bytes) -> tuple[int, int]:
-    """The first word of flags and where the properties begin; further words (lowest bit set) name none we know."""
+def _read_flags(payload: bytes) -> tuple[int, int]:
+    """Return the first flag word and the offset of the properties. Continuation words are skipped."""
     word, at = take(payload, 12, 2)
     first = int.from_bytes(word, "big")
     while word[1] & 1:

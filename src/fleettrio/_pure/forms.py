@@ -1,4 +1,4 @@
-"""The syntax of every name and id of the wire."""
+"""Syntax checks for the names and ids of the wire format."""
 
 from __future__ import annotations
 
@@ -16,32 +16,32 @@ _WORD = re.compile(r"[A-Z][A-Z_]{0,23}")
 
 
 def is_name(value: str) -> bool:
-    """Whether `value` may name an agent, a group, a profile or a host: the syntax holds and it is not reserved."""
+    """Return whether `value` is a valid, unreserved name for an agent, group, profile or host."""
     return _NAME.fullmatch(value) is not None and value not in RESERVED_NAMES
 
 
 def is_gid(value: str) -> bool:
-    """Whether it is a UUID version 8 in lower case."""
+    """Return whether `value` is a lower-case version 8 UUID."""
     return _GID.fullmatch(value) is not None
 
 
 def is_msg_id(value: str) -> bool:
-    """Whether it is a UUID version 7 in lower case."""
+    """Return whether `value` is a lower-case version 7 UUID."""
     return _MSG_ID.fullmatch(value) is not None
 
 
 def is_trace_id(value: str) -> bool:
-    """Whether it is 32 hex digits in lower case."""
+    """Return whether `value` is 32 lower-case hex digits."""
     return _TRACE_ID.fullmatch(value) is not None
 
 
 def is_word(value: str) -> bool:
-    """Whether it is a kind's name: 1 to 24 capitals and underscores."""
+    """Return whether `value` can name a message kind: 1 to 24 capital letters and underscores."""
     return _WORD.fullmatch(value) is not None
 
 
 def is_key(value: str) -> bool:
-    """Whether it has the form of a routing key."""
+    """Return whether `value` is a well-formed routing key."""
     prefix, dot, rest = value.partition(".")
     if not dot:
         return is_gid(value) or is_name(value)

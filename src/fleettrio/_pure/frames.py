@@ -1,11 +1,9 @@
-"""Reading AMQP 0-9-1: frames out of bytes, and whole contents out of the frames of channels that are ours.
+"""An incremental AMQP 0-9-1 parser that splits bytes into frames and assembles messages on registered channels.
 
-Rules:
-
-1. Bytes come in as they were read, cut anywhere. A frame counts once all of it is there.
-2. Of a channel that is ours, deliveries, returns and confirms come out read; every other frame comes out as its bytes.
-3. What a publisher can cause is one message with a `problem`. What only the broker can cause, and breaks the protocol,
-   is `Broken`: nothing behind it can be read.
+1. Input may be split at any byte. A frame is processed once it is complete.
+2. Deliveries, returns and confirms on registered channels are parsed. Every other frame is returned as bytes.
+3. Bad data from a publisher yields one message with a `problem`. A protocol violation by the broker yields `Broken`,
+   after which nothing more is parsed.
 """
 
 from __future__ import annotations
@@ -15,7 +13,7 @@ from typing import TypeAlias
 import msgspec
 
 from fleettrio._pure.contents import ContentHeader, RawHeaders, read_content_header
-from fleettrio._pure.tables import Cut, take, take_counted
+from fleettrio._pure.tables import DecodeError, take, take_counted
 
 __all__ = ("Broken", "Confirm", "Delivered", "FrameReader", "Incoming", "Returned")
 
@@ -27,7 +25,7 @@ _RETURN, _DELIVER, _ACK, _NACK = b"\0\x3c\0\x32", b"\0\x3c\0\x3c", b"\0\x3c\0\x5
 
 
 class Delivered(msgspec.Struct, frozen=True):
-    """Basic.Deliver with its content; nothing in it has been checked."""
+    """A Basic.Deliver with its unvalidated content."""
 
     channel: int
     consumer_tag: str
@@ -40,7 +38,7 @@ class Delivered(msgspec.Struct, frozen=True):
 
 
 class Returned(msgspec.Struct, frozen=True):
-    """Basic.Return: nothing is bound to the routing key. Its body, which we sent, is dropped."""
+    """A Basic.Return: no queue is bound to the routing key. The returned body is discarded."""
 
     channel: int
     code: int
@@ -51,7 +49,7 @@ class Returned(msgspec.Struct, frozen=True):
 
 
 class Confirm(msgspec.Struct, frozen=True):
-    """Basic.Ack or Basic.Nack of what was published; `multiple`: of everything up to this tag."""
+    """A publisher confirm (Basic.Ack or Basic.Nack). With `multiple`, it covers every tag up to `delivery_tag`."""
 
     channel: int
     delivery_tag: int
@@ -60,96 +58,100 @@ class Confirm(msgspec.Struct, frozen=True):
 
 
 class Broken(msgspec.Struct, frozen=True):
-    """The broker does not speak AMQP 0-9-1 any more; the reader takes nothing behind it."""
+    """The broker violated AMQP 0-9-1. The reader ignores all further input."""
 
-    why: str
+    reason: str
 
 
 Incoming: TypeAlias = Delivered | Returned | Confirm | Broken | bytes
-"""`bytes`: one whole frame that is not ours, from its type to its end."""
+"""An item returned by `FrameReader.feed`. `bytes` is one complete frame that the reader does not handle."""
 
 _Method: TypeAlias = tuple[bytes, str, int, int, str, str]
-"""Of a content that is under way: which method, consumer tag or reply text, tag or code, redelivered, exchange, key."""
+"""A message's method frame: method id, consumer tag or reply text, tag or reply code, redelivered, exchange, key."""
 
 
 class FrameReader:
-    """Splits what the broker writes on one connection."""
+    """Parses the bytes received from the broker on one connection."""
 
     __slots__ = ("_broken", "_contents", "_rest", "frame_max")
 
     def __init__(self, frame_max: int) -> None:
-        """`frame_max` is what was negotiated, in bytes, 0 for no limit; it is set anew when that is known."""
+        """Create a reader for frames of at most `frame_max` bytes, or of any size if it is 0."""
         self.frame_max = frame_max
         self._rest = b""
         self._contents: dict[int, _Content | None] = {}
         self._broken = False
 
+    def set_frame_max(self, frame_max: int) -> None:
+        """Set the negotiated maximum frame size in bytes, or 0 for no limit."""
+        self.frame_max = frame_max
+
     def take(self, channel: int) -> None:
-        """From here on AMQP channel `channel` is ours."""
+        """Register `channel`, so that its deliveries, returns and confirms are parsed."""
         self._contents.setdefault(channel, None)
 
     def leave(self, channel: int) -> None:
-        """It is not ours any more; a content that is under way on it is dropped."""
+        """Unregister `channel` and discard any partially received message on it."""
         self._contents.pop(channel, None)
 
     def feed(self, data: bytes) -> list[Incoming]:
-        """What is complete with `data`, in the order of the bytes. Never raises for what is in them."""
-        found: list[Incoming] = []
+        """Return the items that `data` completes, in order. Invalid data never raises an exception."""
+        items: list[Incoming] = []
         data, at = self._rest + data, 0
         while not self._broken and len(data) - at >= _OVERHEAD - 1:
             size = int.from_bytes(data[at + 3 : at + 7], "big")
             if self.frame_max and size + _OVERHEAD > self.frame_max:
-                self._break(found, f"a frame of {size + _OVERHEAD} bytes, the most is {self.frame_max}")
+                self._fail(items, f"a frame of {size + _OVERHEAD} bytes, the limit is {self.frame_max}")
                 break
             end = at + size + _OVERHEAD
             if end > len(data):
                 break
             if data[end - 1] != _END:
-                self._break(found, "a frame without its end")
+                self._fail(items, "the frame-end octet 0xCE is missing")
                 break
-            self._take_frame(data[at:end], found)
+            self._take_frame(data[at:end], items)
             at = end
         self._rest = b"" if self._broken else data[at:]
-        return found
+        return items
 
-    def _break(self, found: list[Incoming], why: str) -> None:
+    def _fail(self, items: list[Incoming], reason: str) -> None:
         self._broken = True
-        found.append(Broken(why))
+        items.append(Broken(reason))
 
-    def _take_frame(self, frame: bytes, found: list[Incoming]) -> None:
+    def _take_frame(self, frame: bytes, items: list[Incoming]) -> None:
         kind, channel, payload = frame[0], int.from_bytes(frame[1:3], "big"), frame[7:-1]
         if channel not in self._contents:
-            found.append(frame)
+            items.append(frame)
             return
         content = self._contents[channel]
         if content is not None:
             if kind == _METHOD and payload.startswith(_CHANNEL_CLASS):
-                self._contents[channel] = None  # the channel ends in the middle of a content
-                found.append(frame)
+                self._contents[channel] = None  # the channel closed in the middle of a message
+                items.append(frame)
                 return
             try:
-                content.take(kind, payload)
-            except (Cut, ValueError) as error:
-                self._break(found, f"content: {error}")
+                content.add_frame(kind, payload)
+            except (DecodeError, ValueError) as error:
+                self._fail(items, f"content: {error}")
                 return
-            if content.is_whole:
+            if content.is_complete:
                 self._contents[channel] = None
-                found.append(content.made(channel))
+                items.append(content.build(channel))
             return
         if kind != _METHOD or payload[:4] not in (_RETURN, _DELIVER, _ACK, _NACK):
-            found.append(frame)
+            items.append(frame)
             return
         try:
             if payload[:4] in (_RETURN, _DELIVER):
                 self._contents[channel] = _Content(_read_method(payload))
             else:
-                found.append(_read_confirm(channel, payload))
-        except Cut as error:
-            self._break(found, f"method: {error}")
+                items.append(_read_confirm(channel, payload))
+        except DecodeError as error:
+            self._fail(items, f"method: {error}")
 
 
 class _Content:
-    """A delivery or a return whose frames are not all there yet."""
+    """A partially received delivery or return."""
 
     def __init__(self, method: _Method) -> None:
         self._method = method
@@ -157,38 +159,38 @@ class _Content:
         self._parts: list[bytes] = []
         self._missing = 0
 
-    def take(self, kind: int, payload: bytes) -> None:
-        """Raises `Cut` or `ValueError` for a frame that has no place in a content."""
+    def add_frame(self, kind: int, payload: bytes) -> None:
+        """Add a header or body frame. Raises `DecodeError` or `ValueError` for an unexpected frame."""
         if self._header is None:
             if kind != _HEADER:
-                raise Cut(f"a frame of type {kind} where its header should be")
+                raise DecodeError(f"expected a header frame, got type {kind}")
             self._header = read_content_header(payload)
             self._missing = self._header.body_size
             return
         if kind != _BODY:
-            raise Cut(f"a frame of type {kind} where its body should be")
+            raise DecodeError(f"expected a body frame, got type {kind}")
         if len(payload) > self._missing:
-            raise Cut(f"{len(payload)} bytes of body, {self._missing} are missing")
+            raise DecodeError(f"got {len(payload)} body bytes, expected at most {self._missing}")
         self._parts.append(payload)
         self._missing -= len(payload)
 
     @property
-    def is_whole(self) -> bool:
+    def is_complete(self) -> bool:
         return self._header is not None and self._missing == 0
 
-    def made(self, channel: int) -> Delivered | Returned:
+    def build(self, channel: int) -> Delivered | Returned:
         assert self._header is not None
-        which, text, number, redelivered, exchange, key = self._method
-        if which == _RETURN:
+        method_id, text, number, redelivered, exchange, key = self._method
+        if method_id == _RETURN:
             return Returned(channel, number, text, exchange, key, self._header.message_id)
         body = b"".join(self._parts)
         return Delivered(channel, text, number, bool(redelivered), exchange, key, self._header.headers, body)
 
 
 def _read_method(payload: bytes) -> _Method:
-    """Raises `Cut`. Bytes that are no text become one that nobody owns."""
-    which, at = take(payload, 0, 4)
-    if which == _RETURN:
+    """Parse a Basic.Deliver or Basic.Return, escaping invalid UTF-8. Raises `DecodeError`."""
+    method_id, at = take(payload, 0, 4)
+    if method_id == _RETURN:
         code, at = take(payload, at, 2)
         text, at = take_counted(payload, at, 1)
         redelivered = b"\0"
@@ -198,7 +200,7 @@ def _read_method(payload: bytes) -> _Method:
         redelivered, at = take(payload, at, 1)
     exchange, at = take_counted(payload, at, 1)
     key, at = take_counted(payload, at, 1)
-    return which, _text(text), int.from_bytes(code, "big"), redelivered[0] & 1, _text(exchange), _text(key)
+    return method_id, _text(text), int.from_bytes(code, "big"), redelivered[0] & 1, _text(exchange), _text(key)
 
 
 def _read_confirm(channel: int, payload: bytes) -> Confirm:

@@ -1,7 +1,7 @@
-"""The signed header: one canonical CBOR map of short text keys to int, text, bytes or bool (RFC 8949, section 4.2).
+"""The signed header: a canonical CBOR map from short text keys to int, text, bytes or bool (RFC 8949, section 4.2).
 
-`decode_header` takes exactly what `encode_header` gives, so `encode_header(decode_header(b)) == b` for every `b` that
-is taken.
+`decode_header` accepts only bytes that `encode_header` can produce, so `encode_header(decode_header(b)) == b` for every
+accepted `b`.
 """
 
 from __future__ import annotations
@@ -15,18 +15,18 @@ __all__ = ("MAX_HEADER", "Value", "decode_header", "encode_header")
 Value = int | str | bytes | bool
 
 MAX_HEADER = 4096
-"""Bytes of a header."""
+"""Maximum size of a header, in bytes."""
 
 _MAX_KEY = 23
-"""Bytes of a key: below this the two sort orders in use for canonical CBOR agree."""
+"""Maximum size of a key, in bytes. Up to this size the two sort orders in use for canonical CBOR agree."""
 _UINT, _NEGATIVE, _BYTES, _TEXT, _MAP = 0, 1, 2, 3, 5
 _FALSE, _TRUE = 0xF4, 0xF5
 
 
 def encode_header(fields: Mapping[str, Value]) -> bytes:
-    """The canonical bytes of `fields`.
+    """Encode `fields` as a canonical header.
 
-    Raises `MalformedEnvelope`, naming the field, for anything that a header cannot hold, and for over 4 KiB.
+    Raises `MalformedEnvelope` if the result exceeds 4 KiB, or, naming the field, for an unsupported key or value.
     """
     entries = []
     for key, value in fields.items():
@@ -39,7 +39,7 @@ def encode_header(fields: Mapping[str, Value]) -> bytes:
     entries.sort()
     header = _head(_MAP, len(entries)) + b"".join(name + value for name, value in entries)
     if len(header) > MAX_HEADER:
-        raise MalformedEnvelope(f"header: {len(header)} bytes, the most is 4096")
+        raise MalformedEnvelope(f"header: {len(header)} bytes, the limit is 4096")
     return header
 
 
@@ -79,43 +79,43 @@ def _head(major: int, number: int) -> bytes:
 
 
 def decode_header(data: bytes) -> dict[str, Value]:
-    """The fields of a header, in the order of its bytes.
+    """Decode a header and return its fields in encoded order.
 
-    Raises `MalformedEnvelope`, naming the byte, for anything that is not canonical to the last bit.
+    Raises `MalformedEnvelope` with the byte offset if the encoding is not strictly canonical.
     """
     if len(data) > MAX_HEADER:
-        raise MalformedEnvelope(f"header: {len(data)} bytes, the most is 4096")
+        raise MalformedEnvelope(f"header: {len(data)} bytes, the limit is 4096")
     if not data or data[0] >> 5 != _MAP:
-        raise _bad("not a map", 0)
+        raise _malformed("not a map", 0)
     count, at = _read_head(data, 0)
     fields: dict[str, Value] = {}
     last = b""
     for _ in range(count):
         start = at
         if at < len(data) and data[at] >> 5 != _TEXT:
-            raise _bad("a field name is not text", at)
+            raise _malformed("a field name is not text", at)
         length, at = _read_head(data, at)
         if length > _MAX_KEY:
-            raise _bad("a field name is over 23 bytes", start)
+            raise _malformed("a field name is over 23 bytes", start)
         key, at = _read_text(data, start, at, length)
         encoded = data[start:at]
         if encoded <= last:
-            raise _bad("a field appears twice" if encoded == last else "fields are not in order", start)
+            raise _malformed("a field appears twice" if encoded == last else "fields are not in order", start)
         last = encoded
         fields[key], at = _read_value(data, at)
     if at != len(data):
-        raise _bad("bytes are left over", at)
+        raise _malformed("trailing data", at)
     return fields
 
 
 def _read_value(data: bytes, start: int) -> tuple[Value, int]:
     if start == len(data):
-        raise _bad("ends early", start)
+        raise _malformed("unexpected end of data", start)
     if data[start] in (_FALSE, _TRUE):
         return data[start] == _TRUE, start + 1
     major = data[start] >> 5
     if major > _TEXT:
-        raise _bad("a value is not int, text, bytes or bool", start)
+        raise _malformed("a value is not int, text, bytes or bool", start)
     number, at = _read_head(data, start)
     if major == _UINT:
         return number, at
@@ -124,37 +124,37 @@ def _read_value(data: bytes, start: int) -> tuple[Value, int]:
     if major == _TEXT:
         return _read_text(data, start, at, number)
     if number > len(data) - at:
-        raise _bad("ends early", start)
+        raise _malformed("unexpected end of data", start)
     return data[at : at + number], at + number
 
 
 def _read_head(data: bytes, start: int) -> tuple[int, int]:
-    """Number of the item at `start`, and where its content begins."""
+    """Return the argument of the item at `start` and the offset of its content."""
     if start == len(data):
-        raise _bad("ends early", start)
+        raise _malformed("unexpected end of data", start)
     number = data[start] & 0x1F
     if number < 24:
         return number, start + 1
     if number > 27:
-        raise _bad("an indefinite or reserved length", start)
+        raise _malformed("an indefinite or reserved length", start)
     size = 1 << number - 24
     end = start + 1 + size
     if end > len(data):
-        raise _bad("ends early", start)
+        raise _malformed("unexpected end of data", start)
     number = int.from_bytes(data[start + 1 : end], "big")
     if number < (24 if size == 1 else 1 << 4 * size):
-        raise _bad("not the shortest form", start)
+        raise _malformed("not the shortest form", start)
     return number, end
 
 
 def _read_text(data: bytes, start: int, at: int, length: int) -> tuple[str, int]:
     if length > len(data) - at:
-        raise _bad("ends early", start)
+        raise _malformed("unexpected end of data", start)
     try:
         return data[at : at + length].decode(), at + length
     except UnicodeDecodeError:
-        raise _bad("text is not UTF-8", start) from None
+        raise _malformed("text is not UTF-8", start) from None
 
 
-def _bad(what: str, at: int) -> MalformedEnvelope:
+def _malformed(what: str, at: int) -> MalformedEnvelope:
     return MalformedEnvelope(f"header: {what} at byte {at}")

@@ -1,10 +1,8 @@
-"""A header laid out: which fields there are, what must hold for each, and for each kind of message.
+"""The schema of a header: its fields, their constraints, and the rules for each message kind.
 
-Rules:
-
-1. What is read and what is written is checked alike: fields by themselves, then which there must be, where that kind
-   may go, and how long it may live.
-2. A field without an entry is kept as it is; a kind without an entry is taken with whatever it brings.
+1. Reading and writing apply the same checks, in this order: individual fields, required fields, the destination allowed
+   for the kind, and its maximum lifetime.
+2. Unknown fields are preserved. An unknown kind is accepted with any optional fields.
 """
 
 from __future__ import annotations
@@ -25,7 +23,7 @@ T = TypeVar("T")
 
 
 class Form(enum.IntEnum):
-    """What a value must be, beside the bounds of its field."""
+    """The type and syntax of a field's value."""
 
     WORD = 0
     MSG_ID = 1
@@ -38,9 +36,9 @@ class Form(enum.IntEnum):
     CHOICE = 7
     """One of `choices`."""
     BYTES = 8
-    """`least` to `most` of them."""
+    """A byte string of `least` to `most` bytes."""
     NUMBER = 9
-    """From `least` to `most`."""
+    """An integer from `least` to `most`."""
     FLAG = 10
 
 
@@ -61,18 +59,18 @@ _TYPES: Mapping[Form, tuple[type, str]] = {
 
 
 class Field(msgspec.Struct, frozen=True):
-    """One field: its name on the wire, the attribute that it fills, and in words what it must be."""
+    """A header field. `name` is its wire name, and `requirement` describes valid values in error messages."""
 
     name: str
     attribute: str
     form: Form
-    must: str
+    requirement: str
     least: int = 0
     most: int = 0
     choices: frozenset[str] = frozenset()
 
-    def holds(self, value: Any) -> bool:
-        """Whether `value`, of the right type, is within the form and its bounds."""
+    def accepts(self, value: Any) -> bool:
+        """Return whether `value`, already known to have the right type, has valid syntax and is within bounds."""
         match self.form:
             case Form.NUMBER:
                 return bool(self.least <= value <= self.most)
@@ -89,22 +87,22 @@ class Field(msgspec.Struct, frozen=True):
 
 
 class KindRule(msgspec.Struct, frozen=True):
-    """What one kind asks for, beyond what every message has."""
+    """The additional requirements for one message kind."""
 
     longest_ms: int
-    """The most that `expiresAt` may lie after `ts`."""
+    """The maximum of `expiresAt - ts`."""
     longest_now_ms: int
-    """The same where `when` is `now`."""
+    """The maximum of `expiresAt - ts` if `when` is `now`."""
     needs: tuple[str, ...] = ()
     target: str = ""
-    """Where it goes: `inbox` (a gid), `host`, or the first word of a key; empty: anywhere."""
+    """The required destination: `inbox` (a gid), `host`, or the first segment of a routing key. Empty allows any."""
     target_name: str = ""
     salt: bytes = b""
-    """The only `fromSalt` it may have; empty: any."""
+    """The required `fromSalt`. Empty allows any."""
 
 
 class Layout(Generic[T]):
-    """Reads headers into instances of `cls`, a struct, and writes them."""
+    """Converts between headers and instances of the struct `cls`, validating in both directions."""
 
     def __init__(
         self,
@@ -115,12 +113,13 @@ class Layout(Generic[T]):
         kinds: Mapping[str, KindRule],
         other_kind: KindRule,
     ) -> None:
-        """`cls` has an attribute for each of `fields`, in order, None where it is absent, and `extra` for all others.
+        """Create a layout for `cls`.
 
-        Raises `TypeError` for a class that has others.
+        `cls` must have one attribute per item of `fields`, in order, followed by `extra` for unknown fields; otherwise
+        `TypeError` is raised. Absent fields are None. `always` names the fields that every kind requires.
         """
         if getattr(cls, "__struct_fields__", ()) != (*(field.attribute for field in fields), "extra"):
-            raise TypeError(f"{cls.__name__} has not the attributes of this layout")
+            raise TypeError(f"{cls.__name__} does not have the attributes of this layout")
         self._cls: Callable[..., T] = cls
         self._version = version
         self._fields = {field.name: field for field in fields}
@@ -129,10 +128,10 @@ class Layout(Generic[T]):
         self._other_kind = other_kind
 
     def read(self, header: bytes) -> T:
-        """The record in `header`.
+        """Decode and validate a header.
 
-        Raises `MalformedEnvelope` for bytes that are not canonical and for fields that are missing, of a wrong type or
-        out of bounds, and `UnsupportedVersion` for a newer major version.
+        Raises `MalformedEnvelope` if the encoding is not canonical or a field is missing, of the wrong type or out of
+        range. Raises `UnsupportedVersion` for a newer major version.
         """
         fields = decode_header(header)
         self._check(fields)
@@ -140,7 +139,7 @@ class Layout(Generic[T]):
         return self._cls(*map(fields.get, self._fields), extra)
 
     def write(self, record: T) -> bytes:
-        """The canonical header of `record`. Raises `MalformedEnvelope`, naming the field, when a check fails."""
+        """Encode `record` as a canonical header. Raises `MalformedEnvelope` naming the invalid field."""
         fields: dict[str, Value] = {"v": self._version}
         for name, field in self._fields.items():
             value = getattr(record, field.attribute)
@@ -149,7 +148,7 @@ class Layout(Generic[T]):
         extra: Mapping[str, Value] = record.extra  # type: ignore[attr-defined]
         for name, value in extra.items():
             if name == "v" or name in self._fields:
-                raise MalformedEnvelope(f"field {name!a} has an attribute of its own and cannot be extra")
+                raise MalformedEnvelope(f"field {name!a} is a known field and cannot be in `extra`")
             fields[name] = value
         self._check(fields)
         return encode_header(fields)
@@ -157,19 +156,19 @@ class Layout(Generic[T]):
     def _check(self, fields: Mapping[str, Value]) -> None:
         version = fields.get("v")
         if type(version) is not int or version < 1:
-            raise MalformedEnvelope("field 'v' must be the version, a number from 1")
+            raise MalformedEnvelope("field 'v' must be a version number of at least 1")
         if version != self._version:
-            raise UnsupportedVersion(f"version {version}; this gateway speaks {self._version}")
+            raise UnsupportedVersion(f"version {version}; this gateway supports version {self._version}")
         for name, value in fields.items():
             field = self._fields.get(name)
             if field is None:
                 continue
             kind, kind_name = _TYPES[field.form]
-            # bool is an int to isinstance, but not on the wire; an enumeration of words is text to both.
+            # isinstance() treats bool as int, but the wire format does not. A StrEnum is text to both.
             if isinstance(value, bool) is not (kind is bool) or not isinstance(value, kind):
                 raise MalformedEnvelope(f"field '{name}' must be {kind_name}")
-            if not field.holds(value):
-                raise MalformedEnvelope(f"field '{name}' must be {field.must}")
+            if not field.accepts(value):
+                raise MalformedEnvelope(f"field '{name}' must be {field.requirement}")
         for name in self._always:
             if name not in fields:
                 raise MalformedEnvelope(f"field '{name}' is missing")
@@ -182,13 +181,13 @@ class Layout(Generic[T]):
                 raise MalformedEnvelope(f"field '{name}' is missing; {kind} needs it")
         if rule.salt and fields["fromSalt"] != rule.salt:
             raise MalformedEnvelope(f"field 'fromSalt' must be the gateway's: {kind} is always from the gateway")
-        # A kind travels by one sort of key: what lands in an inbox is never a control message, nor the other way round.
+        # Each kind has one type of routing key, so control messages never reach an inbox, and vice versa.
         target = to.partition(".")[0] if "." in to else ("inbox" if is_gid(to) else "host")
         if rule.target and target != rule.target:
             raise MalformedEnvelope(f"field 'to' must be {rule.target_name} for {kind}")
         lifetime = int(fields["expiresAt"]) - int(fields["ts"])
         if lifetime < 0:
             raise MalformedEnvelope("field 'expiresAt' must not be before 'ts'")
-        most = rule.longest_now_ms if fields.get("when") == "now" else rule.longest_ms
-        if lifetime > most:
-            raise MalformedEnvelope(f"field 'expiresAt' must be at most {most} ms after 'ts' for {kind}")
+        maximum = rule.longest_now_ms if fields.get("when") == "now" else rule.longest_ms
+        if lifetime > maximum:
+            raise MalformedEnvelope(f"field 'expiresAt' must be at most {maximum} ms after 'ts' for {kind}")

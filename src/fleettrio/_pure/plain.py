@@ -1,7 +1,8 @@
-"""Whether bytes are plain canonical CBOR: what bodies between gateways and the fleet file are made of (`wire.plain`).
+"""Check that bytes are plain canonical CBOR, as used by message bodies and the fleet file (`fleettrio.wire.plain`).
 
-Maps with text keys in order (shorter ones first), lists, int, text, bytes and bool, each in its shortest form; no tag,
-float, null or indefinite length. Text is not looked into: a decoder does that.
+Plain CBOR consists of maps with sorted text keys (shorter keys first), lists, integers, text, bytes and booleans, each
+in its shortest form. Tags, floats, nulls and indefinite lengths are not allowed. Validating UTF-8 is left to the
+decoder.
 """
 
 from __future__ import annotations
@@ -13,12 +14,12 @@ _BOOLS = (0xF4, 0xF5)
 
 
 def is_plain(data: bytes, depth: int) -> bool:
-    """Whether `data` is one such map, and nothing in it lies more than `depth` containers deep."""
+    """Return whether `data` is exactly one plain canonical CBOR map, nested at most `depth` levels."""
     return len(data) > 0 and data[0] >> 5 == _MAP and _end_of(data, 0, depth) == len(data)
 
 
 def _end_of(data: bytes, at: int, depth: int) -> int:
-    """Where the item at `at` ends; -1 when it is none."""
+    """Return the end offset of the item at `at`, or -1 if it is invalid."""
     if at >= len(data):
         return -1
     if data[at] in _BOOLS:
@@ -50,7 +51,7 @@ def _end_of(data: bytes, at: int, depth: int) -> int:
 
 
 def _head(data: bytes, at: int) -> tuple[int, int]:
-    """Number of the item at `at`, and where its content begins; -1 when that is not its shortest form."""
+    """Return the argument of the item at `at` and its content's offset, which is -1 if the head is not canonical."""
     number = data[at] & 0x1F
     if number < 24:
         return number, at + 1

@@ -1,7 +1,8 @@
-"""Writing AMQP 0-9-1: publishes with their contents, many in one go; acknowledgements.
+"""Encode AMQP 0-9-1 frames for batches of publishes, and for acks and rejects.
 
-The frames are those of the specification (2.3.5 and 4.2): a method, a content header, as many bodies as the frame
-size asks for. Of the properties only those are written that we use; header tables hold text and bytes, by key.
+A publish is a method frame, a content header and as many body frames as the frame size requires (sections 2.3.5 and 4.2
+of the specification). Only the properties that fleettrio uses are written. Header tables contain text and bytes, sorted
+by key.
 """
 
 from __future__ import annotations
@@ -15,14 +16,14 @@ __all__ = ("Outgoing", "encode_ack", "encode_publishes", "encode_reject", "table
 _METHOD, _HEADER, _BODY = 1, 2, 3
 _END = b"\xce"
 _OVERHEAD = 8
-"""Bytes of a frame beside its payload."""
+"""Size of a frame excluding its payload, in bytes."""
 _BASIC, _PUBLISH, _ACK, _REJECT = 60, 40, 80, 90
 _CONTENT_TYPE, _HEADERS, _DELIVERY_MODE, _EXPIRATION, _MESSAGE_ID = 1 << 15, 1 << 13, 1 << 12, 1 << 8, 1 << 7
 _SHORT = 255
 
 
 class Outgoing(Protocol):
-    """What is published: see `broker.port.RawPublish`. Its `id`, in decimal, becomes AMQP's `message_id`."""
+    """A message to publish, such as `fleettrio.broker.port.RawPublish`. Its `id`, in decimal, is the `message_id`."""
 
     @property
     def id(self) -> int: ...
@@ -47,22 +48,22 @@ class Outgoing(Protocol):
 def encode_publishes(
     channel: int, frame_max: int, max_table: int, messages: Sequence[Outgoing]
 ) -> tuple[bytes, dict[int, str]]:
-    """The frames of all `messages` on AMQP channel `channel`, in order, and why some are left out, by their index.
+    """Encode `messages` for `channel`, in order. Return the frames and, by index, the reasons for skipped messages.
 
-    `frame_max` is what was negotiated, in bytes, 0 for no limit. Left out is what AMQP cannot carry, or what would have
-    the broker close the connection: a name over 255 bytes, a header table over `max_table` bytes or over the frame
-    size, which cannot be split, and text that is no Unicode.
+    `frame_max` is the negotiated frame size in bytes, or 0 for no limit. A message is skipped if AMQP cannot carry it
+    or it would make the broker close the connection: a name exceeds 255 bytes, the header table exceeds `max_table`
+    bytes or one frame, or a string cannot be encoded as UTF-8.
     """
     frames: list[bytes] = []
-    left_out: dict[int, str] = {}
+    skipped: dict[int, str] = {}
     for index, message in enumerate(messages):
         try:
             frames += _publish(channel, frame_max, max_table, message)
         except UnicodeEncodeError:
-            left_out[index] = "a name or a header of it is not valid text"
+            skipped[index] = "a name or header cannot be encoded as UTF-8"
         except _TooLarge as error:
-            left_out[index] = str(error)
-    return b"".join(frames), left_out
+            skipped[index] = str(error)
+    return b"".join(frames), skipped
 
 
 class _TooLarge(Exception):
@@ -74,7 +75,7 @@ def _publish(channel: int, frame_max: int, max_table: int, message: Outgoing) ->
     method += b"\1" if message.mandatory else b"\0"
     header = _content_header(message, max_table)
     if frame_max and len(header) + _OVERHEAD > frame_max:
-        raise _TooLarge(f"its content header has {len(header)} bytes and cannot be split")
+        raise _TooLarge(f"the content header has {len(header)} bytes and does not fit in one frame")
     body, step = message.body, frame_max - _OVERHEAD if frame_max else len(message.body) or 1
     return [
         _frame(_METHOD, channel, method),
@@ -86,7 +87,7 @@ def _publish(channel: int, frame_max: int, max_table: int, message: Outgoing) ->
 def _content_header(message: Outgoing, max_table: int) -> bytes:
     size = table_size(message.headers)
     if size > max_table:
-        raise _TooLarge(f"the header table has {size} of {max_table} bytes")
+        raise _TooLarge(f"the header table has {size} bytes, the limit is {max_table}")
     flags = _HEADERS | _DELIVERY_MODE | _MESSAGE_ID
     content_type = expiration = b""
     if message.content_type:
@@ -117,7 +118,7 @@ def _table(table: Mapping[str, bytes | str]) -> bytes:
 
 
 def table_size(table: Mapping[str, bytes | str]) -> int:
-    """Bytes of `table` on the wire: its length, then each key (short string), type, length and value."""
+    """Return the encoded size of `table`: its length prefix, then each key, type, value length and value."""
     return 4 + sum(
         len(key.encode()) + 6 + len(value.encode() if isinstance(value, str) else value) for key, value in table.items()
     )
@@ -126,7 +127,7 @@ def table_size(table: Mapping[str, bytes | str]) -> int:
 def _short(text: str) -> bytes:
     data = text.encode()
     if len(data) > _SHORT:
-        raise _TooLarge(f"a name in it has {len(data)} bytes, the most is {_SHORT}")
+        raise _TooLarge(f"a name has {len(data)} bytes, the limit is {_SHORT}")
     return bytes((len(data),)) + data
 
 
@@ -135,10 +136,10 @@ def _frame(kind: int, channel: int, payload: bytes) -> bytes:
 
 
 def encode_ack(channel: int, delivery_tag: int, multiple: bool) -> bytes:
-    """The frame of Basic.Ack; `multiple` settles every delivery of that AMQP channel up to this one."""
+    """Encode a Basic.Ack frame. With `multiple`, it covers every delivery on the channel up to `delivery_tag`."""
     return _frame(_METHOD, channel, struct.pack(">HHQ?", _BASIC, _ACK, delivery_tag, multiple))
 
 
 def encode_reject(channel: int, delivery_tag: int, requeue: bool) -> bytes:
-    """The frame of Basic.Reject."""
+    """Encode a Basic.Reject frame."""
     return _frame(_METHOD, channel, struct.pack(">HHQ?", _BASIC, _REJECT, delivery_tag, requeue))

@@ -1,4 +1,4 @@
-"""What was seen: ids of 16 bytes, the oldest forgotten first."""
+"""A bounded set of recently seen ids."""
 
 from __future__ import annotations
 
@@ -9,20 +9,20 @@ __all__ = ("SeenSet",)
 
 
 class SeenSet:
-    """Bounded set of ids of 16 bytes: it remembers the last `capacity` that were new, and forgets the oldest first."""
+    """A set of at most `capacity` 16-byte ids that evicts the oldest id first."""
 
     __slots__ = ("_ids", "capacity")
 
     def __init__(self, capacity: int) -> None:
         if not 1 <= capacity <= 1 << 28:
-            raise ValueError("a SeenSet holds at least one id, and at most 2**28")
+            raise ValueError("capacity must be between 1 and 2**28")
         self.capacity = capacity
         self._ids: OrderedDict[bytes, None] = OrderedDict()
 
     def add(self, key: bytes) -> bool:
-        """Remember `key`; False when it was known (it does not become younger by that)."""
+        """Add `key` and return whether it was new. Adding a key again does not delay its eviction."""
         if len(key) != 16:
-            raise ValueError("an id has 16 bytes")
+            raise ValueError("an id must be 16 bytes")
         if key in self._ids:
             return False
         if len(self._ids) == self.capacity:
@@ -31,7 +31,7 @@ class SeenSet:
         return True
 
     def add_many(self, keys: Sequence[bytes]) -> list[bool]:
-        """`add` each, in order."""
+        """Add each key in order and return whether each was new."""
         return [self.add(key) for key in keys]
 
     def __contains__(self, key: object) -> bool:

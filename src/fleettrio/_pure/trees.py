@@ -1,4 +1,4 @@
-"""What a signature covers (`docs/wire.md`): a leaf is what a message *is*, a proof leads from leaf to root."""
+"""Merkle trees and signatures (`docs/wire.md`). A leaf is a message's hash; a proof links it to the signed root."""
 
 from __future__ import annotations
 
@@ -13,29 +13,29 @@ from fleettrio.errors import MalformedEnvelope
 __all__ = ("MAX_BATCH", "leaf_of", "leaves_of", "merkle", "root_of", "roots_of", "verify_many")
 
 MAX_BATCH = 256
-"""Messages under one signature."""
+"""Maximum number of messages under one signature."""
 
 
 def leaf_of(header: bytes, body: bytes) -> bytes:
-    """BLAKE2b-256 over the exact bytes of header and body (32 bytes)."""
+    """Return a message's 32-byte leaf: the BLAKE2b-256 hash of its exact header and body bytes."""
     return hashlib.blake2b(b"\0" + len(header).to_bytes(4, "big") + header + body, digest_size=32).digest()
 
 
 def leaves_of(messages: Sequence[tuple[bytes, bytes]]) -> list[bytes]:
-    """`leaf_of` each `(header, body)`."""
+    """Return the leaf of each `(header, body)` pair."""
     return [leaf_of(header, body) for header, body in messages]
 
 
 def merkle(leaves: Sequence[bytes]) -> tuple[bytes, list[bytes]]:
-    """Root over 1 to 256 leaves and a proof for each; the proof of a lone leaf is empty.
+    """Return the Merkle root of 1 to 256 leaves and a proof for each. The proof of a single leaf is empty.
 
-    An odd node is promoted unchanged. Raises `ValueError` for another number of leaves, or another length of one.
+    An unpaired node is promoted unchanged. Raises `ValueError` for an invalid number of leaves or leaf size.
     """
     count = len(leaves)
     if not 1 <= count <= MAX_BATCH:
-        raise ValueError(f"a batch has 1 to 256 leaves, not {count}")
+        raise ValueError(f"a batch must have 1 to 256 leaves, not {count}")
     if any(len(leaf) != 32 for leaf in leaves):
-        raise ValueError("a leaf has 32 bytes")
+        raise ValueError("a leaf must be 32 bytes")
     if count == 1:
         return leaves[0], [b""]
     proofs = [bytearray(index.to_bytes(2, "big") + count.to_bytes(2, "big")) for index in range(count)]
@@ -51,19 +51,19 @@ def merkle(leaves: Sequence[bytes]) -> tuple[bytes, list[bytes]]:
 
 
 def root_of(leaf: bytes, proof: bytes) -> tuple[bytes, int]:
-    """Root that `proof` leads to from `leaf`, and the number of messages in its batch.
+    """Return the root computed from `leaf` and `proof`, and the number of messages in the batch.
 
-    Raises `MalformedEnvelope` when the proof has another shape than a tree of that size gives.
+    Raises `MalformedEnvelope` if the shape of the proof does not match a tree of that size.
     """
     if len(leaf) != 32:
-        raise ValueError("a leaf has 32 bytes")
+        raise ValueError("a leaf must be 32 bytes")
     if not proof:
         return leaf, 1
     if len(proof) < 4:
         raise MalformedEnvelope("proof: too short")
     index, count = int.from_bytes(proof[:2], "big"), int.from_bytes(proof[2:4], "big")
     if not 2 <= count <= MAX_BATCH:
-        raise MalformedEnvelope(f"proof: for a batch of {count}, not 2 to 256")
+        raise MalformedEnvelope(f"proof: batch size is {count}, expected 2 to 256")
     if index >= count:
         raise MalformedEnvelope(f"proof: index {index} in a batch of {count}")
     node, at, width = leaf, 4, count
@@ -81,18 +81,18 @@ def root_of(leaf: bytes, proof: bytes) -> tuple[bytes, int]:
 
 
 def roots_of(messages: Sequence[tuple[bytes, bytes, bytes]]) -> list[tuple[bytes, bytes, int] | tuple[bytes, str]]:
-    """For each `(header, body, proof)` its leaf, the root and the size of its batch; or its leaf and what is wrong.
+    """Apply `leaf_of` and `root_of` to each `(header, body, proof)`.
 
-    As `leaf_of` and `root_of` say it.
+    Each result is `(leaf, root, batch size)`, or `(leaf, error message)` if the proof is malformed.
     """
-    found: list[tuple[bytes, bytes, int] | tuple[bytes, str]] = []
+    results: list[tuple[bytes, bytes, int] | tuple[bytes, str]] = []
     for header, body, proof in messages:
         leaf = leaf_of(header, body)
         try:
-            found.append((leaf, *root_of(leaf, proof)))
+            results.append((leaf, *root_of(leaf, proof)))
         except MalformedEnvelope as error:
-            found.append((leaf, str(error)))
-    return found
+            results.append((leaf, str(error)))
+    return results
 
 
 def _node(left: bytes, right: bytes) -> bytes:
@@ -103,7 +103,7 @@ def _node(left: bytes, right: bytes) -> bytes:
 
 
 def verify_many(items: Sequence[tuple[bytes, bytes, bytes]]) -> list[bool]:
-    """Whether each `(public key, signature, message)` holds, by libsodium; a wrong length is False, not an error."""
+    """Verify each `(public key, signature, message)` with libsodium. A wrong length gives False, not an error."""
     return [_verify(key, signature, message) for key, signature, message in items]
 
 

@@ -1,8 +1,8 @@
-"""Bodies between gateways: one frozen type for each kind that has one.
+"""The bodies of the presence, receipt and control messages that gateways exchange.
 
-Each has `to_bytes()` and `from_bytes()`, which raises `MalformedEnvelope`. On the wire names are in camel case, a field
-that equals its default is absent, and unknown keys are ignored: a later minor version may add some. Times are ms since
-the epoch.
+Each body has `to_bytes()` and `from_bytes()`, which raise `MalformedEnvelope` for invalid data. On the wire, field
+names are in camel case and fields equal to their default are omitted. Unknown keys are ignored, so a later minor
+version can add fields. Times are in milliseconds since the Unix epoch.
 """
 
 from __future__ import annotations
@@ -60,13 +60,13 @@ __all__ = (
 )
 
 MAX_FATES = 256
-"""Messages that one OUTCOME, QUERY or RECALL speaks of."""
+"""Maximum number of messages listed in one OUTCOME, QUERY or RECALL."""
 
 # --- presence -----------------------------------------------------------------------------------
 
 
 class GatewayPresence(Body, frozen=True, kw_only=True):
-    """PRESENCE of a gateway: its host is there."""
+    """The PRESENCE heartbeat of a gateway, which announces that its host is online."""
 
     epoch: Annotated[int, a_number]
     seq: Annotated[int, a_number]
@@ -79,11 +79,11 @@ class GatewayPresence(Body, frozen=True, kw_only=True):
     version: Annotated[str, a_word]
     clock: Annotated[WallMs, a_number]
     leaving: Annotated[bool, a_flag] = False
-    """The last beat of a daemon that was told to end."""
+    """True in the final heartbeat of a daemon that is shutting down."""
 
 
 class EntityPresence(Body, frozen=True, kw_only=True):
-    """PRESENCE of an entity, and its line in a ROSTER."""
+    """The PRESENCE body of an entity (an agent, script or operator), and its entry in a ROSTER."""
 
     gid: Annotated[Gid, a_gid]
     salt: Annotated[bytes, a_salt]
@@ -101,12 +101,12 @@ class EntityPresence(Body, frozen=True, kw_only=True):
     rev: Annotated[int, a_number]
 
     def lives_on(self, fleet_id: FleetId, host: HostId) -> bool:
-        """Whether its salt gives its gid on `host`; an entry for which it does not is another host's, or nobody's."""
+        """Return whether the entity belongs to `host`, that is, whether its gid derives from that host and its salt."""
         return derive_gid(fleet_id, host, self.salt) == self.gid
 
 
 class RosterPart(Body, frozen=True, kw_only=True):
-    """ROSTER: part `part` (from 0) of `parts` of a host's entities."""
+    """The body of ROSTER: one page of a host's entities. `part` counts from 0 to `parts - 1`."""
 
     roster_rev: Annotated[int, a_number]
     part: Annotated[int, a_number]
@@ -114,10 +114,12 @@ class RosterPart(Body, frozen=True, kw_only=True):
     entities: Annotated[tuple[EntityPresence, ...], list_of()]
 
 
-# --- what became of a message -------------------------------------------------------------------
+# --- delivery receipts --------------------------------------------------------------------------
 
 
 class Injected(Body, frozen=True, kw_only=True):
+    """The body of INJECTED: the message with hash `leaf` was delivered to the recipient `gid`."""
+
     gid: Annotated[Gid, a_gid]
     leaf: Annotated[Leaf, a_leaf]
     state: Annotated[str, one_of("confirmed", "unconfirmed")]
@@ -127,6 +129,8 @@ class Injected(Body, frozen=True, kw_only=True):
 
 
 class Failed(Body, frozen=True, kw_only=True):
+    """The body of FAILED: the message with hash `leaf` could not be delivered to the recipient `gid`."""
+
     gid: Annotated[Gid, a_gid]
     leaf: Annotated[Leaf, a_leaf]
     reason: Annotated[str, a_word]
@@ -135,8 +139,10 @@ class Failed(Body, frozen=True, kw_only=True):
 
 
 class OutcomeEntry(Record, frozen=True, kw_only=True, omit_defaults=True):
-    """What a host knows of one message to one recipient. Many are told at once: its fields lie as they are written, in
-    the order of canonical CBOR."""
+    """The delivery outcome of one message for one recipient.
+
+    The fields are declared in canonical CBOR order, so that large batches can be encoded without sorting.
+    """
 
     at: Annotated[WallMs, a_number]
     gid: Annotated[Gid, a_gid]
@@ -150,6 +156,8 @@ class OutcomeEntry(Record, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Outcome(Body, frozen=True, kw_only=True):
+    """The body of OUTCOME: a batch of delivery outcomes."""
+
     fates: Annotated[tuple[OutcomeEntry, ...], list_of(MAX_FATES)]
 
     def to_map(self) -> dict[str, Any]:
@@ -158,6 +166,8 @@ class Outcome(Body, frozen=True, kw_only=True):
 
 
 class QuestionItem(Record, frozen=True, kw_only=True):
+    """A reference to one message and recipient in a QUERY or RECALL."""
+
     msg_id: Annotated[MsgId, a_msg_id]
     gid: Annotated[Gid, a_gid]
     leaf: Annotated[Leaf, a_leaf]
@@ -165,13 +175,13 @@ class QuestionItem(Record, frozen=True, kw_only=True):
 
 
 class Question(Body, frozen=True, kw_only=True):
-    """QUERY and RECALL: which messages are meant."""
+    """The body of QUERY and RECALL: the messages to report on or to recall."""
 
     items: Annotated[tuple[QuestionItem, ...], list_of(MAX_FATES)]
 
 
 class TurnNotice(Body, frozen=True, kw_only=True):
-    """NO_WAITER, TOO_LATE, ABANDONED."""
+    """The body of NO_WAITER, TOO_LATE and ABANDONED, the receipts for asks and answers."""
 
     gid: Annotated[Gid, a_gid]
     reason: Annotated[str, a_word] = ""
@@ -182,19 +192,25 @@ class TurnNotice(Body, frozen=True, kw_only=True):
 
 
 class PingBody(Body, frozen=True, kw_only=True):
+    """The body of PING. `at` is the sender's wall-clock time."""
+
     at: Annotated[WallMs, a_number]
 
 
 class PongBody(Body, frozen=True, kw_only=True):
+    """The body of PONG: the responder's clock, version, key generation and fleet file revision."""
+
     at: Annotated[WallMs, a_number]
     version: Annotated[str, a_word]
     offset: Annotated[int, a_signed_number]
-    """Answering clock minus asking clock, in ms."""
+    """The responder's clock minus the requester's clock, in milliseconds."""
     key_gen: Annotated[int, a_number]
     trust_rev: Annotated[int, a_number]
 
 
 class SpawnBody(Body, frozen=True, kw_only=True):
+    """The body of SPAWN: a request to start an agent from a profile. `salt` determines the new agent's gid."""
+
     profile: Annotated[str, text_up_to(32)]
     name: Annotated[str, text_up_to(32)] = ""
     groups: Words = ()
@@ -204,31 +220,35 @@ class SpawnBody(Body, frozen=True, kw_only=True):
 
 
 class StopBody(Body, frozen=True, kw_only=True):
+    """The body of STOP: a request to stop the agent `gid`."""
+
     gid: Annotated[Gid, a_gid]
     reason: Annotated[str, a_line] = ""
 
 
 class PauseBody(Body, frozen=True, kw_only=True):
-    """`target` is an agent, a host, a trace or `all`; `on` is false for resume."""
+    """The body of PAUSE. `target` is an agent, a host, a trace or `all`; `on` is False to resume."""
 
     target: Annotated[str, text_up_to(128)]
     on: Annotated[bool, a_flag]
 
 
 class TracedBody(OpenBody, frozen=True, kw_only=True):
-    """Journal rows about a trace; `cut` when there are more."""
+    """The body of TRACED: the journal rows of a trace. `cut` is True if the list was truncated."""
 
     rows: Annotated[tuple[Annotated[Mapping[str, Any], a_map], ...], list_of()]
     cut: Annotated[bool, a_flag]
 
 
 class RpcCall(Record, frozen=True, kw_only=True):
+    """The name and arguments of a remote procedure call."""
+
     name: Annotated[str, a_word]
     args: Annotated[Mapping[str, Any], a_map]
 
 
 class RpcBody(OpenBody, frozen=True, kw_only=True):
-    """Exactly one of the four: a call, its result (any plain value), its error, or that it is not wanted any more."""
+    """The body of RPC: exactly one of a call, its result (any plain CBOR value), its error or its cancellation."""
 
     call: RpcCall | None = None
     result: Any = None

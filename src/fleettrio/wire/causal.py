@@ -1,10 +1,10 @@
-"""The `causal` field of a header: what the sender believed about the recipient's work tree when it wrote.
+"""The `causal` header field: a snapshot of the git state that the sender assumed when writing a message.
 
-Rules:
-1. A repository is named by the id of its first commit, never by a path. A path is relative to the top of the work tree
-   and can name nothing outside of it, nor git's own files.
-2. The whole is small: it travels within a header of 4 KiB.
-3. It informs and decides nothing about trust. One that cannot be read costs its message the note, never the delivery.
+1. A repository is identified by its root commit, never by a path. File paths are relative to the top of the worktree
+   and cannot point outside it or into `.git`.
+2. The field must fit in the 4 KiB header.
+3. The field is informational and has no effect on trust. If it is invalid, the message is still delivered, only without
+   a staleness note.
 """
 
 from __future__ import annotations
@@ -28,21 +28,21 @@ __all__ = (
 )
 
 MAX_CAUSAL = 3 * 1024
-"""Bytes; the rest of a header needs under 1 KiB."""
+"""Maximum encoded size in bytes. The rest of a header needs less than 1 KiB."""
 MOST_PATHS = 24
 MAX_BRANCH = 128
-"""Bytes."""
+"""Maximum length of a branch name, in bytes."""
 _MAX_PATH = 512
 _OBJECT_ID = re.compile(r"[0-9a-f]{40}(?:[0-9a-f]{24})?")
 
 
 def is_object_id(text: str) -> bool:
-    """True for a whole git object id, SHA-1 or SHA-256, in lower case."""
+    """Return whether `text` is a full git object id (SHA-1 or SHA-256) in lower case."""
     return _OBJECT_ID.fullmatch(text) is not None
 
 
 def is_tree_path(path: str) -> bool:
-    """True for a path that stays inside a work tree whatever the tree holds, symlinks apart."""
+    """Return whether `path` is a relative path that cannot leave a worktree, except through a symlink."""
     parts = path.split("/")
     return (
         path.isprintable()
@@ -52,48 +52,48 @@ def is_tree_path(path: str) -> bool:
 
 
 def is_branch(name: str) -> bool:
-    """True for a branch that can be told: it is compared, and never shown nor given to git."""
+    """Return whether `name` may be sent as a branch name. It is only compared, never displayed or passed to git."""
     return name.isprintable() and len(name.encode("utf-8", "surrogateescape")) <= MAX_BRANCH
 
 
-_an_object_id = form("a whole commit id in lower case", is_object_id)
+_an_object_id = form("a full commit id in lower case", is_object_id)
 _a_tree_path = form(f"relative paths inside a work tree, at most {_MAX_PATH} bytes each", is_tree_path)
 _a_branch = form(f"the name of a branch, at most {MAX_BRANCH} bytes", is_branch)
 
 
 class Causal(Record, frozen=True, kw_only=True):
-    """`fingerprints` has the SHA-256 of the content of each of `paths`, in their order."""
+    """A snapshot of git state. `fingerprints` holds the SHA-256 of each file in `paths`, in the same order."""
 
     repo: Annotated[str, _an_object_id]
-    """Id of the first commit."""
+    """The id of the repository's root commit."""
     head: Annotated[str, _an_object_id] = ""
-    """The commit that the recipient's tree was believed to be at; empty: the sender did not know."""
+    """The commit that the sender assumed the recipient's worktree to be at, or empty if unknown."""
     own_head: Annotated[str, _an_object_id] = ""
-    """The commit that the sender's own tree was at, where that is another one and on a branch."""
+    """The sender's own commit, if it differs from `head` and the sender is on a branch."""
     own_branch: Annotated[str, _a_branch] = ""
-    """The branch that the sender's own tree was on; empty without `own_head`."""
+    """The sender's branch. Empty if `own_head` is empty."""
     paths: Annotated[tuple[Annotated[str, _a_tree_path], ...], list_of(MOST_PATHS)] = ()
     fingerprints: Annotated[tuple[Annotated[bytes, bytes_of(32)], ...], list_of(MOST_PATHS)] = ()
 
     def to_bytes(self) -> bytes:
-        """The canonical bytes. Raises `MalformedEnvelope` for what `from_bytes` would not take."""
+        """Encode the snapshot as canonical CBOR. Raises `MalformedEnvelope` if `from_bytes` would reject it."""
         data = dump_plain(self.to_map())
         self.from_bytes(data)
         return data
 
     @classmethod
     def from_bytes(cls, data: bytes) -> Self:
-        """The belief in `data`. Raises `MalformedEnvelope`; the size is judged first."""
+        """Decode a snapshot, checking its size first. Raises `MalformedEnvelope`."""
         causal = cls.from_map(load_plain(data, what="causal", limit=MAX_CAUSAL, depth=2))
         if len(causal.paths) != len(causal.fingerprints):
-            raise MalformedEnvelope("causal: as many fingerprints as paths are needed")
+            raise MalformedEnvelope("causal: each path needs exactly one fingerprint")
         if len(set(causal.paths)) != len(causal.paths):
             raise MalformedEnvelope("causal: a path appears twice")
         return causal
 
 
 def read_causal(field: bytes | None) -> Causal | None:
-    """The belief in a header's field; None when there is none, or none that can be read (rule 3)."""
+    """Decode a header's `causal` field, or return None if it is absent or invalid."""
     try:
         return Causal.from_bytes(field) if field is not None else None
     except MalformedEnvelope:

@@ -1,14 +1,12 @@
-"""The envelope: what the signed header of a message says, checked field by field (`docs/wire.md`, Fields).
+"""The envelope: the validated fields of a message's signed header (see `docs/wire.md`).
 
-Rules:
-
-1. A field that is absent is `None`. Defaults (`when` is `idle`, …) are the reader's; nothing is filled in here, or the
-   bytes would change.
-2. The same checks hold for what we encode and for what we decode.
-3. A known field is checked on every kind that carries it; which kinds must carry it is said in `_NEEDS`. Unknown
-   fields of this major version are kept in `extra` and come out again.
-4. A kind that this version does not know is decoded all the same: its sender is to be told `unknown-kind`, and that
-   takes a verified envelope.
+1. An absent field is `None`. Readers apply defaults, such as `idle` for `when`; filling them in here would change the
+   signed bytes.
+2. Encoding and decoding apply the same checks.
+3. A known field is validated on every kind that carries it, and `_REQUIRED_BY_KIND` lists the kinds that must carry it.
+   Unknown fields of this major version are kept in `extra` and survive a round trip.
+4. An unknown kind is still decoded, because the signature must be verified before `unknown-kind` is reported to the
+   sender.
 """
 
 from __future__ import annotations
@@ -47,9 +45,10 @@ VERSION = 1
 
 
 class Envelope(msgspec.Struct, frozen=True, gc=False):
-    """One header, in attributes. Times are ms since the epoch; nothing is checked before it is encoded.
+    """A decoded message header. Times are in milliseconds since the Unix epoch.
 
-    The attributes are in the order of `_FIELDS`: the layout fills them by their places.
+    Values are validated on encoding, not on construction. The attributes must stay in the order of `_FIELDS`, because
+    `Layout` fills them by position.
     """
 
     kind: str
@@ -58,11 +57,11 @@ class Envelope(msgspec.Struct, frozen=True, gc=False):
     sender: Gid
     """`from` on the wire."""
     sender_salt: bytes
-    """`fromSalt`: with the signing host it gives `sender`."""
+    """`fromSalt` on the wire. `sender` is derived from this salt and the signing host."""
     to: str
     """The routing key: a gid, `broadcast.…`, a host, `roster.…` or `lead.…`."""
     host: HostId
-    """The signing host, where notices go."""
+    """The signing host, to which receipts are sent."""
     key_gen: int
     ts: WallMs
     expires_at: WallMs
@@ -84,13 +83,13 @@ class Envelope(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def expects_reply(self) -> bool:
-        """`wantsReply`, with its default: true for a SEND that is not a warning."""
+        """The value of `wantsReply`, which defaults to True for a SEND that is not a warning."""
         if self.wants_reply is not None:
             return self.wants_reply
         return self.kind == Kind.SEND and self.intent != "warning"
 
 
-# --- what must hold -----------------------------------------------------------------------------
+# --- validation rules ---------------------------------------------------------------------------
 
 _MAX_KEY_GEN = 2**31
 _MAX_MS = 253_402_300_799_999
@@ -98,14 +97,14 @@ _MAX_MS = 253_402_300_799_999
 _MSG_ID = "a UUID version 7 in lower case"
 
 _FIELDS = (
-    Field("kind", "kind", Form.WORD, "a word in capitals"),
+    Field("kind", "kind", Form.WORD, "an upper-case word"),
     Field("msgId", "msg_id", Form.MSG_ID, _MSG_ID),
     Field("traceId", "trace_id", Form.TRACE_ID, "32 hex digits"),
     Field("from", "sender", Form.GID, "a gid"),
     Field("fromSalt", "sender_salt", Form.BYTES, "16 bytes", least=16, most=16),
     Field("to", "to", Form.KEY, "a gid, a host, or a broadcast, roster or lead key"),
     Field("host", "host", Form.NAME, "a host id"),
-    Field("keyGen", "key_gen", Form.NUMBER, "a generation from 1", least=1, most=_MAX_KEY_GEN),
+    Field("keyGen", "key_gen", Form.NUMBER, "a key generation of at least 1", least=1, most=_MAX_KEY_GEN),
     Field("ts", "ts", Form.NUMBER, "ms since the epoch", most=_MAX_MS),
     Field("expiresAt", "expires_at", Form.NUMBER, "ms since the epoch", most=_MAX_MS),
     Field("re", "re", Form.MSG_ID, _MSG_ID),
@@ -129,8 +128,8 @@ _FIELDS = (
     Field("supersedes", "supersedes", Form.MSG_ID, _MSG_ID),
 )
 
-_ALWAYS = ("kind", "msgId", "traceId", "from", "fromSalt", "to", "host", "keyGen", "ts", "expiresAt")
-_NEEDS: Mapping[str, tuple[str, ...]] = {
+_REQUIRED = ("kind", "msgId", "traceId", "from", "fromSalt", "to", "host", "keyGen", "ts", "expiresAt")
+_REQUIRED_BY_KIND: Mapping[str, tuple[str, ...]] = {
     Kind.SEND: ("depth",),
     Kind.REPLY: ("depth", "re"),
     Kind.ASK: ("depth", "turnId"),
@@ -145,7 +144,7 @@ _NEEDS: Mapping[str, tuple[str, ...]] = {
     Kind.TOO_LATE: ("re", "turnId"),
     Kind.ABANDONED: ("re", "turnId"),
 }
-"""Beyond `_ALWAYS`. An OUTCOME names its messages in its body: it may report on many."""
+"""Fields required in addition to `_REQUIRED`. OUTCOME needs no `re`, because its body lists the messages."""
 _TARGETS: Mapping[str, tuple[str, str]] = {
     **dict.fromkeys((Kind.SEND, Kind.REPLY, Kind.ASK, Kind.ANSWER), ("inbox", "a gid")),
     Kind.BROADCAST: ("broadcast", "a broadcast key"),
@@ -160,25 +159,25 @@ def _rule(kind: str) -> KindRule:
     return KindRule(
         longest_ms=longest_lifetime_ms(kind),
         longest_now_ms=longest_lifetime_ms(kind, "now"),
-        needs=_NEEDS.get(kind, ()),
+        needs=_REQUIRED_BY_KIND.get(kind, ()),
         target=target,
         target_name=target_name,
         salt=GATEWAY_SALT if kind == Kind.PRESENCE else b"",
     )
 
 
-_LAYOUT = Layout(Envelope, VERSION, _FIELDS, _ALWAYS, {kind: _rule(kind) for kind in Kind}, _rule(""))
+_LAYOUT = Layout(Envelope, VERSION, _FIELDS, _REQUIRED, {kind: _rule(kind) for kind in Kind}, _rule(""))
 
 
 def encode_envelope(envelope: Envelope) -> bytes:
-    """The canonical header of `envelope`. Raises `MalformedEnvelope`, naming the field, when a check fails."""
+    """Encode `envelope` as a canonical header. Raises `MalformedEnvelope` naming the invalid field."""
     return _LAYOUT.write(envelope)
 
 
 def decode_envelope(header: bytes) -> Envelope:
-    """The envelope in `header`.
+    """Decode and validate a header.
 
-    Raises `MalformedEnvelope` for bytes that are not canonical and for fields that are missing, of a wrong type or out
-    of bounds, and `UnsupportedVersion` for a newer major version.
+    Raises `MalformedEnvelope` if the encoding is not canonical or a field is missing, of the wrong type or out of
+    range. Raises `UnsupportedVersion` for a newer major version.
     """
     return _LAYOUT.read(header)

@@ -1,6 +1,6 @@
-"""The fields of what a person brings to a host, one by one: of the fleet file and of the host line.
+"""Typed access to the fields of a fleet file or host line.
 
-What is not as it must be is a `ConfigError` that names the field and, first of all, `what` it is in.
+An invalid field raises `ConfigError`. The message starts with `what`, the name of the document, and names the field.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ __all__ = ("fail", "load", "maps", "number", "octets", "text")
 
 _MAX_NUMBER = 2**53
 _DEPTH = 5
-"""Containers in containers: map, hosts, host, keys, key."""
+"""Maximum nesting depth: top-level map, host list, host, key list, key."""
 
 
 def fail(problem: str, hint: str = "") -> NoReturn:
@@ -26,7 +26,9 @@ def load(data: bytes, what: str, limit: int) -> dict[str, Any]:
     try:
         return load_plain(data, what=what, limit=limit, depth=_DEPTH)
     except MalformedEnvelope as error:
-        raise ConfigError([str(error)], hint="the file or line was damaged, or is something else") from None
+        raise ConfigError(
+            [str(error)], hint="the file or line is damaged or has the wrong format; copy it again"
+        ) from None
 
 
 def text(fields: Mapping[str, Any], name: str, what: str) -> str:
@@ -39,14 +41,14 @@ def text(fields: Mapping[str, Any], name: str, what: str) -> str:
 def number(fields: Mapping[str, Any], name: str, what: str, *, least: int = 0) -> int:
     value = fields.get(name)
     if type(value) is not int or not least <= value <= _MAX_NUMBER:
-        fail(f"{what}: `{name}` must be a number from {least}")
+        fail(f"{what}: `{name}` must be a number of at least {least}")
     return value
 
 
 def octets(fields: Mapping[str, Any], name: str, what: str, length: int | None = None) -> bytes:
     value = fields.get(name)
     if not isinstance(value, bytes) or (length is not None and len(value) != length):
-        fail(f"{what}: `{name}` must be bytes" + (f", {length} of them" if length else ""))
+        fail(f"{what}: `{name}` must be bytes" + (f" of length {length}" if length else ""))
     return value
 
 

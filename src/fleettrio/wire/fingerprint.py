@@ -1,4 +1,4 @@
-"""A public key for people to compare: as six words, and as hex digits of the same digest."""
+"""Human-readable fingerprints of a public key: a six-word phrase, and hex digits of the same digest."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ __all__ = ("fingerprint", "words")
 
 
 def words(key: bytes) -> str:
-    """Six words for a public key: 48 bits of its BLAKE2b-256, to read out and compare. The hex is `fingerprint`."""
+    """Return a six-word phrase to read aloud and compare. It encodes 48 bits of the key's BLAKE2b-256 digest."""
     return " ".join(WORDS[number] for number in _digest(key)[:6])
 
 
 def fingerprint(key: bytes) -> str:
-    """32 hex digits (128 bits) of the same digest, in groups of four."""
+    """Return 128 bits of the key's digest as 32 hex digits, in groups of four."""
     digits = _digest(key)[:16].hex()
     return " ".join(digits[at : at + 4] for at in range(0, len(digits), 4))
 

@@ -1,6 +1,7 @@
-"""The fleet: which hosts there are, with which keys, and what each may do; one revision of it, as its owner signed it.
+"""The fleet: the trusted hosts with their keys and grants, as signed by the fleet's owner.
 
-A host may send what it was granted and what every trusted host may, nothing else. How a fleet travels: `fleetfile`.
+A host may send only the kinds that its grants cover and the kinds that need no grant. See `fleettrio.wire.fleetfile`
+for the file format.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ DEFAULT_GRANTS = frozenset({"send", "ask", "reply", "broadcast"})
 ALL_GRANTS = DEFAULT_GRANTS | {"stop", "pause", "report"}
 """Every grant but `spawn:<profile>`."""
 
-_FREE_KINDS = NOTICE_KINDS | {
+_UNRESTRICTED_KINDS = NOTICE_KINDS | {
     Kind.PRESENCE,
     Kind.PING,
     Kind.PONG,
@@ -30,7 +31,7 @@ _FREE_KINDS = NOTICE_KINDS | {
     Kind.QUERY,
     Kind.RECALL,
 }
-"""What every trusted host may send; a notice counts by the party rule, which is not judged here."""
+"""Kinds that every trusted host may send. Whether a receipt comes from a party to its message is checked elsewhere."""
 _GRANT_OF: Mapping[str, str] = {
     Kind.SEND: "send",
     Kind.COORD: "send",
@@ -54,13 +55,15 @@ class HostKey(msgspec.Struct, frozen=True):
 
 
 class FleetHost(msgspec.Struct, frozen=True):
+    """A trusted host with its public keys and grants."""
+
     host: HostId
     keys: tuple[HostKey, ...]
     grants: frozenset[str] = DEFAULT_GRANTS
     not_after: WallMs = WallMs(0)
-    """0: no end of its own."""
+    """The expiry time of this entry, or 0 for none."""
     coord_id: str = ""
-    """In a coordinator's fleet: by which name the lead on this host is addressed. Empty: it has none."""
+    """In a coordinator's fleet, the name that addresses this host's lead agent. Empty if the host has no lead."""
 
 
 class Fleet(msgspec.Struct, frozen=True):
@@ -69,14 +72,14 @@ class Fleet(msgspec.Struct, frozen=True):
     fleet_id: FleetId
     rev: int
     not_after: WallMs
-    """0: no end."""
+    """The expiry time of this revision, or 0 for none."""
     hosts: Mapping[HostId, FleetHost]
     revoked: frozenset[tuple[HostId, int]]
-    """`(host, key generation)`."""
+    """Revoked keys, as `(host, key generation)` pairs."""
     owner_key: bytes
 
     def key(self, host: str, gen: int) -> bytes | str:
-        """The public key, or why there is none: `unknown-host`, `revoked` or `key-generation`."""
+        """Return the host's public key, or a refusal reason: `unknown-host`, `revoked` or `key-generation`."""
         if (host, gen) in self.revoked:
             return "revoked"
         entry = self.hosts.get(HostId(host))
@@ -85,24 +88,24 @@ class Fleet(msgspec.Struct, frozen=True):
         return next((key.key for key in entry.keys if key.gen == gen), "key-generation")
 
     def grants(self, host: str) -> frozenset[str]:
-        """What `host` was granted; nothing when it is not of this fleet."""
+        """Return the grants of `host`, or an empty set if it is not in the fleet."""
         entry = self.hosts.get(HostId(host))
         return entry.grants if entry else frozenset()
 
     def coord_id(self, host: str) -> str:
-        """By which name the lead on `host` is addressed; empty when it has none."""
+        """Return the name that addresses the lead agent on `host`, or an empty string if it has none."""
         entry = self.hosts.get(HostId(host))
         return entry.coord_id if entry else ""
 
     def host_of_lead(self, coord_id: str) -> HostId | None:
-        """The host whose lead has this coordId."""
+        """Return the host whose lead agent has this coordId, if any."""
         return next((host for host, entry in self.hosts.items() if coord_id and entry.coord_id == coord_id), None)
 
     def allows(self, host: str, kind: str) -> bool:
-        """Whether `host` may send `kind` at all. Which profile it may spawn, and whose worker stop, is judged later."""
+        """Return whether `host` may send `kind`. The profile of a SPAWN and the target of a STOP are checked later."""
         if HostId(host) not in self.hosts:
             return False
-        if kind in _FREE_KINDS:
+        if kind in _UNRESTRICTED_KINDS:
             return True
         grants = self.grants(host)
         if kind in (Kind.SPAWN, Kind.STOP) and any(grant.startswith("spawn:") for grant in grants):
@@ -110,17 +113,20 @@ class Fleet(msgspec.Struct, frozen=True):
         return _GRANT_OF.get(kind) in grants
 
     def is_expired(self, now: WallMs | int) -> bool:
-        """Past its end. That warns and accepts nothing new; it cuts nobody off."""
+        """Return whether this revision has expired.
+
+        Expiry causes a warning and blocks anything new from being accepted, but existing hosts stay trusted.
+        """
         return bool(self.not_after) and now > self.not_after
 
 
 def grant_for(kind: str) -> str:
-    """The grant that a host needs to send `kind`; `kind` itself where none gives it."""
+    """Return the grant needed to send `kind`, or `kind` itself if no grant covers it."""
     return _GRANT_OF.get(kind, kind)
 
 
 def solo_fleet(fleet_id: FleetId, key: HostKey) -> Fleet:
-    """The fleet of a host that joined none: itself, owned by its own key."""
+    """Build the fleet of a standalone host, which is both its only member and its owner."""
     entry = FleetHost(key.host, (key,), ALL_GRANTS)
     return Fleet(fleet_id, 0, WallMs(0), {key.host: entry}, frozenset(), key.key)
 

@@ -1,6 +1,7 @@
-"""The fleet file: a fleet (`fleet`) as it goes from host to host, signed by the fleet's owner.
+"""The fleet file: a `fleettrio.wire.fleet.Fleet`, serialised and signed by the fleet's owner.
 
-It needs no trust in who carries it. Everything in it is judged before it is used; a fault is a `ConfigError`.
+The file can be distributed over untrusted channels. Every field is validated before use, and an invalid file raises
+`ConfigError`.
 """
 
 from __future__ import annotations
@@ -25,9 +26,9 @@ _FLEET_CONTEXT = b"fleettrio/1 fleet\0"
 
 
 def sign_fleet(fleet: Fleet, owner_seed: bytes) -> bytes:
-    """The bytes of the fleet file, signed with the owner's seed (32 bytes).
+    """Serialise `fleet` and sign it with the owner's 32-byte seed.
 
-    Raises `ConfigError` for what `read_fleet` would not take.
+    Raises `ConfigError` if `read_fleet` would reject the result.
     """
     body = dump_plain(
         {
@@ -47,29 +48,30 @@ def sign_fleet(fleet: Fleet, owner_seed: bytes) -> bytes:
 
 
 def read_fleet(data: bytes, *, pinned_owner: bytes | None) -> Fleet:
-    """The fleet in `data`, when its owner signed it; `pinned_owner` is the key that must have, None on first import.
+    """Verify and decode a fleet file. Raises `ConfigError`.
 
-    Raises `ConfigError`. A revision lower than the one in use is for the caller to refuse.
+    `pinned_owner` is the key that must have signed it, or None on the first import. The caller must reject a revision
+    older than the one in use.
     """
     outer = load(data, "fleet file", _MAX_FILE)
     body, owner, signature = (octets(outer, name, "fleet file") for name in ("body", "owner", "sig"))
     if pinned_owner is not None and owner != pinned_owner:
         fail(
             f"fleet file: signed by another owner ({words(owner)}), not by the one pinned here ({words(pinned_owner)})",
-            "ask the fleet's owner for the file of `fleettrio host export`",
+            "ask the fleet's owner to run `fleettrio host export` and send you the file",
         )
     if verify_many([(owner, signature, _FLEET_CONTEXT + body)]) != [True]:
-        fail("fleet file: the owner's signature does not hold", "the file was damaged or altered; export it again")
+        fail("fleet file: the owner's signature is invalid", "the file was damaged or altered; export it again")
     fields = load(body, "fleet file", _MAX_FILE)
     if number(fields, "v", "fleet file") != 1:
-        fail("fleet file: of a newer version than this program reads", "upgrade fleettrio on this host")
+        fail("fleet file: written in a newer format version (`v`)", "upgrade fleettrio on this host")
     fleet_id = text(fields, "fleetId", "fleet file")
     if not is_fleet_id(fleet_id):
-        fail(f"fleet file: {fleet_id!a} cannot be the name of a fleet")
+        fail(f"fleet file: {fleet_id!a} is not a valid fleet name")
     hosts = [_read_host(entry) for entry in maps(fields, "hosts", "fleet file")]
     by_name = {host.host: host for host in hosts}
     if len(by_name) != len(hosts):
-        fail("fleet file: a host appears twice")
+        fail("fleet file: a host appears twice in `hosts`")
     leads = [host.coord_id for host in hosts if host.coord_id]
     if len(set(leads)) != len(leads):
         fail("fleet file: two hosts have the same coordId")
@@ -96,17 +98,17 @@ def _read_host(entry: Mapping[str, Any]) -> FleetHost:
     name = text(entry, "host", "fleet file")
     what = f"fleet file: host {name!a}"
     if not is_name(name):
-        fail(f"{what}: not a host id")
+        fail(f"{what}: not a valid host id")
     keys = tuple(
         HostKey(HostId(name), number(key, "gen", what, least=1), octets(key, "key", what, 32))
         for key in maps(entry, "keys", what)
     )
     if not keys or len({key.gen for key in keys}) != len(keys):
-        fail(f"{what}: needs one key for each of its generations")
+        fail(f"{what}: `keys` must be non-empty, with one key per generation")
     grants = entry.get("grants")
     if not isinstance(grants, list) or not all(isinstance(grant, str) and is_grant(grant) for grant in grants):
         fail(f"{what}: `grants` must be a list of grants")
     coord_id = text(entry, "coordId", what) if "coordId" in entry else ""
     if coord_id and not is_name(coord_id):
-        fail(f"{what}: {coord_id!a} is not a coordId")
+        fail(f"{what}: {coord_id!a} is not a valid coordId")
     return FleetHost(HostId(name), keys, frozenset(grants), WallMs(number(entry, "notAfter", what)), coord_id)

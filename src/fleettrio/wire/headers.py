@@ -1,6 +1,6 @@
-"""Envelope to AMQP header table (`docs/decisions/verbatim-header.md`).
+"""Build the AMQP header table that carries an envelope (`docs/decisions/verbatim-header.md`).
 
-Reading is `_accel`'s, and never raises.
+The table reader, which never raises, is re-exported from `fleettrio._accel`.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ __all__ = (
 )
 
 MAX_TABLE = 8 * 1024
-"""Bytes of a header table on the wire. Its frame cannot be split: one over the frame size closes the connection."""
+"""Maximum encoded table size in bytes. A header frame cannot be split, and an oversized one closes the connection."""
 
 
 def table_for(
@@ -32,7 +32,7 @@ def table_for(
     hop: bytes = b"",
     hints: Mapping[str, str] | None = None,
 ) -> dict[str, bytes | str]:
-    """The header table of a message: `header`, `sig`, `proof`, `hop` verbatim, then the unsigned `hints` as text.
+    """Build a header table with `header`, `sig`, `proof`, `hop` verbatim, then the unsigned `hints` as text.
 
     `proof` and `hop` are left out when empty. Raises `MalformedEnvelope` when the table would exceed `MAX_TABLE`.
     """

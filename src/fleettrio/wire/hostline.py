@@ -1,7 +1,7 @@
-"""The host line: one line by which a new host offers its key to a fleet's owner, signed by that very key.
+"""The host line: a self-signed line of text with which a new host offers its key to a fleet's owner.
 
-It proves that whoever made it has the key, not who that is: people compare words (`fingerprint`). Everything in it is
-judged before it is used; a fault is a `ConfigError`.
+The signature proves possession of the key, not identity, so operators also compare fingerprint phrases
+(`fleettrio.wire.fingerprint`). Every field is validated before use, and an invalid line raises `ConfigError`.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _HOST_CONTEXT = b"fleettrio/1 host\0"
 
 
 def host_line(host: HostId | str, gen: int, seed: bytes) -> str:
-    """One line that offers this host's key to a fleet's owner, signed by that key."""
+    """Create the host line for the key derived from `seed`, signed with that key."""
     key, secret = crypto_sign_seed_keypair(seed)
     body = dump_plain({"host": host, "key": key, "gen": gen})
     signature = crypto_sign(_HOST_CONTEXT + body, secret)[:64]
@@ -35,7 +35,7 @@ def host_line(host: HostId | str, gen: int, seed: bytes) -> str:
 
 
 def read_host_line(line: str) -> HostKey:
-    """The key in a host line, when the line is whole and that key signed it. Raises `ConfigError`."""
+    """Verify a host line and return its key. Raises `ConfigError` if the line or its signature is invalid."""
     line = line.strip()
     if not line.startswith(_LINE_PREFIX) or len(line) > _MAX_LINE:
         fail(
@@ -50,8 +50,8 @@ def read_host_line(line: str) -> HostKey:
     host, gen = text(fields, "host", "host line"), number(fields, "gen", "host line", least=1)
     key, signature = octets(fields, "key", "host line", 32), octets(fields, "sig", "host line", 64)
     if not is_name(host):
-        fail(f"host line: {host!a} is not a host id")
+        fail(f"host line: {host!a} is not a valid host id")
     body = dump_plain({"host": host, "key": key, "gen": gen})
     if verify_many([(key, signature, _HOST_CONTEXT + body)]) != [True]:
-        fail("host line: its signature does not hold", "copy the whole line that `fleettrio init` printed")
+        fail("host line: the signature is invalid", "copy the whole line that `fleettrio init` printed")
     return HostKey(HostId(host), gen, key)

@@ -1,4 +1,4 @@
-"""The kinds of messages and how long each lives."""
+"""Message kinds and their lifetimes."""
 
 from __future__ import annotations
 
@@ -17,6 +17,8 @@ __all__ = (
 
 
 class Kind(enum.StrEnum):
+    """The type of a message, sent in the `kind` header field."""
+
     # Messages: to an agent, or to a lead.
     SEND = "SEND"
     REPLY = "REPLY"
@@ -37,7 +39,7 @@ class Kind(enum.StrEnum):
     PONG = "PONG"
     RPC = "RPC"
     PAUSE = "PAUSE"
-    # Notices: to the host of an earlier message, about it.
+    # Receipts: to the host that sent an earlier message.
     INJECTED = "INJECTED"
     FAILED = "FAILED"
     NO_WAITER = "NO_WAITER"
@@ -67,11 +69,11 @@ _LIFETIMES: Mapping[str, tuple[int, int]] = {
     **dict.fromkeys((Kind.ASK, Kind.ANSWER, Kind.SPAWN, Kind.STOP), (10 * _MINUTE, _HOUR)),
     Kind.BROADCAST: (_HOUR, _DAY),
 }
-"""(default, most) in ms. Absent: 14 days for both, and SEND, which depends on more than its kind."""
+"""(default, maximum) in ms. Other kinds get 14 days for both, except for the special cases of SEND below."""
 
 
 def default_lifetime_ms(kind: str, when: str = "idle", takes: str = "push") -> int:
-    """How long a message lives when its sender says nothing; `takes` is the recipient's."""
+    """Return the lifetime used when the sender sets none. `takes` is the recipient's delivery mode."""
     if kind == Kind.SEND and when == "now":
         return 10 * _MINUTE
     if kind == Kind.SEND and takes == "push":
@@ -80,14 +82,14 @@ def default_lifetime_ms(kind: str, when: str = "idle", takes: str = "push") -> i
 
 
 def longest_lifetime_ms(kind: str, when: str = "idle") -> int:
-    """The most that `expiresAt` may lie after `ts`; for a kind that is not known, the most of all."""
+    """Return the maximum of `expiresAt - ts` for `kind`. An unknown kind gets the longest lifetime of any kind."""
     if kind == Kind.SEND and when == "now":
         return _DAY
     return _LIFETIMES.get(kind, (_LONG, _LONG))[1]
 
 
 def span_text(span_ms: int) -> str:
-    """How long that is, in the largest unit that leaves nothing over: `14 d`, `90 s`."""
+    """Format a duration in the largest unit that divides it exactly, such as `14 d` or `90 s`."""
     units = ((_DAY, "d"), (_HOUR, "h"), (_MINUTE, "min"))
     size, unit = next((u for u in units if span_ms >= u[0] and span_ms % u[0] == 0), (_SECOND, "s"))
     return f"{span_ms // size} {unit}"

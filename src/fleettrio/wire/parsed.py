@@ -1,4 +1,4 @@
-"""Deliveries read: bytes that make sense, of whom is not judged yet; what makes none is refused as `malformed`."""
+"""Parse deliveries before their signatures are verified, and refuse the malformed ones."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ __all__ = ("Parsed", "Refusal", "parse_delivery", "parse_many")
 
 
 class Parsed(msgspec.Struct, frozen=True, gc=False):
-    """A delivery whose bytes make sense; whose they are is not judged yet."""
+    """A well-formed delivery whose signature has not been verified yet."""
 
     envelope: Envelope
     header: bytes
@@ -28,77 +28,79 @@ class Parsed(msgspec.Struct, frozen=True, gc=False):
     headers: RawHeaders
     root: bytes
     count: int
-    """Messages under the signature."""
+    """The number of messages in the signed batch."""
 
 
 class Refusal(msgspec.Struct, frozen=True):
-    """A delivery that goes to the dead letters."""
+    """A delivery that failed a check and must be dead-lettered."""
 
     reason: str
     """One of `REFUSAL_REASONS`."""
     detail: str
     envelope: Envelope | None = None
-    """What it claims; None when it could not be read."""
+    """The untrusted envelope, or None if it could not be decoded."""
     leaf: Leaf | None = None
     signature_good: bool = False
-    """True when a trusted key of the claimed host signed it: that host is told."""
+    """True if a trusted key of the claimed host signed the message. The refusal is then reported to that host."""
     host: str = ""
-    """The host it claims to come from, empty when that cannot be read."""
+    """The claimed sending host, or empty if it could not be decoded."""
     trace_id: str = ""
 
 
 def parse_delivery(headers: RawHeaders, body: bytes, *, body_limit: int) -> Parsed | Refusal:
-    """Read a delivery without judging whose it is; `body_limit` is in bytes.
+    """Parse a delivery without verifying its signature. `body_limit` is in bytes.
 
-    What cannot be read is a `Refusal` for `malformed`, or for `version` when it is of a newer major version.
+    Returns a `Refusal` with the reason `malformed` for invalid data, or `version` for a newer major version.
     """
     return parse_many([(headers, body)], body_limit=body_limit)[0]
 
 
 def parse_many(deliveries: Iterable[tuple[RawHeaders, bytes]], *, body_limit: int) -> list[Parsed | Refusal]:
-    """`parse_delivery` each; what there is to hash is hashed in one call."""
-    found: list[Parsed | Refusal] = []
-    whole: list[tuple[int, RawHeaders, bytes]] = []
+    """Parse each delivery like `parse_delivery`, hashing the whole batch in one call."""
+    results: list[Parsed | Refusal] = []
+    complete: list[tuple[int, RawHeaders, bytes]] = []
     messages: list[tuple[bytes, bytes, bytes]] = []
     for headers, body in deliveries:
         header, sig = headers.fleet, headers.sig
         if headers.problem or header is None or sig is None or len(body) > body_limit:
-            found.append(_unreadable(headers, body, body_limit))
+            results.append(_unreadable(headers, body, body_limit))
         else:
-            whole.append((len(found), headers, sig))
+            complete.append((len(results), headers, sig))
             messages.append((header, body, headers.proof or b""))
-            found.append(_UNREAD)
-    for (place, headers, sig), (header, body, proof), measured in zip(whole, messages, roots_of(messages), strict=True):
-        leaf = Leaf(measured[0])
+            results.append(_PLACEHOLDER)
+    for (index, headers, sig), (header, body, proof), hashed in zip(
+        complete, messages, roots_of(messages), strict=True
+    ):
+        leaf = Leaf(hashed[0])
         try:
             envelope = decode_envelope(header)
         except (MalformedEnvelope, UnsupportedVersion) as error:
-            found[place] = msgspec.structs.replace(_malformed(str(error), header, leaf), reason=error.reason)
+            results[index] = msgspec.structs.replace(_malformed(str(error), header, leaf), reason=error.reason)
             continue
-        if len(measured) == 3:
-            found[place] = Parsed(envelope, header, body, sig, proof, leaf, headers, measured[1], measured[2])
+        if len(hashed) == 3:
+            results[index] = Parsed(envelope, header, body, sig, proof, leaf, headers, hashed[1], hashed[2])
         else:
-            found[place] = _malformed(measured[1], header, leaf)
-    return found
+            results[index] = _malformed(hashed[1], header, leaf)
+    return results
 
 
-_UNREAD = Refusal("malformed", "not read")
+_PLACEHOLDER = Refusal("malformed", "not read")
 
 
 def _unreadable(headers: RawHeaders, body: bytes, body_limit: int) -> Refusal:
-    """What is wrong with a delivery before its bytes are looked at."""
+    """Refuse a delivery that has an invalid header table, a missing header or an oversized body."""
     header = headers.fleet
     if headers.problem:
         return _malformed(f"header table: {headers.problem}", header, None)
     if header is None:
         return _malformed("the header `fleet` is missing", None, None)
     if len(body) > body_limit:
-        return _malformed(f"body: {len(body)} bytes, the most is {body_limit}", header, None)
+        return _malformed(f"body: {len(body)} bytes, the limit is {body_limit}", header, None)
     return _malformed("the header `sig` is missing", header, Leaf(leaf_of(header, body)))
 
 
 def _malformed(detail: str, header: bytes | None, leaf: Leaf | None) -> Refusal:
-    """With the claimed host and trace, where they can be read: they go into the log."""
+    """Build a `malformed` refusal. Include the claimed host and trace id for the log if they can be decoded."""
     try:
         fields = decode_header(header or b"")
     except MalformedEnvelope:

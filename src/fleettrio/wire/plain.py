@@ -1,9 +1,10 @@
-"""Plain canonical CBOR with nesting: bodies between gateways and the fleet file.
+"""Plain canonical CBOR, the nested encoding of gateway message bodies and the fleet file.
 
-Maps with text keys, lists, int, text, bytes and bool; nothing else. The library's decoder is lenient and knows tags
-(a shared reference alone makes 256 KiB grow without end), so tags never reach it. `_accel.is_plain` sees at once that
-bytes are as they must be; of others it is found out what is wrong, and what the library gave must encode to the same
-bytes again.
+Only maps with text keys, lists, integers, text, bytes and booleans are allowed. cbor2's decoder is lenient and supports
+tags, and shared references alone let 256 KiB expand without limit, so tags never reach it.
+
+`fleettrio._accel.is_plain` recognises valid input in one pass. Other input goes through slower checks that identify the
+error, the last of which is that the decoded value encodes to the same bytes.
 """
 
 from __future__ import annotations
@@ -22,31 +23,31 @@ _BOOLS = (0xF4, 0xF5)
 
 
 def dump_plain(value: Any) -> bytes:
-    """Canonical bytes of `value`."""
+    """Encode `value` as canonical CBOR."""
     return cbor2.dumps(value, canonical=True)
 
 
 def dump_ordered(value: dict[str, Any], *, what: str, limit: int) -> bytes:
-    """The same of maps that are in canonical order already, at most `limit` bytes; four times as fast.
+    """Encode a value whose maps are already in canonical order, four times as fast as `dump_plain`.
 
-    Raises `MalformedEnvelope`.
+    Raises `MalformedEnvelope` if the result exceeds `limit` bytes.
     """
     data = cbor2.dumps(value)
     if len(data) > limit:
-        raise MalformedEnvelope(f"{what}: {len(data)} bytes, the most is {limit}")
+        raise MalformedEnvelope(f"{what}: {len(data)} bytes, the limit is {limit}")
     return data
 
 
 def load_plain(data: bytes, *, what: str, limit: int, depth: int) -> dict[str, Any]:
-    """The map in `data`, at most `limit` bytes and `depth` containers deep; the size is judged before anything is read.
+    """Decode a map of at most `limit` bytes, nested at most `depth` levels. The size is checked before decoding.
 
-    Raises `MalformedEnvelope`, whose text begins with `what`.
+    Raises `MalformedEnvelope` with a message that starts with `what`.
     """
     if len(data) > limit:
-        raise MalformedEnvelope(f"{what}: {len(data)} bytes, the most is {limit}")
-    is_good = is_plain(data, depth)
-    if not is_good:
-        _refuse_rich_items(data, what)
+        raise MalformedEnvelope(f"{what}: {len(data)} bytes, the limit is {limit}")
+    is_valid = is_plain(data, depth)
+    if not is_valid:
+        _reject_unsupported_items(data, what)
     try:
         value = cbor2.loads(
             data,
@@ -56,10 +57,10 @@ def load_plain(data: bytes, *, what: str, limit: int, depth: int) -> dict[str, A
             strict_hashable_types=True,
         )
     except cbor2.CBORDecodeError as error:
-        raise MalformedEnvelope(f"{what}: not CBOR that can be read: {error}") from None
+        raise MalformedEnvelope(f"{what}: invalid CBOR: {error}") from None
     if type(value) is not dict:
         raise MalformedEnvelope(f"{what}: not a map")
-    if not is_good:
+    if not is_valid:
         _check_maps(value, what)
         if cbor2.dumps(value) != data:
             raise MalformedEnvelope(f"{what}: not canonical CBOR")
@@ -67,7 +68,7 @@ def load_plain(data: bytes, *, what: str, limit: int, depth: int) -> dict[str, A
 
 
 def _head_sizes() -> tuple[int, ...]:
-    """How far it is from an item head to the next one, by the head's first byte; 0: it has to be looked at."""
+    """Tabulate the distance from an item's head to the next, by first byte. 0 means the item needs inspection."""
     sizes = []
     for first in range(256):
         major, number = first >> 5, first & 0x1F
@@ -83,8 +84,8 @@ def _head_sizes() -> tuple[int, ...]:
 _SIZES = _head_sizes()
 
 
-def _refuse_rich_items(data: bytes, what: str) -> None:
-    """Walk from item head to item head, without nesting: no tag, float, null or indefinite length gets past."""
+def _reject_unsupported_items(data: bytes, what: str) -> None:
+    """Reject tags, floats, nulls and indefinite lengths, scanning item heads without recursion."""
     at, end, sizes = 0, len(data), _SIZES
     while at < end:
         first = data[at]
@@ -93,31 +94,31 @@ def _refuse_rich_items(data: bytes, what: str) -> None:
             continue
         major, number = first >> 5, first & 0x1F
         if major == _TAG or (major == _SIMPLE and first not in _BOOLS):
-            raise MalformedEnvelope(f"{what}: holds something other than maps, lists, int, text, bytes and bool")
+            raise MalformedEnvelope(f"{what}: contains a type other than maps, lists, int, text, bytes and bool")
         if number > 27:
-            raise MalformedEnvelope(f"{what}: holds an indefinite or reserved length")
+            raise MalformedEnvelope(f"{what}: contains an indefinite or reserved length")
         width = 1 << number - 24
         at += 1 + width + int.from_bytes(data[at + 1 : at + 1 + width], "big")
 
 
 def _check_maps(value: object, what: str) -> None:
-    """As deep as the decoder let it be: keys are text, and in canonical order."""
+    """Check that all map keys are text and in canonical order. The decoder has already limited the depth."""
     if type(value) is dict:
-        before = (-1, b"")
+        previous = (-1, b"")
         for key, item in value.items():
             if type(key) is not str:
                 raise MalformedEnvelope(f"{what}: a key is not text")
             raw = key.encode()
             order = (len(raw), raw)
-            if order < before:
+            if order < previous:
                 raise MalformedEnvelope(f"{what}: not canonical CBOR")
-            before = order
-            if type(item) in _HOLD:
+            previous = order
+            if type(item) in _CONTAINERS:
                 _check_maps(item, what)
     elif type(value) is list:
         for item in value:
-            if type(item) in _HOLD:
+            if type(item) in _CONTAINERS:
                 _check_maps(item, what)
 
 
-_HOLD = frozenset({dict, list})
+_CONTAINERS = frozenset({dict, list})

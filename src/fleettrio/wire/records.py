@@ -1,8 +1,10 @@
-"""How a body is declared: a frozen struct whose fields each say what they must be (`wire.bodies`).
+"""Base classes and field constraints for the message bodies in `fleettrio.wire.bodies`.
 
-`name: Annotated[type, a_word]`. What can be said in bounds is checked by the library that makes the struct; of forms,
-all values of a field are looked at together. What is not as it must be is looked at once more, field by field, for the
-words of its refusal. On the wire names are in camel case, and a field that equals its default is absent.
+A body is a frozen struct whose fields carry constraints, as in `name: Annotated[str, a_word]`. msgspec checks types and
+bounds while it builds the struct. Predicates are then applied to all values of a field at once. Invalid input is read a
+second time, field by field, to produce a precise error message.
+
+On the wire, field names are in camel case and fields equal to their default are omitted.
 """
 
 from __future__ import annotations
@@ -49,17 +51,17 @@ MAX_BODY = 256 * 1024
 _MAX_DEPTH = 4
 _MAX_NUMBER = 2**53
 _MAX_LIST = 20_000
-_HOLDS = "holds"
+_PREDICATE = "holds"
 
 R = TypeVar("R", bound="Record")
 
 
-# --- what a value must be, beside its type ------------------------------------------------------
+# --- field constraints --------------------------------------------------------------------------
 
 
 def form(words: str, holds: Callable[[Any], bool], most: int | None = None) -> msgspec.Meta:
-    """What `holds` says of it, in `words`; at most so many characters."""
-    return msgspec.Meta(description=words, extra={_HOLDS: holds}, max_length=most)
+    """Build a constraint from the predicate `holds`, its description `words` and the maximum length `most`."""
+    return msgspec.Meta(description=words, extra={_PREDICATE: holds}, max_length=most)
 
 
 def text_up_to(most: int) -> msgspec.Meta:
@@ -75,14 +77,14 @@ def one_of(*words: str) -> msgspec.Meta:
 
 
 def list_of(most: int = _MAX_LIST) -> msgspec.Meta:
-    return msgspec.Meta(description=f"a list of at most {most}", max_length=most)
+    return msgspec.Meta(description=f"a list of at most {most} items", max_length=most)
 
 
 def _is_entity_name(value: str) -> bool:
     return is_name(value) or value == "human"
 
 
-a_number = msgspec.Meta(description="a number from 0", ge=0, le=_MAX_NUMBER)
+a_number = msgspec.Meta(description="a non-negative number", ge=0, le=_MAX_NUMBER)
 a_signed_number = msgspec.Meta(description="a number", ge=-_MAX_NUMBER, le=_MAX_NUMBER)
 a_flag = msgspec.Meta(description="true or false")
 a_map = msgspec.Meta(description="a map")
@@ -96,18 +98,18 @@ a_salt = bytes_of(16)
 Words = Annotated[tuple[Annotated[str, a_word], ...], list_of(256)]
 
 
-# --- what all bodies have -----------------------------------------------------------------------
+# --- base classes -------------------------------------------------------------------------------
 
 
 class Record(msgspec.Struct, frozen=True, gc=False, rename="camel"):
-    """A map with what must hold for each of its keys."""
+    """A struct that is encoded as a map and validated against the constraints of its fields."""
 
     def to_map(self) -> dict[str, Any]:
         fields: dict[str, Any] = {}
-        for field in _plan(type(self)):
+        for field in _canonical_fields(type(self)):
             value = getattr(self, field.name)
             if value != field.default:
-                fields[field.encode_name] = value if type(value) in _PLAIN else _simple(value)
+                fields[field.encode_name] = value if type(value) in _PLAIN else _to_plain(value)
         return fields
 
     @classmethod
@@ -115,27 +117,27 @@ class Record(msgspec.Struct, frozen=True, gc=False, rename="camel"):
         try:
             record = msgspec.convert(value, cls, builtin_types=(bytes,))
         except msgspec.ValidationError:
-            return _read_closely(cls, value)
-        return record if _all_hold(cls, (record,)) else _read_closely(cls, value)
+            return _read_field_by_field(cls, value)
+        return record if _all_valid(cls, (record,)) else _read_field_by_field(cls, value)
 
 
 class Body(Record, frozen=True):
-    """A record that is a whole body."""
+    """A record that forms a complete message body."""
 
     def to_bytes(self) -> bytes:
-        """The canonical bytes. Raises `MalformedEnvelope` for what `from_bytes` would not take."""
+        """Encode the body as canonical CBOR. Raises `MalformedEnvelope` if `from_bytes` would reject it."""
         fields = self.to_map()
         self.from_map(fields)
         return dump_ordered(fields, what="body", limit=MAX_BODY)
 
     @classmethod
     def from_bytes(cls, data: bytes) -> Self:
-        """The body in `data`. Raises `MalformedEnvelope`; the size is judged first."""
+        """Decode a body, checking its size first. Raises `MalformedEnvelope`."""
         return cls.from_map(load_plain(data, what="body", limit=MAX_BODY, depth=_MAX_DEPTH))
 
 
 class OpenBody(Body, frozen=True):
-    """A body that also holds plain values of any shape, whose maps may be in any order."""
+    """A body that contains arbitrary plain values, whose maps must be sorted on encoding."""
 
     def to_bytes(self) -> bytes:
         data = dump_plain(self.to_map())
@@ -144,8 +146,8 @@ class OpenBody(Body, frozen=True):
 
 
 @functools.cache
-def _plan(cls: type[Record]) -> tuple[msgspec.structs.FieldInfo, ...]:
-    """The fields in the order of canonical CBOR."""
+def _canonical_fields(cls: type[Record]) -> tuple[msgspec.structs.FieldInfo, ...]:
+    """Return the fields of `cls` in canonical CBOR order."""
     return tuple(sorted(msgspec.structs.fields(cls), key=lambda field: (len(field.encode_name), field.encode_name)))
 
 
@@ -153,45 +155,45 @@ _PLAIN = frozenset({str, int, bytes, bool})
 _LISTS = (list, tuple)
 
 
-def _simple(value: Any) -> Any:
+def _to_plain(value: Any) -> Any:
     if isinstance(value, Record):
         return value.to_map()
     if isinstance(value, tuple):
-        return [_simple(item) for item in value]
+        return [_to_plain(item) for item in value]
     return dict(value) if isinstance(value, Mapping) else value
 
 
-# --- forms, of many records at once: a notice tells of 256 messages -----------------------------
+# --- batch validation: one receipt can list 256 messages ----------------------------------------
 
-_Judge = Callable[[Iterable[Any]], bool]
+_Validator = Callable[[Iterable[Any]], bool]
 
 
-def _all_hold(cls: type[Record], records: Collection[Record]) -> bool:
-    return all(judge(map(get, records)) for get, judge in _judges(cls))
+def _all_valid(cls: type[Record], records: Collection[Record]) -> bool:
+    return all(validate(map(get, records)) for get, validate in _validators(cls))
 
 
 @functools.cache
-def _judges(cls: type[Record]) -> tuple[tuple[Callable[[Record], Any], _Judge], ...]:
-    """For each field that has forms, itself or in what it holds."""
-    judges = ((field.name, _judge_of(field.type)) for field in msgspec.structs.fields(cls))
-    return tuple((attrgetter(name), judge) for name, judge in judges if judge)
+def _validators(cls: type[Record]) -> tuple[tuple[Callable[[Record], Any], _Validator], ...]:
+    """Return a getter and a validator for each field that has a predicate, directly or on its contents."""
+    validators = ((field.name, _validator_for(field.type)) for field in msgspec.structs.fields(cls))
+    return tuple((attrgetter(name), validate) for name, validate in validators if validate)
 
 
-def _judge_of(kind: Any) -> _Judge | None:
-    kind, meta, item = _parts(kind)
+def _validator_for(kind: Any) -> _Validator | None:
+    kind, meta, item = _split_annotation(kind)
     if isinstance(kind, type) and issubclass(kind, Record):
-        return lambda values: _all_hold(kind, [value for value in values if value is not None])
+        return lambda values: _all_valid(kind, [value for value in values if value is not None])
     if item is not None:
-        judge = _judge_of(item)
-        return None if judge is None else lambda values: judge(itertools.chain.from_iterable(values))
+        validate = _validator_for(item)
+        return None if validate is None else lambda values: validate(itertools.chain.from_iterable(values))
     if not meta or not meta.extra:
         return None
-    holds = meta.extra[_HOLDS]
-    return lambda values: all(map(holds, values))
+    predicate = meta.extra[_PREDICATE]
+    return lambda values: all(map(predicate, values))
 
 
-def _parts(kind: Any) -> tuple[Any, Any, Any]:
-    """The type in an annotation, what it must be, and the type of its items; one that may be absent counts as it is."""
+def _split_annotation(kind: Any) -> tuple[Any, Any, Any]:
+    """Split an annotation into its type, constraint and item type. `X | None` is treated as `X`."""
     if typing.get_origin(kind) in (typing.Union, types.UnionType):
         [kind] = [one for one in typing.get_args(kind) if one is not types.NoneType]
     meta = None
@@ -200,17 +202,17 @@ def _parts(kind: Any) -> tuple[Any, Any, Any]:
     return kind, meta, typing.get_args(kind)[0] if typing.get_origin(kind) is tuple else None
 
 
-# --- what is not as it must be ------------------------------------------------------------------
+# --- error reporting ----------------------------------------------------------------------------
 
 
-def _read_closely(cls: type[R], value: object) -> R:
-    """As `Record.from_map`, field by field."""
+def _read_field_by_field(cls: type[R], value: object) -> R:
+    """Convert `value` like `Record.from_map`, but one field at a time, so that an error can name the field."""
     if type(value) is not dict:
         raise ValueError(a_map.description)
     read: dict[str, Any] = {}
     name = ""
     try:
-        for field in _plan(cls):
+        for field in _canonical_fields(cls):
             name = field.encode_name
             if name in value:
                 read[field.name] = _read(field.type, value[name])
@@ -222,8 +224,8 @@ def _read_closely(cls: type[R], value: object) -> R:
 
 
 def _read(annotated: Any, value: Any) -> Any:
-    """Raises `ValueError` with what it must be."""
-    kind, meta, item = _parts(annotated)
+    """Convert one value. Raises `ValueError` with the description of the constraint that it violates."""
+    kind, meta, item = _split_annotation(annotated)
     if isinstance(kind, type) and issubclass(kind, Record):
         return kind.from_map(value)
     try:
@@ -232,6 +234,6 @@ def _read(annotated: Any, value: Any) -> Any:
         read = msgspec.convert(value, annotated, builtin_types=(bytes,))
     except msgspec.ValidationError:
         raise ValueError(meta.description) from None
-    if meta and meta.extra and not meta.extra[_HOLDS](read):
+    if meta and meta.extra and not meta.extra[_PREDICATE](read):
         raise ValueError(meta.description)
     return read

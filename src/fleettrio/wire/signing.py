@@ -1,12 +1,11 @@
-"""Signing in batches and verifying in a fixed order (`docs/wire.md`, The signature).
+"""Sign messages in batches and verify deliveries (see `docs/wire.md`).
 
-Rules:
-
-1. The first check that fails gives the reason, in the order of `REFUSAL_REASONS`; a known message is acknowledged right
-   after `malformed`, whatever its signature or today's trust, or a spoilt copy would make a false FAILED.
-2. Only a `VerifiedEnvelope` goes further, and nothing but the verifier makes one; neighbours on this host come in by
-   `of_neighbour`, where the caller rules stand for the signature.
-3. Nothing is remembered before it is verified; of the verified, only good signatures, and none past a change of trust.
+1. Checks run in the order of `REFUSAL_REASONS`, and the first failure gives the reason. Duplicates are recognised
+   straight after parsing, regardless of their signature or the current fleet file. Otherwise a corrupted copy of a
+   delivered message would cause a false FAILED receipt.
+2. Only a `VerifiedEnvelope` is processed further, and only the verifier creates one. The exception is `of_neighbour`,
+   for senders on this host, where local caller identification replaces the signature.
+3. Nothing is cached before it is verified. Only valid signatures are cached, and only until the fleet changes.
 """
 
 from __future__ import annotations
@@ -66,23 +65,23 @@ REFUSAL_REASONS = (
     "expired",
     "future",
 )
-"""Every reason, in the order in which they are judged."""
+"""All refusal reasons, in the order in which they are checked."""
 
 SKEW_MS = 30_000
-"""How far two clocks may differ, on arrival only."""
+"""The clock skew tolerated between hosts. It applies only when a message arrives."""
 
 KnownLeaf = bytes
-"""Leaf of the message that is known under the same msgId and queue owner."""
+"""The hash of the message already stored under the same msgId and queue owner."""
 
 _SEAL = object()
 _KINDS = frozenset(Kind)
 
 
 class QueueOwner(Protocol):
-    """Whose queue a message was consumed from, as far as it matters here."""
+    """The owner of the queue from which a message was consumed."""
 
     def takes(self, to: str) -> bool:
-        """Whether `to` is a key of that queue."""
+        """Return whether `to` is one of the queue's routing keys."""
 
 
 # --- signing ------------------------------------------------------------------------------------
@@ -92,18 +91,21 @@ class Signer:
     """Signs for one host with one generation of its key."""
 
     def __init__(self, fleet_id: FleetId, host: HostId, key_gen: int, seed: bytes) -> None:
-        """`seed` is the 32 bytes of the host's Ed25519 key."""
+        """Create a signer from the 32-byte seed of the host's Ed25519 key."""
         self.fleet_id = fleet_id
         self.host = host
         self.key_gen = key_gen
         self.public_key, self._secret_key = crypto_sign_seed_keypair(seed)
 
     def sign(self, messages: Sequence[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
-        """`(signature, proof)` for each of 1 to 256 `(header, body)`, all under one signature; proof empty for one."""
+        """Sign 1 to 256 `(header, body)` pairs with one signature and return `(signature, proof)` for each.
+
+        The proof is empty for a batch of one.
+        """
         return self.sign_leaves(leaves_of(messages))
 
     def sign_leaves(self, leaves: Sequence[bytes]) -> list[tuple[bytes, bytes]]:
-        """As `sign`, for messages whose leaves are known."""
+        """Sign like `sign`, given the messages' Merkle leaves."""
         root, proofs = merkle(leaves)
         signature = crypto_sign(_signed_bytes(self.fleet_id, len(leaves), root), self._secret_key)[:64]
         return [(signature, proof) for proof in proofs]
@@ -113,11 +115,11 @@ def _signed_bytes(fleet_id: FleetId, count: int, root: bytes) -> bytes:
     return b"\0".join((b"fleettrio/1 root", fleet_id.encode(), count.to_bytes(2, "big") + root))
 
 
-# --- what becomes of a delivery -----------------------------------------------------------------
+# --- verification results -----------------------------------------------------------------------
 
 
 class VerifiedEnvelope(msgspec.Struct, frozen=True, gc=False):
-    """A message that passed every check. Made by the verifier and by `of_neighbour` alone."""
+    """A message that passed every check. Only `Verifier` and `of_neighbour` can create one."""
 
     envelope: Envelope
     header: bytes
@@ -129,17 +131,17 @@ class VerifiedEnvelope(msgspec.Struct, frozen=True, gc=False):
 
     def __post_init__(self) -> None:
         if self.seal is not _SEAL:
-            raise ProtocolMisuse("only the verifier makes a VerifiedEnvelope")
-        msgspec.structs.force_setattr(self, "seal", None)  # a changed copy of it is none, either
+            raise ProtocolMisuse("only the verifier may create a VerifiedEnvelope")
+        msgspec.structs.force_setattr(self, "seal", None)  # so that a modified copy fails this check
 
     @classmethod
     def of_neighbour(cls, envelope: Envelope, header: bytes, body: bytes) -> VerifiedEnvelope:
-        """A message of an entity of this host, unsigned: the caller rules stand for the signature."""
+        """Wrap an unsigned message from a sender on this host, whom the local API has already identified."""
         return cls(envelope, header, body, b"", b"", Leaf(leaf_of(header, body)), _SEAL)
 
 
 class Duplicate(msgspec.Struct, frozen=True):
-    """A known message came again, byte for byte: to be acknowledged, nothing else."""
+    """An exact copy of a known message. It only needs to be acknowledged."""
 
     envelope: Envelope
     leaf: Leaf
@@ -152,15 +154,15 @@ Judgement = VerifiedEnvelope | Refusal | Duplicate
 
 
 class Verifier:
-    """Judges deliveries by the fleet file as it is now."""
+    """Verifies deliveries against the current fleet file."""
 
     def __init__(self, fleet: Fleet) -> None:
         self.set_fleet(fleet)
 
     def set_fleet(self, fleet: Fleet) -> None:
-        """From the next `judge` on `fleet` counts; every signature is verified anew."""
+        """Verify against `fleet` from now on, and discard all cached results."""
         self._fleet = fleet
-        self._good = SeenSet(_GOOD_SIGNATURES)
+        self._valid_signatures = SeenSet(_SIGNATURE_CACHE_SIZE)
         self._gids: dict[tuple[HostId, bytes], Gid] = {}
         self._allowed: dict[tuple[HostId, str], bool] = {}
 
@@ -171,127 +173,134 @@ class Verifier:
         known: Sequence[KnownLeaf | None],
         now_ms: WallMs | int,
     ) -> list[Judgement]:
-        """What becomes of each delivery of a batch. The three sequences are of one length, an item for each delivery.
+        """Verify a batch of deliveries and return a result for each.
 
-        `known` has the leaf of the message known under this msgId and queue owner, or None. Signatures are verified in
-        one call, one for all messages that share it.
+        The three sequences have one item per delivery. `known` holds the hash of the message already stored under the
+        same msgId and queue owner, or None. All signatures are verified in one call, and a shared one only once.
         """
-        signed = iter(self._signed([item for item, leaf in zip(parsed, known, strict=True) if leaf != item.leaf]))
+        signed = iter(
+            self._check_signatures([item for item, leaf in zip(parsed, known, strict=True) if leaf != item.leaf])
+        )
         return [
             Duplicate(item.envelope, item.leaf)
             if leaf == item.leaf
-            else self._judge(item, owner, leaf, now_ms, next(signed))
+            else self._verify(item, owner, leaf, now_ms, next(signed))
             for item, owner, leaf in zip(parsed, owners, known, strict=True)
         ]
 
     def distrust(self, item: Parsed) -> str:
-        """Why it is not the word of the host that it names, whenever and wherever it is read; empty: it is."""
-        [signed] = self._signed([item])
-        if not signed:
-            return self._distrust(item)[0]
-        return "" if self._lives_there(item.envelope) else "wrong-host"
+        """Check only that `item` comes from the host it names, regardless of the time and the queue.
 
-    def _signed(self, items: Sequence[Parsed]) -> list[bool]:
-        """Whether a trusted key of the host that each names signed it; messages that share a signature share a mark."""
-        marks: list[bytes] = []
-        asked: dict[bytes, tuple[bytes, bytes, bytes]] = {}
+        Returns the refusal reason, or an empty string if the message is authentic.
+        """
+        [signed] = self._check_signatures([item])
+        if not signed:
+            return self._signature_problem(item)[0]
+        return "" if self._sender_matches_host(item.envelope) else "wrong-host"
+
+    def _check_signatures(self, items: Sequence[Parsed]) -> list[bool]:
+        """Return, for each item, whether a trusted key of its claimed host signed it."""
+        cache_keys: list[bytes] = []
+        to_verify: dict[bytes, tuple[bytes, bytes, bytes]] = {}
         last: tuple[object, ...] = ()
-        mark = b""
+        cache_key = b""
         for item in items:
             host, key_gen = item.envelope.host, item.envelope.key_gen
-            whose = (host, key_gen, item.count, item.root, item.sig)
-            if whose != last:
-                last = whose
+            batch = (host, key_gen, item.count, item.root, item.sig)
+            if batch != last:
+                last = batch
                 key = self._fleet.key(host, key_gen)
-                mark = _mark(item) if isinstance(key, bytes) else b""
-                if isinstance(key, bytes) and mark not in self._good:
-                    asked[mark] = key, item.sig, _signed_bytes(self._fleet.fleet_id, item.count, item.root)
-            marks.append(mark)
+                cache_key = _cache_key(item) if isinstance(key, bytes) else b""
+                if isinstance(key, bytes) and cache_key not in self._valid_signatures:
+                    to_verify[cache_key] = key, item.sig, _signed_bytes(self._fleet.fleet_id, item.count, item.root)
+            cache_keys.append(cache_key)
         bad = {b""}
-        for mark, good in zip(asked, verify_many(list(asked.values())) if asked else (), strict=True):
+        for cache_key, good in zip(to_verify, verify_many(list(to_verify.values())) if to_verify else (), strict=True):
             if good:
-                self._good.add(mark)
+                self._valid_signatures.add(cache_key)
             else:
-                bad.add(mark)
-        return [mark not in bad for mark in marks]
+                bad.add(cache_key)
+        return [cache_key not in bad for cache_key in cache_keys]
 
-    def _judge(
+    def _verify(
         self, item: Parsed, owner: QueueOwner, known: KnownLeaf | None, now_ms: int, signed: bool
     ) -> VerifiedEnvelope | Refusal:
         envelope = item.envelope
         problem = (
-            (self._misplaced(item, owner) or self._untimely(item, known, now_ms)) if signed else self._distrust(item)
+            (self._routing_problem(item, owner) or self._conflict_or_time_problem(item, known, now_ms))
+            if signed
+            else self._signature_problem(item)
         )
         if problem is None:
             return VerifiedEnvelope(envelope, item.header, item.body, item.sig, item.proof, item.leaf, _SEAL)
         reason, detail = problem
         return Refusal(reason, detail, envelope, item.leaf, signed, envelope.host, envelope.trace_id)
 
-    def _distrust(self, item: Parsed) -> tuple[str, str]:
-        """Why no trusted key of the claimed host signed it."""
+    def _signature_problem(self, item: Parsed) -> tuple[str, str]:
+        """Return the refusal reason and detail for a message that has no trusted signature."""
         envelope, fleet = item.envelope, self._fleet
         key = fleet.key(envelope.host, envelope.key_gen)
-        who = f"{envelope.host}, key generation {envelope.key_gen}"
-        # The hint is not signed, so it never refuses a good signature; it only says why there is none.
-        theirs = item.headers.fleet_id
-        if theirs and theirs != fleet.fleet_id:
-            shown = theirs if is_fleet_id(theirs) else "no fleet's name"
-            return "wrong-fleet", f"theirs {shown}, ours {fleet.fleet_id}"
+        signer = f"{envelope.host}, key generation {envelope.key_gen}"
+        # The fleet id hint is unsigned, so it only explains a failed signature and never overrides a valid one.
+        claimed_fleet = item.headers.fleet_id
+        if claimed_fleet and claimed_fleet != fleet.fleet_id:
+            shown = claimed_fleet if is_fleet_id(claimed_fleet) else "(invalid name)"
+            return "wrong-fleet", f"sent from fleet {shown}, but this is fleet {fleet.fleet_id}"
         if isinstance(key, str):
-            return key, who
+            return key, signer
         if len(item.sig) != 64:
-            return "signature", f"{len(item.sig)} bytes, not 64; {who}"
-        return "signature", f"not made by {who}"
+            return "signature", f"signature is {len(item.sig)} bytes, expected 64; {signer}"
+        return "signature", f"not signed by {signer}"
 
-    def _lives_there(self, envelope: Envelope) -> bool:
-        """Whether the sender's gid proves the host that signed. What was derived is kept, within bounds."""
-        named = envelope.host, envelope.sender_salt
-        gid = self._gids.get(named)
+    def _sender_matches_host(self, envelope: Envelope) -> bool:
+        """Return whether the sender's gid derives from the signing host. Derived gids go into a bounded cache."""
+        cache_key = envelope.host, envelope.sender_salt
+        gid = self._gids.get(cache_key)
         if gid is None:
-            if len(self._gids) == _KEPT_GIDS:
+            if len(self._gids) == _GID_CACHE_SIZE:
                 self._gids.clear()
-            gid = self._gids[named] = derive_gid(self._fleet.fleet_id, *named)
+            gid = self._gids[cache_key] = derive_gid(self._fleet.fleet_id, *cache_key)
         return gid == envelope.sender
 
-    def _misplaced(self, item: Parsed, owner: QueueOwner) -> tuple[str, str] | None:
-        """Why it must not come from that host, by that key, into this queue."""
+    def _routing_problem(self, item: Parsed, owner: QueueOwner) -> tuple[str, str] | None:
+        """Check the sender, recipient, kind and grants. Return a refusal reason and detail, or None."""
         envelope, fleet = item.envelope, self._fleet
-        if not self._lives_there(envelope):
-            return "wrong-host", f"{envelope.sender} does not live on {envelope.host}"
+        if not self._sender_matches_host(envelope):
+            return "wrong-host", f"{envelope.sender} does not belong to {envelope.host}"
         if envelope.to.startswith("roster.") and envelope.to.split(".")[1] != envelope.host:
-            return "wrong-host", f"{envelope.host} speaks for {envelope.to}"
+            return "wrong-host", f"{envelope.host} may not publish to {envelope.to}"
         if item.headers.has_cc:
             return "wrong-recipient", "sent with CC or BCC"
         if not owner.takes(envelope.to):
-            return "wrong-recipient", f"{envelope.to} is not a key of this queue"
+            return "wrong-recipient", f"{envelope.to} is not a routing key of this queue"
         if envelope.kind not in _KINDS:
             return "unknown-kind", envelope.kind
-        named = envelope.host, envelope.kind
-        allowed = self._allowed.get(named)
+        cache_key = envelope.host, envelope.kind
+        allowed = self._allowed.get(cache_key)
         if allowed is None:
-            allowed = self._allowed[named] = fleet.allows(*named)
+            allowed = self._allowed[cache_key] = fleet.allows(*cache_key)
         if not allowed:
             return "not-authorised", f"{envelope.host} was not granted {grant_for(envelope.kind)}"
         return None
 
-    def _untimely(self, item: Parsed, known: KnownLeaf | None, now_ms: int) -> tuple[str, str] | None:
+    def _conflict_or_time_problem(self, item: Parsed, known: KnownLeaf | None, now_ms: int) -> tuple[str, str] | None:
         envelope = item.envelope
         if known is not None:
-            return "conflict", f"{envelope.msg_id} is known with another content"
+            return "conflict", f"{envelope.msg_id} was already received with different content"
         if now_ms > envelope.expires_at + SKEW_MS:
             return "expired", f"{now_ms - envelope.expires_at} ms ago"
-        # What became of our message is so whatever our clock says, and twice the same word is nothing: a host whose
-        # clock is behind would never hear it.
+        # Receipts are exempt: they are idempotent and true whatever the local time is, and a host whose clock is behind
+        # would otherwise never learn the outcome of its messages.
         if envelope.ts > now_ms + SKEW_MS and envelope.kind not in NOTICE_KINDS:
-            return "future", f"sent {envelope.ts - now_ms} ms from now; a clock is wrong"
+            return "future", f"timestamp is {envelope.ts - now_ms} ms in the future; check both hosts' clocks"
         return None
 
 
-_GOOD_SIGNATURES = 4096
-_KEPT_GIDS = 4096
+_SIGNATURE_CACHE_SIZE = 4096
+_GID_CACHE_SIZE = 4096
 
 
-def _mark(item: Parsed) -> bytes:
-    """What a verified signature is remembered by: host, generation, size of the batch, root and signature."""
-    who = f"{item.envelope.host} {item.envelope.key_gen} {item.count} ".encode()
-    return hashlib.blake2b(who + item.root + item.sig, digest_size=16).digest()
+def _cache_key(item: Parsed) -> bytes:
+    """Hash the host, key generation, batch size, root and signature into a key for the signature cache."""
+    signer = f"{item.envelope.host} {item.envelope.key_gen} {item.count} ".encode()
+    return hashlib.blake2b(signer + item.root + item.sig, digest_size=16).digest()

@@ -1,4 +1,4 @@
-"""256 words to read a key's fingerprint out with: one byte a word. It never changes, or old notes would not match."""
+"""The 256 words of fingerprint phrases, one per byte value. Never change them: recorded phrases would not match."""
 
 from __future__ import annotations
 

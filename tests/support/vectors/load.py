@@ -15,5 +15,5 @@ VECTORS: dict[str, Any] = json.loads(FILE.read_text())
 
 
 def named(section: str) -> list[Any]:
-    """The cases of a section as pytest parameters, under their names."""
+    """Return the cases of a section as pytest parameters, with their names as ids."""
     return [pytest.param(case, id=case["name"]) for case in VECTORS[section]]

@@ -1,8 +1,8 @@
-"""Make the frozen vectors of wire format 1 from libraries and the specification alone; fleettrio is not imported.
+"""Generate the frozen test vectors of wire format 1 from the specification, without importing fleettrio.
 
     python tests/support/vectors/make.py [FILE]
 
-The file may only be added to: what stands in it is what other implementations were built against.
+Only add vectors. Other implementations are built against the existing ones, including their names.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ def leaf(header: bytes, body: bytes) -> bytes:
 
 
 def tree(leaves: list[bytes]) -> tuple[bytes, list[bytes]]:
-    """Root and proofs, level by level; every leaf keeps its place in the level and its siblings so far."""
+    """Compute the root and proofs level by level, tracking each leaf's position and siblings."""
     places, siblings, level = list(range(len(leaves))), [b"" for _ in leaves], leaves
     while len(level) > 1:
         for number, place in enumerate(places):
@@ -81,7 +81,7 @@ WORKER = gid(FLEET, "beta", WORKER_SALT)
 
 
 def send(number: int = 1, /, **changes: Any) -> dict[str, Any]:
-    """Fields of a SEND from alpha's lead to beta's worker; a change to None takes the field out."""
+    """Build the fields of a SEND from alpha's lead to beta's worker. A value of None removes the field."""
     fields = {
         "v": 1,
         "kind": "SEND",
@@ -109,7 +109,7 @@ def gids() -> list[dict[str, str]]:
     ]
 
 
-def shown(value: Any) -> Any:
+def to_json(value: Any) -> Any:
     return {"hex": value.hex()} if isinstance(value, bytes) else value
 
 
@@ -152,7 +152,7 @@ def headers() -> list[dict[str, Any]]:
     return [
         {
             "name": name,
-            "fields": {key: shown(value) for key, value in fields.items()},
+            "fields": {key: to_json(value) for key, value in fields.items()},
             "canonical": canonical(fields).hex(),
         }
         for name, fields in cases.items()
@@ -160,13 +160,13 @@ def headers() -> list[dict[str, Any]]:
 
 
 def batches() -> list[dict[str, Any]]:
-    made = []
+    cases = []
     for count in BATCHES:
         messages = [(canonical(send(number)), f"body {number}\n".encode()) for number in range(count)]
         leaves = [leaf(header, body) for header, body in messages]
         root, proofs = tree(leaves)
         chosen = range(count) if count <= 5 else (0, 1, count // 2, count - 2, count - 1)
-        made.append(
+        cases.append(
             {
                 "n": count,
                 "seed": ALPHA.hex(),
@@ -189,7 +189,7 @@ def batches() -> list[dict[str, Any]]:
                 ],
             }
         )
-    return made
+    return cases
 
 
 def fleet_file() -> dict[str, Any]:
@@ -226,7 +226,7 @@ def host_line() -> dict[str, Any]:
 
 
 def refused_headers() -> list[dict[str, str]]:
-    """Bytes that no strict decoder takes, whatever they would mean."""
+    """Build byte strings that a strict header decoder must reject."""
     cases = {
         "empty": "",
         "not a map": "80",
@@ -277,7 +277,7 @@ def refused_headers() -> list[dict[str, str]]:
 
 
 def refused_envelopes() -> list[dict[str, str]]:
-    """Canonical headers that are no envelope."""
+    """Build canonical headers that are not valid envelopes."""
     day = 86_400_000
     cases: dict[str, tuple[dict[str, Any], str]] = {
         "nothing": ({}, "malformed"),
@@ -351,10 +351,10 @@ def delivery(fields: dict[str, Any], *, seed: bytes = ALPHA, fleet: str = FLEET,
 
 
 def deliveries() -> list[dict[str, Any]]:
-    """One delivery each, to be judged by the fleet file above, as from a queue with the one key `queue`."""
+    """Build deliveries to verify against `fleet_file()`, each from a queue whose only routing key is `queue`."""
     elsewhere = gid(FLEET, "beta", LEAD_SALT)
     gateway = {"from": gid(FLEET, "alpha", bytes(16)), "fromSalt": bytes(16)}
-    beat = send(kind="PRESENCE", to="roster.beta._gateway", expiresAt=NOW + 15_000, depth=None, **gateway)
+    heartbeat = send(kind="PRESENCE", to="roster.beta._gateway", expiresAt=NOW + 15_000, depth=None, **gateway)
     good = delivery(send())
     cases: list[tuple[str, str, dict[str, Any]]] = [
         ("good", "", good),
@@ -372,7 +372,7 @@ def deliveries() -> list[dict[str, Any]]:
         ("another key", "signature", delivery(send(), seed=BETA)),
         ("another body", "signature", good | {"body": b"check the lexer\n".hex()}),
         ("sender of another host", "wrong-host", delivery(send(**{"from": elsewhere}))),
-        ("presence for another host", "wrong-host", delivery(beat, queue="roster.beta._gateway")),
+        ("presence for another host", "wrong-host", delivery(heartbeat, queue="roster.beta._gateway")),
         ("another inbox", "wrong-recipient", good | {"queue": LEAD}),
         ("copied by CC", "wrong-recipient", good | {"cc": True}),
         ("unknown kind", "unknown-kind", delivery(send(kind="FLEET"))),
@@ -389,8 +389,8 @@ def deliveries() -> list[dict[str, Any]]:
 
 
 def causals() -> list[dict[str, Any]]:
-    """What the header's `causal` holds: canonical, fingerprints (SHA-256 of contents) in the order of the paths."""
-    root, head = hashlib.sha1(b"root").hexdigest(), hashlib.sha1(b"head").hexdigest()  # noqa: S324 - as git names them
+    """Build values of the `causal` field. Fingerprints are SHA-256 content hashes, in the order of the paths."""
+    root, head = hashlib.sha1(b"root").hexdigest(), hashlib.sha1(b"head").hexdigest()  # noqa: S324 - git object ids
     long_root = hashlib.sha256(b"root").hexdigest()
     one, two = hashlib.sha256(b"one\n").digest(), hashlib.sha256(b"").digest()
     cases: list[tuple[str, dict[str, Any]]] = [
@@ -406,7 +406,7 @@ def causals() -> list[dict[str, Any]]:
             "repo": fields["repo"],
             "head": fields.get("head", ""),
             "paths": fields.get("paths", []),
-            "fingerprints": [print_.hex() for print_ in fields.get("fingerprints", [])],
+            "fingerprints": [digest.hex() for digest in fields.get("fingerprints", [])],
             "hex": canonical(fields).hex(),
         }
         for name, fields in cases

@@ -1,6 +1,6 @@
-"""Where there is no compiled implementation, what only it promises is not collected: nothing is skipped.
+"""Exclude the compiled-only tests from collection, instead of skipping them, when the extension is not in use.
 
-`make test` and `make test-pure` say by FLEETTRIO_EXPECT which one must be there, and a test asserts it.
+`make test` and `make test-pure` set FLEETTRIO_EXPECT to the required implementation, and a test asserts it.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from tests.unit.accel.implementations import COMPILED
 
 collect_ignore: list[str] = []
 if not COMPILED:
-    collect_ignore += ["test_twins_compiled.py", "test_twins_loops.py"]
+    collect_ignore += ["test_compiled.py", "test_loops.py"]
 elif not importlib.util.find_spec("Cython"):
-    # Looking at the loops takes the language's compiler, which whoever installed a wheel does not have.
-    collect_ignore += ["test_twins_loops.py"]
+    # Inspecting the loops needs Cython, which installing a wheel does not provide.
+    collect_ignore += ["test_loops.py"]

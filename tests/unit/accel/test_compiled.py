@@ -1,4 +1,4 @@
-"""What only the compiled implementation promises: it loads, other threads go on, nothing leaks."""
+"""The compiled extension loads, releases the GIL and does not leak memory."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ import threading
 
 import nacl.signing
 
-from tests.unit.accel.implementations import COMPILED, chosen
+from tests.unit.accel.implementations import COMPILED, selected_implementation
 
 [FAST] = COMPILED
 
 
-def test_a_second_thread_counts_on_while_signatures_are_verified() -> None:
+def test_signature_verification_releases_the_gil() -> None:
     key = nacl.signing.SigningKey(bytes(32))
     message = bytes(65536)
     item = (bytes(key.verify_key), key.sign(message).signature, message)
@@ -23,13 +23,13 @@ def test_a_second_thread_counts_on_while_signatures_are_verified() -> None:
 
     def count() -> None:
         started.set()
-        with open(os.devnull, "wb", buffering=0) as nowhere:
+        with open(os.devnull, "wb", buffering=0) as devnull:
             while not stop.is_set():
-                nowhere.write(b"x")  # gives the GIL away at each step
+                devnull.write(b"x")  # releases the GIL on each iteration
                 counted[0] += 1
 
     counter = threading.Thread(target=count)
-    # So long that no switch is ever forced: while we compute, the counter runs only if we give the GIL away too.
+    # Disable forced thread switches, so that the counter runs only if verify_many() releases the GIL.
     interval = sys.getswitchinterval()
     sys.setswitchinterval(3600)
     try:
@@ -51,13 +51,13 @@ def test_nothing_leaks_in_a_fresh_process() -> None:
     assert run.returncode == 0, run.stdout + run.stderr
 
 
-def test_the_compiled_one_really_loads_in_a_fresh_process() -> None:
-    assert chosen() == ["compiled", ""]
+def test_extension_loads_in_a_fresh_process() -> None:
+    assert selected_implementation() == ["compiled", ""]
 
 
-def test_without_the_functions_of_libsodium_the_pure_one_is_used_and_says_so() -> None:
-    implementation, problem = chosen(
+def test_missing_libsodium_function_falls_back_to_pure_python() -> None:
+    implementation, problem = selected_implementation(
         "import _ctypes, nacl._sodium, nacl.bindings", "nacl._sodium.__file__ = _ctypes.__file__"
     )
     assert implementation == "pure"
-    assert problem == "the library of PyNaCl has no crypto_sign_ed25519_verify_detached"
+    assert "crypto_sign_ed25519_verify_detached" in problem

@@ -1,4 +1,4 @@
-"""Envelopes read and written by both implementations: the same record, the same bytes, or the same error."""
+"""Both `Layout` implementations produce the same record, the same bytes or the same error."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from fleettrio.errors import MalformedEnvelope, UnsupportedVersion
 from fleettrio.wire import envelope as wire
 from fleettrio.wire.envelope import Envelope, Kind
 from fleettrio.wire.gids import GATEWAY_SALT, derive_gid, new_msg_id
-from tests.unit.accel.implementations import TWINS
+from tests.unit.accel.implementations import IMPLEMENTATIONS
 
 LAYOUTS: list[Any] = [
-    twin.Layout(
-        Envelope, wire.VERSION, wire._FIELDS, wire._ALWAYS, {kind: wire._rule(kind) for kind in Kind}, wire._rule("")
+    impl.Layout(
+        Envelope, wire.VERSION, wire._FIELDS, wire._REQUIRED, {kind: wire._rule(kind) for kind in Kind}, wire._rule("")
     )
-    for twin in TWINS
+    for impl in IMPLEMENTATIONS
 ]
 GID, MSG_ID = derive_gid("prod", "alpha", bytes(16)), new_msg_id(1_800_000_000_000, bytes(10))
 NOW = 1_800_000_000_000
@@ -64,7 +64,7 @@ numbers = st.sampled_from(
 )
 values = words | numbers | st.booleans() | st.binary(max_size=17) | st.sampled_from([bytes(16), b"\1", bytes(4090)])
 
-good: dict[str, st.SearchStrategy[Any]] = {
+required: dict[str, st.SearchStrategy[Any]] = {
     "v": st.just(1),
     "kind": st.sampled_from([*Kind, "KIND"]).map(str),
     "msgId": st.just(MSG_ID),
@@ -96,9 +96,9 @@ optional: dict[str, st.SearchStrategy[Any]] = {
 
 @st.composite
 def headers(draw: st.DrawFn) -> bytes:
-    """Mostly good; a few fields are left out, or are what they should not be, or unknown."""
-    fields = draw(st.fixed_dictionaries(good, optional=optional))
-    for name in draw(st.lists(st.sampled_from(sorted([*good, *optional, "later", "w"])), max_size=2)):
+    """Generate mostly valid headers, with a few missing, invalid or unknown fields."""
+    fields = draw(st.fixed_dictionaries(required, optional=optional))
+    for name in draw(st.lists(st.sampled_from(sorted([*required, *optional, "later", "w"])), max_size=2)):
         if draw(st.booleans()):
             fields[name] = draw(values)
         else:
@@ -125,7 +125,7 @@ def outcome(call: Any, *arguments: Any) -> tuple[str, object]:
 @example(b"")
 @example(bytes(5000))
 @example(bytes.fromhex("bb8000000000000000"))
-def test_any_header_is_read_alike(header: bytes) -> None:
+def test_implementations_agree_on_reading_any_header(header: bytes) -> None:
     expected = outcome(LAYOUTS[0].read, header)
     for layout in LAYOUTS[1:]:
         assert outcome(layout.read, header) == expected
@@ -148,11 +148,13 @@ attributes = [name for name in Envelope.__struct_fields__ if name != "extra"]
     ),
     st.dictionaries(st.sampled_from(["v", "later", "kind", "x" * 24]), values | st.none(), max_size=2),
 )
-def test_any_record_is_written_alike(header: bytes, changes: list[tuple[str, Any]], extra: dict[str, Any]) -> None:
-    _, made = outcome(LAYOUTS[0].read, header)
-    if not isinstance(made, Envelope):
+def test_implementations_agree_on_writing_any_record(
+    header: bytes, changes: list[tuple[str, Any]], extra: dict[str, Any]
+) -> None:
+    _, record = outcome(LAYOUTS[0].read, header)
+    if not isinstance(record, Envelope):
         return
-    changed = msgspec.structs.replace(made, **dict(changes[:2]), extra=extra)
+    changed = msgspec.structs.replace(record, **dict(changes[:2]), extra=extra)
     expected = outcome(LAYOUTS[0].write, changed)
     for layout in LAYOUTS[1:]:
         assert outcome(layout.write, changed) == expected
@@ -166,7 +168,7 @@ def test_any_record_is_written_alike(header: bytes, changes: list[tuple[str, Any
 @example("\ud800")
 @example(f"{GID}\n")
 @example(Kind.SEND)
-def test_every_form_is_seen_alike(text: str) -> None:
+def test_implementations_agree_on_syntax_checks(text: str) -> None:
     for name in ("is_gid", "is_key", "is_msg_id", "is_name", "is_trace_id", "is_word"):
-        for twin in TWINS:
-            assert getattr(twin, name)(text) is getattr(_pure, name)(text)
+        for impl in IMPLEMENTATIONS:
+            assert getattr(impl, name)(text) is getattr(_pure, name)(text)

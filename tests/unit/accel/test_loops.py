@@ -1,4 +1,4 @@
-"""The loops of the compiled implementation stay in C, as `cython -a` sees them."""
+"""The loops in the compiled extension make no Python calls, according to `cython -a`."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ SOURCE = pathlib.Path(fleettrio.__file__).with_name("_fast.pyx")
 
 def test_no_loop_calls_into_python(tmp_path: pathlib.Path) -> None:
     copy = tmp_path / "_fast.pyx"
-    # In one piece: the compiler annotates no file that another one includes.
+    # Inline the includes, because Cython does not annotate included files.
     whole = re.sub(
         r'^include "(.*)"$', lambda part: (SOURCE.parent / part[1]).read_text(), SOURCE.read_text(), flags=re.MULTILINE
     )
     copy.write_text(whole)
     subprocess.run([sys.executable, "-m", "cython", "-a", str(copy)], check=True, capture_output=True)
-    # `cython -a` gives each line a score: how much of Python's own machinery its C code calls.
+    # `cython -a` scores each line by how much its generated code uses the Python C API.
     page = copy.with_suffix(".html").read_text()
     found = re.findall(r'<pre class="cython line score-(\d+)"[^>]*>.*?(\d+)</span>: (.*?)</pre>', page)
     scores = {int(number): (int(score), html.unescape(re.sub("<[^>]+>", "", text))) for score, number, text in found}

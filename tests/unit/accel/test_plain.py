@@ -1,4 +1,4 @@
-"""Plain canonical CBOR: what is taken at once is exactly what `dump_plain` gives, by both implementations."""
+"""In both implementations, `is_plain` accepts exactly the bytes that `dump_plain` can produce."""
 
 from __future__ import annotations
 
@@ -11,9 +11,11 @@ from hypothesis import strategies as st
 from fleettrio.errors import MalformedEnvelope
 from fleettrio.wire import plain
 from fleettrio.wire.plain import dump_plain, load_plain
-from tests.unit.accel.implementations import TWINS
+from tests.unit.accel.implementations import IMPLEMENTATIONS
 
-each_twin = pytest.mark.parametrize("twin", TWINS, ids=lambda module: module.__name__.rpartition("_")[2])
+each_implementation = pytest.mark.parametrize(
+    "impl", IMPLEMENTATIONS, ids=lambda module: module.__name__.rpartition("_")[2]
+)
 DEPTH = 5
 values = st.recursive(
     st.one_of(st.integers(-(2**64), 2**64 - 1), st.text(max_size=40), st.binary(max_size=300), st.booleans()),
@@ -24,8 +26,8 @@ maps = st.dictionaries(st.text(max_size=30), values, max_size=5)
 
 
 @st.composite
-def spoilt(draw: st.DrawFn) -> bytes:
-    """Good bytes with a byte changed, added or taken away."""
+def corrupted(draw: st.DrawFn) -> bytes:
+    """Generate valid CBOR with one byte changed, inserted or removed."""
     data = bytearray(dump_plain(draw(maps)))
     at = draw(st.integers(0, len(data) - 1))
     match draw(st.sampled_from(("change", "add", "take"))):
@@ -38,10 +40,10 @@ def spoilt(draw: st.DrawFn) -> bytes:
     return bytes(data)
 
 
-def is_read(data: bytes, *, is_seen_at_once: bool) -> bool:
-    """Whether it is taken when `is_plain` says that."""
+def is_accepted(data: bytes, *, fast_check: bool) -> bool:
+    """Return whether `load_plain` accepts `data` when `is_plain` is forced to return `fast_check`."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(plain, "is_plain", lambda _data, _depth: is_seen_at_once)
+        patch.setattr(plain, "is_plain", lambda _data, _depth: fast_check)
         try:
             load_plain(data, what="x", limit=100_000, depth=DEPTH)
         except MalformedEnvelope:
@@ -49,8 +51,8 @@ def is_read(data: bytes, *, is_seen_at_once: bool) -> bool:
         return True
 
 
-@each_twin
-@given(st.one_of(maps.map(dump_plain), spoilt(), st.binary(max_size=60)))
+@each_implementation
+@given(st.one_of(maps.map(dump_plain), corrupted(), st.binary(max_size=60)))
 @example(b"\xa1\x61a\xc1\x00")  # a tag
 @example(b"\xa1\x61a\xf6")  # null
 @example(b"\xa1\x61a\xfb" + bytes(8))  # a float
@@ -59,16 +61,16 @@ def is_read(data: bytes, *, is_seen_at_once: bool) -> bool:
 @example(b"\xa2\x61b\x00\x61a\x00")  # keys out of order
 @example(b"\xa2\x62aa\x00\x61b\x00")  # a longer key before a shorter one
 @example(b"\xa2\x61a\x00\x61a\x00")  # a key twice
-@example(b"\xa1\x00\x00")  # a key that is no text
-@example(b"\xa1\x61a\x9b" + b"\xff" * 8)  # longer than anything
+@example(b"\xa1\x00\x00")  # a non-text key
+@example(b"\xa1\x61a\x9b" + b"\xff" * 8)  # an impossibly long list
 @example(b"\xa1\x61a\x00\x00")  # bytes left over
 @example(dump_plain({"a": [[[[1]]]]}))  # as deep as allowed
 @example(dump_plain({"a": [[[[[1]]]]]}))  # deeper
-def test_what_is_taken_at_once_is_what_comes_back_byte_for_byte(twin: ModuleType, data: bytes) -> None:
-    is_at_once = twin.is_plain(data, DEPTH) and is_read(data, is_seen_at_once=True)
-    assert is_at_once == is_read(data, is_seen_at_once=False)
+def test_fast_check_agrees_with_the_round_trip_check(impl: ModuleType, data: bytes) -> None:
+    accepted = impl.is_plain(data, DEPTH) and is_accepted(data, fast_check=True)
+    assert accepted == is_accepted(data, fast_check=False)
 
 
-@given(st.one_of(maps.map(dump_plain), spoilt(), st.binary(max_size=60)), st.integers(-1, 6))
-def test_both_say_the_same(data: bytes, depth: int) -> None:
-    assert len({twin.is_plain(data, depth) for twin in TWINS}) == 1
+@given(st.one_of(maps.map(dump_plain), corrupted(), st.binary(max_size=60)), st.integers(-1, 6))
+def test_implementations_agree_on_is_plain(data: bytes, depth: int) -> None:
+    assert len({impl.is_plain(data, depth) for impl in IMPLEMENTATIONS}) == 1

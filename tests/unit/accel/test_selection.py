@@ -1,4 +1,4 @@
-"""Which implementation is in use, and why."""
+"""How `_accel` selects the compiled or the pure implementation."""
 
 from __future__ import annotations
 
@@ -6,24 +6,24 @@ import inspect
 import os
 
 from fleettrio import _accel
-from tests.unit.accel.implementations import COMPILED, TWINS, chosen
+from tests.unit.accel.implementations import COMPILED, IMPLEMENTATIONS, selected_implementation
 
 
-def test_what_accel_gives_is_the_implementation_it_names() -> None:
+def test_accel_exports_the_implementation_that_it_reports() -> None:
     expected = os.environ.get("FLEETTRIO_EXPECT", _accel.IMPLEMENTATION)
     assert expected == _accel.IMPLEMENTATION, f"expected {expected}: {_accel.PROBLEM}"
-    module = TWINS[-1]
+    module = IMPLEMENTATIONS[-1]
     assert module.__name__ == {"compiled": "fleettrio._fast", "pure": "fleettrio._pure"}[_accel.IMPLEMENTATION]
     for name in COMPILED[0].__all__ if COMPILED else ("SeenSet", "decode_header", "verify_many"):
         assert getattr(_accel, name) is getattr(module, name)
 
 
-def test_both_have_the_same_names_and_documentation() -> None:
-    pure = TWINS[0]
+def test_implementations_have_the_same_names_and_docstrings() -> None:
+    pure = IMPLEMENTATIONS[0]
     for compiled in COMPILED:
         for name in compiled.__all__:
             assert str(inspect.getdoc(getattr(pure, name))) in str(inspect.getdoc(getattr(compiled, name)))
 
 
-def test_the_environment_turns_it_off() -> None:
-    assert chosen(FLEETTRIO_NO_EXTENSIONS="1") == ["pure", ""]
+def test_environment_variable_disables_the_extension() -> None:
+    assert selected_implementation(FLEETTRIO_NO_EXTENSIONS="1") == ["pure", ""]

@@ -1,7 +1,8 @@
-"""Bodies between gateways: each type both ways, and what is refused."""
+"""Encoding, decoding and validation of the message bodies that gateways exchange."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
 import cbor2
@@ -45,7 +46,7 @@ ENTITY = EntityPresence(
     full=True,
     rev=3,
 )
-FATE = OutcomeEntry(msg_id=reply_id(), gid=WORKER, leaf=LEAF, state="failed", reason="unroutable", at=NOW)
+OUTCOME = OutcomeEntry(msg_id=reply_id(), gid=WORKER, leaf=LEAF, state="failed", reason="unroutable", at=NOW)
 BODIES: list[Any] = [
     GatewayPresence(epoch=2, seq=7, roster_rev=1, trust_rev=3, entities=0, kinds=("SEND",), version="0.1.0", clock=NOW),
     ENTITY,
@@ -53,7 +54,7 @@ BODIES: list[Any] = [
     RosterPart(roster_rev=1, part=0, parts=1, entities=()),
     Injected(gid=WORKER, leaf=LEAF, state="confirmed", via="tmux", at=NOW),
     Failed(gid=WORKER, leaf=LEAF, reason="refused", detail="wrong-host at beta", at=NOW),
-    Outcome(fates=(FATE, FATE)),
+    Outcome(fates=(OUTCOME, OUTCOME)),
     Question(items=(QuestionItem(msg_id=reply_id(), gid=WORKER, leaf=LEAF, expires_at=NOW),)),
     TurnNotice(gid=WORKER, reason="backlog", at=NOW),
     PingBody(at=NOW),
@@ -76,7 +77,7 @@ BODIES: list[Any] = [
 
 
 @pytest.mark.parametrize("body", BODIES, ids=lambda body: type(body).__name__)
-def test_every_body_comes_back_and_is_canonical(body: Any) -> None:
+def test_every_body_round_trips_and_is_canonical(body: Any) -> None:
     data = body.to_bytes()
     assert type(body).from_bytes(data) == body
     assert cbor2.dumps(cbor2.loads(data), canonical=True) == data
@@ -88,7 +89,7 @@ def test_unknown_keys_are_ignored(body: Any) -> None:
     assert type(body).from_bytes(later) == body
 
 
-def test_names_on_the_wire_and_absent_defaults() -> None:
+def test_wire_names_are_camel_case_and_defaults_are_omitted() -> None:
     assert cbor2.loads(
         PongBody(
             at=NOW,
@@ -107,57 +108,59 @@ def test_names_on_the_wire_and_absent_defaults() -> None:
     assert "via" not in cbor2.loads(Injected(gid=WORKER, leaf=LEAF, state="confirmed", at=NOW).to_bytes())
 
 
-@pytest.mark.parametrize(
-    ("data", "text"),
-    [
-        (b"", "body: not CBOR"),
-        (b"\x80", "body: not a map"),
-        (bytes(MAX_BODY + 1), "body: 262145 bytes, the most is 262144"),
-        (bytes.fromhex("a16261741800"), "body: not canonical CBOR"),
-        (bytes.fromhex("a162617400") + b"\0", "body: not canonical CBOR"),
-        (bytes.fromhex("bf62617400ff"), "indefinite or reserved length"),
-        (bytes.fromhex("a1626174f6"), "something other than maps"),
-        (bytes.fromhex("a1626174c100"), "something other than maps"),
-        (bytes.fromhex("a1626174d81d00"), "something other than maps"),
-        (bytes.fromhex("a1626174fb3ff0000000000000"), "something other than maps"),
-        (bytes.fromhex("a26261740062617400"), "body: not CBOR"),
-        (bytes.fromhex("a2410000626174" + "00"), "a key is not text"),
-        (bytes.fromhex("a0"), "body: `at` is missing"),
-        (bytes.fromhex("a162617420"), "body: `at` must be a number from 0"),
-        (bytes.fromhex("a1626174f5"), "body: `at` must be a number from 0"),
-        (cbor2.dumps({"at": 0, "deep": [[[[1]]]]}, canonical=True), "body: not CBOR"),
-    ],
-)
-def test_refused_bodies(data: bytes, text: str) -> None:
-    with pytest.raises(MalformedEnvelope) as caught:
-        PingBody.from_bytes(data)
-    assert text in str(caught.value)
+INVALID_PINGS = {
+    "empty": b"",
+    "list": b"\x80",
+    "oversized": bytes(MAX_BODY + 1),
+    "overlong integer": bytes.fromhex("a16261741800"),
+    "trailing byte": bytes.fromhex("a162617400") + b"\0",
+    "indefinite map": bytes.fromhex("bf62617400ff"),
+    "null": bytes.fromhex("a1626174f6"),
+    "tag": bytes.fromhex("a1626174c100"),
+    "shared reference": bytes.fromhex("a1626174d81d00"),
+    "float": bytes.fromhex("a1626174fb3ff0000000000000"),
+    "duplicate key": bytes.fromhex("a26261740062617400"),
+    "bytes key": bytes.fromhex("a2410000626174" + "00"),
+    "missing field": bytes.fromhex("a0"),
+    "negative number": bytes.fromhex("a162617420"),
+    "boolean": bytes.fromhex("a1626174f5"),
+    "too deep": cbor2.dumps({"at": 0, "deep": [[[[1]]]]}, canonical=True),
+}
+
+
+def test_decoding_rejects_invalid_bodies(snapshot: Callable[[str, str], None]) -> None:
+    lines = []
+    for name, data in INVALID_PINGS.items():
+        with pytest.raises(MalformedEnvelope) as caught:
+            PingBody.from_bytes(data)
+        message = ":".join(str(caught.value).split(":")[:2])  # without cbor2's own explanation
+        lines.append(f"{name} -> {message}\n")
+    snapshot("body_errors", "".join(lines))
 
 
 @pytest.mark.parametrize(
-    ("body", "text"),
+    ("body", "pattern"),
     [
-        (Injected(gid=WORKER, leaf=LEAF, state="seen", at=NOW), "`state` must be one of confirmed, unconfirmed"),
-        (Injected(gid=WORKER, leaf=Leaf(b""), state="confirmed", at=NOW), "`leaf` must be 32 bytes"),
-        (StopBody(gid="worker"), "`gid` must be a gid"),  # type: ignore[arg-type]
-        (Outcome(fates=(FATE,) * 257), "`fates` must be a list of at most 256"),
+        (Injected(gid=WORKER, leaf=LEAF, state="seen", at=NOW), "`state`.* confirmed, unconfirmed"),
+        (Injected(gid=WORKER, leaf=Leaf(b""), state="confirmed", at=NOW), "`leaf`.* 32"),
+        (StopBody(gid="worker"), "`gid`"),  # type: ignore[arg-type]
+        (Outcome(fates=(OUTCOME,) * 257), "`fates`.* 256"),
         (
             Outcome(fates=(OutcomeEntry(msg_id="x", gid=WORKER, leaf=LEAF, state="absent", at=NOW),)),
-            "`msgId` must be a msgId",
+            "`msgId`",
         ),  # type: ignore[arg-type]
-        (msgspec.structs.replace(ENTITY, name="\x1b[2J"), "`name` must be an agent's name"),
-        (msgspec.structs.replace(ENTITY, status="idle\n"), "`status` must be at most 64 printable characters"),
-        (RpcBody(), "exactly one of"),
-        (RpcBody(error="x", cancel=True), "exactly one of"),
-        (PauseBody(target="x" * 129, on=True), "`target` must be text of at most 128 characters"),
+        (msgspec.structs.replace(ENTITY, name="\x1b[2J"), "`name`"),
+        (msgspec.structs.replace(ENTITY, status="idle\n"), "`status`.* 64"),
+        (RpcBody(), "`call`.*`cancel`"),
+        (RpcBody(error="x", cancel=True), "`call`.*`cancel`"),
+        (PauseBody(target="x" * 129, on=True), "`target`.* 128"),
     ],
 )
-def test_what_we_would_not_take_we_do_not_send(body: Any, text: str) -> None:
-    with pytest.raises(MalformedEnvelope) as caught:
+def test_encoding_rejects_invalid_bodies(body: Any, pattern: str) -> None:
+    with pytest.raises(MalformedEnvelope, match=pattern):
         body.to_bytes()
-    assert text in str(caught.value)
 
 
-def test_an_entity_lives_where_its_salt_says() -> None:
+def test_entity_belongs_to_the_host_that_its_gid_derives_from() -> None:
     assert ENTITY.lives_on(FLEET_ID, ALPHA)
     assert not ENTITY.lives_on(FLEET_ID, BETA)

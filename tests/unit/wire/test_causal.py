@@ -1,4 +1,4 @@
-"""The `causal` field: both ways, and what a hostile sender may not put into it."""
+"""Encoding, decoding and validation of the `causal` header field."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from fleettrio.wire.causal import MAX_CAUSAL, MOST_PATHS, Causal, is_tree_path
 from fleettrio.wire.plain import dump_plain
 from tests.support.vectors.load import named
 
-REPO, HEAD, PRINT = "a" * 40, "b" * 64, b"\1" * 32
+REPO, HEAD, DIGEST = "a" * 40, "b" * 64, b"\1" * 32
 
 
 def fields(**changed: Any) -> bytes:
-    return dump_plain({"repo": REPO, "head": HEAD, "paths": ["src/herdr.rs"], "fingerprints": [PRINT]} | changed)
+    return dump_plain({"repo": REPO, "head": HEAD, "paths": ["src/herdr.rs"], "fingerprints": [DIGEST]} | changed)
 
 
 @pytest.mark.parametrize(
@@ -23,10 +23,10 @@ def fields(**changed: Any) -> bytes:
     [
         Causal(repo=REPO),
         Causal(repo=REPO, head=HEAD, own_head="c" * 40, own_branch="feature/né"),
-        Causal(repo=REPO, head=HEAD, paths=("src/herdr.rs", "naïve file.md"), fingerprints=(PRINT, b"\2" * 32)),
+        Causal(repo=REPO, head=HEAD, paths=("src/herdr.rs", "naïve file.md"), fingerprints=(DIGEST, b"\2" * 32)),
     ],
 )
-def test_a_belief_comes_back_as_it_was(causal: Causal) -> None:
+def test_snapshot_round_trips(causal: Causal) -> None:
     assert Causal.from_bytes(causal.to_bytes()) == causal
 
 
@@ -53,7 +53,7 @@ def test_unknown_keys_of_a_later_version_are_ignored() -> None:
         *(".git/config", "sub/.GIT/hooks/pre-commit", "x" * 513, "é" * 300),
     ],
 )
-def test_a_path_stays_inside_the_work_tree(path: str) -> None:
+def test_unsafe_path_is_rejected(path: str) -> None:
     assert not is_tree_path(path)
     with pytest.raises(MalformedEnvelope, match="paths"):
         Causal.from_bytes(fields(paths=[path]))
@@ -64,10 +64,10 @@ def test_a_path_stays_inside_the_work_tree(path: str) -> None:
     [
         pytest.param(fields(paths=[f"f{i}" for i in range(10_000)]), id="10 000 paths"),
         pytest.param(
-            fields(paths=[f"{i}" for i in range(MOST_PATHS + 1)], fingerprints=[PRINT] * (MOST_PATHS + 1)),
+            fields(paths=[f"{i}" for i in range(MOST_PATHS + 1)], fingerprints=[DIGEST] * (MOST_PATHS + 1)),
             id="one path too many",
         ),
-        pytest.param(fields(paths=["a", "a"], fingerprints=[PRINT, PRINT]), id="a path twice"),
+        pytest.param(fields(paths=["a", "a"], fingerprints=[DIGEST, DIGEST]), id="a path twice"),
         pytest.param(fields(fingerprints=[]), id="a path without a fingerprint"),
         pytest.param(fields(fingerprints=[b"short"]), id="a short fingerprint"),
         pytest.param(fields(fingerprints=["text" * 8]), id="a fingerprint of another type"),
@@ -84,11 +84,11 @@ def test_a_path_stays_inside_the_work_tree(path: str) -> None:
         pytest.param(b"\0" * (MAX_CAUSAL + 1), id="too long"),
     ],
 )
-def test_a_hostile_belief_is_refused_before_anything_is_done_with_it(data: bytes) -> None:
+def test_invalid_snapshot_is_rejected(data: bytes) -> None:
     with pytest.raises(MalformedEnvelope):
         Causal.from_bytes(data)
 
 
-def test_most_paths_fit_into_a_header() -> None:
+def test_maximum_number_of_paths_fits_in_a_header() -> None:
     paths = tuple(f"crates/adapters/src/some_module_{i:02}/herdr_{i:02}.rs" for i in range(MOST_PATHS))
-    assert len(Causal(repo=HEAD, head=HEAD, paths=paths, fingerprints=(PRINT,) * MOST_PATHS).to_bytes()) <= MAX_CAUSAL
+    assert len(Causal(repo=HEAD, head=HEAD, paths=paths, fingerprints=(DIGEST,) * MOST_PATHS).to_bytes()) <= MAX_CAUSAL

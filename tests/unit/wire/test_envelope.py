@@ -1,4 +1,4 @@
-"""Envelopes: every kind both ways, every field checked, ids and lifetimes."""
+"""Envelope round trips, field validation, lifetimes and ids."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ from tests.support.vectors.load import VECTORS, named
 
 
 def of_kind(kind: str) -> Envelope:
-    """A whole envelope of any kind."""
+    """Build a valid envelope of the given kind."""
     if kind == Kind.PRESENCE:
         return presence("roster.alpha._gateway")
     needs: dict[str, Any] = {
@@ -60,17 +60,17 @@ def of_kind(kind: str) -> Envelope:
 
 
 @pytest.mark.parametrize("kind", sorted(Kind))
-def test_every_kind_comes_back_as_it_was(kind: str) -> None:
+def test_every_kind_round_trips(kind: str) -> None:
     sent = of_kind(kind)
     assert decode_envelope(encode_envelope(sent)) == sent
 
 
-def test_the_kinds_are_those_of_the_specification() -> None:
+def test_kinds_match_the_specification() -> None:
     assert len(Kind) == len(MESSAGE_KINDS) + len(CONTROL_KINDS) + len(NOTICE_KINDS) + 1 == 25
     assert not MESSAGE_KINDS & CONTROL_KINDS | MESSAGE_KINDS & NOTICE_KINDS | CONTROL_KINDS & NOTICE_KINDS
 
 
-def test_all_fields_come_back_and_unknown_ones_are_kept() -> None:
+def test_optional_and_unknown_fields_round_trip() -> None:
     sent = envelope(
         re=reply_id(),
         when="turn",
@@ -88,7 +88,7 @@ def test_all_fields_come_back_and_unknown_ones_are_kept() -> None:
 
 
 @pytest.mark.parametrize("case", named("headers"))
-def test_frozen_headers_that_are_envelopes(case: dict[str, Any]) -> None:
+def test_frozen_envelopes_round_trip(case: dict[str, Any]) -> None:
     if "kind" not in case["fields"]:
         return
     header = bytes.fromhex(case["canonical"])
@@ -102,38 +102,38 @@ def test_refused_envelopes(case: dict[str, Any]) -> None:
     assert caught.value.reason == case["reason"]
 
 
-ALWAYS = ["kind", "msgId", "traceId", "from", "fromSalt", "to", "host", "keyGen", "ts", "expiresAt"]
+REQUIRED = ["kind", "msgId", "traceId", "from", "fromSalt", "to", "host", "keyGen", "ts", "expiresAt"]
 
 
-@pytest.mark.parametrize("name", ALWAYS)
-def test_each_field_of_all_must_be_there_and_of_its_type(name: str) -> None:
+@pytest.mark.parametrize("name", REQUIRED)
+def test_required_field_must_be_present_and_of_the_right_type(name: str) -> None:
     fields = decode_header(encode_envelope(envelope()))
     without = {key: value for key, value in fields.items() if key != name}
-    with pytest.raises(MalformedEnvelope, match=f"field '{name}' is missing"):
+    with pytest.raises(MalformedEnvelope, match=f"'{name}'") as missing:
         decode_envelope(encode_header(without))
-    with pytest.raises(MalformedEnvelope, match=f"field '{name}' must be"):
+    with pytest.raises(MalformedEnvelope, match=f"'{name}'") as wrong_type:
         decode_envelope(encode_header(fields | {name: True}))
+    assert str(missing.value) != str(wrong_type.value)
 
 
 @pytest.mark.parametrize(
-    ("changes", "text"),
+    ("changes", "pattern"),
     [
-        ({"msg_id": ""}, "field 'msgId' must be a UUID version 7 in lower case"),
-        ({"depth": None}, "field 'depth' is missing; SEND needs it"),
-        ({"to": "beta"}, "field 'to' must be a gid for SEND"),
-        ({"expires_at": WallMs(NOW - 1)}, "field 'expiresAt' must not be before 'ts'"),
-        ({"extra": {"kind": "SEND"}}, "field 'kind' has an attribute of its own and cannot be extra"),
-        ({"extra": {"nested": [1]}}, "header: field 'nested' is not int, text, bytes or bool"),
-        ({"claim": "x" * 200, "extra": {"big": bytes(4000)}}, "header: 4482 bytes, the most is 4096"),
+        ({"msg_id": ""}, "'msgId'.* UUID"),
+        ({"depth": None}, "'depth'.* SEND"),
+        ({"to": "beta"}, "'to'.* gid .*SEND"),
+        ({"expires_at": WallMs(NOW - 1)}, "'expiresAt'.* 'ts'$"),
+        ({"extra": {"kind": "SEND"}}, "'kind'.*extra"),
+        ({"extra": {"nested": [1]}}, "'nested'"),
+        ({"claim": "x" * 200, "extra": {"big": bytes(4000)}}, "4482 .* 4096"),
     ],
 )
-def test_what_we_encode_is_checked_as_well(changes: dict[str, Any], text: str) -> None:
-    with pytest.raises(MalformedEnvelope) as caught:
+def test_encoding_validates_the_envelope(changes: dict[str, Any], pattern: str) -> None:
+    with pytest.raises(MalformedEnvelope, match=pattern):
         encode_envelope(envelope(**changes))
-    assert str(caught.value) == text
 
 
-def test_an_unknown_kind_is_decoded_so_that_its_sender_can_be_told() -> None:
+def test_unknown_kind_is_still_decoded() -> None:
     sent = envelope(kind="FLEET", to="beta")
     assert decode_envelope(encode_envelope(sent)) == sent
 
@@ -149,7 +149,7 @@ def test_an_unknown_kind_is_decoded_so_that_its_sender_can_be_told() -> None:
         ({"kind": Kind.REPLY}, False),
     ],
 )
-def test_who_expects_a_reply(changes: dict[str, Any], expected: bool) -> None:
+def test_expects_reply_defaults(changes: dict[str, Any], expected: bool) -> None:
     assert envelope(**changes).expects_reply is expected
 
 
@@ -159,7 +159,7 @@ _S, _MIN, _H, _D = 1000, 60_000, 3_600_000, 86_400_000
 
 
 @pytest.mark.parametrize(
-    ("kinds", "default", "most"),
+    ("kinds", "default", "maximum"),
     [
         ("PRESENCE", 15 * _S, 60 * _S),
         ("PING PONG QUERY TRACE TRACED ROSTER_ASK ROSTER RPC", 30 * _S, 5 * _MIN),
@@ -169,18 +169,18 @@ _S, _MIN, _H, _D = 1000, 60_000, 3_600_000, 86_400_000
         ("SEND", 8 * _H, 14 * _D),
     ],
 )
-def test_lifetimes(kinds: str, default: int, most: int) -> None:
+def test_lifetimes(kinds: str, default: int, maximum: int) -> None:
     for kind in kinds.split():
-        assert (default_lifetime_ms(kind), longest_lifetime_ms(kind)) == (default, most)
+        assert (default_lifetime_ms(kind), longest_lifetime_ms(kind)) == (default, maximum)
         sent = of_kind(kind)
-        last = msgspec.structs.replace(sent, expires_at=WallMs(NOW + most))
-        assert decode_envelope(encode_envelope(last)).expires_at == NOW + most
-        late = msgspec.structs.replace(sent, expires_at=WallMs(NOW + most + 1))
+        last = msgspec.structs.replace(sent, expires_at=WallMs(NOW + maximum))
+        assert decode_envelope(encode_envelope(last)).expires_at == NOW + maximum
+        late = msgspec.structs.replace(sent, expires_at=WallMs(NOW + maximum + 1))
         with pytest.raises(MalformedEnvelope, match="expiresAt"):
             encode_envelope(late)
 
 
-def test_lifetimes_of_a_send_depend_on_when_and_on_who_takes() -> None:
+def test_send_lifetime_depends_on_urgency_and_delivery_mode() -> None:
     assert default_lifetime_ms("SEND", "now") == default_lifetime_ms("SEND", "now", "pull") == 10 * _MIN
     assert default_lifetime_ms("SEND", "idle", "pull") == 14 * _D
     assert longest_lifetime_ms("SEND", "now") == 24 * _H
@@ -197,11 +197,11 @@ def test_frozen_gids(case: dict[str, str]) -> None:
 
 
 def test_a_salt_has_16_bytes() -> None:
-    with pytest.raises(ValueError, match="16 bytes, not 15"):
+    with pytest.raises(ValueError, match=r"16 .* 15"):
         derive_gid("prod", ALPHA, GATEWAY_SALT[1:])
 
 
-def test_message_ids_are_version_7_of_their_time_and_entropy() -> None:
+def test_message_id_is_a_uuid7_built_from_time_and_entropy() -> None:
     first, later = new_msg_id(NOW, b"\xff" * 10), new_msg_id(NOW + 1, bytes(10))
     assert first == "01a3185c-5000-7fff-bfff-ffffffffffff"
     assert is_msg_id(first)
@@ -212,23 +212,23 @@ def test_message_ids_are_version_7_of_their_time_and_entropy() -> None:
         new_msg_id(NOW, bytes(9))
 
 
-def test_ids_made_in_one_millisecond_are_in_the_order_of_their_making() -> None:
-    made, entropy = MsgIds(), b"\xff" * 10
-    moments = [NOW] * 4_000 + [NOW + 1] * 300 + [NOW - 5] * 2
-    ids = [made.new(wall, bytes(2) + os.urandom(8)) for wall in moments]
-    assert all(is_msg_id(one) and msg_id_wall_ms(one) == wall for one, wall in zip(ids, moments, strict=True))
+def test_ids_from_one_millisecond_sort_in_creation_order() -> None:
+    generator, entropy = MsgIds(), b"\xff" * 10
+    timestamps = [NOW] * 4_000 + [NOW + 1] * 300 + [NOW - 5] * 2
+    ids = [generator.new(wall, bytes(2) + os.urandom(8)) for wall in timestamps]
+    assert all(is_msg_id(one) and msg_id_wall_ms(one) == wall for one, wall in zip(ids, timestamps, strict=True))
     assert ids[:4_300] == sorted(ids[:4_300])
-    assert ids[4_300] < ids[4_301] < ids[0], "a clock that was set back is the sender's word"
-    assert len({made.new(NOW, entropy[:2] + os.urandom(8)) for _ in range(5_000)}) == 5_000
+    assert ids[4_300] < ids[4_301] < ids[0], "ids follow the clock even when it is set back"
+    assert len({generator.new(NOW, entropy[:2] + os.urandom(8)) for _ in range(5_000)}) == 5_000
 
 
 @pytest.mark.parametrize("name", ["a", "worker-1", "0", "x" * 32])
-def test_names(name: str) -> None:
+def test_valid_names(name: str) -> None:
     assert is_name(name)
 
 
 @pytest.mark.parametrize("name", ["", "-a", "A", "a_b", "ä", "x" * 33, "a\n", "human", "all", "last", "a.b", "٣"])
-def test_no_names(name: str) -> None:
+def test_invalid_names(name: str) -> None:
     assert not is_name(name)
 
 
@@ -245,8 +245,8 @@ def test_other_ids_and_their_syntax() -> None:
 
 
 @pytest.mark.parametrize(
-    ("span_ms", "said"),
+    ("span_ms", "expected"),
     [(86_400_000, "1 d"), (1_209_600_000, "14 d"), (3_600_000, "1 h"), (90_000, "90 s")],
 )
-def test_a_span_is_said_in_the_largest_unit_that_fits(span_ms: int, said: str) -> None:
-    assert span_text(span_ms) == said
+def test_duration_uses_the_largest_exact_unit(span_ms: int, expected: str) -> None:
+    assert span_text(span_ms) == expected

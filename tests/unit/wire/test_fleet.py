@@ -1,4 +1,4 @@
-"""The fleet: whose keys it knows, and what each grant allows."""
+"""Key lookup, grants and expiry of a `Fleet`."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from fleettrio.wire.fleet import DEFAULT_GRANTS, FleetHost, HostKey, is_grant, s
 from tests.support.envelopes import ALPHA, BETA, FLEET_ID, NOW, fleet, signer
 
 
-def test_a_key_or_the_reason_why_not() -> None:
+def test_key_lookup_returns_the_key_or_a_refusal_reason() -> None:
     trusted = fleet(revoked=frozenset({(BETA, 2), (HostId("gone"), 1)}))
     assert trusted.key("alpha", 1) == signer(ALPHA).public_key
     assert trusted.key("delta", 1) == "unknown-host"
@@ -45,28 +45,28 @@ def test_each_grant_allows_its_kinds_and_no_others(grant: str, kinds: str) -> No
     assert not granted.allows("alpha", "FLEET")
 
 
-def test_a_stranger_may_nothing() -> None:
+def test_unknown_host_may_not_send_any_kind() -> None:
     assert not any(fleet().allows("delta", kind) for kind in Kind)
     assert fleet().grants("delta") == frozenset()
 
 
-def test_what_a_host_may_by_default() -> None:
+def test_default_grants() -> None:
     assert fleet().grants("alpha") == DEFAULT_GRANTS == {"send", "ask", "reply", "broadcast"}
 
 
 @pytest.mark.parametrize("grant", ["", "spawn", "spawn:", "spawn:Bad", "root", "stop:x"])
-def test_no_grants(grant: str) -> None:
+def test_invalid_grants(grant: str) -> None:
     assert not is_grant(grant)
 
 
-def test_expiry_warns_and_cuts_nobody_off() -> None:
+def test_expired_fleet_still_trusts_its_hosts() -> None:
     trusted = fleet(not_after=WallMs(NOW))
     assert [trusted.is_expired(NOW), trusted.is_expired(NOW + 1)] == [False, True]
     assert isinstance(trusted.key("alpha", 1), bytes)
     assert not fleet(not_after=WallMs(0)).is_expired(NOW)
 
 
-def test_a_host_without_a_fleet_is_one_of_its_own() -> None:
+def test_standalone_fleet_trusts_only_its_own_host() -> None:
     key = HostKey(ALPHA, 1, signer().public_key)
     alone = solo_fleet(FLEET_ID, key)
     assert alone.key("alpha", 1) == key.key

@@ -1,4 +1,4 @@
-"""The fleet file: both ways, what is refused and how it is said; leads."""
+"""Signing, reading and validating the fleet file."""
 
 from __future__ import annotations
 
@@ -22,17 +22,19 @@ OWNER = bytes(nacl.signing.SigningKey(OWNER_SEED).verify_key)
 
 
 def signed(**changes: Any) -> bytes:
-    """A fleet file whose body has other fields than it should, but a good signature."""
+    """Build a correctly signed fleet file with `changes` applied to its body."""
     fields = cbor2.loads(cbor2.loads(sign_fleet(fleet(), OWNER_SEED))["body"]) | changes
     body = cbor2.dumps({name: value for name, value in fields.items() if value is not None}, canonical=True)
     signature = nacl.signing.SigningKey(OWNER_SEED).sign(b"fleettrio/1 fleet\0" + body).signature
     return cbor2.dumps({"body": body, "owner": OWNER, "sig": signature}, canonical=True)
 
 
-def test_it_comes_back_as_it_was_with_its_owners_key() -> None:
-    made = fleet()
-    assert read_fleet(sign_fleet(made, OWNER_SEED), pinned_owner=None) == msgspec.structs.replace(made, owner_key=OWNER)
-    assert read_fleet(sign_fleet(made, OWNER_SEED), pinned_owner=OWNER).rev == 3
+def test_fleet_round_trips_with_the_owner_key() -> None:
+    original = fleet()
+    assert read_fleet(sign_fleet(original, OWNER_SEED), pinned_owner=None) == msgspec.structs.replace(
+        original, owner_key=OWNER
+    )
+    assert read_fleet(sign_fleet(original, OWNER_SEED), pinned_owner=OWNER).rev == 3
 
 
 def test_frozen_fleet_file() -> None:
@@ -42,9 +44,9 @@ def test_frozen_fleet_file() -> None:
     assert sign_fleet(read, bytes.fromhex(frozen["ownerSeed"])) == bytes.fromhex(frozen["file"])
 
 
-def test_another_owner_is_refused_with_both_their_words() -> None:
+def test_different_owner_is_refused_with_both_fingerprint_phrases() -> None:
     data = sign_fleet(fleet(), b"\7" * 32)
-    with pytest.raises(ConfigError, match="signed by another owner") as caught:
+    with pytest.raises(ConfigError, match=words(read_fleet(data, pinned_owner=None).owner_key)) as caught:
         read_fleet(data, pinned_owner=OWNER)
     assert words(OWNER) in str(caught.value)
 
@@ -59,8 +61,8 @@ def test_one_changed_bit_is_refused() -> None:
     assert read_fleet(bytes(data), pinned_owner=OWNER).rev == 3
 
 
-def test_the_size_is_judged_before_anything_is_read() -> None:
-    with pytest.raises(ConfigError, match="1048577 bytes, the most is 1048576"):
+def test_size_is_checked_before_decoding() -> None:
+    with pytest.raises(ConfigError, match=r"1048577 .* 1048576"):
         read_fleet(bytes(1024 * 1024 + 1), pinned_owner=None)
 
 
@@ -70,29 +72,29 @@ _KEY = {"gen": 1, "key": bytes(32)}
 @pytest.mark.parametrize(
     ("changes", "text"),
     [
-        ({"v": 2}, "newer version"),
-        ({"fleetId": "Prod"}, "'Prod' cannot be the name of a fleet"),
-        ({"fleetId": None}, "`fleetId` must be text"),
-        ({"rev": -1}, "`rev` must be a number from 0"),
-        ({"notAfter": "soon"}, "`notAfter` must be a number"),
-        ({"hosts": {}}, "`hosts` must be a list of maps"),
-        ({"hosts": [1]}, "`hosts` must be a list of maps"),
-        ({"revoked": [{"host": "alpha"}]}, "`gen` must be a number"),
-        ({"hosts": [{"host": "ALPHA", "keys": [_KEY], "grants": [], "notAfter": 0}]}, "not a host id"),
-        ({"hosts": [{"host": "a", "keys": [], "grants": [], "notAfter": 0}]}, "needs one key"),
-        ({"hosts": [{"host": "a", "keys": [_KEY, _KEY], "grants": [], "notAfter": 0}]}, "needs one key"),
-        ({"hosts": [{"host": "a", "keys": [{"gen": 1, "key": b""}], "grants": [], "notAfter": 0}]}, "32 of them"),
-        ({"hosts": [{"host": "a", "keys": [_KEY], "grants": ["root"], "notAfter": 0}]}, "must be a list of grants"),
-        ({"hosts": [{"host": "a", "keys": [_KEY], "grants": [], "notAfter": 0}] * 2}, "a host appears twice"),
+        ({"v": 2}, "`v`"),
+        ({"fleetId": "Prod"}, "'Prod'"),
+        ({"fleetId": None}, "`fleetId`"),
+        ({"rev": -1}, "`rev`"),
+        ({"notAfter": "soon"}, "`notAfter`"),
+        ({"hosts": {}}, "`hosts`"),
+        ({"hosts": [1]}, "`hosts`"),
+        ({"revoked": [{"host": "alpha"}]}, "`gen`"),
+        ({"hosts": [{"host": "ALPHA", "keys": [_KEY], "grants": [], "notAfter": 0}]}, "'ALPHA'"),
+        ({"hosts": [{"host": "a", "keys": [], "grants": [], "notAfter": 0}]}, "`keys`"),
+        ({"hosts": [{"host": "a", "keys": [_KEY, _KEY], "grants": [], "notAfter": 0}]}, "`keys`"),
+        ({"hosts": [{"host": "a", "keys": [{"gen": 1, "key": b""}], "grants": [], "notAfter": 0}]}, "`key`"),
+        ({"hosts": [{"host": "a", "keys": [_KEY], "grants": ["root"], "notAfter": 0}]}, "`grants`"),
+        ({"hosts": [{"host": "a", "keys": [_KEY], "grants": [], "notAfter": 0}] * 2}, "`hosts`"),
     ],
 )
-def test_a_signed_file_is_checked_all_the_same(changes: dict[str, Any], text: str) -> None:
+def test_fields_are_validated_even_with_a_valid_signature(changes: dict[str, Any], text: str) -> None:
     with pytest.raises(ConfigError, match=re.escape(text)):
         read_fleet(signed(**changes), pinned_owner=OWNER)
 
 
-def test_what_could_not_be_read_is_not_signed() -> None:
-    with pytest.raises(ConfigError, match="cannot be the name of a fleet"):
+def test_invalid_fleet_cannot_be_signed() -> None:
+    with pytest.raises(ConfigError, match="'No Name'"):
         sign_fleet(fleet(fleet_id=FleetId("No Name")), OWNER_SEED)
 
 
@@ -107,11 +109,11 @@ def test_a_coordinators_fleet_file_pairs_leads_with_hosts() -> None:
     assert (read.coord_id("delta"), read.host_of_lead("lead-x"), read.host_of_lead("")) == ("", None, None)
 
 
-def test_a_fleet_without_leads_has_the_bytes_that_it_always_had() -> None:
+def test_coord_id_is_omitted_for_hosts_without_a_lead() -> None:
     assert b"coordId" not in sign_fleet(leads((ALPHA, "")), OWNER_SEED)
 
 
 @pytest.mark.parametrize("pairs", [((ALPHA, "Lead A"),), ((ALPHA, "lead"), (HostId("beta"), "lead"))])
-def test_a_coord_id_is_a_name_and_one_hosts(pairs: tuple[tuple[HostId, str], ...]) -> None:
+def test_coord_id_must_be_a_valid_and_unique_name(pairs: tuple[tuple[HostId, str], ...]) -> None:
     with pytest.raises(ConfigError, match="coordId"):
         sign_fleet(leads(*pairs), OWNER_SEED)

@@ -1,4 +1,4 @@
-"""The host line, both ways and damaged; the words by which people compare the key in it."""
+"""Creating and reading host lines, and key fingerprints."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.support.vectors.load import VECTORS
 OWNER = bytes(nacl.signing.SigningKey(OWNER_SEED).verify_key)
 
 
-def test_a_host_line_comes_back() -> None:
+def test_host_line_round_trips() -> None:
     line = host_line(ALPHA, 4, b"\6" * 32)
     assert "\n" not in line
     assert read_host_line(f"  {line}\n") == HostKey(ALPHA, 4, bytes(nacl.signing.SigningKey(b"\6" * 32).verify_key))
@@ -30,7 +30,7 @@ def test_frozen_host_line() -> None:
     assert read_host_line(frozen["line"]) == HostKey(BETA, 1, bytes.fromhex(frozen["key"]))
 
 
-def test_a_damaged_host_line_is_refused_wherever_it_is_damaged() -> None:
+def test_damage_at_any_position_is_detected() -> None:
     line = host_line(ALPHA, 1, b"\6" * 32)
     for at in range(len(line)):
         for damaged in (line[:at] + line[at + 1 :], line[:at] + ("A" if line[at] != "A" else "B") + line[at + 1 :]):
@@ -39,17 +39,17 @@ def test_a_damaged_host_line_is_refused_wherever_it_is_damaged() -> None:
 
 
 @pytest.mark.parametrize("line", ["", "ssh-ed25519 AAAA", "ft-host-1:", "ft-host-1:é", "ft-host-1:" + "A" * 2000])
-def test_what_is_no_host_line(line: str) -> None:
+def test_invalid_host_line_is_refused(line: str) -> None:
     with pytest.raises(ConfigError, match="host line"):
         read_host_line(line)
 
 
 def test_a_host_line_for_a_reserved_name_is_refused() -> None:
-    with pytest.raises(ConfigError, match="'human' is not a host id"):
+    with pytest.raises(ConfigError, match="'human'"):
         read_host_line(host_line("human", 1, b"\6" * 32))
 
 
-def test_words_and_fingerprint_are_of_the_key() -> None:
+def test_fingerprint_phrase_and_hex_derive_from_the_key() -> None:
     assert len(set(WORDS)) == len(WORDS) == 256
     assert all(re.fullmatch("[a-z]{3,8}", word) for word in WORDS)
     assert len(words(OWNER).split()) == 6

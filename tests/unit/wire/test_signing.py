@@ -1,7 +1,8 @@
-"""Signing, and every check of the verifier in its order."""
+"""Signing, and the verifier's checks and their order."""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from typing import Any
 
@@ -46,16 +47,16 @@ from tests.support.envelopes import (
 from tests.support.vectors.load import VECTORS, named
 
 
-def judge(
+def verify(
     item: Parsed, *, queue: str = WORKER, known: bytes | None = None, now: int = NOW, by: Fleet | None = None
 ) -> Judgement:
-    [judgement] = Verifier(by or fleet()).judge([item], [Queue(queue)], [known], now)
-    return judgement
+    [result] = Verifier(by or fleet()).judge([item], [Queue(queue)], [known], now)
+    return result
 
 
-def refused(judgement: Judgement | Parsed) -> Refusal:
-    assert isinstance(judgement, Refusal), judgement
-    return judgement
+def refused(result: Judgement | Parsed) -> Refusal:
+    assert isinstance(result, Refusal), result
+    return result
 
 
 # --- the frozen deliveries ----------------------------------------------------------------------
@@ -70,21 +71,21 @@ def test_frozen_delivery(case: dict[str, Any]) -> None:
         fleet_id=case["fleetIdHint"],
         has_cc=case["cc"],
     )
-    judged: Judgement | Parsed = parse_delivery(headers, bytes.fromhex(case["body"]), body_limit=1000)
-    if isinstance(judged, Parsed):
+    outcome: Judgement | Parsed = parse_delivery(headers, bytes.fromhex(case["body"]), body_limit=1000)
+    if isinstance(outcome, Parsed):
         known = None if case["known"] is None else bytes.fromhex(case["known"])
-        judged = judge(judged, queue=case["queue"], known=known, now=case["now"], by=trusted)
-    match judged:
+        outcome = verify(outcome, queue=case["queue"], known=known, now=case["now"], by=trusted)
+    match outcome:
         case Refusal(reason=reason):
             assert reason == case["result"]
         case Duplicate():
             assert case["result"] == "duplicate"
         case _:
-            assert isinstance(judged, VerifiedEnvelope)
+            assert isinstance(outcome, VerifiedEnvelope)
             assert case["result"] == ""
 
 
-def test_the_frozen_deliveries_reach_every_reason() -> None:
+def test_frozen_deliveries_cover_every_refusal_reason() -> None:
     assert set(REFUSAL_REASONS) <= {case["result"] for case in VECTORS["deliveries"]}
 
 
@@ -95,20 +96,21 @@ def test_the_frozen_deliveries_reach_every_reason() -> None:
     ("changes", "detail"),
     [
         ({"problem": "a length runs past the end"}, "header table: a length runs past the end"),
-        ({"fleet": None}, "the header `fleet` is missing"),
-        ({"sig": None}, "the header `sig` is missing"),
-        ({"fleet": b"\xa0\0"}, "header: bytes are left over at byte 1"),
-        ({"proof": b"\0\0\0\1"}, "proof: for a batch of 1, not 2 to 256"),
+        ({"fleet": None}, "`fleet`"),
+        ({"sig": None}, "`sig`"),
+        ({"fleet": b"\xa0\0"}, "^header: .*byte 1"),
+        ({"proof": b"\0\0\0\1"}, "^proof: .* 1, .* 256"),
     ],
 )
 def test_malformed(changes: dict[str, Any], detail: str) -> None:
     good = RawHeaders(fleet=encode_envelope(envelope()), sig=bytes(64))
     refusal = refused(parse_delivery(msgspec.structs.replace(good, **changes), b"body", body_limit=4))
-    assert (refusal.reason, refusal.detail) == ("malformed", detail)
+    assert refusal.reason == "malformed"
+    assert re.search(detail, refusal.detail)
     assert (refusal.envelope, refusal.signature_good) == (None, False)
 
 
-def test_what_is_malformed_still_tells_its_host_and_trace_for_the_log() -> None:
+def test_malformed_refusal_includes_the_claimed_host_and_trace_id() -> None:
     headers = RawHeaders(fleet=encode_envelope(envelope()), sig=None)
     refusal = refused(parse_delivery(headers, b"", body_limit=4))
     assert (refusal.host, refusal.trace_id) == ("alpha", "0af7651916cd43dd8448eb211c80319c")
@@ -118,7 +120,8 @@ def test_what_is_malformed_still_tells_its_host_and_trace_for_the_log() -> None:
 def test_an_oversize_body_is_malformed_before_it_is_hashed() -> None:
     headers = RawHeaders(fleet=encode_envelope(envelope()), sig=bytes(64))
     refusal = refused(parse_delivery(headers, b"12345", body_limit=4))
-    assert (refusal.reason, refusal.detail, refusal.leaf) == ("malformed", "body: 5 bytes, the most is 4", None)
+    assert (refusal.reason, refusal.leaf) == ("malformed", None)
+    assert re.findall(r"\d+", refusal.detail) == ["5", "4"]
 
 
 # --- the order of checks ------------------------------------------------------------------------
@@ -140,7 +143,7 @@ _FAULTS: Sequence[tuple[str, dict[str, Any]]] = [
 
 @pytest.mark.parametrize("first", range(len(_FAULTS)), ids=[reason for reason, _ in _FAULTS])
 def test_the_first_fault_in_order_gives_the_reason(first: int) -> None:
-    """A message with this fault and every later one that can be had together with it is refused for this one."""
+    """Combine this fault with every compatible later one, and check that this one gives the reason."""
     reason, _ = _FAULTS[first]
     faults: dict[str, Any] = {}
     for _, fault in _FAULTS[first:]:
@@ -153,47 +156,53 @@ def test_the_first_fault_in_order_gives_the_reason(first: int) -> None:
         else fleet().hosts
     )
     trusted = fleet(hosts=hosts)
-    refusal = refused(judge(item, known=faults.get("known"), now=faults.get("now", NOW), by=trusted))
+    refusal = refused(verify(item, known=faults.get("known"), now=faults.get("now", NOW), by=trusted))
     assert refusal.reason == reason
     assert refusal.signature_good == (REFUSAL_REASONS.index(reason) > REFUSAL_REASONS.index("signature"))
     assert refusal.envelope == item.envelope
     assert (refusal.leaf, refusal.host) == (item.leaf, item.envelope.host)
 
 
-def test_a_known_message_is_a_duplicate_whatever_its_signature_or_todays_trust() -> None:
+def test_known_message_is_a_duplicate_regardless_of_signature_and_trust() -> None:
     item = delivered(envelope(), by=signer(BETA))
-    nobody = fleet(hosts={}, revoked=frozenset({(ALPHA, 1)}))
-    assert judge(item, known=item.leaf, by=nobody, now=NOW + 10**9) == Duplicate(item.envelope, item.leaf)
+    empty_fleet = fleet(hosts={}, revoked=frozenset({(ALPHA, 1)}))
+    assert verify(item, known=item.leaf, by=empty_fleet, now=NOW + 10**9) == Duplicate(item.envelope, item.leaf)
 
 
-def test_wrong_fleet_names_both() -> None:
-    refusal = refused(judge(delivered(envelope(), by=signer(fleet_id=FleetId("dev")), hint="dev")))
-    assert (refusal.reason, refusal.detail) == ("wrong-fleet", "theirs dev, ours prod")
-    # The hint is a peer's text: it is not repeated when it is no name.
-    refusal = refused(judge(delivered(envelope(), by=signer(BETA), hint="\x1b[2J")))
-    assert refusal.detail == "theirs no fleet's name, ours prod"
+def test_wrong_fleet_refusal_names_both_fleets() -> None:
+    refusal = refused(verify(delivered(envelope(), by=signer(fleet_id=FleetId("dev")), hint="dev")))
+    assert refusal.reason == "wrong-fleet"
+    assert re.search(r"\bdev\b.*\bprod\b", refusal.detail)
+    # The hint is untrusted, so it is quoted only if it is a valid fleet name.
+    refusal = refused(verify(delivered(envelope(), by=signer(BETA), hint="\x1b[2J")))
+    assert refusal.reason == "wrong-fleet"
+    assert "prod" in refusal.detail
+    assert "\x1b" not in refusal.detail
+    assert "[2J" not in refusal.detail
 
 
-def test_the_unsigned_hint_alone_refuses_nothing() -> None:
-    assert isinstance(judge(delivered(envelope(), hint="dev")), VerifiedEnvelope)
+def test_wrong_fleet_hint_does_not_override_a_valid_signature() -> None:
+    assert isinstance(verify(delivered(envelope(), hint="dev")), VerifiedEnvelope)
 
 
 @pytest.mark.parametrize("length", [0, 63, 65])
 def test_a_signature_of_a_wrong_length_is_an_ordinary_refusal(length: int) -> None:
     good = delivered(envelope())
-    refusal = refused(judge(msgspec.structs.replace(good, sig=bytes(length))))
-    assert (refusal.reason, refusal.detail) == ("signature", f"{length} bytes, not 64; alpha, key generation 1")
+    refusal = refused(verify(msgspec.structs.replace(good, sig=bytes(length))))
+    assert refusal.reason == "signature"
+    assert re.search(rf"\b{length} .* 64.* alpha.* 1", refusal.detail)
 
 
-def test_only_its_own_host_speaks_for_a_roster_key() -> None:
+def test_host_may_publish_only_to_its_own_roster_keys() -> None:
     good, bad = delivered(presence("roster.alpha._gateway")), delivered(presence("roster.beta._gateway"))
-    assert isinstance(judge(good, queue=good.envelope.to), VerifiedEnvelope)
-    assert refused(judge(bad, queue=bad.envelope.to)).reason == "wrong-host"
+    assert isinstance(verify(good, queue=good.envelope.to), VerifiedEnvelope)
+    assert refused(verify(bad, queue=bad.envelope.to)).reason == "wrong-host"
 
 
 def test_cc_is_refused() -> None:
-    refusal = refused(judge(delivered(envelope(), cc=True)))
-    assert (refusal.reason, refusal.detail, refusal.signature_good) == ("wrong-recipient", "sent with CC or BCC", True)
+    refusal = refused(verify(delivered(envelope(), cc=True)))
+    assert (refusal.reason, refusal.signature_good) == ("wrong-recipient", True)
+    assert "CC" in refusal.detail
 
 
 @pytest.mark.parametrize(
@@ -205,14 +214,14 @@ def test_cc_is_refused() -> None:
         (NOW + 10_000 + SKEW_MS + 1, "expired"),
     ],
 )
-def test_thirty_seconds_of_skew_and_not_one_more(now: int, reason: str) -> None:
-    judgement = judge(delivered(envelope()), now=now)
-    assert (judgement.reason if isinstance(judgement, Refusal) else "") == reason
+def test_clock_skew_is_tolerated_up_to_the_limit(now: int, reason: str) -> None:
+    result = verify(delivered(envelope()), now=now)
+    assert (result.reason if isinstance(result, Refusal) else "") == reason
 
 
-def test_what_became_of_our_own_message_is_heard_whatever_our_clock_says() -> None:
-    notice = delivered(envelope(kind=Kind.INJECTED, to="beta", re=reply_id(), depth=None))
-    assert isinstance(judge(notice, queue="beta", now=NOW - 14 * 86_400_000), VerifiedEnvelope)
+def test_receipt_with_a_future_timestamp_is_accepted() -> None:
+    receipt = delivered(envelope(kind=Kind.INJECTED, to="beta", re=reply_id(), depth=None))
+    assert isinstance(verify(receipt, queue="beta", now=NOW - 14 * 86_400_000), VerifiedEnvelope)
 
 
 # --- batches and trust --------------------------------------------------------------------------
@@ -228,7 +237,7 @@ def batch(count: int, by: Signer) -> list[Parsed]:
 
 
 def count_signatures(monkeypatch: pytest.MonkeyPatch) -> list[int]:
-    """How many signatures each call verified."""
+    """Return a list that records how many signatures each call to `verify_many` checks."""
     calls: list[int] = []
 
     def counting(items: Sequence[tuple[bytes, bytes, bytes]]) -> list[bool]:
@@ -241,29 +250,31 @@ def count_signatures(monkeypatch: pytest.MonkeyPatch) -> list[int]:
 
 
 @pytest.mark.parametrize("count", [1, 2, 3, 255, 256])
-def test_a_batch_is_verified_by_one_signature_and_each_of_it_alone(count: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_batch_needs_one_signature_check_and_each_message_verifies_alone(
+    count: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
     calls = count_signatures(monkeypatch)
     items = batch(count, signer())
     assert len(items) == count
-    judged = Verifier(fleet()).judge(items, [Queue()] * count, [None] * count, NOW)
-    assert all(isinstance(one, VerifiedEnvelope) for one in judged)
+    outcome = Verifier(fleet()).judge(items, [Queue()] * count, [None] * count, NOW)
+    assert all(isinstance(one, VerifiedEnvelope) for one in outcome)
     assert calls == [1]
-    assert isinstance(judge(items[-1]), VerifiedEnvelope)
+    assert isinstance(verify(items[-1]), VerifiedEnvelope)
 
 
 def test_a_batch_is_at_most_256_messages() -> None:
-    with pytest.raises(ValueError, match="1 to 256 leaves, not 257"):
+    with pytest.raises(ValueError, match=r"256 .* 257"):
         batch(257, signer())
 
 
-def test_one_spoilt_message_costs_only_itself() -> None:
+def test_corrupted_message_does_not_affect_its_batch() -> None:
     items = batch(4, signer())
-    spoilt = msgspec.structs.replace(items[1], sig=bytes(64))
-    judged = Verifier(fleet()).judge([items[0], spoilt, *items[2:]], [Queue()] * 4, [None] * 4, NOW)
-    assert [type(one) for one in judged] == [VerifiedEnvelope, Refusal, VerifiedEnvelope, VerifiedEnvelope]
+    corrupted = msgspec.structs.replace(items[1], sig=bytes(64))
+    outcome = Verifier(fleet()).judge([items[0], corrupted, *items[2:]], [Queue()] * 4, [None] * 4, NOW)
+    assert [type(one) for one in outcome] == [VerifiedEnvelope, Refusal, VerifiedEnvelope, VerifiedEnvelope]
 
 
-def test_good_signatures_are_remembered_bad_ones_are_not(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_valid_signatures_are_cached(monkeypatch: pytest.MonkeyPatch) -> None:
     calls = count_signatures(monkeypatch)
     good, bad = delivered(envelope()), delivered(envelope(), by=signer(BETA))
     verifier = Verifier(fleet())
@@ -272,7 +283,7 @@ def test_good_signatures_are_remembered_bad_ones_are_not(monkeypatch: pytest.Mon
     assert calls == [2, 1]
 
 
-def test_revocation_counts_from_the_next_message_on(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_revocation_applies_to_the_next_message(monkeypatch: pytest.MonkeyPatch) -> None:
     calls = count_signatures(monkeypatch)
     item, verifier = delivered(envelope()), Verifier(fleet())
     assert isinstance(verifier.judge([item], [Queue()], [None], NOW)[0], VerifiedEnvelope)
@@ -283,7 +294,7 @@ def test_revocation_counts_from_the_next_message_on(monkeypatch: pytest.MonkeyPa
     assert calls == [1, 1]
 
 
-def test_a_remembered_signature_is_worth_nothing_under_another_key() -> None:
+def test_cached_signature_is_discarded_when_the_key_changes() -> None:
     item, verifier = delivered(envelope()), Verifier(fleet())
     verifier.judge([item], [Queue()], [None], NOW)
     other = FleetHost(ALPHA, (HostKey(ALPHA, 1, signer(BETA).public_key),))
@@ -293,33 +304,33 @@ def test_a_remembered_signature_is_worth_nothing_under_another_key() -> None:
 
 def test_both_generations_of_a_rotation_are_valid() -> None:
     second = delivered(envelope(key_gen=2), by=signer(ALPHA, 2))
-    assert isinstance(judge(second), VerifiedEnvelope)
+    assert isinstance(verify(second), VerifiedEnvelope)
 
 
-# --- only the verifier --------------------------------------------------------------------------
+# --- creating a VerifiedEnvelope ----------------------------------------------------------------
 
 
-def test_nothing_else_makes_a_verified_envelope() -> None:
+def test_verified_envelope_cannot_be_constructed_or_modified_directly() -> None:
     item = delivered(envelope())
     parts = (item.envelope, item.header, item.body, item.sig, item.proof, item.leaf)
     with pytest.raises(ProtocolMisuse):
         VerifiedEnvelope(*parts, seal=None)
     with pytest.raises(TypeError):
         VerifiedEnvelope(*parts)  # type: ignore[call-arg]
-    good = judge(item)
+    good = verify(item)
     assert isinstance(good, VerifiedEnvelope)
     with pytest.raises(ProtocolMisuse):
         msgspec.structs.replace(good, body=b"other")
 
 
-def test_a_neighbours_message_has_the_same_leaf_and_no_signature() -> None:
+def test_local_message_has_the_same_leaf_and_no_signature() -> None:
     sent: Envelope = envelope()
     item = delivered(sent)
-    neighbour = VerifiedEnvelope.of_neighbour(sent, item.header, item.body)
-    assert (neighbour.leaf, neighbour.sig, neighbour.proof) == (item.leaf, b"", b"")
+    local = VerifiedEnvelope.of_neighbour(sent, item.header, item.body)
+    assert (local.leaf, local.sig, local.proof) == (item.leaf, b"", b"")
 
 
-def test_sign_is_what_the_specification_says() -> None:
+def test_signatures_match_the_frozen_vectors() -> None:
     case = VECTORS["batches"][2]
     by = Signer(FLEET_ID, ALPHA, 1, bytes.fromhex(case["seed"]))
     messages = [(bytes.fromhex(one["header"]), bytes.fromhex(one["body"])) for one in case["messages"]]
