@@ -1,7 +1,8 @@
-"""The two lanes to a real broker, and which one a session must have."""
+"""The two AMQP implementations, fast and standard (`stock`), and which one a session is expected to use."""
 
 from __future__ import annotations
 
+from fleettrio.broker.amqp import FAST_PATH_DISABLED
 from fleettrio.broker.library_compat import why_stock
 from fleettrio.config.broker import BrokerSettings
 
@@ -11,7 +12,7 @@ LANES = ("fast", "stock")
 
 
 def lane_of(settings: BrokerSettings) -> tuple[str, str]:
-    """The lane, and why it is not the fast one. Where the libraries are of other versions, both are the stock lane."""
+    """Return the expected `BrokerSession.io_path`. Untested library versions always select the standard path."""
     if not settings.fast_lane:
-        return "stock", "the configuration says fast_lane = false"
+        return "stock", FAST_PATH_DISABLED
     return ("stock" if why_stock() else "fast"), why_stock()

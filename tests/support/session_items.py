@@ -1,4 +1,4 @@
-"""One by one, what a session hands over in lists."""
+"""Helpers for reading a session's batches of deliveries and publish results."""
 
 from __future__ import annotations
 
@@ -14,23 +14,23 @@ T = TypeVar("T")
 
 
 class Singly(Generic[T]):
-    """The receiving end of a memory channel of lists."""
+    """Receives one item at a time from a memory channel of lists."""
 
     def __init__(self, lists: trio.MemoryReceiveChannel[list[T]]) -> None:
         self._lists = lists
-        self._taken: list[T] = []
+        self._buffer: list[T] = []
 
     async def receive(self) -> T:
-        """After cancellation nothing was taken."""
-        if not self._taken:
-            self._taken = await self._lists.receive()
-        return self._taken.pop(0)
+        """Wait for the next item. Cancellation never loses an item."""
+        if not self._buffer:
+            self._buffer = await self._lists.receive()
+        return self._buffer.pop(0)
 
     def receive_nowait(self) -> T:
-        """Raises `trio.WouldBlock`."""
-        if not self._taken:
-            self._taken = self._lists.receive_nowait()
-        return self._taken.pop(0)
+        """Return the next item, or raise `trio.WouldBlock`."""
+        if not self._buffer:
+            self._buffer = self._lists.receive_nowait()
+        return self._buffer.pop(0)
 
     def close(self) -> None:
         self._lists.close()
@@ -45,9 +45,9 @@ async def consume_singly(
 
 
 async def receive_verdicts(session: BrokerSession, count: int) -> dict[int, PublishVerdict]:
-    """The next `count` verdicts by publish id. Those that came with the last one must have been waited for, too."""
-    verdicts: list[PublishVerdict] = []
-    while len(verdicts) < count:
-        verdicts += await session.verdicts.receive()
-    assert len(verdicts) == count
-    return {verdict.id: verdict for verdict in verdicts}
+    """Wait for `count` publish results and return them by publish id. Fail if the last batch holds more."""
+    results: list[PublishVerdict] = []
+    while len(results) < count:
+        results += await session.verdicts.receive()
+    assert len(results) == count
+    return {result.id: result for result in results}

@@ -1,23 +1,27 @@
-"""The border: with `libraries.py`, `stocklane.py` and `streams.py` all that knows asyncio and the AMQP libraries.
+"""The AMQP adapter: a Trio interface to the asyncio AMQP libraries.
 
-Everything that it exports is Trio-flavoured.
+Only this module, `library_compat`, `standard_path` and `streams` use asyncio and those libraries. Functions that run on
+the asyncio loop are prefixed with `aio_`.
 
-Rules, each from a way in which the libraries (aio-pika 10.2, aiormq 7.2, pamqp 4.0, trio-asyncio 0.16) hurt:
+Each rule works around a behaviour of aio-pika 10.2, aiormq 7.2, pamqp 4.0 or trio-asyncio 0.16:
 
- 1. Returns are matched by AMQP `message_id`: it stays the library's, random per publish, never our msgId.
+ 1. aiormq matches a return to its publish by the AMQP `message_id`. Let it generate a random one for each publish;
+    never use the envelope's msgId.
  2. An unroutable message counts as published unless `on_return_raises` is set.
- 3. A cancelled confirm makes a later return kill the channel; a cancelled call closes its channel. So nobody outside
-    waits inside a publish or cancels a call: results cross as done-callbacks, calls are shielded and have a deadline.
- 4. Each delivery is a task of its own: order lasts as long as the callback does not await. It only hands off.
- 5. Tags of an earlier session close the new channel: a tag carries its epoch, and another epoch's is dropped.
- 6. pamqp decodes tables, timestamps and keys before we see them, and what it cannot decode ends the connection, again
-    at every redelivery. `install_reader` puts our own reader there; method frames keep pamqp's tables.
- 7. A header frame cannot be split, and pamqp takes no `bytes` in tables: both are settled before a frame is built.
- 8. Plain `connect`, never `connect_robust`: that one restores all or nothing and hides loss. TLS is `login.py`'s.
- 9. A stuck broker surfaces as a bare `asyncio.CancelledError`: it never leaves this file, it becomes `SessionLost`.
-10. trio-asyncio runs one callback per Trio checkpoint, four times slower than asyncio: `_DrainingLoop`.
-
-Functions of asyncio flavour begin with `aio_`.
+ 3. Cancelling the wait for a confirm makes a later return kill the channel, and cancelling a call closes its channel.
+    So publish results reach Trio through done-callbacks, and calls are shielded and have a deadline.
+ 4. Each delivery runs in its own task, so order is preserved only if the callback never awaits.
+ 5. Using a delivery tag from an earlier session closes the new channel. Tags therefore carry their session's epoch, and
+    tags from another epoch are dropped.
+ 6. pamqp decodes tables, timestamps and routing keys before we see them. A decoding error closes the connection, and
+    does so again on every redelivery. `install_reader` replaces that decoder; pamqp still decodes the tables in method
+    frames.
+ 7. A header frame cannot be split, and pamqp does not accept `bytes` in tables. Check the size and convert the values
+    before building a frame.
+ 8. Use plain `connect`. `connect_robust` restores everything or nothing, and hides lost connections. TLS is configured
+    in `fleettrio.broker.login`.
+ 9. An unresponsive broker surfaces as a bare `asyncio.CancelledError`. Always convert it to `SessionLost`.
+10. trio-asyncio runs one callback per Trio checkpoint, which is four times slower than asyncio. See `_DrainingLoop`.
 """
 
 from __future__ import annotations
@@ -62,20 +66,22 @@ from fleettrio.config.broker import BrokerSettings
 from fleettrio.errors import ProtocolMisuse, SessionLost
 from fleettrio.ids import Seconds
 
-__all__ = ("open_adapter", "open_session", "open_setup")
+__all__ = ("FAST_PATH_DISABLED", "open_adapter", "open_session", "open_setup")
 
 T = TypeVar("T")
 
+FAST_PATH_DISABLED = "the configuration sets fast_lane = false"
+
 _CALLBACKS_PER_TURN = 256
-"""How many ready asyncio callbacks run before Trio's other tasks get their turn."""
-_FLUSH_S, _GOODBYE_S = 0.3, 1.2
-"""The first two steps of closing; with `ABORT_S`, the third, together under two seconds."""
+"""Maximum number of ready asyncio callbacks to run before yielding to other Trio tasks."""
+_FLUSH_S, _CLOSE_S = 0.3, 1.2
+"""Timeouts of the first two closing steps. With the third, `ABORT_S`, they total less than two seconds."""
 
 # The asyncio loop of the daemon ------------------------------------------------------------------------------------
 
 
 class _DrainingLoop(trio_asyncio.TrioEventLoop):  # type: ignore[misc]
-    """A trio-asyncio loop that runs what is ready in one turn instead of one callback per checkpoint."""
+    """A trio-asyncio loop that runs ready callbacks in batches instead of one per checkpoint."""
 
     async def _main_loop_one(self, no_wait: bool = False) -> None:
         await super()._main_loop_one(no_wait)
@@ -85,31 +91,32 @@ class _DrainingLoop(trio_asyncio.TrioEventLoop):  # type: ignore[misc]
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
-class _Border:
+class _Adapter:
     loop: asyncio.AbstractEventLoop
     brokers: Rotation
 
 
-_BORDER: contextvars.ContextVar[_Border] = contextvars.ContextVar("fleettrio border")
+_ADAPTER: contextvars.ContextVar[_Adapter] = contextvars.ContextVar("fleettrio AMQP adapter")
 
 
 @contextlib.asynccontextmanager
 async def open_adapter() -> AsyncIterator[None]:
-    """Run the asyncio loop for the body; sessions are opened inside. Raises `ConfigError` for libraries we do not know.
+    """Run the asyncio loop that broker sessions need. Open all sessions inside this context.
 
-    After cancellation the loop has ended and nothing of it is left.
+    The loop is fully shut down on exit, including on cancellation. Raises `ConfigError` if the installed AMQP libraries
+    are not supported.
     """
     install_reader()
     for name, level in (("aiormq", logging.CRITICAL), ("aio_pika", logging.CRITICAL), ("asyncio", logging.ERROR)):
-        # They log URLs, and as errors and warnings what is an ordinary event here.
+        # These libraries log URLs, and report routine events as warnings and errors.
         logging.getLogger(name).setLevel(level)
     async with trio_asyncio.open_loop() as loop:
-        loop.__class__ = _DrainingLoop  # open_loop() takes no loop class; this touches one object and no global
-        token = _BORDER.set(_Border(loop, Rotation()))
+        loop.__class__ = _DrainingLoop  # open_loop() accepts no loop class; this changes only our instance
+        token = _ADAPTER.set(_Adapter(loop, Rotation()))
         try:
             yield
         finally:
-            _BORDER.reset(token)
+            _ADAPTER.reset(token)
 
 
 # One connection ----------------------------------------------------------------------------------------------------
@@ -117,11 +124,11 @@ async def open_adapter() -> AsyncIterator[None]:
 
 class _Pika(aio_pika.Connection):
     def __del__(self) -> None:
-        """Nothing: the original starts a task on whatever loop is current, when the last one may be gone."""
+        """Do nothing. The inherited finaliser starts a task on the current loop, which may no longer exist."""
 
 
 class _Link:
-    """See `links.Link`."""
+    """An implementation of `fleettrio.broker.connection.Link` on aio-pika."""
 
     def __init__(
         self, loop: asyncio.AbstractEventLoop, role: str, address: Address, settings: BrokerSettings, epoch: int
@@ -132,22 +139,24 @@ class _Link:
         self._heartbeat_s = settings.heartbeat_s
         self._call_limit_s = settings.call_limit_s
         self.epoch = epoch
-        self._why_stock = why_stock() if settings.fast_lane else "the configuration says fast_lane = false"
-        self._lane = None if self._why_stock else FastPath(self._write, self._flush_soon, self._broken)
-        self._streams = Streams(tls_context(settings.ca_file) if address.secure else None, self._lane)
+        self._fallback_reason = why_stock() if settings.fast_lane else FAST_PATH_DISABLED
+        self._fast_path = (
+            None if self._fallback_reason else FastPath(self._write, self._flush_soon, self._on_protocol_error)
+        )
+        self._streams = Streams(tls_context(settings.ca_file) if address.secure else None, self._fast_path)
         self._pika: _Pika | None = None
         self._serials = itertools.count(1)
-        self._lost: Callable[[SessionLost], None] | None = None
+        self._on_lost: Callable[[SessionLost], None] | None = None
         self.settling: set[asyncio.Task[None]] = set()
         self.publishing: set[asyncio.Task[None]] = set()
 
     @property
     def heard(self) -> Seconds:
-        return Seconds(0.0) if self._streams.reader is None else self._streams.reader.heard
+        return Seconds(0.0) if self._streams.reader is None else self._streams.reader.last_received
 
     @property
     def lane(self) -> tuple[str, str]:
-        return ("stock" if self._why_stock else "fast"), self._why_stock
+        return ("stock" if self._fallback_reason else "fast"), self._fallback_reason
 
     @property
     def is_closed(self) -> bool:
@@ -174,46 +183,46 @@ class _Link:
         self._pika = _Pika(url, loop=self.loop, client_properties=cast(Any, properties))
         self._pika.kwargs["transport_factory"] = self._streams
         await self._pika.connect()
-        if self._lane is not None and self._streams.writer is not None:
-            self._why_stock = doubt_of(self._connection, self._streams.writer.writes_whole_frames)
-            if not self._why_stock:
-                self._lane.begin(self._connection.connection_tune.frame_max)
+        if self._fast_path is not None and self._streams.writer is not None:
+            self._fallback_reason = doubt_of(self._connection, self._streams.writer.writes_whole_frames)
+            if not self._fallback_reason:
+                self._fast_path.begin(self._connection.connection_tune.frame_max)
 
     def _write(self, data: bytes) -> None:
         self._streams.write(data)
 
     def _flush_soon(self) -> None:
-        if self._lane is not None:
-            self.loop.call_soon(self._lane.flush)
+        if self._fast_path is not None:
+            self.loop.call_soon(self._fast_path.flush)
 
-    def _broken(self, why: str) -> None:
-        if self._lost is not None:
-            self._lost(SessionLost(f"the {self._role} connection makes no sense any more: {why}"))
-        self.cut()
+    def _on_protocol_error(self, reason: str) -> None:
+        if self._on_lost is not None:
+            self._on_lost(SessionLost(f"protocol error on the {self._role} connection: {reason}"))
+        self.abort()
 
     def watch(self, lost: Callable[[SessionLost], None], tell: Callable[[SessionEvent], None]) -> None:
-        self._lost = lost
+        self._on_lost = lost
 
         async def aio_blocked(frame: Any) -> None:
-            if self._lane is not None:
-                self._lane.hold("alarm")
+            if self._fast_path is not None:
+                self._fast_path.hold("alarm")
             tell(LinkBlocked(frame.reason or ""))
 
         async def aio_unblocked(_frame: Any) -> None:
-            if self._lane is not None:
-                self._lane.release("alarm")
+            if self._fast_path is not None:
+                self._fast_path.release("alarm")
             tell(LinkUnblocked())
 
         setattr(self._connection, BLOCKED, aio_blocked)
         setattr(self._connection, UNBLOCKED, aio_unblocked)
         self._connection.closing.add_done_callback(
-            lambda closing: lost(SessionLost(f"the {self._role} connection was closed: {_why(closing)}"))
+            lambda closing: lost(SessionLost(f"the {self._role} connection was closed: {_close_reason(closing)}"))
         )
 
     async def call(self, what: str, coroutine: Coroutine[Any, Any, T]) -> T:
-        """As `AmqpChannel.call`."""
+        """Run `coroutine` on the asyncio loop, with the errors and shielding described in `AmqpChannel.call`."""
         try:
-            return await _cross(self.loop, coroutine, limit_s=self._call_limit_s, shield=True)
+            return await _run_on_loop(self.loop, coroutine, limit_s=self._call_limit_s, shield=True)
         except trio.TooSlowError:
             lost = SessionLost(f"{what}: the broker did not answer within {self._call_limit_s:g} s")
         except tuple(REFUSALS) as error:
@@ -222,8 +231,8 @@ class _Link:
             if not self.is_closed and isinstance(error, aiormq.ChannelInvalidStateError):
                 raise Refused(504, "its AMQP channel is closed") from error
             lost = SessionLost(f"{what}: {plain(error)}")
-        if self._lost is not None:
-            self._lost(lost)
+        if self._on_lost is not None:
+            self._on_lost(lost)
         raise lost
 
     async def open_channel(
@@ -238,17 +247,17 @@ class _Link:
         opening = self._connection.channel(publisher_confirms=decided is not None, on_return_raises=True)
         opened = cast(Channel, await self.call(f"an AMQP channel of the {self._role} connection", opening))
         channel: AmqpChannel = StandardChannel(self, opened, next(self._serials), decided)
-        if self._lane is not None and not self._why_stock:
-            channel = fast = FastChannel(self._lane, channel, opened.number, self.epoch, decided)
-            opened.closing.add_done_callback(lambda closing: fast.closed(_why(closing)))
+        if self._fast_path is not None and not self._fallback_reason:
+            channel = fast = FastChannel(self._fast_path, channel, opened.number, self.epoch, decided)
+            opened.closing.add_done_callback(lambda closing: fast.closed(_close_reason(closing)))
         if closed is not None:
-            opened.closing.add_done_callback(lambda closing: closed(channel, _why(closing)))
+            opened.closing.add_done_callback(lambda closing: closed(channel, _close_reason(closing)))
         if cancelled is not None:
             opened.on_consumer_cancel_callbacks.add(lambda _frame: cancelled())
         return channel
 
     def spawn(self, coroutine: Coroutine[Any, Any, None], tasks: set[asyncio.Task[None]]) -> asyncio.Task[None]:
-        """Start a hand-over and keep it in `tasks` until it has ended."""
+        """Start `coroutine` in the background and keep its task in `tasks` until it finishes."""
         task = self.loop.create_task(coroutine)
         tasks.add(task)
         task.add_done_callback(tasks.discard)
@@ -256,49 +265,49 @@ class _Link:
         return task
 
     async def aio_close(self) -> None:
-        """Write what was settled, say goodbye, cut the transport of a peer that does not answer. Bounded."""
+        """Flush pending acks and rejects, close the connection, then abort the transport. Each step has a timeout."""
         if self._pika is None:
             return
         if not self.is_closed:
-            if self._lane is not None:
-                self._lane.flush()
-            # Closing drops what still waits for the writer, and a dropped ack is a redelivery.
+            if self._fast_path is not None:
+                self._fast_path.flush()
+            # Closing discards frames that are still queued for writing, and a lost ack causes a redelivery.
             flushing = asyncio.ensure_future(self._aio_flush())
             await asyncio.wait([flushing], timeout=_FLUSH_S)
-            _forget(flushing)
+            _abandon(flushing)
         closing = asyncio.ensure_future(self._pika.close())
-        await asyncio.wait([closing], timeout=_GOODBYE_S)
-        self.cut()
-        rest = [closing, *self.settling, *self.publishing]
-        for task in rest[1:]:
+        await asyncio.wait([closing], timeout=_CLOSE_S)
+        self.abort()
+        tasks = [closing, *self.settling, *self.publishing]
+        for task in tasks[1:]:
             task.cancel()
-        await asyncio.wait(rest, timeout=ABORT_S)
-        _forget(closing)
+        await asyncio.wait(tasks, timeout=ABORT_S)
+        _abandon(closing)
 
     async def _aio_flush(self) -> None:
         if self.settling:
             await asyncio.wait(self.settling)
         await self._connection.write_queue.join()
 
-    def cut(self) -> None:
-        self._streams.cut()
+    def abort(self) -> None:
+        self._streams.abort()
 
 
-# Crossing ----------------------------------------------------------------------------------------------------------
+# Calling asyncio from Trio -----------------------------------------------------------------------------------------
 
 
-def _forget(task: asyncio.Future[Any]) -> None:
-    """Nobody waits for `task` any more."""
+def _abandon(task: asyncio.Future[Any]) -> None:
+    """Cancel `task` and discard its result."""
     task.add_done_callback(look_at)
     task.cancel()
 
 
-async def _cross(
+async def _run_on_loop(
     loop: asyncio.AbstractEventLoop, coroutine: Coroutine[Any, Any, T], *, limit_s: float, shield: bool
 ) -> T:
-    """Run `coroutine` on the loop and wait for it. Raises `trio.TooSlowError`, or what it raised.
+    """Run `coroutine` on the asyncio loop and return its result. Raises `trio.TooSlowError` after `limit_s`.
 
-    After cancellation (where not shielded) it is cancelled too, and its end is not waited for.
+    Unless `shield` is set, cancelling the caller cancels the coroutine without waiting for it to finish.
     """
     task = loop.create_task(coroutine)
     done = trio.Event()
@@ -308,11 +317,11 @@ async def _cross(
             await done.wait()
     finally:
         if not task.done():
-            _forget(task)
+            _abandon(task)
     return task.result()
 
 
-def _why(closing: asyncio.Future[Any]) -> str:
+def _close_reason(closing: asyncio.Future[Any]) -> str:
     return plain(None if closing.cancelled() else closing.exception())
 
 
@@ -321,11 +330,11 @@ def _why(closing: asyncio.Future[Any]) -> str:
 
 @contextlib.asynccontextmanager
 async def open_session(settings: BrokerSettings, epoch: int) -> AsyncIterator[BrokerSession]:
-    """Connect to the first broker of `settings.uris` that takes us, beginning with the last good one.
+    """Open a session with the first available broker in `settings.uris`, starting at the last one that worked.
 
-    Raises `ConfigError` for settings that cannot be used; when none takes us `LoginRefused` or `PortRefused` if that is
-    true of each, else `SessionLost`. Leaving, also by cancellation, closes both connections within two seconds; each
-    open publish has its verdict then.
+    Raises `ConfigError` for invalid settings. If no broker is available, raises `LoginRefused` or `PortRefused` when
+    all of them failed in that way, and `SessionLost` otherwise. On exit, including cancellation, both connections close
+    within two seconds and every pending publish gets a result.
     """
     links = await _connect(settings, epoch)
     session = AmqpSession(*links, epoch)
@@ -340,9 +349,9 @@ async def open_session(settings: BrokerSettings, epoch: int) -> AsyncIterator[Br
 
 @contextlib.asynccontextmanager
 async def open_setup(settings: BrokerSettings) -> AsyncIterator[Setup]:
-    """Connect as `open_session` does, only to look at what is on the broker and to make what is missing.
+    """Connect to the broker only to inspect and declare exchanges, queues and bindings.
 
-    Raises and leaves as `open_session` does; works inside `open_border()`.
+    Use it inside `open_adapter()`. It connects, fails and closes like `open_session`.
     """
     links = await _connect(settings, 0)
     try:
@@ -352,23 +361,25 @@ async def open_setup(settings: BrokerSettings) -> AsyncIterator[Setup]:
 
 
 async def _connect(settings: BrokerSettings, epoch: int) -> tuple[_Link, _Link]:
-    """The two connections to the first broker that takes us."""
-    border = _BORDER.get(None)
-    if border is None:
-        raise ProtocolMisuse("a session with a broker works inside open_border() only")
-    return await border.brokers.first(settings, functools.partial(_connect_both, border.loop, settings, epoch))
+    """Open the publishing and consuming connections to the first available broker."""
+    adapter = _ADAPTER.get(None)
+    if adapter is None:
+        raise ProtocolMisuse("a broker session must be opened inside open_adapter()")
+    return await adapter.brokers.first(settings, functools.partial(_connect_both, adapter.loop, settings, epoch))
 
 
 async def _connect_both(
     loop: asyncio.AbstractEventLoop, settings: BrokerSettings, epoch: int, address: Address
 ) -> tuple[_Link, _Link]:
-    """Both or none: after an error or cancellation nothing is left open."""
+    """Open both connections to `address`. Neither stays open after an error or cancellation."""
     links = _Link(loop, "publishing", address, settings, epoch), _Link(loop, "consuming", address, settings, epoch)
     deadline = trio.current_time() + settings.connect_limit_s
     try:
         for link in links:
             with in_words(address, settings):
-                await _cross(loop, link.aio_connect(), limit_s=max(0.0, deadline - trio.current_time()), shield=False)
+                await _run_on_loop(
+                    loop, link.aio_connect(), limit_s=max(0.0, deadline - trio.current_time()), shield=False
+                )
     except BaseException:
         await _close(links)
         raise
@@ -380,4 +391,4 @@ async def _close(links: Sequence[_Link]) -> None:
         await asyncio.gather(*(link.aio_close() for link in links))
 
     with contextlib.suppress(trio.TooSlowError):
-        await _cross(links[0].loop, aio_close_all(), limit_s=_FLUSH_S + _GOODBYE_S + 2 * ABORT_S, shield=True)
+        await _run_on_loop(links[0].loop, aio_close_all(), limit_s=_FLUSH_S + _CLOSE_S + 2 * ABORT_S, shield=True)

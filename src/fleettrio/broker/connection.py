@@ -1,4 +1,7 @@
-"""What the border gives to a session: AMQP connections and channels in Trio's flavour; `amqp.py` implements them."""
+"""Trio interfaces for the AMQP connections and channels that a session uses.
+
+`fleettrio.broker.amqp` implements them for RabbitMQ, and `fleettrio.testing.broker_model` in memory.
+"""
 
 from __future__ import annotations
 
@@ -17,10 +20,10 @@ Deliver: TypeAlias = Callable[[list[RawDelivery]], None]
 
 
 class Refused(Exception):
-    """The broker refused one call and closed the AMQP channel it came on; the connection is well.
+    """The broker refused a call and closed its AMQP channel. The connection is still usable.
 
-    `code` is AMQP's: 403 access refused, 404 not found, 405 locked, 406 precondition failed; 504: the channel was
-    closed already.
+    `code` is the AMQP reply code: 403 access refused, 404 not found, 405 resource locked, 406 precondition failed, or
+    504 if the channel was already closed.
     """
 
     def __init__(self, code: int, text: str) -> None:
@@ -29,36 +32,42 @@ class Refused(Exception):
 
 
 class AmqpChannel(Protocol):
-    """One AMQP channel. After a `Refused` it is closed."""
+    """An AMQP channel. Any `Refused` error leaves it closed."""
 
     @property
     def is_closed(self) -> bool: ...
 
     @property
     def serial(self) -> int:
-        """Unique in the session, which AMQP's own number is not: that one is used again."""
+        """An identifier that, unlike the AMQP channel number, is never reused within the session."""
 
     async def call(self, what: str, method: str, **arguments: Any) -> Any:
-        """One AMQP method that the broker answers. `what` names its object in errors.
+        """Call a synchronous AMQP method and return the reply. `what` names the target in error messages.
 
-        Raises `Refused`, or `SessionLost` when it fails otherwise or has no answer in time. Cancellation waits for the
-        answer: a cancelled call would close the channel.
+        Raises `Refused` if the broker refuses the call, and `SessionLost` on a timeout or any other failure. The call
+        is shielded, because cancelling it would close the channel.
         """
 
     async def consume(self, queue: str, *, prefetch: int, exclusive: bool, deliver: Deliver) -> str:
-        """Start a consumer and return its consumer tag; `deliver` must not block. Raises as `call` does."""
+        """Start a consumer and return its tag. `deliver` must not block. Raises the same errors as `call`."""
 
     async def get(self, queue: str) -> RawDelivery | None:
-        """Take the head of `queue`, which is unacknowledged then; None when it is empty. Raises as `call` does."""
+        """Fetch the first message in `queue` without acknowledging it.
+
+        Returns None if the queue is empty. Raises the same errors as `call`.
+        """
 
     def ack(self, delivery: int) -> None:
-        """Hand over; a closed channel has given the delivery back and ignores it."""
+        """Queue an ack. Does nothing on a closed channel, whose deliveries the broker has already requeued."""
 
     def reject(self, delivery: int, *, requeue: bool) -> None:
-        """Hand over, to the queue again or to the dead letters; as `ack`."""
+        """Queue a reject, which requeues or dead-letters the delivery. Does nothing on a closed channel."""
 
     def publish(self, messages: Sequence[RawPublish]) -> None:
-        """Hand over, in order, on a channel that was opened with `decided`: that is called with one verdict of each."""
+        """Queue `messages` for publishing, in order.
+
+        The channel must have been opened with an `on_results` callback, which receives one result per message.
+        """
 
 
 class Link(Protocol):
@@ -66,17 +75,20 @@ class Link(Protocol):
 
     @property
     def heard(self) -> Seconds:
-        """Monotonic time of the last bytes from the broker."""
+        """Monotonic time at which data was last received from the broker."""
 
     @property
     def is_closed(self) -> bool: ...
 
     @property
     def lane(self) -> tuple[str, str]:
-        """As `BrokerSession.lane`."""
+        """See `BrokerSession.io_path`."""
 
     def watch(self, lost: Callable[[SessionLost], None], tell: Callable[[SessionEvent], None]) -> None:
-        """`lost` is called when the connection ends or no longer answers, `tell` when it is blocked and unblocked."""
+        """Register the connection's callbacks.
+
+        `on_lost` is called when it closes or stops responding, and `on_event` when the broker blocks or unblocks it.
+        """
 
     async def open_channel(
         self,
@@ -85,8 +97,8 @@ class Link(Protocol):
         closed: Callable[[AmqpChannel, str], None] | None = None,
         cancelled: Callable[[], None] | None = None,
     ) -> AmqpChannel:
-        """Open an AMQP channel, for publishing when somebody wants to hear what was `decided`.
+        """Open an AMQP channel, with publisher confirms if `on_results` is given.
 
-        `closed` is called with it and the reason when it ends, `cancelled` when the broker cancels its consumer. Raises
-        `SessionLost`.
+        `on_closed` is called with the channel and the reason when it closes, and `on_cancelled` when the broker cancels
+        its consumer. Raises `SessionLost`.
         """

@@ -1,8 +1,8 @@
-"""Exchanges, queues and bindings on the broker: looked for, made, taken away.
+"""Inspect, declare and delete exchanges, queues and bindings.
 
-Rules: what the fleet shares is looked for passively and made only when absent; what is ours is declared. A refusal
-closes the AMQP channel it came on, so all of this has a channel of its own, one call at a time, opened anew after each
-refusal; its loss hurts nothing.
+Resources shared by the fleet are checked with a passive declare and created only if they are missing. This host's own
+resources are always declared. A refused call closes its AMQP channel, so these calls run one at a time on a dedicated
+channel, which is reopened after each refusal.
 """
 
 from __future__ import annotations
@@ -26,38 +26,38 @@ ACCESS_REFUSED, NOT_FOUND, LOCKED, MISMATCH = 403, 404, 405, 406
 
 
 class Fit(enum.StrEnum):
-    """How a thing on the broker is, compared with what it must be."""
+    """How an exchange or queue on the broker compares with its expected definition."""
 
     OK = "ok"
     MISSING = "missing"
     DIFFERS = "differs"
     HIDDEN = "cannot tell"
-    """It exists; this login may not compare it."""
+    """The resource exists, but this user lacks the permission needed to compare it."""
 
 
 class Look(msgspec.Struct, frozen=True):
-    """What a look at an exchange or a queue found; `detail` has the broker's words."""
+    """The result of inspecting an exchange or queue. `detail` explains a refusal by the broker."""
 
     fit: Fit
     detail: str = ""
 
 
 class Setup:
-    """A set-up channel of a session, on `link`, whose exclusive queues these are."""
+    """Manages exchanges, queues and bindings on a dedicated channel. Exclusive queues belong to `link`."""
 
     def __init__(self, link: Link) -> None:
         self._link = link
         self._channel: AmqpChannel | None = None
-        self._turn = trio.Lock()
+        self._lock = trio.Lock()
 
     async def _call(self, what: str, method: str, **arguments: Any) -> Any:
-        async with self._turn:
+        async with self._lock:
             if self._channel is None or self._channel.is_closed:
                 self._channel = await self._link.open_channel()
             return await self._channel.call(what, method, **arguments)
 
-    async def _found(self, what: str, method: str, **arguments: Any) -> Any | None:
-        """The answer, or None when there is no such thing."""
+    async def _call_if_exists(self, what: str, method: str, **arguments: Any) -> Any | None:
+        """Call `method` and return the reply, or None if the resource does not exist."""
         try:
             return await self._call(what, method, **arguments)
         except Refused as refused:
@@ -68,7 +68,7 @@ class Setup:
     async def declare(
         self, exchanges: Sequence[Exchange], queues: Sequence[Queue], bindings: Sequence[Binding]
     ) -> None:
-        """As `BrokerSession.declare`."""
+        """See `BrokerSession.declare`."""
         for exchange in exchanges:
             await self._declare_exchange(exchange)
         for queue in queues:
@@ -76,73 +76,76 @@ class Setup:
         for binding in bindings:
             await self._bind(binding)
 
-    async def look(self, thing: Exchange | Queue) -> Look:
-        """Compare what is on the broker with `thing`; nothing is made. Raises `SessionLost`.
+    async def look(self, resource: Exchange | Queue) -> Look:
+        """Compare `resource` with the broker's definition of it, without creating anything.
 
-        Whether it exists, anybody is told. Type and arguments are compared by the broker when something that exists is
-        declared again, which takes the right to configure it.
+        Any user may check that a resource exists. The broker compares type and arguments only when the resource is
+        redeclared, which needs the configure permission. Raises `SessionLost`.
         """
-        if isinstance(thing, Exchange):
-            what, method, name = f"exchange {thing.name}", "exchange_declare", {"exchange": thing.name}
-            rest: dict[str, Any] = _exchange_arguments(thing)
+        if isinstance(resource, Exchange):
+            what, method, name = f"exchange {resource.name}", "exchange_declare", {"exchange": resource.name}
+            arguments: dict[str, Any] = _exchange_arguments(resource)
         else:
-            what, method, name = f"queue {thing.name}", "queue_declare", {"queue": thing.name}
-            rest = _queue_arguments(thing)
+            what, method, name = f"queue {resource.name}", "queue_declare", {"queue": resource.name}
+            arguments = _queue_arguments(resource)
         try:
-            if await self._found(what, method, **name, passive=True) is None:
+            if await self._call_if_exists(what, method, **name, passive=True) is None:
                 return Look(Fit.MISSING)
-            await self._call(what, method, **name, **rest)
+            await self._call(what, method, **name, **arguments)
         except Refused as refused:
             if refused.code == MISMATCH:
                 return Look(Fit.DIFFERS, str(refused))
             if refused.code == ACCESS_REFUSED:
-                return Look(Fit.HIDDEN, "this login may not compare it")
+                return Look(Fit.HIDDEN, "this user lacks the configure permission needed to compare it")
             return Look(Fit.HIDDEN, str(refused))
         return Look(Fit.OK)
 
     async def _declare_exchange(self, exchange: Exchange) -> None:
         what = f"exchange {exchange.name}"
-        with _about_shared(what):
-            if await self._found(what, "exchange_declare", exchange=exchange.name, passive=True) is None:
+        with _translate_shared_refusal(what):
+            if await self._call_if_exists(what, "exchange_declare", exchange=exchange.name, passive=True) is None:
                 await self._call(what, "exchange_declare", exchange=exchange.name, **_exchange_arguments(exchange))
 
     async def _declare_queue(self, queue: Queue) -> None:
         what = f"queue {queue.name}"
-        with _about_shared(what) if queue.shared else about_ours(what):
-            if queue.shared and await self._found(what, "queue_declare", queue=queue.name, passive=True) is not None:
+        with _translate_shared_refusal(what) if queue.shared else about_ours(what, queue.name):
+            if (
+                queue.shared
+                and await self._call_if_exists(what, "queue_declare", queue=queue.name, passive=True) is not None
+            ):
                 return
             await self._call(what, "queue_declare", queue=queue.name, **_queue_arguments(queue))
 
     async def _bind(self, binding: Binding) -> None:
         what = f"binding of {binding.queue} to {binding.exchange}"
-        with about_ours(what):
+        with about_ours(what, binding.queue):
             try:
-                await self._call(what, "queue_bind", **_ends(binding))
+                await self._call(what, "queue_bind", **_binding_arguments(binding))
             except Refused as refused:
-                # Who may not bind a shared queue did not make it either; whoever made it has bound it.
+                # A user who may not bind a shared queue did not create it, and its creator has already bound it.
                 if not (binding.shared and refused.code == ACCESS_REFUSED):
                     raise
 
     async def unbind(self, bindings: Sequence[Binding]) -> None:
-        """As `BrokerSession.unbind`."""
+        """See `BrokerSession.unbind`."""
         for binding in bindings:
             what = f"binding of {binding.queue} to {binding.exchange}"
-            with about_ours(what):
-                await self._found(what, "queue_unbind", **_ends(binding))
+            with about_ours(what, binding.queue):
+                await self._call_if_exists(what, "queue_unbind", **_binding_arguments(binding))
 
     async def message_count(self, queue: str) -> int | None:
-        """As `BrokerSession.message_count`."""
+        """See `BrokerSession.message_count`."""
         what = f"queue {queue}"
-        with about_ours(what):
-            answer = await self._found(what, "queue_declare", queue=queue, passive=True)
-        return None if answer is None else int(answer.message_count)
+        with about_ours(what, queue):
+            reply = await self._call_if_exists(what, "queue_declare", queue=queue, passive=True)
+        return None if reply is None else int(reply.message_count)
 
     async def delete_queue(self, queue: str, *, if_empty: bool) -> bool:
-        """As `BrokerSession.delete_queue`."""
+        """See `BrokerSession.delete_queue`."""
         what = f"queue {queue}"
-        with about_ours(what):
+        with about_ours(what, queue):
             try:
-                await self._found(what, "queue_delete", queue=queue, if_empty=if_empty)
+                await self._call_if_exists(what, "queue_delete", queue=queue, if_empty=if_empty)
             except Refused as refused:
                 if if_empty and refused.code == MISMATCH:
                     return False
@@ -163,32 +166,34 @@ def _queue_arguments(queue: Queue) -> dict[str, Any]:
     }
 
 
-def _ends(binding: Binding) -> dict[str, str]:
+def _binding_arguments(binding: Binding) -> dict[str, str]:
     return {"queue": binding.queue, "exchange": binding.exchange, "routing_key": binding.routing_key}
 
 
 @contextlib.contextmanager
-def about_ours(what: str) -> Iterator[None]:
-    """A refusal about a queue of our own, in the words of the port."""
+def about_ours(what: str, queue: str) -> Iterator[None]:
+    """Convert a refused call on `queue` to `ConsumerLocked`, `QueueMismatch` or `SessionLost`."""
     try:
         yield
     except Refused as refused:
         if refused.code in (ACCESS_REFUSED, LOCKED):
-            raise ConsumerLocked(f"{what}: {refused}") from refused
+            # RabbitMQ sends 403 for both an exclusive consumer and a missing permission. Only its text differs.
+            in_use = refused.code == LOCKED or "in exclusive use" in str(refused)
+            raise ConsumerLocked(f"{what}: {refused}", queue=queue, in_use=in_use) from refused
         if refused.code == MISMATCH:
             raise QueueMismatch(f"{what}: {refused}") from refused
         raise SessionLost(f"{what}: {refused}") from refused
 
 
 @contextlib.contextmanager
-def _about_shared(what: str) -> Iterator[None]:
-    """A refusal about something that the fleet shares, without which no session works."""
+def _translate_shared_refusal(what: str) -> Iterator[None]:
+    """Convert a refused call on a shared resource, which every session needs, to `QueueMismatch` or `SessionLost`."""
     try:
         yield
     except Refused as refused:
         if refused.code == MISMATCH:
             raise QueueMismatch(f"{what}: {refused}") from refused
         raise SessionLost(
-            f"{what} is missing, and this login may not make it: {refused}",
-            hint="An administrator makes what the fleet shares, once: fleettrio broker plan --apply --user NAME",
+            f"{what} is missing, and this user is not allowed to create it: {refused}",
+            hint="Create shared resources once, as a broker administrator: fleettrio broker plan --apply --user NAME",
         ) from refused

@@ -1,37 +1,17 @@
-"""The fast lane of one AMQP connection, between the library and its socket: bytes in, lists out, bytes to write.
+"""The fast path: publish and consume with our own frame codec, between aiormq and its socket.
 
-The library connects, logs in, declares, beats and closes; on a channel that is the lane's the lane publishes, hears
-confirms and returns (`fastpublisher`), takes deliveries and settles them (`fastconsumer`). Nothing here waits, and
-nothing knows asyncio or the library.
+aiormq still connects, authenticates, declares, sends heartbeats and closes. On channels registered with `FastPath`, a
+`Publisher` writes messages and handles confirms and returns, and a `Consumer` receives deliveries and settles (acks or
+rejects) them. This module never blocks and depends on neither asyncio nor aiormq.
 
-Rules:
+Invariants:
 
-1. Every byte from the broker passes `FastPath.hear`. What is the lane's is taken out, all else goes on to the library in
-   its order, whole frames only. What is written here is whole frames, too: so both may write.
-2. What one read brings is told in one list for each channel; what is handed over together is written in one go.
-3. A channel is over with its Channel.Close or CloseOk, and when we ask for that: nothing is written on it afterwards,
-   for that would end the connection, and its number may be another's next.
-4. The library takes a connection for dead on which it hears nothing: where the lane took all, it is given a heartbeat.
-
-An AMQP channel on the fast lane: calls go the library's way, publishing, deliveries and settling the lane's.
-
-What the fast lane does on a channel that consumes: deliveries in lists, and the fewest frames that settle them.
-
-Rules:
-
-1. Acks wait for the end of the turn. Those below the lowest delivery in hand are one frame (`multiple`); rejects go
-   before them, so that none of them is acknowledged by it.
-2. What is settled twice goes as it is: the broker judges it.
-
-What the fast lane does on a channel that publishes: bytes to write, and one verdict of each message.
-
-Rules:
-
-1. Messages are written in the order in which they were handed over, many in one go, and none while the lane is held.
-2. The broker counts what it gets, and so is it counted here: a confirm is found by its delivery tag, a return by the
-   publish id. A message that cannot be encoded is never counted.
-3. The first verdict of a message is its only one: behind a return comes a confirm, which then finds nothing.
-4. With the channel all that is open ends `UNKNOWN`, and so does what is handed over later.
+1. Every byte from the broker passes through `FastPath.receive_data`. Frames that the fast path does not handle are
+   forwarded to aiormq, complete and in order. Both write only complete frames, so they can share the socket.
+2. Each socket read produces at most one batch per channel. Messages published together are written together.
+3. Nothing is written on a channel once we start closing it or receive Channel.Close or CloseOk. Such a write would
+   close the connection, and the channel number may be reused.
+4. aiormq treats a silent connection as dead, so it gets a synthetic heartbeat when the fast path consumes every frame.
 """
 
 from __future__ import annotations
@@ -55,20 +35,27 @@ from fleettrio.broker.port import PublishVerdict, RawDelivery, RawPublish, Verdi
 from fleettrio.ids import Tag
 from fleettrio.wire.headers import MAX_TABLE
 
-__all__ = ("HEARTBEAT", "Consumer", "FastChannel", "FastPath", "Publisher", "Way")
+__all__ = ("HEARTBEAT", "Consumer", "FastChannel", "FastPath", "Publisher")
 
 _CHUNK = 256 * 1024
-"""Bytes of bodies that are encoded together: what waits for a slow broker waits as it was handed over."""
+"""Body bytes to encode per write. Messages beyond this stay unencoded while the broker is slow."""
 
 HEARTBEAT = b"\x08\0\0\0\0\0\0\xce"
 _HEARTBEAT_EVERY_S = 1.0
 _METHOD, _CLOSE, _CLOSE_OK = 1, b"\0\x14\0\x28", b"\0\x14\0\x29"
 
-_Heard: TypeAlias = Delivered | Returned | Confirm
+_ChannelItem: TypeAlias = Delivered | Returned | Confirm
 
 
 class Consumer:
-    """A channel on which a queue is consumed; it outlives the consuming, since its deliveries are settled on it."""
+    """Batches the deliveries of one channel and settles them with as few frames as possible.
+
+    It outlives the AMQP consumer, because deliveries can still be settled on the channel after a cancel.
+
+    Acks are deferred to the end of the event loop iteration. Those below the lowest unacknowledged tag become one frame
+    with `multiple` set. Rejects are written first, so that this frame cannot acknowledge them. Settling a delivery
+    twice is not filtered out; the broker reports the error.
+    """
 
     def __init__(self, channel: int, epoch: int, serial: int, settle_soon: Callable[[Consumer], None]) -> None:
         self.channel = channel
@@ -77,299 +64,316 @@ class Consumer:
         self._settle_soon = settle_soon
         self._queue = ""
         self._deliver: Deliver = lambda _: None
-        self._news: list[RawDelivery] = []
-        self._in_hand: set[int] = set()
+        self._batch: list[RawDelivery] = []
+        self._unacked: set[int] = set()
         self._acks: list[int] = []
         self._rejects: list[bytes] = []
-        self._strays: list[bytes] = []
+        self._duplicate_acks: list[bytes] = []
         self._is_stopped = False
 
     def begin(self, queue: str, deliver: Deliver) -> None:
-        """Its deliveries are of `queue` from now on."""
+        """Attribute further deliveries to `queue` and pass them to `deliver`."""
         self._queue, self._deliver = queue, deliver
 
-    def hear(self, found: object) -> None:
-        """A delivery; handed on with all that the same read brings."""
-        if isinstance(found, Delivered):
-            self._in_hand.add(found.delivery_tag)
-            self._news.append(
+    def collect(self, item: object) -> None:
+        """Add a delivery to the batch for the current socket read."""
+        if isinstance(item, Delivered):
+            self._unacked.add(item.delivery_tag)
+            self._batch.append(
                 RawDelivery(
-                    Tag(self._epoch, self._serial, found.delivery_tag),
+                    Tag(self._epoch, self._serial, item.delivery_tag),
                     self._queue,
-                    found.exchange,
-                    found.routing_key,
-                    found.redelivered,
-                    found.headers,
-                    found.body,
+                    item.exchange,
+                    item.routing_key,
+                    item.redelivered,
+                    item.headers,
+                    item.body,
                 )
             )
 
-    def tell(self) -> None:
-        """This read is over: hand on what it brought."""
-        news, self._news = self._news, []
-        if news:
-            self._deliver(news)
+    def dispatch(self) -> None:
+        """Pass on the deliveries collected during the current socket read."""
+        batch, self._batch = self._batch, []
+        if batch:
+            self._deliver(batch)
 
     def stop(self) -> None:
-        """Nothing may be written on this channel any more."""
+        """Stop writing on this channel and discard pending acks and rejects."""
         self._is_stopped = True
-        self._acks, self._rejects, self._strays = [], [], []
+        self._acks, self._rejects, self._duplicate_acks = [], [], []
 
     def ack(self, delivery: int) -> None:
         if self._is_stopped:
             return
-        if delivery in self._in_hand:
-            self._in_hand.remove(delivery)
+        if delivery in self._unacked:
+            self._unacked.remove(delivery)
             self._acks.append(delivery)
         else:
-            self._strays.append(encode_ack(self.channel, delivery, False))
+            self._duplicate_acks.append(encode_ack(self.channel, delivery, False))
         self._settle_soon(self)
 
     def reject(self, delivery: int, *, requeue: bool) -> None:
         if self._is_stopped:
             return
-        self._in_hand.discard(delivery)
+        self._unacked.discard(delivery)
         self._rejects.append(encode_reject(self.channel, delivery, requeue))
         self._settle_soon(self)
 
     def settlements(self) -> list[bytes]:
-        """The frames of what was settled since the last time."""
-        acks, rejects, strays = self._acks, self._rejects, self._strays
-        self._acks, self._rejects, self._strays = [], [], []
-        lowest = min(self._in_hand, default=None)
+        """Return the frames for all acks and rejects since the previous call."""
+        acks, rejects, duplicates = self._acks, self._rejects, self._duplicate_acks
+        self._acks, self._rejects, self._duplicate_acks = [], [], []
+        lowest = min(self._unacked, default=None)
         below = [delivery for delivery in acks if lowest is None or delivery < lowest]
         above = acks if not below else [delivery for delivery in acks if lowest is not None and delivery > lowest]
         run = [encode_ack(self.channel, max(below), len(below) > 1)] if below else []
-        return [*rejects, *run, *(encode_ack(self.channel, delivery, False) for delivery in above), *strays]
+        return [*rejects, *run, *(encode_ack(self.channel, delivery, False) for delivery in above), *duplicates]
 
 
-class Way(Protocol):
-    """The lane, as far as a publisher knows it."""
+class _Output(Protocol):
+    """The part of `FastPath` that a `Publisher` uses."""
 
     write: Callable[[bytes], object]
     frame_max: int
 
     @property
-    def is_held(self) -> bool: ...
+    def is_paused(self) -> bool: ...
 
 
 class Publisher:
-    """A channel that publishes; its confirms are found by their delivery tags, its returns by their publish ids."""
+    """Writes the messages of one channel and reports exactly one result for each.
 
-    def __init__(self, lane: Way, channel: int, decided: Decided) -> None:
-        self._lane = lane
+    1. Messages are written in order and in batches, and not at all while publishing is paused.
+    2. The broker numbers the messages it receives, and this class keeps the same count. Confirms are matched by
+       delivery tag and returns by publish id. A message that cannot be encoded gets no tag.
+    3. The first result is final, so the confirm that follows a return is ignored.
+    4. Once the channel closes, all pending and later publishes get the result `UNKNOWN`.
+    """
+
+    def __init__(self, fast_path: _Output, channel: int, on_results: Decided) -> None:
+        self._fast_path = fast_path
         self._channel = channel
-        self._decided = decided
-        self._waiting: deque[RawPublish] = deque()
+        self._on_results = on_results
+        self._queued: deque[RawPublish] = deque()
         self._ids: dict[int, int] = {}
-        """Publish ids by the delivery tags that the broker counts: what is written and not decided."""
+        """Publish id by delivery tag, for written messages that have no result yet."""
         self._tags: dict[int, int] = {}
-        """The same the other way."""
-        self._next = 1
-        self._first = 1
-        """No lower tag is open."""
-        self._news: list[PublishVerdict] = []
+        """The inverse of `_ids`."""
+        self._next_tag = 1
+        self._lowest_pending_tag = 1
+        """Every tag below this one already has a result."""
+        self._batch: list[PublishVerdict] = []
         self._is_stopped = False
-        self._closed_why = ""
+        self._close_reason = ""
 
     def publish(self, messages: Sequence[RawPublish]) -> None:
-        """Hand over, in order."""
-        self._waiting.extend(messages)
-        if self._closed_why:
-            self.give_up(self._closed_why)
+        """Queue `messages` in order and write as many as possible."""
+        self._queued.extend(messages)
+        if self._close_reason:
+            self.give_up(self._close_reason)
         else:
-            self.go_on()
+            self.write_queued()
 
-    def go_on(self) -> None:
-        """Write what waits, unless it has to."""
-        while self._waiting and not self._lane.is_held and not self._is_stopped:
+    def write_queued(self) -> None:
+        """Write queued messages until none is left, publishing is paused or the channel is stopped."""
+        while self._queued and not self._fast_path.is_paused and not self._is_stopped:
             chunk, size = [], 0
-            while self._waiting and size < _CHUNK:
-                chunk.append(self._waiting.popleft())
+            while self._queued and size < _CHUNK:
+                chunk.append(self._queued.popleft())
                 size += len(chunk[-1].body)
             self._write(chunk)
 
     def _write(self, chunk: list[RawPublish]) -> None:
-        frames, left_out = encode_publishes(self._channel, self._lane.frame_max, MAX_TABLE, chunk)
-        ids = [message.id for index, message in enumerate(chunk) if index not in left_out]
-        tags = range(self._next, self._next + len(ids))
-        self._next += len(ids)
+        frames, skipped = encode_publishes(self._channel, self._fast_path.frame_max, MAX_TABLE, chunk)
+        ids = [message.id for index, message in enumerate(chunk) if index not in skipped]
+        tags = range(self._next_tag, self._next_tag + len(ids))
+        self._next_tag += len(ids)
         self._ids.update(zip(tags, ids, strict=True))
         self._tags.update(zip(ids, tags, strict=True))
         if frames:
-            self._lane.write(frames)
-        if left_out:
-            # In the words for "the broker will not have it", which it would not.
-            refused = [(chunk[index].id, f"not sent: {why}") for index, why in left_out.items()]
-            self._decided([PublishVerdict(publish_id, Verdict.NACKED, why) for publish_id, why in refused])
+            self._fast_path.write(frames)
+        if skipped:
+            # Report these as nacks, since the broker would not accept them either.
+            refused = [(chunk[index].id, f"not sent: {reason}") for index, reason in skipped.items()]
+            self._on_results([PublishVerdict(publish_id, Verdict.NACKED, reason) for publish_id, reason in refused])
 
-    def hear(self, found: object) -> None:
-        """A confirm or a return; told with all that the same read brings."""
-        if isinstance(found, Confirm):
-            self._confirmed(found)
-        elif isinstance(found, Returned) and found.message_id.isdecimal():
-            # Behind it comes a confirm, which then finds nothing: where it went is decided.
-            publish_id = int(found.message_id)
+    def collect(self, item: object) -> None:
+        """Add the results of a confirm or return to the batch for the current socket read."""
+        if isinstance(item, Confirm):
+            self._on_confirm(item)
+        elif isinstance(item, Returned) and item.message_id.isdecimal():
+            # Forget the message now, so that the confirm that follows the return is ignored.
+            publish_id = int(item.message_id)
             tag = self._tags.pop(publish_id, None)
             if tag is not None:
                 del self._ids[tag]
-                self._decide(publish_id, Verdict.UNROUTABLE, "no queue is bound to this routing key")
+                self._add_result(publish_id, Verdict.UNROUTABLE, "no queue is bound to this routing key")
 
-    def _confirmed(self, confirm: Confirm) -> None:
-        """Each tag is looked at once for its own confirm and once for one of many: O(1), whatever the broker says."""
-        tag, newest = confirm.delivery_tag, self._next - 1
+    def _on_confirm(self, confirm: Confirm) -> None:
+        """Record the results of a confirm, in amortised O(1) time per message whatever tags the broker sends.
+
+        A tag is looked up once for its own confirm and at most once for all confirms with `multiple` set.
+        """
+        tag, newest = confirm.delivery_tag, self._next_tag - 1
         tags: Iterable[int] = (tag,)
         if confirm.multiple:
             last = min(tag, newest) if tag else newest
-            tags = range(self._first, last + 1)
-            self._first = max(self._first, last + 1)
+            tags = range(self._lowest_pending_tag, last + 1)
+            self._lowest_pending_tag = max(self._lowest_pending_tag, last + 1)
         for each in tags:
             publish_id = self._ids.pop(each, None)
             if publish_id is not None:
                 del self._tags[publish_id]
                 if confirm.nacked:
-                    self._decide(publish_id, Verdict.NACKED, "the broker refused it: a queue is full")
+                    self._add_result(publish_id, Verdict.NACKED, "the broker refused it: a queue is full")
                 else:
-                    self._decide(publish_id, Verdict.CONFIRMED, "")
+                    self._add_result(publish_id, Verdict.CONFIRMED, "")
 
-    def _decide(self, publish_id: int, verdict: Verdict, detail: str) -> None:
-        self._news.append(PublishVerdict(publish_id, verdict, detail))
+    def _add_result(self, publish_id: int, status: Verdict, detail: str) -> None:
+        self._batch.append(PublishVerdict(publish_id, status, detail))
 
-    def tell(self) -> None:
-        """This read is over: tell what it decided."""
-        news, self._news = self._news, []
-        if news:
-            self._decided(news)
+    def dispatch(self) -> None:
+        """Report the results collected during the current socket read."""
+        batch, self._batch = self._batch, []
+        if batch:
+            self._on_results(batch)
 
     def stop(self) -> None:
-        """Nothing may be written on this channel any more."""
+        """Stop writing on this channel."""
         self._is_stopped = True
 
-    def give_up(self, why: str) -> None:
-        """The channel is closed, for this reason: what is open will never be confirmed."""
-        self._is_stopped, self._closed_why = True, why
-        lost = [*self._ids.values(), *(message.id for message in self._waiting)]
+    def give_up(self, reason: str) -> None:
+        """Report every pending publish as `UNKNOWN`, because the channel has closed."""
+        self._is_stopped, self._close_reason = True, reason
+        lost = [*self._ids.values(), *(message.id for message in self._queued)]
         self._ids.clear()
         self._tags.clear()
-        self._waiting.clear()
+        self._queued.clear()
         if lost:
-            self._decided([PublishVerdict(each, Verdict.UNKNOWN, f"no confirm: {why}") for each in lost])
+            self._on_results([PublishVerdict(each, Verdict.UNKNOWN, f"no confirm: {reason}") for each in lost])
 
 
-class _End(Protocol):
-    """What the lane does on one channel."""
+class _ChannelHandler(Protocol):
+    """The interface shared by `Publisher` and `Consumer`."""
 
-    def hear(self, found: _Heard) -> None:
-        """Keep it until the end of this read."""
+    def collect(self, item: _ChannelItem) -> None:
+        """Buffer `item` until the end of the current socket read."""
 
-    def tell(self) -> None:
-        """This read is over: tell what it brought."""
+    def dispatch(self) -> None:
+        """Report everything collected during the current socket read."""
 
     def stop(self) -> None:
-        """Nothing may be written on this channel any more."""
+        """Stop writing on this channel."""
 
 
 class FastPath:
-    """One connection. `write` takes whole frames; `soon` is asked to have `flush` called when this turn is over;
-    `broken` hears why nothing can be read any more."""
+    """The fast path of one connection.
+
+    `write` sends complete frames. `schedule_flush` must arrange a call to `flush` at the end of the event loop
+    iteration. `on_protocol_error` is called with the reason if the incoming stream can no longer be parsed.
+    """
 
     def __init__(
-        self, write: Callable[[bytes], object], soon: Callable[[], object], broken: Callable[[str], object]
+        self,
+        write: Callable[[bytes], object],
+        schedule_flush: Callable[[], object],
+        on_protocol_error: Callable[[str], object],
     ) -> None:
         self.write = write
-        self._soon = soon
-        self._broken = broken
+        self._schedule_flush = schedule_flush
+        self._on_protocol_error = on_protocol_error
         self._reader = FrameReader(0)
         self._is_amqp: bool | None = None
-        self._ends: dict[int, _End] = {}
+        self._handlers: dict[int, _ChannelHandler] = {}
         self._publishers: list[Publisher] = []
         self._settling: dict[int, Consumer] = {}
-        self._passed_on_at = 0.0
-        self._holds: set[str] = set()
+        self._forwarded_at = 0.0
+        self._pause_reasons: set[str] = set()
         self.frame_max = 0
 
     def begin(self, frame_max: int) -> None:
-        """Connected; `frame_max` bytes is the largest frame, 0: there is no limit."""
-        self.frame_max = self._reader.frame_max = frame_max
+        """Set the negotiated maximum frame size in bytes, or 0 for no limit."""
+        self.frame_max = frame_max
+        self._reader.frame_max = frame_max
 
-    def publisher(self, channel: int, decided: Decided) -> Publisher:
-        """Take `channel`, which is open and has confirms, for publishing."""
-        publisher = Publisher(self, channel, decided)
+    def publisher(self, channel: int, on_results: Decided) -> Publisher:
+        """Register `channel` for publishing. It must be open, with publisher confirms enabled."""
+        publisher = Publisher(self, channel, on_results)
         self._publishers.append(publisher)
-        self._take(channel, publisher)
+        self._register(channel, publisher)
         return publisher
 
     def consumer(self, channel: int, epoch: int, serial: int) -> Consumer:
-        """Take `channel`, which is open, for one consumer after the other."""
+        """Register the open `channel` for consuming. It serves one AMQP consumer at a time."""
         consumer = Consumer(channel, epoch, serial, self._settle_soon)
-        self._take(channel, consumer)
+        self._register(channel, consumer)
         return consumer
 
-    def _take(self, channel: int, end: _End) -> None:
+    def _register(self, channel: int, handler: _ChannelHandler) -> None:
         self._reader.take(channel)
-        self._ends[channel] = end
+        self._handlers[channel] = handler
 
     def stop(self, channel: int) -> None:
-        """Its Channel.Close is about to be written; what the broker says until it answers is still heard."""
-        if channel in self._ends:
-            self._ends[channel].stop()
+        """Stop writing on `channel` before Channel.Close is sent. Frames are still read until the broker replies."""
+        if channel in self._handlers:
+            self._handlers[channel].stop()
 
-    def _over(self, channel: int) -> None:
-        end = self._ends.pop(channel, None)
-        if end is not None:
+    def _unregister(self, channel: int) -> None:
+        handler = self._handlers.pop(channel, None)
+        if handler is not None:
             self._reader.leave(channel)
-            self._publishers = [each for each in self._publishers if each is not end]
-            end.stop()
+            self._publishers = [each for each in self._publishers if each is not handler]
+            handler.stop()
 
-    # Hearing
+    # Reading
 
     def hear(self, data: bytes, now: float) -> bytes:
-        """Take out of `data` what is ours, tell it, and return what is the library's. `now`: monotonic seconds."""
+        """Handle the fast path's frames in `data` and return the rest for aiormq. `now` is in monotonic seconds."""
         if self._is_amqp is None:
-            self._is_amqp = data[:1] != b"A"  # a header instead of a frame: the peer wants another protocol
+            self._is_amqp = data[:1] != b"A"  # a protocol header means that the peer wants another version
         if not self._is_amqp:
             return data
         rest: list[bytes] = []
-        heard: dict[int, _End] = {}
-        for found in self._reader.feed(data):
-            if isinstance(found, bytes):
-                rest.append(found)
-                if found[0] == _METHOD and found[7:11] in (_CLOSE, _CLOSE_OK):
-                    self._over(int.from_bytes(found[1:3], "big"))
-            elif isinstance(found, Broken):
-                self._broken(found.why)
-            elif found.channel in self._ends:
-                end = heard[found.channel] = self._ends[found.channel]
-                end.hear(found)
-        for end in heard.values():
-            end.tell()
-        if rest or (heard and now - self._passed_on_at >= _HEARTBEAT_EVERY_S):
-            self._passed_on_at = now
+        active: dict[int, _ChannelHandler] = {}
+        for item in self._reader.feed(data):
+            if isinstance(item, bytes):
+                rest.append(item)
+                if item[0] == _METHOD and item[7:11] in (_CLOSE, _CLOSE_OK):
+                    self._unregister(int.from_bytes(item[1:3], "big"))
+            elif isinstance(item, Broken):
+                self._on_protocol_error(item.reason)
+            elif item.channel in self._handlers:
+                handler = active[item.channel] = self._handlers[item.channel]
+                handler.collect(item)
+        for handler in active.values():
+            handler.dispatch()
+        if rest or (active and now - self._forwarded_at >= _HEARTBEAT_EVERY_S):
+            self._forwarded_at = now
             return b"".join(rest) or HEARTBEAT
         return b""
 
     # Writing
 
-    def hold(self, why: str) -> None:
-        """Publishes wait until `release(why)`; acks go on."""
-        self._holds.add(why)
+    def hold(self, reason: str) -> None:
+        """Pause publishing until `resume_publishing(reason)` is called. Acks and rejects are still written."""
+        self._pause_reasons.add(reason)
 
-    def release(self, why: str) -> None:
-        self._holds.discard(why)
+    def release(self, reason: str) -> None:
+        self._pause_reasons.discard(reason)
         for publisher in self._publishers:
-            publisher.go_on()
+            publisher.write_queued()
 
     @property
-    def is_held(self) -> bool:
-        return bool(self._holds)
+    def is_paused(self) -> bool:
+        return bool(self._pause_reasons)
 
     def _settle_soon(self, consumer: Consumer) -> None:
         if not self._settling:
-            self._soon()
+            self._schedule_flush()
         self._settling[consumer.channel] = consumer
 
     def flush(self) -> None:
-        """Write what was settled since the last time."""
+        """Write all pending acks and rejects."""
         settling, self._settling = self._settling, {}
         frames = [frame for consumer in settling.values() for frame in consumer.settlements()]
         if frames:
@@ -377,46 +381,51 @@ class FastPath:
 
 
 class FastChannel:
-    """See `links.AmqpChannel`. `stock` is the same channel as the library has it, `number` is AMQP's of it."""
+    """An `AmqpChannel` that publishes, receives and settles on the fast path.
 
-    def __init__(self, lane: FastPath, stock: AmqpChannel, number: int, epoch: int, decided: Decided | None) -> None:
-        self.serial = stock.serial
-        self._lane = lane
-        self._stock = stock
+    Synchronous calls go to `standard`, aiormq's view of the same channel. `number` is the AMQP channel number.
+    """
+
+    def __init__(
+        self, fast_path: FastPath, standard: AmqpChannel, number: int, epoch: int, on_results: Decided | None
+    ) -> None:
+        self.serial = standard.serial
+        self._fast_path = fast_path
+        self._standard = standard
         self._number = number
         self._epoch = epoch
-        self._publisher = lane.publisher(number, decided) if decided is not None else None
+        self._publisher = fast_path.publisher(number, on_results) if on_results is not None else None
         self._consumer: Consumer | None = None
 
     @property
     def is_closed(self) -> bool:
-        return self._stock.is_closed
+        return self._standard.is_closed
 
-    def closed(self, why: str) -> None:
-        """It has closed for this reason: open publishes are given up."""
+    def closed(self, reason: str) -> None:
+        """Report pending publishes as `UNKNOWN` after the channel has closed."""
         if self._publisher is not None:
-            self._publisher.give_up(why)
+            self._publisher.give_up(reason)
 
     async def call(self, what: str, method: str, **arguments: Any) -> Any:
-        self._lane.flush()
+        self._fast_path.flush()
         if method == "close":
-            self._lane.stop(self._number)
-        return await self._stock.call(what, method, **arguments)
+            self._fast_path.stop(self._number)
+        return await self._standard.call(what, method, **arguments)
 
     async def consume(self, queue: str, *, prefetch: int, exclusive: bool, deliver: Deliver) -> str:
         if self._consumer is None:
-            self._consumer = self._lane.consumer(self._number, self._epoch, self.serial)
+            self._consumer = self._fast_path.consumer(self._number, self._epoch, self.serial)
         self._consumer.begin(queue, deliver)
-        return await self._stock.consume(queue, prefetch=prefetch, exclusive=exclusive, deliver=deliver)
+        return await self._standard.consume(queue, prefetch=prefetch, exclusive=exclusive, deliver=deliver)
 
     async def get(self, queue: str) -> RawDelivery | None:
-        return await self._stock.get(queue)
+        return await self._standard.get(queue)
 
     def ack(self, delivery: int) -> None:
-        (self._consumer or self._stock).ack(delivery)
+        (self._consumer or self._standard).ack(delivery)
 
     def reject(self, delivery: int, *, requeue: bool) -> None:
-        (self._consumer or self._stock).reject(delivery, requeue=requeue)
+        (self._consumer or self._standard).reject(delivery, requeue=requeue)
 
     def publish(self, messages: Sequence[RawPublish]) -> None:
         if self._publisher is not None:

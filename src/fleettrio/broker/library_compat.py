@@ -1,7 +1,7 @@
-"""What the border has to know of the AMQP libraries: their versions, what is replaced inside them, how they fail.
+"""Version checks, patches and error translation for the AMQP libraries.
 
-Versions decide twice. Of other major ones nothing is known, and there is no border (`ConfigError`). The fast lane runs
-with exactly those that it was written and tested against; others get the stock lane.
+An unsupported major version raises `ConfigError`. The fast path needs exactly the versions that it was tested against;
+other supported versions use the standard path.
 """
 
 from __future__ import annotations
@@ -31,6 +31,7 @@ __all__ = (
     "FAST",
     "REFUSALS",
     "UNBLOCKED",
+    "UNRESPONSIVE",
     "doubt_of",
     "in_words",
     "install_reader",
@@ -39,35 +40,36 @@ __all__ = (
 )
 
 BLOCKED, UNBLOCKED = "_Connection__handle_connection_blocked", "_Connection__handle_connection_unblocked"
-"""aiormq tells nobody that a connection is blocked. It looks these up on the instance, where they can be replaced."""
+"""Handlers that we override on each connection, because aiormq does not report that the broker blocked it."""
 FAILURES = (aiormq.AMQPError, OSError, RuntimeError, EOFError, asyncio.TimeoutError)
-"""What the libraries raise when a connection or AMQP channel is gone."""
+"""The exceptions that the libraries raise when a connection or channel is lost."""
 REFUSALS: dict[type[Exception], int] = {
     aiormq.ChannelAccessRefused: 403,
     aiormq.ChannelNotFoundEntity: 404,
     aiormq.ChannelLockedResource: 405,
     aiormq.ChannelPreconditionFailed: 406,
 }
-_KNOWN = (("pamqp", "4."), ("aiormq", "7."), ("aio-pika", "10."), ("trio-asyncio", "0.16."))
+UNRESPONSIVE = "the broker stopped answering"
+_SUPPORTED_VERSIONS = (("pamqp", "4."), ("aiormq", "7."), ("aio-pika", "10."), ("trio-asyncio", "0.16."))
 FAST = (("pamqp", "4.0.1"), ("aiormq", "7.2.4"))
-_LEAST_FRAME = 4096
-"""AMQP's own lower limit of `frame_max`."""
-_HINT = "Install fleettrio with the versions of its lock file."
+_MIN_FRAME_MAX = 4096
+"""The smallest `frame_max` that AMQP allows."""
+_HINT = "Reinstall fleettrio with the dependency versions in requirements.lock."
 
 
 def check_versions() -> None:
-    """Raises `ConfigError` for a library of another major version."""
-    for package, known in _KNOWN:
+    """Raise `ConfigError` if a library has an unsupported major version."""
+    for package, required in _SUPPORTED_VERSIONS:
         version = importlib.metadata.version(package)
-        if not version.startswith(known):
-            raise ConfigError([f"{package} {version} is installed, this fleettrio needs {known}x"], hint=_HINT)
+        if not version.startswith(required):
+            raise ConfigError([f"{package} {version} is installed, but fleettrio requires {required}x"], hint=_HINT)
 
 
 def install_reader() -> None:
-    """Rule 6 of the border: pamqp ends the connection over what it cannot decode, again at every redelivery.
+    """Replace pamqp's decoders for content headers and short strings, the data that a publisher controls.
 
-    Only content headers and short strings are read anew: the frames a publisher's bytes can reach. Raises `ConfigError`
-    for libraries that are not as we know them.
+    pamqp closes the connection on data that it cannot decode, and again on every redelivery (rule 6 in
+    `fleettrio.broker.amqp`). Raises `ConfigError` if the libraries' versions or internals are not the expected ones.
     """
     check_versions()
     if not (
@@ -76,13 +78,13 @@ def install_reader() -> None:
         and hasattr(Connection, BLOCKED)
         and hasattr(Connection, UNBLOCKED)
     ):
-        raise ConfigError(["pamqp or aiormq has changed inside: messages could not be read safely"], hint=_HINT)
+        raise ConfigError(["cannot read messages safely: pamqp or aiormq has unexpected internals"], hint=_HINT)
     pamqp.header.ContentHeader.unmarshal = _unmarshal  # type: ignore[method-assign]
     pamqp.decode.METHODS["shortstr"] = _short_str
 
 
 def _unmarshal(self: pamqp.header.ContentHeader, data: bytes) -> None:
-    """Takes the place of pamqp's decoder of content headers; `properties.headers` becomes our `RawHeaders`."""
+    """Decode a content header in place of pamqp, setting `properties.headers` to a `RawHeaders`."""
     header = read_content_header(data)
     self.body_size = header.body_size
     self.properties.message_id = header.message_id or None
@@ -90,67 +92,68 @@ def _unmarshal(self: pamqp.header.ContentHeader, data: bytes) -> None:
 
 
 def _short_str(value: bytes) -> tuple[int, str]:
-    """pamqp's, but a routing key that is not UTF-8 becomes one that nobody owns instead of the connection's end."""
+    """Decode a short string, escaping invalid UTF-8 so that a bad routing key cannot close the connection."""
     end = 1 + value[0]
     return end, value[1:end].decode("utf-8", "backslashreplace")
 
 
 def why_stock() -> str:
-    """Why connections have the stock lane with these libraries; empty when they may have the fast one."""
-    for package, known in FAST:
+    """Return the reason why the installed libraries rule out the fast path, or an empty string."""
+    for package, required in FAST:
         version = importlib.metadata.version(package)
-        if version != known:
-            return f"{package} {version} is installed, the fast lane knows {known}"
+        if version != required:
+            return f"{package} {version} is installed, but the fast path requires {required}"
     if pamqp.heartbeat.Heartbeat().marshal() != HEARTBEAT:
-        return "pamqp has another form of heartbeat than the lane slips in"
+        return "pamqp encodes heartbeats differently from the fast path"
     return ""
 
 
 def doubt_of(connection: Connection, writes_whole_frames: bool) -> str:
-    """Why the fast lane must not begin on `connection`, which is open; empty when it may.
+    """Return the reason why the open `connection` cannot use the fast path, or an empty string.
 
-    It is what the lane leans on: its own writes come between any two of the library's, and frames may be so large.
+    The fast path writes between any two of aiormq's writes, so those must be complete frames. It also needs the
+    negotiated maximum frame size.
     """
     if not writes_whole_frames:
         return "aiormq does not write whole frames"
     frame_max = getattr(getattr(connection, "connection_tune", None), "frame_max", None)
-    if not isinstance(frame_max, int) or (frame_max != 0 and frame_max < _LEAST_FRAME):
-        return f"aiormq says that the largest frame has {frame_max} bytes"
+    if not isinstance(frame_max, int) or (frame_max != 0 and frame_max < _MIN_FRAME_MAX):
+        return f"aiormq reports an invalid maximum frame size: {frame_max}"
     return ""
 
 
 def plain(error: BaseException | None) -> str:
-    """What a library's error says, without what it must not show: several of them print the URL."""
+    """Describe a library error without the broker URL, which several errors print and which may hold a password."""
     if isinstance(error, ssl.SSLCertVerificationError):
-        return f"its certificate is not accepted: {error.verify_message}"
+        return f"certificate verification failed: {error.verify_message}"
     if isinstance(error, aiormq.AMQPError):
         return next((str(arg) for arg in reversed(error.args) if isinstance(arg, str) and arg), type(error).__name__)
     if isinstance(error, OSError):
         return error.strerror or type(error).__name__
     if error is None or isinstance(error, asyncio.CancelledError):
-        return "the broker stopped answering"
+        return UNRESPONSIVE
     return type(error).__name__
 
 
 @contextlib.contextmanager
 def in_words(address: Address, settings: BrokerSettings) -> Iterator[None]:
-    """Why there is no connection: `LoginRefused` or `SessionLost`, naming the broker and never its URL."""
+    """Convert a connection failure to `SessionLost` or a subclass that names the broker but never its URL."""
     try:
         yield
     except trio.TooSlowError:
         raise SessionLost(f"{address}: no answer within {settings.connect_limit_s:g} s") from None
     except aiormq.ProbableAuthenticationError as error:
         raise LoginRefused(
-            f"{address}: the login of user {address.user} is refused",
+            f"{address}: login refused for user {address.user}",
             hint="Check broker.user and broker.password_file against the broker's users.",
         ) from error
     except aiormq.InvalidFrameError as error:
-        # The broker closes instead of opening; aiormq takes that for a broken frame and drops what it says.
+        # The broker sent Close instead of OpenOk. aiormq treats that as an invalid frame and drops the reason.
         raise LoginRefused(
-            f"{address}: user {address.user} is not let into the virtual host {address.vhost}",
+            f"{address}: user {address.user} has no access to virtual host {address.vhost}",
             hint="Check that the virtual host exists and that this user has permissions in it.",
         ) from error
     except (*FAILURES, asyncio.CancelledError) as error:
         if is_refused(error):
-            raise PortRefused(f"{address}: connection refused, no broker listens there") from error
+            raise PortRefused(f"{address}: connection refused, no broker is listening") from error
         raise SessionLost(f"{address}: {plain(error)}") from error

@@ -1,10 +1,10 @@
-"""Where the broker is and how we log in to it: URIs, user and password, TLS.
+"""Broker addresses, credentials, TLS and failover between brokers.
 
-Rules: a URI carries no options (the libraries' own switch verification off); TLS verifies certificate and host name;
-plaintext stays on loopback unless the configuration allows it; a password is read anew for each connection, so that it
-can rotate; nothing but `host:port` is ever shown.
-
-Several brokers, tried in turn, beginning with the last one that took us.
+- URIs may not carry options, because the libraries' options can disable TLS verification.
+- TLS always verifies the certificate and the host name.
+- Plaintext is limited to loopback unless the configuration allows it elsewhere.
+- The password file is read on every connection attempt, so the password can be rotated.
+- Error messages identify a broker only by `host:port`.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ T = TypeVar("T")
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Address:
-    """One broker to try. Only `str()` of it may reach a message."""
+    """The address and credentials of one broker. Use only its `str()` in logs and error messages."""
 
     host: str
     port: int
@@ -45,12 +45,12 @@ class Address:
 
 
 def addresses(settings: BrokerSettings) -> tuple[Address, ...]:
-    """The brokers of `settings.uris` in order, with the login as it is on disk now.
+    """Return the address of each broker in `settings.uris`, with the password currently on disk.
 
-    Raises `ConfigError` with every problem, `LoginRefused` when there is no password file just now. A user in
-    `settings` stands before one in a URI; with neither it is guest.
+    The user in `settings` overrides one in a URI; the default is `guest`. Raises `ConfigError` listing every invalid
+    URI, or `LoginRefused` if the password file is missing.
     """
-    problems = uri_problems(settings) if settings.uris else ["broker.uris: give at least one"]
+    problems = uri_problems(settings) if settings.uris else ["broker.uris: at least one URI is required"]
     if problems:
         raise ConfigError(problems)
     password = _password(settings)
@@ -63,7 +63,7 @@ def addresses(settings: BrokerSettings) -> tuple[Address, ...]:
                 port=parts.port or _PORTS[parts.scheme],
                 vhost=unquote(parts.path[1:]) or "/",
                 user=user,
-                password=_first(password, unquote(parts.password or ""), "guest" if user == "guest" else ""),
+                password=_first_non_empty(password, unquote(parts.password or ""), "guest" if user == "guest" else ""),
                 secure=parts.scheme == "amqps",
             )
         )
@@ -71,22 +71,22 @@ def addresses(settings: BrokerSettings) -> tuple[Address, ...]:
 
 
 def uri_problems(settings: BrokerSettings) -> list[str]:
-    """What is wrong with the URIs, one line for each bad one. A URI is named by its place: it may hold a password."""
+    """Return an error message for each invalid URI. URIs are identified by index, as they may contain passwords."""
     problems: list[str] = []
-    for place, uri in enumerate(settings.uris):
+    for index, uri in enumerate(settings.uris):
         try:
             parts = urlsplit(uri)
             _ = parts.port
         except ValueError:
-            complaint = "is not a URI"
+            problem = "is not a URI"
         else:
-            complaint = _complaint(parts, settings)
-        if complaint:
-            problems.append(f"broker.uris[{place}]: {complaint}")
+            problem = _uri_problem(parts, settings)
+        if problem:
+            problems.append(f"broker.uris[{index}]: {problem}")
     return problems
 
 
-def _first(*choices: str) -> str:
+def _first_non_empty(*choices: str) -> str:
     return next((choice for choice in choices if choice), "")
 
 
@@ -95,7 +95,7 @@ def _password(settings: BrokerSettings) -> str:
         return ""
     content = read_private(Path(settings.password_file))
     if content is None:
-        # Not a ConfigError: a rotation that removes the old file first must not end the daemon.
+        # Not a ConfigError: a password rotation that deletes the old file first must not stop the daemon.
         raise LoginRefused(f"broker.password_file: {settings.password_file} does not exist")
     try:
         return content.decode().rstrip("\r\n")
@@ -103,17 +103,17 @@ def _password(settings: BrokerSettings) -> str:
         raise ConfigError([f"broker.password_file: {settings.password_file} is not UTF-8 text"]) from error
 
 
-def _complaint(parts: SplitResult, settings: BrokerSettings) -> str:
-    """What is wrong with a URI, without showing it; empty when nothing is."""
+def _uri_problem(parts: SplitResult, settings: BrokerSettings) -> str:
+    """Return the reason why a URI is invalid, without quoting it, or an empty string."""
     if parts.scheme not in _PORTS:
         return "must begin with amqps:// (or amqp://)"
     if not parts.hostname:
-        return "names no host, as in amqps://broker.example:5671/fleet"
+        return "must include a host, as in amqps://broker.example:5671/fleet"
     if parts.query or parts.fragment:
-        return "takes no options behind '?' or '#': TLS is always verified, use ca_file and heartbeat_s for the rest"
+        return "must not have options after '?' or '#': TLS is always verified; use ca_file and heartbeat_s instead"
     if parts.scheme == "amqp" and not settings.allow_plaintext and not _is_loopback(parts.hostname):
         return (
-            f"plain amqp:// to {parts.hostname} would show password and messages to the network:"
+            f"plain amqp:// to {parts.hostname} would send the password and messages unencrypted:"
             " use amqps://, or set broker.allow_plaintext = true"
         )
     return ""
@@ -127,7 +127,10 @@ def _is_loopback(host: str) -> bool:
 
 
 def tls_context(ca_file: str) -> ssl.SSLContext:
-    """Verifies certificate and host name, TLS 1.2 or newer; trusts `ca_file`, or the system's when it is empty."""
+    """Create a context that requires TLS 1.2 or newer and verifies the certificate and host name.
+
+    It trusts `ca_file`, or the system's certificates if `ca_file` is empty.
+    """
     try:
         context = ssl.create_default_context(cafile=ca_file or None)
     except (OSError, ssl.SSLError) as error:
@@ -137,34 +140,39 @@ def tls_context(ca_file: str) -> ssl.SSLContext:
 
 
 def is_refused(error: BaseException) -> bool:
-    """Whether nobody listens there. For a name with several addresses the error is one text, without a number."""
+    """Return whether `error` is a refused TCP connection.
+
+    If a name resolves to several addresses, asyncio merges their errors into one message and sets no `errno`.
+    """
     number = errno.ECONNREFUSED
     return isinstance(error, OSError) and (error.errno == number or f"[Errno {number}]" in str(error))
 
 
 class Rotation:
-    """Remembers for each list of URIs which one took us last."""
+    """Tries brokers in turn, starting at the one that last worked for the same list of URIs."""
 
     def __init__(self) -> None:
         self._last_good: dict[tuple[str, ...], int] = {}
 
     async def first(self, settings: BrokerSettings, connect: Callable[[Address], Awaitable[T]]) -> T:
-        """What `connect` gave for the first broker of `settings.uris` that takes us.
+        """Call `connect` for each broker in `settings.uris` until it succeeds, and return its result.
 
-        Raises `ConfigError` for settings that cannot be used; when none takes us, what `connect` raised if that is the
-        same of each, else `SessionLost`. Cancellation goes through.
+        Raises `ConfigError` for invalid settings. If every broker fails, raises the exception type that the failures
+        share, or else `SessionLost`. Cancellation propagates.
         """
         choices = addresses(settings)
         first = self._last_good.get(settings.uris, 0)
         refusals: list[SessionLost] = []
-        for place in (*range(first, len(choices)), *range(first)):
+        for index in (*range(first, len(choices)), *range(first)):
             try:
-                connected = await connect(choices[place])
+                connected = await connect(choices[index])
             except SessionLost as refusal:
                 refusals.append(refusal)
                 continue
-            self._last_good[settings.uris] = place
+            self._last_good[settings.uris] = index
             return connected
         kinds = {type(refusal) for refusal in refusals}
         kind = kinds.pop() if len(kinds) == 1 else SessionLost
-        raise kind("; ".join(map(str, refusals)), hint=refusals[0].hint) from refusals[0]
+        # Prefer a refused login as the cause, so that `is_login_refused` finds it among mixed failures.
+        cause = next((refusal for refusal in refusals if isinstance(refusal, LoginRefused)), refusals[0])
+        raise kind("; ".join(map(str, refusals)), hint=refusals[0].hint) from cause

@@ -1,8 +1,10 @@
-"""What a broker session is to the rest of fleettrio. `amqp.py` is the real one, `memory.py` the model.
+"""The broker session interface, independent of asyncio and the AMQP libraries.
 
-Nothing here knows AMQP libraries or asyncio. Hand-overs (`ack`, `reject`, `publish`) never block and never raise for a
-lost link: what came of a publish arrives as a `PublishVerdict`, what became of the session as the end of `run`.
-Verdicts and deliveries come in lists, as many as the broker's words that were heard together; no list is empty.
+`fleettrio.broker.amqp` opens sessions with RabbitMQ, and `fleettrio.testing.broker_model` with an in-memory model.
+
+`ack`, `reject` and `publish` never block and do not raise when the connection is lost. Each publish produces a
+`PublishResult`, and `run_until_lost` reports the loss of the session. Results and deliveries arrive in non-empty lists
+of items that were received together.
 """
 
 from __future__ import annotations
@@ -17,6 +19,7 @@ import trio
 
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.core.model.topology import Binding, Exchange, Queue
+from fleettrio.errors import LoginRefused
 from fleettrio.ids import Seconds, Tag
 from fleettrio.wire.headers import RawHeaders
 
@@ -34,6 +37,7 @@ __all__ = (
     "RawPublish",
     "SessionEvent",
     "Verdict",
+    "is_login_refused",
 )
 
 
@@ -41,7 +45,7 @@ CONTENT_TYPE = "application/octet-stream"
 
 
 class Verdict(enum.StrEnum):
-    """What became of one publish. Exactly one per publish; a late one may follow `UNKNOWN`."""
+    """The outcome of a publish. Each publish has exactly one, although a late one may follow `UNKNOWN`."""
 
     CONFIRMED = "confirmed"
     UNROUTABLE = "unroutable"
@@ -50,7 +54,7 @@ class Verdict(enum.StrEnum):
 
 
 class RawDelivery(msgspec.Struct, frozen=True, gc=False):
-    """One delivery as the broker handed it over; nothing in it has been checked."""
+    """A delivery as received from the broker, before any validation."""
 
     tag: Tag
     queue: str
@@ -62,7 +66,7 @@ class RawDelivery(msgspec.Struct, frozen=True, gc=False):
 
 
 class RawPublish(msgspec.Struct, frozen=True, gc=False):
-    """One message for the broker. `id` names it in its verdict and is unique in the life of the daemon."""
+    """A message to publish. `id` identifies it in its result and is unique for the lifetime of the daemon."""
 
     id: int
     exchange: str
@@ -76,19 +80,21 @@ class RawPublish(msgspec.Struct, frozen=True, gc=False):
 
 
 class PublishVerdict(msgspec.Struct, frozen=True, gc=False):
+    """The result of publishing the `RawPublish` with this `id`."""
+
     id: int
     verdict: Verdict
     detail: str = ""
 
 
 class LinkBlocked(msgspec.Struct, frozen=True):
-    """The broker raised an alarm: it reads nothing more from the publishing connection."""
+    """The broker raised a resource alarm and stopped reading from the publishing connection."""
 
     reason: str
 
 
 class LinkUnblocked(msgspec.Struct, frozen=True):
-    pass
+    """The broker cleared its resource alarm and reads from the publishing connection again."""
 
 
 class ConsumerCancelled(msgspec.Struct, frozen=True):
@@ -102,17 +108,30 @@ SessionEvent = LinkBlocked | LinkUnblocked | ConsumerCancelled
 
 
 class ConsumerLocked(Exception):
-    """Another connection consumes this queue exclusively (403 or 405). An expected failure: retried by its inbox."""
+    """The broker denied access to `queue` (403 or 405). This is an expected failure, which callers retry.
+
+    `in_use` is True if another connection has exclusive use of the queue, and False if this user lacks permission.
+    """
+
+    def __init__(self, message: str, *, queue: str = "", in_use: bool = False) -> None:
+        super().__init__(message)
+        self.queue = queue
+        self.in_use = in_use
 
 
 class QueueMismatch(Exception):
-    """The queue exists with other arguments or another type (406). Only a person can mend it."""
+    """The queue exists with different arguments or a different type (406). An operator must fix this."""
+
+
+def is_login_refused(error: BaseException) -> bool:
+    """Return whether opening a session failed with a refused login on at least one of the configured brokers."""
+    return isinstance(error, LoginRefused) or isinstance(error.__cause__, LoginRefused)
 
 
 class BrokerSession(Protocol):
-    """One broker connection's life: two connections underneath, one AMQP channel per consumer.
+    """A session with a broker. It uses two connections, and one AMQP channel per consumer.
 
-    `verdicts` and `events` are never closed: what arrived until the end can still be taken with `receive_nowait`.
+    `results` and `events` are never closed, so they can be drained with `receive_nowait` after the session ends.
     """
 
     epoch: int
@@ -121,18 +140,19 @@ class BrokerSession(Protocol):
 
     @property
     def lane(self) -> tuple[str, str]:
-        """Which way publishes and deliveries go, `fast`, `stock` or `model`, and why it is not the fast one."""
+        """The implementation in use (`fast`, `stock` or `model`), and the reason if it is not the fast path."""
 
     @property
     def last_heard(self) -> Seconds:
-        """Monotonic time of the last bytes from the broker on the publishing connection."""
+        """Monotonic time at which data was last received on the publishing connection."""
 
     async def declare(
         self, exchanges: Sequence[Exchange], queues: Sequence[Queue], bindings: Sequence[Binding]
     ) -> None:
-        """Make these exist: shared ones are looked for passively first and declared only when absent.
+        """Ensure that the exchanges, queues and bindings exist.
 
-        Raises `QueueMismatch` (406), `ConsumerLocked` (405) or `SessionLost`. After cancellation some may exist.
+        Shared resources are checked passively and declared only if missing. Raises `QueueMismatch` (406),
+        `ConsumerLocked` (403, 405) or `SessionLost`. If cancelled, some of the resources may have been created.
         """
 
     async def consume(
@@ -143,56 +163,59 @@ class BrokerSession(Protocol):
         deliveries: trio.MemorySendChannel[list[RawDelivery]],
         exclusive: bool = True,
     ) -> None:
-        """Start the consumer of `queue` on an AMQP channel of its own. Raises `ConsumerLocked`, `SessionLost`."""
+        """Start consuming `queue` on a dedicated AMQP channel. Raises `ConsumerLocked` or `SessionLost`."""
 
     async def stop_consuming(self, queue: str, *, requeue: Sequence[Tag] = ()) -> None:
-        """`basic.cancel`, then give `requeue` back to the queue in order. No-op for an unknown queue."""
+        """Cancel the consumer of `queue`, if any, then requeue the deliveries in `requeue` in order."""
 
     async def unbind(self, bindings: Sequence[Binding]) -> None:
-        """Remove bindings; one that is not there is no error."""
+        """Remove the bindings, ignoring any that do not exist."""
 
     def in_hand(self, queue: str) -> int:
-        """Deliveries of the consumer of `queue`, also of one that was stopped, that nobody has settled."""
+        """Count the deliveries from `queue` not yet acked or rejected, even if its consumer has been stopped."""
 
     async def delete_queue(self, queue: str, *, if_empty: bool = True) -> bool:
-        """Delete a queue of ours; False when it still has messages. Comes behind whatever was settled before.
+        """Delete a queue, after all earlier acks and rejects. Return False if `if_empty` is set and it has messages.
 
-        What is in hand counts for nothing and goes with the queue: settle it first (`in_hand`).
+        The broker does not count unacknowledged deliveries and deletes them with the queue, so ack or reject them first
+        (see `unacked_count`).
         """
 
     async def message_count(self, queue: str) -> int | None:
-        """Ready messages in `queue`, None when it does not exist."""
+        """Return the number of ready messages in `queue`, or None if it does not exist."""
 
     async def get(self, queue: str) -> RawDelivery | None:
-        """Take the head of `queue` without a consumer; None when it has no ready message.
+        """Fetch the first ready message in `queue` without a consumer, or return None if there is none.
 
-        What was taken is ours (`ack`, `reject`) until `release(queue)` or the session's end gives the rest back, in
-        order and marked redelivered: take, look and release is how a queue is browsed, by one at a time. Raises
-        `ConsumerLocked` (403, 405), `SessionLost`; also for a queue that does not exist, which `message_count` tells.
-        Cancellation waits for the answer.
+        The message can be acked or rejected until `release(queue)` is called or the session ends. Remaining messages
+        are then requeued in order and marked as redelivered. Use this to browse a queue, from one task at a time.
+
+        Raises `ConsumerLocked` (403, 405) or `SessionLost`, the latter also if the queue does not exist (check with
+        `message_count`). Cancellation is deferred until the broker replies.
         """
 
     async def release(self, queue: str) -> None:
-        """Give back what `get` took from `queue` and nobody settled. No-op when there is nothing."""
+        """Requeue any messages that `get` fetched from `queue` and that were neither acked nor rejected."""
 
     def ack(self, tag: Tag) -> None:
-        """Acknowledge; a tag of another epoch is dropped (the broker requeued that delivery long ago)."""
+        """Acknowledge a delivery. A tag from another epoch is ignored: the broker has requeued that delivery."""
 
     def reject(self, tag: Tag) -> None:
-        """Reject to the dead letters; a tag of another epoch is dropped."""
+        """Reject a delivery so that it is dead-lettered. A tag from another epoch is ignored."""
 
     def publish(self, messages: Sequence[RawPublish]) -> None:
-        """Hand over, in order. Each gets exactly one verdict, `UNKNOWN` at the latest when the session ends.
+        """Queue `messages` for publishing, in order.
 
-        One whose id is open already is our bug, and none of `messages` is handed over: `ProtocolMisuse`.
+        Each gets exactly one result, which is `UNKNOWN` if the session ends first. Raises `ProtocolMisuse` and
+        publishes nothing if one of the ids is already pending.
         """
 
     async def run_until_lost(self) -> None:
-        """Return never: raises `SessionLost` with the reason when either connection is gone."""
+        """Wait until either connection is lost, then raise `SessionLost` with the reason."""
 
 
 class OpenSession(Protocol):
-    """How a session is opened; implemented by the border and by the model broker."""
+    """A factory of broker sessions, implemented by the AMQP adapter and by the model broker."""
 
     def __call__(self, settings: BrokerSettings, epoch: int) -> AbstractAsyncContextManager[BrokerSession]:
-        """Connect within `connect_limit_s` or raise `SessionLost`; leaving closes both connections, bounded."""
+        """Connect within `connect_limit_s` or raise `SessionLost`. Exiting closes both connections in bounded time."""

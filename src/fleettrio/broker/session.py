@@ -1,8 +1,11 @@
-"""A broker session over two connections, one for consuming and acks, one for publishing.
+"""A broker session over two connections: one for consuming and acks, and one for publishing.
 
-Rules: an alarm stops the broker reading a publishing connection, and acks on it would stick, so they go the other way.
-Every publish has one verdict, however the session ends. A tag is worth something on its channel in its session only.
-A fault of one consumer is an event; the loss of either connection or of the publishing channel is the session's end.
+During a resource alarm the broker stops reading from publishing connections, so acks need a separate connection.
+
+- Every publish gets exactly one result, however the session ends.
+- A delivery tag is valid only on its own channel in its own session.
+- The failure of one consumer is reported as an event. Losing either connection or the publishing channel ends the
+  session.
 """
 
 from __future__ import annotations
@@ -27,59 +30,64 @@ from fleettrio.core.model.topology import Binding, Exchange, Queue
 from fleettrio.errors import ProtocolMisuse, SessionLost
 from fleettrio.ids import Seconds, Tag
 
-__all__ = ("AmqpSession",)
+__all__ = ("CLOSED", "QUEUE_DELETED", "AmqpSession")
 
-_VERDICTS = 65_536
-"""Lists; more than any publishing window: a full verdict channel is a bug of ours."""
-_EVENTS = 4_096
+_RESULT_CAPACITY = 65_536
+"""Capacity of the result channel, in batches. It exceeds any publishing window, so filling it is a bug."""
+_EVENT_CAPACITY = 4_096
+
+CLOSED = "the session is closed"
+QUEUE_DELETED = "the broker cancelled the consumer: its queue is gone"
 
 
 class _Consumer:
-    """A queue and the AMQP channel it is consumed on, which outlives the consuming: acks still go there."""
+    """A consumed queue and its AMQP channel. The channel stays open for acks after the consumer is cancelled."""
 
     def __init__(self, queue: str) -> None:
         self.queue = queue
         self.channel: AmqpChannel | None = None
         self.tag = ""
-        """Empty while it does not consume."""
+        """The consumer tag, or empty while the queue is not being consumed."""
         self.ended_early = ""
-        """Why it ended before its start was known to have succeeded."""
+        """The reason, if the broker ended the consumer before the call that started it returned."""
 
 
 class AmqpSession:
-    """See `BrokerSession`."""
+    """An implementation of `fleettrio.broker.port.BrokerSession` on two `Link` connections."""
 
     def __init__(self, publishing: Link, consuming: Link, epoch: int) -> None:
         self.epoch = epoch
         self._publishing = publishing
         self._consuming = consuming
-        self._send_verdicts, self.verdicts = trio.open_memory_channel[list[PublishVerdict]](_VERDICTS)
-        self._send_event, self.events = trio.open_memory_channel[SessionEvent](_EVENTS)
+        self._send_results, self.verdicts = trio.open_memory_channel[list[PublishVerdict]](_RESULT_CAPACITY)
+        self._send_event, self.events = trio.open_memory_channel[SessionEvent](_EVENT_CAPACITY)
         self._lost = trio.Event()
-        self._why: Exception = SessionLost("the session has not begun")
+        self._error: Exception = SessionLost("the session has not started")
         self._idle_setups: list[Setup] = []
         self._publish_channel: AmqpChannel | None = None
-        self._open: set[int] = set()
+        self._pending_ids: set[int] = set()
         self._consumers: dict[str, _Consumer] = {}
         self._browsed: dict[str, AmqpChannel] = {}
         self._browsing = trio.Lock()
         self._channels: dict[int, AmqpChannel] = {}
-        self._in_hand: dict[int, int] = {}
-        """Deliveries of each consumer's channel that nobody has settled."""
+        self._unacked: dict[int, int] = {}
+        """Number of deliveries not yet acked or rejected, by the serial of the consumer's channel."""
 
     async def start(self) -> None:
         """Watch both connections and open the publishing channel. Raises `SessionLost`."""
         for link in (self._publishing, self._consuming):
-            link.watch(self._lose, self._tell)
-        self._publish_channel = await self._publishing.open_channel(decided=self._decided, closed=self._publish_closed)
+            link.watch(self._fail, self._emit)
+        self._publish_channel = await self._publishing.open_channel(
+            decided=self._on_results, closed=self._publish_closed
+        )
 
     def end(self) -> None:
-        """The connections are about to be closed, which is then no loss of theirs."""
-        self._lose(SessionLost("the session is over"))
+        """Mark the session as closed, so that closing its connections is not reported as a failure."""
+        self._fail(SessionLost(CLOSED))
 
     def give_up(self) -> None:
-        """The connections are closed: whatever is open now will never be confirmed."""
-        self._give_up(list(self._open), "the session ended before the broker confirmed")
+        """Report every pending publish as `UNKNOWN`. Call this once the connections are closed."""
+        self._report_unknown(list(self._pending_ids), "the session ended before the broker confirmed")
 
     @property
     def lane(self) -> tuple[str, str]:
@@ -91,24 +99,24 @@ class AmqpSession:
 
     async def run_until_lost(self) -> None:
         await self._lost.wait()
-        raise self._why
+        raise self._error
 
-    def _lose(self, why: Exception) -> None:
+    def _fail(self, error: Exception) -> None:
         if not self._lost.is_set():
-            self._why = why
+            self._error = error
             self._lost.set()
 
-    def _tell(self, event: SessionEvent) -> None:
+    def _emit(self, event: SessionEvent) -> None:
         try:
             self._send_event.send_nowait(event)
         except trio.WouldBlock:
-            self._lose(ProtocolMisuse(f"nobody takes the events of the session: {_EVENTS} are waiting"))
+            self._fail(ProtocolMisuse(f"session events are not being read: {_EVENT_CAPACITY} are queued"))
 
-    # Set-up
+    # Topology
 
     @contextlib.contextmanager
     def _setup(self) -> Iterator[Setup]:
-        """A set-up channel that nobody uses: what is set up at the same time does not wait for each other."""
+        """Borrow an idle `TopologyChannel` or create one, so that concurrent declarations do not block each other."""
         setup = self._idle_setups.pop() if self._idle_setups else Setup(self._consuming)
         try:
             yield setup
@@ -132,13 +140,13 @@ class AmqpSession:
     async def delete_queue(self, queue: str, *, if_empty: bool = True) -> bool:
         consumer = self._consumers.get(queue)
         if consumer is not None and consumer.tag:
-            raise ProtocolMisuse(f"queue {queue} is consumed; stop that before it is deleted")
+            raise ProtocolMisuse(f"cannot delete queue {queue} while consuming it; call stop_consuming() first")
         channel = consumer.channel if consumer is not None else None
         if channel is None or channel.is_closed:
             with self._setup() as setup:
                 return await setup.delete_queue(queue, if_empty=if_empty)
-        # Behind what was rejected on that channel: the broker counts what is in hand for nothing, and drops it.
-        with about_ours(f"queue {queue}"):
+        # Delete on the consumer's channel, after its rejects: the broker drops unacked deliveries with the queue.
+        with about_ours(f"queue {queue}", queue):
             try:
                 await channel.call(f"queue {queue}", "queue_delete", queue=queue, if_empty=if_empty)
             except Refused as refused:
@@ -162,16 +170,16 @@ class AmqpSession:
             raise ProtocolMisuse(f"queue {queue}: its memory channel must hold twice the prefetch of {prefetch}")
         consumer = self._consumers.setdefault(queue, _Consumer(queue))
         if consumer.tag:
-            raise ProtocolMisuse(f"queue {queue} is consumed already")
+            raise ProtocolMisuse(f"queue {queue} is already being consumed")
         if consumer.channel is None or consumer.channel.is_closed:
             consumer.channel = await self._consuming.open_channel(
                 closed=functools.partial(self._channel_closed, consumer),
-                cancelled=functools.partial(self._stopped, consumer, "the broker cancelled it: its queue is gone"),
+                cancelled=functools.partial(self._on_consumer_ended, consumer, QUEUE_DELETED),
             )
             self._channels[consumer.channel.serial] = consumer.channel
-            self._in_hand[consumer.channel.serial] = 0
+            self._unacked[consumer.channel.serial] = 0
         consumer.ended_early = ""
-        with about_ours(f"consumer of {queue}"):
+        with about_ours(f"consumer of {queue}", queue):
             consumer.tag = await consumer.channel.consume(
                 queue,
                 prefetch=prefetch,
@@ -179,32 +187,32 @@ class AmqpSession:
                 deliver=functools.partial(self._deliver, deliveries),
             )
         if consumer.ended_early:
-            self._stopped(consumer, consumer.ended_early)
+            self._on_consumer_ended(consumer, consumer.ended_early)
 
     def _deliver(self, deliveries: trio.MemorySendChannel[list[RawDelivery]], batch: list[RawDelivery]) -> None:
-        self._in_hand[batch[0].tag.channel] += len(batch)
+        self._unacked[batch[0].tag.channel] += len(batch)
         try:
             deliveries.send_nowait(batch)
         except (trio.BrokenResourceError, trio.ClosedResourceError):
-            return  # nobody takes them any more; unacked, it goes back to the queue with its channel
+            return  # the receiver is gone; the broker requeues these deliveries when the channel closes
         except trio.WouldBlock:
-            self._lose(ProtocolMisuse(f"queue {batch[0].queue}: more deliveries in hand than its prefetch allows"))
+            self._fail(ProtocolMisuse(f"queue {batch[0].queue}: unacknowledged deliveries exceed the prefetch limit"))
 
-    def _channel_closed(self, consumer: _Consumer, channel: AmqpChannel, why: str) -> None:
+    def _channel_closed(self, consumer: _Consumer, channel: AmqpChannel, reason: str) -> None:
         self._channels.pop(channel.serial, None)
-        self._in_hand.pop(channel.serial, None)
+        self._unacked.pop(channel.serial, None)
         if consumer.channel is channel:
-            self._stopped(consumer, f"its AMQP channel was closed: {why}")
+            self._on_consumer_ended(consumer, f"its AMQP channel was closed: {reason}")
 
-    def _stopped(self, consumer: _Consumer, why: str) -> None:
-        """The broker ended a consumer. Not worth an event when all of them go with their connection."""
+    def _on_consumer_ended(self, consumer: _Consumer, reason: str) -> None:
+        """Report that the broker ended a consumer, unless the whole connection was lost."""
         if self._lost.is_set() or self._consuming.is_closed:
             consumer.tag = ""
         elif consumer.tag:
             consumer.tag = ""
-            self._tell(ConsumerCancelled(consumer.queue, why))
+            self._emit(ConsumerCancelled(consumer.queue, reason))
         else:
-            consumer.ended_early = why
+            consumer.ended_early = reason
 
     async def stop_consuming(self, queue: str, *, requeue: Sequence[Tag] = ()) -> None:
         consumer = self._consumers.get(queue)
@@ -213,18 +221,18 @@ class AmqpSession:
         channel, tag = consumer.channel, consumer.tag
         consumer.tag = ""
         if tag:
-            # Refused: the channel has closed meanwhile, which ends the consuming and gives everything back.
+            # A refusal means that the channel has closed, which also ends the consumer and requeues its deliveries.
             with contextlib.suppress(Refused):
                 await channel.call(f"consumer of {queue}", "basic_cancel", consumer_tag=tag)
-        for back in requeue:
-            if back.epoch == self.epoch and back.channel == channel.serial:
-                self._settled(back)
-                channel.reject(back.delivery, requeue=True)
+        for delivery_tag in requeue:
+            if delivery_tag.epoch == self.epoch and delivery_tag.channel == channel.serial:
+                self._settled(delivery_tag)
+                channel.reject(delivery_tag.delivery, requeue=True)
 
     def in_hand(self, queue: str) -> int:
         consumer = self._consumers.get(queue)
         channel = consumer.channel if consumer is not None else None
-        return self._in_hand.get(channel.serial, 0) if channel is not None else 0
+        return self._unacked.get(channel.serial, 0) if channel is not None else 0
 
     # Browsing
 
@@ -234,19 +242,19 @@ class AmqpSession:
             if channel is None or channel.is_closed:
                 channel = await self._consuming.open_channel(closed=self._browsing_ended)
                 self._browsed[queue] = self._channels[channel.serial] = channel
-        with about_ours(f"queue {queue}"):
+        with about_ours(f"queue {queue}", queue):
             return await channel.get(queue)
 
     async def release(self, queue: str) -> None:
         channel = self._browsed.pop(queue, None)
         if channel is not None and not channel.is_closed:
-            with contextlib.suppress(Refused):  # it has closed meanwhile, which gives everything back
+            with contextlib.suppress(Refused):  # the channel has already closed, which requeues the messages
                 await channel.call(f"channel of {queue}", "close")
 
-    def _browsing_ended(self, channel: AmqpChannel, _why: str) -> None:
+    def _browsing_ended(self, channel: AmqpChannel, _error: str) -> None:
         self._channels.pop(channel.serial, None)
 
-    # Settling
+    # Acks and rejects
 
     def ack(self, tag: Tag) -> None:
         channel = self._channel_of(tag)
@@ -261,8 +269,8 @@ class AmqpSession:
             channel.reject(tag.delivery, requeue=False)
 
     def _settled(self, tag: Tag) -> None:
-        if tag.channel in self._in_hand:
-            self._in_hand[tag.channel] -= 1
+        if tag.channel in self._unacked:
+            self._unacked[tag.channel] -= 1
 
     def _channel_of(self, tag: Tag) -> AmqpChannel | None:
         return self._channels.get(tag.channel) if tag.epoch == self.epoch else None
@@ -271,27 +279,27 @@ class AmqpSession:
 
     def publish(self, messages: Sequence[RawPublish]) -> None:
         ids = [message.id for message in messages]
-        if len(set(ids)) < len(ids) or not self._open.isdisjoint(ids):
-            raise ProtocolMisuse(f"a publish is open already, one of {ids}")
-        self._open.update(ids)
+        if len(set(ids)) < len(ids) or not self._pending_ids.isdisjoint(ids):
+            raise ProtocolMisuse(f"a publish id is repeated or already pending: {ids}")
+        self._pending_ids.update(ids)
         if self._lost.is_set() or self._publish_channel is None:
-            self._give_up(ids, f"not sent: {self._why}")
+            self._report_unknown(ids, f"not sent: {self._error}")
         else:
             self._publish_channel.publish(messages)
 
-    def _give_up(self, ids: Sequence[int], why: str) -> None:
-        self._decided([PublishVerdict(publish_id, Verdict.UNKNOWN, why) for publish_id in ids])
+    def _report_unknown(self, ids: Sequence[int], reason: str) -> None:
+        self._on_results([PublishVerdict(publish_id, Verdict.UNKNOWN, reason) for publish_id in ids])
 
-    def _decided(self, verdicts: Sequence[PublishVerdict]) -> None:
-        """The one verdict of each publish: what is said of it after the session's end comes too late."""
-        first = [verdict for verdict in verdicts if verdict.id in self._open]
-        if not first:
+    def _on_results(self, results: Sequence[PublishVerdict]) -> None:
+        """Report the results of pending publishes, and ignore late results for those that already have one."""
+        pending = [result for result in results if result.id in self._pending_ids]
+        if not pending:
             return
-        self._open.difference_update([verdict.id for verdict in first])
+        self._pending_ids.difference_update([result.id for result in pending])
         try:
-            self._send_verdicts.send_nowait(first)
+            self._send_results.send_nowait(pending)
         except trio.WouldBlock:
-            self._lose(ProtocolMisuse(f"nobody takes the verdicts of the session: {_VERDICTS} lists are waiting"))
+            self._fail(ProtocolMisuse(f"publish results are not being read: {_RESULT_CAPACITY} batches are queued"))
 
-    def _publish_closed(self, _channel: AmqpChannel, why: str) -> None:
-        self._lose(SessionLost(f"the publishing channel was closed: {why}"))
+    def _publish_closed(self, _channel: AmqpChannel, reason: str) -> None:
+        self._fail(SessionLost(f"the publishing channel was closed: {reason}"))

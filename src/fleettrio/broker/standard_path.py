@@ -1,7 +1,7 @@
-"""The stock lane: one AMQP channel as the library means it, a task for each hand-over and each delivery.
+"""The standard path: an AMQP channel driven through aiormq, with one task per publish, ack and delivery.
 
-It is what the fast lane falls back to, and how channels work that are not worth one. Functions of asyncio flavour begin
-with `aio_`; the rules by number are those of `amqp.py`.
+It is the fallback for the fast path, and also handles the calls that the fast path does not. Functions that run on the
+asyncio loop are prefixed with `aio_`. Rule numbers refer to `fleettrio.broker.amqp`.
 """
 
 from __future__ import annotations
@@ -27,11 +27,11 @@ __all__ = ("StandardChannel", "look_at")
 T = TypeVar("T")
 
 _SHORT_STRING = 255
-"""Bytes of a routing key."""
+"""Maximum length of a routing key, in bytes."""
 
 
 class StandardLink(Protocol):
-    """The connection of a channel."""
+    """The part of a connection that a `StandardChannel` uses."""
 
     epoch: int
     settling: set[asyncio.Task[None]]
@@ -43,26 +43,26 @@ class StandardLink(Protocol):
 
 
 class StandardChannel:
-    """See `links.AmqpChannel`."""
+    """An implementation of `fleettrio.broker.connection.AmqpChannel` on aiormq."""
 
-    def __init__(self, link: StandardLink, channel: Channel, serial: int, decided: Decided | None) -> None:
+    def __init__(self, link: StandardLink, channel: Channel, serial: int, on_results: Decided | None) -> None:
         self._link = link
         self._channel = channel
         self.serial = serial
-        self._decided = decided or (lambda _: None)
+        self._on_results = on_results or (lambda _: None)
 
     @property
     def is_closed(self) -> bool:
         return self._channel.is_closed
 
     async def call(self, what: str, method: str, **arguments: Any) -> Any:
-        async def aio_in_turn() -> Any:
-            # A full writer takes a later frame before those that wait for it: what was settled goes first.
+        async def aio_call_after_acks() -> Any:
+            # When the write queue is full, a later frame can overtake waiting ones. Let acks and rejects go first.
             if self._link.settling:
                 await asyncio.wait(self._link.settling)
             return await getattr(self._channel, method)(**arguments)
 
-        return await self._link.call(what, aio_in_turn())
+        return await self._link.call(what, aio_call_after_acks())
 
     async def consume(self, queue: str, *, prefetch: int, exclusive: bool, deliver: Deliver) -> str:
         async def aio_deliver(message: DeliveredMessage) -> None:
@@ -103,16 +103,16 @@ class StandardChannel:
         for message in messages:
             size = table_size(message.headers)
             if size > MAX_TABLE or len(message.routing_key.encode()) > _SHORT_STRING:
-                # Rule 7. The sender is told in the words for "the broker will not have it", which it would not.
-                limits = f"the header table has {size} of {MAX_TABLE} bytes, the key at most {_SHORT_STRING}"
-                self._decided([PublishVerdict(message.id, Verdict.NACKED, f"not sent: {limits}")])
+                # Rule 7. Report a nack, since the broker would not accept this message either.
+                limits = f"header table ({size} bytes, limit {MAX_TABLE}) or key (limit {_SHORT_STRING}) too large"
+                self._on_results([PublishVerdict(message.id, Verdict.NACKED, f"not sent: {limits}")])
                 continue
-            # In order: tasks start in order, and the channel's lock is fair.
+            # Order is preserved because tasks start in order and the channel's lock is fair.
             task = self._link.spawn(self._aio_publish(message), self._link.publishing)
             task.add_done_callback(functools.partial(self._published, message.id))
 
     def _published(self, publish_id: int, task: asyncio.Task[None]) -> None:
-        self._decided([PublishVerdict(publish_id, *_verdict(task))])
+        self._on_results([PublishVerdict(publish_id, *_status_of(task))])
 
     async def _aio_publish(self, message: RawPublish) -> None:
         table = {key: value if isinstance(value, str) else bytearray(value) for key, value in message.headers.items()}
@@ -131,8 +131,8 @@ class StandardChannel:
         )
 
 
-def _verdict(task: asyncio.Task[None]) -> tuple[Verdict, str]:
-    """What came of a publish: basic_publish() ends with the broker's confirm, or with why there is none."""
+def _status_of(task: asyncio.Task[None]) -> tuple[Verdict, str]:
+    """Convert a finished `basic_publish()` task to a publish status and a detail message."""
     error = None if task.cancelled() else task.exception()
     if isinstance(error, aiormq.PublishError):
         return Verdict.UNROUTABLE, "no queue is bound to this routing key"
@@ -144,6 +144,6 @@ def _verdict(task: asyncio.Task[None]) -> tuple[Verdict, str]:
 
 
 def look_at(task: asyncio.Future[Any]) -> None:
-    """Take notice of how `task` ended; otherwise asyncio reports an error that nobody asked for."""
+    """Retrieve the exception of `task`, if any, so that asyncio does not log it as never retrieved."""
     if not task.cancelled():
         task.exception()

@@ -1,4 +1,4 @@
-"""The bytes of one connection: TCP or TLS, between the socket and the library, with the fast lane in the middle."""
+"""The TCP or TLS streams of one connection, with the fast path inserted between the socket and aiormq."""
 
 from __future__ import annotations
 
@@ -15,40 +15,44 @@ from fleettrio.ids import Seconds
 __all__ = ("ABORT_S", "Streams")
 
 ABORT_S = 0.3
-"""How long a peer that does not answer is waited for, once its transport is cut."""
+"""Seconds to wait for an unresponsive peer after its transport is aborted."""
 
 
 class _Reader(asyncio.StreamReader):
-    """Knows when bytes last came, and lets the lane have them first."""
+    """A reader that records when data last arrived and passes the data through the fast path first."""
 
-    heard = Seconds(0.0)
-    lane: FastPath | None = None
+    def __init__(self, fast_path: FastPath | None, loop: asyncio.AbstractEventLoop) -> None:
+        super().__init__(loop=loop)
+        self._fast_path = fast_path
+        self.last_received = Seconds(0.0)
 
     def feed_data(self, data: Any) -> None:
-        self.heard = Seconds(trio.current_time())
-        if self.lane is not None:
-            data = self.lane.hear(data, self.heard)
+        self.last_received = Seconds(trio.current_time())
+        if self._fast_path is not None:
+            data = self._fast_path.hear(data, self.last_received)
         super().feed_data(data)
 
 
 class _Protocol(asyncio.StreamReaderProtocol):
-    """Has the lane wait, too, while the socket takes no more."""
+    """A protocol that pauses the fast path's publishing while the socket's write buffer is full."""
 
-    lane: FastPath | None = None
+    def __init__(self, reader: _Reader, fast_path: FastPath | None, loop: asyncio.AbstractEventLoop) -> None:
+        super().__init__(reader, loop=loop)
+        self._fast_path = fast_path
 
     def pause_writing(self) -> None:
         super().pause_writing()
-        if self.lane is not None:
-            self.lane.hold("socket")
+        if self._fast_path is not None:
+            self._fast_path.hold("socket")
 
     def resume_writing(self) -> None:
         super().resume_writing()
-        if self.lane is not None:
-            self.lane.release("socket")
+        if self._fast_path is not None:
+            self._fast_path.release("socket")
 
 
 class _Writer(asyncio.StreamWriter):
-    """Knows whether all that the library wrote was whole frames, one at a time, as it does while it connects."""
+    """A writer that records whether each of aiormq's writes was exactly one frame, as expected while connecting."""
 
     writes_whole_frames = True
 
@@ -59,31 +63,30 @@ class _Writer(asyncio.StreamWriter):
 
 
 class Streams(TransportFactory):
-    """Makes the TCP or TLS transport of one connection, and keeps it, so that it can be cut."""
+    """Creates the TCP or TLS transport of one connection and keeps it for direct writes and aborts."""
 
-    def __init__(self, context: ssl.SSLContext | None, lane: FastPath | None) -> None:
+    def __init__(self, context: ssl.SSLContext | None, fast_path: FastPath | None) -> None:
         self._context = context
-        self._lane = lane
+        self._fast_path = fast_path
         self.reader: _Reader | None = None
         self.writer: _Writer | None = None
         self.transport: asyncio.Transport | None = None
 
     async def create(self, url: Any, **kwargs: Any) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         loop = asyncio.get_running_loop()
-        self.reader = _Reader(loop=loop)
-        protocol = _Protocol(self.reader, loop=loop)
-        self.reader.lane = protocol.lane = self._lane
-        # A peer that is stuck cannot take part in the closing handshake of TLS.
+        self.reader = _Reader(self._fast_path, loop)
+        protocol = _Protocol(self.reader, self._fast_path, loop)
+        # An unresponsive peer never completes the TLS shutdown handshake.
         tls: dict[str, Any] = {"ssl": self._context, "ssl_shutdown_timeout": ABORT_S} if self._context else {}
         self.transport, _ = await loop.create_connection(lambda: protocol, url.host, url.port, **tls)
         self.writer = _Writer(self.transport, protocol, self.reader, loop)
         return self.reader, self.writer
 
     def write(self, data: bytes) -> None:
-        """Whole frames, now: the library's writer is not asked, and its frames may come before and behind."""
+        """Write complete frames immediately, bypassing aiormq's write queue and unordered relative to it."""
         if self.transport is not None and not self.transport.is_closing():
             self.transport.write(data)
 
-    def cut(self) -> None:
+    def abort(self) -> None:
         if self.transport is not None:
             self.transport.abort()

@@ -1,4 +1,4 @@
-"""A session with the real broker, and an inbox in it."""
+"""Fixtures that open a session with a real broker and declare an inbox."""
 
 from __future__ import annotations
 
@@ -17,42 +17,42 @@ from tests.integration.broker.amqp.inbox import INBOX, INBOX_BINDINGS
 from tests.support.amqp_paths import LANES, lane_of
 
 EPOCH = 7
-PATIENCE_S = 30.0
-"""With a broker that shares the machine with others which start; the bounds have tests of their own."""
+TIMEOUT_S = 30.0
+"""Generous, because other brokers may be starting on this machine. Timeouts have their own tests."""
 
 
-def is_leftover(record: logging.LogRecord) -> bool:
+def is_asyncio_error(record: logging.LogRecord) -> bool:
     return record.name == "asyncio" and record.levelno >= logging.ERROR
 
 
 @pytest.fixture(autouse=True)
-def nothing_left_behind(caplog: pytest.LogCaptureFixture) -> Iterator[None]:
-    """asyncio only logs what is left of a loop: tasks destroyed while pending, errors nobody looked at."""
+def no_asyncio_errors(caplog: pytest.LogCaptureFixture) -> Iterator[None]:
+    """Fail on tasks destroyed while pending and on unretrieved exceptions, which asyncio only logs."""
     yield
     gc.collect()
-    assert [record.getMessage() for record in caplog.get_records("call") if is_leftover(record)] == []
+    assert [record.getMessage() for record in caplog.get_records("call") if is_asyncio_error(record)] == []
 
 
 @pytest.fixture(params=LANES)
 def settings(request: pytest.FixtureRequest, broker: BrokerNode, vhost: str) -> BrokerSettings:
-    """On each lane, every test of the border."""
+    """Run each test on both the fast path and the standard path."""
     return BrokerSettings(
         uris=(broker.uri(vhost=vhost),),
         fast_lane=request.param == "fast",
-        call_limit_s=PATIENCE_S,
-        connect_limit_s=PATIENCE_S,
+        call_limit_s=TIMEOUT_S,
+        connect_limit_s=TIMEOUT_S,
     )
 
 
 @pytest.fixture
-async def border() -> AsyncIterator[None]:
+async def adapter() -> AsyncIterator[None]:
     async with open_adapter():
         yield
 
 
 @pytest.fixture
-async def session(border: None, settings: BrokerSettings) -> AsyncIterator[BrokerSession]:
-    """A session that has declared everything, with an inbox that nobody consumes yet."""
+async def session(adapter: None, settings: BrokerSettings) -> AsyncIterator[BrokerSession]:
+    """A session with the shared topology and an inbox declared, but no consumer."""
     async with open_session(settings, EPOCH) as opened:
         assert opened.lane == lane_of(settings)
         queues, bindings = shared_queues()

@@ -1,4 +1,4 @@
-"""The inbox that the border's tests use, and the few steps they share."""
+"""The inbox queue and the helpers shared by the AMQP adapter tests."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def message(
     mandatory: bool = True,
     headers: Mapping[str, bytes | str] | None = None,
 ) -> RawPublish:
-    """A message for the inbox unless said otherwise."""
+    """Build a message, addressed to the inbox by default."""
     return RawPublish(
         id=next(_IDS),
         exchange=exchange,
@@ -47,13 +47,13 @@ async def verdict(session: BrokerSession) -> PublishVerdict:
 
 
 async def verdicts(session: BrokerSession, count: int) -> dict[int, PublishVerdict]:
-    """The next ones, by publish id; no more come with them."""
+    """Wait for exactly `count` publish results and return them by publish id."""
     with trio.fail_after(LIMIT_S):
         return await receive_verdicts(session, count)
 
 
 async def send(session: BrokerSession, *messages: RawPublish) -> dict[int, PublishVerdict]:
-    """Publish and wait for all verdicts, by publish id."""
+    """Publish `messages` and return their results by publish id."""
     session.publish(messages)
     return await verdicts(session, len(messages))
 
@@ -68,7 +68,7 @@ async def take(received: Singly[RawDelivery], limit_s: float = LIMIT_S) -> RawDe
 
 
 async def wait_for_count(session: BrokerSession, queue: str, count: int) -> None:
-    """Wait until that many messages are ready in `queue`."""
+    """Wait until `count` messages are ready in `queue`."""
     with trio.fail_after(LIMIT_S):
         while await session.message_count(queue) != count:
             await trio.lowlevel.checkpoint()

@@ -1,4 +1,4 @@
-"""A queue can be looked through without a consumer: taken one by one, settled or given back."""
+"""Browsing a queue without a consumer, using `get` and `release`."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from fleettrio.wire.deaths import read_deaths
 from tests.integration.broker.amqp.inbox import INBOX, consume, message, send, take, wait_for_count
 
 
-async def test_what_was_taken_and_not_settled_is_given_back_in_order(session: BrokerSession) -> None:
+async def test_release_requeues_unacked_messages_in_order(session: BrokerSession) -> None:
     await send(session, *[message(b"%d" % number) for number in range(4)])
     got = [await session.get(INBOX.name) for _ in range(4)]
     assert await session.get(INBOX.name) is None
@@ -20,7 +20,7 @@ async def test_what_was_taken_and_not_settled_is_given_back_in_order(session: Br
     assert [(each.body, each.redelivered) for each in again] == [(b"0", True), (b"1", True), (b"3", True)]
 
 
-async def test_an_empty_queue_gives_nothing_and_releasing_it_does_no_harm(session: BrokerSession) -> None:
+async def test_get_and_release_on_an_empty_queue_do_nothing(session: BrokerSession) -> None:
     assert await session.get(INBOX.name) is None
     await session.release(INBOX.name)
     await session.release(INBOX.name)
@@ -28,7 +28,7 @@ async def test_an_empty_queue_gives_nothing_and_releasing_it_does_no_harm(sessio
     assert await session.get(INBOX.name) is None
 
 
-async def test_a_dead_letter_says_how_it_died_and_moves_on_with_all_its_headers(session: BrokerSession) -> None:
+async def test_dead_letter_has_x_death_and_can_be_republished_with_its_headers(session: BrokerSession) -> None:
     headers: dict[str, bytes | str] = {"fleet": b"header", "sig": b"s" * 64, "proof": b"p", "kind": "SEND"}
     await send(session, message(b"body", headers=headers))
     received = await consume(session)

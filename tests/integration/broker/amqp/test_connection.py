@@ -1,4 +1,4 @@
-"""A broker that is killed, frozen or out of memory: what a session says of it, and how soon."""
+"""How, and how quickly, a session reports a broker that is killed, frozen or out of memory."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ import pytest
 import trio
 
 from fleettrio.broker.amqp import open_session
+from fleettrio.broker.library_compat import UNRESPONSIVE
 from fleettrio.broker.port import (
     BrokerSession,
     LinkBlocked,
@@ -19,6 +20,7 @@ from fleettrio.broker.port import (
     RawPublish,
     Verdict,
 )
+from fleettrio.broker.session import CLOSED
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.errors import SessionLost
 from fleettrio.ids import Tag
@@ -35,9 +37,7 @@ def frozen(broker: BrokerNode) -> Iterator[None]:
         broker.thaw()
 
 
-async def test_an_alarm_blocks_the_publishing_connection_and_not_the_other(
-    session: BrokerSession, broker: BrokerNode
-) -> None:
+async def test_alarm_blocks_only_the_publishing_connection(session: BrokerSession, broker: BrokerNode) -> None:
     broker.raise_memory_alarm()
     try:
         sent = await _publish_until_blocked(session)
@@ -52,17 +52,17 @@ async def test_an_alarm_blocks_the_publishing_connection_and_not_the_other(
 
 
 async def _publish_until_blocked(session: BrokerSession) -> RawPublish:
-    """The message that the broker did not read. An alarm needs a moment to reach a connection: some may pass first."""
+    """Return the first message that is blocked. An alarm takes a moment to apply, so earlier ones may pass."""
     with trio.fail_after(2 * LIMIT_S):
         while True:
             sent = message()
             session.publish([sent])
-            if await _wait_for_word(session):
+            if await _wait_for_block_or_result(session):
                 return sent
 
 
-async def _wait_for_word(session: BrokerSession) -> bool:
-    """What the broker says next: that it is blocked, or (False) what became of the one open publish."""
+async def _wait_for_block_or_result(session: BrokerSession) -> bool:
+    """Wait for the broker to block the connection (True) or to confirm the pending publish (False)."""
     while True:
         with contextlib.suppress(trio.WouldBlock):
             assert session.events.receive_nowait() == LinkBlocked("low on memory")
@@ -73,7 +73,7 @@ async def _wait_for_word(session: BrokerSession) -> bool:
         await trio.sleep(0.01)
 
 
-async def test_a_frozen_broker_leaves_a_publish_open_and_the_late_confirm_is_still_its_verdict(
+async def test_publish_to_a_frozen_broker_stays_pending_until_its_late_confirm(
     session: BrokerSession, broker: BrokerNode
 ) -> None:
     sent = message()
@@ -81,67 +81,68 @@ async def test_a_frozen_broker_leaves_a_publish_open_and_the_late_confirm_is_sti
         session.publish([sent])
         with trio.move_on_after(1.0):
             pytest.fail(f"a frozen broker confirmed: {await session.verdicts.receive()}")
-        heard = session.last_heard  # what it wrote before it froze has been read by now
+        last_received = session.last_heard  # everything sent before the freeze has been read by now
         with trio.move_on_after(0.5):
             pytest.fail(f"a frozen broker confirmed: {await session.verdicts.receive()}")
-        assert session.last_heard == heard
+        assert session.last_heard == last_received
     late = await verdict(session)
     assert (late.id, late.verdict) == (sent.id, Verdict.CONFIRMED)
-    assert session.last_heard > heard
+    assert session.last_heard > last_received
 
 
 async def test_a_call_to_a_frozen_broker_ends_the_session_at_its_deadline(
-    border: None, broker: BrokerNode, settings: BrokerSettings
+    adapter: None, broker: BrokerNode, settings: BrokerSettings
 ) -> None:
-    hasty = msgspec.structs.replace(settings, call_limit_s=5.0)
-    async with open_session(hasty, 1) as session:
+    short_timeout = msgspec.structs.replace(settings, call_limit_s=5.0)
+    async with open_session(short_timeout, 1) as session:
         with frozen(broker):
-            with trio.fail_after(LIMIT_S), pytest.raises(SessionLost, match=r"did not answer within 5 s"):
+            with trio.fail_after(LIMIT_S), pytest.raises(SessionLost, match=r"\b5 s") as timed_out:
                 await session.message_count(INBOX.name)
-            with trio.fail_after(LIMIT_S), pytest.raises(SessionLost, match="did not answer"):
+            with trio.fail_after(LIMIT_S), pytest.raises(SessionLost) as lost:
                 await session.run_until_lost()
+            assert lost.value is timed_out.value
 
 
 async def test_a_broker_silent_for_three_heartbeats_ends_the_session(
-    border: None, broker: BrokerNode, settings: BrokerSettings
+    adapter: None, broker: BrokerNode, settings: BrokerSettings
 ) -> None:
     sent = message(exchange="amq.topic", mandatory=False)
     async with contextlib.AsyncExitStack() as stack:
         session = await stack.enter_async_context(open_session(msgspec.structs.replace(settings, heartbeat_s=1), 1))
         with frozen(broker), trio.fail_after(LIMIT_S):
             session.publish([sent])
-            with pytest.raises(SessionLost, match="stopped answering"):
+            with pytest.raises(SessionLost, match=UNRESPONSIVE):
                 await session.run_until_lost()
-            await stack.aclose()  # while it is frozen: once thawed it may still confirm, before the link is closed
+            await stack.aclose()  # close while frozen, or the broker might still confirm the publish
     assert (await verdict(session)).verdict is Verdict.UNKNOWN
 
 
-async def test_after_its_end_a_session_says_so(border: None, settings: BrokerSettings) -> None:
+async def test_closed_session_raises_session_lost(adapter: None, settings: BrokerSettings) -> None:
     async with open_session(settings, 1) as session:
         deliveries, _received = trio.open_memory_channel[list[RawDelivery]](2)
     for call in (session.message_count("any"), session.consume("any", prefetch=1, deliveries=deliveries)):
         with pytest.raises(SessionLost):
             await call
     session.ack(Tag(1, 1, 1))
-    with pytest.raises(SessionLost, match="over"):
+    with pytest.raises(SessionLost, match=CLOSED):
         await session.run_until_lost()
 
 
-async def test_leaving_a_session_with_a_frozen_broker_is_soon_over(
-    border: None, broker: BrokerNode, settings: BrokerSettings
+async def test_closing_a_session_with_a_frozen_broker_does_not_hang(
+    adapter: None, broker: BrokerNode, settings: BrokerSettings
 ) -> None:
     sent = message(b"x" * 256_000, exchange="amq.topic", mandatory=False)
     async with contextlib.AsyncExitStack() as stack:
         session = await stack.enter_async_context(open_session(settings, 1))
         with frozen(broker):
             session.publish([sent])
-            begun = trio.current_time()
+            started = trio.current_time()
             await stack.aclose()
-            assert trio.current_time() - begun < 15, "it waited for an answer"
+            assert trio.current_time() - started < 15, "closing waited for the broker"
     assert (await verdict(session)).verdict is Verdict.UNKNOWN
 
 
-async def test_a_cancelled_caller_neither_waits_for_long_nor_breaks_the_session(session: BrokerSession) -> None:
+async def test_cancelled_call_does_not_break_the_session(session: BrokerSession) -> None:
     with trio.CancelScope() as scope:
         scope.cancel()
         await session.message_count(INBOX.name)
@@ -150,8 +151,8 @@ async def test_a_cancelled_caller_neither_waits_for_long_nor_breaks_the_session(
     assert (await send(session, sent))[sent.id].verdict is Verdict.CONFIRMED
 
 
-async def test_a_killed_broker_ends_the_session_and_every_open_publish_is_unknown_once(
-    border: None, broker: BrokerNode, settings: BrokerSettings
+async def test_a_killed_broker_ends_the_session_and_reports_each_pending_publish_once(
+    adapter: None, broker: BrokerNode, settings: BrokerSettings
 ) -> None:
     sent = [message(exchange="amq.topic", mandatory=False) for _ in range(100)]
     try:
@@ -159,13 +160,13 @@ async def test_a_killed_broker_ends_the_session_and_every_open_publish_is_unknow
             broker.freeze()
             session.publish(sent)
             broker.kill()
-            with trio.fail_after(LIMIT_S), pytest.raises(SessionLost, match="connection was closed"):
+            with trio.fail_after(LIMIT_S), pytest.raises(SessionLost, match=r"(publishing|consuming) connection"):
                 await session.run_until_lost()
             with pytest.raises(SessionLost):
                 await session.message_count(INBOX.name)
-        given = await verdicts(session, len(sent))
-        assert given.keys() == {each.id for each in sent}
-        assert {each.verdict for each in given.values()} == {Verdict.UNKNOWN}
+        results = await verdicts(session, len(sent))
+        assert results.keys() == {each.id for each in sent}
+        assert {each.verdict for each in results.values()} == {Verdict.UNKNOWN}
         with pytest.raises(trio.WouldBlock):
             session.verdicts.receive_nowait()
         with pytest.raises(SessionLost, match=rf"127\.0\.0\.1:{broker.port}: "):

@@ -1,4 +1,4 @@
-"""Consumers: exclusive, bounded, each on a channel of its own, so that the fault of one is nobody else's."""
+"""Consumers are exclusive, limited by their prefetch, and isolated from each other on separate channels."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from fleettrio.broker.port import (
     RawDelivery,
     SessionEvent,
 )
+from fleettrio.broker.session import QUEUE_DELETED
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.core.model.topology import MSG, Binding, InboxQueue, Queue, inbox_queue, roster_queue
 from fleettrio.errors import ProtocolMisuse
@@ -40,20 +41,23 @@ async def event(session: BrokerSession) -> SessionEvent:
         return await session.events.receive()
 
 
-async def test_a_second_gateway_is_locked_out_and_the_first_does_not_notice(
+async def test_second_consumer_is_locked_out_without_affecting_the_first(
     session: BrokerSession, settings: BrokerSettings
 ) -> None:
     received = await consume(session)
     async with open_session(settings, 8) as second:
-        with pytest.raises(ConsumerLocked, match=INBOX.name):
+        with pytest.raises(ConsumerLocked, match=INBOX.name) as locked:
             await consume(second)
+        assert (locked.value.queue, locked.value.in_use) == (INBOX.name, True)
         with pytest.raises(trio.WouldBlock):
             second.events.receive_nowait()
         await send(second, message())
         await take(received)
 
 
-async def test_a_lock_that_was_let_go_can_be_taken(session: BrokerSession, settings: BrokerSettings) -> None:
+async def test_queue_can_be_consumed_once_the_exclusive_consumer_stops(
+    session: BrokerSession, settings: BrokerSettings
+) -> None:
     await consume(session)
     async with open_session(settings, 8) as second:
         with pytest.raises(ConsumerLocked):
@@ -69,11 +73,12 @@ async def test_an_exclusive_queue_of_another_connection_is_locked(
     roster, bindings = roster_queue(HostId("here"), "nonce")
     await session.declare((), (roster,), bindings)
     async with open_session(settings, 8) as second:
-        with pytest.raises(ConsumerLocked, match="RESOURCE_LOCKED"):
+        with pytest.raises(ConsumerLocked, match="RESOURCE_LOCKED") as locked:
             await second.declare((), (roster,), ())
+        assert (locked.value.queue, locked.value.in_use) == (roster.name, True)
 
 
-async def test_a_queue_with_other_arguments_is_a_mismatch_and_consumers_go_on(session: BrokerSession) -> None:
+async def test_queue_mismatch_does_not_affect_consumers(session: BrokerSession) -> None:
     received = await consume(session)
     with pytest.raises(QueueMismatch, match="x-max-length"):
         await session.declare((), (Queue(INBOX.name, {**INBOX.arguments, "x-max-length": 5}),), ())
@@ -82,26 +87,26 @@ async def test_a_queue_with_other_arguments_is_a_mismatch_and_consumers_go_on(se
     await take(received)
 
 
-async def test_a_deleted_queue_cancels_its_consumer_alone(session: BrokerSession, settings: BrokerSettings) -> None:
+async def test_deleting_a_queue_cancels_only_its_consumer(session: BrokerSession, settings: BrokerSettings) -> None:
     await session.declare((), (OTHER,), OTHER_BINDINGS)
     await consume(session)
     received = await consume(session, OTHER.name)
     async with open_session(settings, 8) as second:
         assert await second.delete_queue(INBOX.name)
-    assert await event(session) == ConsumerCancelled(INBOX.name, "the broker cancelled it: its queue is gone")
+    assert await event(session) == ConsumerCancelled(INBOX.name, QUEUE_DELETED)
     await session.declare((), (INBOX,), INBOX_BINDINGS)
     await consume(session)
     await send(session, message(to="other"))
     await take(received)
 
 
-async def test_a_channel_that_the_broker_closes_costs_its_own_consumer_alone(session: BrokerSession) -> None:
+async def test_channel_closed_by_the_broker_cancels_only_its_consumer(session: BrokerSession) -> None:
     await session.declare((), (OTHER,), OTHER_BINDINGS)
     received, others = await consume(session), await consume(session, OTHER.name)
     await send(session, message())
     got = await take(received)
     session.ack(got.tag)
-    session.ack(got.tag)  # unknown now: the broker closes the channel
+    session.ack(got.tag)  # the tag is now unknown, so the broker closes the channel
     ended = await event(session)
     assert isinstance(ended, ConsumerCancelled)
     assert (ended.queue, "unknown delivery tag" in ended.reason) == (INBOX.name, True)
@@ -112,14 +117,14 @@ async def test_a_channel_that_the_broker_closes_costs_its_own_consumer_alone(ses
     assert (await take(again)).body == b"again"
 
 
-async def test_a_rejected_message_goes_to_the_dead_letters(session: BrokerSession) -> None:
+async def test_rejected_message_is_dead_lettered(session: BrokerSession) -> None:
     received = await consume(session)
     await send(session, message())
     session.reject((await take(received)).tag)
     await wait_for_count(session, "fleet.dlq", 1)
 
 
-async def test_an_acknowledged_message_does_not_come_again_after_a_clean_end(
+async def test_acked_message_is_not_redelivered_after_a_clean_close(
     session: BrokerSession, settings: BrokerSettings
 ) -> None:
     async with open_session(settings, 8) as first:
@@ -147,7 +152,7 @@ async def test_a_tag_of_another_session_is_dropped(session: BrokerSession, setti
     assert await session.message_count("fleet.dlq") == 0
 
 
-async def test_stopping_gives_back_in_order_and_what_is_kept_can_still_be_acknowledged(session: BrokerSession) -> None:
+async def test_stop_consuming_requeues_in_order_and_other_deliveries_can_still_be_acked(session: BrokerSession) -> None:
     received = await consume(session)
     await send(session, *[message(b"%d" % number) for number in range(5)])
     got = [await take(received) for _ in range(5)]
@@ -160,7 +165,7 @@ async def test_stopping_gives_back_in_order_and_what_is_kept_can_still_be_acknow
         again.receive_nowait()
 
 
-async def test_stopping_what_is_not_consumed_does_nothing(session: BrokerSession) -> None:
+async def test_stop_consuming_without_a_consumer_does_nothing(session: BrokerSession) -> None:
     await session.stop_consuming("unknown")
     await consume(session)
     await session.stop_consuming(INBOX.name)
@@ -179,11 +184,11 @@ async def test_the_broker_sends_no_more_than_the_prefetch(session: BrokerSession
 
 async def test_a_memory_channel_smaller_than_twice_the_prefetch_is_a_bug(session: BrokerSession) -> None:
     deliveries, _received = trio.open_memory_channel[list[RawDelivery]](PREFETCH)
-    with pytest.raises(ProtocolMisuse, match="twice the prefetch"):
+    with pytest.raises(ProtocolMisuse, match=f"prefetch.* {PREFETCH}"):
         await session.consume(INBOX.name, prefetch=PREFETCH, deliveries=deliveries)
 
 
-async def test_deliveries_that_nobody_takes_any_more_stay_with_the_broker(session: BrokerSession) -> None:
+async def test_deliveries_stay_unacked_if_the_receiver_is_closed(session: BrokerSession) -> None:
     received = await consume(session)
     received.close()
     await send(session, message())
@@ -201,15 +206,15 @@ async def test_counts_and_deletions(session: BrokerSession) -> None:
     assert await session.message_count(INBOX.name) is None
 
 
-async def test_an_unbound_key_reaches_the_queue_no_more(session: BrokerSession) -> None:
+async def test_unbound_key_is_unroutable(session: BrokerSession) -> None:
     gone = Binding(INBOX.name, MSG, GID)
     await session.unbind([gone, gone, Binding("unknown", MSG, GID)])
     sent = message()
     assert (await send(session, sent))[sent.id].verdict == "unroutable"
 
 
-async def test_what_was_rejected_is_at_the_dead_letters_before_its_queue_is_deleted(session: BrokerSession) -> None:
-    """The broker counts what is in hand for nothing: deleting the queue would drop it."""
+async def test_rejected_messages_are_dead_lettered_before_their_queue_is_deleted(session: BrokerSession) -> None:
+    """The broker would drop these deliveries if the delete overtook their rejects."""
     received = await consume(session)
     await send(session, *[message(b"%d" % number) for number in range(20)])
     got = [await take(received) for _ in range(20)]
@@ -223,7 +228,7 @@ async def test_what_was_rejected_is_at_the_dead_letters_before_its_queue_is_dele
     await wait_for_count(session, "fleet.dlq", 20)
 
 
-async def test_a_queue_with_messages_in_it_is_not_deleted_after_it_was_consumed(session: BrokerSession) -> None:
+async def test_queue_with_requeued_messages_is_not_deleted(session: BrokerSession) -> None:
     received = await consume(session)
     await send(session, message())
     got = await take(received)

@@ -1,4 +1,4 @@
-"""A gateway with a login of its own: what the fleet shares is found, not made; what is its own, it makes."""
+"""A gateway with a restricted broker user declares its own queues and only checks the shared resources."""
 
 from __future__ import annotations
 
@@ -23,14 +23,14 @@ from tests.integration.broker.amqp.inbox import INBOX, INBOX_BINDINGS, message, 
 
 @pytest.fixture
 def restricted(broker: BrokerNode, vhost: str) -> BrokerSettings:
-    """The settings of host `here`, whose login may configure its own queues alone."""
+    """Settings for host `here`, whose user may configure only its own queues."""
     name = f"here-{vhost}"
-    may = permissions_of("here")
-    broker.add_user(name, "secret", vhost, may.configure, may.write, may.read)
+    permissions = permissions_of("here")
+    broker.add_user(name, "secret", vhost, permissions.configure, permissions.write, permissions.read)
     return BrokerSettings(uris=(broker.uri(name, vhost, password="secret"),))
 
 
-async def test_a_restricted_login_boots_where_an_administrator_was_before(
+async def test_restricted_user_can_start_once_the_shared_resources_exist(
     session: BrokerSession, restricted: BrokerSettings
 ) -> None:
     queues, bindings = shared_queues()
@@ -42,9 +42,9 @@ async def test_a_restricted_login_boots_where_an_administrator_was_before(
         assert (await send(own, sent))[sent.id].verdict is Verdict.CONFIRMED
 
 
-async def test_what_the_fleet_shares_and_nobody_made_is_named(border: None, restricted: BrokerSettings) -> None:
+async def test_error_names_the_missing_shared_resource(adapter: None, restricted: BrokerSettings) -> None:
     async with open_session(restricted, 1) as own:
-        with pytest.raises(SessionLost, match=r"exchange fleet\.msg is missing") as lost:
+        with pytest.raises(SessionLost, match=r"exchange fleet\.msg.*ACCESS_REFUSED") as lost:
             await own.declare(EXCHANGES, (), ())
         assert lost.value.hint
 
@@ -53,6 +53,7 @@ async def test_the_inbox_of_another_host_is_refused(session: BrokerSession, rest
     theirs, _ = inbox_queue(HostId("there"), InboxQueue(Gid("theirs")))
     await session.declare((), (theirs,), ())
     async with open_session(restricted, 1) as own:
-        with pytest.raises(ConsumerLocked, match="ACCESS_REFUSED"):
+        with pytest.raises(ConsumerLocked, match="ACCESS_REFUSED") as locked:
             await own.declare((), (theirs,), ())
+        assert (locked.value.queue, locked.value.in_use) == (theirs.name, False)
         assert await own.message_count(INBOX.name) == 0

@@ -1,4 +1,4 @@
-"""The reader of header tables takes what is ours and never raises, whatever the bytes."""
+"""The header table parser extracts fleettrio's headers and never raises on a publisher's data."""
 
 from __future__ import annotations
 
@@ -30,21 +30,21 @@ def content_header(flags_and_values: bytes, size: int = 3) -> bytes:
 @example(b"\xff\xff\xff\xff")
 @example(table(b"\xff"))
 @example(table(field("fleet", b"", b"Q")))
-def test_no_bytes_make_it_raise(data: bytes) -> None:
+def test_arbitrary_input_never_raises(data: bytes) -> None:
     assert isinstance(read_header_table(data), RawHeaders)
     read_content_header(content_header(data))
 
 
 @given(st.integers(0, len(ENVELOPE) - 1))
-def test_every_cut_is_a_problem(end: int) -> None:
+def test_truncated_table_is_reported(end: int) -> None:
     assert read_header_table(ENVELOPE[:end]).problem
 
 
-def test_the_empty_table_is_no_problem() -> None:
+def test_empty_table_is_valid() -> None:
     assert read_header_table(table()) == RawHeaders()
 
 
-def test_everything_of_ours_is_taken_and_the_rest_skipped() -> None:
+def test_known_headers_are_extracted_and_others_skipped() -> None:
     sizes = {"V": 0, "tbB": 1, "su": 2, "Iif": 4, "D": 5, "lLdT": 8}
     others = [field(f"x-{kind}", b"\xff" * size, kind.encode()) for kinds, size in sizes.items() for kind in kinds]
     deaths = nested_arrays(3)
@@ -56,22 +56,23 @@ def test_everything_of_ours_is_taken_and_the_rest_skipped() -> None:
 
 
 @pytest.mark.parametrize("name", ["fleet", "sig", "proof"])
-def test_of_two_the_first_counts_and_it_is_a_problem(name: str) -> None:
+def test_repeated_header_keeps_the_first_value_and_is_reported(name: str) -> None:
     got = read_header_table(table(field(name, b"first"), field(name, b"second")))
-    assert (getattr(got, name), got.problem) == (b"first", f"header {name} is there twice")
+    assert getattr(got, name) == b"first"
+    assert name in got.problem
 
 
-def test_bytes_behind_the_table_are_a_problem() -> None:
+def test_trailing_bytes_are_reported() -> None:
     assert read_header_table(ENVELOPE + b"x").problem
 
 
-def test_what_was_read_before_a_problem_is_kept() -> None:
+def test_headers_before_a_parse_error_are_kept() -> None:
     got = read_header_table(table(field("fleet", b"header"), field("x", b"", b"Q")))
     assert got.fleet == b"header"
-    assert "unknown field type" in got.problem
+    assert hex(ord("Q")) in got.problem
 
 
-def test_properties_of_every_kind_are_passed_over() -> None:
+def test_unused_properties_are_skipped() -> None:
     got = read_content_header(
         content_header(
             properties(ENVELOPE, content_type="a/b", expiration="1", message_id="m", timestamp=2**64 - 1), size=2**40
@@ -80,23 +81,23 @@ def test_properties_of_every_kind_are_passed_over() -> None:
     assert (got.body_size, got.message_id, got.headers) == (2**40, "m", read_header_table(ENVELOPE))
 
 
-def test_further_flag_words_are_passed_over() -> None:
+def test_continuation_flag_words_are_skipped() -> None:
     flags = struct.pack(">HHH", 0x2001, 0x0001, 0x0000)
     assert read_content_header(content_header(flags + ENVELOPE)).headers == read_header_table(ENVELOPE)
 
 
-def test_a_cut_behind_the_table_keeps_it_and_is_a_problem() -> None:
+def test_truncated_property_after_the_table_is_reported_and_keeps_the_table() -> None:
     got = read_content_header(content_header(struct.pack(">H", 0x2080) + ENVELOPE + b"\xffabc"))
     assert (got.headers.fleet, got.message_id) == (b"header", "")
-    assert got.headers.problem.startswith("message properties")
+    assert "255 bytes" in got.headers.problem
 
 
-def test_a_content_header_without_its_size_is_the_brokers_fault() -> None:
-    with pytest.raises(ValueError, match="does not speak AMQP"):
+def test_content_header_without_a_body_size_raises() -> None:
+    with pytest.raises(ValueError, match="11 bytes"):
         read_content_header(b"\0" * 11)
 
 
-def test_the_table_for_publishing_holds_what_the_reader_takes() -> None:
+def test_published_table_round_trips_through_the_parser() -> None:
     made = table_for(b"header", b"sig", b"proof", hop=b"hop", hints={"fleet-id": "dev", "kind": "SEND"})
     assert made == {
         "fleet": b"header", "sig": b"sig", "proof": b"proof", "hop": b"hop", "fleet-id": "dev", "kind": "SEND",
@@ -113,5 +114,5 @@ def test_empty_proof_and_hop_are_left_out() -> None:
 def test_a_table_over_the_cap_is_refused() -> None:
     room = MAX_TABLE - table_size(table_for(b"", b""))
     table_for(b"x" * room, b"")
-    with pytest.raises(MalformedEnvelope, match=f"the limit is {MAX_TABLE}"):
+    with pytest.raises(MalformedEnvelope, match=f"{MAX_TABLE + 1} .* {MAX_TABLE}"):
         table_for(b"x" * (room + 1), b"")

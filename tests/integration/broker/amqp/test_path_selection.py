@@ -1,4 +1,4 @@
-"""Which lane a session has: the fast one with exactly the libraries that it was made for, else the stock one."""
+"""A session uses the fast path only with the exact library versions that it was tested against."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ from tests.integration.broker.amqp.inbox import INBOX, INBOX_BINDINGS, consume, 
 
 
 @pytest.fixture
-def altered(monkeypatch: pytest.MonkeyPatch) -> Any:
-    """Let a package say that it has another version."""
+def fake_version(monkeypatch: pytest.MonkeyPatch) -> Any:
+    """Return a function that overrides the reported version of a package."""
     real = importlib.metadata.version
 
     def alter(package: str, version: str) -> None:
@@ -38,21 +38,22 @@ def connection(frame_max: object = 131_072) -> Connection:
     return cast(Connection, SimpleNamespace(connection_tune=SimpleNamespace(frame_max=frame_max)))
 
 
-def test_the_fast_lane_is_made_for_the_versions_of_the_lock_file() -> None:
+def test_fast_path_versions_match_the_lock_file() -> None:
     locked = dict(re.findall(r"^([a-z0-9-]+)==(\S+) \\$", (ROOT / "requirements.lock").read_text(), re.MULTILINE))
     assert {package: locked[package] for package, _ in library_compat.FAST} == dict(library_compat.FAST)
 
 
 @pytest.mark.parametrize("package", ["aiormq", "pamqp"])
-async def test_another_version_has_the_stock_lane_and_works(
-    altered: Any, broker: BrokerNode, vhost: str, package: str
+async def test_other_minor_version_falls_back_to_the_standard_path(
+    fake_version: Any, broker: BrokerNode, vhost: str, package: str
 ) -> None:
     version = {"aiormq": "7.99.0", "pamqp": "4.99"}[package]
-    altered(package, version)
+    fake_version(package, version)
     async with open_adapter(), open_session(BrokerSettings(uris=(broker.uri(vhost=vhost),)), 1) as session:
-        lane, why = session.lane
-        assert lane == "stock"
-        assert why.startswith(f"{package} {version} is installed, the fast lane knows ")
+        path, reason = session.lane
+        assert path == "stock"
+        assert f"{package} {version}" in reason
+        assert dict(library_compat.FAST)[package] in reason
         queues, bindings = shared_queues()
         await session.declare(EXCHANGES, (*queues, INBOX), (*bindings, *INBOX_BINDINGS))
         sent = message()
@@ -60,24 +61,24 @@ async def test_another_version_has_the_stock_lane_and_works(
         session.ack((await take(await consume(session))).tag)
 
 
-async def test_another_major_version_has_no_border_at_all(altered: Any) -> None:
-    altered("aiormq", "8.0.0")
-    with pytest.raises(ConfigError, match=r"aiormq 8\.0\.0 is installed"):
+async def test_other_major_version_is_a_config_error(fake_version: Any) -> None:
+    fake_version("aiormq", "8.0.0")
+    with pytest.raises(ConfigError, match=r"aiormq 8\.0\.0"):
         async with open_adapter():
             await trio.lowlevel.checkpoint()
 
 
-def test_another_form_of_heartbeat_has_the_stock_lane(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unexpected_heartbeat_encoding_disables_the_fast_path(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("pamqp.heartbeat.Heartbeat.marshal", lambda _: b"beat")
     assert why_stock()
 
 
 @pytest.mark.parametrize("frame_max", [None, "131072", 8, -1])
-def test_a_connection_that_is_not_as_expected_has_the_stock_lane(frame_max: object) -> None:
+def test_invalid_frame_max_disables_the_fast_path(frame_max: object) -> None:
     assert doubt_of(connection(frame_max), writes_whole_frames=True)
 
 
-def test_a_library_that_does_not_write_whole_frames_has_the_stock_lane() -> None:
+def test_partial_frame_writes_disable_the_fast_path() -> None:
     assert doubt_of(connection(), writes_whole_frames=False)
     assert doubt_of(connection(), writes_whole_frames=True) == ""
     assert doubt_of(connection(0), writes_whole_frames=True) == ""

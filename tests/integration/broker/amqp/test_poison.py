@@ -1,4 +1,4 @@
-"""A message that no library can decode costs itself and nothing else: the good one behind it comes at once."""
+"""A message that pamqp cannot decode neither closes the connection nor delays the next message."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ HARMLESS = {
     "a text that is not UTF-8": properties(table(field("text", b"\0\0\0\2\xff\xfe", b"S"), *ENVELOPE)),
     "a decimal of 255 digits": properties(table(field("d", b"\xff\xff\xff\xff\xff", b"D"), *ENVELOPE)),
 }
-SPOILT = {
+AMBIGUOUS = {
     "fleet twice": properties(table(*ENVELOPE, field("fleet", b"another"))),
     "sig twice": properties(table(*ENVELOPE, field("sig", b"another"))),
     "fleet as a number": properties(table(field("fleet", b"\0\0\0\1", b"I"), field("sig", b"signature"))),
@@ -31,14 +31,12 @@ SPOILT = {
 
 @pytest.fixture
 def raw(broker: BrokerNode, vhost: str, session: BrokerSession) -> RawClient:
-    """Connected once the session has declared what the tests publish to."""
+    """A raw AMQP client, connected after the session has declared the topology."""
     return RawClient(broker.port, vhost)
 
 
 @pytest.mark.parametrize("poison", HARMLESS.values(), ids=HARMLESS)
-async def test_what_pamqp_cannot_decode_is_skipped_by_length(
-    session: BrokerSession, raw: RawClient, poison: bytes
-) -> None:
+async def test_undecodable_values_are_skipped(session: BrokerSession, raw: RawClient, poison: bytes) -> None:
     received = await consume(session)
     with raw:
         assert raw.publish(MSG, GID, poison, b"poison") == "ack"
@@ -50,8 +48,8 @@ async def test_what_pamqp_cannot_decode_is_skipped_by_length(
     assert (good.body, good.tag.channel) == (b"good", got.tag.channel)
 
 
-@pytest.mark.parametrize("poison", SPOILT.values(), ids=SPOILT)
-async def test_what_cannot_be_read_one_way_only_arrives_with_its_problem(
+@pytest.mark.parametrize("poison", AMBIGUOUS.values(), ids=AMBIGUOUS)
+async def test_ambiguous_headers_are_delivered_with_a_problem(
     session: BrokerSession, raw: RawClient, poison: bytes
 ) -> None:
     received = await consume(session)
@@ -73,7 +71,7 @@ async def test_properties_without_any_table_arrive_as_no_headers(session: Broker
     assert (got.headers.fleet, got.headers.problem) == (None, "")
 
 
-async def test_a_visible_cc_is_seen(session: BrokerSession, raw: RawClient) -> None:
+async def test_cc_header_is_detected(session: BrokerSession, raw: RawClient) -> None:
     received = await consume(session)
     with raw:
         copy_to = field("CC", b"\0\0\0\6S\0\0\0\1x", b"A")
@@ -81,7 +79,7 @@ async def test_a_visible_cc_is_seen(session: BrokerSession, raw: RawClient) -> N
     assert (await take(received)).headers.has_cc
 
 
-async def test_a_routing_key_that_is_not_utf8_belongs_to_nobody(session: BrokerSession, raw: RawClient) -> None:
+async def test_invalid_utf8_in_a_routing_key_is_escaped(session: BrokerSession, raw: RawClient) -> None:
     queue, bindings = roster_queue(HostId("here"), "nonce")
     await session.declare((), (queue,), bindings)
     received = await consume(session, queue.name)

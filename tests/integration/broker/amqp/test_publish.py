@@ -1,4 +1,4 @@
-"""Every publish has exactly one verdict, and it is the broker's."""
+"""Every publish gets exactly one result, which matches the broker's response."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from fleettrio.wire.headers import MAX_TABLE
 from tests.integration.broker.amqp.inbox import GID, INBOX, LIMIT_S, consume, message, send, take, verdict, verdicts
 
 
-async def test_a_message_to_a_bound_key_is_confirmed_and_arrives_as_it_was_sent(session: BrokerSession) -> None:
+async def test_routable_message_is_confirmed_and_arrives_unchanged(session: BrokerSession) -> None:
     received = await consume(session)
     headers: dict[str, bytes | str] = {
         "fleet": bytes(range(256)), "sig": b"s" * 64, "proof": b"\0\1", "fleet-id": "dev", "kind": "SEND",
@@ -36,24 +36,24 @@ async def test_a_body_larger_than_a_frame_arrives_whole(session: BrokerSession) 
     assert (await take(received)).body == body
 
 
-async def test_a_message_nobody_is_bound_to_is_unroutable_once_and_only_once(session: BrokerSession) -> None:
+async def test_unroutable_message_is_reported_exactly_once(session: BrokerSession) -> None:
     lost, arrived = message(to="nobody"), message()
-    verdicts = await send(session, lost, arrived)
-    assert verdicts[lost.id].verdict is Verdict.UNROUTABLE
-    assert verdicts[arrived.id].verdict is Verdict.CONFIRMED
+    results = await send(session, lost, arrived)
+    assert results[lost.id].verdict is Verdict.UNROUTABLE
+    assert results[arrived.id].verdict is Verdict.CONFIRMED
     with pytest.raises(trio.WouldBlock):
         session.verdicts.receive_nowait()
 
 
-async def test_returns_and_confirms_in_one_burst_keep_to_their_messages(session: BrokerSession) -> None:
+async def test_returns_and_confirms_in_a_burst_match_their_messages(session: BrokerSession) -> None:
     burst = [message(to=GID if number % 3 else "nobody") for number in range(200)]
-    verdicts = await send(session, *burst)
+    results = await send(session, *burst)
     for sent in burst:
         expected = Verdict.CONFIRMED if sent.routing_key == GID else Verdict.UNROUTABLE
-        assert verdicts[sent.id].verdict is expected
+        assert results[sent.id].verdict is expected
 
 
-async def test_without_mandatory_an_unroutable_message_counts_as_taken(session: BrokerSession) -> None:
+async def test_unroutable_message_is_confirmed_without_mandatory(session: BrokerSession) -> None:
     sent = message(to="nobody", mandatory=False)
     assert (await send(session, sent))[sent.id].verdict is Verdict.CONFIRMED
 
@@ -67,22 +67,22 @@ async def test_a_full_queue_nacks(session: BrokerSession) -> None:
     assert await session.message_count("small") == 1
 
 
-async def test_messages_arrive_in_the_order_they_were_handed_over(session: BrokerSession) -> None:
+async def test_messages_arrive_in_publish_order(session: BrokerSession) -> None:
     received = await consume(session)
     session.publish([message(b"%d" % number) for number in range(20)])
     session.publish([message(b"%d" % number) for number in range(20, 40)])
     assert [int((await take(received)).body) for _ in range(40)] == list(range(40))
 
 
-async def test_a_header_table_over_the_cap_is_refused_here_and_the_connection_lives(session: BrokerSession) -> None:
+async def test_oversized_header_table_is_nacked_locally_and_the_connection_survives(session: BrokerSession) -> None:
     large, good = message(headers={"fleet": b"x" * MAX_TABLE, "sig": b""}), message()
-    verdicts = await send(session, large, good)
-    assert verdicts[large.id].verdict is Verdict.NACKED
-    assert verdicts[large.id].detail.startswith("not sent")
-    assert verdicts[good.id].verdict is Verdict.CONFIRMED
+    results = await send(session, large, good)
+    assert results[large.id].verdict is Verdict.NACKED
+    assert str(MAX_TABLE) in results[large.id].detail
+    assert results[good.id].verdict is Verdict.CONFIRMED
 
 
-async def test_a_key_too_long_for_amqp_is_refused_here(session: BrokerSession) -> None:
+async def test_oversized_routing_key_is_nacked_locally(session: BrokerSession) -> None:
     sent = message(to="é" * 128)
     assert (await send(session, sent))[sent.id].verdict is Verdict.NACKED
 
@@ -94,26 +94,24 @@ async def test_a_missing_exchange_ends_the_session_and_leaves_the_outcome_unknow
         await session.run_until_lost()
 
 
-async def test_what_the_session_leaves_open_has_its_verdict_all_the_same(
-    border: None, settings: BrokerSettings
-) -> None:
+async def test_publishes_pending_at_close_still_get_a_result(adapter: None, settings: BrokerSettings) -> None:
     sent = [message(exchange="amq.topic", mandatory=False) for _ in range(50)]
     async with open_session(settings, 1) as session:
         session.publish(sent)
     late = message()
     session.publish([late])
-    given = await verdicts(session, 51)
-    assert given.keys() == {each.id for each in (*sent, late)}
-    assert given[late.id].verdict is Verdict.UNKNOWN
+    results = await verdicts(session, 51)
+    assert results.keys() == {each.id for each in (*sent, late)}
+    assert results[late.id].verdict is Verdict.UNKNOWN
     with pytest.raises(trio.WouldBlock):
         session.verdicts.receive_nowait()
 
 
-async def test_one_publish_id_cannot_be_open_twice(session: BrokerSession) -> None:
+async def test_duplicate_publish_id_is_refused(session: BrokerSession) -> None:
     sent = message()
-    with pytest.raises(ProtocolMisuse, match="open already"):
+    with pytest.raises(ProtocolMisuse, match=str(sent.id)):
         session.publish([sent, sent])
     session.publish([sent])
-    with pytest.raises(ProtocolMisuse, match="open already"):
+    with pytest.raises(ProtocolMisuse, match=str(sent.id)):
         session.publish([message(), sent])
     assert (await verdict(session)).id == sent.id
