@@ -1,4 +1,4 @@
-"""`[broker]` and `[coordinator]`: how a broker is reached, and what may be wrong with what was written."""
+"""The `[broker]` and `[coordinator]` sections and their validation."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ __all__ = ("BrokerSection", "BrokerSettings", "CoordinatorSection", "broker_prob
 
 
 class BrokerSettings(msgspec.Struct, frozen=True, kw_only=True):
-    """How to reach the broker. URIs never appear in a log; `user` and `password_file` are read at each connect."""
+    """Connection settings for one broker. URIs are never logged; the credentials are read on every connect."""
 
     uris: tuple[str, ...]
     user: str = ""
@@ -24,26 +24,32 @@ class BrokerSettings(msgspec.Struct, frozen=True, kw_only=True):
     call_limit_s: float = 4.0
     connect_limit_s: float = 4.0
     fast_lane: bool = True
-    """False: the stock lane, whatever is installed."""
+    """If false, always use the standard path through the AMQP library."""
 
 
 class BrokerSection(msgspec.Struct, frozen=True):
-    """`[broker]`. Without this section (or with no `uris`) the daemon is standalone and opens no TCP socket."""
+    """`[broker]`: the fleet's RabbitMQ broker. Without it, the daemon runs standalone and opens no TCP socket."""
 
     uris: tuple[str, ...] = ()
-    """Tried in turn, from the last good one: `amqps://host:5671/vhost`."""
+    """Broker URIs such as `amqps://host:5671/vhost`. They are tried in turn, starting with the last that worked."""
     user: str = ""
+    """The user name for the broker login. Required with `password_file`."""
     password_file: str = ""
-    """Read at each connect, so that a login can change without a restart. Mode 0600."""
+    """The path of a file with mode 0600 that holds the password, relative to the configuration folder. It is read on
+    every connect, so the password can change without a restart."""
     ca_file: str = ""
+    """The path of the CA certificates (PEM) that verify the broker, relative to the configuration folder. If empty, the
+    system's certificates are used."""
     allow_plaintext: bool = False
-    """Allow `amqp://` to another machine: everybody on the way reads along."""
+    """Allow unencrypted `amqp://` connections to other machines. Anyone on the network path can read the traffic."""
     heartbeat_s: Annotated[int, msgspec.Meta(ge=2, le=60)] = 10
+    """The AMQP heartbeat interval, in seconds."""
     fast_lane: bool = True
-    """False: publish and take by the AMQP library alone, as with versions of it that the fast lane does not know."""
+    """Use fleettrio's fast path for publishing and consuming. If false, or if the fast path does not support the
+    installed version of the AMQP library, all traffic goes through that library."""
 
     def settings(self) -> BrokerSettings | None:
-        """How to reach that broker; None when there is none."""
+        """Return the connection settings, or None if no broker is configured."""
 
         if not self.uris:
             return None
@@ -59,12 +65,12 @@ class BrokerSection(msgspec.Struct, frozen=True):
 
 
 class CoordinatorSection(BrokerSection, frozen=True):
-    """`[coordinator]`: a vhost that leads of different fleets share, with a login of its own."""
+    """`[coordinator]`: a virtual host that the leads of several fleets share. It has its own login."""
 
     coord_id: str = ""
-    """By which name other leads address the lead here; the coordinator's fleet file pairs it with this host."""
+    """The name by which other leads address this host's lead. The coordinator's fleet file binds it to this host."""
     lead: str = "lead"
-    """The name of the agent here that is the lead."""
+    """The name of the local agent that acts as the lead."""
 
 
 def coordinator_problems(coordinator: CoordinatorSection, *, given: bool) -> list[str]:
@@ -72,20 +78,20 @@ def coordinator_problems(coordinator: CoordinatorSection, *, given: bool) -> lis
         return []
     problems = broker_problems(coordinator, "coordinator", given=True)
     if not is_name(coordinator.coord_id):
-        said = f"{coordinator.coord_id!r} is not a coordId" if coordinator.coord_id else "missing"
-        problems.append(f"coordinator.coord_id: {said} ({NAME_RULE})")
+        problem = f"{coordinator.coord_id!r} is not a valid coordId" if coordinator.coord_id else "missing"
+        problems.append(f"coordinator.coord_id: {problem} ({NAME_RULE})")
     if not is_name(coordinator.lead) and coordinator.lead != "human":
-        problems.append(f"coordinator.lead: {coordinator.lead!r} names no agent")
+        problems.append(f"coordinator.lead: {coordinator.lead!r} is not a valid agent name")
     return problems
 
 
 def broker_problems(broker: BrokerSection, section: str, *, given: bool) -> list[str]:
-    """What is wrong with this section. A URI is named by its place in the list, never shown: it may hold a password."""
+    """Return the section's validation errors. URIs may contain a password, so errors refer to them by index."""
     problems = []
     if given and not broker.uris:
-        problems.append(f"{section}.uris: give at least one, or take the [{section}] section out")
-    for place, uri in enumerate(broker.uris):
-        key = f"{section}.uris[{place}]"
+        problems.append(f"{section}.uris: list at least one URI, or remove the [{section}] section")
+    for index, uri in enumerate(broker.uris):
+        key = f"{section}.uris[{index}]"
         try:
             parts = urlsplit(uri)
             host, _ = parts.hostname, parts.port
@@ -95,7 +101,7 @@ def broker_problems(broker: BrokerSection, section: str, *, given: bool) -> list
         if parts.scheme not in ("amqp", "amqps"):
             problems.append(f"{key}: must begin with amqps:// (or amqp://)")
         elif not host:
-            problems.append(f"{key}: names no host, as in amqps://broker.example:5671/fleet")
+            problems.append(f"{key}: has no host name (example: amqps://broker.example:5671/fleet)")
     if broker.password_file and not broker.user:
-        problems.append(f"{section}.user: missing, though there is a {section}.password_file")
+        problems.append(f"{section}.user: is required when {section}.password_file is set")
     return problems

@@ -1,6 +1,6 @@
-"""Settings from the environment: `FLEETTRIO_<SECTION>_<KEY>` stands for a key of a section of `fleettrio.toml`.
+"""Environment overrides: `FLEETTRIO_<SECTION>_<KEY>` overrides that key of `fleettrio.toml`.
 
-A variable that looks like one of ours and is none is a problem, with the setting that was probably meant.
+A variable that resembles an override but matches no key is reported as an error, with the closest match.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ Sections: TypeAlias = Mapping[str, type[msgspec.Struct]]
 
 
 def override_keys(sections: Sections) -> dict[str, tuple[str, str]]:
-    """Every override: `FLEETTRIO_<SECTION>_<KEY>` to its section and key."""
+    """Map the name of each override variable to its section and key."""
     return {
         f"FLEETTRIO_{section}_{field.name}".upper(): (section, field.name)
         for section, kind in sections.items()
@@ -30,7 +30,7 @@ def override_keys(sections: Sections) -> dict[str, tuple[str, str]]:
 def apply_overrides(
     tables: dict[str, dict[str, Any]], env: Mapping[str, str], sections: Sections, problems: list[str]
 ) -> None:
-    """Put what `env` says over what the file says, in `tables`; each variable that cannot be used is a problem."""
+    """Apply the overrides in `env` to `tables`, and append an error to `problems` for each invalid one."""
     keys = override_keys(sections)
     prefixes = tuple(f"FLEETTRIO_{section}_".upper() for section in sections)
     for variable in sorted(env):
@@ -49,17 +49,17 @@ def apply_overrides(
 
 
 def _misspelt(variable: str, keys: Mapping[str, object]) -> str:
-    """The setting that a variable with an unknown section was meant to be; empty when it is none of ours."""
+    """Return the override that `variable` is probably a misspelling of, or an empty string."""
     prefix, _, word = variable.partition("_")
     if prefix != "FLEETTRIO":
         return ""
-    # Without the prefix, which would make all of them alike.
+    # Compare without the common prefix, which would make all names look similar.
     near = difflib.get_close_matches(word, [key.partition("_")[2] for key in keys], n=1, cutoff=0.8)
     return f"FLEETTRIO_{near[0]}" if near else ""
 
 
 def _from_text(default: object, text: str) -> Any:
-    """A TOML value of the same type as `default`; lists are separated by commas."""
+    """Parse `text` as a value of the same type as `default`. Lists are comma-separated."""
     for kind, read in _READERS:
         if isinstance(default, kind):
             return read(text)
@@ -92,7 +92,7 @@ def _read_list(text: str) -> list[str]:
 
 
 _READERS: tuple[tuple[type, Callable[[str], Any]], ...] = (
-    (bool, _read_bool),  # before int, which a bool is too
+    (bool, _read_bool),  # must precede int, of which bool is a subclass
     (int, _read_int),
     (float, _read_float),
     (tuple, _read_list),

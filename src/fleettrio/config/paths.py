@@ -1,4 +1,4 @@
-"""Where the files of one home are: below `FLEETTRIO_HOME`, else in the platform's usual folders."""
+"""Locations of the daemon's files: under `FLEETTRIO_HOME` if it is set, otherwise in the platform's usual folders."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from fleettrio.errors import ConfigError
 __all__ = ("SOCKET_PATH_LIMIT", "Paths", "make_run_dir", "resolve_paths")
 
 SOCKET_PATH_LIMIT = 100
-"""Bytes. macOS takes 104 with the closing zero, Linux 108."""
+"""In bytes. macOS allows 104 including the terminating NUL, and Linux 108."""
 
 
 class Paths(msgspec.Struct, frozen=True):
-    """Every file of one home. A home is one daemon's: its configuration, its state and its socket."""
+    """The paths of one home: the configuration, state and socket of a single daemon."""
 
     config_dir: Path
     state_dir: Path
@@ -32,7 +32,7 @@ class Paths(msgspec.Struct, frozen=True):
 
     @property
     def harness_dir(self) -> Path:
-        """Where a person keeps harness files; one there goes before a shipped one of its name."""
+        """The folder of the user's harness definitions, which override built-in ones of the same name."""
         return self.config_dir / "harness"
 
     @property
@@ -65,7 +65,7 @@ class Paths(msgspec.Struct, frozen=True):
 
     @property
     def token_file(self) -> Path:
-        """The operator's token: whoever can read it speaks as this host's person."""
+        """The operator token. Anyone who can read it can act as this host's operator."""
         return self.keys_dir / "operator.token"
 
     @property
@@ -78,7 +78,7 @@ class Paths(msgspec.Struct, frozen=True):
 
     @property
     def of_coordinator(self) -> Paths:
-        """The same home, with the fleet file and the pinned owner of the coordinator."""
+        """These paths, but with the coordinator's fleet file and owner pin in place of the fleet's."""
         return _CoordinatorPaths(self.config_dir, self.state_dir, self.run_dir)
 
 
@@ -93,19 +93,19 @@ class _CoordinatorPaths(Paths, frozen=True):
 
 
 def resolve_paths(env: Mapping[str, str]) -> Paths:
-    """Where this home's files are: below `FLEETTRIO_HOME`, else in the platform's usual folders.
+    """Return the paths under `FLEETTRIO_HOME`, or the platform's defaults if it is unset.
 
-    The socket is never in the platform's runtime folder: that is there in one session of a user and missing in another
-    (cron, ssh, a container), and both have to find the same daemon.
-    Raises `ConfigError` for a relative `FLEETTRIO_HOME`, and when the socket's path is longer than an operating system
-    takes.
+    The socket is never in the platform's runtime folder. That folder is missing in some of a user's sessions (cron,
+    ssh, containers), and all sessions must find the same daemon.
+
+    Raise `ConfigError` if `FLEETTRIO_HOME` is relative or the socket path is too long.
     """
     home = env.get("FLEETTRIO_HOME", "")
     if home:
         root = Path(home).expanduser()
         if not root.is_absolute():
             raise ConfigError(
-                [f"FLEETTRIO_HOME: {home!r} is a relative path, so it would be another home in each folder"],
+                [f"FLEETTRIO_HOME: {home!r} is a relative path; it must be absolute"],
                 hint=f"export FLEETTRIO_HOME={shlex.quote(str(Path.cwd() / root))}",
             )
         paths = Paths(config_dir=root, state_dir=root / "state", run_dir=root / "run")
@@ -116,14 +116,14 @@ def resolve_paths(env: Mapping[str, str]) -> Paths:
     length = len(os.fsencode(paths.socket))
     if length > SOCKET_PATH_LIMIT:
         raise ConfigError(
-            [f"the path of the local socket is {length} bytes long, at most {SOCKET_PATH_LIMIT} work: {paths.socket}"],
+            [f"the socket path is {length} bytes long, but the limit is {SOCKET_PATH_LIMIT}: {paths.socket}"],
             hint="set FLEETTRIO_HOME to a folder with a shorter path",
         )
     return paths
 
 
 def make_run_dir(paths: Paths) -> None:
-    """Make the socket's folder (0700) when it is missing. Raises `ConfigError` when what is there is not ours alone."""
+    """Create the socket's folder (0700). Raise `ConfigError` if that fails, or it is a symlink or another user's."""
     folder = paths.run_dir
     problem = ""
     try:
@@ -131,11 +131,11 @@ def make_run_dir(paths: Paths) -> None:
         folder.mkdir(mode=0o700, exist_ok=True)
         found = folder.lstat()
     except OSError as error:
-        problem = f"the folder of the local socket, {folder}, cannot be made: {error.strerror}"
+        problem = f"cannot create the socket folder {folder}: {error.strerror}"
     else:
         if stat.S_ISLNK(found.st_mode):
-            problem = f"the folder of the local socket, {folder}, is a symlink"
+            problem = f"the socket folder {folder} is a symlink"
         elif found.st_uid != os.geteuid():
-            problem = f"the folder of the local socket, {folder}, belongs to another user"
+            problem = f"the socket folder {folder} belongs to another user"
     if problem:
         raise ConfigError([problem], hint="move it away, or set FLEETTRIO_HOME to a folder of your own")

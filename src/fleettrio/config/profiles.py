@@ -1,6 +1,6 @@
-"""`[[profile]]`: what may be started on this host, and how. A requester names a profile, never a command.
+"""Spawn profiles, which define the agents that may be started on this host.
 
-A profile whose values are all good is kept as it is; every fault is told with its key, `profile.<name>.<key>`.
+A spawn request names a profile, never a command. Validation errors are reported as `profile.<name>.<key>`.
 """
 
 from __future__ import annotations
@@ -18,48 +18,54 @@ from fleettrio.wire.gids import is_name
 __all__ = ("PROFILES", "Profile", "read_profiles")
 
 PROFILES = "profile"
-"""Name of the list of tables in `fleettrio.toml`."""
-_SCREEN_GATES = ("quiet", "pattern", "port")
+"""The name of the array of tables in `fleettrio.toml`."""
+_LONG_RUNNING_CHECKS = ("quiet", "pattern", "port")
 _VARIABLE = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
-_OURS = "FLEETTRIO_"
+_RESERVED_PREFIX = "FLEETTRIO_"
 _Seconds = Annotated[float, msgspec.Meta(gt=0, le=3600)]
 
 
 class Profile(msgspec.Struct, frozen=True, kw_only=True):
-    """One way to start an agent. Paths are absolute, `~` is the home folder."""
+    """`[[profile]]`: one kind of agent that may be spawned on this host. Paths must be absolute or start with `~`."""
 
     name: str = ""
+    """The name that spawn requests use: up to 32 lower-case letters, digits and hyphens. Required."""
     command: tuple[str, ...] = ()
-    """Program and arguments; no shell is between."""
+    """The program and its arguments, run without a shell. Required."""
     cwd: str = ""
-    """Folder for requests that name none; the first of `roots` when empty."""
+    """The working directory for requests that specify none. Defaults to the first of `roots`."""
     roots: tuple[str, ...] = ()
-    """A requested folder must lie under one of these; `cwd` alone when empty."""
+    """A requested working directory must be under one of these folders. Defaults to `cwd`; set at least one of the
+    two."""
     env: dict[str, str] = {}
+    """Additional environment variables. Their names must not begin with `FLEETTRIO_`."""
     runtime: Literal["tmux", "process", "herdr"] = "tmux"
-    """`tmux`: in a pane. `process`: the command is run for each message, with its text on standard input. `herdr`: in a
-    workspace of the herdr that runs here, which knows the command by its name."""
+    """Where the agent runs. `tmux`: in a tmux pane. `process`: the command runs once per message, with the text on its
+    standard input. `herdr`: in a workspace of the local herdr server, which must know the command by name."""
     sandbox: tuple[str, ...] = ()
-    """Put in front of `command`: `["bwrap", "--ro-bind", …]`."""
+    """A wrapper that is prepended to `command`, such as `["bwrap", "--ro-bind", …]`. Not available with herdr."""
     harness: str = ""
-    """What program this is, for reading its screen; empty for one nobody described."""
+    """The harness definition used to interpret the program's screen. Leave it empty if the program has none."""
     ready: Literal["hook", "quiet", "pattern", "port"] = "hook"
-    """How it shows that it can take a message: its state is seen, its screen rests, a text is on its screen, it listens
-    on a port of this machine."""
+    """How to detect that the agent can accept messages. `hook`: a hook or the transport reports its state. `quiet`: its
+    screen stops changing. `pattern`: its screen matches `pattern`. `port`: it listens on `port`."""
     quiet_s: _Seconds = 2.0
-    """For `quiet`: how long the screen rests, with something on it."""
+    """With `ready = "quiet"`: how long a non-empty screen must stay unchanged, in seconds."""
     pattern: str = ""
-    """For `pattern`: a regular expression over the lines of the screen."""
+    """With `ready = "pattern"`: the regular expression to find in the lines of the screen."""
     port: Annotated[int, msgspec.Meta(ge=0, le=65_535)] = 0
-    """For `port`."""
+    """With `ready = "port"`: the local TCP port to wait for."""
     limit_s: _Seconds = 60.0
-    """Not ready by then: ended."""
+    """The start-up timeout, in seconds. An agent that is not ready by then is stopped."""
     groups: tuple[str, ...] = ()
-    """Groups that every agent of this profile is in."""
+    """The groups that every agent of this profile joins."""
     max: Annotated[int, msgspec.Meta(ge=1, le=1_000)] = 8
-    """How many may be there at once, those that are being started included."""
+    """The maximum number of agents of this profile at one time, including those that are still starting."""
     reply: Literal["auto", "nag", "manual"] = "auto"
+    """What happens when the agent ends a turn without answering its task. `auto`: its final output is sent as the
+    reply. `nag`: it is reminded once. `manual`: the task is only reported as unanswered."""
     role: str = "worker"
+    """The role with which agents of this profile are announced to the fleet."""
 
     @property
     def argv(self) -> tuple[str, ...]:
@@ -67,62 +73,62 @@ class Profile(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def read_profiles(entries: Sequence[Any], own_harnesses: Path, problems: list[str]) -> tuple[Profile, ...]:
-    """The profiles in `entries`, the tables of the file; what is wrong with them goes to `problems`, all of it.
+    """Decode the `[[profile]]` tables in `entries`, and append every validation error to `problems`.
 
-    `own_harnesses` is the folder of the person's own harness files, which need not exist.
+    `own_harnesses` is the folder of the user's harness definitions. It need not exist.
     """
     profiles: list[Profile] = []
-    for place, entry in enumerate(entries):
+    for index, entry in enumerate(entries):
         if not isinstance(entry, dict):
-            problems.append(f"{PROFILES}: must be a list of tables, each begun by [[{PROFILES}]]")
+            problems.append(f"{PROFILES}: must be a list of tables, each starting with [[{PROFILES}]]")
             continue
         name = entry.get("name")
         is_named = isinstance(name, str) and is_name(name)
-        key = f"{PROFILES}.{name}" if is_named else f"{PROFILES}[{place}]"
+        key = f"{PROFILES}.{name}" if is_named else f"{PROFILES}[{index}]"
         if not is_named:
-            problems.append(f"{key}.name: give a name of lower-case letters, digits and hyphens, at most 32")
+            problems.append(f"{key}.name: must be 1 to 32 lower-case letters, digits and hyphens")
         elif any(profile.name == name for profile in profiles):
             problems.append(f"{key}.name: two profiles have this name")
         count = len(problems)
         profile = decode_section(Profile, key, {k: v for k, v in entry.items() if k != "name" or is_named}, problems)
         if len(problems) == count:
-            problems.extend(f"{key}.{problem}" for problem in _faults(profile, own_harnesses))
+            problems.extend(f"{key}.{problem}" for problem in _validate(profile, own_harnesses))
         profiles.append(_expanded(profile))
     return tuple(profiles)
 
 
-def _faults(profile: Profile, own_harnesses: Path) -> list[str]:
-    """What is wrong with values that are each of the right type."""
+def _validate(profile: Profile, own_harnesses: Path) -> list[str]:
+    """Return the validation errors of a profile whose values all have the right type."""
     return [
-        *_command_faults(profile),
-        *_harness_faults(profile, own_harnesses),
-        *_folder_faults(profile),
-        *_ready_faults(profile),
-        *(f"groups: {group!r} is not a name for a group" for group in profile.groups if not is_name(group)),
+        *_command_errors(profile),
+        *_harness_errors(profile, own_harnesses),
+        *_folder_errors(profile),
+        *_ready_errors(profile),
+        *(f"groups: {group!r} is not a valid group name" for group in profile.groups if not is_name(group)),
     ]
 
 
-def _command_faults(profile: Profile) -> list[str]:
-    faults = []
+def _command_errors(profile: Profile) -> list[str]:
+    errors = []
     if profile.runtime == "herdr" and profile.sandbox:
-        faults.append('sandbox: herdr starts agents by their kind and takes no program in front; use runtime = "tmux"')
+        errors.append('sandbox: herdr does not support a wrapper program; use runtime = "tmux"')
     if not profile.command or not profile.command[0]:
-        faults.append('command: missing; give program and arguments as a list, as in ["claude"]')
+        errors.append('command: is required; list the program and its arguments, as in ["claude"]')
     if any("\0" in word for word in profile.argv):
-        faults.append("command: holds a zero byte")
+        errors.append("command: contains a NUL byte")
     for variable, value in profile.env.items():
         if not _VARIABLE.fullmatch(variable) or "\0" in value:
-            faults.append(f"env.{variable}: is not the name of a variable, or holds a zero byte")
-        elif variable.startswith(_OURS):
-            faults.append(f"env.{variable}: variables that begin with {_OURS} are set by fleettrio itself")
-    return faults
+            errors.append(f"env.{variable}: the name is invalid, or the value contains a NUL byte")
+        elif variable.startswith(_RESERVED_PREFIX):
+            errors.append(f"env.{variable}: variables that begin with {_RESERVED_PREFIX} are set by fleettrio itself")
+    return errors
 
 
-def _harness_faults(profile: Profile, own: Path) -> list[str]:
-    """A harness is a file, shipped in the package or the person's own (`transports.harness`)."""
+def _harness_errors(profile: Profile, own: Path) -> list[str]:
+    """Check that the profile names a built-in or user-defined harness (`transports.harness`)."""
     if not profile.harness:
         return []
-    # Imported here: every CLI call reads the configuration, and few have to look at this.
+    # Imported lazily: every CLI call reads the configuration, but few get this far.
     from importlib import resources
 
     folders = [resources.files("fleettrio") / "transports" / "harness", *([own] if own.is_dir() else [])]
@@ -130,46 +136,44 @@ def _harness_faults(profile: Profile, own: Path) -> list[str]:
     known = sorted({name.removesuffix(".toml") for name in files if name.endswith(".toml")})
     if profile.harness in known:
         return []
-    return [f"harness: no harness {profile.harness!r} (there are: {' '.join(known)})"]
+    return [f"harness: unknown harness {profile.harness!r} (available: {' '.join(known)})"]
 
 
-def _folder_faults(profile: Profile) -> list[str]:
+def _folder_errors(profile: Profile) -> list[str]:
     if not profile.roots and not profile.cwd:
         return ["roots: name at least one folder in which this profile may start agents"]
-    faults = []
+    errors = []
     for key, folders in (("roots", profile.roots), ("cwd", (profile.cwd,) if profile.cwd else ())):
-        faults += [
-            f"{key}: {folder!r} is a relative path, so it would be another folder in each place"
+        errors += [
+            f"{key}: {folder!r} is a relative path; it must be absolute"
             for folder in folders
             if not Path(folder).expanduser().is_absolute()
         ]
-    if not faults and profile.cwd and profile.roots and not _is_under_one(profile.cwd, profile.roots):
-        faults.append(f"cwd: {profile.cwd} lies under none of its roots ({' '.join(profile.roots)})")
-    return faults
+    if not errors and profile.cwd and profile.roots and not _is_under_any(profile.cwd, profile.roots):
+        errors.append(f"cwd: {profile.cwd} is outside the profile's roots ({' '.join(profile.roots)})")
+    return errors
 
 
-def _is_under_one(cwd: str, roots: Sequence[str]) -> bool:
+def _is_under_any(cwd: str, roots: Sequence[str]) -> bool:
     return any(Path(cwd).expanduser().is_relative_to(Path(root).expanduser()) for root in roots)
 
 
-def _ready_faults(profile: Profile) -> list[str]:
-    faults = []
-    if profile.runtime == "process" and profile.ready in _SCREEN_GATES:
-        faults.append(
-            f'ready: {profile.ready!r} needs a program that runs on; a process runs once for each message, use "hook"'
-        )
+def _ready_errors(profile: Profile) -> list[str]:
+    errors = []
+    if profile.runtime == "process" and profile.ready in _LONG_RUNNING_CHECKS:
+        errors.append(f'ready: {profile.ready!r} needs a long-running program; use "hook" with runtime = "process"')
     try:
         re.compile(profile.pattern)
     except re.error as error:
-        faults.append(f"pattern: is not a regular expression: {error}")
-    for gate, value in (("pattern", profile.pattern), ("port", profile.port)):
-        if profile.ready == gate and not value:
-            faults.append(f'{gate}: missing, though ready = "{gate}"')
-        if profile.ready != gate and value:
-            faults.append(f'{gate}: has no effect unless ready = "{gate}"')
+        errors.append(f"pattern: is not a regular expression: {error}")
+    for check, value in (("pattern", profile.pattern), ("port", profile.port)):
+        if profile.ready == check and not value:
+            errors.append(f'{check}: is required when ready = "{check}"')
+        if profile.ready != check and value:
+            errors.append(f'{check}: has no effect unless ready = "{check}"')
     if profile.ready == "quiet" and profile.quiet_s >= profile.limit_s:
-        faults.append("quiet_s: must be shorter than limit_s, or it is never ready")
-    return faults
+        errors.append("quiet_s: must be less than limit_s, or the agent can never become ready")
+    return errors
 
 
 def _expanded(profile: Profile) -> Profile:

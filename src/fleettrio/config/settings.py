@@ -1,9 +1,7 @@
-"""What the person configured: `fleettrio.toml` and its environment overrides, as frozen types.
+"""Load `fleettrio.toml` and its environment overrides into frozen structs.
 
-Every problem is reported at once, with its key; an unknown key is an error that names the nearest one that exists.
-With no file at all everything has a default: the host id comes from the host name and there is no broker.
-
-`[notify]`: how the person at this host is told what happens, and of what.
+All validation errors are reported together, each with its key. An unknown key is an error that suggests the closest
+valid one. The file is optional: by default the host id derives from the host name and there is no broker.
 """
 
 from __future__ import annotations
@@ -47,8 +45,8 @@ __all__ = (
     "written_settings",
 )
 
-News = Literal["blocked", "loop", "failed", "reply", "host"]
-"""As `core.notify.operator` tells them."""
+NotificationType = Literal["blocked", "loop", "failed", "reply", "host"]
+"""The notification types that `core.notify.operator` emits."""
 _LOOPBACK = ("127.0.0.1", "::1", "localhost")
 
 
@@ -56,18 +54,25 @@ _KIB, _MIB = 1024, 1024 * 1024
 
 
 class NotifySection(msgspec.Struct, frozen=True):
-    """`[notify]`. Without a command, a bell or a URL nobody is told."""
+    """`[notify]`: operator notifications. They are off unless `command`, `bell` or `url` is set."""
 
-    on: tuple[News, ...] = ("blocked", "loop", "failed", "reply", "host")
-    """Agents at a dialog; loops; messages that failed; what came for the person; hosts that are gone."""
+    on: tuple[NotificationType, ...] = ("blocked", "loop", "failed", "reply", "host")
+    """The events to notify about.
+
+    `blocked`: an agent is waiting at a dialog. `loop`: a message loop was detected. `failed`: a message failed.
+    `reply`: a message arrived for the operator. `host`: a host went offline.
+    """
     command: tuple[str, ...] = ()
-    """Program and arguments; no shell is between. `{text}`, `{what}` and `{host}` in an argument are filled in."""
+    """A program and its arguments, run without a shell for each notification.
+
+    `{text}`, `{what}` and `{host}` are substituted in the arguments.
+    """
     bell: bool = False
-    """Ring the terminal where the person's last command was given."""
+    """Ring the bell of the terminal in which the operator last ran a command."""
     url: str = ""
-    """Where the same is posted as JSON: https://…"""
+    """An `https://` URL to which each notification is posted as JSON. `http://` is allowed only for this machine."""
     bodies: bool = False
-    """Tell the beginning of what came, too."""
+    """Include the first 2,000 characters of the message body."""
 
     @property
     def is_on(self) -> bool:
@@ -75,10 +80,10 @@ class NotifySection(msgspec.Struct, frozen=True):
 
 
 def notify_problems(notify: NotifySection) -> list[str]:
-    """What is wrong with this section. The URL is never shown: it may hold a secret."""
+    """Return the section's validation errors. They never quote the URL, which may contain a secret."""
     problems = []
     if notify.command and not notify.command[0].strip():
-        problems.append("notify.command: its first word must name a program")
+        problems.append("notify.command: the first item must name a program")
     if not notify.url:
         return problems
     try:
@@ -89,53 +94,63 @@ def notify_problems(notify: NotifySection) -> list[str]:
     if parts.scheme != "https" and not (parts.scheme == "http" and host in _LOOPBACK):
         problems.append("notify.url: must begin with https:// (http:// only to this machine)")
     elif not host:
-        problems.append("notify.url: names no host, as in https://ntfy.example/fleet")
+        problems.append("notify.url: has no host name (example: https://ntfy.example/fleet)")
     return problems
 
 
 class HostSection(msgspec.Struct, frozen=True):
-    """`[host]`. Not reloaded: a host keeps its id for the life of its key."""
+    """`[host]`: this host's identity. It is not reloaded, because a host keeps its id for the life of its key."""
 
     id: str = ""
-    """Empty: made from the host name."""
+    """The host's name in the fleet. If empty, it is derived from the machine's host name."""
 
 
 class LimitsSection(msgspec.Struct, frozen=True):
-    """`[limits]`."""
+    """`[limits]`: limits on message size, queue size and crashes."""
 
     body_bytes: Annotated[int, msgspec.Meta(ge=1 * _KIB, le=1 * _MIB)] = 256 * _KIB
-    """Largest body of one message, sent or taken."""
+    """The maximum size of a sent or received message body, in bytes."""
     inbox_messages: Annotated[int, msgspec.Meta(ge=1, le=100_000)] = 1_000
-    """Messages that may wait for one agent on this host; past it its queue at the broker is left alone."""
+    """The maximum number of messages queued on this host for one agent. Further messages stay on the broker."""
     deaths: Annotated[int, msgspec.Meta(ge=0, le=100)] = 3
-    """Deaths of the daemon within a minute, for no known cause, after which it starts without a broker; 0: never."""
+    """The number of unexplained daemon crashes within a minute after which the daemon starts in safe mode, without a
+    broker. 0 disables safe mode.
+    """
     inbox_bytes: Annotated[int, msgspec.Meta(ge=64 * _KIB, le=1024 * _MIB)] = 64 * _MIB
+    """The maximum total size of the messages queued on this host for one agent, in bytes."""
 
 
 class ClientsSection(msgspec.Struct, frozen=True):
     """`[clients]`: Claude Code, Codex and opencode."""
 
     tools_wait_s: Annotated[float, msgspec.Meta(ge=0, le=60)] = 10.0
-    """How long delivery to a client that has just started waits for it to list the MCP tools."""
+    """How long delivery to a newly started client waits for it to list the MCP tools, in seconds."""
 
 
 class TimersSection(msgspec.Struct, frozen=True):
-    """`[timers]`, in seconds."""
+    """`[timers]`: presence and shutdown timing."""
 
     beat_s: Annotated[float, msgspec.Meta(ge=0.2, le=5)] = 5.0
-    """Time between two signs of life to the fleet. Others call a host silent after 15 s, so never more than 5."""
+    """The interval between presence heartbeats, in seconds.
+
+    At most 5, because peers consider a host unresponsive after 15 s.
+    """
     grace_s: Annotated[float, msgspec.Meta(ge=0, le=60)] = 5.0
-    """What a shutdown leaves to work in hand."""
+    """How long a shutdown waits for the broker to confirm outstanding messages, in seconds."""
 
 
 class LogSection(msgspec.Struct, frozen=True):
-    """`[log]`."""
+    """`[log]`: the daemon's log."""
 
     level: Literal["debug", "info", "warning", "error"] = "info"
+    """The lowest severity that is logged."""
     format: Literal["auto", "json", "console"] = "auto"
-    """`auto`: console on a terminal, JSON elsewhere."""
+    """The output format. `auto` selects `console` on a terminal and `json` otherwise."""
     file: str = ""
-    """Empty: standard error (a daemon started by `fleettrio up` writes to `daemon.log` in the state folder)."""
+    """The path of the log file, relative to the configuration folder.
+
+    If empty, the log goes to standard error, which `fleettrio up` redirects to `daemon.log` in the state folder.
+    """
 
 
 _Section = TypeVar("_Section", bound=BrokerSection)
@@ -149,8 +164,8 @@ SECTIONS: Mapping[str, type[msgspec.Struct]] = {
     "notify": NotifySection,
     "log": LogSection,
 }
-_NOT_YET = frozenset({"metrics", "dashboard", "regions"})
-"""Sections that have their names already and do nothing yet: said so, instead of being taken for a typing error."""
+_RESERVED_SECTIONS = frozenset({"metrics", "dashboard", "regions"})
+"""Reserved section names. They are reported as unsupported rather than as misspellings."""
 
 
 class Config(msgspec.Struct, frozen=True):
@@ -165,12 +180,12 @@ class Config(msgspec.Struct, frozen=True):
     notify: NotifySection = NotifySection()
     log: LogSection = LogSection()
     profiles: tuple[Profile, ...] = ()
-    """What may be started here, by name (`[[profile]]`)."""
+    """The spawn profiles (`[[profile]]`)."""
     clients: ClientsSection = ClientsSection()
 
     @property
     def host_id(self) -> HostId:
-        """The configured id, else one made from the host name. A host with a key keeps the id in its key."""
+        """The configured id, or one derived from the host name. Once a key exists, the id stored with it applies."""
         return HostId(self.host.id) if self.host.id else default_host_id()
 
     @property
@@ -178,27 +193,27 @@ class Config(msgspec.Struct, frozen=True):
         return not self.broker_section.uris
 
     def broker(self) -> BrokerSettings | None:
-        """How to reach the broker; None when standalone."""
+        """Return the broker's connection settings, or None if the daemon is standalone."""
         return self.broker_section.settings()
 
     def coordinator_broker(self) -> BrokerSettings | None:
-        """How to reach the coordinator's broker; None when there is none."""
+        """Return the coordinator's connection settings, or None if there is no coordinator."""
         return self.coordinator.settings()
 
 
 def default_host_id(name: str | None = None) -> HostId:
-    """A valid host id made from `name` (the machine's host name when None)."""
+    """Derive a valid host id from `name`, by default the machine's host name."""
     first = (socket.gethostname() if name is None else name).split(".")[0].lower()
-    made = re.sub(r"[^a-z0-9]+", "-", first).strip("-")[:32].rstrip("-")
-    if not made or made in RESERVED_NAMES:
-        made = f"host-{made}".rstrip("-")
-    return HostId(made)
+    host_id = re.sub(r"[^a-z0-9]+", "-", first).strip("-")[:32].rstrip("-")
+    if not host_id or host_id in RESERVED_NAMES:
+        host_id = f"host-{host_id}".rstrip("-")
+    return HostId(host_id)
 
 
 def load_config(env: Mapping[str, str] | None = None) -> Config:
-    """Read `fleettrio.toml` (if there is one) and the overrides in `env` (the process environment when None).
+    """Load `fleettrio.toml`, if it exists, and apply the overrides in `env` (by default `os.environ`).
 
-    Raises `ConfigError` with one problem a line, each with its key.
+    Raise `ConfigError` with one line for each invalid key.
     """
     env = os.environ if env is None else env
     paths = resolve_paths(env)
@@ -214,7 +229,7 @@ def load_config(env: Mapping[str, str] | None = None) -> Config:
     notify = decode_section(NotifySection, "notify", tables.get("notify", {}), problems)
     log = decode_section(LogSection, "log", tables.get("log", {}), problems)
     if host.id and not is_name(host.id):
-        problems.append(f"host.id: {host.id!r} is not a host id ({NAME_RULE})")
+        problems.append(f"host.id: {host.id!r} is not a valid host id ({NAME_RULE})")
     problems.extend(broker_problems(broker, "broker", given="broker" in tables))
     problems.extend(coordinator_problems(coordinator, given="coordinator" in tables))
     problems.extend(notify_problems(notify))
@@ -223,8 +238,8 @@ def load_config(env: Mapping[str, str] | None = None) -> Config:
         raise ConfigError(
             problems, hint=f"edit {paths.config_file} or the variable named, then run `fleettrio config check`"
         )
-    broker, coordinator = _with_files(paths, broker), _with_files(paths, coordinator)
-    log = msgspec.structs.replace(log, file=_beside(paths, log.file))
+    broker, coordinator = _resolve_files(paths, broker), _resolve_files(paths, coordinator)
+    log = msgspec.structs.replace(log, file=_resolve(paths, log.file))
     return Config(
         paths=paths,
         host=host,
@@ -240,7 +255,7 @@ def load_config(env: Mapping[str, str] | None = None) -> Config:
 
 
 def written_settings(file: Path) -> dict[str, Any] | None:
-    """What stands in `fleettrio.toml`, whatever its comments and its order; None when that cannot be read."""
+    """Return the parsed contents of the file without validating them, or None if it cannot be read."""
     problems: list[str] = []
     document = _read_document(file, problems)
     return None if problems else document
@@ -254,18 +269,18 @@ def _read_document(file: Path, problems: list[str]) -> dict[str, Any]:
     except OSError as error:
         problems.append(f"{file}: cannot be read ({error.strerror})")
     except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
-        problems.append(f"{file}: is not TOML: {error}")
+        problems.append(f"{file}: is not valid TOML: {error}")
     return {}
 
 
 def _read_tables(file: Path, problems: list[str]) -> tuple[dict[str, dict[str, Any]], list[Any]]:
-    """The sections of the file, those that exist, and its `[[profile]]` entries; the rest becomes problems."""
+    """Return the file's known sections and its `[[profile]]` entries. Report anything else in `problems`."""
     document = _read_document(file, problems)
     tables: dict[str, dict[str, Any]] = {}
     profiles: list[Any] = []
     for name, table in document.items():
-        if name in _NOT_YET:
-            problems.append(f"{name}: this section is not supported yet by this version; take it out")
+        if name in _RESERVED_SECTIONS:
+            problems.append(f"{name}: this version does not support this section; remove it")
         elif name == PROFILES:
             profiles = table if isinstance(table, list) else [table]
         elif name not in SECTIONS:
@@ -277,14 +292,14 @@ def _read_tables(file: Path, problems: list[str]) -> tuple[dict[str, dict[str, A
     return tables, profiles
 
 
-def _with_files(paths: Paths, section: _Section) -> _Section:
+def _resolve_files(paths: Paths, section: _Section) -> _Section:
     return msgspec.structs.replace(
-        section, password_file=_beside(paths, section.password_file), ca_file=_beside(paths, section.ca_file)
+        section, password_file=_resolve(paths, section.password_file), ca_file=_resolve(paths, section.ca_file)
     )
 
 
-def _beside(paths: Paths, file: str) -> str:
-    """A file named in the configuration: `~` is the home folder, a relative path starts at the configuration's."""
+def _resolve(paths: Paths, file: str) -> str:
+    """Resolve a configured path: expand `~`, and treat a relative path as relative to the configuration folder."""
     if not file:
         return ""
     return str(paths.config_dir / Path(file).expanduser())

@@ -1,8 +1,8 @@
-"""What is said of a bad value: a sentence, and no word of the decoder's."""
+"""Validation errors name the invalid value and the requirement, without msgspec's notation."""
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Annotated, Any
 
 import msgspec
 import pytest
@@ -12,32 +12,38 @@ from fleettrio.config.decoding import complaint
 
 
 @pytest.mark.parametrize(
-    ("method", "params", "said"),
+    ("method", "params", "place", "required"),
     [
-        ("release", {"key": "k", "fence": 0}, "release: fence: must be at least 1"),
-        ("detach", {"name": "n" * 257}, "detach: name: must have at most 256 characters"),
-        ("send", {"to": "a", "body": ""}, "send: to: must be a list, not a text"),
-        ("send", {"to": [1], "body": ""}, "send: to[0]: must be a text, not a whole number"),
-        ("send", {"to": [], "body": "", "priority": 11}, "send: priority: must be at most 9"),
-        ("send", {"to": [], "body": "", "when": "soon"}, "send: when: must be one of idle, turn, now"),
+        ("release", {"key": "k", "fence": 0}, "fence", "1"),
+        ("detach", {"name": "n" * 257}, "name", "256"),
+        ("send", {"to": "a", "body": ""}, "to", "list"),
+        ("send", {"to": [1], "body": ""}, "to[0]", "string"),
+        ("send", {"to": [], "body": "", "priority": 11}, "priority", "9"),
+        ("send", {"to": [], "body": "", "when": "soon"}, "when", "idle, turn, now"),
     ],
 )
-def test_a_bad_parameter_is_told_with_what_a_good_one_is(method: str, params: Any, said: str) -> None:
+def test_invalid_parameter_error_states_the_requirement(method: str, params: Any, place: str, required: str) -> None:
     line = msgspec.json.encode({"jsonrpc": "2.0", "id": 1, "method": method, "params": params})
     with pytest.raises(BadRequest) as refused:
         parse_params(parse_request(line))
-    assert refused.value.body.message == said
+    message = refused.value.body.message
+    assert message.startswith(f"{method}: {place}: ")
+    assert required in message
+    assert "`" not in message
 
 
-@pytest.mark.parametrize(
-    ("kind", "value", "said"),
-    [
-        (tuple[str, ...], "amqp://x", "broker.uris: must be a list, not a text"),
-        (tuple[str, ...], [3], "broker.uris[0]: must be a text, not a whole number"),
-        (int | None, "x", "broker.uris: must be a whole number or nothing, not a text"),
-    ],
-)
-def test_a_bad_setting_is_told_by_its_name(kind: Any, value: Any, said: str) -> None:
-    with pytest.raises(msgspec.ValidationError) as problem:
-        msgspec.convert(value, kind)
-    assert complaint(problem.value, "broker.uris") == said
+def test_wording_of_validation_errors(snapshot) -> None:
+    messages = []
+    for kind, value in [
+        (tuple[str, ...], "amqp://x"),
+        (tuple[str, ...], [3]),
+        (int | None, "x"),
+        (Annotated[int, msgspec.Meta(ge=1)], 0),
+        (Annotated[int, msgspec.Meta(le=9)], 11),
+        (Annotated[str, msgspec.Meta(max_length=2)], "abc"),
+        (Annotated[str, msgspec.Meta(pattern="^(idle|now)$")], "soon"),
+    ]:
+        with pytest.raises(msgspec.ValidationError) as problem:
+            msgspec.convert(value, kind)
+        messages.append(f"{value!r} -> {complaint(problem.value, 'section.key')}\n")
+    snapshot("validation_errors", "".join(messages))

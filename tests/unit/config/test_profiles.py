@@ -1,4 +1,4 @@
-"""`[[profile]]`: what is read out of it, and that every fault is told at once with its key."""
+"""Decoding and validation of `[[profile]]` tables."""
 
 from __future__ import annotations
 
@@ -31,22 +31,20 @@ def profile(**values: str) -> str:
     return "[[profile]]\n" + "".join(f"{key} = {value}\n" for key, value in given.items())
 
 
-def test_a_profile_is_read_with_its_defaults(home: Path) -> None:
+def test_profile_is_loaded_with_defaults(home: Path) -> None:
     (read,) = load(home, profile(command='["claude", "--model", "x"]', sandbox='["bwrap", "--"]', harness='"claude"'))
     assert read.argv == ("bwrap", "--", "claude", "--model", "x")
     assert (read.cwd, read.roots, read.runtime, read.ready, read.max) == ("/srv", ("/srv",), "tmux", "hook", 8)
     assert (read.reply, read.role) == ("auto", "worker")
 
 
-def test_folders_may_begin_at_the_home_folder_and_cwd_alone_is_the_only_root(home: Path) -> None:
+def test_tilde_is_expanded_and_roots_default_to_cwd(home: Path) -> None:
     (read,) = load(home, '[[profile]]\nname = "worker"\ncommand = ["true"]\ncwd = "~/src"\n')
     assert read.cwd == str(Path.home() / "src")
     assert read.roots == (read.cwd,)
 
 
-def test_config_show_prints_a_profile_without_the_values_of_its_variables(
-    home: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_config_show_hides_environment_values(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     load(home, profile(env='{ API_KEY = "hunter2" }'))
     monkeypatch.setenv("FLEETTRIO_HOME", str(home))
     for arguments in ([], ["--json"]):
@@ -56,19 +54,21 @@ def test_config_show_prints_a_profile_without_the_values_of_its_variables(
         assert "hunter2" not in shown
 
 
-def test_a_profile_may_name_a_harness_of_the_persons_own(home: Path) -> None:
-    assert "no harness 'murmur'" in problems(home, profile(harness='"murmur"'))[0]
+def test_profile_may_use_a_user_defined_harness(home: Path) -> None:
+    (problem,) = problems(home, profile(harness='"murmur"'))
+    assert problem.startswith("profile.worker.harness:")
+    assert "'murmur'" in problem
     (home / "harness").mkdir()
     (home / "harness" / "murmur.toml").write_text("about = 'murmur'")
     (read,) = load(home, profile(harness='"murmur"'))
     assert read.harness == "murmur"
 
 
-def test_no_profile_is_no_problem(home: Path) -> None:
+def test_profiles_are_optional(home: Path) -> None:
     assert load(home, "") == ()
 
 
-def test_every_fault_of_every_profile_is_told_at_once_with_its_key(home: Path) -> None:
+def test_all_profile_errors_are_reported_together_by_key(home: Path) -> None:
     found = problems(
         home,
         """
@@ -110,34 +110,35 @@ def test_every_fault_of_every_profile_is_told_at_once_with_its_key(home: Path) -
         "profile.other.groups",
         "profile.other.name",
     ]
-    assert 'did you mean "command"?' in found[1]
+    assert '"command"' in found[1]
 
 
 @pytest.mark.parametrize(
-    ("values", "expected"),
+    ("values", "key", "detail"),
     [
-        ({"runtime": '"herdr"', "sandbox": '["bwrap"]'}, "profile.worker.sandbox: herdr starts agents by their kind"),
-        ({"runtime": '"process"', "ready": '"quiet"'}, "profile.worker.ready: 'quiet' needs a program that runs on"),
-        ({"ready": '"port"'}, "profile.worker.port: missing"),
-        ({"pattern": '"x"'}, "profile.worker.pattern: has no effect"),
-        ({"ready": '"pattern"', "pattern": '"("'}, "profile.worker.pattern: is not a regular expression"),
-        ({"ready": '"quiet"', "quiet_s": "9", "limit_s": "9"}, "profile.worker.quiet_s: must be shorter"),
-        ({"cwd": '"/etc"'}, "profile.worker.cwd: /etc lies under none of its roots"),
-        ({"roots": "[]"}, "profile.worker.roots: name at least one folder"),
-        ({"command": "[]"}, "profile.worker.command: missing"),
+        ({"runtime": '"herdr"', "sandbox": '["bwrap"]'}, "sandbox", "herdr"),
+        ({"runtime": '"process"', "ready": '"quiet"'}, "ready", "'quiet'"),
+        ({"ready": '"port"'}, "port", 'ready = "port"'),
+        ({"pattern": '"x"'}, "pattern", 'ready = "pattern"'),
+        ({"ready": '"pattern"', "pattern": '"("'}, "pattern", "position 0"),
+        ({"ready": '"quiet"', "quiet_s": "9", "limit_s": "9"}, "quiet_s", "limit_s"),
+        ({"cwd": '"/etc"'}, "cwd", "/srv"),
+        ({"roots": "[]"}, "roots", "folder"),
+        ({"command": "[]"}, "command", '["claude"]'),
     ],
 )
-def test_what_cannot_work_is_a_sentence_with_its_key(home: Path, values: dict[str, str], expected: str) -> None:
+def test_unusable_profile_is_reported_by_key(home: Path, values: dict[str, str], key: str, detail: str) -> None:
     (problem,) = problems(home, profile(**values))
-    assert problem.startswith(expected)
+    assert problem.startswith(f"profile.worker.{key}:")
+    assert detail in problem
 
 
 @pytest.mark.parametrize("text", ["profile = 3\n", 'profile = ["x"]\n'])
-def test_what_is_no_list_of_tables_is_said(home: Path, text: str) -> None:
+def test_profile_must_be_an_array_of_tables(home: Path, text: str) -> None:
     (problem,) = problems(home, text)
     assert "[[profile]]" in problem
 
 
 @pytest.mark.parametrize("file", sorted(EXAMPLES.glob("*.toml")), ids=lambda file: file.stem)
-def test_the_example_profiles_are_taken_as_they_are(home: Path, file: Path) -> None:
+def test_example_profiles_are_valid(home: Path, file: Path) -> None:
     assert load(home, file.read_text(encoding="utf-8"))

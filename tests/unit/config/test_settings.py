@@ -1,4 +1,4 @@
-"""The configuration: defaults, file, environment; and every problem at once, with its key."""
+"""Loading the configuration: defaults, the file, environment overrides and validation."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from fleettrio.wire.gids import is_name
 
 ROOT = Path(__file__).parents[3]
 PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
-SHOWN = [
+DOCUMENTED = [
     pytest.param(text, id=f"{page.stem}-{place}")
     for page in PAGES
     for place, text in enumerate(re.findall(r"^```toml\n(\[.*?)^```$", page.read_text(), re.MULTILINE | re.DOTALL))
@@ -36,7 +36,7 @@ def problems(home: Path, text: str = "", **env: str) -> list[str]:
     return list(caught.value.problems)
 
 
-def test_without_a_file_everything_has_a_default_and_there_is_no_broker(home: Path) -> None:
+def test_defaults_are_standalone(home: Path) -> None:
     config = load(home)
     assert config.is_standalone
     assert config.broker() is None
@@ -52,7 +52,7 @@ def test_one_home_holds_configuration_state_and_socket(home: Path) -> None:
     assert paths.socket.is_relative_to(home / "run")
 
 
-def test_without_a_home_the_platform_says_where(monkeypatch: pytest.MonkeyPatch, home: Path) -> None:
+def test_platform_folders_are_used_without_fleettrio_home(monkeypatch: pytest.MonkeyPatch, home: Path) -> None:
     monkeypatch.setenv("XDG_CONFIG_HOME", str(home / "c"))
     monkeypatch.setenv("XDG_STATE_HOME", str(home / "s"))
     monkeypatch.setenv("XDG_RUNTIME_DIR", str(home / "r"))
@@ -62,7 +62,7 @@ def test_without_a_home_the_platform_says_where(monkeypatch: pytest.MonkeyPatch,
 
 
 def test_every_session_of_a_user_finds_the_same_socket(monkeypatch: pytest.MonkeyPatch, home: Path) -> None:
-    """A login session has XDG_RUNTIME_DIR, a cron job of the same user has not."""
+    """A login session has XDG_RUNTIME_DIR, but a cron job of the same user does not."""
     monkeypatch.setenv("XDG_STATE_HOME", str(home / "s"))
     monkeypatch.setenv("XDG_RUNTIME_DIR", str(home / "r"))
     in_session = resolve_paths({}).socket
@@ -71,13 +71,13 @@ def test_every_session_of_a_user_finds_the_same_socket(monkeypatch: pytest.Monke
     assert in_session.is_relative_to(home / "s")
 
 
-def test_a_relative_home_is_refused_with_the_line_that_mends_it() -> None:
-    with pytest.raises(ConfigError, match="relative path") as caught:
+def test_relative_home_is_refused_with_the_absolute_path_as_hint() -> None:
+    with pytest.raises(ConfigError, match="FLEETTRIO_HOME: 'here'") as caught:
         resolve_paths({"FLEETTRIO_HOME": "here"})
     assert str(Path.cwd() / "here") in caught.value.hint
 
 
-def test_the_sockets_folder_is_made_for_its_owner_alone(home: Path) -> None:
+def test_socket_folder_is_private_and_must_be_a_real_folder(home: Path) -> None:
     paths = resolve_paths({"FLEETTRIO_HOME": str(home)})
     make_run_dir(paths)
     assert paths.run_dir.stat().st_mode & 0o777 == 0o700
@@ -87,20 +87,20 @@ def test_the_sockets_folder_is_made_for_its_owner_alone(home: Path) -> None:
         make_run_dir(paths)
     paths.run_dir.unlink()
     paths.run_dir.write_text("a file")
-    with pytest.raises(ConfigError, match="cannot be made"):
+    with pytest.raises(ConfigError, match="File exists"):
         make_run_dir(paths)
 
 
-def test_a_misspelt_section_in_a_variable_names_the_near_setting(home: Path) -> None:
-    assert problems(home, FLEETTRIO_BROKR_URIS="amqps://h") == [
-        'FLEETTRIO_BROKR_URIS: no such setting; did you mean "FLEETTRIO_BROKER_URIS"?'
-    ]
+def test_misspelt_section_in_a_variable_suggests_the_override(home: Path) -> None:
+    (problem,) = problems(home, FLEETTRIO_BROKR_URIS="amqps://h")
+    assert problem.startswith("FLEETTRIO_BROKR_URIS:")
+    assert '"FLEETTRIO_BROKER_URIS"' in problem
 
 
 @pytest.mark.parametrize(
     "name", ["TOKEN", "NAME", "CLOCK_OFFSET_MS", "FAILPOINT", "MSG_ID", "NO_EXTENSIONS", "FAULT_ROUNDS", "EXPECT"]
 )
-def test_a_variable_that_is_no_setting_is_left_alone(home: Path, name: str) -> None:
+def test_unrelated_variable_is_not_mistaken_for_an_override(home: Path, name: str) -> None:
     assert load(home, **{f"FLEETTRIO_{name}": "x"}).is_standalone
 
 
@@ -145,14 +145,14 @@ def test_the_environment_overrides_the_file(home: Path) -> None:
     assert config.broker_section.allow_plaintext
 
 
-def test_every_override_names_an_existing_key_and_none_hides_another() -> None:
+def test_override_names_map_to_distinct_keys() -> None:
     keys = override_keys(SECTIONS)
     assert keys["FLEETTRIO_BROKER_PASSWORD_FILE"] == ("broker", "password_file")
     assert len(set(keys.values())) == len(keys)
 
 
-@pytest.mark.parametrize("text", SHOWN)
-def test_every_configuration_that_a_page_shows_is_a_good_one(home: Path, text: str) -> None:
+@pytest.mark.parametrize("text", DOCUMENTED)
+def test_documented_configurations_are_valid(home: Path, text: str) -> None:
     load(home, text)
 
 
@@ -193,7 +193,7 @@ def test_every_problem_is_reported_at_once_with_its_key(home: Path) -> None:
         ("[broker]\nalow_plaintext = true\nuris = ['amqp://h']", '"allow_plaintext"'),
         ("[brokr]\n", '"broker"'),
         ("[log]\nlevle = 'info'", '"level"'),
-        ("[limits]\nzzz = 1", "there are: body_bytes"),
+        ("[limits]\nzzz = 1", "body_bytes inbox_messages"),
     ],
 )
 def test_an_unknown_key_names_the_nearest_one(home: Path, text: str, expected: str) -> None:
@@ -206,17 +206,18 @@ def test_an_unknown_override_names_the_nearest_one(home: Path) -> None:
     assert '"FLEETTRIO_BROKER_URIS"' in problem
 
 
-def test_variables_that_are_no_settings_are_left_alone(home: Path) -> None:
+def test_several_unrelated_variables_are_ignored(home: Path) -> None:
     load(home, FLEETTRIO_TOKEN="t", FLEETTRIO_FAILPOINT="x", FLEETTRIO_CLOCK_OFFSET_MS="5")
 
 
 @pytest.mark.parametrize("section", ["metrics", "dashboard", "regions"])
-def test_a_section_of_a_later_version_is_named_as_such(home: Path, section: str) -> None:
+def test_reserved_section_is_not_reported_as_a_misspelling(home: Path, section: str) -> None:
     (problem,) = problems(home, f"[{section}]\n")
-    assert "not supported yet" in problem
+    assert problem.startswith(f"{section}:")
+    assert not any(known in problem for known in SECTIONS)
 
 
-def test_notify_tells_of_everything_by_no_way_until_a_way_is_given(home: Path) -> None:
+def test_notifications_are_off_until_a_channel_is_set(home: Path) -> None:
     assert not load(home).notify.is_on
     config = load(home, '[notify]\non = ["reply"]\ncommand = ["notify-send", "fleettrio", "{text}"]\n')
     assert config.notify.is_on
@@ -237,7 +238,7 @@ def test_notify_tells_of_everything_by_no_way_until_a_way_is_given(home: Path) -
         ("bodys = true", "notify.bodys"),
     ],
 )
-def test_what_is_wrong_with_notify_is_told_with_its_key_and_without_the_url(home: Path, text: str, key: str) -> None:
+def test_notify_errors_name_the_key_and_hide_the_url(home: Path, text: str, key: str) -> None:
     (problem,) = problems(home, f"[notify]\n{text}\n")
     assert problem.startswith(key)
     assert "secret" not in problem
@@ -246,7 +247,7 @@ def test_what_is_wrong_with_notify_is_told_with_its_key_and_without_the_url(home
 LEADS = '[coordinator]\ncoord_id = "lead-a"\nuris = ["amqps://hub/leads"]\n'
 
 
-def test_a_coordinator_has_a_broker_of_its_own(home: Path) -> None:
+def test_coordinator_has_its_own_broker_settings(home: Path) -> None:
     config = load(home, LEADS + 'user = "a"\npassword_file = "leads.password"\n')
     settings = config.coordinator_broker()
     assert settings is not None
@@ -259,7 +260,7 @@ def test_a_coordinator_has_a_broker_of_its_own(home: Path) -> None:
 @pytest.mark.parametrize(
     ("text", "key"),
     [
-        ('[coordinator]\nuris = ["amqps://hub/leads"]\n', "coordinator.coord_id: missing"),
+        ('[coordinator]\nuris = ["amqps://hub/leads"]\n', "coordinator.coord_id:"),
         ('[coordinator]\ncoord_id = "a"\n', "coordinator.uris:"),
         (LEADS.replace("lead-a", "Lead A"), "coordinator.coord_id: 'Lead A'"),
         (LEADS + 'lead = "no one"\n', "coordinator.lead:"),
@@ -267,28 +268,28 @@ def test_a_coordinator_has_a_broker_of_its_own(home: Path) -> None:
         (LEADS + 'coordId = "x"\n', "coordinator.coordId:"),
     ],
 )
-def test_a_mistake_about_the_coordinator_is_named(home: Path, text: str, key: str) -> None:
+def test_coordinator_errors_name_the_key(home: Path, text: str, key: str) -> None:
     (problem,) = problems(home, text)
     assert problem.startswith(key)
 
 
 @pytest.mark.parametrize("text", ["[host", "host = 3", b"\xff\xfe".decode("latin-1")])
-def test_a_file_that_is_no_configuration_is_one_clear_problem(home: Path, text: str) -> None:
+def test_malformed_file_yields_one_error(home: Path, text: str) -> None:
     home.joinpath("fleettrio.toml").write_bytes(text.encode("latin-1"))
     assert len(problems(home)) == 1
 
 
-def test_a_broker_section_without_a_uri_is_a_mistake(home: Path) -> None:
+def test_broker_section_requires_a_uri(home: Path) -> None:
     (problem,) = problems(home, '[broker]\nuser = "a"\n')
     assert problem.startswith("broker.uris:")
 
 
 @pytest.mark.parametrize("uri", ["amqps://me:hunter2@[broken", "ftp://me:hunter2@host", "amqps://me:hunter2@host:port"])
-def test_a_uri_is_never_repeated_in_a_problem(home: Path, uri: str) -> None:
+def test_errors_never_quote_a_uri(home: Path, uri: str) -> None:
     assert "hunter2" not in "\n".join(problems(home, f'[broker]\nuris = ["{uri}"]\n'))
 
 
-def test_a_password_in_the_wrong_key_is_not_repeated(home: Path) -> None:
+def test_errors_never_quote_a_misplaced_password(home: Path) -> None:
     (problem,) = problems(home, '[broker]\nuris = ["amqp://h"]\nheartbeat_s = "hunter2"\n')
     assert "hunter2" not in problem
 
@@ -309,7 +310,7 @@ def test_a_host_name_becomes_a_valid_id(machine: str, expected: str) -> None:
     assert is_name(expected)
 
 
-def test_a_socket_path_too_long_for_the_system_says_what_to_do(tmp_path: Path) -> None:
+def test_overlong_socket_path_is_refused_with_a_hint(tmp_path: Path) -> None:
     deep = tmp_path / ("d" * SOCKET_PATH_LIMIT)
     with pytest.raises(ConfigError) as caught:
         resolve_paths({"FLEETTRIO_HOME": str(deep)})
