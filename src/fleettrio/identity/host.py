@@ -1,9 +1,9 @@
-"""Who this host is, and whom it trusts: what its keys (`keyfiles`) and the fleet file make of it.
+"""This host's identity and the hosts that it trusts, loaded from its keys (`identity.keys`) and the fleet file.
 
-Rules:
-- A host has one key and one id for life; the id stands beside the key, so a changed host name does not change it.
-- Trust comes from one owner key, pinned at the first import. A fleet file of a lower revision is refused.
-- A host that joined no fleet is a fleet of its own (`solo-…`), of which it is the only member.
+Invariants:
+- A host has one key and one id for life. The id is stored with the key, so renaming the machine does not change it.
+- Trust derives from one owner key, pinned at the first import. A fleet file with a lower revision is refused.
+- A host that has joined no fleet is the only member of its own fleet, named `solo-…`.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ __all__ = ("Identity", "find_identity", "import_fleet", "load_fleet", "load_iden
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Identity:
-    """What the daemon signs with and whom it trusts."""
+    """This host's id and signing key, and the fleet that it trusts."""
 
     host: HostId
     fleet_id: FleetId
@@ -42,26 +42,26 @@ class Identity:
     fleet: Fleet
     is_solo: bool
     problem: str = ""
-    """Why other hosts will refuse us, and what to do; empty when our own fleet file trusts our key."""
+    """Why peers will refuse this host's messages, and how to fix it. Empty if the fleet file trusts its key."""
 
 
 def load_identity(paths: Paths, config: Config) -> Identity:
-    """This host's identity, made now (a solo one) when there is none. Raises `ConfigError`."""
+    """Return this host's identity, creating a solo one if there is none. May raise `ConfigError`."""
     make_operator_token(paths)
     make_host_key(paths, config.host_id)
     identity = find_identity(paths, config)
-    assert identity is not None  # its key was made just now, and is never taken away again
+    assert identity is not None  # the key was just created, and keys are never deleted
     return identity
 
 
 def find_identity(paths: Paths, config: Config) -> Identity | None:
-    """This host's identity, None when it has no key yet. Changes nothing. Raises `ConfigError`."""
+    """Return this host's identity, or None if it has no key yet. Writes nothing. May raise `ConfigError`."""
     key = read_host_key(paths)
     if key is None:
         return None
     if config.host.id and config.host.id != key.host:
         raise ConfigError(
-            [f"host.id: is {config.host.id!r}, but this home's key was made for host {key.host!r}"],
+            [f"host.id: is {config.host.id!r}, but this home's key was created for host {key.host!r}"],
             hint=f'set host.id = "{key.host}", or use another FLEETTRIO_HOME for another host',
         )
     fleet = load_fleet(paths)
@@ -86,32 +86,33 @@ def find_identity(paths: Paths, config: Config) -> Identity | None:
 
 
 def load_fleet(paths: Paths) -> Fleet | None:
-    """The fleet this host joined, None when it joined none. Raises `ConfigError` for a file its owner did not sign."""
+    """Return the fleet that this host has joined, if any. Raise `ConfigError` unless the pinned owner signed it."""
     data = read_private(paths.fleet_file)
     if data is None:
         return None
     pin = read_pin(paths)
     if pin is None:
         raise ConfigError(
-            [f"{paths.fleet_file} exists, but no owner's key is pinned"],
+            [f"{paths.fleet_file} exists, but no owner key is pinned"],
             hint=f"rm {paths.fleet_file}, then `fleettrio host import FILE`",
         )
     return read_fleet(data, pinned_owner=bytes.fromhex(pin.key))
 
 
 def import_fleet(paths: Paths, data: bytes, accept_owner: Callable[[Fleet], bool]) -> Fleet:
-    """Take a fleet file over. `accept_owner` is asked when no owner is pinned yet; refused, nothing is written.
+    """Verify and install a fleet file. If no owner is pinned yet, `accept_owner` must approve it first.
 
-    Raises `ConfigError` for a file of another fleet or owner, of a lower revision, or a refused owner.
+    Raise `ConfigError`, without writing anything, if the file has another fleet or owner, has a lower revision, or is
+    not approved.
     """
     pin = read_pin(paths)
     fleet = read_fleet(data, pinned_owner=None if pin is None else bytes.fromhex(pin.key))
     if pin is not None and fleet.fleet_id != pin.fleet:
-        raise ConfigError([f"this is the fleet file of {fleet.fleet_id!r}, and this host is in {pin.fleet!r}"])
+        raise ConfigError([f"the file is for fleet {fleet.fleet_id!r}, but this host is in fleet {pin.fleet!r}"])
     current = load_fleet(paths) if pin is not None else None
     if current is not None and fleet.rev < current.rev:
         raise ConfigError(
-            [f"this fleet file is revision {fleet.rev}, and this host has revision {current.rev} already"],
+            [f"the fleet file is revision {fleet.rev}, but this host already has revision {current.rev}"],
             hint="export it again on the owner's host: fleettrio host export > fleet.cbor",
         )
     if pin is None:
@@ -125,12 +126,12 @@ def import_fleet(paths: Paths, data: bytes, accept_owner: Callable[[Fleet], bool
 def _membership_problem(fleet: Fleet, key: HostKeyFile) -> str:
     entry = fleet.hosts.get(HostId(key.host))
     if (HostId(key.host), key.gen) in fleet.revoked:
-        return f"this host's key was revoked in fleet {fleet.fleet_id}; nobody takes its messages"
+        return f"this host's key was revoked in fleet {fleet.fleet_id}; other hosts will refuse its messages"
     if entry is None:
         return (
             f"host {key.host!r} is not in the fleet file (revision {fleet.rev}): on the owner's host, "
-            "`fleettrio host add LINE` with the line that `fleettrio init` prints here, then import its export here"
+            "run `fleettrio host add LINE` with the line that `fleettrio init` prints here, then import the new file"
         )
     if public_key(key) not in entry.keys:
-        return f"the fleet file has another key for host {key.host!r}; nobody takes its messages"
+        return f"the fleet file lists a different key for host {key.host!r}; other hosts will refuse its messages"
     return ""

@@ -1,6 +1,6 @@
-"""The files in `keys/`: this host's key, the operator's token, the owner's key, and which owner is believed.
+"""The files in `keys/`: the host key, the operator token, the owner key and the owner pin.
 
-Each is private (`private_files`), and none is ever shown in a message about what is wrong with it.
+All of them are private files (`identity.private_files`), and error messages never quote their contents.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ _File = TypeVar("_File", bound=msgspec.Struct)
 
 
 class HostKeyFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """`keys/host.json`: made once, never changed. `solo` names the fleet that this host is while it joined none."""
+    """`keys/host.json`: the host's permanent signing key. `solo` is its fleet id until it joins a fleet."""
 
     host: str
     gen: int
@@ -52,7 +52,7 @@ class HostKeyFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class OwnerKeyFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """`keys/owner.json`, on the owner's host only: whoever has it decides who is in the fleet."""
+    """`keys/owner.json`: the key that signs the fleet file and so controls membership. Only the owner has it."""
 
     fleet: str
     seed: str
@@ -67,34 +67,34 @@ class OwnerKeyFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class OwnerPin(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """`keys/owner.pin`: the one owner this host believes."""
+    """`keys/owner.pin`: the public key of the only fleet owner that this host trusts."""
 
     fleet: str
     key: str
 
 
 def make_host_key(paths: Paths, host: HostId) -> HostKeyFile:
-    """The host's key, made for `host` when there is none yet."""
+    """Return the host key, creating one for `host` if there is none."""
     make_private_folder(paths.state_dir)
     fresh = HostKeyFile(
         host=host, gen=1, seed=secrets.token_bytes(32).hex(), solo=solo_fleet_id(secrets.token_bytes(16))
     )
     if not write_private(paths.key_file, _to_json(fresh), replace=False):
         existing = read_host_key(paths)
-        assert existing is not None  # a key is never taken away again
+        assert existing is not None  # keys are never deleted
         return existing
     return fresh
 
 
 def rename_host(paths: Paths, host: HostId) -> HostKeyFile:
-    """Give a host that joined no fleet and carried no message yet another id, beside the same key."""
+    """Change the host's id but keep its key. Allowed only before it has joined a fleet or created a store."""
     key = read_host_key(paths)
     if key is None or key.host == host:
         return make_host_key(paths, host)
     if paths.store.exists() or read_private(paths.fleet_file) is not None:
         raise ConfigError(
-            [f"this home is host {key.host!r} since it first ran, and a host keeps its id"],
-            hint=f"leave --host out to go on as {key.host!r}, or use another FLEETTRIO_HOME for another host",
+            [f"this home is already in use as host {key.host!r}, and a host id cannot be changed"],
+            hint=f"omit --host to continue as {key.host!r}, or use another FLEETTRIO_HOME for another host",
         )
     renamed = msgspec.structs.replace(key, host=host)
     write_private(paths.key_file, _to_json(renamed), replace=True)
@@ -107,19 +107,19 @@ def read_host_key(paths: Paths) -> HostKeyFile | None:
 
 
 def read_owner_key(paths: Paths) -> OwnerKeyFile | None:
-    """The owner's key; None on every host but the owner's."""
+    """Return the owner key, or None if this is not the owner's host."""
     data = read_private(paths.owner_key_file)
     return None if data is None else _from_json(data, OwnerKeyFile, paths.owner_key_file, hex_fields=("seed",))
 
 
 def make_operator_token(paths: Paths) -> str:
-    """The operator's token, made when there is none. Whoever shows it speaks as this host's person."""
+    """Return the token that authenticates this host's operator, creating it if there is none."""
     make_private_folder(paths.state_dir)
     fresh = secrets.token_urlsafe(32)
     if write_private(paths.token_file, fresh.encode() + b"\n", replace=False):
         return fresh
     existing = read_operator_token(paths)
-    assert existing is not None  # it is never taken away again
+    assert existing is not None  # the token is never deleted
     return existing
 
 
@@ -129,20 +129,22 @@ def read_operator_token(paths: Paths) -> str | None:
         return None
     token = data.decode("ascii", "replace").strip()
     if len(token) < 32:
-        raise ConfigError([f"{paths.token_file} holds no token"], hint=f"rm {paths.token_file}, then fleettrio init")
+        raise ConfigError(
+            [f"{paths.token_file} contains no valid token"], hint=f"rm {paths.token_file}, then fleettrio init"
+        )
     return token
 
 
 def make_owner_key(paths: Paths, fleet_id: FleetId) -> OwnerKeyFile:
-    """The key that signs the fleet file of `fleet_id`. Raises `ConfigError` when there is one already."""
+    """Create the key that signs the fleet file of `fleet_id`. Raise `ConfigError` if one already exists."""
     fresh = OwnerKeyFile(fleet=fleet_id, seed=secrets.token_bytes(32).hex())
     if not write_private(paths.owner_key_file, _to_json(fresh), replace=False):
-        raise ConfigError([f"there is an owner's key already: {paths.owner_key_file}"], hint="fleettrio host list")
+        raise ConfigError([f"an owner key already exists: {paths.owner_key_file}"], hint="fleettrio host list")
     return fresh
 
 
 def public_key(key: HostKeyFile) -> HostKey:
-    """The public half of a host's key, as a fleet file has it."""
+    """Return the public half of a host key, in the form that the fleet file uses."""
     return HostKey(HostId(key.host), key.gen, bytes(SigningKey(key.seed_bytes).verify_key))
 
 
@@ -161,11 +163,11 @@ def _to_json(value: msgspec.Struct) -> bytes:
 
 
 def _from_json(data: bytes, kind: type[_File], file: Path, *, hex_fields: tuple[str, ...]) -> _File:
-    """A key file; its secret is never repeated in the message about what is wrong with it."""
+    """Decode a key file. The error for a damaged file never quotes its contents."""
     try:
         value = msgspec.json.decode(data, type=kind)
         if all(len(bytes.fromhex(getattr(value, name))) == 32 for name in hex_fields):
             return value
     except ValueError:  # msgspec's errors and bad hex digits alike
         pass
-    raise ConfigError([f"{file} is damaged: it is not what fleettrio wrote"], hint="restore it from a backup")
+    raise ConfigError([f"{file} is damaged: it is not a valid key file"], hint="restore it from a backup")

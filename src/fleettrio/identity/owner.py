@@ -1,4 +1,4 @@
-"""What the fleet's owner does: found it, take hosts in, revoke them. Each signs the next revision of the fleet file."""
+"""Operations of the fleet's owner: create the fleet, add hosts and revoke them. Each signs a new revision."""
 
 from __future__ import annotations
 
@@ -16,17 +16,17 @@ from fleettrio.wire.fleetfile import sign_fleet
 __all__ = ("FLEET_LIFE_MS", "add_host", "create_fleet", "revoke_host")
 
 FLEET_LIFE_MS = 365 * 24 * 60 * 60 * 1000
-"""How long a signed fleet file is good for. When it ends, people are warned and nothing stops."""
+"""How long a signed fleet file is valid. Expiry causes warnings, but stops nothing."""
 
 
 def create_fleet(paths: Paths, fleet_id: FleetId, now: WallMs) -> Fleet:
-    """Found a fleet with this host as its owner's: owner key, revision 1, the own host with the grant `report`."""
+    """Create an owner key and revision 1 of a fleet whose only member is this host, with the `report` grant."""
     if read_private(paths.fleet_file) is not None:
         raise ConfigError([f"this host is already in a fleet ({paths.fleet_file})"], hint="fleettrio host list")
     key = read_host_key(paths)
     if key is None:
         raise ConfigError(["this host has no key yet"], hint="fleettrio init")
-    fresh = make_owner_key(paths, fleet_id)
+    owner = make_owner_key(paths, fleet_id)
     own = FleetHost(
         host=HostId(key.host),
         keys=(public_key(key),),
@@ -39,17 +39,17 @@ def create_fleet(paths: Paths, fleet_id: FleetId, now: WallMs) -> Fleet:
         not_after=WallMs(now + FLEET_LIFE_MS),
         hosts={own.host: own},
         revoked=frozenset(),
-        owner_key=fresh.public_key,
+        owner_key=owner.public_key,
     )
     write_pin(paths, fleet)
-    write_private(paths.fleet_file, sign_fleet(fleet, fresh.seed_bytes), replace=True)
+    write_private(paths.fleet_file, sign_fleet(fleet, owner.seed_bytes), replace=True)
     return fleet
 
 
 def add_host(paths: Paths, added: HostKey, grants: frozenset[str], now: WallMs, coord_id: str | None = None) -> Fleet:
-    """Sign revision + 1 with this host in it, or with its new grants. Raises `ConfigError` off the owner's host.
+    """Add a host or update its grants, and sign the next revision. Raise `ConfigError` without the owner key.
 
-    In a coordinator's fleet `coord_id` names the lead on that host; None leaves it as it is.
+    In a coordinator's fleet, `coord_id` names the lead on that host. None keeps the current name.
     """
     owner, fleet = _owned_fleet(paths)
     known = fleet.hosts.get(added.host)
@@ -59,8 +59,8 @@ def add_host(paths: Paths, added: HostKey, grants: frozenset[str], now: WallMs, 
         )
     if known is not None and added not in known.keys:
         raise ConfigError(
-            [f"host {added.host!r} is in the fleet already, with another key"],
-            hint=f"another host id, or first `fleettrio host revoke {added.host}`",
+            [f"host {added.host!r} is already in the fleet with a different key"],
+            hint=f"choose another host id, or first run `fleettrio host revoke {added.host}`",
         )
     entry = FleetHost(
         host=added.host,
@@ -71,31 +71,31 @@ def add_host(paths: Paths, added: HostKey, grants: frozenset[str], now: WallMs, 
     )
     paired = fleet.host_of_lead(entry.coord_id)
     if paired not in (None, added.host):
-        raise ConfigError([f"coordId {coord_id!r} is that of the lead on {paired}"], hint="fleettrio host list")
+        raise ConfigError([f"coordId {coord_id!r} already belongs to the lead on {paired}"], hint="fleettrio host list")
     return _sign_next(paths, owner, msgspec.structs.replace(fleet, hosts={**fleet.hosts, added.host: entry}), now)
 
 
 def revoke_host(paths: Paths, host: HostId, now: WallMs) -> Fleet:
-    """Sign revision + 1 with every key of `host` revoked. Raises `ConfigError` off the owner's host."""
+    """Revoke every key of `host` and sign the next revision. Raise `ConfigError` without the owner key."""
     owner, fleet = _owned_fleet(paths)
     entry = fleet.hosts.get(host)
     if entry is None:
-        raise ConfigError([f"no host {host!r} in this fleet (there are: {' '.join(sorted(fleet.hosts))})"])
+        raise ConfigError([f"no host {host!r} in this fleet (hosts: {' '.join(sorted(fleet.hosts))})"])
     if all((host, key.gen) in fleet.revoked for key in entry.keys):
-        raise ConfigError([f"host {host!r} is revoked already"], hint="fleettrio host export > fleet.cbor")
+        raise ConfigError([f"host {host!r} is already revoked"], hint="fleettrio host export > fleet.cbor")
     own = read_host_key(paths)
     if own is not None and own.host == host:
-        raise ConfigError([f"{host!r} is the owner's own host; a fleet cannot do without it"])
-    gone = {(key.host, key.gen) for key in entry.keys}
-    return _sign_next(paths, owner, msgspec.structs.replace(fleet, revoked=fleet.revoked | gone), now)
+        raise ConfigError([f"cannot revoke {host!r}: it is the owner's host"])
+    revoked = {(key.host, key.gen) for key in entry.keys}
+    return _sign_next(paths, owner, msgspec.structs.replace(fleet, revoked=fleet.revoked | revoked), now)
 
 
 def _owned_fleet(paths: Paths) -> tuple[OwnerKeyFile, Fleet]:
     owner, fleet = read_owner_key(paths), load_fleet(paths)
     if owner is None or fleet is None:
         raise ConfigError(
-            ["only the owner's host can change the fleet, and this host has no owner's key"],
-            hint="run it there, or found a fleet here: fleettrio init --new-fleet NAME",
+            ["only the owner's host can change the fleet, and this host has no owner key"],
+            hint="run this command on the owner's host, or create a fleet here: fleettrio init --new-fleet NAME",
         )
     return owner, fleet
 

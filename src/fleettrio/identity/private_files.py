@@ -1,7 +1,7 @@
-"""Files that only this user may read (keys, tokens), and files that must never be half written.
+"""Read and atomically write files that only this user may access, such as keys and tokens.
 
-Rules: a private file is 0600 in a folder 0700, both ours, neither a symlink. Anything looser is refused with the line
-that mends it: a key that others could read is no key, and silently mending the mode would hide that they could.
+A private file has mode 0600 and its folder 0700. Both must belong to this user, and neither may be a symlink. Anything
+looser is refused, with the command that fixes it. Fixing the mode silently would hide that a key may have been exposed.
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ from fleettrio.errors import ConfigError
 __all__ = ("make_private_folder", "private_problem", "read_private", "write_private")
 
 READ_LIMIT = 64 * 1024
-"""Bytes. No private file of ours comes near; whatever is larger is not ours."""
+"""In bytes; far more than any private file that fleettrio reads."""
 
 
 def make_private_folder(folder: Path) -> None:
-    """Make `folder` (0700) and its parents when missing. An existing one is left as it is, and judged when read.
+    """Create `folder` with mode 0700, and its parents. An existing folder keeps its mode, which reads check.
 
-    Raises `ConfigError` when it cannot be made, and when everybody can write into it: what lies there could be changed.
+    Raise `ConfigError` if it cannot be created, or if it is world-writable and its files could have been replaced.
     """
     try:
         folder.parent.mkdir(parents=True, exist_ok=True)
@@ -32,70 +32,70 @@ def make_private_folder(folder: Path) -> None:
         mode = folder.stat().st_mode
     except OSError as error:
         raise ConfigError(
-            [f"the folder {folder} cannot be made: {error.strerror}"], hint="free its path, or set FLEETTRIO_HOME"
+            [f"cannot create the folder {folder}: {error.strerror}"], hint="check that path, or set FLEETTRIO_HOME"
         ) from error
     if mode & 0o002:
         raise ConfigError(
-            [f"everybody can write into the folder {folder} (mode {stat.S_IMODE(mode):04o})"],
-            hint=f"look at what is in it, then: chmod 700 {shlex.quote(str(folder))}",
+            [f"the folder {folder} is world-writable (mode {stat.S_IMODE(mode):04o})"],
+            hint=f"check its contents, then run: chmod 700 {shlex.quote(str(folder))}",
         )
 
 
 def private_problem(path: Path) -> tuple[str, str] | None:
-    """What makes `path` or its folder unfit for a secret, and the command that mends it; None when all is well."""
-    for target, mode, what in ((path.parent, 0o700, "folder"), (path, 0o600, "file")):
+    """Return why `path` or its folder is unsafe for a secret and a command that fixes it, or None if both are safe."""
+    for target, mode, kind in ((path.parent, 0o700, "folder"), (path, 0o600, "file")):
         try:
             found = target.lstat()
         except FileNotFoundError:
             return f"{target} does not exist", "fleettrio init"
         quoted = shlex.quote(str(target))
         if stat.S_ISLNK(found.st_mode):
-            return f"the {what} {target} is a symlink", f"rm {quoted}  # and put the real {what} in its place"
-        if stat.S_ISDIR(found.st_mode) != (what == "folder"):
-            return f"{target} is no {what}", f"mv {quoted} {quoted}.aside"
+            return f"the {kind} {target} is a symlink", f"rm {quoted}  # and put the real {kind} in its place"
+        if stat.S_ISDIR(found.st_mode) != (kind == "folder"):
+            return f"{target} is not a {kind}", f"mv {quoted} {quoted}.aside"
         if found.st_uid != os.geteuid():
-            return f"the {what} {target} belongs to another user", f"chown {os.geteuid()} {quoted}"
+            return f"the {kind} {target} belongs to another user", f"chown {os.geteuid()} {quoted}"
         if found.st_mode & 0o077:
             return (
-                f"the {what} {target} can be used by others (mode {stat.S_IMODE(found.st_mode):04o})",
+                f"the {kind} {target} is accessible to other users (mode {stat.S_IMODE(found.st_mode):04o})",
                 f"chmod {mode:o} {quoted}",
             )
     return None
 
 
 def read_private(path: Path) -> bytes | None:
-    """The content, or None when there is no such file. Raises `ConfigError` for loose modes and symlinks."""
+    """Return the file's contents, or None if it is missing. Raise `ConfigError` for loose modes and symlinks."""
     if not os.path.lexists(path):
         return None
     problem = private_problem(path)
     if problem is not None:
         raise ConfigError([problem[0]], hint=problem[1])
     try:
-        # O_NOFOLLOW, because the file may have been exchanged since it was looked at.
+        # O_NOFOLLOW, because the file may have been replaced since the check.
         with open(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC), "rb") as file:
             data = file.read(READ_LIMIT + 1)
     except OSError as error:
         raise ConfigError([f"{path} cannot be read: {error.strerror}"]) from error
     if len(data) > READ_LIMIT:
-        raise ConfigError([f"{path} is larger than any file of fleettrio's own ({READ_LIMIT} bytes)"])
+        raise ConfigError([f"{path} is larger than the limit of {READ_LIMIT} bytes"])
     return data
 
 
 def write_private(path: Path, data: bytes, *, replace: bool) -> bool:
-    """Write a private file whole or not at all, also across a power cut.
+    """Write a private file atomically and durably.
 
-    False, and nothing changed, when it exists and `replace` is not set.
-    Two processes that make the same file at once agree on one content: the loser is told False and reads the winner's.
+    Return False and change nothing if the file exists and `replace` is false. If two processes race to create the file,
+    the loser gets False and can read the winner's contents.
     """
     make_private_folder(path.parent)
-    draft = path.with_name(f".{path.name}.{secrets.token_hex(4)}")
+    temporary = path.with_name(f".{path.name}.{secrets.token_hex(4)}")
     try:
-        _write_new(draft, data)
+        _write_new(temporary, data)
         if replace:
-            os.replace(draft, path)
+            os.replace(temporary, path)
         else:
             try:
-                os.link(draft, path)
+                os.link(temporary, path)
             except FileExistsError:
                 return False
         _sync_folder(path.parent)
@@ -103,7 +103,7 @@ def write_private(path: Path, data: bytes, *, replace: bool) -> bool:
         raise ConfigError([f"{path} cannot be written: {error.strerror}"]) from error
     finally:
         with contextlib.suppress(OSError):
-            draft.unlink()
+            temporary.unlink()
     return True
 
 
@@ -115,7 +115,7 @@ def _write_new(path: Path, data: bytes) -> None:
 
 
 def _sync_folder(folder: Path) -> None:
-    """Make the new name itself durable."""
+    """Flush the folder, so that the new directory entry survives a power failure."""
     handle = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
     try:
         os.fsync(handle)

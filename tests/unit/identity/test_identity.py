@@ -1,4 +1,4 @@
-"""Keys on disk and the fleet file: what is made, what is refused, and what stays the same."""
+"""Creating, validating and importing keys and fleet files."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def modes(folder: Path) -> set[int]:
     return {stat.S_IMODE(path.lstat().st_mode) for path in folder.rglob("*") if path.is_file()}
 
 
-def test_a_host_without_a_key_becomes_a_fleet_of_its_own_and_stays_it(home: Path) -> None:
+def test_new_host_gets_a_stable_solo_identity(home: Path) -> None:
     config, first = join(home, "alpha")
     assert find_identity(config.paths, config) == first
     again = load_identity(config.paths, config)
@@ -49,7 +49,7 @@ def test_a_host_without_a_key_becomes_a_fleet_of_its_own_and_stays_it(home: Path
     assert first.fleet.allows("alpha", "SEND")
 
 
-def test_looking_for_an_identity_makes_none(home: Path) -> None:
+def test_find_identity_creates_nothing(home: Path) -> None:
     config = config_of(home, "alpha")
     assert find_identity(config.paths, config) is None
     assert not config.paths.state_dir.exists()
@@ -69,40 +69,40 @@ def test_the_seed_is_not_in_the_repr(home: Path) -> None:
     assert repr(identity.seed) not in repr(identity)
 
 
-def test_the_id_beside_the_key_outlives_the_machines_name(home: Path) -> None:
+def test_host_id_is_read_from_the_key_file(home: Path) -> None:
     config, _ = join(home, "alpha")
     renamed = load_config({"FLEETTRIO_HOME": str(config.paths.config_dir)})
     assert load_identity(renamed.paths, renamed).host == "alpha"
 
 
-def test_a_configured_id_that_is_not_the_keys_is_refused(home: Path) -> None:
+def test_configured_id_must_match_the_key(home: Path) -> None:
     config, _ = join(home, "alpha")
     other = load_config({"FLEETTRIO_HOME": str(config.paths.config_dir), "FLEETTRIO_HOST_ID": "beta"})
     with pytest.raises(ConfigError, match=r"host\.id"):
         load_identity(other.paths, other)
 
 
-def test_a_host_may_change_its_id_only_before_others_know_it(home: Path) -> None:
+def test_host_can_be_renamed_only_before_it_has_a_store(home: Path) -> None:
     config, before = join(home, "alpha")
     renamed = rename_host(config.paths, HostId("gamma"))
     assert (renamed.host, renamed.seed_bytes) == ("gamma", before.seed)
     config.paths.store.touch()
-    with pytest.raises(ConfigError, match="keeps its id"):
+    with pytest.raises(ConfigError, match="'gamma'"):
         rename_host(config.paths, HostId("delta"))
 
 
 @pytest.mark.parametrize(("which", "mode"), [("key_file", 0o640), ("token_file", 0o604), ("keys_dir", 0o750)])
-def test_a_loose_mode_is_refused_with_the_line_that_mends_it(home: Path, which: str, mode: int) -> None:
+def test_loose_mode_is_refused_with_a_command_that_fixes_it(home: Path, which: str, mode: int) -> None:
     config, _ = join(home, "alpha")
     target: Path = getattr(config.paths, which)
     target.chmod(mode)
     with pytest.raises(ConfigError) as caught:
         load_identity(config.paths, config)
-    subprocess.run(caught.value.hint, shell=True, check=True)  # noqa: S602  the hint is what a person would paste
+    subprocess.run(caught.value.hint, shell=True, check=True)  # noqa: S602  the user would paste the hint
     load_identity(config.paths, config)
 
 
-def test_a_symlink_in_the_place_of_a_key_is_refused(home: Path) -> None:
+def test_symlinked_key_is_refused(home: Path) -> None:
     config, _ = join(home, "alpha")
     real = config.paths.key_file.rename(home / "elsewhere.json")
     config.paths.key_file.symlink_to(real)
@@ -110,7 +110,7 @@ def test_a_symlink_in_the_place_of_a_key_is_refused(home: Path) -> None:
         load_identity(config.paths, config)
 
 
-def test_a_symlink_in_the_place_of_the_keys_folder_is_refused(home: Path) -> None:
+def test_symlinked_keys_folder_is_refused(home: Path) -> None:
     config, _ = join(home, "alpha")
     real = config.paths.keys_dir.rename(home / "keys")
     config.paths.keys_dir.symlink_to(real)
@@ -122,12 +122,12 @@ def test_a_symlink_in_the_place_of_the_keys_folder_is_refused(home: Path) -> Non
 def test_a_damaged_key_is_refused_and_never_replaced(home: Path, content: bytes) -> None:
     config, _ = join(home, "alpha")
     config.paths.key_file.write_bytes(content)
-    with pytest.raises(ConfigError, match="damaged"):
+    with pytest.raises(ConfigError, match=r"keys/host\.json"):
         load_identity(config.paths, config)
     assert config.paths.key_file.read_bytes() == content
 
 
-def test_two_processes_that_make_the_key_at_once_get_the_same_one(home: Path) -> None:
+def test_concurrent_processes_agree_on_one_key(home: Path) -> None:
     script = (
         "import os, sys; from fleettrio.config import load_config; from fleettrio.identity import load_identity;"
         "sys.stdin.read(); c = load_config(os.environ); print(load_identity(c.paths, c).seed.hex())"
@@ -142,14 +142,14 @@ def test_two_processes_that_make_the_key_at_once_get_the_same_one(home: Path) ->
     assert len(seeds.pop().strip()) == 64
 
 
-def test_the_operators_token_is_made_once(home: Path) -> None:
+def test_operator_token_is_created_once(home: Path) -> None:
     paths = config_of(home, "alpha").paths
     token = make_operator_token(paths)
     assert len(token) >= 43
     assert make_operator_token(paths) == token
 
 
-def test_a_fleet_is_founded_with_its_owners_host_in_it(home: Path) -> None:
+def test_new_fleet_contains_the_owners_host(home: Path) -> None:
     config, solo = join(home, "alpha")
     fleet = create_fleet(config.paths, FleetId("prod"), NOW)
     identity = load_identity(config.paths, config)
@@ -158,11 +158,11 @@ def test_a_fleet_is_founded_with_its_owners_host_in_it(home: Path) -> None:
     assert fleet == identity.fleet == load_fleet(config.paths)
     assert fleet.grants("alpha") == DEFAULT_GRANTS | {"report"}
     assert fleet.not_after == NOW + FLEET_LIFE_MS
-    with pytest.raises(ConfigError, match="already in a fleet"):
+    with pytest.raises(ConfigError, match=r"fleet\.cbor"):
         create_fleet(config.paths, FleetId("prod2"), NOW)
 
 
-def test_a_host_that_was_added_and_imported_the_file_is_trusted_by_both(home: Path) -> None:
+def test_added_host_joins_by_importing_the_fleet_file(home: Path) -> None:
     (alpha, _), (beta, solo) = join(home, "alpha"), join(home, "beta")
     create_fleet(alpha.paths, FleetId("prod"), NOW)
     add_host(alpha.paths, public(solo), DEFAULT_GRANTS, NOW)
@@ -173,13 +173,13 @@ def test_a_host_that_was_added_and_imported_the_file_is_trusted_by_both(home: Pa
         return True
 
     import_fleet(beta.paths, alpha.paths.fleet_file.read_bytes(), ask)
-    there = load_identity(beta.paths, beta)
-    assert asked == [there.fleet]
-    assert (there.fleet_id, there.fleet.rev, there.problem) == ("prod", 2, "")
-    assert set(there.fleet.hosts) == {"alpha", "beta"}
+    joined = load_identity(beta.paths, beta)
+    assert asked == [joined.fleet]
+    assert (joined.fleet_id, joined.fleet.rev, joined.problem) == ("prod", 2, "")
+    assert set(joined.fleet.hosts) == {"alpha", "beta"}
 
 
-def test_a_second_import_asks_nothing_and_takes_only_the_same_owner_and_no_lower_revision(home: Path) -> None:
+def test_later_imports_need_the_pinned_owner_and_no_lower_revision(home: Path) -> None:
     (alpha, _), (beta, solo), (evil, _) = join(home, "alpha"), join(home, "beta"), join(home, "evil")
     create_fleet(alpha.paths, FleetId("prod"), NOW)
     first = alpha.paths.fleet_file.read_bytes()
@@ -194,16 +194,19 @@ def test_a_second_import_asks_nothing_and_takes_only_the_same_owner_and_no_lower
     with pytest.raises(ConfigError, match="revision 1"):
         import_fleet(beta.paths, first, never)
     create_fleet(evil.paths, FleetId("prod"), NOW)
-    with pytest.raises(ConfigError, match="another owner"):
+    for _ in range(2):  # a higher revision, so that only the owner is wrong
+        add_host(evil.paths, public(solo), DEFAULT_GRANTS, NOW)
+    with pytest.raises(ConfigError, match="owner"):
         import_fleet(beta.paths, evil.paths.fleet_file.read_bytes(), never)
     assert beta.paths.fleet_file.read_bytes() == second
 
 
-def test_an_owner_that_was_not_accepted_changes_nothing(home: Path) -> None:
+def test_rejected_owner_changes_nothing(home: Path) -> None:
     (alpha, _), (beta, _) = join(home, "alpha"), join(home, "beta")
     create_fleet(alpha.paths, FleetId("prod"), NOW)
-    with pytest.raises(ConfigError, match="not accepted"):
+    with pytest.raises(ConfigError, match="owner"):
         import_fleet(beta.paths, alpha.paths.fleet_file.read_bytes(), lambda _fleet: False)
+    assert not beta.paths.owner_pin_file.exists()
     assert load_identity(beta.paths, beta).is_solo
 
 
@@ -221,13 +224,15 @@ def test_only_the_owners_host_changes_the_fleet(home: Path) -> None:
     (alpha, _), (beta, solo) = join(home, "alpha"), join(home, "beta")
     create_fleet(alpha.paths, FleetId("prod"), NOW)
     import_fleet(beta.paths, alpha.paths.fleet_file.read_bytes(), lambda _fleet: True)
-    with pytest.raises(ConfigError, match="owner's host"):
+    with pytest.raises(ConfigError) as adding:
         add_host(beta.paths, public(solo), DEFAULT_GRANTS, NOW)
-    with pytest.raises(ConfigError, match="owner's host"):
+    with pytest.raises(ConfigError) as revoking:
         revoke_host(beta.paths, HostId("alpha"), NOW)
+    assert "--new-fleet" in adding.value.hint
+    assert "--new-fleet" in revoking.value.hint
 
 
-def test_a_host_outside_the_fleet_file_is_told_so(home: Path) -> None:
+def test_host_missing_from_the_fleet_file_reports_a_problem(home: Path) -> None:
     (alpha, _), (beta, _) = join(home, "alpha"), join(home, "beta")
     create_fleet(alpha.paths, FleetId("prod"), NOW)
     import_fleet(beta.paths, alpha.paths.fleet_file.read_bytes(), lambda _fleet: True)
@@ -241,8 +246,9 @@ def test_grants_change_with_the_same_key_and_another_key_is_refused(home: Path) 
     fleet = add_host(alpha.paths, public(solo), frozenset({"send"}), NOW)
     assert (fleet.rev, fleet.grants("beta")) == (3, frozenset({"send"}))
     stranger = read_host_line(host_line("beta", 1, other.seed))
-    with pytest.raises(ConfigError, match="another key"):
+    with pytest.raises(ConfigError) as caught:
         add_host(alpha.paths, stranger, DEFAULT_GRANTS, NOW)
+    assert "fleettrio host revoke beta" in caught.value.hint
 
 
 def test_a_revoked_host_stays_revoked(home: Path) -> None:
@@ -252,17 +258,18 @@ def test_a_revoked_host_stays_revoked(home: Path) -> None:
     fleet = revoke_host(alpha.paths, HostId("beta"), NOW)
     assert fleet.key("beta", 1) == "revoked"
     assert load_fleet(alpha.paths) == fleet
-    for gone in ("beta", "nobody", "alpha"):
+    for host in ("beta", "nobody", "alpha"):
         with pytest.raises(ConfigError):
-            revoke_host(alpha.paths, HostId(gone), NOW)
-    with pytest.raises(ConfigError, match="was revoked"):
+            revoke_host(alpha.paths, HostId(host), NOW)
+    with pytest.raises(ConfigError, match="'beta'") as caught:
         add_host(alpha.paths, public(solo), DEFAULT_GRANTS, NOW)
+    assert "fleettrio init --host" in caught.value.hint
     assert load_fleet(alpha.paths) == fleet
     import_fleet(beta.paths, alpha.paths.fleet_file.read_bytes(), lambda _fleet: True)
     assert "revoked" in load_identity(beta.paths, beta).problem
 
 
-def test_a_key_is_never_made_twice(home: Path) -> None:
+def test_existing_key_is_never_replaced(home: Path) -> None:
     paths = config_of(home, "alpha").paths
     first = make_host_key(paths, HostId("alpha"))
     assert make_host_key(paths, HostId("other")) == first == read_host_key(paths)
