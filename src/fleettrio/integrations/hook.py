@@ -1,17 +1,17 @@
-"""`fleettrio-hook HARNESS` and `fleettrio-hook wait HARNESS`: what a harness runs at its events.
+"""`fleettrio-hook [wait] HARNESS`: the program that a harness runs for its hook events.
 
-It says one thing to the daemon, prints what the daemon answers, and is gone. What it means is decided there, so a newer
-daemon needs no new hook. Rules:
+It forwards one event to the daemon, prints the response and exits. Only the daemon interprets events, so a newer daemon
+needs no new hook.
 
-1. It never stands in the way: without a daemon, with a deaf one, with an answer it cannot read, it prints nothing and
-   exits 0. A daemon has `ALIVE_S` to say that it lives (`FLEETTRIO_HOOK_ALIVE_S` says otherwise, for a machine that
-   is always busy), and `ANSWER_S` to answer from then on.
-2. It starts in a few milliseconds: nothing is imported but parts of the interpreter that are there anyway and its
-   socket. No `json`, no `re`, no package of ours. So texts travel as base64, and the answer is read by its quotes.
-   Only of an input that is longer than the daemon takes the largest fields have to be found: the rest is told.
-3. `wait` stays until the daemon has something that wakes the agent, across restarts of the daemon, and leaves with the
-   program that started it. That may have put a shell in between, which stays: so it leaves as well when nobody is there
-   any more to read what it would say.
+Invariants:
+1. It never obstructs the harness. If the daemon is absent or unresponsive, or its response is unreadable, the hook
+   prints nothing and exits 0. The daemon has `ALIVE_S` to answer the greeting (override it with
+   `FLEETTRIO_HOOK_ALIVE_S` on a busy machine), and then `ANSWER_S` to answer the event.
+2. It starts in a few milliseconds, so it imports only built-in modules: no `json`, no `re` and nothing else from
+   fleettrio. Text is therefore sent as base64, and the response is parsed by searching for quotes. Input is parsed only
+   if it is too large for the daemon, in order to drop its largest fields.
+3. `wait` runs until the daemon has a message that wakes the agent, and survives daemon restarts. It exits when its
+   parent does. An intermediate shell may outlive the harness, so it also exits when its standard error has no reader.
 4. An agent's event that the daemon did not answer is saved to a file, which the daemon replays (`api.hooks.spool`).
 """
 
@@ -27,28 +27,28 @@ __all__ = ("main",)
 
 ALIVE_S = 0.15
 ANSWER_S = 5.0
-LOOK_S = 2.0
-"""How often a waiting hook looks whether somebody still waits for it."""
-AGAIN_S = (0.2, 5.0)
-"""Pauses between attempts to reach a daemon that went: at first, at most."""
+PARENT_POLL_S = 2.0
+"""How often a waiting hook checks that its harness is still running."""
+RETRY_S = (0.2, 5.0)
+"""The initial and maximum delay between reconnection attempts."""
 INPUT_LIMIT = 1024 * 1024
-"""Bytes. More is not passed on: the daemon would refuse the line."""
+"""The maximum number of input bytes to forward. The daemon would refuse a longer line."""
 READ_LIMIT = 16 * 1024 * 1024
-"""Bytes. What is longer is not looked at: that would take long."""
+"""Input of more than this many bytes is ignored, because parsing it would take too long."""
 ANSWER_LIMIT = 4 * 1024 * 1024
 SPOOL_LIMIT = 256
 """Saved events. Tool results may fill a quarter, which leaves room for the ends of turns."""
-PASSED_ON = ("TMUX", "TMUX_PANE", "HERDR_PANE_ID", "CLAUDE_PID", "CLAUDE_CODE_SESSION_ID", "OPENCODE_PID")
+FORWARDED_VARIABLES = ("TMUX", "TMUX_PANE", "HERDR_PANE_ID", "CLAUDE_PID", "CLAUDE_CODE_SESSION_ID", "OPENCODE_PID")
 
 
 def main() -> None:
-    """Exits 0, or with the code that the daemon asked for (2 wakes an agent, or stops a prompt)."""
+    """Run the hook and exit with 0, or with 2 if the daemon wants to wake the agent or block a prompt."""
     code = 0
     try:
         code = _run(sys.argv[1:])
     except (OSError, ValueError, LookupError, RecursionError, Error, KeyboardInterrupt):
         code = 0
-    os._exit(code)  # nothing is left to tidy up, and that takes longer than all of the above
+    os._exit(code)  # skip interpreter shutdown, which takes longer than the hook itself
 
 
 def _run(arguments: list[str]) -> int:
@@ -58,19 +58,23 @@ def _run(arguments: list[str]) -> int:
         os.write(2, b"usage: fleettrio-hook [wait] claude|codex|opencode, with the hook's input on stdin\n")
         return 0
     stamp = f"{monotonic_ns():020}"
-    given = _read_stdin()
-    if len(given) > INPUT_LIMIT:
-        given = _without_the_largest(given)
-    request = _request("hook.wait" if waits else "hook", names[0], given, stamp)
+    payload = _read_stdin()
+    if len(payload) > INPUT_LIMIT:
+        payload = _drop_largest_fields(payload)
+    request = _request("hook.wait" if waits else "hook", names[0], payload, stamp)
     if waits:
-        return 0 if names[0] == "claude" and _is_headless() else _say(_answer_later(request, _is_agent(given)))
+        return (
+            0
+            if names[0] == "claude" and _is_headless()
+            else _print_response(_call_and_wait(request, _is_agent(payload)))
+        )
     try:
-        answer = _answer(request, _alive_s(), ANSWER_S)
+        response = _call(request, _alive_s(), ANSWER_S)
     except OSError:
-        answer = b""
-    if b'"result":' not in answer:
-        _spool(f"{stamp}.{names[0]}", given)
-    return _say(answer)
+        response = b""
+    if b'"result":' not in response:
+        _spool(f"{stamp}.{names[0]}", payload)
+    return _print_response(response)
 
 
 def _is_headless() -> bool:
@@ -83,36 +87,38 @@ def _spool_folder() -> str:
     return os.path.dirname(_socket_path()) + "/hooks/"
 
 
-def _is_agent(given: bytes) -> bool:
+def _is_agent(payload: bytes) -> bool:
     """Return whether the event may be an agent's, without asking the daemon."""
-    if "FLEETTRIO_TOKEN" in os.environ or b"[fleettrio " in given:
+    if "FLEETTRIO_TOKEN" in os.environ or b"[fleettrio " in payload:
         return True
     try:
         with open(_spool_folder() + "sessions", "rb") as sessions:
-            return any(session in given for session in sessions.read().split())
+            return any(session in payload for session in sessions.read().split())
     except OSError:
         return False
 
 
-def _spool(name: str, given: bytes) -> None:
-    folder, limit = _spool_folder(), SPOOL_LIMIT // 4 if b'"tool_use_id":' in given else SPOOL_LIMIT
-    if _is_agent(given) and len(os.listdir(folder)) <= limit:
+def _spool(name: str, payload: bytes) -> None:
+    folder, limit = _spool_folder(), SPOOL_LIMIT // 4 if b'"tool_use_id":' in payload else SPOOL_LIMIT
+    if _is_agent(payload) and len(os.listdir(folder)) <= limit:
         with open(os.open(f"{folder}.{name}", os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
-            file.write(given)
+            file.write(payload)
         os.rename(f"{folder}.{name}", folder + name)
 
 
-def _request(method: str, harness: str, given: bytes, stamp: str) -> bytes:
-    """Two lines: who calls, to which a living daemon says a word at once, and what happened."""
+def _request(method: str, harness: str, payload: bytes, stamp: str) -> bytes:
+    """Build two request lines: a greeting, which a live daemon answers immediately, and the event."""
     token = os.environ.get("FLEETTRIO_TOKEN", "")
-    shown = token if token.replace("-", "").replace("_", "").isalnum() and len(token) <= 256 else ""
+    safe_token = token if token.replace("-", "").replace("_", "").isalnum() and len(token) <= 256 else ""
     env = b"\0".join(
-        os.fsencode(name) + b"=" + os.fsencode(os.environ[name])[:4096] for name in PASSED_ON if name in os.environ
+        os.fsencode(name) + b"=" + os.fsencode(os.environ[name])[:4096]
+        for name in FORWARDED_VARIABLES
+        if name in os.environ
     )
     env += b"\0STAMP=" + stamp.encode()
-    hello = f'{{"jsonrpc":"2.0","id":1,"method":"hello","params":{{"token":"{shown}"}}}}\n'
+    hello = f'{{"jsonrpc":"2.0","id":1,"method":"hello","params":{{"token":"{safe_token}"}}}}\n'
     head = f'{{"jsonrpc":"2.0","id":2,"method":"{method}","params":{{"harness":"{harness}","input":"'
-    return b"".join((hello.encode(), head.encode(), _base64(given), b'","env":"', _base64(env), b'"}}\n'))
+    return b"".join((hello.encode(), head.encode(), _base64(payload), b'","env":"', _base64(env), b'"}}\n'))
 
 
 def _alive_s() -> float:
@@ -122,8 +128,8 @@ def _alive_s() -> float:
         return ALIVE_S
 
 
-def _answer(request: bytes, alive_s: float, answer_s: float) -> bytes:
-    """The daemon's answer, empty when it has none. Raises OSError when nobody is there, or nobody speaks."""
+def _call(request: bytes, alive_s: float, answer_s: float) -> bytes:
+    """Send the request and return the response, empty if the daemon hangs up. Raise OSError if absent or too slow."""
     connection = _socket.socket(_socket.AF_UNIX, _socket.SOCK_STREAM)
     try:
         _connect(connection, request, alive_s)
@@ -141,36 +147,36 @@ def _answer(request: bytes, alive_s: float, answer_s: float) -> bytes:
         connection.close()
 
 
-def _answer_later(request: bytes, is_agent: bool) -> bytes:
-    """The daemon's answer, whenever it comes; empty when the program that started us is gone."""
-    parent, pause_s = os.getppid(), AGAIN_S[0]
-    while _is_awaited(parent):
+def _call_and_wait(request: bytes, is_agent: bool) -> bytes:
+    """Wait indefinitely for the response, reconnecting as needed. Return an empty one if the harness exits."""
+    parent, pause_s = os.getppid(), RETRY_S[0]
+    while _is_harness_alive(parent):
         began = monotonic()
         connection = _socket.socket(_socket.AF_UNIX, _socket.SOCK_STREAM)
         try:
             _connect(connection, request, ANSWER_S)
             is_agent = True  # or the daemon answers at once
-            answer = _listen(connection, parent)
+            response = _listen(connection, parent)
         except OSError:
-            answer = None
+            response = None
         finally:
             connection.close()
-        if answer is not None or not is_agent:  # other sessions would gather a process per turn while no daemon runs
-            return answer or b""
-        pause_s = AGAIN_S[0] if monotonic() - began > AGAIN_S[1] else min(pause_s * 2, AGAIN_S[1])
+        if response is not None or not is_agent:  # other sessions would gather a process per turn while no daemon runs
+            return response or b""
+        pause_s = RETRY_S[0] if monotonic() - began > RETRY_S[1] else min(pause_s * 2, RETRY_S[1])
         sleep(pause_s)
     return b""
 
 
 def _listen(connection: _socket.socket, parent: int) -> bytes | None:
-    """The second line; None when the daemon goes before, empty when our parent does."""
+    """Return the second response line; None if the daemon disconnects first, or empty if the harness exits."""
     buffer = b""
-    connection.settimeout(LOOK_S)
+    connection.settimeout(PARENT_POLL_S)
     while buffer.count(b"\n") < 2 and len(buffer) < ANSWER_LIMIT:
         try:
             chunk = connection.recv(65_536)
         except TimeoutError:
-            if not _is_awaited(parent):
+            if not _is_harness_alive(parent):
                 return b""
             continue
         if not chunk:
@@ -179,9 +185,9 @@ def _listen(connection: _socket.socket, parent: int) -> bytes | None:
     return buffer.split(b"\n")[1]
 
 
-def _is_awaited(parent: int) -> bool:
-    """Whether the program is there that started us, and reads what wakes it."""
-    import select  # what does not wait need not have it
+def _is_harness_alive(parent: int) -> bool:
+    """Return whether the parent process is still running and standard error still has a reader."""
+    import select  # only the waiting hook needs it
 
     reader = select.poll()
     reader.register(2, 0)
@@ -196,20 +202,20 @@ def _connect(connection: _socket.socket, request: bytes, limit_s: float) -> None
     connection.sendall(request)
 
 
-def _say(answer: bytes) -> int:
-    """Print what the daemon said; its exit code."""
-    if b'"result":' not in answer:
+def _print_response(response: bytes) -> int:
+    """Print the output in the daemon's response and return the exit code that it requests."""
+    if b'"result":' not in response:
         return 0
     for name, file in ((b"stdout", 1), (b"stderr", 2)):
-        text = a2b_base64(answer.partition(b'"' + name + b'":"')[2].partition(b'"')[0])
+        text = a2b_base64(response.partition(b'"' + name + b'":"')[2].partition(b'"')[0])
         while text:
             text = text[os.write(file, text) :]
-    code = answer.partition(b'"code":')[2][:1]
+    code = response.partition(b'"code":')[2][:1]
     return int(code) if code in b"02" and code else 0
 
 
 def _socket_path() -> str:
-    """As `fleettrio.config.paths` has it, without the packages that know it."""
+    """Return the same socket path as `fleettrio.config.paths`, without its slow imports."""
     home = os.environ.get("FLEETTRIO_HOME", "")
     if home:
         return os.path.expanduser(home) + "/run/fleettrio.sock"
@@ -220,7 +226,7 @@ def _socket_path() -> str:
 
 
 def _read_stdin() -> bytes:
-    """All of it. Raises ValueError when that is no end."""
+    """Read all of standard input. Raise ValueError if it exceeds `READ_LIMIT`."""
     parts, size = [], 0
     while chunk := os.read(0, 1 << 16):
         size += len(chunk)
@@ -230,18 +236,18 @@ def _read_stdin() -> bytes:
     return b"".join(parts)
 
 
-def _without_the_largest(given: bytes) -> bytes:
-    """As many fields of the JSON object as are passed on together, the largest left out: a tool's result, as a rule.
+def _drop_largest_fields(payload: bytes) -> bytes:
+    """Drop the largest fields of a JSON object, usually a tool result, until it fits in `INPUT_LIMIT`.
 
-    Raises ValueError for what is no such object.
+    Raise ValueError if the input is not a JSON object.
     """
     from json import JSONDecoder
 
-    text, at, fields = given.decode(), 0, list[bytes]()
+    text, at, fields = payload.decode(), 0, list[bytes]()
     decode = JSONDecoder().raw_decode
-    while text[begin := _behind(" \t\r\n{,", text, at)] != "}":
+    while text[begin := _skip(" \t\r\n{,", text, at)] != "}":
         _, at = decode(text, begin)
-        _, at = decode(text, _behind(" \t\r\n:", text, at))
+        _, at = decode(text, _skip(" \t\r\n:", text, at))
         fields.append(text[begin:at].encode())
     kept, size = list[bytes](), 1
     for field in sorted(fields, key=len):
@@ -252,7 +258,7 @@ def _without_the_largest(given: bytes) -> bytes:
     return b"{" + b",".join(kept) + b"}"
 
 
-def _behind(characters: str, text: str, at: int) -> int:
+def _skip(characters: str, text: str, at: int) -> int:
     while text[at] in characters:
         at += 1
     return at

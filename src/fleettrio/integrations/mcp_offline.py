@@ -1,8 +1,9 @@
-"""What `fleettrio mcp` answers by itself while no daemon serves it.
+"""The responses that `fleettrio mcp` gives while no daemon is available.
 
-`initialize` and `tools/list` are answered from a table that comes with the program, so that the tools are there, and
-work as soon as the daemon does; until then each call says what is missing. A probe for the newer era is told no: a
-client of the handshake's era can be introduced to a daemon that comes later, and can be told that its tools changed.
+`initialize` and `tools/list` are answered from a bundled table, so the client has the tools and can use them as soon as
+the daemon starts. Until then, each tool call returns an error that says what to do. A probe for the newer protocol
+without a handshake is declined: a client that uses the handshake can be connected to a later daemon and notified that
+its tools changed.
 """
 
 from __future__ import annotations
@@ -19,9 +20,9 @@ if TYPE_CHECKING:
 __all__ = ("AWAY", "LOST", "TABLE", "WAITING", "answer", "failure", "is_message", "refusal", "wait_ended")
 
 TABLE = os.path.join(os.path.dirname(__file__), "tools.json")
-"""What the daemon would say: `make docs` writes it, and a test compares."""
+"""A copy of the daemon's tool list and instructions. `make docs` generates it, and a test checks that it is current."""
 WAITING = ("initialize", "tools/list", "server/discover", "subscriptions/listen")
-"""Requests that wait a moment for a daemon that is being started."""
+"""Requests that are held briefly in case a daemon is starting."""
 
 _START = "Ask the user to run `fleettrio up`"
 AWAY = f"The fleettrio daemon is not running, so nothing was done. {_START}, then call again."
@@ -32,19 +33,22 @@ LOST = (
 _DID_NOT_RUN = (
     "The fleettrio daemon was not running at session start. The tools work once the user runs `fleettrio up`."
 )
-_NO_JSON, _NO_MESSAGE, _NO_METHOD, _FAILED = -32700, -32600, -32601, -32000
+_PARSE_ERROR, _INVALID_REQUEST, _METHOD_NOT_FOUND, _SERVER_ERROR = -32700, -32600, -32601, -32000
 _HANDSHAKES = ("2024-11-05", "2025-03-26", "2025-06-18", "2025-11-25")
 """Revisions of the protocol that begin with `initialize`, the newest last."""
 
 
 def answer(request: dict[str, Any], names: str, refused: str) -> dict[str, Any]:
-    """The answer to a request that no daemon serves. `names`: the set of tools that was asked for; `refused`: why the
-    daemon that is there does not."""
+    """Answer a request without the daemon.
+
+    `names` selects an additional set of tools. `refused` is the daemon's explanation, if it is running but rejected
+    this client.
+    """
     match request["method"]:
         case "initialize":
-            return _result(request, _introduced(request.get("params"), refused))
+            return _result(request, _initialize_result(request.get("params"), refused))
         case "tools/list":
-            tools = _brought()["tools"]
+            tools = _load_table()["tools"]
             listed = [*tools[""], *(tools[names] if names else ())]
             return _result(request, {"tools": listed, "ttlMs": 0, "cacheScope": "private"})
         case "ping":
@@ -52,14 +56,16 @@ def answer(request: dict[str, Any], names: str, refused: str) -> dict[str, Any]:
         case "tools/call" | "subscriptions/listen":
             return failure(request, refused or AWAY)
         case _:
-            return _error(request["id"], _NO_METHOD, "not known while the fleettrio daemon is away")
+            return _error(
+                request["id"], _METHOD_NOT_FOUND, "method not available while the fleettrio daemon is not running"
+            )
 
 
 def failure(request: dict[str, Any], why: str) -> dict[str, Any]:
-    """`why` it was not done: for a call the result that a model is shown, else an error."""
+    """Return `why` as a tool error, which the model sees, or as a JSON-RPC error if the request is no tool call."""
     if request["method"] == "tools/call":
         return _result(request, {"content": [{"type": "text", "text": why}], "isError": True})
-    return _error(request["id"], _FAILED, why)
+    return _error(request["id"], _SERVER_ERROR, why)
 
 
 def wait_ended(request: dict[str, Any], ids: list[str]) -> dict[str, Any]:
@@ -74,41 +80,43 @@ def wait_ended(request: dict[str, Any], ids: list[str]) -> dict[str, Any]:
 
 
 def refusal(line: bytes) -> dict[str, Any]:
-    """The answer to a line that is no message, as the daemon gives it."""
+    """Return the same error as the daemon for a line that is not a valid JSON-RPC message."""
     try:
         found = json.loads(line)
     except (ValueError, RecursionError) as problem:
-        return _error(None, _NO_JSON, f"not JSON: {problem}")
-    number = found.get("id") if isinstance(found, dict) else None
-    return _error(number if type(number) in (str, int) else None, _NO_MESSAGE, "not a JSON-RPC 2.0 message")
+        return _error(None, _PARSE_ERROR, f"not JSON: {problem}")
+    request_id = found.get("id") if isinstance(found, dict) else None
+    return _error(
+        request_id if type(request_id) in (str, int) else None, _INVALID_REQUEST, "not a JSON-RPC 2.0 message"
+    )
 
 
 def is_message(line: dict[str, Any]) -> bool:
-    """A notification, or an answer: nobody expects an answer to these."""
+    """Return whether the line is a notification or a response, neither of which is answered."""
     is_notification = isinstance(line.get("method"), str) and "id" not in line
     return is_notification or "result" in line or "error" in line
 
 
-def _introduced(params: object, refused: str) -> dict[str, Any]:
+def _initialize_result(params: object, refused: str) -> dict[str, Any]:
     wanted = params.get("protocolVersion") if isinstance(params, dict) else None
     return {
         "protocolVersion": wanted if wanted in _HANDSHAKES else _HANDSHAKES[-1],
         "capabilities": {"tools": {"listChanged": True}},
         "serverInfo": {"name": "fleettrio", "version": __version__},
-        "instructions": f"{refused or _DID_NOT_RUN} {_brought()['instructions']}",
+        "instructions": f"{refused or _DID_NOT_RUN} {_load_table()['instructions']}",
     }
 
 
-def _error(number: str | int | None, code: int, message: str) -> dict[str, Any]:
-    return {"jsonrpc": "2.0", "id": number, "error": {"code": code, "message": message}}
+def _error(request_id: str | int | None, code: int, message: str) -> dict[str, Any]:
+    return {"jsonrpc": "2.0", "id": request_id, "error": {"code": code, "message": message}}
 
 
 def _result(request: dict[str, Any], result: dict[str, Any]) -> dict[str, Any]:
-    """In the newer era a result says that it is one; the older ignores that."""
+    """Build a success response. The newer protocol requires `resultType`, and older ones ignore it."""
     return {"jsonrpc": "2.0", "id": request["id"], "result": {**result, "resultType": "complete"}}
 
 
-def _brought() -> dict[str, Any]:
+def _load_table() -> dict[str, Any]:
     with open(TABLE, "rb") as file:
-        brought: dict[str, Any] = json.load(file)
-    return brought
+        table: dict[str, Any] = json.load(file)
+    return table

@@ -1,6 +1,6 @@
-"""Where the daemon's socket is, for the programs that must start in a moment: the standard library alone.
+"""Locate the daemon's socket using only the standard library, for programs that must start quickly.
 
-The same answer as `home.resolve_paths`, without its checks; a test compares the two.
+The result matches `config.paths.resolve_paths`, without its validation. A test compares the two.
 """
 
 from __future__ import annotations
@@ -13,12 +13,12 @@ __all__ = ("socket_path",)
 
 
 def socket_path(env: Mapping[str, str]) -> str:
-    """The path of the local socket of this environment's home."""
+    """Return the path of the daemon's socket for the environment `env`."""
     home = env.get("FLEETTRIO_HOME", "")
     if home:
         return os.path.join(os.path.expanduser(home), "run", "fleettrio.sock")
     if sys.platform != "linux":
-        from fleettrio.config.paths import resolve_paths  # slower; only Linux's rule is simple enough to be said twice
+        from fleettrio.config.paths import resolve_paths  # slower, but only Linux's rule is simple to duplicate
 
         return str(resolve_paths(env).socket)
     state = env.get("XDG_STATE_HOME", "").strip() or os.path.expanduser("~/.local/state")

@@ -1,4 +1,4 @@
-"""What harnesses are told: hooks that break nothing, MCP entries that need no asking, trust that Codex believes."""
+"""The hook commands, MCP server entries and Codex trust hashes that harnesses are configured with."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ import pytest
 from fleettrio.integrations.harnesses import claude, codex, opencode, programs
 
 HOOK = "/opt/fleettrio/bin/fleettrio-hook"
-BELIEVED = {
+CODEX_HASHES = {
     "SessionStart": "32ed005719451818bff518496b54f987d355f2e4c6cfd24fe58cbd0de2d28cc2",
     "UserPromptSubmit": "b61a057039c81761adb0d5bfe584f8d43a5069ed7d0e1597c2fb5369e55b7eca",
     "PermissionRequest": "3604efbd4f73f41c1a8647d66542194ef0296b26a4d72ac632bb932e7bac586b",
@@ -23,7 +23,7 @@ BELIEVED = {
     "Stop": "8cf6eaf5520b982967032e704f62ee617f6fa0dd34a9805a07b2495c0dedb9d3",
     "SessionEnd": "21d472b536d493140bd78bd4380087a70a5aa136ae464aa4a1332c3f5cc3b9cb",
 }
-"""What Codex 0.171.0 itself said to be the hash of each of our handlers, when asked for `hooks/list`."""
+"""The hash that Codex 0.171.0 reported for each handler in `hooks/list`."""
 
 
 @pytest.fixture
@@ -31,19 +31,17 @@ def installed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(programs, "_installed", lambda script, _: [f"/opt/fleettrio/bin/{script}"])
 
 
-def run(command: str, given: str = "{}") -> subprocess.CompletedProcess[str]:
-    return subprocess.run(["/bin/sh", "-c", command], input=given, capture_output=True, text=True, timeout=90)
+def run(command: str, stdin: str = "{}") -> subprocess.CompletedProcess[str]:
+    return subprocess.run(["/bin/sh", "-c", command], input=stdin, capture_output=True, text=True, timeout=90)
 
 
-def test_a_hook_whose_program_was_removed_ends_well_and_says_nothing(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> None:
+def test_hook_command_exits_silently_after_uninstall(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr(programs, "_installed", lambda script, _: [str(tmp_path / "it's gone" / script)])
     done = run(programs.hook_command("claude"))
     assert (done.returncode, done.stdout, done.stderr) == (0, "", "")
 
 
-def test_a_hook_is_run_from_wherever_it_lies_and_its_exit_code_is_the_hooks(
+def test_hook_command_quotes_its_path_and_propagates_the_exit_code(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     program = tmp_path / "a folder; with $odd 'names'" / "fleettrio-hook"
@@ -55,16 +53,14 @@ def test_a_hook_is_run_from_wherever_it_lies_and_its_exit_code_is_the_hooks(
     assert (done.returncode, done.stdout, done.stderr) == (2, "what the harness says", "wait claude\n")
 
 
-def test_without_an_installed_script_the_module_is_run_by_this_python(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_module_is_run_when_no_script_is_installed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", "/nowhere")
     monkeypatch.setattr(sys, "executable", "/nowhere/python3")
     assert programs.mcp_command() == ["/nowhere/python3", "-P", "-m", "fleettrio", "mcp"]
 
 
-def test_the_path_on_path_is_written_when_it_is_the_same_program(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> None:
-    """A tool's own folder may have its version in its name; the link to it in the person's folder has not."""
+def test_symlink_on_path_is_preferred_to_its_target(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    """The installation folder may have a version in its name, but the symlink on PATH survives upgrades."""
     own, links = tmp_path / "tools" / "fleettrio-1.2" / "bin", tmp_path / "bin"
     for folder in (own, links):
         folder.mkdir(parents=True)
@@ -79,7 +75,7 @@ def test_the_path_on_path_is_written_when_it_is_the_same_program(
 
 
 @pytest.mark.usefixtures("installed")
-def test_claude_is_told_of_hooks_one_that_wakes_and_our_tools() -> None:
+def test_claude_gets_hooks_a_waiting_hook_and_the_mcp_server() -> None:
     settings = claude.settings()
     assert settings["permissions"] == {"allow": ["mcp__fleet__*"]}
     commands = {
@@ -96,18 +92,20 @@ def test_claude_is_told_of_hooks_one_that_wakes_and_our_tools() -> None:
 
 
 @pytest.mark.usefixtures("installed")
-def test_codex_itself_trusts_what_is_vouched_for() -> None:
+def test_trust_hashes_match_those_reported_by_codex() -> None:
     hashes = {event: codex.trusted_hash(event, groups[0]["hooks"][0]) for event, groups in codex.hooks().items()}
-    assert hashes == {event: f"sha256:{value}" for event, value in BELIEVED.items()}
+    assert hashes == {event: f"sha256:{value}" for event, value in CODEX_HASHES.items()}
 
 
 @pytest.mark.usefixtures("installed")
-def test_codexs_overrides_are_toml_and_vouch_for_every_hook_of_ours_and_for_nothing_else() -> None:
+def test_codex_overrides_are_toml_and_trust_exactly_our_hooks() -> None:
     read = [tomllib.loads(line) for line in codex.overrides()]
     hooks = {event: groups for table in read for event, groups in table.get("hooks", {}).items() if event != "state"}
     assert hooks == codex.hooks()
     (state,) = [table["hooks"]["state"] for table in read if "state" in table.get("hooks", {})]
-    assert sorted(entry["trusted_hash"] for entry in state.values()) == sorted(f"sha256:{v}" for v in BELIEVED.values())
+    assert sorted(entry["trusted_hash"] for entry in state.values()) == sorted(
+        f"sha256:{v}" for v in CODEX_HASHES.values()
+    )
     (servers,) = [table["mcp_servers"] for table in read if "mcp_servers" in table]
     assert servers == {"fleet": codex.mcp_entry()}
     assert servers["fleet"]["default_tools_approval_mode"] == "approve"
@@ -115,12 +113,12 @@ def test_codexs_overrides_are_toml_and_vouch_for_every_hook_of_ours_and_for_noth
 
 
 @pytest.mark.parametrize("value", ['"quoted" \\ back', "tab\tline\n", "\x7f\x1b", "ü€🦊", True, [1, "a"], {"a b": {}}])
-def test_any_value_goes_through_toml_as_it_is(value: object) -> None:
+def test_values_round_trip_through_toml(value: object) -> None:
     assert tomllib.loads(f"x={codex.toml(value)}")["x"] == value
 
 
 @pytest.mark.usefixtures("installed")
-def test_opencode_is_told_of_a_plugin_and_our_server() -> None:
+def test_opencode_gets_the_plugin_and_the_mcp_server() -> None:
     config = json.loads(json.dumps(opencode.config()))
     assert config["mcp"]["fleet"]["command"] == ["/opt/fleettrio/bin/fleettrio", "mcp"]
     assert config["plugin"] == [opencode.PLUGIN.as_uri()]

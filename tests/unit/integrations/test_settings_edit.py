@@ -1,4 +1,4 @@
-"""Our parts of a settings file: put in and taken out of any text, the rest is the same to the byte."""
+"""Adding and removing entries preserves every other byte of a JSON settings file."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def ours(path: tuple[str, ...], value: Any) -> bool:
 
 @st.composite
 def texts(draw: st.DrawFn) -> str:
-    """A settings file as somebody might have written it."""
+    """Generate a settings file with arbitrary formatting, comments and trailing commas."""
     newline = draw(st.sampled_from(["\n", "\r\n"]))
     gap = st.sampled_from(["", " ", "  ", newline, newline + "  ", newline + "\t", " /* , } */ ", " // , ]" + newline])
 
@@ -69,14 +69,14 @@ def texts(draw: st.DrawFn) -> str:
     return text + draw(st.sampled_from(["", newline, newline + newline]))
 
 
-@settings(deadline=None)  # a slow machine is no fault
+@settings(deadline=None)  # tolerate slow machines
 @given(texts())
-def test_what_was_put_in_comes_out_again_to_the_byte(text: str) -> None:
+def test_add_then_remove_restores_the_exact_text(text: str) -> None:
     before = read_json(text).value
     try:
-        after, made = with_parts(text, PARTS)
+        after, created = with_parts(text, PARTS)
     except BrokenText:
-        event("something of another shape stands where our parts belong")
+        event("a value of another type occupies an entry's path")
         return
     assert has_all(after, PARTS, ours)
     assert with_parts(after, PARTS) == (after, [])
@@ -84,27 +84,27 @@ def test_what_was_put_in_comes_out_again_to_the_byte(text: str) -> None:
     for name in before:
         if name not in ("hooks", "permissions", "servers"):
             assert value[name] == before[name]
-    assert without(after, ours, made) == text
+    assert without(after, ours, created) == text
 
 
-@settings(deadline=None)  # a slow machine is no fault
+@settings(deadline=None)  # tolerate slow machines
 @given(texts(), NAMES, st.sampled_from(["hooks", "", "permissions"]))
-def test_what_somebody_added_meanwhile_stays(text: str, name: str, where: str) -> None:
+def test_removal_keeps_entries_added_later(text: str, name: str, where: str) -> None:
     foreign = Part(((where,) if where else ()) + (name + "!",), {"added": ["meanwhile"]})
     try:
-        after, made = with_parts(text, PARTS)
+        after, created = with_parts(text, PARTS)
         edited, _ = with_parts(after, [foreign])
         wanted, _ = with_parts(text, [foreign])
     except BrokenText:
         return
-    left = without(edited, ours, made)
+    left = without(edited, ours, created)
     assert read_json(left).value == read_json(wanted).value
     assert not has_all(left, PARTS[:1], ours)
 
 
-@settings(deadline=None)  # a slow machine is no fault
+@settings(deadline=None)  # tolerate slow machines
 @given(texts())
-def test_when_nobody_remembers_what_was_made_nothing_of_ours_is_left(text: str) -> None:
+def test_removal_without_a_record_leaves_none_of_our_entries(text: str) -> None:
     try:
         after, _ = with_parts(text, PARTS)
     except BrokenText:

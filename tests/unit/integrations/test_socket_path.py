@@ -1,4 +1,4 @@
-"""Programs that must start in a moment find the same socket as everything else."""
+"""The fast socket lookup agrees with the full path resolution."""
 
 from __future__ import annotations
 
@@ -11,9 +11,7 @@ from fleettrio.integrations.socket_path import socket_path
 
 
 @pytest.mark.parametrize("variables", [{"FLEETTRIO_HOME": "/tmp/ft-home"}, {"XDG_STATE_HOME": "/tmp/st"}, {}])
-def test_the_quick_way_to_the_socket_is_the_long_one(
-    variables: dict[str, str], monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_socket_path_matches_resolve_paths(variables: dict[str, str], monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("FLEETTRIO_HOME", "XDG_STATE_HOME"):
         monkeypatch.delenv(name, raising=False)
     for name, value in variables.items():

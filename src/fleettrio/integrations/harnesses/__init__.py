@@ -1,7 +1,7 @@
-"""What is told to each harness: which hooks to run, which MCP server to start, what of ours needs no asking.
+"""The configuration that each harness needs: hooks, the MCP server and permissions for its tools.
 
-`fleettrio claude|codex|opencode` passes it to one process and writes nothing; `fleettrio setup` writes it for good.
-Both say the same words, so that a harness that was told twice runs each hook once.
+`fleettrio claude|codex|opencode` passes it to a single process and writes no files; `fleettrio setup` installs it
+permanently. Both use identical command lines, so a harness configured both ways runs each hook only once.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Claude Code: settings with hooks and a permission, and an MCP entry (seen with version 2.1.332)."""
+"""Hooks, permissions and the MCP server entry for Claude Code (checked against version 2.1.332)."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ EVENTS = (
     "StopFailure",
     "SessionEnd",
 )
-"""What we want to hear of. An interrupt is told by none of them (its session file tells)."""
+"""The hook events to subscribe to. None of them reports an interrupt; only the session file does."""
 PERMISSIONS = (f"mcp__{MCP_NAME}__*",)
-"""Our own tools need no asking, or an agent that nobody watches would wait at a prompt."""
+"""Pre-approves the fleet tools, so that an unattended agent does not stop at a permission prompt."""
 WAKING = ("SessionStart", "UserPromptSubmit", "Stop")
-"""After these an agent may fall idle: a hook stays behind that can wake it. An interrupted turn has no Stop."""
+"""Events that leave a waiting hook behind to wake the agent once it is idle. An interrupted turn has no Stop."""
 _HOOK_S, _END_S = 10, 1
 _WAKE_S = 86_400
 _LABELS = {"rewakeSummary": "Fleet message received", "rewakeMessage": "A fleet message arrived for you:"}
@@ -31,12 +31,12 @@ _LABELS = {"rewakeSummary": "Fleet message received", "rewakeMessage": "A fleet 
 
 
 def hooks() -> dict[str, list[dict[str, Any]]]:
-    """Event → the groups of handlers that are added to it."""
+    """Return the handler groups to add for each event."""
     return {event: [{"hooks": _handlers(event)}] for event in EVENTS}
 
 
 def _handlers(event: str) -> list[dict[str, Any]]:
-    # Claude ends what a SessionEnd hook does after 1.5 s.
+    # Claude Code kills a SessionEnd hook after 1.5 s.
     limit = _END_S if event == "SessionEnd" else _HOOK_S
     handlers: list[dict[str, Any]] = [{"type": "command", "command": hook_command("claude"), "timeout": limit}]
     if event in WAKING:
@@ -46,11 +46,11 @@ def _handlers(event: str) -> list[dict[str, Any]]:
 
 
 def settings() -> dict[str, Any]:
-    """What `--settings` takes, or belongs into `settings.json`."""
+    """Return the settings for `--settings` or `settings.json`."""
     return {"hooks": hooks(), "permissions": {"allow": list(PERMISSIONS)}}
 
 
 def mcp_entry() -> dict[str, Any]:
-    """Our server, as an entry of `mcpServers`. `alwaysLoad`: else the model only sees the names of its tools."""
+    """Return the entry for `mcpServers`. Without `alwaysLoad`, the model would see only the tools' names."""
     program, *arguments = mcp_command()
     return {"type": "stdio", "command": program, "args": arguments, "alwaysLoad": True}

@@ -1,7 +1,7 @@
-"""Codex: hooks with the hash that it trusts them by, and an MCP entry (seen with version 0.171.0).
+"""Hooks, their trust hashes and the MCP server entry for Codex (checked against version 0.171.0).
 
-A hook that nobody trusts is passed over without a word. What we pass to one process we also vouch for in that process,
-for our own handlers alone: `--dangerously-bypass-hook-trust` would let every other one run unseen.
+Codex silently skips untrusted hooks. The hooks passed to a single process are therefore marked as trusted by hash, for
+that process only. `--dangerously-bypass-hook-trust` would let every other hook run unreviewed too.
 """
 
 from __future__ import annotations
@@ -25,16 +25,16 @@ EVENTS = (
     "Stop",
     "SessionEnd",
 )
-"""What we want to hear of. SessionStart comes with the first prompt, not at the start."""
+"""The hook events to subscribe to. SessionStart fires with the first prompt, not at start-up."""
 _HOOK_S, _SHORT_S = 10, 3
 _SHORT = frozenset({"Interrupt", "SessionEnd"})
-"""Codex ends these after 3 s, and reckons with that in the hash."""
+"""Codex caps the timeout of these hooks at 3 s, and hashes the capped value."""
 _FLAGS = "/<session-flags>/config.toml"
-"""What Codex calls the file that `-c` stands for."""
+"""The file name that Codex attributes `-c` overrides to."""
 
 
 def hooks() -> dict[str, list[dict[str, Any]]]:
-    """Event → the groups of handlers that are added to it (`hooks.json`, `config.toml`)."""
+    """Return the handler groups to add for each event, in `hooks.json` or `config.toml`."""
     return {event: [{"hooks": [_handler(event)]}] for event in EVENTS}
 
 
@@ -44,10 +44,10 @@ def _handler(event: str) -> dict[str, Any]:
 
 
 def mcp_entry(*, required: bool = False) -> dict[str, Any]:
-    """Our server, as a table of `mcp_servers`. Without `approve` its tools are refused where nobody can be asked.
+    """Return the table for `mcp_servers`. Without `approve`, non-interactive sessions refuse the tools.
 
-    `required`: Codex waits for it, and does not start without it. Otherwise the first turn can begin without
-    the tools. `setup` must not set it, or Codex would no longer start once fleettrio is removed.
+    With `required`, Codex waits for the server and does not start without it. Otherwise the first turn can begin
+    without the tools. `setup` must not set it, or Codex would no longer start once fleettrio is removed.
     """
     program, *arguments = mcp_command()
     return {
@@ -60,7 +60,7 @@ def mcp_entry(*, required: bool = False) -> dict[str, Any]:
 
 
 def overrides(*, required: bool = False) -> list[str]:
-    """Values for `-c`: hooks, their trust, and our server, for one process."""
+    """Return the `-c` values that give one process the hooks, their trust hashes and the MCP server."""
     trust = {_state_key(event): {"trusted_hash": trusted_hash(event, _handler(event))} for event in EVENTS}
     return [
         *(f"hooks.{event}={toml(groups)}" for event, groups in hooks().items()),
@@ -70,7 +70,7 @@ def overrides(*, required: bool = False) -> list[str]:
 
 
 def trusted_hash(event: str, handler: Mapping[str, Any]) -> str:
-    """What Codex compares before it runs a handler that stands alone in its group."""
+    """Return the hash that Codex checks before it runs a handler that is alone in its group."""
     identity = {"event_name": _snake(event), "hooks": [{**handler, "async": False}]}
     text = json.dumps(identity, sort_keys=True, separators=(",", ":"), ensure_ascii=False)
     return f"sha256:{hashlib.sha256(text.encode()).hexdigest()}"
@@ -85,12 +85,12 @@ def _snake(event: str) -> str:
 
 
 def toml(value: object) -> str:
-    """A value in one line of TOML, as `-c` takes it."""
+    """Format a value as one line of TOML, for `-c`."""
     if isinstance(value, bool):
         return "true" if value else "false"
     if isinstance(value, Mapping):
         return "{" + ",".join(f"{json.dumps(key)}={toml(inner)}" for key, inner in value.items()) + "}"
     if isinstance(value, list | tuple):
         return "[" + ",".join(map(toml, value)) + "]"
-    # JSON's strings are strings of TOML, but for one character that JSON need not escape.
+    # A JSON string is a valid TOML string, except that TOML requires DEL to be escaped.
     return json.dumps(value, ensure_ascii=False).replace("\x7f", "\\u007f")

@@ -1,9 +1,9 @@
-"""The command lines that a harness runs: our hook and our MCP server.
+"""The command lines with which a harness runs fleettrio's hook and MCP server.
 
-Rules:
-1. A path is absolute, and the same in every version: Codex trusts a hook by a hash over its command line.
-2. What was removed must not break a prompt: a hook whose program is gone ends well and says nothing.
-3. No token is ever on a command line: Claude shows the model the command of a hook that stops it.
+Invariants:
+1. Paths are absolute and stable across versions, because Codex trusts a hook by a hash of its command line.
+2. Uninstalling fleettrio must not break a prompt: if the program is missing, the hook command silently exits 0.
+3. A command line never contains a token, because Claude Code shows the model the command of a blocking hook.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from pathlib import Path
 __all__ = ("MCP_NAME", "TOKEN_VARIABLE", "hook_argv", "hook_command", "hook_program", "mcp_command", "passed_on")
 
 MCP_NAME = "fleet"
-"""What our server is called in every harness; its tools are `mcp__fleet__…` to Claude and Codex."""
+"""The MCP server's name in every harness. Claude Code and Codex expose its tools as `mcp__fleet__…`."""
 TOKEN_VARIABLE = "FLEETTRIO_TOKEN"  # noqa: S105  the variable's name
-_PASSED_ON = (
+_FORWARDED = (
     TOKEN_VARIABLE,
     "FLEETTRIO_HOME",
     "XDG_CONFIG_HOME",
@@ -28,44 +28,44 @@ _PASSED_ON = (
     "TMUX_PANE",
     "HERDR_PANE_ID",
 )
-"""What our MCP server reads of the environment; Codex gives its servers only what is named."""
+"""The variables that the MCP server reads. Codex passes its servers only the variables listed for them."""
 
 
 def hook_command(harness: str, *, waits: bool = False) -> str:
-    """The line that a harness gives to `/bin/sh -c` for a hook. `waits`: the one that stays to wake the agent."""
+    """Return the shell command for a hook. With `waits`, return the long-running hook that wakes the agent."""
     program, *rest = hook_argv()
-    words = [program, *rest, *(["wait"] if waits else []), harness]
-    script = f"test -x {shlex.quote(program)} && exec {shlex.join(words)} || exit 0"
+    argv = [program, *rest, *(["wait"] if waits else []), harness]
+    script = f"test -x {shlex.quote(program)} && exec {shlex.join(argv)} || exit 0"
     return f"sh -c {shlex.quote(script)}"
 
 
 def hook_program() -> str:
-    """The program that those lines test for and run."""
+    """Return the executable that the hook commands test for and run."""
     return hook_argv()[0]
 
 
 def mcp_command() -> list[str]:
-    """Program and arguments of our MCP server."""
+    """Return the program and arguments of the MCP server."""
     return [*_installed("fleettrio", "fleettrio"), "mcp"]
 
 
 def passed_on() -> list[str]:
-    """Variables that our MCP server is to be given by a harness that gives none by itself."""
+    """Return the names of the variables that a harness must forward to the MCP server."""
     is_module = "-m" in mcp_command()
-    return [*_PASSED_ON, *(["PYTHONPATH"] if is_module else [])]
+    return [*_FORWARDED, *(["PYTHONPATH"] if is_module else [])]
 
 
 def hook_argv() -> list[str]:
-    """Program and first arguments of our hook."""
+    """Return the program and leading arguments of the hook."""
     return _installed("fleettrio-hook", "fleettrio.clients.hook")
 
 
 def _installed(script: str, module: str) -> list[str]:
-    """The installed script, by the path that outlives an upgrade; without one the module, run by this Python."""
-    beside = Path(sys.executable).with_name(script)
+    """Return the command for an installed script, preferring a path that survives upgrades; else use `python -m`."""
+    sibling = Path(sys.executable).with_name(script)
     on_path = shutil.which(script)
-    if on_path and beside.exists() and os.path.realpath(on_path) == os.path.realpath(beside):
+    if on_path and sibling.exists() and os.path.realpath(on_path) == os.path.realpath(sibling):
         return [os.path.abspath(on_path)]
-    if os.access(beside, os.X_OK):
-        return [str(beside)]
+    if os.access(sibling, os.X_OK):
+        return [str(sibling)]
     return [sys.executable, "-P", "-m", module]

@@ -1,10 +1,12 @@
-"""What a setup, or taking it back, changes: found out first, shown, and only then done, all of it or nothing.
+"""Plan, apply and undo the file changes of `fleettrio setup`.
 
-Rules:
-1. Parts that are there as they should be are left alone, wherever they stand: setting up twice is setting up once.
-2. Parts of another version are taken out before the new ones are put in; the oldest bytes stay the ones to go back to.
-3. Taking back gives a file its old bytes where it still is what was written; where somebody edited it since, only our
-   parts go. A file of ours that was edited is kept aside.
+Changes are computed first, so that they can be shown, and then applied all or nothing.
+
+Invariants:
+1. Setup is idempotent: entries that are already correct stay untouched, wherever they are in the file.
+2. Entries from another version are removed before the new ones are added. Undo still restores the original contents.
+3. Undo restores a file's original bytes if it is unchanged since setup. Otherwise it removes only fleettrio's entries.
+   If the user edited a file that fleettrio owns, a copy is kept.
 """
 
 from __future__ import annotations
@@ -32,24 +34,24 @@ __all__ = ("Change", "Setup")
 
 
 class Change(msgspec.Struct, frozen=True):
-    """One file, and what becomes of it. `after` None: it goes."""
+    """A planned change to one file. If `after` is None, the file is deleted."""
 
     file: Dotfile
     after: bytes | None
     before: bytes | None = None
-    """The bytes to go back to one day."""
+    """The contents that a later undo restores."""
     made: Made = msgspec.field(default_factory=list)
     note: str = ""
     folders: tuple[str, ...] = ()
-    """Made for it, the innermost first."""
+    """The folders created for the file, innermost first."""
 
 
 class Setup:
-    """One harness of this user, by the records of this home."""
+    """Installs and removes fleettrio's configuration for one harness, using this home's undo log."""
 
     def __init__(self, harness: str, env: Mapping[str, str], records: Records) -> None:
         self.plan: Plan = plan(harness, env)
-        self._records = records
+        self._undo_log = records
         self._record = records.read(harness)
 
     @property
@@ -57,35 +59,35 @@ class Setup:
         return self._record is not None
 
     def is_there(self) -> bool:
-        """Whether any of its files has something of ours, of whatever version. Raises `ConfigError`."""
-        files = ((piece, read_dotfile(piece.path)) for piece in self.plan.pieces)
-        return any(piece.take(file, []) != file.data for piece, file in files)
+        """Return whether any of the harness's files has entries from any fleettrio version. May raise `ConfigError`."""
+        files = ((edit, read_dotfile(edit.path)) for edit in self.plan.pieces)
+        return any(edit.take(file, []) != file.data for edit, file in files)
 
     def missing(self) -> list[Path]:
-        """The files that lack something of ours. Raises `ConfigError`."""
-        return [piece.path for piece in self.plan.pieces if not piece.is_complete(read_dotfile(piece.path))]
+        """Return the files that lack some of fleettrio's entries. May raise `ConfigError`."""
+        return [edit.path for edit in self.plan.pieces if not edit.is_complete(read_dotfile(edit.path))]
 
-    # Setting up
+    # Installing
 
     def to_do(self) -> list[Change]:
-        """What setting up would change. Raises `ConfigError` when any of it cannot be done."""
-        changes = [change for piece in self.plan.pieces if (change := self._put(piece)) is not None]
+        """Return the changes that setup would make. Raise `ConfigError` if any of them is impossible."""
+        changes = [change for edit in self.plan.pieces if (change := self._install_change(edit)) is not None]
         _raise_unless_writable(changes)
         return changes
 
-    def _put(self, piece: Piece) -> Change | None:
-        file = read_dotfile(piece.path)
-        if piece.is_complete(file):
+    def _install_change(self, edit: Piece) -> Change | None:
+        file = read_dotfile(edit.path)
+        if edit.is_complete(file):
             return None
-        written = self._written(piece.path)
-        before = piece.take(file, [] if written is None else written.made)
+        written = self._record_of(edit.path)
+        before = edit.take(file, [] if written is None else written.made)
         if written is not None and not written.before and _is_blank(before):
             before = None
-        after, made = piece.put(msgspec.structs.replace(file, data=before))
+        after, made = edit.put(msgspec.structs.replace(file, data=before))
         return Change(file, after, before, made, folders=missing_folders(file))
 
     def do(self, changes: list[Change]) -> list[Path]:
-        """Write them; the copies of what was there before. Raises `ConfigError`; then every file is as it was."""
+        """Apply the changes and return the paths of the backups. On `ConfigError`, every file is rolled back."""
         harness = self.plan.harness
         copies: dict[str, bytes] = {}
         files: list[Written] = []
@@ -93,7 +95,7 @@ class Setup:
             name = "" if change.before is None else f"{number}-{change.file.path.name}"
             if change.before is not None:
                 copies[name] = change.before
-            old = self._written(change.file.path)
+            old = self._record_of(change.file.path)
             files.append(
                 Written(
                     path=str(change.file.path),
@@ -104,13 +106,13 @@ class Setup:
                     folders=[*change.folders, *(old.folders if old else [])],
                 )
             )
-        record = Record(harness, __version__, [*files, *self._others(changes)])
-        for old in self._others(changes):  # their copies are kept under a name that is free
-            data = self._records.copy(harness, old)
+        record = Record(harness, __version__, [*files, *self._untouched(changes)])
+        for old in self._untouched(changes):  # keep their backups, under names that do not collide
+            data = self._undo_log.copy(harness, old)
             if data is not None:
                 old.copy = f"{len(copies)}-kept-{Path(old.path).name}"
                 copies[old.copy] = data
-        self._records.keep(record, copies)
+        self._undo_log.keep(record, copies)
         done: list[Change] = []
         try:
             for change in changes:
@@ -120,68 +122,71 @@ class Setup:
             for change in reversed(done):
                 write_dotfile(read_dotfile(change.file.path), change.file.data)
             if self._record is None:
-                self._records.forget(harness)
+                self._undo_log.forget(harness)
             raise
-        return [self._records.copy_path(harness, written) for written in files if written.copy]
+        return [self._undo_log.copy_path(harness, written) for written in files if written.copy]
 
-    # Taking back
+    # Undoing
 
     def to_undo(self) -> list[Change]:
-        """What taking it back would change. Raises `ConfigError` when any of it cannot be done."""
-        changes = [change for piece in self._known() if (change := self._take(piece)) is not None]
+        """Return the changes that undo would make. Raise `ConfigError` if any of them is impossible."""
+        changes = [change for edit in self._all_edits() if (change := self._undo_change(edit)) is not None]
         _raise_unless_writable(changes)
         return changes
 
-    def _known(self) -> list[Piece]:
-        """What the plan writes, and the same at places that it wrote to when other variables were set."""
-        pieces = list(self.plan.pieces)
+    def _all_edits(self) -> list[Piece]:
+        """Return the plan's edits, plus those at paths that an earlier setup used with other environment variables."""
+        edits = list(self.plan.pieces)
         for written in self._record.files if self._record else []:
             path = Path(written.path)
-            if all(piece.path != path for piece in pieces):
-                pieces += [piece.at(path) for piece in self.plan.pieces if piece.path.stem == path.stem]
-        return pieces
+            if all(edit.path != path for edit in edits):
+                edits += [edit.at(path) for edit in self.plan.pieces if edit.path.stem == path.stem]
+        return edits
 
-    def _take(self, piece: Piece) -> Change | None:
-        file, written = read_dotfile(piece.path), self._written(piece.path)
+    def _undo_change(self, edit: Piece) -> Change | None:
+        file, written = read_dotfile(edit.path), self._record_of(edit.path)
         if file.data is None or (written is not None and digest(file.data) == written.before):
             return None
         if written is not None and digest(file.data) == written.after:
-            with contextlib.suppress(ConfigError):  # without its copy: by taking out, which comes to the same
-                before = self._records.copy(self.plan.harness, written)
-                return Change(file, before, note="there was none before" if before is None else "as it was before")
-        after = piece.take(file, None if written is None else written.made)
+            with contextlib.suppress(ConfigError):  # without the backup, removing the entries is equivalent
+                before = self._undo_log.copy(self.plan.harness, written)
+                return Change(file, before, note="created by setup" if before is None else "restored from backup")
+        after = edit.take(file, None if written is None else written.made)
         if after == file.data:
             return None
         if written is not None and not written.before and _is_blank(after):
             after = None
-        how = "edited since it was set up" if written is not None else "not in this home's records"
-        return Change(file, after, note=f"{how}: only our parts are taken out")
+        reason = "edited since setup" if written is not None else "not in this home's undo log"
+        return Change(file, after, note=f"{reason}: only fleettrio's entries are removed")
 
     def undo(self, changes: list[Change]) -> list[Path]:
-        """Take it back; what was kept aside, because somebody had edited a file of ours. Raises `ConfigError`."""
-        aside = []
-        ours = {piece.path: piece.content for piece in self._known() if isinstance(piece, WholePiece)}
+        """Apply the undo, and return the saved copies of fleettrio's files that were edited.
+
+        May raise `ConfigError`.
+        """
+        saved = []
+        ours = {edit.path: edit.content for edit in self._all_edits() if isinstance(edit, WholePiece)}
         for change in changes:
-            path, data, written = change.file.path, change.file.data, self._written(change.file.path)
+            path, data, written = change.file.path, change.file.data, self._record_of(change.file.path)
             is_as_written = written is not None and digest(data) == written.after
             if data is not None and path in ours and ours[path] != data and not is_as_written:
-                aside.append(self._records.set_aside(self.plan.harness, path.name, data))
+                saved.append(self._undo_log.set_aside(self.plan.harness, path.name, data))
         for change in changes:
             write_dotfile(change.file, change.after)
         for written in self._record.files if self._record else []:
             for folder in written.folders:
                 try:
                     Path(folder).rmdir()
-                except OSError:  # something else is in it by now, or it is gone
+                except OSError:  # not empty, or already deleted
                     break
-        self._records.forget(self.plan.harness)
-        return aside
+        self._undo_log.forget(self.plan.harness)
+        return saved
 
-    def _written(self, path: Path) -> Written | None:
+    def _record_of(self, path: Path) -> Written | None:
         return self._record.of(path) if self._record else None
 
-    def _others(self, changes: list[Change]) -> list[Written]:
-        """What the record has of files that do not change now."""
+    def _untouched(self, changes: list[Change]) -> list[Written]:
+        """Return the undo records of the files that `changes` does not touch."""
         changing = {str(change.file.path) for change in changes}
         return [written for written in (self._record.files if self._record else []) if written.path not in changing]
 

@@ -1,7 +1,7 @@
-"""What a person's own settings say that keeps our parts from working: nothing fails then, and nobody would notice.
+"""Find user settings that silently disable fleettrio's hooks or tools.
 
-Only the files that setup itself writes are looked at; a project's own settings, or an administrator's, may say more.
-A file that nobody can read has no obstacles: setting up tells what is wrong with it.
+Only the files that setup writes are checked; project or administrator settings may conflict too. A file that cannot be
+parsed yields no conflicts, because setup reports that error itself.
 """
 
 from __future__ import annotations
@@ -27,44 +27,46 @@ _TOOLS = f"mcp__{MCP_NAME}"
 
 
 class Obstacle(msgspec.Struct, frozen=True):
+    """A setting in `file` that keeps the integration from working."""
+
     file: Path
     detail: str
-    """Goes on after the file's name."""
+    """The rest of a sentence that begins with the file's name."""
 
 
 def obstacles(plan: Plan) -> list[Obstacle]:
-    """Raises `ConfigError` when a file cannot be read."""
+    """Return the conflicts in the harness's settings. Raise `ConfigError` if a file cannot be read."""
     if plan.harness == "claude":
         file = plan.folder / "settings.json"
-        return [Obstacle(file, detail) for detail in _of_claude(as_text(read_dotfile(file)))]
+        return [Obstacle(file, detail) for detail in _claude_conflicts(as_text(read_dotfile(file)))]
     if plan.harness == "codex":
         file = plan.folder / "config.toml"
-        return [Obstacle(file, detail) for detail in _of_codex(as_text(read_dotfile(file)))]
+        return [Obstacle(file, detail) for detail in _codex_conflicts(as_text(read_dotfile(file)))]
     return []
 
 
-def _of_claude(text: str) -> Iterator[str]:
+def _claude_conflicts(text: str) -> Iterator[str]:
     try:
         settings = read_json(text).value
     except BrokenText:
         return
-    if text.strip() and not _is_plain(text):
-        yield "has comments or a comma too many: Claude Code skips such a file as a whole, our hooks with it"
-    if _at(settings, "disableAllHooks") is True:
-        yield "has disableAllHooks: no hook of ours runs"
-    denied = _at(settings, "permissions", "deny")
+    if text.strip() and not _is_strict_json(text):
+        yield "has comments or a trailing comma: Claude Code ignores the whole file, including fleettrio's hooks"
+    if _lookup(settings, "disableAllHooks") is True:
+        yield "sets disableAllHooks, so fleettrio's hooks do not run"
+    denied = _lookup(settings, "permissions", "deny")
     for rule in denied if isinstance(denied, list) else []:
         if isinstance(rule, str) and (rule == _TOOLS or fnmatchcase(f"{_TOOLS}__", rule)):
-            yield f"denies our tools: permissions.deny has {rule}"
+            yield f"denies fleettrio's tools: permissions.deny has {rule}"
 
 
-def _of_codex(text: str) -> Iterator[str]:
+def _codex_conflicts(text: str) -> Iterator[str]:
     with contextlib.suppress(tomllib.TOMLDecodeError):
-        if _at(tomllib.loads(text), "features", "hooks") is False:
-            yield "has hooks = false in [features]: no hook of ours runs"
+        if _lookup(tomllib.loads(text), "features", "hooks") is False:
+            yield "sets hooks = false in [features], so fleettrio's hooks do not run"
 
 
-def _is_plain(text: str) -> bool:
+def _is_strict_json(text: str) -> bool:
     try:
         json.loads(text)
     except ValueError:
@@ -72,7 +74,7 @@ def _is_plain(text: str) -> bool:
     return True
 
 
-def _at(value: Any, *names: str) -> Any:
+def _lookup(value: Any, *names: str) -> Any:
     for name in names:
         value = value.get(name) if isinstance(value, dict) else None
     return value

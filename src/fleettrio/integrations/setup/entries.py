@@ -1,8 +1,8 @@
-"""What setup writes, file by file: entries of a JSON file, a table of a TOML file, a whole file of ours.
+"""The kinds of edit that setup makes: entries in a JSON file, a table in a TOML file, or a whole file.
 
-Each piece says whether it is there as it should be (`is_complete`), puts itself into a file's bytes (`put`) and takes
-itself out (`take`), also out of a file that somebody edited since. None instead of bytes is a file that is not there.
-All raise `ConfigError` for a file that cannot be understood.
+An edit can check whether it is installed (`is_complete`), add itself to a file's contents (`apply`) and remove itself
+(`revert`), even from a file that has been modified since. None in place of contents means that the file does not exist.
+All three methods raise `ConfigError` if the file cannot be parsed.
 """
 
 from __future__ import annotations
@@ -23,18 +23,20 @@ from fleettrio.integrations.setup.toml_edit import has_table, table_of, with_tab
 __all__ = ("JsonPiece", "Made", "Piece", "TomlPiece", "WholePiece", "is_our_server")
 
 _HOOK = re.compile(r"\bfleettrio(-hook|\.clients\.hook)\b")
-"""In each command that a harness runs for us."""
+"""Matches every fleettrio hook command."""
 Made = list[list[str]]
-"""What `put` made beside our parts, so that `take` takes that, too."""
-_OPEN_LINE = ["\n"]
+"""The containers, shared values and line endings that `apply` added, so that `revert` can remove them too."""
+_ADDED_NEWLINE = ["\n"]
 
 
 class Piece(Protocol):
+    """A reversible edit of one file."""
+
     @property
     def path(self) -> Path: ...
 
     def at(self, path: Path) -> Piece:
-        """The same in another file."""
+        """Return the same edit for another file."""
         ...
 
     def is_complete(self, file: Dotfile) -> bool: ...
@@ -42,11 +44,13 @@ class Piece(Protocol):
     def put(self, file: Dotfile) -> tuple[bytes, Made]: ...
 
     def take(self, file: Dotfile, made: Made | None) -> bytes | None:
-        """`made` None: nobody remembers what was made."""
+        """Return the contents without this edit. `made` is None if there is no record of what `apply` added."""
         ...
 
 
 class JsonPiece(msgspec.Struct, frozen=True):
+    """Adds entries to a JSON file."""
+
     path: Path
     parts: tuple[Part, ...]
 
@@ -54,11 +58,11 @@ class JsonPiece(msgspec.Struct, frozen=True):
         return msgspec.structs.replace(self, path=path)
 
     def is_complete(self, file: Dotfile) -> bool:
-        with _readable(file):
+        with _translate_errors(file):
             return file.data is not None and has_all(as_text(file), self.parts, self._is_ours)
 
     def put(self, file: Dotfile) -> tuple[bytes, Made]:
-        with _readable(file):
+        with _translate_errors(file):
             after, made = with_parts(as_text(file), self.parts)
         added = [list(part.path) for part in self.parts if self._is_shared(part) and not self._has(file, part)]
         return as_bytes(after, file.data), [list(path) for path in made] + added
@@ -76,17 +80,17 @@ class JsonPiece(msgspec.Struct, frozen=True):
         def ours(path: tuple[str, ...], value: Any) -> bool:
             return self._is_ours(path, value) or (path in shared and shared[path] == value)
 
-        with _readable(file):
+        with _translate_errors(file):
             text = as_text(file)
-            left = without(text, ours, containers(text, ours) if known is None else known)
-        return as_bytes(left, file.data)
+            remaining = without(text, ours, containers(text, ours) if known is None else known)
+        return as_bytes(remaining, file.data)
 
     def _has(self, file: Dotfile, part: Part) -> bool:
-        with _readable(file):
+        with _translate_errors(file):
             return has_all(as_text(file), (part,), lambda _path, _value: False)
 
     def _is_shared(self, part: Part) -> bool:
-        """A value that the person may have written as well: taken out only when it was put in."""
+        """Return whether the user could have written this value too. It is then removed only if setup added it."""
         return not self._is_ours(part.path, part.value)
 
     def _is_ours(self, path: tuple[str, ...], value: Any) -> bool:
@@ -96,6 +100,8 @@ class JsonPiece(msgspec.Struct, frozen=True):
 
 
 class TomlPiece(msgspec.Struct, frozen=True):
+    """Adds a table to a TOML file."""
+
     path: Path
     table: tuple[str, str]
     values: Mapping[str, Any]
@@ -104,25 +110,25 @@ class TomlPiece(msgspec.Struct, frozen=True):
         return msgspec.structs.replace(self, path=path)
 
     def is_complete(self, file: Dotfile) -> bool:
-        with _readable(file):
+        with _translate_errors(file):
             return file.data is not None and has_table(as_text(file), self.table, self.values)
 
     def put(self, file: Dotfile) -> tuple[bytes, Made]:
-        with _readable(file):
+        with _translate_errors(file):
             after, was_open = with_table(as_text(file), self.table, self.values)
-        return as_bytes(after, file.data), [_OPEN_LINE] if was_open else []
+        return as_bytes(after, file.data), [_ADDED_NEWLINE] if was_open else []
 
     def take(self, file: Dotfile, made: Made | None) -> bytes | None:
-        with _readable(file):
+        with _translate_errors(file):
             text = as_text(file)
             if not is_our_server(table_of(text, self.table)):
                 return file.data
-            left = without_table(text, self.table, was_open=made is not None and _OPEN_LINE in made)
-        return as_bytes(left, file.data)
+            remaining = without_table(text, self.table, was_open=made is not None and _ADDED_NEWLINE in made)
+        return as_bytes(remaining, file.data)
 
 
 class WholePiece(msgspec.Struct, frozen=True):
-    """`mark`: bytes that only our file has, of any version."""
+    """Creates a file that fleettrio owns. `mark` is a byte string that identifies every version of that file."""
 
     path: Path
     content: bytes
@@ -137,7 +143,7 @@ class WholePiece(msgspec.Struct, frozen=True):
     def put(self, file: Dotfile) -> tuple[bytes, Made]:
         if file.data is not None:
             raise ConfigError(
-                [f"{file.path} is there already, and is not fleettrio's; nothing was written"],
+                [f"{file.path} already exists and does not belong to fleettrio; nothing was written"],
                 hint="move it away, then run this again",
             )
         return self.content, []
@@ -147,17 +153,17 @@ class WholePiece(msgspec.Struct, frozen=True):
 
 
 def is_our_server(value: Any) -> bool:
-    """Whether an MCP entry starts our shim, from whatever place."""
+    """Return whether an MCP server entry runs `fleettrio mcp`, from any installation path."""
     if not isinstance(value, dict):
         return False
     command, arguments = value.get("command"), value.get("args", [])
-    words = [*command] if isinstance(command, list) else [command, *(arguments if isinstance(arguments, list) else [])]
-    texts = [word for word in words if isinstance(word, str)]
+    argv = [*command] if isinstance(command, list) else [command, *(arguments if isinstance(arguments, list) else [])]
+    texts = [word for word in argv if isinstance(word, str)]
     return "mcp" in texts[1:] and any(Path(text).name == "fleettrio" or text == "fleettrio" for text in texts)
 
 
 def _is_our_hook(value: Any) -> bool:
-    """A handler of ours, or a group of nothing else."""
+    """Return whether `value` is a fleettrio hook handler, or a group that holds only such handlers."""
     if not isinstance(value, dict):
         return False
     if "hooks" in value:
@@ -167,10 +173,10 @@ def _is_our_hook(value: Any) -> bool:
 
 
 @contextlib.contextmanager
-def _readable(file: Dotfile) -> Iterator[None]:
+def _translate_errors(file: Dotfile) -> Iterator[None]:
     try:
         yield
     except BrokenText as problem:
         raise ConfigError(
-            [f"{file.path}: {problem}; nothing was written"], hint="mend that file, then run this again"
+            [f"{file.path}: {problem}; nothing was written"], hint="fix that file, then run this again"
         ) from None

@@ -1,15 +1,12 @@
-"""Our parts of somebody else's JSON: put in, found, taken out, with every other byte left as it is.
+"""Add, find and remove fleettrio's entries in a user's JSON file while preserving every other byte.
 
-Rules: an entry goes behind the last one, in the manner of its neighbours (indentation, line ends, a comma after the
-last entry or none). Taking out is the exact reverse of putting in: `without(with_parts(text)) == text`, also when
-others were added in between. Containers that were made for our parts go with the last of them; those that were there
-stay, also empty.
+The parser records each value's position in the text. Beyond strict JSON, it accepts `//` and `/* */` comments and
+trailing commas. Any other error is reported with its line number and not repaired, since the harness cannot read such a
+file either.
 
-JSON as people write it (comments, a comma too many), read into values that know where in the text they stand.
-
-Only reading is here; `jsonparts` changes the text. Accepted beyond JSON: `//` and `/* */` comments, and a comma after
-the last entry. Everything else that is not JSON is refused with its line: a file that its harness cannot read either is
-not ours to mend.
+A new entry is appended in the style of its siblings: indentation, line endings and trailing comma. `remove_entries` is
+the exact inverse of `add_entries`, even if other entries were added in between. A container created for fleettrio's
+entries is removed with the last of them; one that already existed stays, even if empty.
 """
 
 from __future__ import annotations
@@ -36,86 +33,86 @@ __all__ = (
     "without",
 )
 
-DEEPEST = 100
-"""Levels. No settings file comes near, and Python's own stack holds it."""
+MAX_DEPTH = 100
+"""The maximum nesting depth: far more than any settings file needs, and within Python's recursion limit."""
 _TRIVIA = re.compile(r"(?:[ \t\r\n]+|//[^\n]*|/\*.*?\*/)*", re.DOTALL)
 _STRING = re.compile(r'"(?:[^"\\\x00-\x1f]|\\.)*"')
 _PLAIN = re.compile(r"-?[0-9][0-9eE.+-]*|[A-Za-z]+")
 
 Path = tuple[str, ...]
-"""Names from the root; an element of an array is called ``""``."""
+"""The keys from the root to a value. An array element has the key ``""``."""
 Ours = Callable[[Path, Any], bool]
-"""Whether the value at a path is a part of ours, of this version or another."""
+"""A predicate for whether the value at a path belongs to any version of fleettrio."""
 
-_BLANKS = " \t\r\n"
+_WHITESPACE = " \t\r\n"
 _INDENT = "  "
 
 
 class BrokenText(Exception):
-    """What is wrong, and in which line."""
+    """A settings file cannot be parsed or edited. For a syntax error, the message includes the line."""
 
 
 @dataclasses.dataclass(slots=True)
 class Node:
-    """A value and where it stands: `text[start:end]`."""
+    """A parsed value and its position, `text[start:end]`."""
 
     value: Any
     start: int
     end: int = 0
     key: str = ""
     key_start: int = 0
-    """Of a member: its name, and where that begins."""
+    """For an object member, the offset of its key."""
     entries: list[Node] = dataclasses.field(default_factory=list)
-    """Members of an object, elements of an array, in the order of the text."""
+    """An object's members or an array's elements, in source order."""
     last_comma: int = -1
-    """Where the comma after the last entry stands; -1 without one."""
+    """The offset of the trailing comma, or -1 if there is none."""
 
     @property
     def begins(self) -> int:
         return self.key_start or self.start
 
     def member(self, key: str) -> Node | None:
-        """The member that counts: of several with one name, the last."""
+        """Return the member named `key`. Among duplicates, the last one wins."""
         found = [entry for entry in self.entries if entry.key == key] if isinstance(self.value, dict) else []
         return found[-1] if found else None
 
 
 def read_json(text: str) -> Node:
-    """The tree of a text; an empty one has an empty object at its end. Raises `BrokenText`."""
-    reader = _Reader(text)
-    at = reader.trivia(0)
+    """Parse `text`, or raise `EditError`. Blank text yields an empty object positioned at its end."""
+    parser = _Parser(text)
+    at = parser.trivia(0)
     if at == len(text):
         return Node({}, at, at)
-    root = reader.value(at, 0)
-    end = reader.trivia(root.end)
+    root = parser.value(at, 0)
+    end = parser.trivia(root.end)
     if end != len(text):
-        raise reader.broken(end, "nothing more is expected here")
+        raise parser.error(end, "unexpected text after the top-level value")
     return root
 
 
 def skip_trivia(text: str, at: int) -> int:
-    """Where the blanks and comments from `at` on are over."""
+    """Return the offset of the first character from `at` that is neither whitespace nor in a comment."""
     found = _TRIVIA.match(text, at)
-    assert found is not None, "it matches nothing, too"
+    assert found is not None, "the pattern matches the empty string"
     return found.end()
 
 
-class _Reader:
+class _Parser:
     def __init__(self, text: str) -> None:
         self._text = text
 
-    def broken(self, at: int, what: str) -> BrokenText:
-        return BrokenText(f"line {self._text.count(chr(10), 0, at) + 1}: {what}")
+    def error(self, at: int, message: str) -> BrokenText:
+        return BrokenText(f"line {self._text.count(chr(10), 0, at) + 1}: {message}")
 
     def trivia(self, at: int) -> int:
         end = skip_trivia(self._text, at)
         if self._text.startswith("/*", end):
-            raise self.broken(end, "this comment does not end")
+            raise self.error(end, "unterminated comment")
         return end
 
     def value(self, at: int, depth: int) -> Node:
-        if depth > DEEPEST:
-            raise self.broken(at, f"more than {DEEPEST} levels")
+        if depth > MAX_DEPTH:
+            raise self.error(at, f"nested more than {MAX_DEPTH} levels deep")
         first = self._text[at : at + 1]
         if first == "{":
             return self._object(at, depth)
@@ -123,11 +120,11 @@ class _Reader:
             return self._array(at, depth)
         found = _STRING.match(self._text, at) if first == '"' else _PLAIN.match(self._text, at)
         if found is None:
-            raise self.broken(at, f"a value is expected, not {first!r}" if first else "the text ends too early")
+            raise self.error(at, f"expected a value, found {first!r}" if first else "unexpected end of file")
         try:
-            return Node(json.loads(found[0], parse_constant=_no_constant), at, found.end())
+            return Node(json.loads(found[0], parse_constant=_reject_constant), at, found.end())
         except ValueError:
-            raise self.broken(at, f"{found[0][:40]!r} is not a value") from None
+            raise self.error(at, f"{found[0][:40]!r} is not a valid value") from None
 
     def _object(self, at: int, depth: int) -> Node:
         node = Node({}, at)
@@ -135,17 +132,17 @@ class _Reader:
         while self._text[at : at + 1] != "}":
             name = _STRING.match(self._text, at)
             if name is None:
-                raise self.broken(at, 'a name in "…" is expected' if at < len(self._text) else "a } is missing")
+                raise self.error(at, "expected a quoted key" if at < len(self._text) else "missing }")
             colon = self.trivia(name.end())
             if self._text[colon : colon + 1] != ":":
-                raise self.broken(colon, "a : is expected")
+                raise self.error(colon, "expected a colon")
             entry = self.value(self.trivia(colon + 1), depth + 1)
             try:
                 entry.key, entry.key_start = json.loads(name[0]), at
             except ValueError:
-                raise self.broken(at, f"{name[0][:40]!r} is not a name") from None
+                raise self.error(at, f"{name[0][:40]!r} is not a valid key") from None
             node.value[entry.key] = entry.value
-            at = self._after(node, entry, "}")
+            at = self._finish_entry(node, entry, "}")
         node.end = at + 1
         return node
 
@@ -155,12 +152,12 @@ class _Reader:
         while self._text[at : at + 1] != "]":
             entry = self.value(at, depth + 1)
             node.value.append(entry.value)
-            at = self._after(node, entry, "]")
+            at = self._finish_entry(node, entry, "]")
         node.end = at + 1
         return node
 
-    def _after(self, node: Node, entry: Node, closing: str) -> int:
-        """Take an entry in; where the next one, or the end, stands."""
+    def _finish_entry(self, node: Node, entry: Node, closing: str) -> int:
+        """Append `entry` to `node`, and return the offset of the next entry or the closing bracket."""
         node.entries.append(entry)
         at = self.trivia(entry.end)
         node.last_comma = -1
@@ -168,158 +165,159 @@ class _Reader:
             node.last_comma = at
             return self.trivia(at + 1)
         if self._text[at : at + 1] != closing:
-            raise self.broken(
-                at, f"a comma or {closing} is expected" if at < len(self._text) else f"a {closing} is missing"
-            )
+            raise self.error(at, f"expected a comma or {closing}" if at < len(self._text) else f"missing {closing}")
         return at
 
 
-def _no_constant(name: str) -> None:
+def _reject_constant(name: str) -> None:
     raise ValueError(name)
 
 
 class Part(msgspec.Struct, frozen=True):
-    """One entry. `path`: where; the last name is the member's own, or ``""`` for an element of an array."""
+    """An entry to install. The last item of `path` is its key, or ``""`` for an array element."""
 
     path: Path
     value: Any
 
 
 def has_all(text: str, parts: Sequence[Part], ours: Ours) -> bool:
-    """Whether each part is there as it should be, and no other of ours. Raises `BrokenText`."""
+    """Return whether `text` has all of `parts` and no other fleettrio entries. May raise `EditError`."""
     root = read_json(text)
-    found = sum(1 for _ in _of_ours(root, ours))
-    return found == sum(ours(part.path, part.value) for part in parts) and all(_is_there(root, part) for part in parts)
+    found = sum(1 for _ in _our_entries(root, ours))
+    return found == sum(ours(part.path, part.value) for part in parts) and all(
+        _is_present(root, part) for part in parts
+    )
 
 
 def with_parts(text: str, parts: Sequence[Part]) -> tuple[str, list[Path]]:
-    """The text with all parts, and the containers that were made for them. Raises `BrokenText`.
+    """Return the text with all of `parts` added, and the paths of the containers created for them.
 
-    A part that is there stays as it is; a member of its name with another value is a fault.
+    An entry that is already present is left alone. Raise `EditError` if the text is invalid or a key already has a
+    different value.
     """
-    made: list[Path] = []
+    created: list[Path] = []
     for part in parts:
-        text, new = _with_part(text, part)
-        made += new
+        text, new = _add_entry(text, part)
+        created += new
     read_json(text)
-    return text, made
+    return text, created
 
 
-def without(text: str, ours: Ours, made: Collection[Path]) -> str:
-    """The text without our parts, and without the containers in `made` that are empty then. Raises `BrokenText`."""
-    while (found := next(_of_ours(read_json(text), ours), None)) is not None:
-        _, holder, entry = found
-        text = _cut(text, holder, entry)
-    for path in sorted(made, key=len, reverse=True):
+def without(text: str, ours: Ours, created: Collection[Path]) -> str:
+    """Remove fleettrio's entries, and the containers in `created` that are then empty. May raise `EditError`."""
+    while (found := next(_our_entries(read_json(text), ours), None)) is not None:
+        _, container, entry = found
+        text = _cut(text, container, entry)
+    for path in sorted(created, key=len, reverse=True):
         root = read_json(text)
         if not path:
             text = _without_root(text, root)
             continue
-        around, name = _at(root, path[:-1]), path[-1]
-        inner = around.member(name) if around else None
-        if around and inner and isinstance(inner.value, dict | list) and _is_hollow(text, inner):
-            text = _cut(text, around, inner)
+        parent, name = _node_at(root, path[:-1]), path[-1]
+        inner = parent.member(name) if parent else None
+        if parent and inner and isinstance(inner.value, dict | list) and _is_empty(text, inner):
+            text = _cut(text, parent, inner)
     return text
 
 
 def containers(text: str, ours: Ours) -> list[Path]:
-    """Every container that a part of ours stands in now, for when nobody remembers which were made for them.
+    """Return the paths of all containers that hold fleettrio's entries. May raise `EditError`.
 
-    Raises `BrokenText`.
+    This is the fallback when there is no record of which containers setup created.
     """
-    found = [path for path, _, _ in _of_ours(read_json(text), ours)]
+    found = [path for path, _, _ in _our_entries(read_json(text), ours)]
     return sorted({path[:depth] for path in found for depth in range(1, len(path))})
 
 
-# --- what is there
+# --- searching
 
 
-def _of_ours(node: Node, ours: Ours, path: Path = ()) -> Iterator[tuple[Path, Node, Node]]:
-    """Every entry of ours: its path, its container, and itself; not what is inside of one."""
+def _our_entries(node: Node, ours: Ours, path: Path = ()) -> Iterator[tuple[Path, Node, Node]]:
+    """Yield the path, container and node of each fleettrio entry, without descending into those entries."""
     for entry in node.entries:
         here = (*path, entry.key if isinstance(node.value, dict) else "")
         if ours(here, entry.value):
             yield here, node, entry
         else:
-            yield from _of_ours(entry, ours, here)
+            yield from _our_entries(entry, ours, here)
 
 
-def _at(root: Node, path: Path) -> Node | None:
+def _node_at(root: Node, path: Path) -> Node | None:
     node: Node | None = root
     for name in path:
         node = node.member(name) if node else None
     return node
 
 
-def _is_there(root: Node, part: Part) -> bool:
-    holder = _at(root, part.path[:-1])
-    if holder is None:
+def _is_present(root: Node, part: Part) -> bool:
+    container = _node_at(root, part.path[:-1])
+    if container is None:
         return False
     if part.path[-1]:
-        entry = holder.member(part.path[-1])
+        entry = container.member(part.path[-1])
         return entry is not None and _covers(entry.value, part.value)
-    return isinstance(holder.value, list) and part.value in holder.value
+    return isinstance(container.value, list) and part.value in container.value
 
 
 def _covers(found: Any, wanted: Any) -> bool:
-    """The same, or the same and something that a person added."""
+    """Return whether `found` equals `wanted`, ignoring any keys that the user added."""
     if isinstance(found, dict) and isinstance(wanted, dict):
         return all(found.get(key) == value for key, value in wanted.items())
     return bool(found == wanted)
 
 
-def _is_hollow(text: str, node: Node) -> bool:
-    """Nothing in it, not even a comment."""
-    return not text[node.start + 1 : node.end - 1].strip(_BLANKS)
+def _is_empty(text: str, node: Node) -> bool:
+    """Return whether the container holds only whitespace. A comment counts as content."""
+    return not text[node.start + 1 : node.end - 1].strip(_WHITESPACE)
 
 
-# --- putting in
+# --- adding
 
 
-def _with_part(text: str, part: Part) -> tuple[str, list[Path]]:
+def _add_entry(text: str, part: Part) -> tuple[str, list[Path]]:
     root = read_json(text)
-    made: list[Path] = []
-    if _is_there(root, part):
-        return text, made
+    created: list[Path] = []
+    if _is_present(root, part):
+        return text, created
     if not isinstance(root.value, dict):
-        raise BrokenText("an object, { … }, is expected around everything")
+        raise BrokenText("the top-level value must be an object, { … }")
     if root.start == root.end:
         text = "{}" + _newline(text) + text
         root = read_json(text)
-        made.append(())
-    holder, depth = root, 0
-    while depth < len(part.path) - 1 and (inner := holder.member(part.path[depth])) is not None:
-        holder, depth = inner, depth + 1
+        created.append(())
+    container, depth = root, 0
+    while depth < len(part.path) - 1 and (inner := container.member(part.path[depth])) is not None:
+        container, depth = inner, depth + 1
     name, value = part.path[depth], part.value
     for inner_name in reversed(part.path[depth + 1 :]):
         value = {inner_name: value} if inner_name else [value]
-    if not isinstance(holder.value, dict if name else list):
+    if not isinstance(container.value, dict if name else list):
         where = ".".join(part.path[:depth])
         raise BrokenText(f"{where} should be {'an object, { … }' if name else 'a list, [ … ]'}")
-    if name and holder.member(name) is not None:
-        raise BrokenText(f"there is another {'.'.join(part.path)} already")
-    made += [part.path[:level] for level in range(depth + 1, len(part.path))]
-    return _insert(text, holder, name, value), made
+    if name and container.member(name) is not None:
+        raise BrokenText(f"{'.'.join(part.path)} already exists with a different value")
+    created += [part.path[:level] for level in range(depth + 1, len(part.path))]
+    return _insert(text, container, name, value), created
 
 
-def _insert(text: str, holder: Node, name: str, value: Any) -> str:
+def _insert(text: str, container: Node, name: str, value: Any) -> str:
     newline = _newline(text)
-    if not holder.entries:
-        inner = text[holder.start + 1 : holder.end - 1]
-        outer = _indent_of(text, holder.begins)
-        entry = f"{newline}{outer}{_unit(text)}{_render(name, value, text, outer + _unit(text))}"
-        head = inner.rstrip(_BLANKS)
-        at = holder.start + 1 + len(head)
+    if not container.entries:
+        inner = text[container.start + 1 : container.end - 1]
+        outer = _indent_of(text, container.begins)
+        entry = f"{newline}{outer}{_indent_unit(text)}{_render(name, value, text, outer + _indent_unit(text))}"
+        head = inner.rstrip(_WHITESPACE)
+        at = container.start + 1 + len(head)
         return text[:at] + entry + ("" if head else newline + outer) + text[at:]
-    first, last = holder.entries[0], holder.entries[-1]
-    has_comma = holder.last_comma >= 0
-    end = holder.last_comma + 1 if has_comma else last.end
-    if "\n" not in text[holder.start : first.begins]:
+    first, last = container.entries[0], container.entries[-1]
+    has_comma = container.last_comma >= 0
+    end = container.last_comma + 1 if has_comma else last.end
+    if "\n" not in text[container.start : first.begins]:
         plain = json.dumps(value, ensure_ascii=False)
         entry = f"{json.dumps(name, ensure_ascii=False)}: {plain}" if name else plain
         return text[:end] + (f" {entry}," if has_comma else f", {entry}") + text[end:]
-    after = text[end : holder.end - 1]
-    at = end + len(after.rstrip(_BLANKS))
+    after = text[end : container.end - 1]
+    at = end + len(after.rstrip(_WHITESPACE))
     indent = _indent_of(text, last.begins)
     entry = newline + indent + _render(name, value, text, indent)
     comma_before, comma_after = ("", ",") if has_comma else (",", "")
@@ -327,7 +325,7 @@ def _insert(text: str, holder: Node, name: str, value: Any) -> str:
 
 
 def _render(name: str, value: Any, text: str, indent: str) -> str:
-    lines = json.dumps(value, indent=_unit(text), ensure_ascii=False).replace("\n", _newline(text) + indent)
+    lines = json.dumps(value, indent=_indent_unit(text), ensure_ascii=False).replace("\n", _newline(text) + indent)
     return f"{json.dumps(name, ensure_ascii=False)}: {lines}" if name else lines
 
 
@@ -336,44 +334,44 @@ def _newline(text: str) -> str:
 
 
 def _indent_of(text: str, at: int) -> str:
-    """The blanks that the line of `at` begins with."""
+    """Return the leading whitespace of the line that contains offset `at`."""
     line = text[text.rfind("\n", 0, at) + 1 : at]
     return line[: len(line) - len(line.lstrip(" \t"))]
 
 
-def _unit(text: str) -> str:
-    """One step of indentation, as the first entry of the file shows it."""
+def _indent_unit(text: str) -> str:
+    """Infer one level of indentation from the file's first entry."""
     root = read_json(text)
     if not root.entries or "\n" not in text[root.start : root.entries[0].begins]:
         return _INDENT
     return _indent_of(text, root.entries[0].begins).removeprefix(_indent_of(text, root.start)) or _INDENT
 
 
-# --- taking out
+# --- removing
 
 
-def _cut(text: str, holder: Node, entry: Node) -> str:
-    """The reverse of `_insert`."""
-    number = next(n for n, candidate in enumerate(holder.entries) if candidate is entry)
-    is_last = number == len(holder.entries) - 1
-    comma = skip_trivia(text, holder.entries[number - 1].end) if number else holder.start
-    begin, end = len(text[: entry.begins].rstrip(_BLANKS)), entry.end
-    if not is_last or holder.last_comma >= 0:
+def _cut(text: str, container: Node, entry: Node) -> str:
+    """Remove `entry`, exactly reversing `_insert`."""
+    number = next(n for n, candidate in enumerate(container.entries) if candidate is entry)
+    is_last = number == len(container.entries) - 1
+    comma = skip_trivia(text, container.entries[number - 1].end) if number else container.start
+    begin, end = len(text[: entry.begins].rstrip(_WHITESPACE)), entry.end
+    if not is_last or container.last_comma >= 0:
         end = skip_trivia(text, entry.end) + 1
-    if len(holder.entries) == 1 and begin == holder.start + 1:
-        # Nothing else is in it: the line end before the closing bracket was made, too.
-        made = _newline(text) + _indent_of(text, entry.begins).removesuffix(_unit(text))
-        end += len(made) if text.startswith(made, end) else 0
+    if len(container.entries) == 1 and begin == container.start + 1:
+        # This was the only entry, so `_insert` also added the line break before the closing bracket.
+        created = _newline(text) + _indent_of(text, entry.begins).removesuffix(_indent_unit(text))
+        end += len(created) if text.startswith(created, end) else 0
     between = ""
     if skip_trivia(text[:begin] + "x", comma + 1) > begin and not text[end:].lstrip(" \t").startswith(("\n", "\r\n")):
-        between = _newline(text)  # or what follows on our line would end up in the comment above it
-    if is_last and number and holder.last_comma < 0:
+        between = _newline(text)  # otherwise the rest of this line would join the comment above it
+    if is_last and number and container.last_comma < 0:
         return text[:comma] + text[comma + 1 : begin] + between + text[end:]
     return text[:begin] + between + text[end:]
 
 
 def _without_root(text: str, root: Node) -> str:
-    if root.start == root.end or not _is_hollow(text, root):
+    if root.start == root.end or not _is_empty(text, root):
         return text
     end = root.end
     for newline in ("\r\n", "\n"):

@@ -1,4 +1,4 @@
-"""Which files of which harness get which parts of ours; where those files are, by the harness's own variables."""
+"""The edits that setup makes for each harness. File locations follow the harness's own environment variables."""
 
 from __future__ import annotations
 
@@ -18,14 +18,16 @@ __all__ = ("HARNESSES", "Plan", "plan")
 
 
 class Plan(msgspec.Struct, frozen=True):
+    """Everything that setup installs for one harness."""
+
     harness: str
     title: str
-    """What people call it."""
+    """The harness's display name."""
     folder: Path
-    """Its own settings; there when it was ever started."""
+    """The harness's settings folder, which exists if the harness has ever been run."""
     pieces: tuple[Piece, ...]
     afterwards: str
-    """What a person should know or do once it is written."""
+    """Advice that is shown to the user after setup."""
 
 
 def plan(harness: str, env: Mapping[str, str]) -> Plan:
@@ -33,8 +35,8 @@ def plan(harness: str, env: Mapping[str, str]) -> Plan:
 
 
 def _claude(env: Mapping[str, str]) -> Plan:
-    own = env.get("CLAUDE_CONFIG_DIR", "")
-    folder = Path(own) if own else _home(env) / ".claude"
+    config_dir = env.get("CLAUDE_CONFIG_DIR", "")
+    folder = Path(config_dir) if config_dir else _home(env) / ".claude"
     settings = claude.settings()
     allowed = [Part(("permissions", "allow", ""), rule) for rule in settings["permissions"]["allow"]]
     return Plan(
@@ -44,12 +46,12 @@ def _claude(env: Mapping[str, str]) -> Plan:
         (
             JsonPiece(folder / "settings.json", (*_hooks(settings["hooks"]), *allowed)),
             JsonPiece(
-                (folder if own else _home(env)) / ".claude.json",
+                (folder if config_dir else _home(env)) / ".claude.json",
                 (Part(("mcpServers", MCP_NAME), claude.mcp_entry()),),
             ),
             WholePiece(folder / "skills" / "fleet" / "SKILL.md", _skill(), b"fleettrio"),
         ),
-        "Claude Code sessions take it up at their next start.",
+        "Claude Code sessions pick up the changes the next time they start.",
     )
 
 
@@ -64,8 +66,8 @@ def _codex(env: Mapping[str, str]) -> Plan:
             TomlPiece(folder / "config.toml", ("mcp_servers", MCP_NAME), entry),
             JsonPiece(folder / "hooks.json", _hooks(codex.hooks())),
         ),
-        "At its next start Codex asks whether you trust these hooks (later: /hooks); until you do, it passes them over"
-        " and says nothing.",
+        "The next time it starts, Codex asks whether you trust these hooks (you can also use /hooks). Until you do, it"
+        " silently skips them.",
     )
 
 
@@ -81,8 +83,8 @@ def _opencode(env: Mapping[str, str]) -> Plan:
             JsonPiece(settings, (Part(("mcp", MCP_NAME), opencode.mcp_entry()),)),
             WholePiece(folder / "plugins" / "fleettrio.js", opencode.plugin_text().encode(), b"fleettrio"),
         ),
-        "opencode loads the plugin at its next start. Without a way to the npm registry that start may take a minute:"
-        " it looks there for the plugin interface once.",
+        "opencode loads the plugin the next time it starts. If the npm registry is unreachable, that start may take a"
+        " minute, because opencode tries once to download the plugin interface.",
     )
 
 

@@ -1,7 +1,7 @@
-"""Our table in somebody else's TOML: put at the end as lines of its own, taken out as lines, nothing else touched.
+"""Append or remove fleettrio's table in a user's TOML file while preserving every other line.
 
-Rules: after each change the file is read again, and must say what it said before, with or without our table and nothing
-more. Where that is not so (servers as one inline table, say), the change is refused.
+After each change the text is parsed again, and must differ from the original only by that table. Otherwise the change
+is refused, as happens when the servers are written as one inline table.
 """
 
 from __future__ import annotations
@@ -20,58 +20,61 @@ __all__ = ("has_table", "table_of", "with_table", "without_table")
 _HEADER = re.compile(r"[ \t]*\[")
 _TOKEN = re.compile(r"""\"{3}|'{3}|"(?:\\.|[^"\\\n])*"|'[^'\n]*'|\#.*""")
 _ENDS = {'"""': re.compile(r'(?:\\.|[^\\])*?"{3}', re.DOTALL), "'''": re.compile(r".*?'{3}", re.DOTALL)}
-"""Strings over several lines, and where they end: what looks like a header in one is none."""
+"""Patterns that find the end of a multi-line string, inside which a line may only look like a table header."""
 
 
 def table_of(text: str, path: tuple[str, str]) -> Any:
-    """What stands there, or None. Raises `BrokenText`."""
-    found: Any = _read(text)
+    """Return the value at `path`, or None. May raise `EditError`."""
+    found: Any = _parse(text)
     for name in path:
         found = found.get(name) if isinstance(found, dict) else None
     return found
 
 
 def has_table(text: str, path: tuple[str, str], values: Mapping[str, Any]) -> bool:
-    """Whether the table has these values; the program may have added some of its own."""
+    """Return whether the table has these values, ignoring any keys that the harness added."""
     found = table_of(text, path)
     return isinstance(found, dict) and all(found.get(key) == value for key, value in values.items())
 
 
 def with_table(text: str, path: tuple[str, str], values: Mapping[str, Any]) -> tuple[str, bool]:
-    """The text with the table, and whether its last line had to be ended for that. Raises `BrokenText`."""
-    before = _read(text)
+    """Return the text with the table appended, and whether the original lacked a final newline.
+
+    May raise `EditError`.
+    """
+    before = _parse(text)
     if table_of(text, path) is not None:
-        raise BrokenText(f"there is another [{'.'.join(path)}] already")
+        raise BrokenText(f"a different [{'.'.join(path)}] already exists")
     newline = "\r\n" if "\r\n" in text else "\n"
-    is_open = bool(text) and not text.endswith("\n")
+    lacks_newline = bool(text) and not text.endswith("\n")
     lines = [f"[{'.'.join(path)}]", *(f"{key} = {_value(value)}" for key, value in values.items())]
-    after = text + newline * is_open + newline * bool(text) + newline.join(lines) + newline
+    after = text + newline * lacks_newline + newline * bool(text) + newline.join(lines) + newline
     wanted = {**before, path[0]: {**before.get(path[0], {}), path[1]: dict(values)}}
     try:
-        is_right = tomllib.loads(after) == wanted
+        is_valid = tomllib.loads(after) == wanted
     except tomllib.TOMLDecodeError:
-        is_right = False
-    if not is_right:
-        raise BrokenText(f"[{'.'.join(path)}] cannot be added: {path[0]} is written as one value")
-    return after, is_open
+        is_valid = False
+    if not is_valid:
+        raise BrokenText(f"[{'.'.join(path)}] cannot be added: {path[0]} is written as an inline value")
+    return after, lacks_newline
 
 
 def without_table(text: str, path: tuple[str, str], *, was_open: bool = False) -> str:
-    """The text without the table and what stands below it. Raises `BrokenText` when only a person can do that."""
-    before = _read(text)
+    """Return the text without the table and its subtables. Raise `EditError` if that needs a manual edit."""
+    before = _parse(text)
     if table_of(text, path) is None:
         return text
     ours = re.compile(rf"[ \t]*\[+[ \t]*[\"']?{path[0]}[\"']?[ \t]*\.[ \t]*[\"']?{path[1]}[\"']?[ \t]*[.\]]")
     kept: list[str] = []
     held: list[str] = []
-    """Blank lines and comments behind our lines: they go with them only when nothing else follows at all."""
+    """Blank lines and comments after the table's latest line. They are dropped only if more of its values follow."""
     is_inside, string = False, ""
     for line in text.splitlines(keepends=True):
         was_string, string = string, _string_after(line, string)
         if not was_string and _HEADER.match(line):
             was_inside, is_inside = is_inside, bool(ours.match(line))
             if is_inside and not was_inside and kept and not kept[-1].strip():
-                kept.pop()  # the blank line that was put before it
+                kept.pop()  # the blank line that was inserted before the table
         if not is_inside:
             kept += [*held, line]
             held = []
@@ -83,17 +86,15 @@ def without_table(text: str, path: tuple[str, str], *, was_open: bool = False) -
     if was_open and not held:
         after = after.removesuffix("\n").removesuffix("\r")
     wanted = {**before, path[0]: {name: value for name, value in before[path[0]].items() if name != path[1]}}
-    if not wanted[path[0]] and path[0] not in _read(after):
+    if not wanted[path[0]] and path[0] not in _parse(after):
         del wanted[path[0]]
-    if _read(after) != wanted:
-        raise BrokenText(
-            f"[{'.'.join(path)}] cannot be taken out without touching what stands around it: do it by hand"
-        )
+    if _parse(after) != wanted:
+        raise BrokenText(f"[{'.'.join(path)}] cannot be removed without changing other settings; remove it by hand")
     return after
 
 
 def _string_after(line: str, string: str) -> str:
-    """The quotes of the string that is open behind a line, when `string` is open before it; empty when none is."""
+    """Return the delimiter of the multi-line string open after `line`, given the one open before it; empty if none."""
     at = 0
     while True:
         if string:
@@ -108,7 +109,7 @@ def _string_after(line: str, string: str) -> str:
         string = token[0] if token[0] in _ENDS else ""
 
 
-def _read(text: str) -> dict[str, Any]:
+def _parse(text: str) -> dict[str, Any]:
     try:
         return tomllib.loads(text)
     except tomllib.TOMLDecodeError as problem:
@@ -116,5 +117,5 @@ def _read(text: str) -> dict[str, Any]:
 
 
 def _value(value: object) -> str:
-    """Of strings, numbers, booleans and lists of them: TOML writes them as JSON does."""
+    """Format a string, number, boolean or list of these, for which TOML and JSON have the same syntax."""
     return msgspec.json.encode(value).decode()

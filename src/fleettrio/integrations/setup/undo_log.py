@@ -1,8 +1,8 @@
-"""What setup wrote, for `--undo`: one record for each harness, and the bytes that were there before.
+"""The undo log for `fleettrio setup --undo`: one record per harness, with backups of the original files.
 
-Rules: the record and the copies are on the disk before the first byte of a person's file is changed. A file that still
-is what setup wrote gets its old bytes back; one that is what it was before gets nothing; from any other our parts are
-taken out.
+The record and backups reach the disk before any user file is changed. On undo, a file that is unchanged since setup is
+restored from its backup, one that already has its original contents is left alone, and any other has fleettrio's
+entries removed.
 """
 
 from __future__ import annotations
@@ -21,19 +21,21 @@ __all__ = ("Record", "Records", "Written", "digest")
 
 
 class Written(msgspec.Struct, kw_only=True):
-    """One file. Digests are SHA-256 in hex, empty for a file that is not there."""
+    """The record of one changed file. `before` and `after` are SHA-256 hex digests, empty for a missing file."""
 
     path: str
     before: str
     after: str
     copy: str = ""
-    """The name of the copy of its old bytes; empty when it was not there."""
+    """The file name of the backup. Empty if the file did not exist."""
     made: list[list[str]] = []
     folders: list[str] = []
-    """Made for it, the innermost first."""
+    """The folders created for the file, innermost first."""
 
 
 class Record(msgspec.Struct):
+    """The files that setup changed for one harness."""
+
     harness: str
     version: str
     files: list[Written]
@@ -43,13 +45,13 @@ class Record(msgspec.Struct):
 
 
 class Records:
-    """All of one home."""
+    """The undo records and backups of one home."""
 
     def __init__(self, paths: Paths) -> None:
         self._folder = paths.state_dir / "setup"
 
     def read(self, harness: str) -> Record | None:
-        """Raises `ConfigError` when it cannot be read."""
+        """Return the harness's record, if it has one. Raise `ConfigError` if the record is unreadable."""
         try:
             return msgspec.json.decode(self._file(harness).read_bytes(), type=Record)
         except (FileNotFoundError, NotADirectoryError):
@@ -57,44 +59,44 @@ class Records:
         except (OSError, msgspec.DecodeError) as problem:
             raise ConfigError(
                 [f"{self._file(harness)} cannot be read: {problem}"],
-                hint="move it away: then only our parts are taken out",
+                hint="move the file away; --undo then removes only fleettrio's entries",
             ) from problem
 
-    def keep(self, record: Record, copies: dict[str, bytes]) -> None:
-        for name, data in copies.items():
-            write_private(self._copies(record.harness) / name, data, replace=True)
+    def keep(self, record: Record, backups: dict[str, bytes]) -> None:
+        for name, data in backups.items():
+            write_private(self._backup_dir(record.harness) / name, data, replace=True)
         write_private(self._file(record.harness), msgspec.json.encode(record), replace=True)
 
     def copy(self, harness: str, written: Written) -> bytes | None:
-        """The bytes from before; None when there was no file. Raises `ConfigError` when the copy is not what it was."""
+        """Return a file's original contents, or None if it did not exist. Raise `ConfigError` for a bad backup."""
         if not written.copy:
             return None
-        file = self._copies(harness) / written.copy
+        file = self._backup_dir(harness) / written.copy
         try:
             data = file.read_bytes()
         except OSError as problem:
-            raise ConfigError([f"the copy {file} cannot be read: {problem.strerror}"]) from problem
+            raise ConfigError([f"the backup {file} cannot be read: {problem.strerror}"]) from problem
         if digest(data) != written.before:
-            raise ConfigError([f"the copy {file} is not what was kept"], hint=f"mend {written.path} by hand")
+            raise ConfigError([f"the backup {file} has been modified"], hint=f"restore {written.path} by hand")
         return data
 
     def copy_path(self, harness: str, written: Written) -> Path:
-        return self._copies(harness) / written.copy
+        return self._backup_dir(harness) / written.copy
 
     def set_aside(self, harness: str, name: str, data: bytes) -> Path:
-        """Keep bytes that a person may miss; where they are."""
+        """Save a copy of user-edited contents that undo is about to delete, and return its path."""
         file = self._folder / "aside" / f"{harness}-{digest(data)[:8]}-{name}"
         write_private(file, data, replace=True)
         return file
 
     def forget(self, harness: str) -> None:
         self._file(harness).unlink(missing_ok=True)
-        shutil.rmtree(self._copies(harness), ignore_errors=True)
+        shutil.rmtree(self._backup_dir(harness), ignore_errors=True)
 
     def _file(self, harness: str) -> Path:
         return self._folder / f"{harness}.json"
 
-    def _copies(self, harness: str) -> Path:
+    def _backup_dir(self, harness: str) -> Path:
         return self._folder / harness
 
 
