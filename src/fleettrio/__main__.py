@@ -1,4 +1,7 @@
-"""`fleettrio`, and `python -m fleettrio`: the programs that must start in a moment are chosen before all else loads."""
+"""The entry point of `fleettrio` and `python -m fleettrio`.
+
+`mcp` and `hook` must start quickly, so they are dispatched before the rest of the CLI is imported.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +11,7 @@ __all__ = ("main",)
 
 
 def main() -> None:
-    """Run what the command line asks for, and exit with its code: 130, quietly, by Ctrl-C while it loads."""
+    """Run the requested command and exit with its code. Ctrl-C during start-up exits silently with 130."""
     try:
         _run()
     except KeyboardInterrupt:

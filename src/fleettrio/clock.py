@@ -1,7 +1,7 @@
-"""The one place that reads a clock.
+"""The daemon's clocks, and detection of process stalls.
 
-The environment variable `FLEETTRIO_CLOCK_OFFSET_MS` shifts the wall clock by so many milliseconds (it may be negative;
-ten years at most): for tests and for trying out what a wrong clock does to a fleet.
+`FLEETTRIO_CLOCK_OFFSET_MS` shifts the wall clock by up to ten years in either direction. Use it in tests, or to see how
+clock skew affects a fleet.
 """
 
 from __future__ import annotations
@@ -20,19 +20,19 @@ from fleettrio.ids import Now, Seconds, WallMs
 __all__ = ("Clock", "Stall", "StallDetector", "SystemClock", "since_boot", "standstill_limit")
 
 OFFSET_VARIABLE = "FLEETTRIO_CLOCK_OFFSET_MS"
-MOST_OFFSET_MS = 10 * 365 * 24 * 60 * 60 * 1000
-"""Ten years: what is written down under a clock further off could not be said to another host."""
+MAX_OFFSET_MS = 10 * 365 * 24 * 60 * 60 * 1000
+"""Ten years. Timestamps stored under a larger offset could not be sent to another host."""
 
 
 class Clock(Protocol):
-    """Where the shell takes `now` from."""
+    """The I/O layer's source of the current time."""
 
     def now(self) -> Now:
-        """This moment on both clocks. Called inside Trio only."""
+        """Return the current wall-clock and monotonic time. Must be called inside Trio."""
 
 
 class SystemClock:
-    """The machine's wall clock, and Trio's clock for everything that waits (so tests can put a mock clock under it)."""
+    """The system's wall clock, with Trio's clock as the monotonic one so that tests can use a mock clock."""
 
     def __init__(self, env: Mapping[str, str] | None = None) -> None:
         text = (os.environ if env is None else env).get(OFFSET_VARIABLE, "0")
@@ -40,11 +40,11 @@ class SystemClock:
             self.offset_ms = int(text)
         except ValueError:
             raise ConfigError([f"{OFFSET_VARIABLE}: {text[:40]!r} is not a whole number of milliseconds"]) from None
-        if abs(self.offset_ms) > MOST_OFFSET_MS:
-            raise ConfigError([f"{OFFSET_VARIABLE}: {text[:40]} is more than ten years ({MOST_OFFSET_MS} ms)"])
+        if abs(self.offset_ms) > MAX_OFFSET_MS:
+            raise ConfigError([f"{OFFSET_VARIABLE}: {text[:40]} is more than ten years ({MAX_OFFSET_MS} ms)"])
 
     def wall(self) -> WallMs:
-        """The wall clock alone; works outside Trio too."""
+        """Return the wall-clock time. Also works outside Trio."""
         return WallMs(time.time_ns() // 1_000_000 + self.offset_ms)
 
     def now(self) -> Now:
@@ -52,35 +52,36 @@ class SystemClock:
 
 
 _BOOT = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
-"""Counts on while the machine sleeps, where the system has such a clock."""
+"""A clock that keeps counting during suspend, if the system has one."""
 
 
 def since_boot() -> tuple[Seconds, Seconds]:
-    """Time since this machine was started, and how much of it the machine slept."""
+    """Return the time since boot, and how much of it the machine spent suspended."""
     awake, boot = time.clock_gettime(time.CLOCK_MONOTONIC), time.clock_gettime(_BOOT)
     return Seconds(boot), Seconds(boot - awake)
 
 
 class Stall(msgspec.Struct, frozen=True):
-    """This process did not run for `seconds`; for `slept` of them its machine slept."""
+    """A period of `seconds` in which this process did not run. The machine was suspended for `slept` of them."""
 
     seconds: float
     slept: float
 
 
 class StallDetector:
-    """Notices that this process stood still: it was frozen, or asleep with its machine.
+    """Detects that this process was frozen or its machine was suspended.
 
-    Whoever lets it tick every `EVERY_S` is told of a standstill behind it. What was in hand then may be somebody
-    else's by now, so it is in doubt at once, before the next tick, until there is a new session (`renew`).
+    Call `tick` every `EVERY_S` seconds. During a stall, the broker may have given in-flight deliveries to another
+    gateway. `is_in_doubt` therefore becomes true immediately, even before the next tick, and stays true until a new
+    session calls `renew`.
     """
 
     EVERY_S = 2.0
     SLEPT_S = 1.0
-    """A machine that slept so long has lost its connections, as a rule."""
+    """A suspend longer than this usually breaks the machine's connections."""
 
     def __init__(self, limit_s: float, read: Callable[[], tuple[Seconds, Seconds]] = since_boot) -> None:
-        """`limit_s`: a standstill so long is one, though the machine did not sleep. `read`: see `since_boot`."""
+        """Treat any pause longer than `limit_s` as a stall. `read` has the same contract as `since_boot`."""
         self._limit_s = limit_s
         self._read = read
         self._ticked, self._slept = read()
@@ -88,22 +89,22 @@ class StallDetector:
 
     @property
     def is_in_doubt(self) -> bool:
-        """True after a standstill until `renew`."""
-        self._is_in_doubt = self._is_in_doubt or self._standstill() is not None
+        """True from a stall until the next `renew`."""
+        self._is_in_doubt = self._is_in_doubt or self._current_stall() is not None
         return self._is_in_doubt
 
     def tick(self) -> Stall | None:
-        """The standstill since the last tick, if there was one."""
-        found = self._standstill()
-        self._is_in_doubt = self._is_in_doubt or found is not None
+        """Return the stall that occurred since the previous tick, if any."""
+        stall = self._current_stall()
+        self._is_in_doubt = self._is_in_doubt or stall is not None
         self._ticked, self._slept = self._read()
-        return found
+        return stall
 
     def renew(self) -> None:
-        """A session begins: what comes in hand from now on is ours. A standstill that no tick has told of stays."""
-        self._is_in_doubt = self._standstill() is not None
+        """Clear `is_in_doubt` for a new session, unless there is a stall that `tick` has not reported yet."""
+        self._is_in_doubt = self._current_stall() is not None
 
-    def _standstill(self) -> Stall | None:
+    def _current_stall(self) -> Stall | None:
         at, slept = self._read()
         seconds, asleep = at - self._ticked - self.EVERY_S, slept - self._slept
         if seconds <= self._limit_s and asleep <= self.SLEPT_S:
@@ -112,10 +113,11 @@ class StallDetector:
 
 
 def standstill_limit(heartbeat_s: float) -> float:
-    """What a `StallDetector` is given, so that every standstill of 1.5 heartbeats of the broker is noticed.
+    """Return the `StallDetector` limit that detects every stall of 1.5 AMQP heartbeat intervals.
 
-    A broker gives our queues to another two heartbeats after it heard us, not earlier; it hears us every half of one.
-    A pulse may have begun to wait just when the standstill began, and takes its wait off. Below four seconds a
-    heartbeat is the limit: no busy moment is to end a session.
+    The broker releases this host's queues no sooner than two intervals after the last frame, and receives a frame every
+    half interval. The detector subtracts its tick period, which may have begun together with the stall, so the limit
+    allows for that. For intervals below four seconds the limit is one interval, so that a brief load spike does not end
+    a session.
     """
     return max(heartbeat_s, 1.5 * heartbeat_s - StallDetector.EVERY_S)

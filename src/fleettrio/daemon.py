@@ -1,10 +1,14 @@
-"""The daemon of one host: what is opened in which order, and closed in reverse.
+"""Assemble and run the daemon of one host.
 
-Nesting: signals, configuration, log → store → local (local socket, agents' delivery, sweeper, reads: all that goes on
-without a broker) → the border's loop → supervisor → session. A first signal leaves politely: intake ends, open confirms
-get a grace, agents finish the write in hand. A second one cancels at once.
+Resources are opened in this order and closed in reverse:
 
-What the gateway of this host begins with: who it is, what was configured, and what the store holds.
+1. the configuration and the log;
+2. the store, from which the gateway's state is restored;
+3. the tasks that need no broker: signals, timers, store reads, delivery to agents and the local socket;
+4. the AMQP adapter's event loop, with a supervisor and a session for each broker.
+
+The first SIGTERM or SIGINT starts a graceful shutdown: consumers stop, outstanding confirms get a grace period, and
+writes to agents are finished. A second signal cancels everything immediately.
 """
 
 from __future__ import annotations
@@ -77,9 +81,9 @@ READ_CAPACITY = 4_096
 LAUNCH_CAPACITY = 4_096
 PRUNE_EVERY_S = 3600.0
 LOG_LIMIT = 2_000
-"""Characters of one value in the log."""
-SEARCHED_AFTER = 20_000
-"""New objects until the youngest are searched for cycles; some megabytes at most."""
+"""The maximum length of one logged value, in characters."""
+GC_THRESHOLD = 20_000
+"""The net allocations between collections of the youngest generation. They amount to a few megabytes at most."""
 
 log = get_logger("daemon")
 
@@ -95,7 +99,7 @@ def _wire_identity(identity: Identity, fleet_id: FleetId) -> WireIdentity:
 
 
 def _coordinator(config: Config, identity: Identity) -> CoordinatorSettings | None:
-    """Who this host is among leads; None without a coordinator, or without its fleet file."""
+    """Return this host's coordinator settings, or None if it has no coordinator or lacks that fleet file."""
     section, fleet = config.coordinator, load_fleet(config.paths.of_coordinator)
     if not section.uris or fleet is None:
         return None
@@ -104,10 +108,10 @@ def _coordinator(config: Config, identity: Identity) -> CoordinatorSettings | No
 
 
 def gateway_of(config: Config, identity: Identity, contents: StoreContents, now: WallMs) -> Gateway:
-    """The gateway of this host, as it begins: what was configured, and what the store holds."""
+    """Build this host's gateway from its configuration, its identity and the contents of its store."""
     me, coordinator = _wire_identity(identity, identity.fleet_id), _coordinator(config, identity)
     is_missing = bool(config.coordinator.uris) and coordinator is None
-    no_coordinator = "the coordinator's fleet file was not imported yet" if is_missing else ""
+    no_coordinator = "the coordinator's fleet file has not been imported yet" if is_missing else ""
     entities = {entity.gid: entity for entity in contents.entities}
     if me.human not in entities:
         entities[me.human] = Entity(gid=me.human, name="human", salt=HUMAN_SALT, since=now)
@@ -159,7 +163,7 @@ def gateway_of(config: Config, identity: Identity, contents: StoreContents, now:
 
 
 def main(env: Mapping[str, str] | None = None) -> int:
-    """Run the daemon until it is told to go; returns the exit code. Configuration faults are printed, all at once."""
+    """Run the daemon until it is stopped, and return the exit code. All configuration errors are printed together."""
     environment = os.environ if env is None else env
     try:
         config = load_config(environment)
@@ -175,7 +179,7 @@ def main(env: Mapping[str, str] | None = None) -> int:
 
 
 async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
-    """Live the life of one daemon. Cancelled, everything is closed in order, each step bounded."""
+    """Run the daemon until it is stopped. Cancellation closes everything in order, with a time limit on each step."""
     clock = SystemClock(env)
     identity = load_identity(config.paths, config)
     async with open_store(config.paths.store, at=clock.wall(), deaths=config.limits.deaths) as store:
@@ -199,11 +203,11 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
         await executor.start()
         environments = Environments(config.paths, env)
         await _clean_up(gateway.roster.entities, environments, env)
-        # What is there by now stays: to look through it for garbage again and again is a tenth of a busy daemon's time.
-        # Nearly all that comes later is freed without a search; what is not is a few cycles of a task that ended.
+        # Objects created so far live as long as the daemon, and rescanning them costs a tenth of its time under load.
+        # Reference counting frees nearly all later objects, except for a few cycles left by finished tasks.
         gc.collect()
         gc.freeze()
-        gc.set_threshold(SEARCHED_AFTER, *gc.get_threshold()[1:])
+        gc.set_threshold(GC_THRESHOLD, *gc.get_threshold()[1:])
         async with trio.open_nursery() as local:
             local.start_soon(_run_signals, stopping, local.cancel_scope, trust)
             await local.start(run_pulse, executor.pulse, executor)
@@ -225,14 +229,14 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
             )
             log.info("serving", host=identity.host, fleet=identity.fleet_id, socket=str(config.paths.socket))
             await _run_sessions(config, identity, executor, verifier, trust, stopping)
-            log.info("ending")
+            log.info("stopping")
             local.cancel_scope.cancel()
 
 
 async def _clean_up(entities: Mapping[Gid, Entity], environments: Environments, env: Mapping[str, str]) -> None:
     """Remove the programs and files that the previous daemon left of agents that no longer exist."""
     with isolated("cleanup"):
-        await end_strays(filter(_is_looked_at, entities.values()), env)
+        await end_strays(filter(_needs_delivery_task, entities.values()), env)
         environments.keep_only(entities)
 
 
@@ -244,16 +248,16 @@ async def _run_sessions(
     trust: Trust,
     stopping: trio.Event,
 ) -> None:
-    """Keep a session at the fleet's broker and one at the coordinator's, each where there is one, until `stopping`."""
+    """Supervise a session with each configured broker (fleet and coordinator) until `stopping` is set."""
     sessions = []
     fleet, leads, settings = config.broker(), config.coordinator_broker(), executor.gateway.settings.coordinator
 
-    def session(settings: BrokerSettings, realm: Realm, signs_for: FleetId, verifier: Verifier) -> Session:
+    def session(settings: BrokerSettings, realm: Realm, fleet_id: FleetId, verifier: Verifier) -> Session:
         return Session(
             settings=settings,
             open_session=open_session,
             realm=realm,
-            signer=Signer(signs_for, identity.host, identity.key_gen, identity.seed),
+            signer=Signer(fleet_id, identity.host, identity.key_gen, identity.seed),
             verifier=verifier,
             body_limit=config.limits.body_bytes,
             beat_s=config.timers.beat_s,
@@ -285,23 +289,23 @@ async def _start_hooks(nursery: trio.Nursery, config: Config, executor: Executor
 
 
 async def _run_signals(stopping: trio.Event, scope: trio.CancelScope, trust: Trust) -> None:
-    """SIGTERM and SIGINT: leave politely, then at once. SIGHUP: read the fleet file again."""
+    """Stop gracefully on SIGTERM or SIGINT, and immediately on a second one. Reload the fleet file on SIGHUP."""
     with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT, signal.SIGHUP) as signals:
         async for number in signals:
             if number == signal.SIGHUP:
                 try:
                     await trust.reload()
                 except ConfigError as error:
-                    log.error("fleet file not taken", problem=str(error))
+                    log.error("fleet file reload failed", problem=str(error))
             elif stopping.is_set():
                 scope.cancel()
             else:
-                log.info("asked to end", signal=signal.Signals(number).name)
+                log.info("shutdown requested", signal=signal.Signals(number).name)
                 stopping.set()
 
 
 async def _run_launches(actions: trio.MemoryReceiveChannel[do.Launch | do.EndAgent], launches: Launches) -> None:
-    """Start and end agents, each apart from the others. Cancelled, agents live on."""
+    """Run each start or stop of an agent in its own task. Cancellation leaves the agents running."""
     async with trio.open_nursery() as nursery:
         async for action in actions:
             nursery.start_soon(launches.run, action)
@@ -315,7 +319,7 @@ async def _run_agents(
     *,
     task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
 ) -> None:
-    """One delivery task for each agent that something can be put into; restarted when the agent changed its place."""
+    """Run a delivery task for each agent that needs one, and restart it when the agent's attachment changes."""
     task_status.started()
     running: dict[Gid, AgentTask] = {}
     ending: dict[Gid, trio.Event] = {}
@@ -332,7 +336,7 @@ async def _run_agents(
                     ending[entity.gid] = before.finished
                 if watch.present and entity.program and not await nursery.start(run_program, entity, executor):
                     continue
-                if watch.present and _is_looked_at(entity):
+                if watch.present and _needs_delivery_task(entity):
                     task = AgentTask(entity, executor, environments, worker_token(operator_token, entity))
                     running[entity.gid] = task
                     await nursery.start(task.run, ending.get(entity.gid))
@@ -341,31 +345,34 @@ async def _run_agents(
 
 
 async def _end_programs(watches: trio.MemoryReceiveChannel[do.WatchEntity], running: Mapping[Gid, AgentTask]) -> None:
-    """The programs of agents that were let go in the daemon's last moment end with it: no later one knows of them."""
+    """Stop the programs of agents that were detached just before shutdown: the next daemon will not know them."""
     with trio.CancelScope(shield=True):
         async with trio.open_nursery() as nursery:
-            for watch in _left_in(watches):
+            for watch in _drain(watches):
                 task = running.get(watch.entity.gid)
                 if task and task.is_outdated(watch):
                     nursery.start_soon(task.end_program)
 
 
-def _left_in(watches: trio.MemoryReceiveChannel[do.WatchEntity]) -> Iterator[do.WatchEntity]:
-    """What nobody received."""
+def _drain(watches: trio.MemoryReceiveChannel[do.WatchEntity]) -> Iterator[do.WatchEntity]:
+    """Yield the items left in the channel."""
     with contextlib.suppress(trio.WouldBlock, trio.EndOfChannel):
         while True:
             yield watches.receive_nowait()
 
 
-def _is_looked_at(entity: Entity) -> bool:
-    """Who has a place is. One that is away, too, unless it was detached: it may be back, also after a restart."""
+def _needs_delivery_task(entity: Entity) -> bool:
+    """Return whether the entity has a target to watch.
+
+    An agent that is away is still watched unless it was detached, because it may return, even after a daemon restart.
+    """
     if (entity.transport == "pull" and not entity.target) or entity.status == "gone":
         return False
     return entity.status != "away" or entity.wakes
 
 
 async def _run_pruning(store: Store, clock: SystemClock) -> None:
-    """Take away what nobody needs any more, once an hour."""
+    """Delete records that are past their retention time, once an hour."""
     while True:
         await trio.sleep(PRUNE_EVERY_S)
         pruned = await store.prune(clock.wall())

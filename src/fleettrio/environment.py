@@ -1,4 +1,4 @@
-"""Which environment variables pass from a caller to the processes that fleettrio starts (docs/start.md)."""
+"""Select the environment variables that pass from a caller to the processes that fleettrio starts."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ __all__ = (
 )
 
 HARNESS_MARKS = ("CLAUDECODE", "CLAUDE_CODE_SESSION_ID", "CODEX_THREAD_ID", "OPENCODE_PID")
-"""Variables that a harness sets for what it starts."""
+"""Variables that a harness sets for its child processes."""
 LOGIN_LIMIT_S = 5.0
 
 _NOT_INHERITED = frozenset(
@@ -47,17 +47,20 @@ _PRINT_ENVIRONMENT = (
 
 
 def inheritable(env: Mapping[str, str]) -> dict[str, str]:
-    """`env` without the variables that name its process's identity, terminal or directory."""
+    """Return `env` without the variables that describe its process's identity, terminal or directory."""
     return {name: value for name, value in env.items() if name not in _NOT_INHERITED}
 
 
 def session_environment(env: Mapping[str, str]) -> dict[str, str]:
-    """The variables of `env` that describe the user and the login session."""
+    """Return the variables of `env` that describe the user and the login session."""
     return {name: value for name, value in env.items() if name in _SESSION or name.startswith(("LC_", "XDG_"))}
 
 
 def login_environment(caller: Mapping[str, str]) -> dict[str, str]:
-    """The environment of a new login shell, with the caller's fleettrio settings. Runs the shell, so it blocks."""
+    """Return the environment of a new login shell, with the caller's fleettrio settings.
+
+    Blocks while the shell runs.
+    """
     base = session_environment(caller) | {"PATH": f"/usr/local/bin:{os.defpath}"}
     # Many users set PATH in the interactive start-up file, but some of those files fail without a terminal.
     login = _shell_environment(base, "-l", "-i") or _shell_environment(base, "-l") or base
@@ -74,7 +77,7 @@ def login_environment(caller: Mapping[str, str]) -> dict[str, str]:
 
 
 def _shell_environment(base: Mapping[str, str], *flags: str) -> dict[str, str]:
-    """What the user's shell exports when started with `flags`; empty if it fails or hangs."""
+    """Return the variables that the user's shell exports when started with `flags`; none if it fails or hangs."""
     try:
         with tempfile.NamedTemporaryFile(prefix="fleettrio-") as output:
             command = shlex.join([sys.executable, "-I", "-S", "-c", _PRINT_ENVIRONMENT, output.name])
@@ -95,7 +98,7 @@ def _shell_environment(base: Mapping[str, str], *flags: str) -> dict[str, str]:
 
 
 def encode_environment(env: Mapping[str, str]) -> bytes:
-    """NUL-separated `NAME=value` entries; values need not be UTF-8."""
+    """Encode `env` as NUL-separated `NAME=value` entries. Values need not be UTF-8."""
     return b"\0".join(os.fsencode(f"{name}={value}") for name, value in env.items())
 
 

@@ -1,16 +1,16 @@
-"""Every error of fleettrio, split by whose doing it was.
+"""The exception hierarchy and the exit codes.
 
 FleetTrioError
-├── ConfigError            ours, before start; lists every problem
-├── WireError              the peer's; carries `.reason`, becomes a refusal, never leaves the task that met it
+├── ConfigError            invalid local configuration; lists every problem
+├── WireError              invalid data from a peer; the receiving task turns it into a refusal with `.reason`
 │   ├── MalformedEnvelope
 │   └── UnsupportedVersion
-├── BrokerUnavailable      a command cannot reach the broker, or ask it
-├── StoreError             the disk's: full, newer schema, corrupt, locked by a second daemon
+├── BrokerUnavailable      a command cannot reach or query the broker
+├── StoreError             the store is full, corrupt, of a newer schema or locked by another daemon
 ├── SessionLost            ends one broker session; only the supervisor catches it
-│   ├── LoginRefused       the broker does not take our login: a person must act
-│   └── PortRefused        nobody listens there: soon tried again
-└── ProtocolMisuse         our own bug: an event that the state does not allow
+│   ├── LoginRefused       the broker rejected the login; needs the operator
+│   └── PortRefused        the connection was refused; retried soon
+└── ProtocolMisuse         a bug in fleettrio: an event that the current state does not allow
 """
 
 from __future__ import annotations
@@ -41,16 +41,16 @@ __all__ = (
 )
 
 USAGE, FAILED, EXPIRED, UNKNOWN, WAITING, NO_DAEMON, NO_BROKER = 2, 3, 4, 5, 6, 7, 8
-"""Exit codes of the command line, and so of every error that a person or a program gets."""
+"""Exit codes of the CLI. Errors returned to other clients carry the same codes."""
 STOPPED = 130
-"""…and of a command that was stopped by Ctrl-C."""
+"""The exit code of a command interrupted by Ctrl-C."""
 
 
 class FleetTrioError(Exception):
-    """Base of everything fleettrio raises on purpose.
+    """The base class of all errors that fleettrio raises deliberately.
 
-    `hint` says what to do next, in one sentence; it is empty where the message says it all. `exit_code` is that of a
-    command which ends with it.
+    `hint` is an optional sentence that says what to do next. A command that fails with this error exits with
+    `exit_code`.
     """
 
     exit_code = FAILED
@@ -61,7 +61,7 @@ class FleetTrioError(Exception):
 
 
 class ConfigError(FleetTrioError):
-    """The configuration, a key or a fleet file cannot be used. `problems` has one line for each fault."""
+    """The configuration, a key or a fleet file is unusable. `problems` has one line for each error."""
 
     def __init__(self, problems: Sequence[str], *, hint: str = "") -> None:
         super().__init__("\n".join(problems), hint=hint)
@@ -69,23 +69,23 @@ class ConfigError(FleetTrioError):
 
 
 class WireError(FleetTrioError):
-    """A peer's bytes are not what they must be. `reason` is the word by which it is refused."""
+    """A peer sent invalid data. `reason` is the reason code of the resulting refusal."""
 
     reason = "malformed"
 
 
 class MalformedEnvelope(WireError):
-    """Not canonical, not complete, of a wrong type or out of bounds."""
+    """An envelope is non-canonical or incomplete, or has a field of the wrong type or out of bounds."""
 
 
 class UnsupportedVersion(WireError):
-    """A newer major version of the wire format."""
+    """A message uses a newer major version of the wire format."""
 
     reason = "version"
 
 
 class BrokerUnavailable(FleetTrioError):
-    """A command that speaks to the broker itself cannot reach it, or ask it."""
+    """A command that connects directly to the broker cannot reach or query it."""
 
     exit_code = NO_BROKER
 
@@ -93,8 +93,8 @@ class BrokerUnavailable(FleetTrioError):
 class StoreError(FleetTrioError):
     """The store cannot be opened, read or written.
 
-    `reason`: `disk-full`, `io`, `corrupt`, `read-only`, `locked`, `newer-schema`, `foreign`, `refused` (these rows),
-    `backlog`, `closed`.
+    `reason` is one of `disk-full`, `io`, `corrupt`, `read-only`, `locked`, `newer-schema`, `foreign`, `refused`
+    (specific rows were rejected), `backlog` and `closed`.
     """
 
     def __init__(self, message: str, *, reason: str = "io", hint: str = "") -> None:
@@ -103,27 +103,27 @@ class StoreError(FleetTrioError):
 
 
 class SessionLost(FleetTrioError):
-    """The broker connection of this session is gone or useless. `reason` is one word for health and doctor."""
+    """The session's broker connection is closed or unusable. `reason` is the code shown by health checks."""
 
     reason = "link-lost"
 
 
 class LoginRefused(SessionLost):
-    """The broker is there, but does not take our user, password or virtual host."""
+    """The broker is reachable, but rejected the user, password or virtual host."""
 
     reason = "refused-login"
 
 
 class PortRefused(SessionLost):
-    """Nobody listens where the broker should be. It may be there at any moment, so trying again soon is cheap."""
+    """Nothing is listening on the broker's port. Retrying is cheap, so the supervisor does so quickly."""
 
 
 class ProtocolMisuse(FleetTrioError):
-    """Our own shell fed the core an event that its state does not allow. Nothing was changed."""
+    """The I/O layer passed the core an event that its state does not allow. The state is unchanged."""
 
 
 def first_of(error: BaseException) -> BaseException:
-    """The error itself; of a group, however deep, the first one in it."""
+    """Return the first leaf of a possibly nested exception group, or `error` itself if it is not a group."""
     while isinstance(error, BaseExceptionGroup):
         error = error.exceptions[0]
     return error

@@ -1,7 +1,7 @@
-"""The words that name things, as types: ids, hosts, tags and the two kinds of time.
+"""Types for identifiers, delivery tags and time.
 
-Wall time comes from other hosts and is compared with `expiresAt`; monotonic time is ours and drives timers. They are
-two types, so that mixing them does not pass the type checker.
+Wall-clock time is exchanged between hosts and compared with `expiresAt`. Monotonic time is local and drives timers.
+They are distinct types so that the type checker rejects mixing them.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ __all__ = (
 )
 
 Gid = NewType("Gid", str)
-"""Global id of an entity: a lower-case UUID that proves the host it lives on (`wire.gids`)."""
+"""An entity's global id: a lower-case UUID from which its host can be verified (`wire.gids`)."""
 HostId = NewType("HostId", str)
 FleetId = NewType("FleetId", str)
 MsgId = NewType("MsgId", str)
@@ -37,11 +37,11 @@ TraceId = NewType("TraceId", str)
 TurnId = NewType("TurnId", str)
 SpawnId = NewType("SpawnId", str)
 Leaf = NewType("Leaf", bytes)
-"""BLAKE2b-256 over exact header and body bytes (`docs/wire.md`): what a message *is*."""
+"""A message's content hash: BLAKE2b-256 over the exact bytes of its header and body."""
 WallMs = NewType("WallMs", int)
-"""Milliseconds since the epoch, as some host's wall clock said."""
+"""Milliseconds since the Unix epoch, by some host's wall clock."""
 Seconds = NewType("Seconds", float)
-"""This process's monotonic clock."""
+"""A reading of this process's monotonic clock."""
 
 
 class Now(msgspec.Struct, frozen=True):
@@ -52,7 +52,7 @@ class Now(msgspec.Struct, frozen=True):
 
 
 class Tag(msgspec.Struct, frozen=True, order=True, gc=False):
-    """A delivery tag. It is worth something only on its AMQP channel in its session (`epoch`)."""
+    """An AMQP delivery tag. It is valid only on its channel and in its session (`epoch`)."""
 
     epoch: int
     channel: int
@@ -60,5 +60,5 @@ class Tag(msgspec.Struct, frozen=True, order=True, gc=False):
 
 
 def short_id(msg_id: str) -> str:
-    """The form of a msgId that people see: its last 8 digits (the first ones of a UUIDv7 are the clock)."""
+    """Return the last 8 digits of a message id, for display. The first digits of a UUIDv7 are a timestamp."""
     return msg_id[-8:]

@@ -1,6 +1,7 @@
-"""What an operator sees of a running daemon: the log and the counters; and the fail points that tests kill it at.
+"""Logging, counters, and the fail points at which tests crash the daemon.
 
-Rules of the log: `trace_id` and `msg_id` on every line inside `about(...)`; never a body, never a URL, never a secret.
+Every line logged inside `log_context(...)` carries `trace_id` and `msg_id`. Message bodies, URLs and secrets are never
+logged.
 """
 
 from __future__ import annotations
@@ -22,28 +23,28 @@ __all__ = ("COUNTERS", "FAILS", "Counters", "FailPoint", "about", "failpoint", "
 
 FAILPOINT_VARIABLE = "FLEETTRIO_FAILPOINT"
 FAILPOINT_EXIT = 137
-"""What a shell reports for a process that was killed with SIGKILL, which a fail point stands for."""
+"""The status that a shell reports after SIGKILL, which a fail point simulates."""
 
 _LEVELS = {"debug": logging.DEBUG, "info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
 _FORBIDDEN = frozenset({"body", "url", "uri", "uris", "password", "token", "seed"})
 
 
 def escaped(text: str) -> str:
-    """`text` with everything that is not plainly printable spelled out: `\\x1b`."""
+    """Return `text` with each unprintable character replaced by its escape sequence."""
     return "".join(char if char.isprintable() else ascii(char)[1:-1] for char in text)
 
 
 def set_up_log(section: LogSection, stream: TextIO | None = None, *, clean: Callable[[str], str] = escaped) -> TextIO:
-    """Send the log of this process to `section.file`, else to `stream` (standard error when None); returns where to.
+    """Direct the log to `section.file`, or else to `stream` (by default standard error), and return the target.
 
-    Every text that is logged passes `clean` on its way: it may be a peer's.
+    Every logged string passes through `clean`, because it may come from a peer.
     """
     if section.file:
         target: TextIO = open(section.file, "a", encoding="utf-8", buffering=1)  # noqa: SIM115  lives as long as the process
     else:
         target = sys.stderr if stream is None else stream
     as_console = section.format == "console" or (section.format == "auto" and target.isatty())
-    # Plain tracebacks: others show the values of variables, and those may be bodies.
+    # Use plain tracebacks: richer ones show local variables, which may hold message bodies.
     as_lines = structlog.dev.ConsoleRenderer(
         colors=target.isatty(), exception_formatter=structlog.dev.plain_traceback, sort_keys=False
     )
@@ -66,44 +67,44 @@ def set_up_log(section: LogSection, stream: TextIO | None = None, *, clean: Call
 
 
 def get_logger(part: str) -> FilteringBoundLogger:
-    """The logger of one part of the daemon; `part` stands on each of its lines."""
+    """Return a logger that tags each line with the component name `part`."""
     logger: FilteringBoundLogger = structlog.get_logger(part=part)
     return logger
 
 
 @contextlib.contextmanager
 def about(*, trace_id: str = "", msg_id: str = "") -> Iterator[None]:
-    """Every line logged inside, also by the functions called there, carries these ids."""
+    """Add these ids to every line logged within the block, including by the functions that it calls."""
     bound = {key: value for key, value in (("trace_id", trace_id), ("msg_id", msg_id)) if value}
     with structlog.contextvars.bound_contextvars(**bound):
         yield
 
 
 def _cleaner(clean: Callable[[str], str]) -> Processor:
-    """What is logged, cleaned; a traceback line by line."""
+    """Return a processor that applies `clean` to every string value, and to tracebacks line by line."""
 
     def cleaned(value: object) -> object:
         return clean(value) if isinstance(value, str) else value
 
     def process(_logger: WrappedLogger, _method: str, event: EventDict) -> EventDict:
         lines = str(event.get("exception", "")).split("\n")
-        words = {key: cleaned(value) for key, value in event.items()}
+        fields = {key: cleaned(value) for key, value in event.items()}
         if "exception" in event:
-            words["exception"] = "\n".join(map(clean, lines))
-        return words
+            fields["exception"] = "\n".join(map(clean, lines))
+        return fields
 
     return process
 
 
 def _drop_secrets(_logger: WrappedLogger, _method: str, event: EventDict) -> EventDict:
-    """The last line of defence for the rule above: such a key never reaches the log, whoever passed it."""
+    """Redact the keys that may hold bodies or secrets, in case a caller logs one by mistake."""
     for key in _FORBIDDEN & event.keys():
         event[key] = "(not logged)"
     return event
 
 
 class Counters:
-    """Numbers that only grow, by name and one label: `count("refused", "signature")`."""
+    """Monotonic counters, keyed by a name and one label: `count("refused", "signature")`."""
 
     def __init__(self) -> None:
         self._counts: Counter[tuple[str, str]] = Counter()
@@ -115,33 +116,35 @@ class Counters:
         return self._counts.get((name, label), 0)
 
     def labels(self, name: str) -> dict[str, int]:
-        """Every label of `name` with its count."""
+        """Return the count for each label of `name`."""
         return {label: count for (known, label), count in sorted(self._counts.items()) if known == name}
 
 
 COUNTERS = Counters()
-"""The daemon's own."""
+"""The daemon's counters."""
 
 
 class FailPoint:
-    """Kills the process at a named step, as a crash would: `FLEETTRIO_FAILPOINT=name`, `name:3` for the third pass,
-    `name@9f31c2d4` for the pass of the message whose id ends so.
+    """Kills the process at a named step, to simulate a crash.
 
-    `os._exit` runs no handler and flushes nothing, so what the disk and the peers see is what SIGKILL leaves. The one
-    line it writes first is how a test knows that the process died in the window it named.
+    Set `FLEETTRIO_FAILPOINT` to `name`, to `name:3` for the third time the step is reached, or to `name@9f31c2d4` for
+    the message whose id has that suffix.
+
+    `os._exit` runs no handlers and flushes nothing, so the disk and peers see the same as after SIGKILL. One line is
+    written to standard error first, so that a test can verify where the process died.
     """
 
     def __init__(self, env: Mapping[str, str]) -> None:
         name, _, number = env.get(FAILPOINT_VARIABLE, "").partition(":")
-        self.name, _, self._about = name.partition("@")
+        self.name, _, self._msg_id_suffix = name.partition("@")
         self._passes_left = int(number) if number.isdecimal() else 1
 
     def passed(self, name: str, about: str) -> None:
-        if name != self.name or not about.endswith(self._about):
+        if name != self.name or not about.endswith(self._msg_id_suffix):
             return
         self._passes_left -= 1
         if self._passes_left <= 0:
-            os.write(2, f"failpoint {name}: the process ends here\n".encode())
+            os.write(2, f"failpoint {name}: exiting\n".encode())
             os._exit(FAILPOINT_EXIT)
 
 
@@ -149,9 +152,9 @@ _FAILPOINT = FailPoint(os.environ)
 
 
 FAILS = bool(_FAILPOINT.name)
-"""True in a daemon that a test makes die; otherwise nobody need look for the places."""
+"""Whether a fail point is armed. Hot paths skip their fail point checks otherwise."""
 
 
 def failpoint(name: str, *, about: str = "") -> None:
-    """A place where a test can make the daemon die; costs one comparison in normal life. `about`: a message's id."""
+    """Mark a step at which a test can crash the daemon. `about` is a message id. Costs one comparison if unarmed."""
     _FAILPOINT.passed(name, about)

@@ -1,4 +1,4 @@
-"""A host with its real store, executor and tasks, on the broker in memory; its agents are objects that keep texts."""
+"""A test host with a real store, executor and tasks, an in-memory broker, and fake agents that record their input."""
 
 from __future__ import annotations
 
@@ -40,23 +40,23 @@ LIMIT_S = 20.0
 async def until(condition: Callable[[], object], what: str = "the condition") -> None:
     """Wait for `condition`, at most `LIMIT_S`."""
     with trio.move_on_after(LIMIT_S):
-        while not condition():  # noqa: ASYNC110 - what is waited for sets no event
+        while not condition():  # noqa: ASYNC110 - an arbitrary condition must be polled
             await trio.sleep(0.005)
         return
-    raise AssertionError(f"{what} did not come true within {LIMIT_S:.0f} s")
+    raise AssertionError(f"timed out after {LIMIT_S:.0f} s waiting for {what}")
 
 
 async def until_stored(read: Callable[[], Awaitable[object]], what: str = "the row") -> None:
-    """Wait until the store has what `read` looks for."""
+    """Poll the store until `read` returns a true value, for at most `LIMIT_S`."""
     with trio.move_on_after(LIMIT_S):
-        while not await read():  # noqa: ASYNC110 - nor does this
+        while not await read():  # noqa: ASYNC110 - the store must be polled
             await trio.sleep(0.005)
         return
     raise AssertionError(f"{what} was not stored within {LIMIT_S:.0f} s")
 
 
 class UnkindStore(Store):
-    """The real store, which refuses writes or reads while it is told to."""
+    """The real store, with switches that make reads or writes fail, or commits hang."""
 
     refuses_writes = False
     refuses_reads = False
@@ -86,7 +86,7 @@ class UnkindStore(Store):
 
 
 class Pane:
-    """An agent that takes text, in whatever mood it is told to be."""
+    """A fake transport that records delivered text. Its attributes control its readiness, timing and outcome."""
 
     name = "pane"
     wakes = True
@@ -110,7 +110,7 @@ class Pane:
 
     async def reserve(self, when: str) -> Reserved | NotReady:
         self.looking.set()
-        # Two tasks, as a transport that runs a program has: cancelled, they leave as a group.
+        # Use two tasks, so that cancellation raises an exception group as in a transport that runs a subprocess.
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.may_look.wait)
             nursery.start_soon(self.may_look.wait)
@@ -132,7 +132,7 @@ class Pane:
 
 
 class Stays(Pane):
-    """A program that stays: what it does is known without waiting."""
+    """A fake `ManagedTransport`, whose readiness is known without blocking."""
 
     def glance(self) -> Reserved | None:
         return None if self.not_ready else Reserved("1", self.state_now)
@@ -141,7 +141,7 @@ class Stays(Pane):
         return []
 
     async def end(self) -> None:
-        """Nothing of it is left."""
+        """Do nothing: there is no process to stop."""
 
 
 class Shell:
@@ -179,7 +179,7 @@ class Shell:
     async def send(
         self, to: str, body: bytes = b"do it", sender: str = "human", key: str = "", **fields
     ) -> tuple[MsgId, object]:
-        """Send, and wait for the verdict."""
+        """Send a message, and return its id and the result of the call."""
         call, msg_id = self.executor.calls.new(), self.new_id()
         await self.executor.handle(
             ask.SendRequested(
@@ -209,7 +209,7 @@ class Shell:
 
     @property
     def now_open(self) -> MemorySession:
-        """Its session, to be unkind to."""
+        """The open broker session, for injecting faults."""
         assert self.executor.session is not None
         assert isinstance(self.executor.session.broker, MemorySession)
         return self.executor.session.broker
@@ -227,7 +227,7 @@ async def running(
     deliver: bool = True,
     coordinator: CoordinatorSettings | None = None,
 ) -> AsyncIterator[Shell]:
-    """A host from its start to its polite end (or cancelled with the test)."""
+    """Run a host for the duration of the block."""
     clock = SystemClock({})
     async with open_store(folder / f"{name}.db", at=WallMs(clock.wall() - 60_000)) as opened:
         opened.__class__ = UnkindStore
@@ -279,12 +279,12 @@ async def running(
 
 @contextlib.asynccontextmanager
 async def two(folder: Path, broker: MemoryBroker) -> AsyncIterator[tuple[Shell, Shell]]:
-    """alpha with a lead that pulls, beta with a worker in a pane; they have heard of each other."""
+    """Run alpha with a pulling lead and beta with a worker in a pane, and wait until they know each other's agents."""
     lead = agent("lead", "alpha", takes="pull", transport="pull")
     async with (
         running("alpha", folder, broker, [lead]) as alpha,
         running("beta", folder, broker, [agent("worker", "beta")]) as beta,
     ):
-        await until(lambda: beta.gid("worker") in alpha.gateway.roster.others, "alpha hearing of worker")
-        await until(lambda: alpha.gid("lead") in beta.gateway.roster.others, "beta hearing of lead")
+        await until(lambda: beta.gid("worker") in alpha.gateway.roster.others, "the worker in alpha's roster")
+        await until(lambda: alpha.gid("lead") in beta.gateway.roster.others, "the lead in beta's roster")
         yield alpha, beta

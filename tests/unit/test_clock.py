@@ -1,4 +1,4 @@
-"""The clock's shift: what a person may set it to."""
+"""The accepted range of the wall-clock offset."""
 
 from __future__ import annotations
 
@@ -19,6 +19,6 @@ def test_the_wall_clock_is_shifted_by_up_to_ten_years(years: int) -> None:
 
 
 @pytest.mark.parametrize("text", ["9" * 18, "-" + "9" * 18, str(10 * YEAR_MS + 1), "9" * 5_000, "soon"])
-def test_a_shift_that_is_absurd_is_refused_in_words(text: str) -> None:
+def test_invalid_or_excessive_offset_is_refused(text: str) -> None:
     with pytest.raises(ConfigError, match="FLEETTRIO_CLOCK_OFFSET_MS"):
         SystemClock({"FLEETTRIO_CLOCK_OFFSET_MS": text})

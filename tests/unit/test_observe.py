@@ -1,4 +1,4 @@
-"""The log never shows a secret; fail points end the process in the window they name; the clock can be shifted."""
+"""Logging without secrets, counters, fail points and the clock offset."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def lines(stream: io.StringIO) -> list[dict[str, object]]:
     return [json.loads(line) for line in stream.getvalue().splitlines()]
 
 
-def test_every_line_inside_about_carries_the_ids() -> None:
+def test_log_context_adds_ids_to_every_line() -> None:
     stream = io.StringIO()
     set_up_log(LogSection(format="json"), stream)
     log = get_logger("consume")
@@ -43,7 +43,7 @@ def test_a_body_or_a_url_never_reaches_the_log(style: str) -> None:
 
 
 @pytest.mark.parametrize("style", ["json", "console"])
-def test_a_traceback_shows_no_values_of_variables(style: str) -> None:
+def test_traceback_omits_local_variables(style: str) -> None:
     stream = io.StringIO()
     set_up_log(LogSection(format="json" if style == "json" else "console"), stream)
     body = "hunter2"
@@ -55,7 +55,7 @@ def test_a_traceback_shows_no_values_of_variables(style: str) -> None:
     assert "hunter2" not in stream.getvalue().replace('body = "hunter2"', "")
 
 
-def test_the_level_is_kept_and_a_stream_that_is_no_terminal_gets_json() -> None:
+def test_level_filters_lines_and_non_terminals_get_json() -> None:
     stream = io.StringIO()
     set_up_log(LogSection(level="warning"), stream)
     get_logger("x").info("quiet")
@@ -64,7 +64,7 @@ def test_the_level_is_kept_and_a_stream_that_is_no_terminal_gets_json() -> None:
     assert (line["event"], line["level"]) == ("loud", "error")
 
 
-def test_the_log_goes_to_the_file_named(tmp_path: Path) -> None:
+def test_log_is_written_to_the_configured_file(tmp_path: Path) -> None:
     target = set_up_log(LogSection(file=str(tmp_path / "log"), format="json"))
     get_logger("x").info("here")
     target.close()
@@ -84,7 +84,7 @@ PASSES = "from fleettrio.observe import failpoint\nfor n in range(4): print(n, f
 
 
 @pytest.mark.parametrize(("value", "survived"), [("there", "0"), ("there:3", "2"), ("elsewhere", "3"), ("", "3")])
-def test_a_fail_point_ends_the_process_at_the_pass_it_names(value: str, survived: str) -> None:
+def test_fail_point_exits_on_the_configured_pass(value: str, survived: str) -> None:
     done = subprocess.run(
         [sys.executable, "-c", PASSES],
         env={**os.environ, "FLEETTRIO_FAILPOINT": value},
@@ -95,17 +95,18 @@ def test_a_fail_point_ends_the_process_at_the_pass_it_names(value: str, survived
     assert done.stdout.split()[-1] == survived
     if value.startswith("there"):
         assert done.returncode == FAILPOINT_EXIT
-        assert done.stderr == "failpoint there: the process ends here\n"
+        (line,) = done.stderr.splitlines()
+        assert line.startswith("failpoint there: ")
     else:
         assert done.returncode == 0
 
 
-async def test_the_wall_clock_can_be_shifted_and_the_other_not() -> None:
+async def test_offset_shifts_only_the_wall_clock() -> None:
     true, shifted = SystemClock({}).now(), SystemClock({"FLEETTRIO_CLOCK_OFFSET_MS": "-120000"}).now()
     assert 119_000 < true.wall - shifted.wall < 121_000
     assert abs(true.mono - shifted.mono) < 1
 
 
-def test_a_shift_that_is_no_number_is_refused() -> None:
+def test_non_numeric_offset_is_refused() -> None:
     with pytest.raises(ConfigError):
         SystemClock({"FLEETTRIO_CLOCK_OFFSET_MS": "soon"})

@@ -1,18 +1,18 @@
-"""The one interpreter of actions: takes a list, calls the ports in order, reports failures as events.
+"""Feed events to the core and execute the actions that it returns.
 
-Rules:
-1. Store actions of a list are submitted at once, synchronously: the order of lists is the order on disk. A list whose
-   records may all wait for company is not held up by them.
-2. Hand-overs come after the commit, never block, and never raise for a link that is gone.
-3. A list that began runs to its end, whoever is cancelled meanwhile: the wait for the disk is shielded and bounded.
-4. What the store cannot record goes back to the core as `StoreFailed`, and nothing after it is done.
-5. A disk that neither takes nor refuses a list for 30 s ends the daemon: what it will do with that list nobody knows.
-6. A delivery that makes the core fail is an `internal-error`: logged, told, rejected; the daemon goes on.
+Each batch of events yields one list of actions: store writes, and side effects that are dispatched to a broker session,
+a task or a pending call. Failures go back to the core as events.
 
-Where the hand-overs of a list go: to the broker session, to tasks, to calls that wait.
-
-A hand-over never blocks, and never raises for a link that is gone; what could not be done comes back as an event.
-Sessions and tasks register here when they begin.
+Invariants:
+1. A list's store writes are submitted synchronously, so lists reach the disk in the order they were decided. If all of
+   its writes may wait for the next group commit, the list proceeds without waiting for them.
+2. Side effects are dispatched after the commit. They never block, and never raise because a link is down.
+3. A list that has started runs to completion even if the caller is cancelled: the wait for the disk is shielded and has
+   a timeout.
+4. A failed write is reported to the core as `StoreFailed`, and the list's side effects are skipped.
+5. A commit that neither succeeds nor fails within 30 s stops the daemon, because its outcome is unknown.
+6. An incoming message that makes the core raise is logged, reported to its sender and rejected as `internal-error`. The
+   daemon keeps running.
 """
 
 from __future__ import annotations
@@ -81,10 +81,10 @@ T_contra = TypeVar("T_contra", contravariant=True)
 
 InboxRequest = do.OpenInbox | do.PauseInbox | do.CloseInbox
 LaneWork = do.Reserve | do.Inject | do.Nudge
-"""What the delivery task of an agent does."""
+"""The actions that an agent's delivery task executes."""
 StoreRequest = do.Load | do.LoadTrace | do.ProbeStore
-_ToBroker = do.Publish | do.Republish | do.Ack | do.Reject | InboxRequest
-_NO_TASK = "its delivery is only just starting"
+_BrokerAction = do.Publish | do.Republish | do.Ack | do.Reject | InboxRequest
+_NO_TASK = "the agent's delivery task is still starting"
 
 COMMIT_LIMIT_S = 30.0
 INTERNAL_ERROR = "internal-error"
@@ -93,28 +93,30 @@ log = get_logger("perform")
 
 
 class Sink(Protocol[T_contra]):
-    """Where work is handed to, as a memory channel takes it: at once or not at all (`trio.WouldBlock`)."""
+    """A non-blocking work queue. Like a memory channel, it raises `trio.WouldBlock` when it is full."""
 
     def send_nowait(self, value: T_contra) -> None: ...
 
 
 class DeliveryWorker(Sink[LaneWork], Protocol):
-    """Where the delivery task of one agent takes its work."""
+    """The work queue of one agent's delivery task."""
 
     def glance(self) -> bool:
-        """Whether it would deliver at this very moment, as far as that is seen without waiting. What is injected next
-        is so by this look."""
+        """Return whether the agent is known to be ready right now, without blocking.
+
+        A successful check also serves as the reservation for the next `Inject`.
+        """
 
 
 class SessionPorts(msgspec.Struct, frozen=True):
-    """What the current broker session takes from the executor."""
+    """The parts of an open broker session that the executor dispatches actions to."""
 
     broker: BrokerSession
     publishes: Sink[do.Publish]
     inboxes: Sink[InboxRequest]
     end: Callable[[str], None]
     reports_in_vain: bool = False
-    """This host is granted `report`, and its login may not read the dead letters."""
+    """This host has the `report` grant, but its broker login may not read the dead-letter queue."""
 
 
 class Ports:
@@ -134,36 +136,39 @@ class Ports:
         """Where the person is told; the task that does it registers itself."""
         self._reads = reads
         to_broker = (do.Publish, do.Republish, do.Ack, do.Reject, do.OpenInbox, do.PauseInbox, do.CloseInbox)
-        self._hands: dict[type[do.Action], Callable[[Any], Event | None]] = {
-            **dict.fromkeys(to_broker, self._fleets),
-            do.AtCoordinator: self._coordinators,
-            **dict.fromkeys((do.Reserve, do.Inject, do.Nudge), self._to_lane),
+        self._dispatchers: dict[type[do.Action], Callable[[Any], Event | None]] = {
+            **dict.fromkeys(to_broker, self._to_fleet),
+            do.AtCoordinator: self._to_coordinator,
+            **dict.fromkeys((do.Reserve, do.Inject, do.Nudge), self._to_worker),
             do.Resolve: self._resolve,
             do.Fail: self._fail,
             do.WatchEntity: watches.send_nowait,
             **dict.fromkeys((do.Launch, do.EndAgent), self._launch),
             **dict.fromkeys((do.Load, do.LoadTrace, do.ProbeStore), self._read),
             do.Notify: self._notify,
-            do.CheckDrift: self._look,
+            do.CheckDrift: self._check_drift,
             do.EndSession: self._end_sessions,
         }
         """What takes each action; asked for by its type, for a match looks at one class after the other."""
 
     def glances(self, gids: Iterable[Gid]) -> list[Event]:
-        """What a glance at these agents shows. To be told at once, with what came for them."""
-        lanes = ((gid, self.lanes.get(gid)) for gid in dict.fromkeys(gids))
-        return [AgentFoundReady(gid) for gid, lane in lanes if lane is not None and lane.glance()]
+        """Return an `AgentFoundReady` event for each of these agents that is ready right now.
+
+        Handle the events immediately, in the same batch as the messages for those agents.
+        """
+        workers = ((gid, self.lanes.get(gid)) for gid in dict.fromkeys(gids))
+        return [AgentFoundReady(gid) for gid, worker in workers if worker is not None and worker.glance()]
 
     def hand_over(self, action: do.Action) -> Event | None:
-        """Do it without blocking; returns the event that says it could not be done, if there is one."""
-        return self._hands[type(action)](action)
+        """Dispatch a side effect without blocking, and return the follow-up event for the core, if any."""
+        return self._dispatchers[type(action)](action)
 
-    def _fleets(self, action: _ToBroker) -> Event | None:
+    def _to_fleet(self, action: _BrokerAction) -> Event | None:
         return _to_broker(action, self.session, self.gateway.link)
 
-    def _coordinators(self, action: do.AtCoordinator) -> Event | None:
-        undone = _to_broker(action.action, self.coordinator, self.gateway.coordination.link)
-        return undone and FromCoordinator(undone)
+    def _to_coordinator(self, action: do.AtCoordinator) -> Event | None:
+        follow_up = _to_broker(action.action, self.coordinator, self.gateway.coordination.link)
+        return follow_up and FromCoordinator(follow_up)
 
     def _resolve(self, action: do.Resolve) -> None:
         self.calls.resolve(action.call, action.result)
@@ -175,7 +180,7 @@ class Ports:
         try:
             self._reads.send_nowait(action)
         except trio.WouldBlock:
-            return not_done(action, "too many reads wait for the store")
+            return not_done(action, "too many store reads are pending")
         return None
 
     def _end_sessions(self, action: do.EndSession) -> None:
@@ -183,11 +188,11 @@ class Ports:
             if session:
                 session.end(action.reason)
 
-    def _to_lane(self, action: LaneWork) -> Event | None:
-        """To the agent's delivery task. Without one (it starts after the rows are loaded) nothing was written."""
+    def _to_worker(self, action: LaneWork) -> Event | None:
+        """Queue work for the agent's delivery task, which may not exist yet: it starts after the rows are loaded."""
         gid = action.gid if isinstance(action, do.Nudge) else action.row.gid
-        if lane := self.lanes.get(gid):
-            lane.send_nowait(action)
+        if worker := self.lanes.get(gid):
+            worker.send_nowait(action)
             return None
         if isinstance(action, do.Nudge):
             return Nudged(gid, "nothing-written")
@@ -196,18 +201,18 @@ class Ports:
             return Injected(row.gid, row.msg_id, "nothing-written", "", _NO_TASK)
         return AgentNotReady(row.gid, row.msg_id, _NO_TASK, "idle", gone=False)
 
-    def _look(self, action: do.CheckDrift) -> Event | None:
-        """To the task that looks at work trees. Where nobody can look, the messages go without a note."""
+    def _check_drift(self, action: do.CheckDrift) -> Event | None:
+        """Queue a drift check. If that is not possible, the messages are delivered without a drift note."""
         try:
             if self.looks is not None:
                 self.looks.send_nowait(action)
                 return None
         except trio.WouldBlock:
             pass
-        return not_done(action, "nobody can look")
+        return not_done(action, "drift checks are unavailable")
 
     def _notify(self, action: do.Notify) -> None:
-        """To the task that tells the person. What it cannot take is lost, and counted."""
+        """Queue an operator notification, or drop and count it if the queue is full."""
         try:
             if self.notices is not None:
                 self.notices.send_nowait(action)
@@ -218,22 +223,24 @@ class Ports:
         spawn_id = action.row.spawn_id
         if self.launches is None:
             is_end = isinstance(action, do.EndAgent)
-            return AgentEnded(spawn_id) if is_end else SpawnFailed(spawn_id, "runtime", "nothing is started here")
+            return (
+                AgentEnded(spawn_id) if is_end else SpawnFailed(spawn_id, "runtime", "this host does not spawn agents")
+            )
         try:
             self.launches.send_nowait(action)
         except trio.WouldBlock:
             if isinstance(action, do.EndAgent):
                 raise
-            return SpawnFailed(spawn_id, "busy", "too many agents are being started here")
+            return SpawnFailed(spawn_id, "busy", "too many agents are already starting on this host")
         return None
 
 
-def _to_broker(action: _ToBroker, session: SessionPorts | None, link: BrokerLink) -> Event | None:
-    """To `session`, whose publishes `link` knows."""
+def _to_broker(action: _BrokerAction, session: SessionPorts | None, link: BrokerLink) -> Event | None:
+    """Dispatch `action` to `session`. `link` is the core's record of that session's publishes."""
     if isinstance(action, do.Publish):
         return _publish(action, session, link)
     if isinstance(action, do.Republish):
-        return _relay(action, session)
+        return _republish(action, session)
     if session is None:
         return None
     if isinstance(action, do.Ack):
@@ -249,18 +256,18 @@ def _publish(action: do.Publish, session: SessionPorts | None, link: BrokerLink)
     if session is None:
         return PublishNotWritten(action.id, "broker-unreachable", "the session ended")
     if link.purpose(action.id) is None:
-        return None  # its session ended while the list was recorded, and it was told so: it never goes out
+        return None  # The session ended during the commit, and the core has already failed this publish.
     try:
         session.publishes.send_nowait(action)
     except trio.WouldBlock:
-        return PublishNotWritten(action.id, "busy", "too many messages wait for the broker")
+        return PublishNotWritten(action.id, "busy", "too many messages are queued for the broker")
     except trio.BrokenResourceError:
         return PublishNotWritten(action.id, "broker-unreachable", "the session ended")
     return None
 
 
-def _relay(action: do.Republish, session: SessionPorts | None) -> Event | None:
-    """Bytes that are signed already: nothing to record, nothing to wait for."""
+def _republish(action: do.Republish, session: SessionPorts | None) -> Event | None:
+    """Publish an already signed message directly. It needs no commit, so it bypasses the publisher task."""
     if session is None:
         return PublishNotWritten(action.id, "broker-unreachable", "the session ended")
     raw = RawPublish(
@@ -278,28 +285,28 @@ def _relay(action: do.Republish, session: SessionPorts | None) -> Event | None:
     return PublishWritten((action.id,))
 
 
-def not_done(action: do.Action, why: str) -> Event | None:
-    """What the core is told of a hand-over that was not done because its list could not be recorded."""
+def not_done(action: do.Action, reason: str) -> Event | None:
+    """Return the event that tells the core that `action` was skipped, or None if the core needs no such event."""
     match action:
         case do.Nudge(gid):
             return Nudged(gid, "nothing-written")
         case do.Publish() | do.Republish():
-            return PublishNotWritten(action.id, "store", why)
+            return PublishNotWritten(action.id, "store", reason)
         case do.AtCoordinator(do.Publish(id=publish_id) | do.Republish(id=publish_id)):
-            return FromCoordinator(PublishNotWritten(publish_id, "store", why))
+            return FromCoordinator(PublishNotWritten(publish_id, "store", reason))
         case do.Load(ask):
-            return LoadFailed(ask, why)
+            return LoadFailed(ask, reason)
         case do.LoadTrace(ask):
             return TraceRead(ask)
         case do.Reserve(row):
-            return AgentNotReady(row.gid, row.msg_id, why, "idle")
+            return AgentNotReady(row.gid, row.msg_id, reason, "idle")
         case do.CheckDrift(gid, rows):
             return DriftChecked(gid, tuple((row.key, None) for row in rows))
     return None
 
 
 class Executor(Ports):
-    """Feeds the gateway and performs what it decides. One for the life of the daemon."""
+    """The I/O layer around the gateway: passes events in and executes the resulting actions. One per daemon."""
 
     def __init__(
         self,
@@ -317,7 +324,7 @@ class Executor(Ports):
         self.agent_states = AgentStateTracker()
         self.tools = ToolRegistry()
         self.link_changed_at = WallMs(0)
-        """When the link to the broker last changed its state, for showing."""
+        """When the broker link last changed state. Used only for display."""
         self.pulse: StallDetector | None = None
         """Knows whether this process has just stood still; the daemon sets it."""
         self._msg_ids = MsgIds()
@@ -333,82 +340,83 @@ class Executor(Ports):
 
     @property
     def fleet(self) -> Fleet:
-        """Whom the fleet's gateway trusts, as its fleet file says."""
+        """The trusted hosts, as listed in the fleet file."""
         return self.gateway.fleet
 
     def kept_as(self, gid: Gid) -> Gid:
-        """By which gid the rows of what was sent to `gid` are kept here."""
+        """Return the gid under which messages addressed to `gid` are stored."""
         return gid
 
     @property
     def hands(self) -> Sequence[Hand]:
-        """Where the consumers of messages and of control note what they have in hand."""
+        """The crash guard slots of the inbox consumer and the control consumer, in that order."""
         return self.store.in_hand.hands[:2]
 
     def acts_on(self, kind: str) -> bool:
-        """True for control kinds that are recorded, and known again."""
+        """Return whether messages of this kind are control requests, which are stored and deduplicated."""
         return self.gateway.is_control_request(kind)
 
     @property
     def may_take(self) -> bool:
-        """False when a delivery in hand may be another gateway's by now: since a standstill, until the next session."""
+        """False from a process stall until the next session: in-flight deliveries may have gone to another gateway."""
         return self.pulse is None or not self.pulse.is_in_doubt
 
     def new_msg_id(self) -> MsgId:
-        """An id for a message of this moment, behind all that were made before."""
+        """Return a new message id that sorts after all earlier ones."""
         return self.new_msg_ids(1, self.clock.now().wall)[0]
 
     def new_msg_ids(self, count: int, wall: WallMs) -> tuple[MsgId, ...]:
-        """So many of them; `wall` is the wall clock now."""
+        """Return `count` new message ids for the current wall-clock time, `wall`."""
         return tuple([self._msg_ids.new(wall, self._entropy.take(10)) for _ in range(count)])
 
     def new_trace_id(self) -> TraceId:
-        """An id for a trace that begins here."""
         return TraceId(self._entropy.take(16).hex())
 
     async def start(self) -> None:
-        """Settle what the last process left behind."""
+        """Recover the work that the previous daemon left unfinished."""
         now = self.clock.now()
         await self._perform(self.gateway.start(now), now)
 
     async def handle(self, *events: Event) -> None:
-        """Decide about `events` in order and perform what was decided, as one list.
+        """Pass `events` to the core in order and execute the resulting actions as one list.
 
-        Cancelled, the list is performed all the same; only the caller does not see its end.
+        The list is executed even if the caller is cancelled.
         """
         now = self.clock.now()
-        listed: list[do.Action] = []
+        actions: list[do.Action] = []
         before = self.gateway.link.state
         for event in events:
-            listed += self._decide(event, now)
-        listed = self.gateway.settle(listed, now)
+            actions += self._decide(event, now)
+        actions = self.gateway.settle(actions, now)
         if self.gateway.link.state is not before:
             self.link_changed_at = now.wall
-        await self._perform(listed, now)
+        await self._perform(actions, now)
 
     def _decide(self, event: Event, now: Now) -> list[do.Action]:
         try:
             return self.gateway.decide(event, now)
-        except _UNFORESEEN as error:
+        except _CORE_BUGS as error:
             arrived = event.event if isinstance(event, FromCoordinator) else event
             if not isinstance(arrived, Arrived):
                 raise
             envelope = arrived.message.envelope
             log.exception("internal error", msg_id=envelope.msg_id, trace_id=envelope.trace_id, kind=envelope.kind)
             COUNTERS.count("refused", INTERNAL_ERROR)
-            what, leaf = type(error).__name__, arrived.message.leaf
-            refusal = Refusal(INTERNAL_ERROR, what, envelope, leaf, True, envelope.host, envelope.trace_id)
+            error_type, leaf = type(error).__name__, arrived.message.leaf
+            refusal = Refusal(INTERNAL_ERROR, error_type, envelope, leaf, True, envelope.host, envelope.trace_id)
             refused = RefusedArrival(arrived.tag, arrived.owner, refusal)
             return self.gateway.decide(refused if arrived is event else FromCoordinator(refused), now)
 
     async def expire(self) -> None:
+        """Fire the core's timers that are due."""
         now = self.clock.now()
         await self._perform(self.gateway.expire(now), now)
 
     async def call_gateway(self, host: HostId, name: str, args: Mapping[str, Any], limit_s: float = 30.0) -> Any:
-        """Have the gateway of `host` (this one, too) do something by name; returns its result, a plain value.
+        """Call the procedure `name` on the gateway of `host`, which may be this host, and return its result.
 
-        Raises `CallFailed`: it said no, or did not answer within `limit_s`. Cancelled, it is told that nobody waits.
+        Raise `CallFailed` if the gateway refuses or does not answer within `limit_s`. On cancellation, the core is told
+        that the call has ended.
         """
         call = self.calls.new()
         msg_id, trace_id = self.new_msg_id(), self.new_trace_id()
@@ -426,7 +434,7 @@ class Executor(Ports):
         return answer.value
 
     async def confirms_settled(self, link: BrokerLink | None = None) -> None:
-        """Return when no publish (by `link`) waits for its verdict. Cancellation changes nothing."""
+        """Wait until every publish on `link` (by default the fleet's) has a result. Safe to cancel."""
         while (link or self.link).open_count:
             await self._handled.wait()
 
@@ -434,8 +442,8 @@ class Executor(Ports):
         """Return when something earlier than `sleeping_until` is waited for. Cancellation changes nothing."""
         await self._deadline_changed.wait()
 
-    async def _perform(self, listed: Sequence[do.Action], now: Now) -> None:
-        records, hand_overs = do.split_actions(listed)
+    async def _perform(self, actions: Sequence[do.Action], now: Now) -> None:
+        records, effects = do.split_actions(actions)
         self._wake_sweeper()
         if records:
             can_wait = do.may_wait(records)
@@ -446,26 +454,26 @@ class Executor(Ports):
                         await ticket.done()
             except StoreError as error:
                 with trio.CancelScope(shield=True):
-                    await self._not_recorded(listed, error)
+                    await self._report_store_failure(actions, error)
                 return
             if limit.cancelled_caught:
-                raise StoreError(f"the disk did not answer for {COMMIT_LIMIT_S:.0f} s", hint="look at dmesg")
+                raise StoreError(f"the disk did not respond for {COMMIT_LIMIT_S:.0f} s", hint="check dmesg")
             if FAILS:
                 _failpoints(records)
-            _alarms(records)
-        follow_ups = [event for action in hand_overs if (event := self.hand_over(action))]
+            _log_alarms(records)
+        follow_ups = [event for action in effects if (event := self.hand_over(action))]
         self._handled.set()
         self._handled = trio.Event()
         if follow_ups:
             await self.handle(*follow_ups)
 
-    async def _not_recorded(self, listed: Sequence[do.Action], error: StoreError) -> None:
-        log.error("not recorded", reason=str(error), actions=len(listed))
+    async def _report_store_failure(self, actions: Sequence[do.Action], error: StoreError) -> None:
+        log.error("store write failed", reason=str(error), actions=len(actions))
         COUNTERS.count("store-failed")
-        records, _ = do.split_actions(listed)
-        calls = tuple(action.call for action in listed if isinstance(action, do.Resolve | do.Fail))
+        records, _ = do.split_actions(actions)
+        calls = tuple(action.call for action in actions if isinstance(action, do.Resolve | do.Fail))
         failed = StoreFailed(str(error), tuple(reversed(records)), calls)
-        await self.handle(failed, *(event for action in listed if (event := not_done(action, str(error)))))
+        await self.handle(failed, *(event for action in actions if (event := not_done(action, str(error)))))
 
     def _wake_sweeper(self) -> None:
         deadline = self.gateway.next_deadline()
@@ -476,33 +484,33 @@ class Executor(Ports):
 
 
 class _Entropy:
-    """Random bytes of the system, asked for in advance: it takes as long to give a few as to give many."""
+    """A buffer over `os.urandom`, which costs about as much for a few bytes as for many."""
 
-    _AT_ONCE = 4_096
+    _BUFFER_SIZE = 4_096
 
     def __init__(self) -> None:
-        self._bytes, self._at = b"", 0
+        self._bytes, self._offset = b"", 0
 
     def take(self, size: int) -> bytes:
-        """`size` bytes (at most `_AT_ONCE`) that nobody had before."""
-        if self._at + size > len(self._bytes):
-            self._bytes, self._at = os.urandom(self._AT_ONCE), 0
-        begin, self._at = self._at, self._at + size
-        return self._bytes[begin : self._at]
+        """Return `size` unused random bytes. `size` must not exceed `_BUFFER_SIZE`."""
+        if self._offset + size > len(self._bytes):
+            self._bytes, self._offset = os.urandom(self._BUFFER_SIZE), 0
+        begin, self._offset = self._offset, self._offset + size
+        return self._bytes[begin : self._offset]
 
 
-_UNFORESEEN = (ArithmeticError, AssertionError, AttributeError, LookupError, TypeError, ValueError, ProtocolMisuse)
+_CORE_BUGS = (ArithmeticError, AssertionError, AttributeError, LookupError, TypeError, ValueError, ProtocolMisuse)
 
 
-def _alarms(records: Sequence[do.Action]) -> None:
-    """What a person must see is in the log, too. Refusals are logged where they are met, with more about them."""
-    for note in records:
-        if type(note) is do.AppendJournal and note.alarm and note.what != "refused":
-            log.error(note.what, reason=note.reason, detail=note.detail, peer=note.peer)
+def _log_alarms(records: Sequence[do.Action]) -> None:
+    """Log journal entries that are marked as alarms. Refusals are logged where they occur, with more detail."""
+    for entry in records:
+        if type(entry) is do.AppendJournal and entry.alarm and entry.what != "refused":
+            log.error(entry.what, reason=entry.reason, detail=entry.detail, peer=entry.peer)
 
 
 def _failpoints(records: Sequence[do.Action]) -> None:
-    """The windows after a commit in which `tests/faults` makes the daemon die."""
+    """Trigger the fail points at which `tests/faults` kills the daemon after a commit."""
     for action in records:
         if isinstance(action, do.StoreMessage):
             failpoint("R2-committed")

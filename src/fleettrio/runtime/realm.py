@@ -1,7 +1,8 @@
-"""What the tasks of one broker session see of the executor: of the own fleet's realm, or of the coordinator's.
+"""A broker session's view of the executor.
 
-A session, its supervisor and its tasks are the same code for both. Here the realms part on the way in: what happens in
-the coordinator's session reaches the core as `FromCoordinator`; on the way out the core says `AtCoordinator`.
+A realm is one broker's trust domain: either this host's fleet, or the coordinator that the leads of several fleets
+share. Sessions, their supervisor and their tasks use the same code for both. Events from the coordinator's session
+reach the core wrapped in `FromCoordinator`, and the core wraps actions for that session in `AtCoordinator`.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ __all__ = ("CoordinatorRealm", "Realm")
 
 
 class Realm(Protocol):
-    """As the `Executor` itself is, for the own fleet."""
+    """The interface between a broker session and the core. `Executor` implements it for this host's own fleet."""
 
     gateway: Gateway
     store: Store
@@ -39,23 +40,23 @@ class Realm(Protocol):
 
     @property
     def fleet(self) -> Fleet:
-        """Whom this realm trusts."""
+        """The hosts that this realm trusts."""
 
     @property
     def may_take(self) -> bool: ...
 
     @property
     def hands(self) -> Sequence[Hand]:
-        """Where its two consumers, of messages and of control, note what they have in hand."""
+        """The crash guard slots of the inbox consumer and the control consumer, in that order."""
 
     def acts_on(self, kind: str) -> bool:
-        """True for control kinds that are recorded, and known again."""
+        """Return whether messages of this kind are control requests, which are stored and deduplicated."""
 
     def kept_as(self, gid: Gid) -> Gid:
-        """By which gid the rows of what was sent to `gid` in this realm are kept here."""
+        """Return the gid under which messages addressed to `gid` in this realm are stored."""
 
     def glances(self, gids: Iterable[Gid]) -> list[Event]:
-        """What a glance at these agents shows, to be told at once with what came for them."""
+        """Return readiness events for these agents, to be handled in the same batch as their messages."""
 
     async def handle(self, *events: Event) -> None: ...
 
@@ -63,7 +64,7 @@ class Realm(Protocol):
 
 
 class CoordinatorRealm:
-    """The executor for a session at the coordinator's broker."""
+    """Adapts the executor for a session with the coordinator's broker."""
 
     def __init__(self, executor: Executor) -> None:
         self._executor = executor
@@ -95,18 +96,18 @@ class CoordinatorRealm:
         return self.store.in_hand.hands[2:]
 
     def acts_on(self, kind: str) -> bool:
-        """Nothing from there acts on this host."""
+        """Return False: this host accepts no control requests through the coordinator."""
         return False
 
     def kept_as(self, gid: Gid) -> Gid:
         return self.gateway.leads.kept_as(gid)
 
     def glances(self, gids: Iterable[Gid]) -> list[Event]:
-        """Coordination is looked after with everything else that a lead is told."""
+        """Return no events: the lead's delivery task checks readiness for coordination messages."""
         return []
 
     async def handle(self, *events: Event) -> None:
-        """As `Executor.handle`. The store is one for both realms."""
+        """Pass events to the executor as `FromCoordinator`, except `StoreFailed`: both realms share one store."""
         await self._executor.handle(*(e if isinstance(e, StoreFailed) else FromCoordinator(e) for e in events))
 
     async def confirms_settled(self) -> None:

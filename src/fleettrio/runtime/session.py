@@ -1,8 +1,9 @@
-"""One broker session: connect, declare, start the tasks, end on loss. One function, one scope.
+"""The lifetime of one broker session: connect, declare the topology and run the tasks until the link is lost.
 
-Nesting, leaving in reverse: outbound (publisher, confirms, heartbeat, link events) ⊃ intake (consumers, inboxes). At
-shutdown intake ends first, so that the broker keeps the backlog; outbound goes on until the confirms are in or the
-grace is over. Loss of anything essential raises `SessionLost` out of here; the supervisor opens the next session.
+The intake nursery (consumers, inboxes) is nested in the outbound nursery (publisher, confirms, heartbeat, link events).
+At shutdown the intake stops first, so the backlog stays on the broker. The outbound tasks continue until all confirms
+have arrived or the grace period ends. Losing any essential part raises `SessionLost`, and the supervisor then opens a
+new session.
 """
 
 from __future__ import annotations
@@ -50,7 +51,7 @@ from fleettrio.wire.signing import Signer, Verifier
 __all__ = ("Session", "run_session")
 
 INTAKE_CAPACITY = 16_384
-"""Twice what the broker may have in hand for all inboxes together (`runtime.tasks.inboxes.SHARED_PREFETCH`), and room."""
+"""At least twice the combined prefetch of all inboxes (`runtime.tasks.inboxes.SHARED_PREFETCH`), plus headroom."""
 CONTROL_PREFETCH = 256
 PUBLISH_CAPACITY = 4_096
 
@@ -58,7 +59,7 @@ log = get_logger("session")
 
 
 class Session(msgspec.Struct, frozen=True, kw_only=True):
-    """What every session of this daemon is made of."""
+    """The settings and dependencies shared by successive sessions with one broker."""
 
     settings: BrokerSettings
     open_session: OpenSession
@@ -69,16 +70,16 @@ class Session(msgspec.Struct, frozen=True, kw_only=True):
     beat_s: float
     grace_s: float
     stopping: trio.Event
-    """Set when the daemon is asked to go: the session leaves politely."""
+    """Set to request a graceful shutdown."""
 
     @property
     def is_coordinator(self) -> bool:
-        """At the coordinator's broker: no presence is spoken there, and only what leads need is declared."""
+        """Whether this is the coordinator's broker, which has no presence traffic and a smaller topology."""
         return isinstance(self.realm, CoordinatorRealm)
 
 
-class _Ended:
-    """Why the core wants this session to end, if it does."""
+class _EndRequest:
+    """A request to end the session. The first reason given is kept."""
 
     def __init__(self) -> None:
         self.event = trio.Event()
@@ -94,53 +95,55 @@ class _Ended:
 
 
 async def run_session(session: Session, epoch: int) -> None:
-    """Live one session. Returns after a polite end (`stopping`); raises `SessionLost`, alone or in a group.
-    So do `ConsumerLocked` and `QueueMismatch`, about the control queue: an inbox deals with its own.
+    """Run one session, and return after a graceful shutdown.
 
-    Cancelled, both connections are closed within a bound, and open publishes get `outcome-unknown`.
+    Raise `SessionLost`, possibly in an exception group, if the session fails. `ConsumerLocked` and `QueueMismatch`
+    propagate likewise for the control queue; inboxes handle those errors themselves.
+
+    On cancellation, both connections are closed within a time limit and unconfirmed publishes become `outcome-unknown`.
     """
     realm = session.realm
-    verdicts: trio.MemoryReceiveChannel[list[PublishVerdict]] | None = None
+    results: trio.MemoryReceiveChannel[list[PublishVerdict]] | None = None
     try:
         async with session.open_session(session.settings, epoch) as broker:
-            verdicts = broker.verdicts
-            await _live(session, broker, epoch)
+            results = broker.verdicts
+            await _run_connected(session, broker, epoch)
     finally:
-        if verdicts is not None:
-            # The border gave every open publish its verdict when it closed: senders that wait are told now.
+        if results is not None:
+            # On closing, the adapter settled every outstanding publish. Report those results to the waiting senders.
             with trio.CancelScope(shield=True, deadline=trio.current_time() + 5):
-                await tell_verdicts(verdicts, realm)
+                await tell_verdicts(results, realm)
 
 
-async def _live(session: Session, broker: BrokerSession, epoch: int) -> None:
-    """From the connection to its end."""
+async def _run_connected(session: Session, broker: BrokerSession, epoch: int) -> None:
+    """Declare the topology and run the session's tasks on an open connection."""
     realm = session.realm
     host = realm.gateway.settings.me.host
     owners: dict[str, QueueOwner] = await _declare_own(broker, host, session.is_coordinator)
     inboxes = Inboxes(host)
     intake_send, intake_recv = trio.open_memory_channel[list[RawDelivery]](INTAKE_CAPACITY)
     control_send, control_recv = trio.open_memory_channel[list[RawDelivery]](INTAKE_CAPACITY)
-    to_publish = ToPublish(PUBLISH_CAPACITY)
-    opening = Opening()
-    ended = _Ended()
+    publish_queue = ToPublish(PUBLISH_CAPACITY)
+    inbox_requests = Opening()
+    end_request = _EndRequest()
     reason = "closed"
     try:
         async with trio.open_nursery() as outbound:
             outbound.start_soon(broker.run_until_lost)
-            outbound.start_soon(ended.run)
-            outbound.start_soon(_run_events, broker, realm, inboxes, ended)
-            await outbound.start(run_publish, to_publish, broker, realm, session.signer)
+            outbound.start_soon(end_request.run)
+            outbound.start_soon(_run_events, broker, realm, inboxes, end_request)
+            await outbound.start(run_publish, publish_queue, broker, realm, session.signer)
             await outbound.start(run_verdicts, broker.verdicts, realm)
             if isinstance(realm, Executor):
                 await outbound.start(run_heartbeat, realm, session.beat_s)
             async with trio.open_nursery() as intake:
-                for deliveries, owner_of, hand in (
+                for deliveries, owner_of, slot in (
                     (intake_recv, inboxes.owner_of, realm.hands[0]),
                     (control_recv, owners.get, realm.hands[1]),
                 ):
                     consumer = Consumer(realm, owner_of, session.verifier, session.body_limit)
-                    await intake.start(consumer.run, deliveries, hand)
-                for requests in opening.requests:
+                    await intake.start(consumer.run, deliveries, slot)
+                for requests in inbox_requests.requests:
                     await intake.start(
                         run_inboxes,
                         requests,
@@ -153,7 +156,7 @@ async def _live(session: Session, broker: BrokerSession, epoch: int) -> None:
                     )
                 if realm.pulse is not None:
                     realm.pulse.renew()
-                realm.session = SessionPorts(broker, to_publish, opening, ended.set)
+                realm.session = SessionPorts(broker, publish_queue, inbox_requests, end_request.set)
                 await _consume_own(session, broker, list(owners), control_send)
                 await realm.handle(ev.SessionOpened(epoch))
                 await intake.start(run_deadletters, broker, realm, session.verifier, session.body_limit)
@@ -166,17 +169,17 @@ async def _live(session: Session, broker: BrokerSession, epoch: int) -> None:
                 await realm.confirms_settled()
             outbound.cancel_scope.cancel()
     except BaseException as error:
-        reason = _why(error)
+        reason = _close_reason(error)
         raise
     finally:
         realm.session = None
         with trio.CancelScope(shield=True, deadline=trio.current_time() + 5):
-            await tell_verdicts(broker.verdicts, realm)  # what is known is better than what the end makes of it
+            await tell_verdicts(broker.verdicts, realm)  # first, or closing would make these outcomes unknown
             await realm.handle(ev.SessionClosed(epoch, reason))
 
 
 async def _declare_own(broker: BrokerSession, host_id: HostId, is_coordinator: bool) -> dict[str, QueueOwner]:
-    """Declare what is shared (where it is missing) and this host's control and roster queues."""
+    """Declare the shared topology and this host's control and roster queues. Return this host's queues."""
     shared, shared_bindings = shared_queues()
     control, control_bindings = control_queue(host_id)
     if is_coordinator:
@@ -194,10 +197,11 @@ async def _declare_own(broker: BrokerSession, host_id: HostId, is_coordinator: b
 async def _consume_own(
     session: Session, broker: BrokerSession, queues: list[str], deliveries: trio.MemorySendChannel[list[RawDelivery]]
 ) -> None:
-    """Consume the roster queue, then the control queue. Raises `ConsumerLocked` while another connection has that.
+    """Start consuming the roster queue, then the control queue.
 
-    Before it does, both are listened to for two beats: a machine with our key hears us and we hear it, which ends both
-    (`core.fleet.epochs`); the lock of a connection that died may fall meanwhile.
+    If another connection holds the control queue, keep trying for two heartbeats before raising `ConsumerLocked`. In
+    that time a dead connection's lock may expire, or this host and a clone with the same key detect each other and both
+    disconnect (`core.fleet.epochs`).
     """
     *roster, control = queues
     for queue in roster:
@@ -214,8 +218,8 @@ async def _consume_own(
             return
 
 
-async def _run_events(broker: BrokerSession, realm: Realm, inboxes: Inboxes, ended: _Ended) -> None:
-    """What the border tells between deliveries. An inbox whose consumer was cancelled is opened again."""
+async def _run_events(broker: BrokerSession, realm: Realm, inboxes: Inboxes, end_request: _EndRequest) -> None:
+    """Forward link events to the core, and reopen any inbox whose consumer the broker cancelled."""
     async for event in broker.events:
         match event:
             case LinkBlocked(reason):
@@ -228,14 +232,14 @@ async def _run_events(broker: BrokerSession, realm: Realm, inboxes: Inboxes, end
                 owner = inboxes.owner_of(queue)
                 inboxes.ended(queue)
                 if owner is None:
-                    ended.set(f"the consumer of {queue} ended: {reason}")
+                    end_request.set(f"the consumer of {queue} ended: {reason}")
                 elif realm.session is not None and owner.gid in realm.gateway.roster.entities:
                     log.warning("consumer ended", queue=queue, reason=reason)
                     realm.session.inboxes.send_nowait(do.OpenInbox(owner))
 
 
-def _why(error: BaseException) -> str:
-    """The first `SessionLost` in a group, in its own words."""
+def _close_reason(error: BaseException) -> str:
+    """Return the message of the first `SessionLost` in `error`, or else the name of the exception's type."""
     while isinstance(error, BaseExceptionGroup):
         lost = error.subgroup(SessionLost)
         error = (lost or error).exceptions[0]

@@ -1,12 +1,12 @@
-"""What each source says of an agent: its hooks, its session file, the title of its terminal, its screen; in that order.
+"""Determine an agent's state from its hooks, session file, terminal title and screen, in that order of priority.
 
 Rules:
-1. Between hooks and session file the newer word counts: an interrupt is silent, and only the file tells it.
-2. Blocked by any of them is blocked: a paste vanishes in a dialog, and Enter there approves.
-3. What the harness says of itself goes before what is read off its terminal. It can go stale in two ways only, and each
-   has its bound: at work without an end, while the screen shows an idle composer for `QUIET_MS`; at rest, while the
-   screen shows work for `SETTLED_MS` (commands of the program itself run no hooks).
-4. A terminal that is gone is gone, whatever was said before.
+1. Between a hook and the session file, the newer report wins: an interrupt runs no hook and shows only in the file.
+2. If any source says blocked, the agent is blocked: a dialog would swallow a paste, and Enter would approve it.
+3. The harness's own report overrides the terminal, unless it is stale. `working` is stale once the screen has shown an
+   idle composer for `QUIET_MS`. `idle` is stale if it is older than `SETTLED_MS` and the screen shows work, because the
+   harness's built-in commands run no hooks.
+4. If the terminal is gone, so is the agent, regardless of earlier reports.
 """
 
 from __future__ import annotations
@@ -25,11 +25,11 @@ __all__ = ("AgentStateTracker",)
 QUIET_MS = 30_000
 SETTLED_MS = 3_000
 SILENT_MS = 2_000
-"""So long after its session file became idle a turn is over, though no hook said so."""
+"""A turn counts as ended this long after the session file became idle, even if no hook reported it."""
 TOOLS_SETTLE_S = 0.8
 """A client needs a moment to offer the model the tools that it has just listed."""
 LEFT_MS = 5_000
-"""A program that said good-bye may still be on the screen for so long."""
+"""How long a program may stay on the screen after it has reported its exit."""
 
 _BUSY = (AgentState.WORKING, AgentState.BLOCKED)
 
@@ -41,39 +41,39 @@ class _Agent:
     path: Path | None = None
     session: str = ""
     idle_since: WallMs | None = None
-    """Since when its screen has shown nothing but an idle composer."""
+    """When the screen began to show an idle composer without interruption."""
     lapsed: Report | None = None
     """A `working` report that the screen has contradicted for `QUIET_MS`."""
     has_listed: bool | None = None
     tools_due: float = 0.0
-    has_called: bool = False
-    """A hook that waits to wake it."""
+    has_waiting_hook: bool = False
+    """Whether a hook has connected to wait for a wake-up."""
 
 
 class AgentStateTracker:
-    """One for the daemon, in memory: a hook or two after a restart everything is known again."""
+    """Tracks the reported state of all local agents. It is not persisted: hooks repopulate it after a restart."""
 
     def __init__(self) -> None:
         self._agents: dict[Gid, _Agent] = {}
-        self._told = trio.Event()
+        self._reported = trio.Event()
         self.screen_problems: dict[Gid, str] = {}
         """The diagnosis for each agent whose screen is not recognised."""
         self.tools_wait_s = 0.0
 
     def told(self, gid: Gid, state: AgentState, at: WallMs) -> None:
-        """A hook said so."""
+        """Record the state that a hook reported."""
         self._agent(gid).hook = Report(state, at)
-        self._told.set()
-        self._told = trio.Event()
+        self._reported.set()
+        self._reported = trio.Event()
 
     def called(self, gid: Gid) -> None:
-        """A hook of it waits to wake it, which says nothing of what it does."""
-        self._agent(gid).has_called = True
+        """Record that a hook is waiting to wake the agent. This implies nothing about the agent's state."""
+        self._agent(gid).has_waiting_hook = True
 
     def has_hooks(self, gid: Gid) -> bool:
-        """Whether anything was heard of its hooks: only such an agent takes messages by them."""
+        """Return whether the agent's hooks have been seen to run, which hook delivery requires."""
         agent = self._agents.get(gid)
-        return agent is not None and (agent.has_called or _newest(agent) is not None)
+        return agent is not None and (agent.has_waiting_hook or _newest(agent) is not None)
 
     def awaits_tools(self, gid: Gid, has_listed: bool, now_s: float, lead_s: float = 0.0) -> bool:
         """Return whether to wait for the agent's MCP tools: `tools_wait_s` at most, and briefly once it lists them."""
@@ -84,53 +84,57 @@ class AgentStateTracker:
         return now_s + lead_s < agent.tools_due
 
     async def told_something(self) -> None:
-        """Return when the next hook says something. Cancellation changes nothing."""
-        await self._told.wait()
+        """Wait until any hook reports a state. Safe to cancel."""
+        await self._reported.wait()
 
     def in_turns(self) -> list[Gid]:
-        """Agents in a turn by their hooks, whose session file may know better."""
+        """Return the agents that are in a turn according to their hooks and have a session file to check."""
         found = self._agents.items()
-        return [gid for gid, one in found if one.path is not None and one.hook is not None and one.hook.state in _BUSY]
+        return [
+            gid
+            for gid, agent in found
+            if agent.path is not None and agent.hook is not None and agent.hook.state in _BUSY
+        ]
 
     def follow(self, gid: Gid, session: str, path: Path | None) -> None:
-        """Where the harness keeps the state of this session; None: it keeps none, or nobody knows where."""
+        """Set the path of the agent's session file. None means that there is none, or that it is unknown."""
         agent = self._agent(gid)
         if (agent.session, agent.path) != (session, path):
             agent.session, agent.path, agent.file = session, path, None
 
     def is_told_by_file(self, gid: Gid) -> bool:
-        """True for an agent whose harness keeps its state in a file: that has to be read before it is known."""
+        """Return whether the agent has a session file, which must be read before its state is known."""
         agent = self._agents.get(gid)
         return agent is not None and agent.path is not None
 
     async def look_at_file(self, gid: Gid) -> None:
-        """`read_file` in a thread; at once for an agent whose harness keeps none. Cancelled, it may be read later."""
+        """Run `read_file` in a thread if the agent has a session file. Safe to cancel."""
         if self.is_told_by_file(gid):
             await trio.to_thread.run_sync(self.read_file, gid)
 
     def read_file(self, gid: Gid) -> None:
-        """Read the session file again. Blocks; a file that is missing or of another session says nothing."""
+        """Reread the session file, blocking. A file that is missing or belongs to another session yields no report."""
         agent = self._agents.get(gid)
         if agent is not None and agent.path is not None:
             agent.file = read_report(agent.path, agent.session)
 
     def of_harness(self, gid: Gid) -> AgentState | None:
-        """What the harness last said of itself, by hook or file; None when it has said nothing."""
+        """Return the state that the harness last reported through a hook or its session file, if any."""
         agent = self._agents.get(gid)
-        word = _newest(agent) if agent else None
-        return word.state if word else None
+        report = _newest(agent) if agent else None
+        return report.state if report else None
 
     def judge(self, gid: Gid, seen: AgentState, now: WallMs) -> AgentState:
-        """What it is doing, all sources together; `seen` is what its transport has just read off its terminal."""
+        """Combine all sources into one state. `seen` is the state that the transport just read from the terminal."""
         agent = self._agents.get(gid)
         if agent is None or seen is AgentState.GONE:
             return seen
         agent.idle_since = (agent.idle_since or now) if seen is AgentState.IDLE else None
-        word = _newest(agent)
-        if word is None:
+        report = _newest(agent)
+        if report is None:
             return seen
-        age = now - word.at
-        match word.state:
+        age = now - report.at
+        match report.state:
             case AgentState.BLOCKED:
                 return seen if seen is AgentState.WORKING and age > SETTLED_MS else AgentState.BLOCKED
             case _ if seen is AgentState.BLOCKED:
@@ -138,19 +142,19 @@ class AgentStateTracker:
             case AgentState.GONE:
                 return AgentState.GONE if age < LEFT_MS else seen
             case AgentState.WORKING:
-                quiet = agent.idle_since is not None and now - max(agent.idle_since, word.at) >= QUIET_MS
-                agent.lapsed = word if quiet else None
+                quiet = agent.idle_since is not None and now - max(agent.idle_since, report.at) >= QUIET_MS
+                agent.lapsed = report if quiet else None
                 return seen if quiet else AgentState.WORKING
             case _:
-                return seen if seen is AgentState.WORKING and age > SETTLED_MS else word.state
+                return seen if seen is AgentState.WORKING and age > SETTLED_MS else report.state
 
     def objection(self, gid: Gid, when: str) -> NotReady | None:
-        """Why nothing may be put in although the terminal looks ready; None: nothing is known against it."""
+        """Return why the harness's reported state forbids injection even if the terminal looks ready, or None."""
         match self.of_harness(gid):
             case AgentState.BLOCKED:
-                return NotReady(AgentState.BLOCKED, "it is at a dialog or a permission prompt")
+                return NotReady(AgentState.BLOCKED, "the agent is at a dialog or a permission prompt")
             case AgentState.WORKING if when != "now" and self._agents[gid].lapsed != _newest(self._agents[gid]):
-                return NotReady(AgentState.WORKING, "it is working")
+                return NotReady(AgentState.WORKING, "the agent is working")
         return None
 
     def ended_silently(self, gid: Gid, now: WallMs) -> Report | None:
@@ -173,5 +177,5 @@ class AgentStateTracker:
 
 
 def _newest(agent: _Agent) -> Report | None:
-    words = [word for word in (agent.hook, agent.file) if word is not None]
-    return max(words, key=lambda word: word.at, default=None)
+    reports = [report for report in (agent.hook, agent.file) if report is not None]
+    return max(reports, key=lambda report: report.at, default=None)

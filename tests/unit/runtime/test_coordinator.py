@@ -1,4 +1,4 @@
-"""Two fleets on two brokers in memory, and a third one for their leads: the shipped session in both realms at once."""
+"""Real sessions in both realms: two fleets on separate in-memory brokers, and a third broker for their leads."""
 
 from __future__ import annotations
 
@@ -40,8 +40,8 @@ def coordinator(name: str) -> CoordinatorSettings:
 
 
 @contextlib.asynccontextmanager
-async def leading(shell: Shell, leads: MemoryBroker) -> AsyncIterator[trio.Event]:
-    """Its session at the coordinator's broker, until it is cancelled; the event ends it politely."""
+async def coordinator_session(shell: Shell, leads: MemoryBroker) -> AsyncIterator[trio.Event]:
+    """Run the host's session with the coordinator. Setting the yielded event stops it gracefully."""
     stopping = trio.Event()
     session = Session(
         settings=SETTINGS,
@@ -63,13 +63,13 @@ async def leading(shell: Shell, leads: MemoryBroker) -> AsyncIterator[trio.Event
 
 @contextlib.asynccontextmanager
 async def two_leads(folder: Path, leads: MemoryBroker) -> AsyncIterator[tuple[Shell, Shell]]:
-    """alpha's lead pulls, beta's is in a pane; their fleets have nothing in common."""
+    """Run two hosts on separate fleet brokers. alpha's lead pulls; beta's is in a pane."""
     puller = agent("lead", "alpha", takes="pull", transport="pull")
     async with (
         running("alpha", folder, MemoryBroker(), [puller], coordinator=coordinator("alpha")) as alpha,
         running("beta", folder, MemoryBroker(), [agent("lead", "beta")], coordinator=coordinator("beta")) as beta,
-        leading(alpha, leads),
-        leading(beta, leads),
+        coordinator_session(alpha, leads),
+        coordinator_session(beta, leads),
     ):
         yield alpha, beta
 
@@ -86,70 +86,69 @@ async def coord(shell: Shell, coord_id: str, body: bytes = b"we take src/ui") ->
     return msg_id, result
 
 
-async def test_it_lands_in_the_pane_of_the_other_lead_and_the_word_is_stored(
-    tmp_path: Path, memory: MemoryBroker
-) -> None:
+async def test_message_reaches_the_other_lead_and_its_receipt_is_stored(tmp_path: Path, memory: MemoryBroker) -> None:
     async with two_leads(tmp_path, memory) as (alpha, beta):
         msg_id, accepted = await coord(alpha, "lead-b")
         assert accepted.rows[0].state == "confirmed"
-        await until_stored(lambda: alpha.is_fate(msg_id, mailbox_gid("beta"), "injected"), "the word of beta")
+        await until_stored(lambda: alpha.is_fate(msg_id, mailbox_gid("beta"), "injected"), "beta's receipt")
         (text,) = beta.panes[beta.gid("lead")].texts
         assert unframe(text.framed) == "we take src/ui"
         assert "from lead.lead-a" in text.framed
 
 
-async def test_what_waits_in_the_mailbox_while_a_lead_is_away_is_taken_when_it_is_back(
-    tmp_path: Path, memory: MemoryBroker
-) -> None:
+async def test_mailbox_keeps_messages_until_the_lead_reconnects(tmp_path: Path, memory: MemoryBroker) -> None:
     puller = agent("lead", "alpha", takes="pull", transport="pull")
     lead = agent("lead", "beta", takes="pull", transport="pull")
     async with (
         running("alpha", tmp_path, MemoryBroker(), [puller], coordinator=coordinator("alpha")) as alpha,
-        leading(alpha, memory),
+        coordinator_session(alpha, memory),
         running("beta", tmp_path, MemoryBroker(), [lead], coordinator=coordinator("beta")) as beta,
     ):
-        async with leading(beta, memory):
-            pass  # its mailbox is there from now on
+        async with coordinator_session(beta, memory):
+            pass  # declares the mailbox
         msg_id, _ = await coord(alpha, "lead-b")
         assert not await beta.is_state(msg_id, "lead", "waiting")
-        async with leading(beta, memory):
+        async with coordinator_session(beta, memory):
             await until_stored(lambda: beta.is_state(msg_id, "lead", "waiting"), "the message")
-            await until_stored(lambda: alpha.is_fate(msg_id, mailbox_gid("beta"), "held"), "its word")
+            await until_stored(lambda: alpha.is_fate(msg_id, mailbox_gid("beta"), "held"), "the receipt")
 
 
-async def test_a_coordinator_that_is_not_reached_fails_the_send_and_nothing_else(
-    tmp_path: Path, memory: MemoryBroker
-) -> None:
+async def test_unreachable_coordinator_fails_only_that_send(tmp_path: Path, memory: MemoryBroker) -> None:
     puller = agent("lead", "alpha", takes="pull", transport="pull")
     async with running("alpha", tmp_path, memory, [puller], coordinator=coordinator("alpha")) as alpha:
         msg_id, accepted = await coord(alpha, "lead-b")
         assert (accepted.rows[0].state, accepted.rows[0].reason) == ("failed", "broker-unreachable")
         assert await alpha.is_fate(msg_id, mailbox_gid("beta"), "failed")
         assert alpha.link == "up"
-        neighbour, _ = await alpha.send("lead")
-        assert await alpha.is_state(neighbour, "lead", "waiting")
+        local, _ = await alpha.send("lead")
+        assert await alpha.is_state(local, "lead", "waiting")
 
 
-async def test_only_the_lead_of_a_host_may_say_it(tmp_path: Path, memory: MemoryBroker) -> None:
+async def test_only_the_lead_may_send_to_other_leads(tmp_path: Path, memory: MemoryBroker) -> None:
     async with running("alpha", tmp_path, memory, [], coordinator=coordinator("alpha")) as alpha:
         with pytest.raises(CallFailed) as refused:
             await coord(alpha, "lead-b")
         assert refused.value.reason == "not-the-lead"
 
 
-# --- what dies in a mailbox
+# --- dead letters from mailboxes
 
 
 @contextlib.asynccontextmanager
 async def sender_and_reporter(folder: Path, leads: MemoryBroker) -> AsyncIterator[tuple[Shell, Shell]]:
-    """alpha's lead writes to that of beta, which is away; its mailbox holds one message. gamma may report."""
-    here = {
+    """Run alpha as the sender and gamma as the reporter. beta is offline, and its mailbox holds only one message."""
+    hosts = {
         name: running(
             name, folder, MemoryBroker(), [agent("lead", name, **PULLS)], connected=False, coordinator=coordinator(name)
         )
         for name in ("alpha", "gamma")
     }
-    async with here["alpha"] as alpha, here["gamma"] as gamma, leading(alpha, leads), administrator(leads) as admin:
+    async with (
+        hosts["alpha"] as alpha,
+        hosts["gamma"] as gamma,
+        coordinator_session(alpha, leads),
+        administrator(leads) as admin,
+    ):
         queue = Queue(MAILBOX, {"x-dead-letter-exchange": DLX, "x-max-length": 1, "x-overflow": "drop-head"})
         await admin.declare((), (queue,), (Binding(MAILBOX, OPS, lead_key("lead-b")),))
         yield alpha, gamma
@@ -161,49 +160,45 @@ async def administrator(leads: MemoryBroker) -> AsyncIterator[BrokerSession]:
         yield session
 
 
-def told_to(leads: MemoryBroker, host: str) -> int:
+def report_count(leads: MemoryBroker, host: str) -> int:
     return sum((publish.exchange, publish.routing_key) == (CONTROL, host) for publish in leads.published)
 
 
-def set_aside(leads: MemoryBroker) -> int:
+def archived_count(leads: MemoryBroker) -> int:
     queue = leads.model.queues.get(REPORTED_LETTERS)
     return len(queue.ready) if queue else 0
 
 
-async def test_what_a_full_mailbox_pushed_out_is_told_to_the_lead_that_sent_it_and_set_aside(
-    tmp_path: Path, memory: MemoryBroker
-) -> None:
-    async with sender_and_reporter(tmp_path, memory) as (alpha, gamma), leading(gamma, memory):
+async def test_mailbox_overflow_is_reported_to_the_sender_and_archived(tmp_path: Path, memory: MemoryBroker) -> None:
+    async with sender_and_reporter(tmp_path, memory) as (alpha, gamma), coordinator_session(gamma, memory):
         first, _ = await coord(alpha, "lead-b", b"pushed out")
         second, _ = await coord(alpha, "lead-b", b"pushes")
-        await until_stored(lambda: alpha.is_fate(first, mailbox_gid("beta"), "failed"), "what the reporter says")
+        await until_stored(lambda: alpha.is_fate(first, mailbox_gid("beta"), "failed"), "the report")
         row = await alpha.store.sent(first, mailbox_gid("beta"))
         assert row is not None
         assert (row.reason, row.said_by) == ("overflow", "report")
-        await until(lambda: set_aside(memory) == 1, "the letter among those that were reported")
+        await until(lambda: archived_count(memory) == 1, "the archived letter")
         assert memory.dead == []
         assert await alpha.is_fate(second, mailbox_gid("beta"), "confirmed")
-        assert told_to(memory, "alpha") == 1
+        assert report_count(memory, "alpha") == 1
 
 
-async def test_a_reporter_that_went_between_telling_and_moving_tells_the_lead_nothing_twice(
+async def test_reporter_interrupted_before_archiving_does_not_report_twice(
     tmp_path: Path, memory: MemoryBroker
 ) -> None:
     async with sender_and_reporter(tmp_path, memory) as (alpha, gamma):
-        async with leading(gamma, memory), administrator(memory) as admin:
-            await admin.delete_queue(REPORTED_LETTERS, if_empty=False)  # there is nowhere to move it to
-            first, _ = await coord(alpha, "lead-b", b"told once")
+        async with coordinator_session(gamma, memory), administrator(memory) as admin:
+            await admin.delete_queue(REPORTED_LETTERS, if_empty=False)  # makes archiving fail
+            first, _ = await coord(alpha, "lead-b", b"reported once")
             await coord(alpha, "lead-b", b"pushes")
-            await until_stored(lambda: alpha.is_fate(first, mailbox_gid("beta"), "failed"), "what the reporter says")
-        assert set_aside(memory) == 0
-        async with leading(gamma, memory):
-            await until(lambda: set_aside(memory) == 1, "the letter among those that were reported")
-        assert told_to(memory, "alpha") == 1
+            await until_stored(lambda: alpha.is_fate(first, mailbox_gid("beta"), "failed"), "the report")
+        assert archived_count(memory) == 0
+        async with coordinator_session(gamma, memory):
+            await until(lambda: archived_count(memory) == 1, "the archived letter")
+        assert report_count(memory, "alpha") == 1
 
 
-async def test_a_host_that_is_not_granted_it_leaves_the_dead_letters_of_the_leads_alone(
-    tmp_path: Path, memory: MemoryBroker
-) -> None:
+async def test_host_without_the_report_grant_ignores_dead_letters(tmp_path: Path, memory: MemoryBroker) -> None:
     async with sender_and_reporter(tmp_path, memory) as (alpha, _):
         first, _ = await coord(alpha, "lead-b", b"pushed out")
         await coord(alpha, "lead-b", b"pushes")

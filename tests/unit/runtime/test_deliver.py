@@ -1,4 +1,4 @@
-"""The delivery task and the executor: whatever breaks, a row says what may have been typed."""
+"""The delivery task and the executor: after any failure, the stored state shows whether text may have been typed."""
 
 from __future__ import annotations
 
@@ -35,8 +35,8 @@ async def beta(tmp_path: Path, memory: MemoryBroker) -> AsyncIterator[Shell]:
         yield shell
 
 
-async def brief(beta: Shell, body: bytes = b"do it") -> MsgId:
-    """A message of the person here to the worker here."""
+async def send_task(beta: Shell, body: bytes = b"do it") -> MsgId:
+    """Send a message from the local operator to the local worker."""
     msg_id, _ = await beta.send("worker", body)
     return msg_id
 
@@ -49,74 +49,74 @@ async def delivering(beta: Shell, pane: Pane, entity: Entity = WORKER) -> AsyncI
         nursery.cancel_scope.cancel()
 
 
-async def test_what_came_before_the_task_started_is_delivered_when_it_does(beta: Shell) -> None:
-    msg_id = await brief(beta)
+async def test_message_queued_before_the_task_starts_is_delivered(beta: Shell) -> None:
+    msg_id = await send_task(beta)
     pane = Pane()
     async with delivering(beta, pane):
         await until_stored(lambda: beta.is_state(msg_id, "worker", "injected"))
     assert len(pane.texts) == 1
 
 
-async def test_the_mark_is_on_the_disk_before_the_first_byte(beta: Shell) -> None:
+async def test_injecting_is_committed_before_the_first_byte(beta: Shell) -> None:
     pane = Pane()
     pane.may_finish = trio.Event()
     async with delivering(beta, pane):
-        msg_id = await brief(beta)
+        msg_id = await send_task(beta)
         await pane.writing.wait()
         assert await beta.is_state(msg_id, "worker", "injecting")
         pane.may_finish.set()
         await until_stored(lambda: beta.is_state(msg_id, "worker", "injected"))
 
 
-async def test_cancelled_while_it_types_the_write_is_finished_and_recorded(beta: Shell) -> None:
+async def test_cancelled_write_is_finished_and_recorded(beta: Shell) -> None:
     pane = Pane()
     pane.may_finish = trio.Event()
     async with delivering(beta, pane) as scope:
-        msg_id = await brief(beta)
+        msg_id = await send_task(beta)
         await pane.writing.wait()
         scope.cancel()
         pane.may_finish.set()
     assert await beta.is_state(msg_id, "worker", "injected")
 
 
-async def test_a_transport_that_breaks_closes_the_row_as_unconfirmed(beta: Shell) -> None:
+async def test_transport_error_closes_the_row_as_unconfirmed(beta: Shell) -> None:
     pane = Pane()
     pane.breaks = True
-    msg_id = await brief(beta)
+    msg_id = await send_task(beta)
     with pytest.raises(ExceptionGroup) as broken:
-        await _deliver_for_ever(beta, pane)
+        await _deliver_forever(beta, pane)
     assert broken.group_contains(RuntimeError)
     assert await beta.is_state(msg_id, "worker", "unconfirmed")
 
 
-async def test_a_write_that_never_ends_is_unconfirmed(beta: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_write_timeout_closes_the_row_as_unconfirmed(beta: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("fleettrio.runtime.tasks.deliver.WRITE_LIMIT_S", 0.1)
     pane = Pane()
     pane.may_finish = trio.Event()
     async with delivering(beta, pane):
-        msg_id = await brief(beta)
+        msg_id = await send_task(beta)
         await until_stored(lambda: beta.is_state(msg_id, "worker", "unconfirmed"))
 
 
-async def test_cancelled_while_it_looks_the_message_goes_to_the_next_task(beta: Shell) -> None:
+async def test_cancelled_readiness_check_leaves_the_message_to_the_next_task(beta: Shell) -> None:
     slow, pane = Pane(), Pane()
     slow.may_look = trio.Event()
     async with delivering(beta, slow):
-        msg_id = await brief(beta)
+        msg_id = await send_task(beta)
         await slow.looking.wait()
     async with delivering(beta, pane):
         await until_stored(lambda: beta.is_state(msg_id, "worker", "injected"))
     assert (len(slow.texts), len(pane.texts)) == (0, 1)
 
 
-async def test_a_request_left_behind_by_a_task_is_given_back(beta: Shell) -> None:
-    """The agent moved to another pane between the look and the write."""
+async def test_request_queued_for_a_cancelled_task_is_retried(beta: Shell) -> None:
+    """The agent moved to another pane between the readiness check and the write."""
     busy, pane = Pane(), Pane()
     busy.may_finish = trio.Event()
     async with delivering(beta, busy) as scope:
-        first = await brief(beta)
+        first = await send_task(beta)
         await busy.writing.wait()
-        second = await brief(beta, b"the next one")
+        second = await send_task(beta, b"the next one")
         scope.cancel()
         busy.may_finish.set()
     async with delivering(beta, pane):
@@ -125,21 +125,21 @@ async def test_a_request_left_behind_by_a_task_is_given_back(beta: Shell) -> Non
     assert (len(busy.texts), len(pane.texts)) == (1, 1)
 
 
-async def test_nothing_written_waits_and_goes_later(beta: Shell) -> None:
+async def test_message_is_retried_after_nothing_was_written(beta: Shell) -> None:
     pane = Pane()
     pane.outcome = DeliveryOutcome.NOTHING_WRITTEN
     async with delivering(beta, pane):
-        msg_id = await brief(beta)
+        msg_id = await send_task(beta)
         await pane.writing.wait()
         await until_stored(lambda: beta.is_state(msg_id, "worker", "waiting"))
         pane.outcome = DeliveryOutcome.SUBMITTED
         await until_stored(lambda: beta.is_state(msg_id, "worker", "injected"))
 
 
-async def test_an_agent_nobody_sends_to_is_seen_to_leave_and_to_come_back(
+async def test_polling_detects_an_idle_agent_leaving_and_returning(
     beta: Shell, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("fleettrio.runtime.tasks.deliver.LOOK_IDLE_S", 0.02)
+    monkeypatch.setattr("fleettrio.runtime.tasks.deliver.IDLE_POLL_S", 0.02)
     pane = Pane()
 
     def is_seen(status: str) -> bool:
@@ -148,35 +148,36 @@ async def test_an_agent_nobody_sends_to_is_seen_to_leave_and_to_come_back(
     async with delivering(beta, pane):
         pane.state_now = AgentState.GONE
         await until(lambda: is_seen("away"), "away")
-        msg_id = await brief(beta)
+        msg_id = await send_task(beta)
         assert await beta.is_state(msg_id, "worker", "waiting")
         pane.state_now = AgentState.IDLE
         await until_stored(lambda: beta.is_state(msg_id, "worker", "injected"))
     assert len(pane.texts) == 1
 
 
-async def test_without_its_body_nothing_is_typed(beta: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_nothing_is_typed_when_the_body_is_missing(beta: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
     async def nothing(*_: object) -> None:
         return None
 
     monkeypatch.setattr(beta.store, "message", nothing)
     pane = Pane()
     async with delivering(beta, pane):
-        msg_id = await brief(beta)
+        msg_id = await send_task(beta)
         await until(lambda: "body" in beta.gateway.why_queued(beta.gid("worker"))[0], "the reason")
         await until_stored(lambda: beta.is_state(msg_id, "worker", "waiting"))
     assert pane.texts == []
 
 
-async def test_a_disk_that_does_not_answer_ends_the_daemon(beta: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_commit_timeout_stops_the_daemon(beta: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(executor, "COMMIT_LIMIT_S", 0.05)
     beta.store.stuck = True
-    with pytest.raises(StoreError, match="did not answer"):
+    with pytest.raises(StoreError) as caught:
         await beta.executor.handle(_arrival(beta))
+    assert "dmesg" in caught.value.hint
     beta.store.stuck = False
 
 
-async def test_a_list_is_performed_though_its_caller_is_cancelled(beta: Shell) -> None:
+async def test_actions_are_executed_even_if_the_caller_is_cancelled(beta: Shell) -> None:
     event = _arrival(beta)
     with trio.CancelScope() as scope:
         scope.cancel()
@@ -184,9 +185,9 @@ async def test_a_list_is_performed_though_its_caller_is_cancelled(beta: Shell) -
     await until_stored(lambda: beta.is_state(event.message.envelope.msg_id, "worker", "waiting"))
 
 
-async def test_the_sweeper_wakes_for_an_earlier_moment(beta: Shell) -> None:
-    """It sleeps for the 8 hours of the first message when one of half a second comes."""
-    first = await brief(beta)
+async def test_sweeper_wakes_for_an_earlier_deadline(beta: Shell) -> None:
+    """The sweeper is waiting for an expiry in 8 hours when a message arrives that expires in 300 ms."""
+    first = await send_task(beta)
     msg_id = beta.new_id()
     call = beta.executor.calls.new()
     await beta.executor.handle(
@@ -204,40 +205,38 @@ async def test_the_sweeper_wakes_for_an_earlier_moment(beta: Shell) -> None:
     assert await beta.is_state(first, "worker", "waiting")
 
 
-async def _deliver_for_ever(beta: Shell, pane: Pane) -> None:
+async def _deliver_forever(beta: Shell, pane: Pane) -> None:
     async with delivering(beta, pane):
         await trio.sleep_forever()
 
 
-async def test_what_comes_for_a_program_at_rest_has_one_commit_and_no_look_of_its_own(
-    tmp_path: Path, memory: MemoryBroker
-) -> None:
+async def test_idle_managed_transport_skips_the_blocking_readiness_check(tmp_path: Path, memory: MemoryBroker) -> None:
     async with two(tmp_path, memory) as (alpha, beta):
         pane = beta.panes[beta.gid("worker")]
         pane.__class__ = Stays
-        await until(beta.executor.lanes[beta.gid("worker")].glance, "its delivery at rest")
+        await until(beta.executor.lanes[beta.gid("worker")].glance, "an idle delivery task")
         await alpha.send("worker@beta", b"at once", sender="lead")
         await until(lambda: pane.texts, "the text")
         assert not pane.looking.is_set()
 
         pane.not_ready = "it is working"
         await alpha.send("worker@beta", b"when it is ready", sender="lead")
-        await until(pane.looking.is_set, "a look, as for any other")
+        await until(pane.looking.is_set, "the blocking readiness check")
         pane.not_ready = ""
         await until(lambda: len(pane.texts) == 2, "the second text")
 
 
-async def test_a_glance_is_no_look_while_something_else_is_done_for_the_agent(beta: Shell) -> None:
+async def test_non_blocking_check_fails_while_the_worker_is_busy(beta: Shell) -> None:
     pane = Stays()
     async with delivering(beta, pane):
-        lane = beta.executor.lanes[beta.gid("worker")]
-        await until(lane.glance, "its task at rest")
+        worker = beta.executor.lanes[beta.gid("worker")]
+        await until(worker.glance, "an idle delivery task")
         pane.may_finish = trio.Event()
-        await brief(beta)
+        await send_task(beta)
         await pane.writing.wait()
-        assert not lane.glance()
+        assert not worker.glance()
         pane.may_finish.set()
-        await until(lane.glance, "its task at rest again")
+        await until(worker.glance, "an idle delivery task again")
 
 
 async def test_turn_that_ended_unnoticed_does_not_answer_the_next_message(beta):
@@ -255,11 +254,11 @@ async def test_turn_that_ended_unnoticed_does_not_answer_the_next_message(beta):
 
 def _arrival(beta: Shell) -> ev.Arrived:
     me, now = beta.gateway.settings.me, beta.executor.clock.now()
-    person = beta.gateway.roster.entities[beta.gid("human")]
+    operator = beta.gateway.roster.entities[beta.gid("human")]
     envelope = message(
         me,
         Kind.SEND,
-        person,
+        operator,
         beta.gid("worker"),
         msg_id=beta.new_id(),
         trace_id=TRACE,

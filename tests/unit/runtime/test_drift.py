@@ -1,4 +1,4 @@
-"""Drift over two hosts with real repositories: what the agent reads, what its client gets, what the sender is told."""
+"""Drift notes between two hosts with real repositories: in the frame, for pull clients and at the sender."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ HERE = Connection(pid=1, uid=0)
 
 @dataclasses.dataclass
 class Stage:
-    """alpha, where a lead works in `repo`; beta, where a worker with a pane and a puller work in `theirs`, a clone."""
+    """Two hosts. alpha's lead works in `repo`; beta's pane worker and pull client work in its clone, `theirs`."""
 
     alpha: Shell
     beta: Shell
@@ -48,14 +48,14 @@ class Stage:
     def pane(self) -> Pane:
         return self.beta.panes[self.beta.gid("worker")]
 
-    async def told(self, view: schema.MessageView, state: str) -> schema.MessageView:
+    async def wait_for(self, view: schema.MessageView, state: str) -> schema.MessageView:
         await until_stored(lambda: self.alpha.is_fate(view.msg_id, view.gid, state), f"{state} at the sender")  # type: ignore[arg-type]
         return await self.shown(view)
 
 
 @pytest.fixture(autouse=True)
-def _patient(monkeypatch: pytest.MonkeyPatch) -> None:
-    """git may take its time on a machine that is busy with other things."""
+def _long_git_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Allow git more time, in case the machine is busy."""
     for module in ("git.repository", "runtime.tasks.drift", "api.messages.causal"):
         monkeypatch.setattr(f"fleettrio.{module}.LIMIT_S", LIMIT_S)
 
@@ -80,7 +80,7 @@ async def stage(tmp_path: Path) -> AsyncIterator[Stage]:
         yield Stage(alpha, beta, repo, theirs)
 
 
-async def test_the_note_is_in_the_agents_frame_and_at_its_sender(stage: Stage) -> None:
+async def test_drift_note_reaches_the_agent_and_the_sender(stage: Stage) -> None:
     stage.pane.not_ready = "it is busy"
     first = stage.theirs.head
     sent = await stage.send("worker@beta", f"please rename it in {HERDR}")
@@ -88,48 +88,50 @@ async def test_the_note_is_in_the_agents_frame_and_at_its_sender(stage: Stage) -
     stage.pane.not_ready = ""
     await until(lambda: stage.pane.texts, "the frame")
     framed = stage.pane.texts[0].framed
-    assert "stale: herdr.rs changed once since this was written" in framed
-    assert f"by w9 · HEAD {first[:7]} → {stage.theirs.head[:7]}, 1 commit" in framed
-    told = await stage.told(sent, "injected")
-    assert told.stale.startswith("herdr.rs changed once since this was written")
+    view = await stage.wait_for(sent, "injected")
+    assert view.stale.startswith("herdr.rs ")
+    (note,) = [line for line in framed.splitlines() if "stale: herdr.rs " in line]
+    assert "w9" in note
+    assert f"{first[:7]} → {stage.theirs.head[:7]}, 1 commit" in note
     place = stage.alpha.gateway.roster.place
     await until(lambda: place(stage.beta.gid("worker"))[1] == stage.theirs.head, "the new HEAD")
 
 
-async def test_nothing_moved_and_the_frame_says_nothing_of_it(stage: Stage) -> None:
-    stage.repo.commit(-1, "lead", other_md="another branch of work\n")  # at the sender: no affair of the worker's tree
+async def test_unchanged_worktree_gets_no_drift_note(stage: Stage) -> None:
+    stage.repo.commit(-1, "lead", other_md="another branch of work\n")  # changes only the sender's worktree
     sent = await stage.send("worker@beta", paths=[HERDR, "other.md"])
     await until(lambda: stage.pane.texts, "the frame")
     assert "stale" not in stage.pane.texts[0].framed
-    assert (await stage.told(sent, "injected")).stale == ""
+    assert (await stage.wait_for(sent, "injected")).stale == ""
 
 
-async def test_on_stale_drop_types_nothing_and_tells_why(stage: Stage) -> None:
+async def test_on_stale_drop_fails_the_message_without_typing_it(stage: Stage) -> None:
     stage.pane.not_ready = "it is busy"
     sent = await stage.send("worker@beta", paths=[HERDR], on_stale="drop")
     stage.theirs.write(5, crates__src__herdr_rs="mid-edit\n")
     stage.pane.not_ready = ""
-    told = await stage.told(sent, "failed")
-    assert (told.reason, told.exit_code) == ("stale-dropped", 3)
-    assert "herdr.rs has an uncommitted change" in told.detail
-    assert "as you asked" in told.sentence
+    view = await stage.wait_for(sent, "failed")
+    assert (view.reason, view.exit_code) == ("stale-dropped", 3)
+    assert "herdr.rs" in view.detail
+    assert "uncommitted" in view.detail
+    assert "herdr.rs" in view.sentence
     assert stage.pane.texts == []
 
 
-async def test_a_client_that_fetches_reads_the_note_with_the_message(stage: Stage) -> None:
+async def test_pull_client_gets_the_drift_note(stage: Stage) -> None:
     sent = await stage.send("puller@beta", paths=[HERDR])
-    await stage.told(sent, "held")
+    await stage.wait_for(sent, "held")
     stage.theirs.commit(5, "w9", crates__src__herdr_rs="two\n")
     messages, caller = InspectMethods(stage.beta.executor), Caller(stage.beta.gid("puller"), "puller")
     pulled = await messages.waiting.pull(schema.Pull(), caller, HERE)
-    assert [message.stale.partition(" (")[0] for message in pulled.messages] == [
-        "herdr.rs changed once since this was written"
-    ]
+    (note,) = [message.stale for message in pulled.messages]
+    assert note.startswith("herdr.rs ")
+    assert "w9" in note
     await messages.waiting.confirm(schema.Confirm(pulled.cursor), caller, HERE)
-    assert (await stage.told(sent, "drained")).stale.startswith("herdr.rs changed once")
+    assert (await stage.wait_for(sent, "drained")).stale == note
 
 
-async def test_a_git_that_hangs_delays_a_delivery_by_its_bound_and_no_more(
+async def test_hanging_git_delays_delivery_only_until_its_timeout(
     stage: Stage, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     stage.pane.not_ready = "it is busy"
@@ -142,74 +144,74 @@ async def test_a_git_that_hangs_delays_a_delivery_by_its_bound_and_no_more(
     monkeypatch.setattr(repository, "LIMIT_S", 0.2)
     stage.pane.not_ready = ""
     await until(lambda: stage.pane.texts, "the frame")
-    assert (await stage.told(sent, "injected")).stale == ""
+    assert (await stage.wait_for(sent, "injected")).stale == ""
 
 
-async def test_cancelled_while_the_tree_is_looked_at_the_message_waits_again(
+async def test_message_is_requeued_when_the_drift_check_is_cancelled(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     repo = Repo.new(tmp_path / "work", a_rs="one\n")
     worker = agent("worker", "beta", cwd=repo.cwd)
     async with running("beta", tmp_path, MemoryBroker(), [worker], connected=False) as beta:
-        looking = trio.Event()
+        checking = trio.Event()
 
         async def hang(*_: object) -> None:
-            looking.set()
+            checking.set()
             await trio.sleep_forever()
 
         monkeypatch.setattr("fleettrio.runtime.tasks.drift.look", hang)
         params = schema.Send(to=["worker"], body=b"look", cwd=repo.cwd)
         caller = Caller(beta.gid("human"), "human", True)
         sent = (await InspectMethods(beta.executor).sending.send(params, caller, HERE)).messages[0]
-        await looking.wait()
+        await checking.wait()
     async with running("beta", tmp_path, MemoryBroker(), [worker], connected=False, deliver=False) as beta:
         assert await beta.is_state(sent.msg_id, "worker", "waiting")  # type: ignore[arg-type]
 
 
-# --- who is believed about what -------------------------------------------------------------------
+# --- validation of the sender's worktree snapshot
 
 
 @pytest.mark.parametrize(
     ("options", "why"),
     [
-        ({"paths": ["../secret"]}, "not the path of a file"),
-        ({"paths": ["nothing.rs"]}, "does not exist"),
-        ({"paths": [f"{i}.rs" for i in range(25)]}, "at most 24"),
+        ({"paths": ["../secret"]}, r"\.\./secret"),
+        ({"paths": ["nothing.rs"]}, r"nothing\.rs"),
+        ({"paths": [f"{i}.rs" for i in range(25)]}, r"\b24\b"),
     ],
 )
-async def test_what_a_message_cannot_be_about_is_told_to_its_sender(stage: Stage, options: object, why: str) -> None:
+async def test_invalid_paths_are_a_usage_error(stage: Stage, options: object, why: str) -> None:
     with pytest.raises(CallError, match=why) as refused:
         await stage.send("worker@beta", **options)  # type: ignore[arg-type]
     assert refused.value.exit_code == 2
 
 
-async def test_an_agent_is_believed_about_its_own_work_tree_only(stage: Stage, tmp_path: Path) -> None:
+async def test_agent_may_snapshot_only_its_own_worktree(stage: Stage, tmp_path: Path) -> None:
     other = Repo.new(tmp_path / "other", secret_env="x\n")
     await stage.send("worker@beta", sender="lead", paths=[HERDR])
     stage.repo = other
-    with pytest.raises(CallError, match="not the one that lead is attached in"):
+    with pytest.raises(CallError, match=r"(?<!/)\blead\b"):
         await stage.send("worker@beta", sender="lead", paths=["secret.env"])
-    await stage.send("worker@beta", "and that", sender="lead")  # as a message without a belief
+    await stage.send("worker@beta", "and that", sender="lead")  # sent without a snapshot
     await until(lambda: len(stage.pane.texts) == 2, "both")
     rows = await stage.beta.store.inbox_rows(stage.beta.gid("worker"))
     assert [row.has_causal for row in rows] == [False, True]  # newest first
 
 
-async def test_outside_of_a_repository_drop_cannot_be_asked_for(stage: Stage, tmp_path: Path) -> None:
+async def test_on_stale_drop_is_refused_outside_a_repository(stage: Stage, tmp_path: Path) -> None:
     (tmp_path / "plain").mkdir()
     stage.repo = Repo(tmp_path / "plain")
     await stage.send("worker@beta")
-    with pytest.raises(CallError, match="in no git work tree") as refused:
+    with pytest.raises(CallError, match=r"\bgit\b") as refused:
         await stage.send("worker@beta", on_stale="drop")
     assert refused.value.hint
 
 
-async def test_an_agent_that_left_its_repository_is_looked_at_no_more(stage: Stage) -> None:
+async def test_agent_without_a_working_directory_gets_no_drift_check(stage: Stage) -> None:
     gid = stage.beta.gid("puller")
     entity = stage.beta.gateway.roster.entities[gid]
     stage.beta.gateway.roster.put(msgspec.structs.replace(entity, cwd=""))
     sent = await stage.send("puller@beta", paths=[HERDR])
-    await stage.told(sent, "held")
+    await stage.wait_for(sent, "held")
     stage.theirs.commit(5, "w9", crates__src__herdr_rs="two\n")
     pulled = await InspectMethods(stage.beta.executor).waiting.pull(schema.Pull(), Caller(gid, "puller"), HERE)
     assert [message.stale for message in pulled.messages] == [""]

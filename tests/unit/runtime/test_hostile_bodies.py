@@ -1,4 +1,4 @@
-"""The hostile bodies through real hosts: signed and stored byte for byte, harmless where they land."""
+"""Hostile bodies sent through real hosts are signed and stored verbatim, and sanitised on delivery."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ READABLE = {name: body for name, body in HOSTILE.items() if clean(body).strip()}
 HOOK_ROOM = 9_000
 
 
-def harmless(framed: str, nonce: str) -> None:
-    """Every line is the daemon's, by this nonce, or marked as the body's."""
+def assert_sanitised(framed: str, nonce: str) -> None:
+    """Assert that every line either carries this frame's nonce or is marked as part of the body."""
     assert leaks(framed) == []
     tag = f"[fleettrio {nonce}] "
     lines = framed.split("\n")
@@ -35,7 +35,7 @@ def harmless(framed: str, nonce: str) -> None:
     assert frame_lookalikes(line for line in lines if not line.startswith((tag, MARK))) == []
 
 
-async def test_across_hosts_bytes_and_signature_stay_and_what_is_typed_is_harmless(tmp_path: Path) -> None:
+async def test_remote_body_is_stored_verbatim_and_typed_sanitised(tmp_path: Path) -> None:
     async with two(tmp_path, MemoryBroker()) as (alpha, beta):
         worker = beta.gid("worker")
         for name, body in READABLE.items():
@@ -43,7 +43,7 @@ async def test_across_hosts_bytes_and_signature_stay_and_what_is_typed_is_harmle
             pane = beta.panes[worker]
             await until(lambda: pane.texts, f"{name} in the pane")  # noqa: B023
             text = pane.texts.pop()
-            harmless(text.framed, text.nonce)
+            assert_sanitised(text.framed, text.nonce)
             assert unframe(text.framed) == clean(body), name
             stored = await beta.store.message(msg_id, worker)
             assert stored is not None
@@ -52,30 +52,30 @@ async def test_across_hosts_bytes_and_signature_stay_and_what_is_typed_is_harmle
             parsed = parse_delivery(headers, stored.body, body_limit=2**18)
             assert isinstance(parsed, Parsed), name
             owner = InboxQueue(worker, ())
-            (judged,) = beta.verifier.judge([parsed], [owner], [None], beta.executor.clock.now().wall)
-            assert isinstance(judged, VerifiedEnvelope), name
+            (result,) = beta.verifier.judge([parsed], [owner], [None], beta.executor.clock.now().wall)
+            assert isinstance(result, VerifiedEnvelope), name
 
 
-async def test_what_a_hook_hands_out_is_harmless_and_fits(tmp_path: Path) -> None:
+async def test_hook_delivery_is_sanitised_and_fits_its_limit(tmp_path: Path) -> None:
     worker = agent("worker", "beta")
     async with running("beta", tmp_path, MemoryBroker(), [worker], connected=False, deliver=False) as beta:
-        handing, hook = Handing(beta.executor), Connection(pid=1, uid=1)
+        delivery, hook = Handing(beta.executor), Connection(pid=1, uid=1)
         for name, body in READABLE.items():
             await beta.send("worker", body)
             with trio.fail_after(90):
-                taken = await handing.take(
+                taken = await delivery.take(
                     beta.gid("worker"), whens=ALL, room=HOOK_ROOM, most=20, via="hook", connection=hook
                 )
             assert len(taken) == 1, name
-            (handed,) = taken
-            harmless(handed.text.framed, handed.nonce)
-            assert len(handed.text.framed) <= HOOK_ROOM, name
+            (item,) = taken
+            assert_sanitised(item.text.framed, item.nonce)
+            assert len(item.text.framed) <= HOOK_ROOM, name
 
 
 @pytest.mark.parametrize("name", sorted(set(HOSTILE) - set(READABLE)))
-async def test_a_body_with_nothing_to_read_is_delivered_as_an_empty_one(tmp_path: Path, name: str) -> None:
+async def test_body_without_printable_text_is_delivered_as_empty(tmp_path: Path, name: str) -> None:
     async with running("beta", tmp_path, MemoryBroker(), [agent("worker", "beta")], connected=False) as beta:
         await beta.send("worker", HOSTILE[name])
         pane = beta.panes[beta.gid("worker")]
-        await until(lambda: pane.texts, "it is in the pane")
-        harmless(pane.texts[0].framed, pane.texts[0].nonce)
+        await until(lambda: pane.texts, "the text in the pane")
+        assert_sanitised(pane.texts[0].framed, pane.texts[0].nonce)

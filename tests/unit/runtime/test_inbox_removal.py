@@ -1,4 +1,4 @@
-"""An inbox that is taken away loses nothing: each message in it is told, and lies at the dead letters."""
+"""Removing an inbox loses nothing: senders are notified, and messages left on the broker are dead-lettered."""
 
 from __future__ import annotations
 
@@ -20,23 +20,23 @@ async def forget(host: Shell, name: str) -> None:
     await host.executor.handle(DetachRequested(call, host.gid(name), forget=True))
 
 
-@pytest.mark.parametrize("most", [2, 1000])
-async def test_what_waits_here_and_at_the_broker_is_told_when_its_agent_goes(
-    tmp_path: Path, memory: MemoryBroker, most: int
+@pytest.mark.parametrize("limit", [2, 1000])
+async def test_senders_are_notified_when_the_recipient_is_removed(
+    tmp_path: Path, memory: MemoryBroker, limit: int
 ) -> None:
-    """With a full lane the queue was not consumed any more; what lies in it is refused all the same."""
-    beta_side = running("beta", tmp_path, memory, [agent("worker", "beta")], limits=InboxLimits(messages=most))
+    """With the small limit, backpressure has paused the consumer. The broker's backlog must still be refused."""
+    beta_side = running("beta", tmp_path, memory, [agent("worker", "beta")], limits=InboxLimits(messages=limit))
     async with running("alpha", tmp_path, memory) as alpha, beta_side as beta:
-        await until(lambda: beta.gid("worker") in alpha.gateway.roster.others, "alpha hearing of worker")
+        await until(lambda: beta.gid("worker") in alpha.gateway.roster.others, "the worker in alpha's roster")
         gid = beta.gid("worker")
         beta.panes[gid].not_ready = "it is at a dialog"
         sent = [(await alpha.send("worker@beta", b"%d" % number))[0] for number in range(6)]
         queue = inbox_queue(HostId("beta"), InboxQueue(gid))[0].name
-        await until(lambda: beta.gateway.ledger.lane(gid).count >= min(most, 6), "the lane")
+        await until(lambda: beta.gateway.ledger.lane(gid).count >= min(limit, 6), "the local queue")
         await forget(beta, "worker")
         for msg_id in sent:
-            await until_stored(lambda m=msg_id: alpha.is_fate(m, gid, "failed"), "its word")  # type: ignore[misc]
-        await until(lambda: queue not in memory.model.queues, "the end of its queue")
+            await until_stored(lambda m=msg_id: alpha.is_fate(m, gid, "failed"), "the receipt")  # type: ignore[misc]
+        await until(lambda: queue not in memory.model.queues, "the queue's deletion")
         rows = [await alpha.store.sent(msg_id, gid) for msg_id in sent]
         assert {row.reason for row in rows if row} <= {"recipient-gone", "refused: recipient-gone at beta"}
         assert len(memory.dead) == sum(row.reason.startswith("refused") for row in rows if row)

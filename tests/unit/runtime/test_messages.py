@@ -1,4 +1,4 @@
-"""Whole sessions on two hosts: a brief and its answer through the shipped tasks, real stores and signatures."""
+"""Messages between two hosts, through real sessions, tasks, stores and signatures."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from tests.support.core.builders import agent
 from tests.support.runtime_host import LIMIT_S, running, two, until, until_stored
 
 
-async def test_a_brief_is_typed_once_and_its_answer_comes_back(tmp_path: Path, memory: MemoryBroker) -> None:
+async def test_task_is_typed_once_and_its_reply_arrives(tmp_path: Path, memory: MemoryBroker) -> None:
     async with two(tmp_path, memory) as (alpha, beta):
         msg_id, result = await alpha.send("worker@beta", b"first\nsecond", sender="lead")
         assert isinstance(result, Accepted)
@@ -48,11 +48,11 @@ async def test_a_brief_is_typed_once_and_its_answer_comes_back(tmp_path: Path, m
             sent = await alpha.store.sent(msg_id, beta.gid("worker"))
             return sent is not None and sent.answered_by is not None
 
-        await until_stored(is_answered, "the answer's mark")
+        await until_stored(is_answered, "answered_by")
         assert len(pane.texts) == 1
 
 
-async def test_the_row_is_on_the_disk_before_the_broker_gets_a_byte(tmp_path: Path, memory: MemoryBroker) -> None:
+async def test_nothing_is_published_before_it_is_stored(tmp_path: Path, memory: MemoryBroker) -> None:
     async with two(tmp_path, memory) as (alpha, _):
         alpha.store.refuses_writes = True
         before = len([p for p in memory.published if p.exchange == "fleet.msg"])
@@ -68,10 +68,10 @@ async def test_the_row_is_on_the_disk_before_the_broker_gets_a_byte(tmp_path: Pa
         assert isinstance(result, Accepted)
 
 
-async def test_a_disk_that_does_not_answer_the_publisher_ends_the_daemon(
+async def test_publisher_commit_timeout_stops_the_daemon(
     tmp_path: Path, memory: MemoryBroker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """What will become of the rows nobody knows: no sender is left to wait for a verdict that never comes."""
+    """The commit's outcome is unknown, so its senders would otherwise wait forever for a publish result."""
 
     async def send_on_a_stuck_disk() -> None:
         async with two(tmp_path, memory) as (alpha, _):
@@ -82,25 +82,21 @@ async def test_a_disk_that_does_not_answer_the_publisher_ends_the_daemon(
 
     with pytest.raises(BaseExceptionGroup) as ended, trio.fail_after(LIMIT_S):
         await send_on_a_stuck_disk()
-    assert ended.group_contains(StoreError, match="did not answer")
+    assert ended.value.subgroup(lambda error: isinstance(error, StoreError) and "dmesg" in error.hint)
 
 
-async def test_what_could_not_be_committed_is_not_acknowledged_and_comes_again(
-    tmp_path: Path, memory: MemoryBroker
-) -> None:
+async def test_uncommitted_delivery_is_redelivered(tmp_path: Path, memory: MemoryBroker) -> None:
     async with two(tmp_path, memory) as (alpha, beta):
         beta.store.refuses_writes = True
         msg_id, _ = await alpha.send("worker@beta")
-        await until(lambda: beta.gateway.store_error, "the trouble")
+        await until(lambda: beta.gateway.store_error, "the store failure")
         assert await beta.store.known([(msg_id, beta.gid("worker"))]) == [None]
         beta.store.refuses_writes = False
         await until_stored(lambda: beta.is_state(msg_id, "worker", "injected"), "injected after all")
         assert len(beta.panes[beta.gid("worker")].texts) == 1
 
 
-async def test_a_store_that_cannot_be_read_ends_the_session_and_not_the_daemon(
-    tmp_path: Path, memory: MemoryBroker
-) -> None:
+async def test_unreadable_store_ends_the_session_but_not_the_daemon(tmp_path: Path, memory: MemoryBroker) -> None:
     async with two(tmp_path, memory) as (alpha, beta):
         beta.store.refuses_reads = True
         msg_id, _ = await alpha.send("worker@beta")
@@ -109,11 +105,11 @@ async def test_a_store_that_cannot_be_read_ends_the_session_and_not_the_daemon(
         await until_stored(lambda: beta.is_state(msg_id, "worker", "injected"), "injected after all")
 
 
-async def test_the_end_of_a_session_tells_every_sender_that_waits(tmp_path: Path, memory: MemoryBroker) -> None:
+async def test_session_loss_resolves_all_waiting_senders(tmp_path: Path, memory: MemoryBroker) -> None:
     async with two(tmp_path, memory) as (alpha, beta):
         memory.confirms = False
         worker = beta.panes[beta.gid("worker")]
-        worker.may_look = trio.Event()  # what beta says of them must not be here before the loss
+        worker.may_look = trio.Event()  # beta's receipts must not arrive before the session is lost
         results: list[object] = []
 
         async def send() -> None:
@@ -130,10 +126,10 @@ async def test_the_end_of_a_session_tells_every_sender_that_waits(tmp_path: Path
         worker.may_look.set()
         await until(lambda: alpha.link == "up", "the next session")
         await until(lambda: len(worker.texts) == 3, "all three typed")
-        await until(lambda: not list(alpha.gateway.outbox.open_rows()), "every word")
+        await until(lambda: not list(alpha.gateway.outbox.open_rows()), "all receipts")
 
 
-async def test_a_confirm_that_came_just_before_the_loss_counts(tmp_path: Path, memory: MemoryBroker) -> None:
+async def test_confirm_received_just_before_session_loss_counts(tmp_path: Path, memory: MemoryBroker) -> None:
     async with two(tmp_path, memory) as (alpha, _):
         memory.confirms = False
         results: list[object] = []
@@ -153,7 +149,7 @@ async def test_a_confirm_that_came_just_before_the_loss_counts(tmp_path: Path, m
         assert str(result.rows[0].state) in ("confirmed", "held", "injected")
 
 
-async def test_a_blocked_broker_gets_no_message_that_was_not_handed_over(tmp_path: Path, memory: MemoryBroker) -> None:
+async def test_sends_fail_while_the_broker_is_blocked(tmp_path: Path, memory: MemoryBroker) -> None:
     async with two(tmp_path, memory) as (alpha, _):
         alpha.now_open.block()
         await until(lambda: alpha.link == "blocked", "blocked")
@@ -167,7 +163,7 @@ async def test_a_blocked_broker_gets_no_message_that_was_not_handed_over(tmp_pat
         assert result.rows[0].state != "failed"
 
 
-async def test_the_same_key_at_the_same_time_is_one_message(tmp_path: Path, memory: MemoryBroker) -> None:
+async def test_concurrent_sends_with_one_key_create_one_message(tmp_path: Path, memory: MemoryBroker) -> None:
     async with two(tmp_path, memory) as (alpha, beta):
         messages = InspectMethods(alpha.executor)
         caller = Caller(gid=alpha.gid("human"), name="human", is_person=True)
@@ -187,7 +183,7 @@ async def test_the_same_key_at_the_same_time_is_one_message(tmp_path: Path, memo
         assert len(await alpha.store.sent_rows(None)) == 1
 
 
-async def test_a_key_that_the_store_has_with_another_message_is_refused(tmp_path: Path, memory: MemoryBroker) -> None:
+async def test_stored_key_is_refused_for_a_different_message(tmp_path: Path, memory: MemoryBroker) -> None:
     async with two(tmp_path, memory) as (alpha, beta):
         messages = InspectMethods(alpha.executor)
         caller = Caller(gid=alpha.gid("human"), name="human", is_person=True)
@@ -197,14 +193,14 @@ async def test_a_key_that_the_store_has_with_another_message_is_refused(tmp_path
         alpha.gateway.components.outbound.keys.clear()  # as after a restart: only the store knows it
         again = await messages.sending.send(params, caller, connection)
         assert [view.msg_id for view in again.messages] == [view.msg_id for view in first.messages]
-        with pytest.raises(CallFailed, match="key k was used for another message") as refused:
+        with pytest.raises(CallFailed, match=r"\bk\b") as refused:
             await messages.sending.send(schema.Send(to=["worker@beta"], body=b"twice", key="k"), caller, connection)
         assert (refused.value.exit_code, refused.value.reason) == (2, "key-conflict")
         await until(lambda: beta.panes[beta.gid("worker")].texts, "the text")
         assert len(await alpha.store.sent_rows(None)) == 1
 
 
-async def test_a_delivery_that_breaks_the_core_costs_that_delivery_alone(
+async def test_core_exception_affects_only_the_message_that_caused_it(
     tmp_path: Path, memory: MemoryBroker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with two(tmp_path, memory) as (alpha, beta):
@@ -219,7 +215,7 @@ async def test_a_delivery_that_breaks_the_core_costs_that_delivery_alone(
         bad, _ = await alpha.send("worker@beta", b"poison")
         good, _ = await alpha.send("worker@beta", b"good")
         await until_stored(lambda: beta.is_state(good, "worker", "injected"), "the good one")
-        await until_stored(lambda: alpha.is_fate(bad, beta.gid("worker"), "failed"), "told")
+        await until_stored(lambda: alpha.is_fate(bad, beta.gid("worker"), "failed"), "the refusal")
         row = await alpha.store.sent(bad, beta.gid("worker"))
         assert row is not None
         assert row.reason == "refused: internal-error at beta"
@@ -228,7 +224,7 @@ async def test_a_delivery_that_breaks_the_core_costs_that_delivery_alone(
         ]
 
 
-async def test_a_full_inbox_leaves_the_backlog_at_the_broker_and_takes_it_later(
+async def test_full_inbox_leaves_the_backlog_on_the_broker_until_there_is_room(
     tmp_path: Path, memory: MemoryBroker
 ) -> None:
     lead = agent("lead", "alpha", takes="pull", transport="pull")
@@ -241,7 +237,7 @@ async def test_a_full_inbox_leaves_the_backlog_at_the_broker_and_takes_it_later(
             await beta.send("lead@alpha")
         queue = memory.model.queues[inbox_queue(alpha.name, InboxQueue(alpha.gid("lead")))[0].name]
         await until(lambda: not queue.consumers, "the pause")
-        await until(lambda: beta.gateway.roster.others[alpha.gid("lead")].full, "its presence saying so")
+        await until(lambda: beta.gateway.roster.others[alpha.gid("lead")].full, "the full flag in the roster")
         for _ in range(3):
             await beta.send("lead@alpha")
         assert len(queue.ready) == 3
@@ -270,7 +266,7 @@ async def test_opening_an_inbox_twice_consumes_it_once(tmp_path: Path, memory: M
         await until_stored(lambda: beta.is_state(msg_id, "worker", "injected"), "injected")
 
 
-async def test_an_inbox_whose_consumer_the_broker_ended_is_consumed_again(tmp_path: Path, memory: MemoryBroker) -> None:
+async def test_inbox_is_reopened_after_the_broker_cancels_its_consumer(tmp_path: Path, memory: MemoryBroker) -> None:
     async with two(tmp_path, memory) as (alpha, beta):
         name = inbox_queue(beta.name, InboxQueue(beta.gid("worker")))[0].name
         beta.now_open.cancel_consumer(name)
@@ -279,9 +275,7 @@ async def test_an_inbox_whose_consumer_the_broker_ended_is_consumed_again(tmp_pa
         await until_stored(lambda: beta.is_state(msg_id, "worker", "injected"), "injected")
 
 
-async def test_a_locked_inbox_waits_while_all_else_runs_and_opens_when_it_is_free(
-    tmp_path: Path, memory: MemoryBroker
-) -> None:
+async def test_locked_inbox_blocks_no_other_and_opens_when_released(tmp_path: Path, memory: MemoryBroker) -> None:
     name = inbox_queue("beta", InboxQueue(agent("worker", "beta").gid))[0].name  # type: ignore[arg-type]
     memory.model.locked.add(name)
     async with two(tmp_path, memory) as (alpha, beta):
@@ -294,9 +288,7 @@ async def test_a_locked_inbox_waits_while_all_else_runs_and_opens_when_it_is_fre
         assert set(beta.gateway.inbox_state.values()) == {"open"}
 
 
-async def test_after_a_restart_what_waited_is_delivered_and_what_was_told_is_not_told_twice(
-    tmp_path: Path, memory: MemoryBroker
-) -> None:
+async def test_queued_message_is_delivered_once_after_a_restart(tmp_path: Path, memory: MemoryBroker) -> None:
     async with two(tmp_path, memory) as (alpha, beta):
         beta.panes[beta.gid("worker")].not_ready = "a draft"
         msg_id, _ = await alpha.send("worker@beta")

@@ -1,4 +1,4 @@
-"""Telling the person: the command, the bell, the hook; and whatever fails of it harms nothing."""
+"""Operator notifications by command, bell and webhook, and the handling of their failures."""
 
 from __future__ import annotations
 
@@ -34,20 +34,20 @@ async def shell(tmp_path: Path) -> AsyncIterator[Shell]:
         yield shell
 
 
-def writing(file: Path) -> tuple[str, ...]:
-    """A command that writes down its arguments and what it is given, in one piece."""
+def recording_command(file: Path) -> tuple[str, ...]:
+    """Return a command that atomically writes its arguments and standard input to `file`."""
     script = f'printf "%s\\n" "$@" > {file}.new; cat >> {file}.new; mv {file}.new {file}'
     return ("sh", "-c", script, "sh", "{what}", "{host}", "{text}")
 
 
-def reply(text: str = "worker@beta answered", **facts: Any) -> Notify:
-    return Notify(what="reply", text=text, **facts)
+def reply(text: str = "worker@beta answered", **fields: Any) -> Notify:
+    return Notify(what="reply", text=text, **fields)
 
 
-async def test_a_command_gets_the_sentence_as_an_argument_and_on_its_input(shell: Shell, tmp_path: Path) -> None:
-    notifier = Notifier(NotifySection(command=writing(tmp_path / "told")), shell.executor, dict(os.environ))
+async def test_command_gets_the_text_as_an_argument_and_on_stdin(shell: Shell, tmp_path: Path) -> None:
+    notifier = Notifier(NotifySection(command=recording_command(tmp_path / "output")), shell.executor, dict(os.environ))
     assert await notifier.tell(reply()) == {"command": ""}
-    assert (tmp_path / "told").read_text().split("\n")[:4] == [
+    assert (tmp_path / "output").read_text().split("\n")[:4] == [
         "reply",
         "alpha",
         "worker@beta answered",
@@ -55,50 +55,54 @@ async def test_a_command_gets_the_sentence_as_an_argument_and_on_its_input(shell
     ]
 
 
-async def test_what_a_peer_wrote_is_cleaned_and_stays_one_argument(shell: Shell, tmp_path: Path) -> None:
-    notifier = Notifier(NotifySection(command=writing(tmp_path / "told")), shell.executor, dict(os.environ))
+async def test_peer_text_is_sanitised_and_stays_one_argument(shell: Shell, tmp_path: Path) -> None:
+    notifier = Notifier(NotifySection(command=recording_command(tmp_path / "output")), shell.executor, dict(os.environ))
     await notifier.tell(reply(f"{HOSTILE}'; touch {tmp_path}/owned; {{what}}"))
-    told = (tmp_path / "told").read_bytes()
-    assert not any(byte in told for byte in (b"\x1b", b"\x07", b"\r", "\u202e".encode(), b"<system-reminder>"))
-    assert told.split(b"\n")[2].endswith(b"{what}")
+    output = (tmp_path / "output").read_bytes()
+    assert not any(byte in output for byte in (b"\x1b", b"\x07", b"\r", "\u202e".encode(), b"<system-reminder>"))
+    assert output.split(b"\n")[2].endswith(b"{what}")
     assert not (tmp_path / "owned").exists()
 
 
-async def test_the_command_never_gets_an_identity(shell: Shell, tmp_path: Path) -> None:
-    command = ("sh", "-c", f'echo "token=$FLEETTRIO_TOKEN" > {tmp_path}/told')
+async def test_command_does_not_inherit_the_token(shell: Shell, tmp_path: Path) -> None:
+    command = ("sh", "-c", f'echo "token=$FLEETTRIO_TOKEN" > {tmp_path}/output')
     notifier = Notifier(NotifySection(command=command), shell.executor, {**os.environ, "FLEETTRIO_TOKEN": "secret"})
     await notifier.tell(reply())
-    assert (tmp_path / "told").read_text() == "token=\n"
+    assert (tmp_path / "output").read_text() == "token=\n"
 
 
 @pytest.mark.parametrize("bodies", [True, False])
-async def test_bodies_are_told_only_where_the_person_asked_for_it(shell: Shell, tmp_path: Path, bodies: bool) -> None:
+async def test_body_is_included_only_when_enabled(shell: Shell, tmp_path: Path, bodies: bool) -> None:
     msg_id, _ = await shell.send("human", b"the body: \x1b[31mred")
-    section = NotifySection(command=writing(tmp_path / "told"), bodies=bodies)
+    section = NotifySection(command=recording_command(tmp_path / "output"), bodies=bodies)
     notifier = Notifier(section, shell.executor, dict(os.environ))
     await notifier.tell(reply(about=(msg_id, shell.gid("human"))))
-    assert ("the body: [31mred" in (tmp_path / "told").read_text()) is bodies
+    assert ("the body: [31mred" in (tmp_path / "output").read_text()) is bodies
 
 
-async def test_a_command_that_fails_is_told_by_doctor_until_it_works_again(shell: Shell, tmp_path: Path) -> None:
-    flag = tmp_path / "mended"
-    notifier = Notifier(NotifySection(command=("sh", "-c", f"test -e {flag}")), shell.executor, dict(os.environ))
+async def test_command_failure_is_recorded_until_it_succeeds(shell: Shell, tmp_path: Path) -> None:
+    flag = tmp_path / "fixed"
+    notifier = Notifier(
+        NotifySection(command=("sh", "-c", f"test -e {flag} || exit 17")), shell.executor, dict(os.environ)
+    )
     before = COUNTERS.value("notify-failed", "command")
     await notifier.tell(reply())
-    assert notifier.problems == {"command": "sh ended with 1"}
+    assert list(notifier.problems) == ["command"]
+    assert "17" in notifier.problems["command"]
     assert COUNTERS.value("notify-failed", "command") == before + 1
     flag.touch()
     await notifier.tell(reply())
     assert notifier.problems == {}
 
 
-async def test_a_command_that_does_not_exist_is_a_problem_and_no_more(shell: Shell) -> None:
+async def test_missing_command_is_reported_without_raising(shell: Shell) -> None:
     notifier = Notifier(NotifySection(command=("/no/such/program",)), shell.executor, dict(os.environ))
-    came_of = await notifier.tell(reply())
-    assert came_of == {"command": "/no/such/program could not be started: No such file or directory"}
+    error = (await notifier.tell(reply()))["command"]
+    assert "/no/such/program" in error
+    assert "No such file or directory" in error
 
 
-async def test_a_command_that_hangs_is_killed_with_what_it_started(
+async def test_hanging_command_is_killed_with_its_children(
     shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(notify, "LIMIT_S", 6.0)
@@ -107,12 +111,12 @@ async def test_a_command_that_hangs_is_killed_with_what_it_started(
     notifier = Notifier(NotifySection(command=("sh", "-c", script)), shell.executor, dict(os.environ))
     with trio.fail_after(LIMIT_S):
         await notifier.tell(reply())
-    assert "was killed" in notifier.problems["command"]
+    assert "6 s" in notifier.problems["command"]
     for pid in map(int, pids.read_text().split()):
         await until(lambda pid=pid: not is_running(pid), f"process {pid} is gone")  # type: ignore[misc]
 
 
-async def test_what_comes_while_a_command_hangs_waits_and_too_much_is_dropped_and_counted(
+async def test_notifications_beyond_the_queue_capacity_are_dropped_and_counted(
     shell: Shell, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(notify, "LIMIT_S", 5.0)
@@ -120,7 +124,7 @@ async def test_what_comes_while_a_command_hangs_waits_and_too_much_is_dropped_an
     before = COUNTERS.value("notify-dropped", "reply")
     async with trio.open_nursery() as nursery:
         await nursery.start(run_notify, notifier, shell.executor)
-        for _ in range(1 + notify.WAITING + 3):
+        for _ in range(1 + notify.CAPACITY + 3):
             assert shell.executor.hand_over(reply()) is None
         assert COUNTERS.value("notify-dropped", "reply") == before + 3
         msg_id, _ = await shell.send("human", b"goes on all the same")
@@ -128,19 +132,19 @@ async def test_what_comes_while_a_command_hangs_waits_and_too_much_is_dropped_an
         nursery.cancel_scope.cancel()
 
 
-async def test_without_a_way_nothing_is_kept_for_the_person(shell: Shell) -> None:
+async def test_nothing_is_queued_without_a_channel(shell: Shell) -> None:
     async with trio.open_nursery() as nursery:
         await nursery.start(run_notify, Notifier(NotifySection(), shell.executor, {}), shell.executor)
         assert shell.executor.notices is None
         nursery.cancel_scope.cancel()
 
 
-async def test_the_bell_rings_where_the_persons_last_command_was_given(shell: Shell) -> None:
+async def test_bell_rings_on_the_operators_last_terminal(shell: Shell) -> None:
     ours, theirs = pty.openpty()
     try:
         notifier = Notifier(NotifySection(bell=True), shell.executor, {})
         await notifier.tell(reply())
-        assert notifier.problems == {"bell": "no command was given at a terminal yet"}
+        assert list(notifier.problems) == ["bell"]
         notifier.terminal = os.ttyname(theirs)
         assert await notifier.tell(reply(HOSTILE)) == {"bell": ""}
         assert os.read(ours, 100) == b"\a"
@@ -149,7 +153,7 @@ async def test_the_bell_rings_where_the_persons_last_command_was_given(shell: Sh
         os.close(theirs)
 
 
-async def test_a_terminal_that_is_gone_is_a_problem_and_no_more(shell: Shell, tmp_path: Path) -> None:
+async def test_missing_terminal_is_reported_without_raising(shell: Shell, tmp_path: Path) -> None:
     notifier = Notifier(NotifySection(bell=True), shell.executor, {})
     notifier.terminal = str(tmp_path / "gone")
     assert (await notifier.tell(reply()))["bell"].endswith("No such file or directory")
@@ -164,12 +168,12 @@ class _Hook(BaseHTTPRequestHandler):
         self.end_headers()
 
     def log_message(self, *_: object) -> None:
-        """Nothing on the test's output."""
+        """Suppress request logging."""
 
 
 @contextlib.contextmanager
 def hook() -> Iterator[tuple[str, list[dict[str, str]]]]:
-    """A server that answers with the code in the path; its address, and what was posted."""
+    """Run a server that responds with the status code in the request path. Yield its URL and the posted payloads."""
     server = HTTPServer(("127.0.0.1", 0), _Hook)
     server.posted = []  # type: ignore[attr-defined]
     thread = threading.Thread(target=server.serve_forever, args=(0.01,))
@@ -182,25 +186,27 @@ def hook() -> Iterator[tuple[str, list[dict[str, str]]]]:
         server.server_close()
 
 
-async def test_the_hook_gets_json_and_no_redirection_is_followed(shell: Shell) -> None:
+async def test_webhook_gets_json_and_redirects_are_not_followed(shell: Shell) -> None:
     with hook() as (url, posted):
         assert await Notifier(NotifySection(url=f"{url}/200"), shell.executor, {}).tell(reply()) == {"url": ""}
         notifier = Notifier(NotifySection(url=f"{url}/307"), shell.executor, {})
-        assert await notifier.tell(reply(HOSTILE)) == {"url": "the server answered 307"}
+        assert "307" in (await notifier.tell(reply(HOSTILE)))["url"]
     assert posted[0] == {"what": "reply", "text": "worker@beta answered", "host": "alpha"}
     assert len(posted) == 2
     assert "\x1b" not in posted[1]["text"]
 
 
-async def test_a_hook_that_is_not_reached_is_told_without_its_address(shell: Shell) -> None:
-    with held_port() as nobody_listens:
-        url = f"http://127.0.0.1:{nobody_listens.getsockname()[1]}/secret"
+async def test_webhook_error_does_not_reveal_the_url(shell: Shell) -> None:
+    with held_port() as closed_port:
+        url = f"http://127.0.0.1:{closed_port.getsockname()[1]}/secret"
         problem = (await Notifier(NotifySection(url=url), shell.executor, {}).tell(reply()))["url"]
-    assert problem == "not reached: Connection refused"
+    assert "Connection refused" in problem
+    assert "secret" not in problem
+    assert "127.0.0.1" not in problem
 
 
 def is_running(pid: int) -> bool:
-    """False for a zombie, too: whoever has to wait for it may be somebody else."""
+    """Return whether the process is running. A zombie is not, since reaping it may be up to another process."""
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2][0] != "Z"
     except FileNotFoundError:

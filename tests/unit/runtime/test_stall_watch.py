@@ -1,4 +1,4 @@
-"""A process that was frozen or asleep: noticed, nothing in hand is committed, and the session is made anew."""
+"""After a process stall or suspend, in-flight deliveries are not committed and the session is reopened."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.support.runtime_host import two, until, until_stored
 
 
 class Machine:
-    """The clocks of a machine that sleeps when it is told to."""
+    """Fake clocks of a machine that the test can freeze or suspend."""
 
     def __init__(self) -> None:
         self.boot, self.slept = 1_000.0, 0.0
@@ -33,60 +33,56 @@ class Machine:
         self.slept += seconds
 
 
-def test_the_clocks_of_this_machine_are_read() -> None:
+def test_real_clocks_show_no_stall() -> None:
     boot, slept = since_boot()
     assert boot > slept >= 0
     assert StallDetector(15.0).tick() is None
 
 
-def test_a_freeze_is_a_standstill_past_its_limit_and_any_sleep_is_one() -> None:
+def test_long_freeze_and_short_suspend_are_stalls() -> None:
     machine = Machine()
-    pulse = StallDetector(15.0, machine.read)
+    detector = StallDetector(15.0, machine.read)
     machine.freeze(StallDetector.EVERY_S + 14)
-    assert not pulse.is_in_doubt
-    assert pulse.tick() is None
+    assert not detector.is_in_doubt
+    assert detector.tick() is None
     machine.freeze(StallDetector.EVERY_S + 16)
-    assert pulse.tick() == Stall(16.0, 0.0)
+    assert detector.tick() == Stall(16.0, 0.0)
     machine.suspend(5)
-    assert pulse.tick() == Stall(5.0, 5.0)
+    assert detector.tick() == Stall(5.0, 5.0)
 
 
 @pytest.mark.parametrize("waited", [0.0, 1.0, StallDetector.EVERY_S])
 @pytest.mark.parametrize("heartbeat_s", [4, 10, 60])
-def test_a_standstill_of_one_and_a_half_heartbeats_is_noticed_wherever_between_two_ticks_it_falls(
-    heartbeat_s: int, waited: float
-) -> None:
+def test_stall_of_one_and_a_half_heartbeats_is_detected_at_any_tick_phase(heartbeat_s: int, waited: float) -> None:
     machine = Machine()
-    pulse = StallDetector(standstill_limit(heartbeat_s), machine.read)
+    detector = StallDetector(standstill_limit(heartbeat_s), machine.read)
     machine.freeze(waited)
     machine.freeze(1.5 * heartbeat_s + 0.1)
-    assert pulse.is_in_doubt
-    assert pulse.tick() is not None
+    assert detector.is_in_doubt
+    assert detector.tick() is not None
 
 
-def test_a_tick_that_is_late_by_less_than_a_heartbeat_is_no_standstill() -> None:
+def test_tick_late_by_less_than_a_heartbeat_is_not_a_stall() -> None:
     machine = Machine()
-    pulse = StallDetector(standstill_limit(2), machine.read)
+    detector = StallDetector(standstill_limit(2), machine.read)
     machine.freeze(StallDetector.EVERY_S + 1.9)
-    assert pulse.tick() is None
+    assert detector.tick() is None
 
 
-def test_what_is_in_hand_is_in_doubt_at_once_and_until_the_next_session() -> None:
+def test_deliveries_are_in_doubt_from_the_stall_until_the_next_session() -> None:
     machine = Machine()
-    pulse = StallDetector(15.0, machine.read)
+    detector = StallDetector(15.0, machine.read)
     machine.suspend(60)
-    assert pulse.is_in_doubt
-    pulse.renew()
-    assert pulse.is_in_doubt, "no tick has told of it yet, so this session ends too"
-    assert pulse.tick() is not None
-    assert pulse.is_in_doubt
-    pulse.renew()
-    assert not pulse.is_in_doubt
+    assert detector.is_in_doubt
+    detector.renew()
+    assert detector.is_in_doubt, "no tick has reported the stall yet, so this session will end too"
+    assert detector.tick() is not None
+    assert detector.is_in_doubt
+    detector.renew()
+    assert not detector.is_in_doubt
 
 
-async def test_a_delivery_that_was_in_hand_is_committed_only_in_the_next_session(
-    tmp_path: Path, memory: MemoryBroker
-) -> None:
+async def test_in_flight_delivery_is_committed_only_in_the_next_session(tmp_path: Path, memory: MemoryBroker) -> None:
     async with two(tmp_path, memory) as (alpha, beta), trio.open_nursery() as nursery:
         machine = Machine()
         beta.executor.pulse = StallDetector(15.0, machine.read)
@@ -94,7 +90,7 @@ async def test_a_delivery_that_was_in_hand_is_committed_only_in_the_next_session
         epochs = beta.now_open.epoch
         msg_id, _ = await alpha.send("worker@beta")
         queue, _ = inbox_queue(beta.name, InboxQueue(beta.gid("worker")))
-        await until(lambda: COUNTERS.value("not-taken", queue.name), "the delivery in hand, left alone")
+        await until(lambda: COUNTERS.value("not-taken", queue.name), "the skipped delivery")
         assert beta.gateway.ledger.get((msg_id, beta.gid("worker"))) is None
         nursery.start_soon(run_pulse, beta.executor.pulse, beta.executor)
         await until(lambda: beta.link == "up" and beta.now_open.epoch > epochs, "the next session")

@@ -1,4 +1,4 @@
-"""A tombstone on the disk: what it is for comes after a restart, over the shipped tasks and a real store."""
+"""A stored tombstone suppresses a message that arrives after a restart."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ async def _send(alpha: Shell, msg_id: MsgId, supersedes: MsgId | None = None) ->
     await alpha.executor.calls.result(call)
 
 
-async def test_what_was_replaced_before_it_came_is_never_typed_and_its_sender_is_told(
+async def test_message_superseded_before_arrival_is_reported_and_never_typed(
     tmp_path: Path, memory: MemoryBroker
 ) -> None:
     worker = [agent("worker", "beta")]
@@ -41,7 +41,7 @@ async def test_what_was_replaced_before_it_came_is_never_typed_and_its_sender_is
         async with running("beta", tmp_path, memory, worker) as beta:
             gid = beta.gid("worker")
             await _send(alpha, older)
-            await until_stored(lambda: alpha.is_fate(older, gid, "superseded"), "the word about the older one")
+            await until_stored(lambda: alpha.is_fate(older, gid, "superseded"), "the receipt for the older one")
             (row,) = await beta.store.known([(older, gid)])
             sent = await alpha.store.sent(older, gid)
             assert row is not None

@@ -22,6 +22,8 @@ FIRST_RETRY_S, MAX_RETRY_S = 1.0, 30.0
 
 
 class AgentTask:
+    """Owns one agent's transport and delivery loop, until the agent is detached or its attachment changes."""
+
     def __init__(self, entity: Entity, executor: Executor, environments: Environments, token: str) -> None:
         self._entity = entity
         self._executor = executor

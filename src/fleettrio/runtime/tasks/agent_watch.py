@@ -1,8 +1,10 @@
-"""A harness that a person started at a shell's prompt: when its process ends, its agent is away, at once.
+"""Detect changes in an agent's state that no hook reports.
 
-Its pane lives on, and belongs to the person again. Nobody looks there for the agent until it is started once more.
+`watch_program` marks an agent as away as soon as a harness that was started from a shell exits. The pane then belongs
+to the user again, and is not inspected until the harness is restarted.
 
-Watches the session files of agents that are in a turn: an interrupt runs no hook, and only the file tells it.
+`watch_session_files` polls the session files of agents that are in a turn, because an interrupt runs no hook and is
+recorded only in that file.
 """
 
 from __future__ import annotations
@@ -25,19 +27,19 @@ from fleettrio.runtime.tasks.turn_end import turn_ended
 __all__ = ("run_program", "run_sightings", "until_ended")
 
 POLL_S = 1.0
-"""Where the system cannot wait for a process that is not ours."""
+"""The polling interval on systems that cannot wait for a process other than a child."""
 
 log = get_logger("programs")
 
-LOOK_S = 0.5
+FILE_POLL_S = 0.5
 
 
 async def run_program(
     entity: Entity, executor: Executor, *, task_status: trio.TaskStatus[bool] = trio.TASK_STATUS_IGNORED
 ) -> None:
-    """Wait for the end of `entity`'s own process, and tell it. `started()` says whether it lives.
+    """Wait for the agent's process to exit, then detach the agent. Safe to cancel.
 
-    Cancelled, nothing was changed.
+    The value passed to `task_status.started()` is whether the process is still alive.
     """
     program = Process(entity.program, entity.started)
     is_alive = program.is_alive
@@ -46,9 +48,9 @@ async def run_program(
     with isolated("process watcher", entity.name):
         if is_alive:
             await until_ended(program)
-        now = executor.gateway.roster.entities.get(entity.gid)
-        if now is not None and (now.program, now.started) == (program.pid, program.started):
-            log.info("its program has ended", agent=entity.name, pid=program.pid)
+        current = executor.gateway.roster.entities.get(entity.gid)
+        if current is not None and (current.program, current.started) == (program.pid, program.started):
+            log.info("agent process exited", agent=entity.name, pid=program.pid)
             call = executor.calls.new()
             await executor.handle(DetachRequested(call, entity.gid, forget=False))
             await executor.calls.result(call)
@@ -57,25 +59,25 @@ async def run_program(
 
 
 async def until_ended(process: Process) -> None:
-    """Return once `process` has ended; at once when it has already. Cancelled, nothing was changed."""
+    """Wait until `process` has exited. Safe to cancel."""
     if sys.platform == "linux" and hasattr(os, "pidfd_open"):  # some builds of Python lack it
         try:
             handle = os.pidfd_open(process.pid)
-        except OSError:  # it has ended, or the kernel is too old to say when it does
+        except OSError:  # the process has exited, or the kernel has no pidfd support
             handle = -1
         if handle >= 0:
             try:
-                if process.is_alive:  # the very one: the handle may be of another one that got its pid
+                if process.is_alive:  # otherwise the pid was reused, and the handle refers to another process
                     await trio.lowlevel.wait_readable(handle)
             finally:
                 os.close(handle)
             return
-    while process.is_alive:  # noqa: ASYNC110 - a process that is no child tells nobody
+    while process.is_alive:  # noqa: ASYNC110 - only child processes can be waited for
         await trio.sleep(POLL_S)
 
 
 async def run_sightings(executor: Executor, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-    """Watch until cancelled; sleeps while no agent with a session file is in a turn. Cancelled, nothing is lost."""
+    """Poll session files until cancelled. Sleep while no agent that has one is in a turn."""
     task_status.started()
     while True:
         gids = executor.agent_states.in_turns()
@@ -84,20 +86,20 @@ async def run_sightings(executor: Executor, *, task_status: trio.TaskStatus[None
             continue
         for gid in gids:
             with isolated("session file check", gid):
-                await _look(gid, executor)
-        await trio.sleep(LOOK_S)
+                await _check_session_file(gid, executor)
+        await trio.sleep(FILE_POLL_S)
 
 
-async def _look(gid: Gid, executor: Executor) -> None:
-    sightings, entities = executor.agent_states, executor.gateway.roster.entities
+async def _check_session_file(gid: Gid, executor: Executor) -> None:
+    states, entities = executor.agent_states, executor.gateway.roster.entities
     if gid not in entities:
-        sightings.forget(gid)
+        states.forget(gid)
         return
-    await sightings.look_at_file(gid)
-    state = sightings.of_harness(gid)
-    if end := sightings.ended_silently(gid, executor.clock.now().wall):
+    await states.look_at_file(gid)
+    state = states.of_harness(gid)
+    if end := states.ended_silently(gid, executor.clock.now().wall):
         turn = end.turn or executor.gateway.current_turn(gid)
         ended = [turn_ended(gid, end.words.encode() if end.words else None, end.how, executor, turn)] if turn else []
         await executor.handle(*ended, AgentSeen(gid, "idle", looked=True))
-    elif sightings.objection(gid, "idle") and gid in entities and entities[gid].status != state:
+    elif states.objection(gid, "idle") and gid in entities and entities[gid].status != state:
         await executor.handle(AgentSeen(gid, str(state), looked=True))

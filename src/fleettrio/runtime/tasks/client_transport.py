@@ -28,7 +28,7 @@ from fleettrio.transports.tools import MCP_HARNESSES
 __all__ = ("ClientTransport", "awaits_tools", "is_client")
 
 UNRECOGNISED_S = 2.0
-LOOK_S = 3.0
+POLL_S = 3.0
 
 
 def is_client(entity: Entity) -> bool:
@@ -51,29 +51,29 @@ class ClientTransport:
         self._env = env
         self._terminal = self._chosen = terminal
         self._executor = executor
-        self._sightings = executor.agent_states
+        self._states = executor.agent_states
         self._no_composer_since: float | None = None
 
     @property
     def look_s(self) -> float:
-        """The longest pause between two looks."""
-        return LOOK_S if self._no_composer_since is None else UNRECOGNISED_S
+        """The maximum interval between two screen checks."""
+        return POLL_S if self._no_composer_since is None else UNRECOGNISED_S
 
     async def state(self) -> AgentState:
-        found = await self._look("idle")
+        found = await self._check_screen("idle")
         if isinstance(found, Reserved):
             awaits_tools(self._entity.gid, self._executor)  # starts the waiting time
         return await self._terminal.state() if found.state is AgentState.UNKNOWN else found.state
 
     async def reserve(self, when: str) -> Reserved | NotReady:
         gid, self._chosen = self._entity.gid, self._terminal
-        found = await self._look(when)
-        if problem := self._sightings.screen_problems.get(gid):
+        found = await self._check_screen(when)
+        if problem := self._states.screen_problems.get(gid):
             found = await self._reserve_queue() or NotReady(found.state, problem)
         if isinstance(found, NotReady):
             return found
         if awaits_tools(gid, self._executor):
-            return NotReady(found.state, "its client is still loading the fleet tools")
+            return NotReady(found.state, "the agent's client is still loading the fleet tools")
         if when != "now" and self._awaits_prompt_hook():
             return NotReady(found.state, "the previous message is starting its turn")
         return found
@@ -83,16 +83,16 @@ class ClientTransport:
         return msgspec.structs.replace(done, via=done.via or self._chosen.name)
 
     async def close(self) -> None:
-        self._sightings.screen_problems.pop(self._entity.gid, None)
+        self._states.screen_problems.pop(self._entity.gid, None)
         await self._terminal.close()
 
-    async def _look(self, when: str) -> Reserved | NotReady:
-        gid, problems = self._entity.gid, self._sightings.screen_problems
+    async def _check_screen(self, when: str) -> Reserved | NotReady:
+        gid, problems = self._entity.gid, self._states.screen_problems
         found = await self._terminal.reserve(when)
         if isinstance(found, Reserved) or not found.no_composer:
             self._no_composer_since = None
             problems.pop(gid, None)
-        elif self._no_composer_since is None or self._sightings.objection(gid, "idle"):
+        elif self._no_composer_since is None or self._states.objection(gid, "idle"):
             self._no_composer_since = trio.current_time()
         elif gid not in problems and trio.current_time() - self._no_composer_since >= UNRECOGNISED_S:
             client = f"{self._entity.harness} {await client_version(self._entity, self._env) or '(unknown version)'}"
@@ -107,7 +107,7 @@ class ClientTransport:
             queue = CodexQueue(entity.session, env=client_environment(entity, self._env), echoes=self._executor.echoes)
         except ConfigError:  # no hook has named its thread yet
             return None
-        if self._sightings.objection(entity.gid, "idle") or isinstance(found := await queue.reserve("idle"), NotReady):
+        if self._states.objection(entity.gid, "idle") or isinstance(found := await queue.reserve("idle"), NotReady):
             return None
         self._chosen = queue
         return found
@@ -115,5 +115,5 @@ class ClientTransport:
     def _awaits_prompt_hook(self) -> bool:
         gid, executor = self._entity.gid, self._executor
         since = executor.clock.now().wall - GRACE_S * 1000
-        has_hooks = self._sightings.has_hooks(gid) or executor.tools.has_listed(gid)
+        has_hooks = self._states.has_hooks(gid) or executor.tools.has_listed(gid)
         return has_hooks and any(row.at > since for row in executor.gateway.tasks_without_turn(gid))

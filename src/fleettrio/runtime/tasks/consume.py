@@ -1,12 +1,11 @@
-"""The consumers: take what the broker delivered, in batches, let `wire` check it and the core decide.
+"""Consume broker deliveries in batches: parse, deduplicate and verify them, then pass them to the core.
 
-A batch is what is there, up to 256: it is read from the store in one query, verified in one call, committed in one
-transaction. Nothing waits for a batch to fill. What the store cannot tell about a batch is not guessed: the session
-ends, and the broker brings the deliveries again. So it is after a standstill of this process: whoever has the queue by
-then gets them.
+A batch holds whatever has arrived, up to 256 deliveries; the consumer never waits for it to fill. Each batch takes one
+store query, one verification call and one transaction. If the store cannot be read, the session ends and the broker
+redelivers the batch. After a process stall, the batch is likewise left to the queue's next consumer.
 
-Around the handling of deliveries: each is noted while it is in hand, and one that killed this process twice is set
-aside instead of being handled (`store.crash_guard` has the rules).
+Deliveries are marked as in flight while they are handled. One that was in flight during two crashes is dead-lettered
+instead of being handled again (see `store.crash_guard`).
 """
 
 from __future__ import annotations
@@ -31,28 +30,27 @@ from fleettrio.store.crash_guard import Hand, name_of
 from fleettrio.wire.envelope import NOTICE_KINDS, Envelope
 from fleettrio.wire.signing import Duplicate, Parsed, Refusal, Verifier, parse_delivery, parse_many
 
-__all__ = ("CRASH_SUSPECT", "MOST_IN_BATCH", "Consumer", "Noted")
+__all__ = ("CRASH_SUSPECT", "MOST_IN_BATCH", "Consumer")
 
 CRASH_SUSPECT = "crash-suspect"
-_DETAIL = "the daemon ended twice while it had this one in hand; it lies unread at the dead letters"
+_CRASH_DETAIL = "the daemon crashed twice while handling this message, so it was dead-lettered unread"
 
-log = get_logger("suspects")
 
 IsKnown = Callable[[RawDelivery, QueueOwner, Parsed], Awaitable[bool]]
 
 MOST_IN_BATCH = crash_guard.MOST
 
-_Read = tuple[RawDelivery, QueueOwner, Parsed]
+_ParsedDelivery = tuple[RawDelivery, QueueOwner, Parsed]
 
 log = get_logger("consume")
 
 
-class Noted:
-    """What one consumer has in hand."""
+class _PoisonFilter:
+    """Marks one consumer's deliveries as in flight, and isolates those suspected of crashing the daemon."""
 
-    def __init__(self, hand: Hand, realm: Realm, body_limit: int) -> None:
-        self._in_hand = realm.store.in_hand
-        self._hand = hand
+    def __init__(self, slot: Hand, realm: Realm, body_limit: int) -> None:
+        self._guard = realm.store.in_hand
+        self._slot = slot
         self._realm = realm
         self._body_limit = body_limit
 
@@ -63,45 +61,47 @@ class Noted:
         handle: Callable[[list[RawDelivery]], Awaitable[None]],
         is_known: IsKnown,
     ) -> None:
-        """Let `handle` have the batch, whole, or one by one where one of it was in hand at a death before.
+        """Pass the batch to `handle`, one delivery at a time if any of them was in flight during an earlier crash.
 
-        Cancelled, nothing stays noted. An exception leaves the note: it ends the daemon.
+        Cancellation clears the in-flight marks. An exception leaves them in place, because it stops the daemon.
         """
         names = [name_of(raw.headers.fleet) for raw in batch]
-        if not self._in_hand.has_suspects or not any(map(self._in_hand.times_found, names)):
-            await self._take(names, partial(handle, batch))
+        if not self._guard.has_suspects or not any(map(self._guard.times_found, names)):
+            await self._run_marked(names, partial(handle, batch))
             return
         for raw, name in zip(batch, names, strict=True):
-            times = self._in_hand.times_found(name)
-            if times < 2:
-                await self._take([name], partial(handle, [raw]))
-                self._in_hand.cleared(name)
+            crashes = self._guard.times_found(name)
+            if crashes < 2:
+                await self._run_marked([name], partial(handle, [raw]))
+                self._guard.cleared(name)
             elif (owner := owner_of(raw.queue)) is not None:
-                await self._take([name], partial(self._set_aside, raw, owner, times, is_known))
+                await self._run_marked([name], partial(self._dead_letter, raw, owner, crashes, is_known))
 
-    async def _take(self, names: list[bytes], handle: Callable[[], Awaitable[None]]) -> None:
-        self._hand.take(names)
+    async def _run_marked(self, names: list[bytes], handle: Callable[[], Awaitable[None]]) -> None:
+        self._slot.take(names)
         try:
             await handle()
         except trio.Cancelled:
-            self._hand.done()
+            self._slot.done()
             raise
-        self._hand.done()
+        self._slot.done()
 
-    async def _set_aside(self, raw: RawDelivery, owner: QueueOwner, times: int, is_known: IsKnown) -> None:
-        """To the dead letters; its sender is told, unless reading so much of it was what killed the process again."""
-        refusal = Refusal(CRASH_SUSPECT, _DETAIL, None, None, False, "", "")
-        if times == 2:
+    async def _dead_letter(self, raw: RawDelivery, owner: QueueOwner, crashes: int, is_known: IsKnown) -> None:
+        """Dead-letter a suspect and notify its sender, unless just parsing it has already caused a third crash."""
+        refusal = Refusal(CRASH_SUSPECT, _CRASH_DETAIL, None, None, False, "", "")
+        if crashes == 2:
             parsed = parse_delivery(raw.headers, raw.body, body_limit=self._body_limit)
             if isinstance(parsed, Parsed):
-                if await is_known(raw, owner, parsed):  # it got as far as the store: whatever killed us came later
+                if await is_known(raw, owner, parsed):  # already stored, so the crash had a later cause
                     await self._realm.handle(DuplicateArrived(raw.tag))
                     return
                 envelope = parsed.envelope
                 refusal = Refusal(
-                    CRASH_SUSPECT, _DETAIL, envelope, parsed.leaf, False, envelope.host, envelope.trace_id
+                    CRASH_SUSPECT, _CRASH_DETAIL, envelope, parsed.leaf, False, envelope.host, envelope.trace_id
                 )
-        log.error("set aside", reason=CRASH_SUSPECT, queue=raw.queue, times=times, msg_id=_msg_id(refusal))
+        log.error(
+            "crash suspect dead-lettered", reason=CRASH_SUSPECT, queue=raw.queue, times=crashes, msg_id=_msg_id(refusal)
+        )
         await self._realm.handle(RefusedArrival(raw.tag, owner, refusal))
 
 
@@ -110,7 +110,7 @@ def _msg_id(refusal: Refusal) -> str:
 
 
 class Consumer:
-    """Of the queues that `owner_of` knows, in one session of `realm`."""
+    """Handles deliveries from the queues that `owner_of` recognises, for one session of `realm`."""
 
     def __init__(
         self, realm: Realm, owner_of: Callable[[str], QueueOwner | None], verifier: Verifier, body_limit: int
@@ -123,33 +123,36 @@ class Consumer:
     async def run(
         self,
         deliveries: trio.MemoryReceiveChannel[list[RawDelivery]],
-        hand: Hand,
+        slot: Hand,
         *,
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
-        """Take deliveries until cancelled. Cancelled between two batches: the broker redelivers what is in hand."""
-        noted = Noted(hand, self._realm, self._body_limit)
+        """Handle deliveries until cancelled. The broker redelivers any that are left unacknowledged."""
+        poison_filter = _PoisonFilter(slot, self._realm, self._body_limit)
         task_status.started()
-        async for there in deliveries:
-            waiting = list(there)
+        async for first in deliveries:
+            waiting = list(first)
             while len(waiting) < MOST_IN_BATCH:
                 try:
                     waiting += deliveries.receive_nowait()
                 except trio.WouldBlock:
                     break
             for begin in range(0, len(waiting), MOST_IN_BATCH):
-                await noted.take(waiting[begin : begin + MOST_IN_BATCH], self._owner_of, self.take, self._is_known)
+                await poison_filter.take(
+                    waiting[begin : begin + MOST_IN_BATCH], self._owner_of, self.take, self._is_known
+                )
 
     async def take(self, batch: list[RawDelivery]) -> None:
-        """The boundary of reading: a batch that breaks is read one by one; what breaks again costs itself alone.
+        """Convert a batch to events and pass them to the core.
 
-        What breaks the core costs itself alone, too (`perform`, rule 6): there, the ones before it are decided about
-        already, and nothing may be begun anew.
+        If the conversion raises, the deliveries are retried one by one, so that only the faulty one is refused. The
+        executor isolates exceptions in the core instead (`runtime.executor`, invariant 6): by then earlier deliveries
+        have changed the core's state, so the batch cannot be retried.
         """
         try:
-            events = await self._read(batch)
+            events = await self._to_events(batch)
         except StoreError:
-            raise  # the disk's, not a delivery's: a commit that never ended ends the daemon (`perform`, rule 5)
+            raise  # A disk failure is not the delivery's fault (`runtime.executor`, invariant 5).
         except Exception as error:
             if len(batch) > 1:
                 for raw in batch:
@@ -164,8 +167,8 @@ class Consumer:
             inboxes = [e.owner.gid for e in events if isinstance(e, Arrived) and isinstance(e.owner, InboxQueue)]
             await self._realm.handle(*self._realm.glances(inboxes), *events)
 
-    async def _read(self, batch: list[RawDelivery]) -> list[Event]:
-        """What the core is told about the batch; nothing when it is not to be taken now."""
+    async def _to_events(self, batch: list[RawDelivery]) -> list[Event]:
+        """Return the core events for a batch, or none if the batch must be left for redelivery."""
         owned = [(raw, owner) for raw in batch if (owner := self._owner_of(raw.queue)) is not None]
         read = parse_many([(raw.headers, raw.body) for raw, _ in owned], body_limit=self._body_limit)
         parsed = [
@@ -174,7 +177,7 @@ class Consumer:
         try:
             known = await self._known(parsed)
         except StoreError as error:
-            log.error("not taken", reason=str(error), deliveries=len(parsed))
+            log.error("batch not consumed", reason=str(error), deliveries=len(parsed))
             return [StoreFailed(str(error))]
         events: list[Event] = [
             RefusedArrival(raw.tag, owner, item)
@@ -182,19 +185,19 @@ class Consumer:
             if isinstance(item, Refusal)
         ]
         if not self._realm.may_take:
-            log.warning("not taken", reason="this process stood still", deliveries=len(batch))
+            log.warning("batch not consumed", reason="the process stalled", deliveries=len(batch))
             COUNTERS.count("not-taken", batch[0].queue)
             return []
-        events += self._judge(parsed, known)
+        events += self._verify(parsed, known)
         for event in events:
             if isinstance(event, RefusedArrival):
                 _log_refusal(event)
         return events
 
-    def _judge(self, parsed: list[_Read], known: list[InboxRow | None]) -> list[Event]:
-        """By signature and trust, all in one call."""
+    def _verify(self, parsed: list[_ParsedDelivery], known: list[InboxRow | None]) -> list[Event]:
+        """Check the signatures and senders of all deliveries in one call, and return an event for each."""
         now = self._realm.clock.now()
-        judged = self._verifier.judge(
+        results = self._verifier.judge(
             [item for _, _, item in parsed],
             [owner for _, owner, _ in parsed],
             [
@@ -204,25 +207,25 @@ class Consumer:
             now.wall,
         )
         events: list[Event] = []
-        for (raw, owner, item), row, judgement in zip(parsed, known, judged, strict=True):
-            match judgement:
+        for (raw, owner, item), row, result in zip(parsed, known, results, strict=True):
+            match result:
                 case Duplicate():
                     key = self._ledger_key(owner, item)
                     request = None if isinstance(owner, InboxQueue) else key
                     events.append(DuplicateArrived(raw.tag, request))
                 case Refusal():
-                    events.append(RefusedArrival(raw.tag, owner, judgement))
+                    events.append(RefusedArrival(raw.tag, owner, result))
                 case _:
                     if FAILS:
                         _failpoints(owner, item.envelope)
-                    events.append(Arrived(raw.tag, owner, judgement, row))
+                    events.append(Arrived(raw.tag, owner, result, row))
         return events
 
-    async def _known(self, parsed: list[_Read]) -> list[InboxRow | None]:
-        """What the store has of each, in one query."""
+    async def _known(self, parsed: list[_ParsedDelivery]) -> list[InboxRow | None]:
+        """Fetch each delivery's stored row, if it has one, in a single query."""
         keys = [self._ledger_key(owner, item) for _, owner, item in parsed]
-        asked = [key for key in keys if key is not None]
-        rows = iter(await self._realm.store.known(asked) if asked else [])
+        wanted = [key for key in keys if key is not None]
+        rows = iter(await self._realm.store.known(wanted) if wanted else [])
         return [None if key is None else next(rows) for key in keys]
 
     async def _is_known(self, raw: RawDelivery, owner: QueueOwner, item: Parsed) -> bool:
@@ -230,7 +233,7 @@ class Consumer:
         return row is not None and row.leaf == item.leaf
 
     def _ledger_key(self, owner: QueueOwner, item: Parsed) -> tuple[MsgId, Gid] | None:
-        """Under which the ledger knows a delivery: a message by its inbox, a request that acts by this gateway."""
+        """Return the deduplication key: the message id with the recipient's gid, or the gateway's for a request."""
         if isinstance(owner, InboxQueue):
             return item.envelope.msg_id, owner.gid
         if isinstance(owner, ControlQueue) and self._realm.acts_on(item.envelope.kind):
@@ -239,11 +242,11 @@ class Consumer:
 
 
 def _internal_error(parsed: Parsed | Refusal, error: Exception) -> Refusal:
-    """A delivery that we could not handle, told as a refusal; the words of the exception stay in our log."""
+    """Build the refusal for a delivery that raised. The exception's message stays in the local log."""
     if isinstance(parsed, Refusal):
         return parsed
     envelope = parsed.envelope
-    detail = f"{type(error).__name__} while handling it; see the log of the host that refused it"
+    detail = f"{type(error).__name__} while handling the message; see the log on the host that refused it"
     return Refusal(INTERNAL_ERROR, detail, envelope, parsed.leaf, False, envelope.host, envelope.trace_id)
 
 

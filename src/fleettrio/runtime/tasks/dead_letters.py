@@ -1,8 +1,8 @@
-"""The reporter: takes the dead letters one by one, tells their senders, sets them aside.
+"""Report dead letters to their senders, then move them to the queue of reported letters.
 
-One gateway at a time of the fleet, or of all leads in the coordinator's virtual host (its consumer is exclusive), and
-only one that is granted `report` there. The others look again now and then. What becomes of a letter is decided by
-`core.receipts.dead_letters`.
+The consumer is exclusive, so each fleet (and the coordinator's virtual host) has one reporter at a time. It must be a
+gateway with the `report` grant; the other gateways retry periodically. `core.receipts.dead_letters` decides what is
+reported.
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ from fleettrio.wire.signing import Parsed, Refusal, Verifier, parse_delivery
 
 __all__ = ("forwarded", "run_deadletters")
 
-LOOK_AGAIN_S = 10.0
-"""Somebody else reports, or this host may not."""
+STANDBY_RETRY_S = 10.0
+"""The retry interval while another gateway is the reporter or this host lacks permission."""
 RETRY_S = 2.0
-IN_HAND = 32
-KEEP_MS = 31 * 24 * 60 * 60 * 1000
+PREFETCH = 32
+RETENTION_MS = 31 * 24 * 60 * 60 * 1000
 CONFIRMED, UNROUTABLE, NACKED = "confirmed", "unroutable", "nacked"
 
 log = get_logger("deadletters")
@@ -46,80 +46,84 @@ async def run_deadletters(
     *,
     task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
 ) -> None:
-    """Report until cancelled. Cancelled in the middle of a letter, the broker brings it again to the next reporter."""
+    """Report dead letters until cancelled. The broker redelivers an unfinished one to the next reporter."""
     task_status.started()
-    send, letters = trio.open_memory_channel[list[RawDelivery]](2 * IN_HAND)
-    while not await _begin(broker, realm, send):  # noqa: ASYNC110 - only the broker knows when it is free
-        await trio.sleep(LOOK_AGAIN_S)
+    send, letters = trio.open_memory_channel[list[RawDelivery]](2 * PREFETCH)
+    while not await _try_consume(broker, realm, send):  # noqa: ASYNC110 - no event signals a free queue
+        await trio.sleep(STANDBY_RETRY_S)
     log.info("reporting dead letters", fleet=realm.fleet.fleet_id)
     async for batch in letters:
         for letter in batch:
-            while not await _take(letter, broker, realm, verifier, body_limit):  # noqa: ASYNC110 - nor does it say
+            while not await _process(letter, broker, realm, verifier, body_limit):  # noqa: ASYNC110 - retry loop
                 await trio.sleep(RETRY_S)
 
 
-async def _begin(broker: BrokerSession, realm: Realm, send: trio.MemorySendChannel[list[RawDelivery]]) -> bool:
-    may_not_read = False
+async def _try_consume(broker: BrokerSession, realm: Realm, send: trio.MemorySendChannel[list[RawDelivery]]) -> bool:
+    is_denied = False
     try:
         if REPORT not in realm.fleet.grants(realm.gateway.settings.me.host):
             return False
-        await broker.consume(DEAD_LETTERS, prefetch=IN_HAND, deliveries=send)
+        await broker.consume(DEAD_LETTERS, prefetch=PREFETCH, deliveries=send)
     except ConsumerLocked as locked:
-        may_not_read = "exclusive" not in str(locked)  # else somebody else reports
+        is_denied = "exclusive" not in str(locked)  # otherwise another gateway is the reporter
         log.debug("not the reporter", reason=str(locked))
         return False
     finally:
         if realm.session is not None:
-            realm.session = msgspec.structs.replace(realm.session, reports_in_vain=may_not_read)
+            realm.session = msgspec.structs.replace(realm.session, reports_in_vain=is_denied)
     return True
 
 
-async def _take(letter: RawDelivery, broker: BrokerSession, realm: Realm, verifier: Verifier, body_limit: int) -> bool:
-    """One letter: told, moved, acknowledged, in that order. False when the broker did not confirm a step."""
+async def _process(
+    letter: RawDelivery, broker: BrokerSession, realm: Realm, verifier: Verifier, body_limit: int
+) -> bool:
+    """Report, move and acknowledge one dead letter, in that order. Return False if a step was not confirmed."""
     parsed = parse_delivery(letter.headers, letter.body, body_limit=body_limit)
     death = next(iter(read_deaths(letter.headers.x_death)), None)
-    distrust = _distrust(parsed, verifier)
-    if not distrust and isinstance(parsed, Parsed) and parsed.envelope.kind not in TOLD_KINDS:
+    unverified = _verification_error(parsed, verifier)
+    if not unverified and isinstance(parsed, Parsed) and parsed.envelope.kind not in TOLD_KINDS:
         COUNTERS.count("dead", parsed.envelope.kind)
         broker.ack(letter.tag)
         return True
     report = None
-    if not distrust and isinstance(parsed, Parsed):
+    if not unverified and isinstance(parsed, Parsed):
         report = report_on(parsed, death, realm.fleet)
-    COUNTERS.count("dead", distrust or (death.reason if death else "unknown"))
+    COUNTERS.count("dead", unverified or (death.reason if death else "unknown"))
     if report is not None and death is not None and not await _is_known(report, death, realm):
         call = realm.calls.new()
         await realm.handle(ReportRequested(call, report))
-        verdict = await realm.calls.result(call)
-        if verdict in (CONFIRMED, UNROUTABLE):
-            log.info("dead letter told", msg_id=report.msg_id, host=report.host, reason=report.reason)
+        result = await realm.calls.result(call)
+        if result in (CONFIRMED, UNROUTABLE):
+            log.info("dead letter reported", msg_id=report.msg_id, host=report.host, reason=report.reason)
         else:
-            log.warning("dead letter not told", msg_id=report.msg_id, host=report.host, reason=verdict)
-            if verdict != NACKED:
+            log.warning("dead letter not reported", msg_id=report.msg_id, host=report.host, reason=result)
+            if result != NACKED:
                 return False
     failpoint("D1-reported")
-    why = f"{distrust or (death.reason if death else 'unknown')} {death.queue if death else '-'}"
-    headers = _set_aside(letter, {"dead": f"{why} {realm.clock.now().wall} {realm.gateway.settings.me.host}"})
+    why = f"{unverified or (death.reason if death else 'unknown')} {death.queue if death else '-'}"
+    headers = _archive_headers(letter, {"dead": f"{why} {realm.clock.now().wall} {realm.gateway.settings.me.host}"})
     call = realm.calls.new()
-    await realm.handle(RepublishRequested(call, OPS, REPORTED_KEY, True, KEEP_MS, headers, letter.body))
+    await realm.handle(RepublishRequested(call, OPS, REPORTED_KEY, True, RETENTION_MS, headers, letter.body))
     if await realm.calls.result(call) != CONFIRMED:
         return False
     broker.ack(letter.tag)
     return True
 
 
-def _distrust(parsed: Parsed | Refusal, verifier: Verifier) -> str:
-    """Why nobody can say whose it is; empty for a good signature of a host of the fleet."""
+def _verification_error(parsed: Parsed | Refusal, verifier: Verifier) -> str:
+    """Return why the sender cannot be verified, or an empty string if a fleet member signed the message."""
     if isinstance(parsed, Refusal):
         return parsed.reason
     return verifier.distrust(parsed)
 
 
 async def _is_known(report: Report, death: Death, realm: Realm) -> bool:
-    """Its recipient is here and has it: then our word is what became of it, whatever somebody put among the dead.
+    """Return whether this dead letter needs no report.
 
-    Or told, and not moved: a reporter died in between, or the broker did not take it. The journal knows. A death after
-    that, by the broker's clock, is another one: the message was sent again, and died again.
+    That is the case if the recipient is on this host and has the message: the local record overrides whatever was put
+    in the dead-letter queue. It is also the case if the journal shows that the letter was reported but not moved,
+    because the reporter crashed or the broker rejected the move. A dead-lettering later than that entry, by the
+    broker's clock, comes from a resend and is reported again.
     """
     (row,) = await realm.store.known([(report.msg_id, realm.kept_as(report.gid))])
     if row is not None:
@@ -128,20 +132,22 @@ async def _is_known(report: Report, death: Death, realm: Realm) -> bool:
     return any(line.what == REPORTED and line.gid == report.gid and line.at >= death.at for line in lines)
 
 
-def _set_aside(letter: RawDelivery, hints: Mapping[str, str]) -> Mapping[str, bytes | str]:
-    """With what a letter is set aside. Where there is no room for the hints, what was signed goes without them; what is
-    more than any message may have was never read as one: of that the hints alone are kept, and the body.
+def _archive_headers(letter: RawDelivery, hints: Mapping[str, str]) -> Mapping[str, bytes | str]:
+    """Return the headers for the archived copy of a dead letter.
+
+    The hints are dropped if they do not fit beside the signed headers. If the signed headers alone exceed the limit,
+    the letter was never a valid message, and only the hints are kept with the body.
     """
-    for said in (hints, None):
+    for attempt in (hints, None):
         with contextlib.suppress(MalformedEnvelope):
-            return forwarded(letter, said)
+            return forwarded(letter, attempt)
     return hints
 
 
 def forwarded(letter: RawDelivery, hints: Mapping[str, str] | None = None) -> dict[str, bytes | str]:
-    """The header table of a letter for its next place: what was signed, verbatim, and hints for people.
+    """Return the headers for republishing a dead letter: the signed ones verbatim, plus human-readable hints.
 
-    Raises `MalformedEnvelope` for more than fits.
+    Raise `MalformedEnvelope` if they exceed the size limit.
     """
     headers = letter.headers
     table = table_for(

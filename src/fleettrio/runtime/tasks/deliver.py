@@ -1,10 +1,11 @@
-"""The delivery task of one agent: looks, writes, reports. What may be written and when is decided by the core.
+"""The delivery task of one agent: check its state, inject messages and report the results.
 
-From `Inject` on it runs to its end under a bounded shield: the row says `injecting`, and only this task can say what
-came of it. If it breaks all the same, the row is closed as `unconfirmed`. Whatever it was asked and did not do is given
-back when it ends.
+The core decides what is delivered and when. It can also request a nudge: one line, typed into the pane of a pull
+client, that announces queued messages.
 
-Typing one line that says what waits, into the pane of a client that fetches its mail. The core decides when.
+An `Inject` runs to completion under a shield with a timeout, because its row is already `injecting` and only this task
+can report the outcome. If the write raises, the row is closed as `unconfirmed`. When the task ends, it reports all
+queued requests as not delivered.
 """
 
 from __future__ import annotations
@@ -47,23 +48,23 @@ NUDGE_WRITE_LIMIT_S = 60.0
 LINE_LIMIT = 400
 
 WRITE_LIMIT_S = 60.0
-LOOK_AGAIN_S = 0.5
-"""While it works or is blocked."""
-LOOK_IDLE_S = 60.0
-"""While nothing waits: only to see it leave."""
-LOOK_AWAY_S = 1.0
-"""At first while it is away; then as long again as it has been away, at most `LOOK_IDLE_S`."""
-_ENDED = "its delivery task ended"
+BUSY_POLL_S = 0.5
+"""The polling interval while the agent is working or blocked."""
+IDLE_POLL_S = 60.0
+"""The polling interval while the agent is idle, which only serves to notice that it has exited."""
+AWAY_POLL_S = 1.0
+"""The initial polling interval for an agent that is away. It grows with the time away, up to `IDLE_POLL_S`."""
+_ENDED = "the agent's delivery task ended"
 
 log = get_logger("deliver")
 
 
 async def nudge(request: Nudge, transport: Transport, executor: Executor) -> None:
-    """Type the line if the agent would take one now, and report what came of it, though cancelled meanwhile."""
+    """Type a nudge if the agent is ready, and report the outcome even if cancelled."""
     delivery = Delivery(DeliveryOutcome.UNCONFIRMED)
     try:
         with trio.CancelScope(shield=True, deadline=trio.current_time() + NUDGE_WRITE_LIMIT_S):
-            delivery = await _typed(nudge_text(request, interface_of(request.gid, executor)), transport)
+            delivery = await _type_if_idle(nudge_text(request, interface_of(request.gid, executor)), transport)
     finally:
         with trio.CancelScope(shield=True, deadline=trio.current_time() + NUDGE_WRITE_LIMIT_S):
             if delivery.outcome is DeliveryOutcome.SUBMITTED:
@@ -71,16 +72,16 @@ async def nudge(request: Nudge, transport: Transport, executor: Executor) -> Non
             await executor.handle(Nudged(request.gid, str(delivery.outcome)))
 
 
-async def _typed(text: Text, transport: Transport) -> Delivery:
+async def _type_if_idle(text: Text, transport: Transport) -> Delivery:
     found = await transport.reserve("idle")
-    # An agent that nobody can see at rest is left alone: the line would be a surprise for whatever it is.
+    # Leave a busy agent alone: the line would interrupt whatever it is doing.
     if not isinstance(found, Reserved) or found.state is AgentState.WORKING:
         return Delivery(DeliveryOutcome.NOTHING_WRITTEN)
     return await transport.deliver(found, text)
 
 
 def nudge_text(request: Nudge, interface: Interface = SHELL) -> Text:
-    """The line, with the frame's bracket: no person typed it."""
+    """Format a nudge. The frame marker shows the agent that the user did not type it."""
     nonce = secrets.token_hex(4)
     counted = one_line(counted_by_sender(request.waiting), LINE_LIMIT)
     line = f"[fleettrio {nonce}] {counted}; fetch: {interface.fetch()}"
@@ -94,50 +95,50 @@ async def run_deliver(
     *,
     task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
 ) -> None:
-    """Deliver to `entity` until cancelled. A write that began is finished and reported first."""
-    lane = executor.lanes[entity.gid] = _Lane(entity.gid, transport, executor)
+    """Deliver to `entity` until cancelled. A write in progress is finished and reported first."""
+    worker = executor.lanes[entity.gid] = _Worker(entity.gid, transport, executor)
     task_status.started()
     try:
-        await _deliver(entity, lane, transport, executor)
+        await _deliver(entity, worker, transport, executor)
     finally:
-        if executor.lanes.get(entity.gid) is lane:
+        if executor.lanes.get(entity.gid) is worker:
             del executor.lanes[entity.gid]
         with trio.CancelScope(shield=True, deadline=trio.current_time() + 5):
-            await _give_back(lane.work, executor)
+            await _fail_queued(worker.work, executor)
             await transport.close()
 
 
-class _Lane:
-    """See `ports.Lane`."""
+class _Worker:
+    """The `DeliveryWorker` of one agent: its work queue and its latest reservation."""
 
     def __init__(self, gid: Gid, transport: Transport, executor: Executor) -> None:
         self._gid = gid
         self._transport = transport
-        self._sightings = executor.agent_states
+        self._states = executor.agent_states
         self._send, self.work = trio.open_memory_channel[LaneWork](4)
-        self._is_at_rest = False
+        self._is_idle = False
         self.reserved: Reserved | None = None
-        """By which look what is injected next is written."""
+        """The reservation that the next `Inject` uses."""
 
     def send_nowait(self, value: LaneWork) -> None:
-        self._is_at_rest = False
+        self._is_idle = False
         self._send.send_nowait(value)
 
     async def next(self, within_s: float) -> LaneWork | None:
-        """What is to be done; None when there was nothing for so long. Cancelled, nothing was taken."""
-        self._is_at_rest = not self.work.statistics().current_buffer_used
+        """Return the next request, or None after `within_s` seconds. Safe to cancel."""
+        self._is_idle = not self.work.statistics().current_buffer_used
         try:
             with trio.move_on_after(within_s):
                 return await self.work.receive()
         finally:
-            self._is_at_rest = False
+            self._is_idle = False
         return None
 
     def glance(self) -> bool:
-        """Only a transport that knows without waiting is asked, and only while nothing else is done for its agent."""
-        if not self._is_at_rest or not isinstance(self._transport, ManagedTransport):
+        """Reserve the agent if this worker is idle and the transport can confirm readiness without blocking."""
+        if not self._is_idle or not isinstance(self._transport, ManagedTransport):
             return False
-        if self._sightings.is_told_by_file(self._gid) or self._sightings.objection(self._gid, "idle"):
+        if self._states.is_told_by_file(self._gid) or self._states.objection(self._gid, "idle"):
             return False
         if found := self._transport.glance():
             self.reserved = found
@@ -146,40 +147,40 @@ class _Lane:
 
 async def _deliver(
     entity: Entity,
-    lane: _Lane,
+    worker: _Worker,
     transport: Transport,
     executor: Executor,
 ) -> None:
-    await _see(entity.gid, transport, executor)
+    await _report_state(entity.gid, transport, executor)
     await announce_place(entity.gid, executor)
-    keeper = transport if isinstance(transport, ManagedTransport) else None
+    managed = transport if isinstance(transport, ManagedTransport) else None
     while True:
         current = executor.gateway.roster.entities.get(entity.gid, entity)
-        idle_s = transport.look_s if isinstance(transport, ClientTransport) else LOOK_IDLE_S
-        request = await lane.next(_pause_s(current, executor, idle_s))
+        idle_s = transport.look_s if isinstance(transport, ClientTransport) else IDLE_POLL_S
+        request = await worker.next(_poll_interval_s(current, executor, idle_s))
         if request is None:
-            await _see(entity.gid, transport, executor)
+            await _report_state(entity.gid, transport, executor)
         elif isinstance(request, Nudge):
             await nudge(request, transport, executor)
         elif isinstance(request, Reserve):
-            lane.reserved = await reserve(request.row, transport, executor)
-        elif lane.reserved is None:  # another task of this agent looked, and ended
+            worker.reserved = await reserve(request.row, transport, executor)
+        elif worker.reserved is None:  # the reservation was made by an earlier task for this agent
             await executor.handle(_undone(request))
         else:
-            if keeper:  # the look may have seen the previous turn end, which must not answer this message
+            if managed:  # Report finished turns first, so that their output does not answer this message.
                 with trio.CancelScope(shield=True, deadline=trio.current_time() + WRITE_LIMIT_S):
-                    await _tell_turns(entity.gid, keeper, executor)
-            await write(request.row, lane.reserved, transport, executor)
+                    await _report_turns(entity.gid, managed, executor)
+            await write(request.row, worker.reserved, transport, executor)
 
 
-async def _see(gid: Gid, transport: Transport, executor: Executor) -> None:
-    """Look at the agent. When it begins or ends something, its work tree may be elsewhere than others were told."""
-    sightings = executor.agent_states
+async def _report_state(gid: Gid, transport: Transport, executor: Executor) -> None:
+    """Report the agent's state. If it changed, also check whether the agent's worktree has moved."""
+    states = executor.agent_states
     seen = await transport.state()
-    await sightings.look_at_file(gid)
-    state = sightings.judge(gid, seen, executor.clock.now().wall)
+    await states.look_at_file(gid)
+    state = states.judge(gid, seen, executor.clock.now().wall)
     if isinstance(transport, ManagedTransport):
-        await _tell_turns(gid, transport, executor)
+        await _report_turns(gid, transport, executor)
     status = _status(state)
     known = executor.gateway.roster.entities.get(gid)
     await executor.handle(AgentSeen(gid, status, looked=state is not AgentState.UNKNOWN))
@@ -187,23 +188,23 @@ async def _see(gid: Gid, transport: Transport, executor: Executor) -> None:
         await announce_place(gid, executor)
 
 
-async def _tell_turns(gid: Gid, transport: ManagedTransport, executor: Executor) -> None:
-    """The turns that are over by the program's own word, with its last words."""
+async def _report_turns(gid: Gid, transport: ManagedTransport, executor: Executor) -> None:
+    """Report the turns that the program has finished, with their final output."""
     for turn in transport.turns_over():
         await executor.handle(turn_ended(gid, turn.words, turn.how, executor))
 
 
-def _pause_s(entity: Entity, executor: Executor, idle_s: float) -> float:
-    """How long nothing needs to be looked at, unless there is something to deliver."""
+def _poll_interval_s(entity: Entity, executor: Executor, idle_s: float) -> float:
+    """Return how long to wait for work before checking the agent's state again."""
     if entity.status in ("working", "blocked") or executor.gateway.is_turn_ending(entity.gid):
-        return LOOK_AGAIN_S
+        return BUSY_POLL_S
     if entity.status == "away":
         away_s = (executor.clock.now().wall - entity.since) / 1000
-        return min(max(away_s, LOOK_AWAY_S), LOOK_IDLE_S)
+        return min(max(away_s, AWAY_POLL_S), IDLE_POLL_S)
     return idle_s
 
 
-async def _give_back(work: trio.MemoryReceiveChannel[LaneWork], executor: Executor) -> None:
+async def _fail_queued(work: trio.MemoryReceiveChannel[LaneWork], executor: Executor) -> None:
     while True:
         try:
             request = work.receive_nowait()
@@ -223,17 +224,17 @@ def _undone(request: LaneWork) -> AgentNotReady | Injected | Nudged:
 
 
 async def reserve(row: InboxRow, transport: Transport, executor: Executor) -> Reserved | None:
-    """Look at the agent and tell the core; what was seen, when it would take the message now."""
+    """Check whether the agent can accept the message, report that to the core, and return the reservation if so."""
     found: Reserved | NotReady | None = None
     drift: Drift | None = None
-    is_known = False
+    is_checked = False
     try:
-        found = await _look(row, transport, executor)
+        found = await _check_ready(row, transport, executor)
         drift = await drift_of(row, executor) if isinstance(found, Reserved) else None
-        is_known = True
+        is_checked = True
     finally:
-        # Not `except trio.Cancelled`: out of a transport that starts programs, cancellation comes as a group.
-        if not is_known:
+        # Not `except trio.Cancelled`: a transport that runs subprocesses raises it inside an exception group.
+        if not is_checked:
             with trio.CancelScope(shield=True, deadline=trio.current_time() + 5):
                 await executor.handle(_undone(Reserve(row)))
     if isinstance(found, NotReady):
@@ -247,8 +248,8 @@ async def reserve(row: InboxRow, transport: Transport, executor: Executor) -> Re
     return found
 
 
-async def _look(row: InboxRow, transport: Transport, executor: Executor) -> Reserved | NotReady:
-    """All checks; what the harness says of itself may forbid what its screen would allow."""
+async def _check_ready(row: InboxRow, transport: Transport, executor: Executor) -> Reserved | NotReady:
+    """Run all readiness checks. The state that the harness reports overrides a screen that looks ready."""
     found = await transport.reserve(row.when)
     if isinstance(found, NotReady):
         return found
@@ -257,17 +258,17 @@ async def _look(row: InboxRow, transport: Transport, executor: Executor) -> Rese
 
 
 async def write(row: InboxRow, reserved: Reserved, transport: Transport, executor: Executor) -> None:
-    """Put the message in and report what came of it, though cancelled meanwhile."""
+    """Inject the message, and report the outcome even if cancelled."""
     with trio.CancelScope(shield=True, deadline=trio.current_time() + WRITE_LIMIT_S):
         try:
             with isolated("framing", row.gid) as outcome:
                 text = await framed(row, executor)
-            why = outcome.error
+            error = outcome.error
         except* StoreError as errors:
-            why = f"the body cannot be read: {first_of(errors)}"
-        if why:
+            error = f"the body cannot be read: {first_of(errors)}"
+        if error:
             await executor.handle(
-                Injected(row.gid, row.msg_id, str(DeliveryOutcome.NOTHING_WRITTEN), transport.name, why)
+                Injected(row.gid, row.msg_id, str(DeliveryOutcome.NOTHING_WRITTEN), transport.name, error)
             )
             return
     failpoint("R4-injecting")
@@ -278,10 +279,10 @@ async def write(row: InboxRow, reserved: Reserved, transport: Transport, executo
             failpoint("R6-written")
     finally:
         with trio.CancelScope(shield=True, deadline=trio.current_time() + WRITE_LIMIT_S):
-            await _tell(row, delivery, transport, executor)
+            await _report_delivery(row, delivery, transport, executor)
 
 
-async def _tell(row: InboxRow, delivery: Delivery, transport: Transport, executor: Executor) -> None:
+async def _report_delivery(row: InboxRow, delivery: Delivery, transport: Transport, executor: Executor) -> None:
     via = delivery.via or transport.name
     injected = Injected(row.gid, row.msg_id, str(delivery.outcome), via, delivery.detail)
     if delivery.outcome is DeliveryOutcome.SUBMITTED:

@@ -1,6 +1,7 @@
-"""Looking at the work trees of this host's agents: for the messages that are about to land, and to say where they are.
+"""Inspect agents' git worktrees, to detect changes since a message was written and to announce each HEAD.
 
-What a look takes is bounded (`git.repository`). A look that fails, for whatever reason, costs a note and nothing else.
+Every check has a time limit (`git.repository`). If a check fails for any reason, the message is still delivered,
+without a drift note.
 """
 
 from __future__ import annotations
@@ -23,25 +24,25 @@ from fleettrio.wire.envelope import decode_envelope
 __all__ = ("announce_place", "drift_of", "run_looks")
 
 CAPACITY = 256
-"""Entities that can wait for a look at once; beyond that messages go without a note."""
+"""The maximum number of queued drift checks. Beyond it, messages are delivered without a drift note."""
 
 log = get_logger("look")
 
 
 async def run_looks(executor: Executor, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-    """Look for what is to be offered to clients, one entity after the other, until cancelled."""
+    """Run the drift checks for messages about to be offered to pull clients, one recipient at a time."""
     send, receive = trio.open_memory_channel[CheckDrift](CAPACITY)
     executor.looks = send
     task_status.started()
     try:
         async for request in receive:
-            await executor.handle(await _look(request, executor))
+            await executor.handle(await _check(request, executor))
     finally:
         executor.looks = None
 
 
-async def _look(request: CheckDrift, executor: Executor) -> DriftChecked:
-    """All of a request within one bound; what there was no time for goes without a note."""
+async def _check(request: CheckDrift, executor: Executor) -> DriftChecked:
+    """Check all messages of a request under one time limit. Those not reached in time get no drift note."""
     found: dict[tuple[str, str], Drift | None] = {}
     with trio.move_on_after(LIMIT_S):
         for row in request.rows:
@@ -51,7 +52,7 @@ async def _look(request: CheckDrift, executor: Executor) -> DriftChecked:
 
 
 async def drift_of(row: InboxRow, executor: Executor) -> Drift | None:
-    """What has moved since a message was written; None: nothing, or it is not known. Cancelled, nothing has changed."""
+    """Return how the worktree changed since the message was written; None if unchanged or unknown. Safe to cancel."""
     entity = executor.gateway.roster.entities.get(row.gid)
     if entity is None or not entity.cwd or not row.has_causal:
         return None
@@ -60,14 +61,14 @@ async def drift_of(row: InboxRow, executor: Executor) -> Drift | None:
     if causal is None or seen is None:
         return None
     await executor.handle(TreeMoved(row.gid, seen.repo, seen.head))
-    found = drift(causal, seen, _written(row, executor))
+    found = drift(causal, seen, _written_at(row, executor))
     if found:
         log.info("drift", msg_id=row.msg_id, agent=entity.name, note=found.note, stale=found.is_stale)
     return found
 
 
 async def announce_place(gid: Gid, executor: Executor) -> None:
-    """Look where the work tree of an entity is, and tell it when it has moved. Cancelled, nothing has changed."""
+    """Report the current repository and HEAD of an entity's worktree to the core. Safe to cancel."""
     entity = executor.gateway.roster.entities.get(gid)
     if entity is None or not entity.cwd:
         return
@@ -79,12 +80,12 @@ async def _causal_of(row: InboxRow, executor: Executor) -> Causal | None:
     try:
         stored = await executor.store.message(row.msg_id, row.gid)
     except StoreError as error:
-        log.error("not looked at", msg_id=row.msg_id, reason=str(error))
+        log.error("drift check skipped", msg_id=row.msg_id, reason=str(error))
         return None
     return read_causal(decode_envelope(stored.header).causal) if stored else None
 
 
-def _written(row: InboxRow, executor: Executor) -> WallMs:
-    """When it was written, by this host's clock."""
+def _written_at(row: InboxRow, executor: Executor) -> WallMs:
+    """Return when the message was written, converted to this host's clock."""
     peer = executor.gateway.roster.peers.get(row.from_host)
     return WallMs(row.ts - (peer.offset_ms if peer else 0))

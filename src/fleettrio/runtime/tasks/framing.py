@@ -1,4 +1,4 @@
-"""The text of a message as its agent gets it: what the daemon knows of it at that moment, around its stored body."""
+"""Build the text that an agent receives: a stored message body, framed with its current metadata."""
 
 from __future__ import annotations
 
@@ -25,19 +25,19 @@ async def framed(row: InboxRow, executor: Executor, room: int | None = None) -> 
     """Read the body and frame it for delivery, in at most `room` bytes. Raise `StoreError` if it is missing."""
     stored = await executor.store.message(row.msg_id, row.gid)
     if stored is None:
-        raise StoreError("it is not in the store", reason="refused")
+        raise StoreError("the message is not in the store", reason="refused")
     nonce = executor.nonces.draw(row.msg_id, row.gid)
     facts = frame_facts(row, executor, executor.clock.now(), nonce)
     return frame(facts, stored.body, room)
 
 
 def framed_to_read(row: InboxRow, body: bytes, executor: Executor) -> Text:
-    """All of a message for whoever looks it up. That is no delivery: its nonce is evidence of none."""
+    """Frame a whole message for display. Its nonce is not registered, so it cannot confirm a delivery."""
     return frame(frame_facts(row, executor, executor.clock.now(), fresh()), row.about or body)
 
 
 def frame_facts(row: InboxRow, executor: Executor, now: Now, nonce: str) -> FrameFacts:
-    """What the daemon knows of a message at the moment it lands."""
+    """Collect the metadata that a message's frame shows at time `now`."""
     gateway = executor.gateway
     return FrameFacts(
         sender=gateway.leads.correspondent(row),

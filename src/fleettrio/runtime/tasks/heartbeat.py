@@ -1,4 +1,4 @@
-"""The heartbeat: says every few seconds that this host is alive, irregularly so that hosts do not beat as one."""
+"""Trigger presence heartbeats, with jitter so that hosts do not send them in lockstep."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ JITTER = 0.1
 async def run_heartbeat(
     executor: Executor, beat_s: float, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
 ) -> None:
-    """Beat until cancelled; a beat under way is finished."""
+    """Trigger a heartbeat about every `beat_s` seconds until cancelled. One in progress is completed."""
     task_status.started()
     while True:
         await trio.sleep(beat_s * random.uniform(1 - JITTER, 1 + JITTER))  # noqa: S311 - not for secrets

@@ -1,12 +1,12 @@
-"""The broker queue of each entity: declared, bound and consumed, each on its own.
+"""Declare, bind, consume and remove the broker queue of each local entity.
 
-Several are opened at a time (`Opening`): the broker's answers are what takes long. All that concerns one inbox goes in
-the order in which it was asked for. A fault of one inbox never ends the session: it has its own small state machine.
+Several inboxes are opened concurrently (`InboxRequests`), because broker round trips dominate the cost. Requests for
+the same inbox run in order. A failing inbox never ends the session; each has its own state machine:
 
     opening ──► open
        │  ▲
-       ▼  │ again, with back-off
-    waiting-for-lock ──► owned-elsewhere   (still locked after 3 heartbeats + 10 s: a person decides)
+       ▼  │ retry with back-off
+    waiting-for-lock ──► owned-elsewhere   (still locked after 3 heartbeats + 10 s: needs the operator)
 """
 
 from __future__ import annotations
@@ -24,16 +24,16 @@ from fleettrio.ids import Gid, HostId
 from fleettrio.observe import get_logger
 from fleettrio.runtime.realm import Realm
 
-__all__ = ("AT_ONCE", "Inboxes", "Opening", "run_inboxes")
+__all__ = ("CONCURRENCY", "Inboxes", "Opening", "run_inboxes")
 
-AT_ONCE = 8
-"""Inboxes that are opened at a time."""
+CONCURRENCY = 8
+"""The number of inboxes that are opened concurrently."""
 _CAPACITY = 1024
 
-FIRST_RETRY_S, MOST_RETRY_S = 0.5, 5.0
+FIRST_RETRY_S, MAX_RETRY_S = 0.5, 5.0
 DRAIN_LIMIT_S = 10.0
 POLL_S = 0.05
-MOST_PREFETCH, SHARED_PREFETCH, LEAST_PREFETCH = 256, 4096, 4
+MAX_PREFETCH, SHARED_PREFETCH, MIN_PREFETCH = 256, 4096, 4
 
 Request = OpenInbox | PauseInbox | CloseInbox
 
@@ -41,16 +41,16 @@ log = get_logger("inbox")
 
 
 class Opening:
-    """Where requests go: those about one inbox always to the same `run_inboxes`."""
+    """Shards requests over `run_inboxes` tasks, so that those for one inbox always reach the same task."""
 
     def __init__(self) -> None:
-        ways = [trio.open_memory_channel[Request](_CAPACITY) for _ in range(AT_ONCE)]
-        self._ways = [way for way, _ in ways]
-        self.requests = [requests for _, requests in ways]
+        channels = [trio.open_memory_channel[Request](_CAPACITY) for _ in range(CONCURRENCY)]
+        self._shards = [send for send, _ in channels]
+        self.requests = [requests for _, requests in channels]
 
     def send_nowait(self, request: Request) -> None:
         gid = request.gid if isinstance(request, PauseInbox) else request.owner.gid
-        self._ways[hash(gid) % AT_ONCE].send_nowait(request)
+        self._shards[hash(gid) % CONCURRENCY].send_nowait(request)
 
 
 class _Locked(msgspec.Struct):
@@ -61,7 +61,7 @@ class _Locked(msgspec.Struct):
 
 
 class Inboxes:
-    """Which queue belongs to whom in this session."""
+    """Tracks the owner of each inbox queue in a session, and whether the queue is being consumed."""
 
     def __init__(self, host: HostId) -> None:
         self._host = host
@@ -79,11 +79,11 @@ class Inboxes:
         self._consumed.add(queue)
 
     def ended(self, queue: str) -> None:
-        """Its consumer is no more: we ended it, or the broker did."""
+        """Record that the queue's consumer was cancelled, by this host or by the broker."""
         self._consumed.discard(queue)
 
     def name_of(self, gid: Gid) -> str:
-        """The queue of an entity of this host; in the coordinator's realm, the mailbox that it has."""
+        """Return the name of a local entity's queue. In the coordinator's realm, that is the lead's mailbox."""
         return self._mailboxes.get(gid) or inbox_queue(self._host, InboxQueue(gid))[0].name
 
     def put(self, owner: InboxQueue) -> None:
@@ -96,7 +96,7 @@ class Inboxes:
         self._owners.pop(self.name_of(gid), None)
 
     def prefetch(self) -> int:
-        return max(LEAST_PREFETCH, min(MOST_PREFETCH, SHARED_PREFETCH // max(1, len(self._owners))))
+        return max(MIN_PREFETCH, min(MAX_PREFETCH, SHARED_PREFETCH // max(1, len(self._owners))))
 
 
 async def run_inboxes(
@@ -110,7 +110,7 @@ async def run_inboxes(
     *,
     task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
 ) -> None:
-    """Serve requests and retry locked inboxes until cancelled. `SessionLost` leaves through here."""
+    """Serve requests and retry locked inboxes until cancelled. `SessionLost` propagates."""
     task_status.started()
     locked: dict[Gid, _Locked] = {}
     give_up_s = 3 * heartbeat_s + 10
@@ -134,7 +134,7 @@ async def run_inboxes(
                 return
             entry = locked.setdefault(owner.gid, _Locked(owner, first, now))
             entry.retry_at = now + entry.wait_s * random.uniform(0.8, 1.2)  # noqa: S311 - not for secrets
-            entry.wait_s = min(entry.wait_s * 2, MOST_RETRY_S)
+            entry.wait_s = min(entry.wait_s * 2, MAX_RETRY_S)
             await realm.handle(InboxFailed(owner.gid, "waiting-for-lock", str(error)))
         except QueueMismatch as error:
             locked.pop(owner.gid, None)
@@ -157,27 +157,27 @@ async def run_inboxes(
             await broker.stop_consuming(inboxes.name_of(request.gid))
         elif isinstance(request, CloseInbox):
             locked.pop(request.owner.gid, None)
-            await _reap(request.owner, inboxes, broker, host, deliveries)
+            await _remove(request.owner, inboxes, broker, host, deliveries)
         else:
             for entry in [e for e in locked.values() if e.retry_at <= trio.current_time()]:
                 await open_one(entry.owner, entry.since)
 
 
-async def _reap(
+async def _remove(
     owner: InboxQueue,
     inboxes: Inboxes,
     broker: BrokerSession,
     host: HostId,
     deliveries: trio.MemorySendChannel[list[RawDelivery]],
 ) -> None:
-    """Take the queue away and lose nothing that is in it.
+    """Delete an inbox queue without losing the messages in it.
 
-    Unbind; let the consumer take what is left, which the core refuses (`recipient-gone`: told and rejected to the dead
-    letters); cancel it when nothing is ready, wait until nothing is in hand, delete if empty. What another gateway has,
-    or what does not get empty in time, is left for `prune`, and said.
+    The queue is unbound and drained first. The core refuses the remaining messages as `recipient-gone`, which notifies
+    their senders and dead-letters them. A queue that another gateway holds, or that does not drain in time, is logged
+    and left for `fleettrio prune`.
     """
     queue, bindings = inbox_queue(host, owner)
-    inboxes.put(owner)  # of an agent that an earlier session knew, it is nobody's here
+    inboxes.put(owner)  # this session may never have opened the inbox
     await broker.unbind(bindings)
     try:
         with trio.move_on_after(DRAIN_LIMIT_S):
@@ -199,13 +199,13 @@ async def _reap(
 async def _drain(
     queue: str, inboxes: Inboxes, broker: BrokerSession, deliveries: trio.MemorySendChannel[list[RawDelivery]]
 ) -> None:
-    """Return when nothing is ready, nothing in hand, and nobody consumes. Raises `ConsumerLocked`."""
-    if not inboxes.is_consumed(queue):  # its agent's lane was full, or it is locked
+    """Consume the queue until it is empty, then stop and wait for all acknowledgements. May raise `ConsumerLocked`."""
+    if not inboxes.is_consumed(queue):  # paused by backpressure, or locked
         await broker.consume(queue, prefetch=inboxes.prefetch(), deliveries=deliveries)
         inboxes.began(queue)
-    while await broker.message_count(queue):  # noqa: ASYNC110 - the broker tells nobody
+    while await broker.message_count(queue):  # noqa: ASYNC110 - the broker does not signal an empty queue
         await trio.sleep(POLL_S)
     inboxes.ended(queue)
     await broker.stop_consuming(queue)
-    while broker.in_hand(queue):  # noqa: ASYNC110 - settled by the core, which knows of no reaping
+    while broker.in_hand(queue):  # noqa: ASYNC110 - the core settles these without signalling this task
         await trio.sleep(POLL_S)

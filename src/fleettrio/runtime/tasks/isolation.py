@@ -16,6 +16,8 @@ log = get_logger("tasks")
 
 @dataclasses.dataclass(slots=True)
 class Outcome:
+    """The result of an `isolated` block."""
+
     error: str = ""
     """Empty unless the block failed. Senders see it, so it names only the exception's type."""
 

@@ -1,7 +1,7 @@
-"""Starting and ending agents: slow work, each piece of it apart from everything else. What is to be is decided by the
-core; here it is done and reported.
+"""Start and stop spawned agents as the core requests, and report the results.
 
-One agent's start and end never run at the same time: an end waits until the start that it ended has let go.
+These operations are slow, so each runs in its own task. Starting and stopping the same agent never overlap: a stop
+cancels a start in progress and waits for it to finish.
 """
 
 from __future__ import annotations
@@ -31,14 +31,14 @@ from fleettrio.transports.worker_token import worker_token
 
 __all__ = ("Launches", "detail_of")
 
-DETAIL_MOST = 900
-"""Characters: a notice carries 1 024."""
+MAX_DETAIL = 900
+"""The maximum length of a failure's detail, in characters. A receipt can carry 1,024."""
 
 log = get_logger("launch")
 
 
 class Launches:
-    """The starts and ends of this host's agents; `run` one action at a time, each in a task of its own."""
+    """Executes `Launch` and `EndAgent` actions. Call `run` in a separate task for each action."""
 
     def __init__(
         self,
@@ -53,16 +53,19 @@ class Launches:
         self._executor = executor
         self._env = env
         self._operator_token = operator_token
-        self._under_way: dict[Gid, tuple[trio.CancelScope, trio.Event]] = {}
+        self._starting: dict[Gid, tuple[trio.CancelScope, trio.Event]] = {}
 
     async def run(self, action: Launch | EndAgent) -> None:
-        """Do it and report. Cancelled, what was started runs on; the next process finds it by its spawn id."""
+        """Execute the action and report its result.
+
+        Cancellation leaves a started program running; the next daemon finds it by its spawn id.
+        """
         if isinstance(action, EndAgent):
             with isolated("stop", action.row.spawn_id):
                 await self._end(action.row)
             return
-        scope, over = trio.CancelScope(), trio.Event()
-        self._under_way[action.row.spawn_id] = scope, over
+        scope, finished = trio.CancelScope(), trio.Event()
+        self._starting[action.row.spawn_id] = scope, finished
         try:
             with scope, isolated("spawn", action.entity.name):
                 with isolated("spawn", action.entity.name) as outcome:
@@ -70,24 +73,24 @@ class Launches:
                 if outcome.error and action.row.state is not SpawnState.READY:
                     await self._give_up(action.row, LaunchError("runtime", outcome.error))
         finally:
-            del self._under_way[action.row.spawn_id]
-            over.set()
+            del self._starting[action.row.spawn_id]
+            finished.set()
 
     # --- starting
 
     async def _launch(self, action: Launch) -> None:
         row, gid = action.row, action.row.spawn_id
         if self._executor.gateway.spawns.rows[gid].state is not row.state:
-            return  # stopped meanwhile, and its end may be over already
+            return  # stopped in the meantime, and that stop may already have finished
         failpoint("P2-acked")
         try:
             if row.state is SpawnState.READY:
-                alive = await self._launcher.adopt(_as_left(row, action.entity))
+                alive = await self._launcher.adopt(_recorded_launch(row, action.entity))
                 await self._executor.handle(Adopted(gid, alive))
                 return
             profile = self._profile(row)
             entity = await (
-                self._find(row, action.entity) if action.again else self._start(row, action.entity, profile)
+                self._resume(row, action.entity) if action.again else self._start(row, action.entity, profile)
             )
             await self._until_ready(row, entity, profile)
         except LaunchError as error:
@@ -122,11 +125,11 @@ class Launches:
         )
         return msgspec.structs.replace(entity, target=launched.target, cwd=launched.cwd, pid=launched.pid)
 
-    async def _find(self, row: SpawnRow, entity: Entity) -> Entity:
-        """What an earlier process began: it goes on only if all of it was recorded and it is the very same process."""
-        if entity.target and await self._launcher.adopt(_as_left(row, entity)):
+    async def _resume(self, row: SpawnRow, entity: Entity) -> Entity:
+        """Resume a start that an earlier daemon began, if it was fully recorded and the same process still runs."""
+        if entity.target and await self._launcher.adopt(_recorded_launch(row, entity)):
             return entity
-        raise LaunchError(CRASHED, "the daemon ended while it was being started")
+        raise LaunchError(CRASHED, "the daemon stopped while the agent was starting")
 
     async def _until_ready(self, row: SpawnRow, entity: Entity, profile: Profile) -> None:
         try:
@@ -140,7 +143,7 @@ class Launches:
             return entity.gid in seen or state not in (AgentState.UNKNOWN, AgentState.GONE)
 
         try:
-            await self._launcher.until_ready(profile, _as_left(row, entity), has_state)
+            await self._launcher.until_ready(profile, _recorded_launch(row, entity), has_state)
         finally:
             seen.discard(entity.gid)
             await transport.close()
@@ -148,7 +151,7 @@ class Launches:
     def _profile(self, row: SpawnRow) -> Profile:
         profile = self._profiles.get(row.profile)
         if profile is None:
-            raise LaunchError("no-such-profile", f"the profile {row.profile} is not in the configuration any more")
+            raise LaunchError("no-such-profile", f"profile {row.profile} is no longer in the configuration")
         return profile
 
     async def _give_up(self, row: SpawnRow, error: LaunchError) -> None:
@@ -156,30 +159,30 @@ class Launches:
         log.warning("agent not started", profile=row.profile, asked_by=row.host, reason=error.reason, detail=str(error))
         await self._executor.handle(SpawnFailed(row.spawn_id, error.reason, detail_of(error, note)))
 
-    # --- ending
+    # --- stopping
 
     async def _end(self, row: SpawnRow) -> None:
-        if under_way := self._under_way.get(row.spawn_id):
-            scope, over = under_way
+        if starting := self._starting.get(row.spawn_id):
+            scope, finished = starting
             scope.cancel()
-            await over.wait()
+            await finished.wait()
         note = await self._end_quietly(row)
         log.info("agent ended", profile=row.profile, spawn_id=row.spawn_id, note=note)
         await self._executor.handle(AgentEnded(row.spawn_id, note))
 
     async def _end_quietly(self, row: SpawnRow) -> str:
-        """What is to be said of its end; also that it could not be ended, which is no reason to lose the rest."""
+        """Stop the agent's program and return a note about the result. A failure goes in the note and is not raised."""
         note = ""
         with isolated("stop", row.spawn_id) as outcome:
             try:
                 note = await self._launcher.end(row.spawn_id, worktree=row.tree)
             except (FleetTrioError, OSError) as error:
-                log.error("agent not ended", spawn_id=row.spawn_id, problem=str(error))
-                note = f"its program could not be ended: {error}"
+                log.error("failed to stop agent", spawn_id=row.spawn_id, problem=str(error))
+                note = f"the agent's program could not be stopped: {error}"
         return outcome.error or note
 
 
-def _as_left(row: SpawnRow, entity: Entity) -> Launched:
+def _recorded_launch(row: SpawnRow, entity: Entity) -> Launched:
     return Launched(
         transport=entity.transport,
         target=entity.target,
@@ -192,7 +195,7 @@ def _as_left(row: SpawnRow, entity: Entity) -> Launched:
 
 
 def detail_of(error: LaunchError, note: str) -> str:
-    """Fit to be shown: what a program wrote on its screen is no more to be trusted than a peer's words."""
-    said = [one_line(clean(line.encode()).encode(), 120) for line in error.screen]
-    parts = [str(error), *(["on its screen: " + " / ".join(said)] if said else []), *([note] if note else [])]
-    return "; ".join(parts)[:DETAIL_MOST]
+    """Describe a launch failure for display. The program's screen is untrusted, so it is sanitised."""
+    screen = [one_line(clean(line.encode()).encode(), 120) for line in error.screen]
+    parts = [str(error), *(["screen output: " + " / ".join(screen)] if screen else []), *([note] if note else [])]
+    return "; ".join(parts)[:MAX_DETAIL]

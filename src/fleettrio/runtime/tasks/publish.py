@@ -1,7 +1,7 @@
-"""The publisher and its confirms: sign, record, hand over, in that order; then hear what became of it.
+"""Sign, store and publish outgoing messages, in that order, and report the broker's confirms to the core.
 
-A batch is what waits, up to 256, under one signature and in one commit; a single message is a batch of one, and nothing
-waits for a batch to fill.
+A batch holds whatever is queued, up to 256 messages, under one signature and in one commit. The publisher never waits
+for a batch to fill.
 """
 
 from __future__ import annotations
@@ -34,34 +34,34 @@ log = get_logger("publish")
 
 
 class ToPublish:
-    """What waits for the publisher, bounded; it is taken as batches, and costs nothing for each."""
+    """A bounded queue that is drained in batches, which avoids a memory channel's cost per item."""
 
-    def __init__(self, most: int) -> None:
-        self._most = most
+    def __init__(self, capacity: int) -> None:
+        self._capacity = capacity
         self._waiting: list[Publish] = []
-        self._came = trio.Event()
+        self._not_empty = trio.Event()
         self._is_closed = False
 
     def send_nowait(self, publish: Publish) -> None:
-        """Add one. Raises `WouldBlock` when there are too many, `BrokenResourceError` when nobody takes any more."""
+        """Queue a publish. Raise `WouldBlock` if the queue is full, or `BrokenResourceError` if it is closed."""
         if self._is_closed:
             raise trio.BrokenResourceError
-        if len(self._waiting) >= self._most:
+        if len(self._waiting) >= self._capacity:
             raise trio.WouldBlock
         self._waiting.append(publish)
-        self._came.set()
+        self._not_empty.set()
 
-    async def batch(self, most: int) -> list[Publish]:
-        """What is there now, at most so many, once there is something. Cancelled, nothing is taken."""
+    async def batch(self, limit: int) -> list[Publish]:
+        """Wait until the queue is not empty, then remove and return up to `limit` items. Safe to cancel."""
         await trio.lowlevel.checkpoint()
         while not self._waiting:
-            self._came = trio.Event()
-            await self._came.wait()
-        taken, self._waiting = self._waiting[:most], self._waiting[most:]
+            self._not_empty = trio.Event()
+            await self._not_empty.wait()
+        taken, self._waiting = self._waiting[:limit], self._waiting[limit:]
         return taken
 
     def close(self) -> list[Publish]:
-        """Take no more; what is there still."""
+        """Close the queue and return the items left in it."""
         self._is_closed = True
         return self._waiting
 
@@ -75,8 +75,9 @@ async def run_publish(
     most: int | None = None,
     task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
 ) -> None:
-    """Publish until cancelled, at most `most` under one signature, if given. Cancelled, what was not handed over is
-    reported so; a batch under way is finished.
+    """Publish until cancelled. `max_batch` overrides the number of messages that may share a signature.
+
+    On cancellation, the current batch is finished and the queued messages are reported as not written.
     """
     limit = MAX_BATCH if most is None else most
     task_status.started()
@@ -85,8 +86,8 @@ async def run_publish(
             batch = await requests.batch(limit)
             with trio.CancelScope(shield=True, deadline=trio.current_time() + COMMIT_LIMIT_S) as disk:
                 await publish_batch(batch, broker, realm, signer)
-            if disk.cancelled_caught:  # as with any list (`perform`, rule 5); else its senders would wait for ever
-                raise StoreError(f"the disk did not answer for {COMMIT_LIMIT_S:.0f} s", hint="look at dmesg")
+            if disk.cancelled_caught:  # Its senders would wait forever (`runtime.executor`, invariant 5).
+                raise StoreError(f"the disk did not respond for {COMMIT_LIMIT_S:.0f} s", hint="check dmesg")
     finally:
         with trio.CancelScope(shield=True, deadline=trio.current_time() + 5):
             lost = [PublishNotWritten(p.id, "broker-unreachable", "the session ended") for p in requests.close()]
@@ -95,10 +96,10 @@ async def run_publish(
 
 
 async def publish_batch(batch: list[Publish], broker: BrokerSession, realm: Realm, signer: Signer) -> None:
-    """Sign, record, hand over. Shielded by its caller: a batch that began is finished."""
+    """Sign, store and publish one batch. The caller must shield this from cancellation."""
     if realm.link.state is LinkState.BLOCKED:
         detail = realm.link.detail
-        lost = [PublishNotWritten(p.id, "broker-blocked", detail) for p in batch if p.sent]  # control may go on
+        lost = [PublishNotWritten(p.id, "broker-blocked", detail) for p in batch if p.sent]  # control traffic continues
         batch = [p for p in batch if not p.sent]
         await realm.handle(*lost)
         if not batch:
@@ -160,25 +161,28 @@ def _raw(publish: Publish, header: bytes, sig: bytes, proof: bytes, signer: Sign
 
 
 async def run_verdicts(
-    verdicts: trio.MemoryReceiveChannel[list[PublishVerdict]],
+    results: trio.MemoryReceiveChannel[list[PublishVerdict]],
     realm: Realm,
     *,
     task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
 ) -> None:
-    """Tell the core every verdict, until the border closes its end. Cancelled, open ones stay `outcome-unknown`."""
+    """Report publish results to the core until the adapter closes the channel.
+
+    On cancellation, unconfirmed publishes remain `outcome-unknown`.
+    """
     task_status.started()
-    async for first in verdicts:
-        await tell_verdicts(verdicts, realm, *first)
+    async for first in results:
+        await tell_verdicts(results, realm, *first)
 
 
 async def tell_verdicts(
-    verdicts: trio.MemoryReceiveChannel[list[PublishVerdict]], realm: Realm, *first: PublishVerdict
+    results: trio.MemoryReceiveChannel[list[PublishVerdict]], realm: Realm, *first: PublishVerdict
 ) -> None:
-    """Tell the core the verdicts that are there now, `first` and all that wait, as one batch. Finished if cancelled."""
+    """Report `first` and all queued publish results to the core as one batch, even if cancelled."""
     batch = list(first)
     while True:
         try:
-            batch += verdicts.receive_nowait()
+            batch += results.receive_nowait()
         except (trio.WouldBlock, trio.EndOfChannel):
             break
     if batch:
@@ -188,8 +192,8 @@ async def tell_verdicts(
 
 
 def _failpoints(batch: list[PublishVerdict], realm: Realm) -> None:
-    for verdict in batch:
-        purpose = realm.link.purpose(verdict.id)
+    for result in batch:
+        purpose = realm.link.purpose(result.id)
         if isinstance(purpose, ForSent):
             failpoint("S2-written")
         elif isinstance(purpose, ForReceipt):

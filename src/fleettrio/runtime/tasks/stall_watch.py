@@ -1,4 +1,4 @@
-"""The pulse: a tick every other second, by which the daemon notices that it was frozen, or asleep with its machine."""
+"""Tick the stall detector, so that the daemon notices when it was frozen or the machine was suspended."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ log = get_logger("pulse")
 
 
 async def run_pulse(
-    pulse: StallDetector, executor: Executor, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
+    detector: StallDetector, executor: Executor, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
 ) -> None:
-    """Tick until cancelled; cancellation loses nothing."""
+    """Report each stall to the core, until cancelled. Safe to cancel."""
     task_status.started()
     while True:
         await trio.sleep(StallDetector.EVERY_S)
-        if found := pulse.tick():
-            log.warning("stood still", seconds=round(found.seconds, 1), slept=round(found.slept, 1))
-            await executor.handle(ProcessStalled(found.seconds, found.slept))
+        if stall := detector.tick():
+            log.warning("process stalled", seconds=round(stall.seconds, 1), slept=round(stall.slept, 1))
+            await executor.handle(ProcessStalled(stall.seconds, stall.slept))

@@ -1,4 +1,4 @@
-"""What the core wants to know from the store, and whether the store takes writes again."""
+"""Serve the core's store reads, and probe whether a failed store accepts writes again."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from fleettrio.runtime.executor import Executor, StoreRequest
 
 __all__ = ("read", "run_reads")
 
-MOST_STEPS = 1_000
+MAX_JOURNAL_ENTRIES = 1_000
 
 log = get_logger("store")
 
@@ -23,9 +23,9 @@ async def run_reads(
     *,
     task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
 ) -> None:
-    """Read until cancelled; a question that was not read is asked again by whoever asked it.
+    """Serve requests until cancelled. Retrying an unanswered request is up to its originator.
 
-    While the store cannot be read, nothing is acknowledged: the broker brings it again.
+    While the store is unreadable, the deliveries that need it are not acknowledged, so the broker redelivers them.
     """
     task_status.started()
     async for request in requests:
@@ -33,7 +33,7 @@ async def run_reads(
 
 
 async def read(request: StoreRequest, executor: Executor) -> None:
-    """Answer one request. Cancelled, it is not answered."""
+    """Serve one request and pass the result to the core. A cancelled request gets no answer."""
     if isinstance(request, Load):
         await _load(request, executor)
         return
@@ -43,9 +43,9 @@ async def read(request: StoreRequest, executor: Executor) -> None:
     try:
         await executor.store.probe()
     except StoreError as error:
-        log.error("the store still takes no writes", reason=str(error))
+        log.error("store is still not writable", reason=str(error))
     else:
-        log.warning("the store takes writes again")
+        log.warning("store is writable again")
         await executor.handle(StoreRecovered())
 
 
@@ -54,7 +54,7 @@ async def _load(request: Load, executor: Executor) -> None:
         inbox = await executor.store.known(request.inbox) if request.inbox else []
         sent = await executor.store.sent_known(request.sent) if request.sent else []
     except StoreError as error:
-        log.error("not read", reason=str(error))
+        log.error("store read failed", reason=str(error))
         await executor.handle(LoadFailed(request.ask, str(error)))
     else:
         await executor.handle(Loaded(request.ask, tuple(inbox), tuple(sent)))
@@ -64,9 +64,9 @@ async def _load_trace(request: LoadTrace, executor: Executor) -> None:
     store = executor.store
     try:
         inbox, sent = await store.by_trace(request.trace_id)
-        steps = await store.journal(trace_id=request.trace_id, limit=MOST_STEPS)
+        steps = await store.journal(trace_id=request.trace_id, limit=MAX_JOURNAL_ENTRIES)
     except StoreError as error:
-        log.error("trace not read", reason=str(error))
+        log.error("trace read failed", reason=str(error))
         await executor.handle(TraceRead(request.ask))
     else:
         await executor.handle(TraceRead(request.ask, tuple(inbox), tuple(sent), tuple(steps)))

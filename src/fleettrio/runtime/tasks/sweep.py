@@ -1,4 +1,4 @@
-"""The sweeper: sleeps until the core waits for nothing any longer, then lets it judge the time. It never polls."""
+"""Drive the core's timers: sleep until the earliest deadline, then fire those that are due. Never polls."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ __all__ = ("run_sweep",)
 
 
 async def run_sweep(executor: Executor, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-    """Run until cancelled. Cancelled, no deadline is lost: the core holds them."""
+    """Fire timers until cancelled. Cancellation loses no deadline, because the core holds them all."""
     task_status.started()
     while True:
         deadline = executor.gateway.next_deadline()

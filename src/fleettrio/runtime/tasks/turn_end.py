@@ -1,4 +1,4 @@
-"""The end of a turn, as the core is told of it: with an id for each answer that its last words may become."""
+"""Build the event that reports the end of an agent's turn to the core."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from fleettrio.runtime.executor import Executor
 __all__ = ("turn_ended",)
 
 
-def turn_ended(gid: Gid, words: bytes | None, how: str, executor: Executor, turn: str = "") -> TurnEnded:
-    """`words`, `how` and `turn` as in `core.model.events.TurnEnded`."""
+def turn_ended(gid: Gid, output: bytes | None, how: str, executor: Executor, turn: str = "") -> TurnEnded:
+    """Return a `TurnEnded` with a new message id for each automatic reply that the final output may become."""
     count = executor.gateway.open_task_count(gid)
-    return TurnEnded(gid, words, how, tuple(executor.new_msg_id() for _ in range(count)), turn)
+    return TurnEnded(gid, output, how, tuple(executor.new_msg_id() for _ in range(count)), turn)
