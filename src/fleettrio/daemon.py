@@ -58,15 +58,16 @@ from fleettrio.runtime.session import Session
 from fleettrio.runtime.supervisor import run_supervisor
 from fleettrio.runtime.tasks.agent import AgentTask
 from fleettrio.runtime.tasks.agent_watch import run_program, run_sightings
-from fleettrio.runtime.tasks.drift import run_looks
+from fleettrio.runtime.tasks.drift import DRIFT_CAPACITY, run_looks
 from fleettrio.runtime.tasks.isolation import isolated
 from fleettrio.runtime.tasks.launch import Launches
-from fleettrio.runtime.tasks.notify import Notifier, run_notify
+from fleettrio.runtime.tasks.notify import NOTIFY_CAPACITY, Notifier, run_notify
 from fleettrio.runtime.tasks.stall_watch import run_pulse
 from fleettrio.runtime.tasks.store_reads import run_reads
 from fleettrio.runtime.tasks.sweep import run_sweep
 from fleettrio.store.snapshot import StoreContents
 from fleettrio.store.store import Store, open_store
+from fleettrio.transports.agent_state import AgentStateTracker
 from fleettrio.transports.environments import Environments
 from fleettrio.transports.factory import end_strays
 from fleettrio.transports.text.sanitise import one_line
@@ -86,6 +87,89 @@ GC_THRESHOLD = 20_000
 """The net allocations between collections of the youngest generation. They amount to a few megabytes at most."""
 
 log = get_logger("daemon")
+
+
+def main(env: Mapping[str, str] | None = None) -> int:
+    """Run the daemon until it is stopped, and return the exit code. All configuration errors are printed together."""
+    environment = os.environ if env is None else env
+    try:
+        config = load_config(environment)
+        set_up_log(config.log, clean=lambda text: one_line(text, LOG_LIMIT))
+        os.chdir("/")  # the directory it was started in may be deleted or unmounted
+        trio.run(run_daemon, config, environment)
+    except FleetTrioError as error:
+        print(f"error: {error}", file=sys.stderr)
+        if error.hint:
+            print(f"hint: {error.hint}", file=sys.stderr)
+        return 2 if isinstance(error, ConfigError) else 3
+    return 0
+
+
+async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
+    """Run the daemon until it is stopped. Cancellation closes everything in order, with a time limit on each step."""
+    clock = SystemClock(env)
+    identity = load_identity(config.paths, config)
+    async with open_store(config.paths.store, at=clock.wall(), deaths=config.limits.deaths) as store:
+        contents = await store.load(clock.wall())
+        gateway = gateway_of(config, identity, contents, clock.wall())
+        watch_send, watch_recv = trio.open_memory_channel[do.WatchEntity](WATCH_CAPACITY)
+        read_send, read_recv = trio.open_memory_channel[StoreRequest](READ_CAPACITY)
+        launch_send, launch_recv = trio.open_memory_channel[do.Launch | do.EndAgent](LAUNCH_CAPACITY)
+        drift_send, drift_recv = trio.open_memory_channel[do.CheckDrift](DRIFT_CAPACITY)
+        notify_send, notify_recv = trio.open_memory_channel[do.Notify](NOTIFY_CAPACITY)
+        stall_detector = StallDetector(standstill_limit(config.broker_section.heartbeat_s))
+        executor = Executor(
+            gateway,
+            store,
+            clock,
+            watch_send,
+            read_send,
+            drift_checks=drift_send,
+            launches=launch_send,
+            notifications=notify_send if config.notify.is_on else None,
+            stall_detector=stall_detector,
+            agent_states=AgentStateTracker(config.clients.tools_wait_s),
+        )
+        verifier = Verifier(identity.fleet)
+        trust = Trust(config, identity, verifier, executor)
+        stopping = trio.Event()
+        if identity.problem:
+            log.error("identity", problem=identity.problem)
+        gateway.keep_safe(store.in_hand.safe)
+        if gateway.safe:
+            log.error("safe mode", reason=gateway.safe, hint="fleettrio doctor --fix safe")
+        token = read_operator_token(config.paths) or ""
+        await executor.start()
+        environments = Environments(config.paths, env)
+        await _clean_up(gateway.roster.entities, environments, env)
+        # Objects created so far live as long as the daemon, and rescanning them costs a tenth of its time under load.
+        # Reference counting frees nearly all later objects, except for a few cycles left by finished tasks.
+        gc.collect()
+        gc.freeze()
+        gc.set_threshold(GC_THRESHOLD, *gc.get_threshold()[1:])
+        async with trio.open_nursery() as local:
+            local.start_soon(_run_signals, stopping, local.cancel_scope, trust)
+            await local.start(run_pulse, stall_detector, executor)
+            await local.start(run_sweep, executor)
+            await local.start(run_reads, read_recv, executor)
+            await local.start(run_looks, drift_recv, executor)
+            sessions, hooks = await _start_hooks(local, config, executor)  # first: an agent may have answered and quit
+            await local.start(run_sightings, executor)
+            await local.start(_run_agents, watch_recv, executor, environments, token)
+            profiles = {profile.name: profile for profile in config.profiles}
+            launcher = Launcher(config.paths, env)
+            launches = Launches(launcher, profiles, executor, env, token)
+            local.start_soon(_run_launches, launch_recv, launches)
+            local.start_soon(_run_pruning, store, clock)
+            notifier = Notifier(config.notify, executor, env)
+            await local.start(run_notify, notify_recv, notifier)
+            await local.start(
+                run_local_socket, config, executor, trust, launcher, notifier, sessions, hooks, stopping.set, token
+            )
+            log.info("serving", host=identity.host, fleet=identity.fleet_id, socket=str(config.paths.socket))
+            await _run_sessions(config, identity, executor, verifier, trust, stopping)
+            log.info("stopping")
+            local.cancel_scope.cancel()
 
 
 def _wire_identity(identity: Identity, fleet_id: FleetId) -> WireIdentity:
@@ -162,77 +246,6 @@ def gateway_of(config: Config, identity: Identity, contents: StoreContents, now:
     )
 
 
-def main(env: Mapping[str, str] | None = None) -> int:
-    """Run the daemon until it is stopped, and return the exit code. All configuration errors are printed together."""
-    environment = os.environ if env is None else env
-    try:
-        config = load_config(environment)
-        set_up_log(config.log, clean=lambda text: one_line(text, LOG_LIMIT))
-        os.chdir("/")  # the directory it was started in may be deleted or unmounted
-        trio.run(run_daemon, config, environment)
-    except FleetTrioError as error:
-        print(f"error: {error}", file=sys.stderr)
-        if error.hint:
-            print(f"hint: {error.hint}", file=sys.stderr)
-        return 2 if isinstance(error, ConfigError) else 3
-    return 0
-
-
-async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
-    """Run the daemon until it is stopped. Cancellation closes everything in order, with a time limit on each step."""
-    clock = SystemClock(env)
-    identity = load_identity(config.paths, config)
-    async with open_store(config.paths.store, at=clock.wall(), deaths=config.limits.deaths) as store:
-        contents = await store.load(clock.wall())
-        gateway = gateway_of(config, identity, contents, clock.wall())
-        watch_send, watch_recv = trio.open_memory_channel[do.WatchEntity](WATCH_CAPACITY)
-        read_send, read_recv = trio.open_memory_channel[StoreRequest](READ_CAPACITY)
-        launch_send, launch_recv = trio.open_memory_channel[do.Launch | do.EndAgent](LAUNCH_CAPACITY)
-        executor = Executor(gateway, store, clock, watch_send, read_send)
-        executor.launches = launch_send
-        executor.pulse = StallDetector(standstill_limit(config.broker_section.heartbeat_s))
-        verifier = Verifier(identity.fleet)
-        trust = Trust(config, identity, verifier, executor)
-        stopping = trio.Event()
-        if identity.problem:
-            log.error("identity", problem=identity.problem)
-        gateway.keep_safe(store.in_hand.safe)
-        if gateway.safe:
-            log.error("safe mode", reason=gateway.safe, hint="fleettrio doctor --fix safe")
-        token = read_operator_token(config.paths) or ""
-        await executor.start()
-        environments = Environments(config.paths, env)
-        await _clean_up(gateway.roster.entities, environments, env)
-        # Objects created so far live as long as the daemon, and rescanning them costs a tenth of its time under load.
-        # Reference counting frees nearly all later objects, except for a few cycles left by finished tasks.
-        gc.collect()
-        gc.freeze()
-        gc.set_threshold(GC_THRESHOLD, *gc.get_threshold()[1:])
-        async with trio.open_nursery() as local:
-            local.start_soon(_run_signals, stopping, local.cancel_scope, trust)
-            await local.start(run_pulse, executor.pulse, executor)
-            await local.start(run_sweep, executor)
-            await local.start(run_reads, read_recv, executor)
-            await local.start(run_looks, executor)
-            sessions, hooks = await _start_hooks(local, config, executor)  # first: an agent may have answered and quit
-            await local.start(run_sightings, executor)
-            await local.start(_run_agents, watch_recv, executor, environments, token)
-            profiles = {profile.name: profile for profile in config.profiles}
-            launcher = Launcher(config.paths, env)
-            launches = Launches(launcher, profiles, executor, env, token)
-            local.start_soon(_run_launches, launch_recv, launches)
-            local.start_soon(_run_pruning, store, clock)
-            notifier = Notifier(config.notify, executor, env)
-            await local.start(run_notify, notifier, executor)
-            await local.start(
-                run_local_socket, config, executor, trust, launcher, notifier, sessions, hooks, stopping.set, token
-            )
-            log.info("serving", host=identity.host, fleet=identity.fleet_id, socket=str(config.paths.socket))
-            await _run_sessions(config, identity, executor, verifier, trust, stopping)
-            log.info("stopping")
-            local.cancel_scope.cancel()
-
-
 async def _clean_up(entities: Mapping[Gid, Entity], environments: Environments, env: Mapping[str, str]) -> None:
     """Remove the programs and files that the previous daemon left of agents that no longer exist."""
     with isolated("cleanup"):
@@ -280,7 +293,6 @@ async def _run_sessions(
 
 async def _start_hooks(nursery: trio.Nursery, config: Config, executor: Executor) -> tuple[Sessions, Hooks]:
     """Start the tasks behind the hook methods, and apply the events that were saved while no daemon ran."""
-    executor.agent_states.tools_wait_s = config.clients.tools_wait_s
     sessions, evidence = Sessions(executor), Evidence(Handing(executor))
     hooks = Hooks(executor, sessions, evidence, Digests(executor), Spool(config.paths.socket.with_name("hooks")))
     await nursery.start(run_evidence, evidence)

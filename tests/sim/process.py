@@ -70,17 +70,17 @@ class Process:
         self.store = StraightStore(host.disk, self._commits, host.told)
         gateway = _Gateway(*host.settings())
         gateway.world = host.world
+        self._pulse = StallDetector(BROKER_TIMEOUT_S, lambda: (host.clock.now().mono, Seconds(0.0)))
+        self.calls = _Calls(self)
         self.executor = Executor(
             gateway,
             self.store,
             host.clock,
             Port[do.WatchEntity](self, self._watch),
             Port[StoreRequest](self, self._read),
+            stall_detector=self._pulse,
+            calls=self.calls,
         )
-        self.executor.pulse = self._pulse = StallDetector(
-            BROKER_TIMEOUT_S, lambda: (host.clock.now().mono, Seconds(0.0))
-        )
-        self.calls = self.executor.calls = _Calls(self)
         signer = Signer(FLEET, host.name, 1, seed_of(host.name))
         self.links = [Sessions(self, self.executor, host.world.broker, signer, Verifier(host.fleet))]
         if host.coordinator is not None:
@@ -192,8 +192,9 @@ class Process:
         entity = watch.entity
         is_wanted = watch.present and entity.transport != "pull" and entity.status not in ("away", "gone")
         if entity.gid in self.desks and not is_wanted:
-            self.desks.pop(entity.gid).close()
-            self.executor.lanes.pop(entity.gid, None)
+            desk = self.desks.pop(entity.gid)
+            desk.close()
+            self.executor.unregister_worker(entity.gid, desk)
         elif is_wanted and entity.gid not in self.desks:
             desk = self.desks[entity.gid] = Desk(self, entity, self.host.agents[entity.gid])
-            self.executor.lanes[entity.gid] = desk
+            self.executor.register_worker(entity.gid, desk)

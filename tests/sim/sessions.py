@@ -116,8 +116,8 @@ class Sessions:
             self._connect_again()
             return
         self._epoch += 1
-        if self.realm.pulse:
-            self.realm.pulse.renew()
+        if self.realm.stall_detector:
+            self.realm.stall_detector.renew()
         way = self.way = Way(self, self._epoch)
         link = way.session
         await link.start()
@@ -133,11 +133,13 @@ class Sessions:
         exchanges = COORDINATOR_EXCHANGES if self.is_coordinator else EXCHANGES
         await link.declare(exchanges, (*shared, *own), tuple(bindings))
         session = self.current = _Session(way, owners, Inboxes(self.host.name))
-        self.realm.session = SessionPorts(
-            link,
-            Port[do.Publish](self.process, lambda publish: self._to_publish(session, publish)),
-            Port[InboxRequest](self.process, lambda request: self._to_inboxes(session, request)),
-            self.lose,
+        self.realm.set_session(
+            SessionPorts(
+                link,
+                Port[do.Publish](self.process, lambda publish: self._to_publish(session, publish)),
+                Port[InboxRequest](self.process, lambda request: self._to_inboxes(session, request)),
+                self.lose,
+            )
         )
         for queue in own[1:]:
             await link.consume(queue.name, prefetch=CONTROL_PREFETCH, deliveries=session.control[0])
@@ -186,7 +188,7 @@ class Sessions:
         self.current = None
         if lost:
             await self.realm.handle(*lost)
-        self.realm.session = None
+        self.realm.set_session(None)
         verdicts = session.way.session.verdicts
         await tell_verdicts(verdicts, self.realm)
         await self.realm.handle(ev.SessionClosed(session.epoch, reason))

@@ -22,7 +22,7 @@ from fleettrio.runtime.executor import Executor, StoreRequest
 from fleettrio.runtime.session import Session
 from fleettrio.runtime.supervisor import run_supervisor
 from fleettrio.runtime.tasks.deliver import run_deliver
-from fleettrio.runtime.tasks.drift import run_looks
+from fleettrio.runtime.tasks.drift import DRIFT_CAPACITY, run_looks
 from fleettrio.runtime.tasks.store_reads import run_reads
 from fleettrio.runtime.tasks.sweep import run_sweep
 from fleettrio.store.statements import Transaction
@@ -148,12 +148,21 @@ class Shell:
     """One running host."""
 
     def __init__(
-        self, name: str, store: UnkindStore, gateway: Gateway, broker: MemoryBroker, clock: SystemClock
+        self,
+        name: str,
+        store: UnkindStore,
+        gateway: Gateway,
+        broker: MemoryBroker,
+        clock: SystemClock,
+        **executor_options,
     ) -> None:
         self.name, self.store, self.gateway, self.broker = HostId(name), store, gateway, broker
         watch_send, self.watches = trio.open_memory_channel[do.WatchEntity](4096)
         read_send, self.reads = trio.open_memory_channel[StoreRequest](4096)
-        self.executor = Executor(gateway, store, clock, watch_send, read_send)
+        drift_send, self.drift_checks = trio.open_memory_channel[do.CheckDrift](DRIFT_CAPACITY)
+        self.executor = Executor(
+            gateway, store, clock, watch_send, read_send, drift_checks=drift_send, **executor_options
+        )
         self.verifier = Verifier(gateway.fleet)
         self.signer = Signer(FLEET, self.name, 1, seed_of(name))
         self.panes: dict[Gid, Pane] = {}
@@ -226,6 +235,7 @@ async def running(
     limits: InboxLimits | None = None,
     deliver: bool = True,
     coordinator: CoordinatorSettings | None = None,
+    **executor_options,
 ) -> AsyncIterator[Shell]:
     """Run a host for the duration of the block."""
     clock = SystemClock({})
@@ -258,12 +268,12 @@ async def running(
                 seq=contents.next_seq - 1,
             ),
         )
-        shell = Shell(name, opened, gateway, broker, clock)
+        shell = Shell(name, opened, gateway, broker, clock, **executor_options)
         await shell.executor.start()
         async with trio.open_nursery() as nursery:
             await nursery.start(run_sweep, shell.executor)
             await nursery.start(run_reads, shell.reads, shell.executor)
-            await nursery.start(run_looks, shell.executor)
+            await nursery.start(run_looks, shell.drift_checks, shell.executor)
             for entity in known.values():
                 if entity.takes == "push" and deliver:
                     shell.panes[entity.gid] = Pane()
@@ -278,12 +288,12 @@ async def running(
 
 
 @contextlib.asynccontextmanager
-async def two(folder: Path, broker: MemoryBroker) -> AsyncIterator[tuple[Shell, Shell]]:
+async def two(folder: Path, broker: MemoryBroker, **beta_options) -> AsyncIterator[tuple[Shell, Shell]]:
     """Run alpha with a pulling lead and beta with a worker in a pane, and wait until they know each other's agents."""
     lead = agent("lead", "alpha", takes="pull", transport="pull")
     async with (
         running("alpha", folder, broker, [lead]) as alpha,
-        running("beta", folder, broker, [agent("worker", "beta")]) as beta,
+        running("beta", folder, broker, [agent("worker", "beta")], **beta_options) as beta,
     ):
         await until(lambda: beta.gid("worker") in alpha.gateway.roster.others, "the worker in alpha's roster")
         await until(lambda: alpha.gid("lead") in beta.gateway.roster.others, "the lead in beta's roster")

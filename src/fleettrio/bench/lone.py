@@ -92,13 +92,13 @@ async def _round(folder: pathlib.Path) -> tuple[float, float]:
     spent: tuple[list[float], list[float]] = ([], [])
     async with bus(folder, elsewhere=(_ELSEWHERE,)) as host, trio.open_nursery() as nursery:
         ways = [await _session(host, socket, most, nursery) for most in (None, 1)]
-        host.executor.session = ways[0]
+        host.executor.set_session(ways[0])
         await host.executor.handle(SessionOpened(1))
         await socket.written.wait()  # that this host is there
         for number in range(2 * (_PAIRS + _WARM)):
             # Which way is first changes from one pair to the next.
             place = (number + number // 2) % 2
-            host.executor.session = ways[place]
+            host.executor.set_session(ways[place])
             spent[place].append(await _message(host, socket))
         nursery.cancel_scope.cancel()
     shipped, unbatched = (statistics.median(found[_WARM:]) for found in spent)

@@ -70,11 +70,10 @@ __all__ = (
     "Executor",
     "InboxRequest",
     "LaneWork",
-    "Ports",
     "SessionPorts",
     "Sink",
     "StoreRequest",
-    "not_done",
+    "not_delivered",
 )
 
 T_contra = TypeVar("T_contra", contravariant=True)
@@ -84,6 +83,7 @@ LaneWork = do.Reserve | do.Inject | do.Nudge
 """The actions that an agent's delivery task executes."""
 StoreRequest = do.Load | do.LoadTrace | do.ProbeStore
 _BrokerAction = do.Publish | do.Republish | do.Ack | do.Reject | InboxRequest
+_CORE_BUGS = (ArithmeticError, AssertionError, AttributeError, LookupError, TypeError, ValueError, ProtocolMisuse)
 _NO_TASK = "the agent's delivery task is still starting"
 
 COMMIT_LIMIT_S = 30.0
@@ -119,22 +119,55 @@ class SessionPorts(msgspec.Struct, frozen=True):
     """This host has the `report` grant, but its broker login may not read the dead-letter queue."""
 
 
-class Ports:
-    def __init__(self, gateway: Gateway, watches: Sink[do.WatchEntity], reads: Sink[StoreRequest]) -> None:
+class Executor:
+    """The I/O layer around the gateway: passes events in and executes the resulting actions. One per daemon.
+
+    Each sink feeds the task that executes its type of action. Without `drift_checks`, messages get no drift note;
+    without `launches`, spawn requests fail; without `notifications`, the operator is not notified. Broker sessions and
+    delivery workers come and go, so they register themselves through methods.
+    """
+
+    def __init__(
+        self,
+        gateway: Gateway,
+        store: Store,
+        clock: Clock,
+        watches: Sink[do.WatchEntity],
+        reads: Sink[StoreRequest],
+        *,
+        drift_checks: Sink[do.CheckDrift] | None = None,
+        launches: Sink[do.Launch | do.EndAgent] | None = None,
+        notifications: Sink[do.Notify] | None = None,
+        stall_detector: StallDetector | None = None,
+        agent_states: AgentStateTracker | None = None,
+        calls: PendingCalls | None = None,
+    ) -> None:
         self.gateway = gateway
-        self.calls = PendingCalls()
+        self.store = store
+        self.clock = clock
+        self.stall_detector = stall_detector
+        self.calls = calls or PendingCalls()
+        self.nonces = Nonces()
+        self.echoes = Echoes()
+        self.agent_states = agent_states or AgentStateTracker()
+        self.tools = ToolRegistry()
+        self.link_changed_at = WallMs(0)
+        """When the broker link last changed state. Used only for display."""
         self.session: SessionPorts | None = None
+        """The open session with the fleet's broker."""
         self.coordinator: SessionPorts | None = None
-        """The session at the coordinator's broker."""
+        """The open session with the coordinator's broker."""
         self.lanes: dict[Gid, DeliveryWorker] = {}
-        """Where each agent's delivery task takes its work; a task registers itself."""
-        self.looks: trio.MemorySendChannel[do.CheckDrift] | None = None
-        """Where the task that looks at work trees takes its work; it registers itself."""
-        self.launches: Sink[do.Launch | do.EndAgent] | None = None
-        """Where agents are started and ended; whoever does that registers here."""
-        self.notices: Sink[do.Notify] | None = None
-        """Where the person is told; the task that does it registers itself."""
+        """The registered delivery worker of each agent."""
         self._reads = reads
+        self._drift_checks = drift_checks
+        self._launches = launches
+        self._notifications = notifications
+        self._msg_ids = MsgIds()
+        self._entropy = _Entropy()
+        self._deadline_changed = trio.Event()
+        self._handled = trio.Event()
+        self._sleeping_until: Seconds | None = None
         to_broker = (do.Publish, do.Republish, do.Ack, do.Reject, do.OpenInbox, do.PauseInbox, do.CloseInbox)
         self._dispatchers: dict[type[do.Action], Callable[[Any], Event | None]] = {
             **dict.fromkeys(to_broker, self._to_fleet),
@@ -149,189 +182,7 @@ class Ports:
             do.CheckDrift: self._check_drift,
             do.EndSession: self._end_sessions,
         }
-        """What takes each action; asked for by its type, for a match looks at one class after the other."""
-
-    def glances(self, gids: Iterable[Gid]) -> list[Event]:
-        """Return an `AgentFoundReady` event for each of these agents that is ready right now.
-
-        Handle the events immediately, in the same batch as the messages for those agents.
-        """
-        workers = ((gid, self.lanes.get(gid)) for gid in dict.fromkeys(gids))
-        return [AgentFoundReady(gid) for gid, worker in workers if worker is not None and worker.glance()]
-
-    def hand_over(self, action: do.Action) -> Event | None:
-        """Dispatch a side effect without blocking, and return the follow-up event for the core, if any."""
-        return self._dispatchers[type(action)](action)
-
-    def _to_fleet(self, action: _BrokerAction) -> Event | None:
-        return _to_broker(action, self.session, self.gateway.link)
-
-    def _to_coordinator(self, action: do.AtCoordinator) -> Event | None:
-        follow_up = _to_broker(action.action, self.coordinator, self.gateway.coordination.link)
-        return follow_up and FromCoordinator(follow_up)
-
-    def _resolve(self, action: do.Resolve) -> None:
-        self.calls.resolve(action.call, action.result)
-
-    def _fail(self, action: do.Fail) -> None:
-        self.calls.resolve(action.call, action)
-
-    def _read(self, action: StoreRequest) -> Event | None:
-        try:
-            self._reads.send_nowait(action)
-        except trio.WouldBlock:
-            return not_done(action, "too many store reads are pending")
-        return None
-
-    def _end_sessions(self, action: do.EndSession) -> None:
-        for session in (self.session, self.coordinator):
-            if session:
-                session.end(action.reason)
-
-    def _to_worker(self, action: LaneWork) -> Event | None:
-        """Queue work for the agent's delivery task, which may not exist yet: it starts after the rows are loaded."""
-        gid = action.gid if isinstance(action, do.Nudge) else action.row.gid
-        if worker := self.lanes.get(gid):
-            worker.send_nowait(action)
-            return None
-        if isinstance(action, do.Nudge):
-            return Nudged(gid, "nothing-written")
-        row = action.row
-        if isinstance(action, do.Inject):
-            return Injected(row.gid, row.msg_id, "nothing-written", "", _NO_TASK)
-        return AgentNotReady(row.gid, row.msg_id, _NO_TASK, "idle", gone=False)
-
-    def _check_drift(self, action: do.CheckDrift) -> Event | None:
-        """Queue a drift check. If that is not possible, the messages are delivered without a drift note."""
-        try:
-            if self.looks is not None:
-                self.looks.send_nowait(action)
-                return None
-        except trio.WouldBlock:
-            pass
-        return not_done(action, "drift checks are unavailable")
-
-    def _notify(self, action: do.Notify) -> None:
-        """Queue an operator notification, or drop and count it if the queue is full."""
-        try:
-            if self.notices is not None:
-                self.notices.send_nowait(action)
-        except trio.WouldBlock:
-            COUNTERS.count("notify-dropped", action.what)
-
-    def _launch(self, action: do.Launch | do.EndAgent) -> Event | None:
-        spawn_id = action.row.spawn_id
-        if self.launches is None:
-            is_end = isinstance(action, do.EndAgent)
-            return (
-                AgentEnded(spawn_id) if is_end else SpawnFailed(spawn_id, "runtime", "this host does not spawn agents")
-            )
-        try:
-            self.launches.send_nowait(action)
-        except trio.WouldBlock:
-            if isinstance(action, do.EndAgent):
-                raise
-            return SpawnFailed(spawn_id, "busy", "too many agents are already starting on this host")
-        return None
-
-
-def _to_broker(action: _BrokerAction, session: SessionPorts | None, link: BrokerLink) -> Event | None:
-    """Dispatch `action` to `session`. `link` is the core's record of that session's publishes."""
-    if isinstance(action, do.Publish):
-        return _publish(action, session, link)
-    if isinstance(action, do.Republish):
-        return _republish(action, session)
-    if session is None:
-        return None
-    if isinstance(action, do.Ack):
-        session.broker.ack(action.tag)
-    elif isinstance(action, do.Reject):
-        session.broker.reject(action.tag)
-    else:
-        session.inboxes.send_nowait(action)
-    return None
-
-
-def _publish(action: do.Publish, session: SessionPorts | None, link: BrokerLink) -> Event | None:
-    if session is None:
-        return PublishNotWritten(action.id, "broker-unreachable", "the session ended")
-    if link.purpose(action.id) is None:
-        return None  # The session ended during the commit, and the core has already failed this publish.
-    try:
-        session.publishes.send_nowait(action)
-    except trio.WouldBlock:
-        return PublishNotWritten(action.id, "busy", "too many messages are queued for the broker")
-    except trio.BrokenResourceError:
-        return PublishNotWritten(action.id, "broker-unreachable", "the session ended")
-    return None
-
-
-def _republish(action: do.Republish, session: SessionPorts | None) -> Event | None:
-    """Publish an already signed message directly. It needs no commit, so it bypasses the publisher task."""
-    if session is None:
-        return PublishNotWritten(action.id, "broker-unreachable", "the session ended")
-    raw = RawPublish(
-        id=action.id,
-        exchange=action.exchange,
-        routing_key=action.routing_key,
-        mandatory=True,
-        persistent=action.persistent,
-        expiration_ms=action.expiration_ms,
-        content_type=CONTENT_TYPE,
-        headers=action.headers,
-        body=action.body,
-    )
-    session.broker.publish([raw])
-    return PublishWritten((action.id,))
-
-
-def not_done(action: do.Action, reason: str) -> Event | None:
-    """Return the event that tells the core that `action` was skipped, or None if the core needs no such event."""
-    match action:
-        case do.Nudge(gid):
-            return Nudged(gid, "nothing-written")
-        case do.Publish() | do.Republish():
-            return PublishNotWritten(action.id, "store", reason)
-        case do.AtCoordinator(do.Publish(id=publish_id) | do.Republish(id=publish_id)):
-            return FromCoordinator(PublishNotWritten(publish_id, "store", reason))
-        case do.Load(ask):
-            return LoadFailed(ask, reason)
-        case do.LoadTrace(ask):
-            return TraceRead(ask)
-        case do.Reserve(row):
-            return AgentNotReady(row.gid, row.msg_id, reason, "idle")
-        case do.CheckDrift(gid, rows):
-            return DriftChecked(gid, tuple((row.key, None) for row in rows))
-    return None
-
-
-class Executor(Ports):
-    """The I/O layer around the gateway: passes events in and executes the resulting actions. One per daemon."""
-
-    def __init__(
-        self,
-        gateway: Gateway,
-        store: Store,
-        clock: Clock,
-        watches: Sink[do.WatchEntity],
-        reads: Sink[StoreRequest],
-    ) -> None:
-        super().__init__(gateway, watches, reads)
-        self.store = store
-        self.clock = clock
-        self.nonces = Nonces()
-        self.echoes = Echoes()
-        self.agent_states = AgentStateTracker()
-        self.tools = ToolRegistry()
-        self.link_changed_at = WallMs(0)
-        """When the broker link last changed state. Used only for display."""
-        self.pulse: StallDetector | None = None
-        """Knows whether this process has just stood still; the daemon sets it."""
-        self._msg_ids = MsgIds()
-        self._entropy = _Entropy()
-        self._deadline_changed = trio.Event()
-        self._handled = trio.Event()
-        self.sleeping_until: Seconds | None = None
+        """Keyed by action type, because a lookup is faster than a `match` that tries each class in turn."""
 
     @property
     def link(self) -> BrokerLink:
@@ -359,7 +210,24 @@ class Executor(Ports):
     @property
     def may_take(self) -> bool:
         """False from a process stall until the next session: in-flight deliveries may have gone to another gateway."""
-        return self.pulse is None or not self.pulse.is_in_doubt
+        return self.stall_detector is None or not self.stall_detector.is_in_doubt
+
+    def set_session(self, session: SessionPorts | None) -> None:
+        """Dispatch the fleet's broker actions to `session` from now on. None means that no session is open."""
+        self.session = session
+
+    def set_coordinator_session(self, session: SessionPorts | None) -> None:
+        """Dispatch the coordinator's broker actions to `session` from now on."""
+        self.coordinator = session
+
+    def register_worker(self, gid: Gid, worker: DeliveryWorker) -> None:
+        """Dispatch the agent's deliveries to `worker`, replacing any earlier worker."""
+        self.lanes[gid] = worker
+
+    def unregister_worker(self, gid: Gid, worker: DeliveryWorker) -> None:
+        """Remove `worker`, unless another one has already replaced it."""
+        if self.lanes.get(gid) is worker:
+            del self.lanes[gid]
 
     def new_msg_id(self) -> MsgId:
         """Return a new message id that sorts after all earlier ones."""
@@ -438,9 +306,14 @@ class Executor(Ports):
         while (link or self.link).open_count:
             await self._handled.wait()
 
-    async def deadline_changed(self) -> None:
-        """Return when something earlier than `sleeping_until` is waited for. Cancellation changes nothing."""
-        await self._deadline_changed.wait()
+    async def wait_for_deadline(self) -> None:
+        """Sleep until the core's earliest timer is due, including timers added meanwhile. Safe to cancel."""
+        while True:
+            deadline = self._sleeping_until = self.gateway.next_deadline()
+            with trio.move_on_at(float("inf") if deadline is None else deadline) as sleep:
+                await self._deadline_changed.wait()
+            if sleep.cancelled_caught:
+                return
 
     async def _perform(self, actions: Sequence[do.Action], now: Now) -> None:
         records, effects = do.split_actions(actions)
@@ -473,14 +346,169 @@ class Executor(Ports):
         records, _ = do.split_actions(actions)
         calls = tuple(action.call for action in actions if isinstance(action, do.Resolve | do.Fail))
         failed = StoreFailed(str(error), tuple(reversed(records)), calls)
-        await self.handle(failed, *(event for action in actions if (event := not_done(action, str(error)))))
+        await self.handle(failed, *(event for action in actions if (event := _skipped(action, str(error)))))
 
     def _wake_sweeper(self) -> None:
         deadline = self.gateway.next_deadline()
-        if deadline is not None and (self.sleeping_until is None or deadline < self.sleeping_until):
+        if deadline is not None and (self._sleeping_until is None or deadline < self._sleeping_until):
             self._deadline_changed.set()
             self._deadline_changed = trio.Event()
-            self.sleeping_until = deadline
+            self._sleeping_until = deadline
+
+    def glances(self, gids: Iterable[Gid]) -> list[Event]:
+        """Return an `AgentFoundReady` event for each of these agents that is ready right now.
+
+        Handle the events immediately, in the same batch as the messages for those agents.
+        """
+        workers = ((gid, self.lanes.get(gid)) for gid in dict.fromkeys(gids))
+        return [AgentFoundReady(gid) for gid, worker in workers if worker is not None and worker.glance()]
+
+    def hand_over(self, action: do.Action) -> Event | None:
+        """Dispatch a side effect without blocking, and return the follow-up event for the core, if any."""
+        return self._dispatchers[type(action)](action)
+
+    def _to_fleet(self, action: _BrokerAction) -> Event | None:
+        return _to_broker(action, self.session, self.gateway.link)
+
+    def _to_coordinator(self, action: do.AtCoordinator) -> Event | None:
+        follow_up = _to_broker(action.action, self.coordinator, self.gateway.coordination.link)
+        return follow_up and FromCoordinator(follow_up)
+
+    def _resolve(self, action: do.Resolve) -> None:
+        self.calls.resolve(action.call, action.result)
+
+    def _fail(self, action: do.Fail) -> None:
+        self.calls.resolve(action.call, action)
+
+    def _read(self, action: StoreRequest) -> Event | None:
+        try:
+            self._reads.send_nowait(action)
+        except trio.WouldBlock:
+            return _skipped(action, "too many store reads are pending")
+        return None
+
+    def _end_sessions(self, action: do.EndSession) -> None:
+        for session in (self.session, self.coordinator):
+            if session:
+                session.end(action.reason)
+
+    def _to_worker(self, action: LaneWork) -> Event | None:
+        """Queue work for the agent's delivery task, which may not exist yet: it starts after the rows are loaded."""
+        gid = action.gid if isinstance(action, do.Nudge) else action.row.gid
+        if worker := self.lanes.get(gid):
+            worker.send_nowait(action)
+            return None
+        return not_delivered(action, _NO_TASK)
+
+    def _check_drift(self, action: do.CheckDrift) -> Event | None:
+        """Queue a drift check. If that is not possible, the messages are delivered without a drift note."""
+        try:
+            if self._drift_checks is not None:
+                self._drift_checks.send_nowait(action)
+                return None
+        except trio.WouldBlock:
+            pass
+        return _skipped(action, "drift checks are unavailable")
+
+    def _notify(self, action: do.Notify) -> None:
+        """Queue an operator notification, or drop and count it if the queue is full."""
+        try:
+            if self._notifications is not None:
+                self._notifications.send_nowait(action)
+        except trio.WouldBlock:
+            COUNTERS.count("notify-dropped", action.what)
+
+    def _launch(self, action: do.Launch | do.EndAgent) -> Event | None:
+        spawn_id = action.row.spawn_id
+        if self._launches is None:
+            if isinstance(action, do.EndAgent):
+                return AgentEnded(spawn_id)
+            return SpawnFailed(spawn_id, "runtime", "this host does not spawn agents")
+        try:
+            self._launches.send_nowait(action)
+        except trio.WouldBlock:
+            if isinstance(action, do.EndAgent):
+                raise
+            return SpawnFailed(spawn_id, "busy", "too many agents are already starting on this host")
+        return None
+
+
+def _to_broker(action: _BrokerAction, session: SessionPorts | None, link: BrokerLink) -> Event | None:
+    """Dispatch `action` to `session`. `link` is the core's record of that session's publishes."""
+    if isinstance(action, do.Publish):
+        return _publish(action, session, link)
+    if isinstance(action, do.Republish):
+        return _republish(action, session)
+    if session is None:
+        return None
+    if isinstance(action, do.Ack):
+        session.broker.ack(action.tag)
+    elif isinstance(action, do.Reject):
+        session.broker.reject(action.tag)
+    else:
+        session.inboxes.send_nowait(action)
+    return None
+
+
+def _publish(action: do.Publish, session: SessionPorts | None, link: BrokerLink) -> Event | None:
+    if session is None:
+        return PublishNotWritten(action.id, "broker-unreachable", "the session ended")
+    if link.purpose(action.id) is None:
+        return None  # The session ended during the commit, and the core has already failed this publish.
+    try:
+        session.publishes.send_nowait(action)
+    except trio.WouldBlock:
+        return PublishNotWritten(action.id, "busy", "too many messages are queued for the broker")
+    except trio.BrokenResourceError:
+        return PublishNotWritten(action.id, "broker-unreachable", "the session ended")
+    return None
+
+
+def _republish(action: do.Republish, session: SessionPorts | None) -> Event | None:
+    """Publish an already signed message directly. It needs no commit, so it bypasses the publisher task."""
+    if session is None:
+        return PublishNotWritten(action.id, "broker-unreachable", "the session ended")
+    raw = RawPublish(
+        id=action.id,
+        exchange=action.exchange,
+        routing_key=action.routing_key,
+        mandatory=True,
+        persistent=action.persistent,
+        expiration_ms=action.expiration_ms,
+        content_type=CONTENT_TYPE,
+        headers=action.headers,
+        body=action.body,
+    )
+    session.broker.publish([raw])
+    return PublishWritten((action.id,))
+
+
+def not_delivered(action: LaneWork, reason: str) -> Event:
+    """Return the event that tells the core that nothing was written to the agent for `action`."""
+    if isinstance(action, do.Nudge):
+        return Nudged(action.gid, "nothing-written")
+    row = action.row
+    if isinstance(action, do.Inject):
+        return Injected(row.gid, row.msg_id, "nothing-written", "", reason)
+    return AgentNotReady(row.gid, row.msg_id, reason, "idle")
+
+
+def _skipped(action: do.Action, reason: str) -> Event | None:
+    """Return the event that tells the core that `action` was skipped, or None if the core needs no such event."""
+    match action:
+        case do.Nudge() | do.Reserve():
+            return not_delivered(action, reason)
+        case do.Publish() | do.Republish():
+            return PublishNotWritten(action.id, "store", reason)
+        case do.AtCoordinator(do.Publish(id=publish_id) | do.Republish(id=publish_id)):
+            return FromCoordinator(PublishNotWritten(publish_id, "store", reason))
+        case do.Load(ask):
+            return LoadFailed(ask, reason)
+        case do.LoadTrace(ask):
+            return TraceRead(ask)
+        case do.CheckDrift(gid, rows):
+            return DriftChecked(gid, tuple((row.key, None) for row in rows))
+    return None
 
 
 class _Entropy:
@@ -497,9 +525,6 @@ class _Entropy:
             self._bytes, self._offset = os.urandom(self._BUFFER_SIZE), 0
         begin, self._offset = self._offset, self._offset + size
         return self._bytes[begin : self._offset]
-
-
-_CORE_BUGS = (ArithmeticError, AssertionError, AttributeError, LookupError, TypeError, ValueError, ProtocolMisuse)
 
 
 def _log_alarms(records: Sequence[do.Action]) -> None:

@@ -31,8 +31,14 @@ class Realm(Protocol):
     store: Store
     clock: Clock
     calls: PendingCalls
-    pulse: StallDetector | None
-    session: SessionPorts | None
+    stall_detector: StallDetector | None
+
+    @property
+    def session(self) -> SessionPorts | None:
+        """The open session with this realm's broker, if any."""
+
+    def set_session(self, session: SessionPorts | None) -> None:
+        """Dispatch this realm's broker actions to `session` from now on."""
 
     @property
     def link(self) -> BrokerLink:
@@ -69,15 +75,14 @@ class CoordinatorRealm:
     def __init__(self, executor: Executor) -> None:
         self._executor = executor
         self.gateway, self.store, self.clock = executor.gateway, executor.store, executor.clock
-        self.calls, self.pulse = executor.calls, executor.pulse
+        self.calls, self.stall_detector = executor.calls, executor.stall_detector
 
     @property
     def session(self) -> SessionPorts | None:
         return self._executor.coordinator
 
-    @session.setter
-    def session(self, ports: SessionPorts | None) -> None:
-        self._executor.coordinator = ports
+    def set_session(self, session: SessionPorts | None) -> None:
+        self._executor.set_coordinator_session(session)
 
     @property
     def link(self) -> BrokerLink:

@@ -154,9 +154,9 @@ async def _run_connected(session: Session, broker: BrokerSession, epoch: int) ->
                         host,
                         session.settings.heartbeat_s,
                     )
-                if realm.pulse is not None:
-                    realm.pulse.renew()
-                realm.session = SessionPorts(broker, publish_queue, inbox_requests, end_request.set)
+                if realm.stall_detector is not None:
+                    realm.stall_detector.renew()
+                realm.set_session(SessionPorts(broker, publish_queue, inbox_requests, end_request.set))
                 await _consume_own(session, broker, list(owners), control_send)
                 await realm.handle(ev.SessionOpened(epoch))
                 await intake.start(run_deadletters, broker, realm, session.verifier, session.body_limit)
@@ -172,7 +172,7 @@ async def _run_connected(session: Session, broker: BrokerSession, epoch: int) ->
         reason = _close_reason(error)
         raise
     finally:
-        realm.session = None
+        realm.set_session(None)
         with trio.CancelScope(shield=True, deadline=trio.current_time() + 5):
             await tell_verdicts(broker.verdicts, realm)  # first, or closing would make these outcomes unknown
             await realm.handle(ev.SessionClosed(epoch, reason))

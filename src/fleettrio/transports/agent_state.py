@@ -53,12 +53,12 @@ class _Agent:
 class AgentStateTracker:
     """Tracks the reported state of all local agents. It is not persisted: hooks repopulate it after a restart."""
 
-    def __init__(self) -> None:
+    def __init__(self, tools_wait_s: float = 0.0) -> None:
         self._agents: dict[Gid, _Agent] = {}
         self._reported = trio.Event()
         self.screen_problems: dict[Gid, str] = {}
         """The diagnosis for each agent whose screen is not recognised."""
-        self.tools_wait_s = 0.0
+        self.tools_wait_s = tools_wait_s
 
     def told(self, gid: Gid, state: AgentState, at: WallMs) -> None:
         """Record the state that a hook reported."""

@@ -117,14 +117,16 @@ async def test_hanging_command_is_killed_with_its_children(
 
 
 async def test_notifications_beyond_the_queue_capacity_are_dropped_and_counted(
-    shell: Shell, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(notify, "LIMIT_S", 5.0)
-    notifier = Notifier(NotifySection(command=("sleep", "1000")), shell.executor, dict(os.environ))
+    send, receive = trio.open_memory_channel[Notify](notify.NOTIFY_CAPACITY)
+    host = running("alpha", tmp_path, MemoryBroker(), connected=False, notifications=send)
     before = COUNTERS.value("notify-dropped", "reply")
-    async with trio.open_nursery() as nursery:
-        await nursery.start(run_notify, notifier, shell.executor)
-        for _ in range(1 + notify.CAPACITY + 3):
+    async with host as shell, trio.open_nursery() as nursery:
+        notifier = Notifier(NotifySection(command=("sleep", "1000")), shell.executor, dict(os.environ))
+        await nursery.start(run_notify, receive, notifier)
+        for _ in range(1 + notify.NOTIFY_CAPACITY + 3):
             assert shell.executor.hand_over(reply()) is None
         assert COUNTERS.value("notify-dropped", "reply") == before + 3
         msg_id, _ = await shell.send("human", b"goes on all the same")
@@ -133,10 +135,11 @@ async def test_notifications_beyond_the_queue_capacity_are_dropped_and_counted(
 
 
 async def test_nothing_is_queued_without_a_channel(shell: Shell) -> None:
-    async with trio.open_nursery() as nursery:
-        await nursery.start(run_notify, Notifier(NotifySection(), shell.executor, {}), shell.executor)
-        assert shell.executor.notices is None
-        nursery.cancel_scope.cancel()
+    before = COUNTERS.value("notify-dropped", "reply")
+    for _ in range(2 * notify.NOTIFY_CAPACITY):
+        assert shell.executor.hand_over(reply()) is None
+    assert COUNTERS.value("notify-dropped", "reply") == before
+    assert await Notifier(NotifySection(), shell.executor, {}).tell(reply()) == {}
 
 
 async def test_bell_rings_on_the_operators_last_terminal(shell: Shell) -> None:
@@ -145,7 +148,7 @@ async def test_bell_rings_on_the_operators_last_terminal(shell: Shell) -> None:
         notifier = Notifier(NotifySection(bell=True), shell.executor, {})
         await notifier.tell(reply())
         assert list(notifier.problems) == ["bell"]
-        notifier.terminal = os.ttyname(theirs)
+        notifier.set_terminal(os.ttyname(theirs))
         assert await notifier.tell(reply(HOSTILE)) == {"bell": ""}
         assert os.read(ours, 100) == b"\a"
     finally:
@@ -155,7 +158,7 @@ async def test_bell_rings_on_the_operators_last_terminal(shell: Shell) -> None:
 
 async def test_missing_terminal_is_reported_without_raising(shell: Shell, tmp_path: Path) -> None:
     notifier = Notifier(NotifySection(bell=True), shell.executor, {})
-    notifier.terminal = str(tmp_path / "gone")
+    notifier.set_terminal(str(tmp_path / "gone"))
     assert (await notifier.tell(reply()))["bell"].endswith("No such file or directory")
 
 

@@ -83,16 +83,16 @@ def test_deliveries_are_in_doubt_from_the_stall_until_the_next_session() -> None
 
 
 async def test_in_flight_delivery_is_committed_only_in_the_next_session(tmp_path: Path, memory: MemoryBroker) -> None:
-    async with two(tmp_path, memory) as (alpha, beta), trio.open_nursery() as nursery:
-        machine = Machine()
-        beta.executor.pulse = StallDetector(15.0, machine.read)
+    machine = Machine()
+    detector = StallDetector(15.0, machine.read)
+    async with two(tmp_path, memory, stall_detector=detector) as (alpha, beta), trio.open_nursery() as nursery:
         machine.suspend(3600)
         epochs = beta.now_open.epoch
         msg_id, _ = await alpha.send("worker@beta")
         queue, _ = inbox_queue(beta.name, InboxQueue(beta.gid("worker")))
         await until(lambda: COUNTERS.value("not-taken", queue.name), "the skipped delivery")
         assert beta.gateway.ledger.get((msg_id, beta.gid("worker"))) is None
-        nursery.start_soon(run_pulse, beta.executor.pulse, beta.executor)
+        nursery.start_soon(run_pulse, detector, beta.executor)
         await until(lambda: beta.link == "up" and beta.now_open.epoch > epochs, "the next session")
         await until_stored(lambda: beta.is_state(msg_id, "worker", "injected"), "the message, delivered once more")
         assert len(beta.panes[beta.gid("worker")].texts) == 1

@@ -70,7 +70,7 @@ async def _try_consume(broker: BrokerSession, realm: Realm, send: trio.MemorySen
         return False
     finally:
         if realm.session is not None:
-            realm.session = msgspec.structs.replace(realm.session, reports_in_vain=is_denied)
+            realm.set_session(msgspec.structs.replace(realm.session, reports_in_vain=is_denied))
     return True
 
 

@@ -14,7 +14,7 @@ import secrets
 
 import trio
 
-from fleettrio.core.model.actions import Inject, Nudge, Reserve
+from fleettrio.core.model.actions import Nudge, Reserve
 from fleettrio.core.model.drift import Drift
 from fleettrio.core.model.events import AgentNotReady, AgentReserved, AgentSeen, Injected
 from fleettrio.core.model.rows import Entity, InboxRow
@@ -22,7 +22,7 @@ from fleettrio.core.notify.nudges import Nudged
 from fleettrio.errors import StoreError, first_of
 from fleettrio.ids import Gid
 from fleettrio.observe import failpoint, get_logger
-from fleettrio.runtime.executor import Executor, LaneWork
+from fleettrio.runtime.executor import Executor, LaneWork, not_delivered
 from fleettrio.runtime.tasks.client_transport import ClientTransport
 from fleettrio.runtime.tasks.drift import announce_place, drift_of
 from fleettrio.runtime.tasks.framing import framed, interface_of
@@ -59,35 +59,6 @@ _ENDED = "the agent's delivery task ended"
 log = get_logger("deliver")
 
 
-async def nudge(request: Nudge, transport: Transport, executor: Executor) -> None:
-    """Type a nudge if the agent is ready, and report the outcome even if cancelled."""
-    delivery = Delivery(DeliveryOutcome.UNCONFIRMED)
-    try:
-        with trio.CancelScope(shield=True, deadline=trio.current_time() + NUDGE_WRITE_LIMIT_S):
-            delivery = await _type_if_idle(nudge_text(request, interface_of(request.gid, executor)), transport)
-    finally:
-        with trio.CancelScope(shield=True, deadline=trio.current_time() + NUDGE_WRITE_LIMIT_S):
-            if delivery.outcome is DeliveryOutcome.SUBMITTED:
-                await executor.handle(AgentSeen(request.gid, "working", looked=delivery.saw_work))
-            await executor.handle(Nudged(request.gid, str(delivery.outcome)))
-
-
-async def _type_if_idle(text: Text, transport: Transport) -> Delivery:
-    found = await transport.reserve("idle")
-    # Leave a busy agent alone: the line would interrupt whatever it is doing.
-    if not isinstance(found, Reserved) or found.state is AgentState.WORKING:
-        return Delivery(DeliveryOutcome.NOTHING_WRITTEN)
-    return await transport.deliver(found, text)
-
-
-def nudge_text(request: Nudge, interface: Interface = SHELL) -> Text:
-    """Format a nudge. The frame marker shows the agent that the user did not type it."""
-    nonce = secrets.token_hex(4)
-    counted = one_line(counted_by_sender(request.waiting), LINE_LIMIT)
-    line = f"[fleettrio {nonce}] {counted}; fetch: {interface.fetch()}"
-    return Text(framed=line, notice=line, short_id=nonce, nonce=nonce)
-
-
 async def run_deliver(
     entity: Entity,
     transport: Transport,
@@ -96,13 +67,13 @@ async def run_deliver(
     task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
 ) -> None:
     """Deliver to `entity` until cancelled. A write in progress is finished and reported first."""
-    worker = executor.lanes[entity.gid] = _Worker(entity.gid, transport, executor)
+    worker = _Worker(entity.gid, transport, executor)
+    executor.register_worker(entity.gid, worker)
     task_status.started()
     try:
         await _deliver(entity, worker, transport, executor)
     finally:
-        if executor.lanes.get(entity.gid) is worker:
-            del executor.lanes[entity.gid]
+        executor.unregister_worker(entity.gid, worker)
         with trio.CancelScope(shield=True, deadline=trio.current_time() + 5):
             await _fail_queued(worker.work, executor)
             await transport.close()
@@ -114,6 +85,7 @@ class _Worker:
     def __init__(self, gid: Gid, transport: Transport, executor: Executor) -> None:
         self._gid = gid
         self._transport = transport
+        self._executor = executor
         self._states = executor.agent_states
         self._send, self.work = trio.open_memory_channel[LaneWork](4)
         self._is_idle = False
@@ -133,6 +105,10 @@ class _Worker:
         finally:
             self._is_idle = False
         return None
+
+    async def reserve(self, row: InboxRow) -> None:
+        """Run the full readiness check for `row`, and keep the result for the next `Inject`."""
+        self.reserved = await reserve(row, self._transport, self._executor)
 
     def glance(self) -> bool:
         """Reserve the agent if this worker is idle and the transport can confirm readiness without blocking."""
@@ -163,9 +139,9 @@ async def _deliver(
         elif isinstance(request, Nudge):
             await nudge(request, transport, executor)
         elif isinstance(request, Reserve):
-            worker.reserved = await reserve(request.row, transport, executor)
+            await worker.reserve(request.row)
         elif worker.reserved is None:  # the reservation was made by an earlier task for this agent
-            await executor.handle(_undone(request))
+            await executor.handle(not_delivered(request, _ENDED))
         else:
             if managed:  # Report finished turns first, so that their output does not answer this message.
                 with trio.CancelScope(shield=True, deadline=trio.current_time() + WRITE_LIMIT_S):
@@ -210,17 +186,7 @@ async def _fail_queued(work: trio.MemoryReceiveChannel[LaneWork], executor: Exec
             request = work.receive_nowait()
         except (trio.WouldBlock, trio.EndOfChannel):
             return
-        await executor.handle(_undone(request))
-
-
-def _undone(request: LaneWork) -> AgentNotReady | Injected | Nudged:
-    """Not a byte of it was written."""
-    if isinstance(request, Nudge):
-        return Nudged(request.gid, str(DeliveryOutcome.NOTHING_WRITTEN))
-    row = request.row
-    if isinstance(request, Inject):
-        return Injected(row.gid, row.msg_id, str(DeliveryOutcome.NOTHING_WRITTEN), "", _ENDED)
-    return AgentNotReady(row.gid, row.msg_id, _ENDED, "idle")
+        await executor.handle(not_delivered(request, _ENDED))
 
 
 async def reserve(row: InboxRow, transport: Transport, executor: Executor) -> Reserved | None:
@@ -236,7 +202,7 @@ async def reserve(row: InboxRow, transport: Transport, executor: Executor) -> Re
         # Not `except trio.Cancelled`: a transport that runs subprocesses raises it inside an exception group.
         if not is_checked:
             with trio.CancelScope(shield=True, deadline=trio.current_time() + 5):
-                await executor.handle(_undone(Reserve(row)))
+                await executor.handle(not_delivered(Reserve(row), _ENDED))
     if isinstance(found, NotReady):
         unrecognised = row.gid in executor.agent_states.screen_problems
         await executor.handle(
@@ -289,6 +255,35 @@ async def _report_delivery(row: InboxRow, delivery: Delivery, transport: Transpo
         await executor.handle(AgentSeen(row.gid, "working", looked=delivery.saw_work), injected)
     else:
         await executor.handle(injected)
+
+
+async def nudge(request: Nudge, transport: Transport, executor: Executor) -> None:
+    """Type a nudge if the agent is ready, and report the outcome even if cancelled."""
+    delivery = Delivery(DeliveryOutcome.UNCONFIRMED)
+    try:
+        with trio.CancelScope(shield=True, deadline=trio.current_time() + NUDGE_WRITE_LIMIT_S):
+            delivery = await _type_if_idle(nudge_text(request, interface_of(request.gid, executor)), transport)
+    finally:
+        with trio.CancelScope(shield=True, deadline=trio.current_time() + NUDGE_WRITE_LIMIT_S):
+            if delivery.outcome is DeliveryOutcome.SUBMITTED:
+                await executor.handle(AgentSeen(request.gid, "working", looked=delivery.saw_work))
+            await executor.handle(Nudged(request.gid, str(delivery.outcome)))
+
+
+async def _type_if_idle(text: Text, transport: Transport) -> Delivery:
+    found = await transport.reserve("idle")
+    # Leave a busy agent alone: the line would interrupt whatever it is doing.
+    if not isinstance(found, Reserved) or found.state is AgentState.WORKING:
+        return Delivery(DeliveryOutcome.NOTHING_WRITTEN)
+    return await transport.deliver(found, text)
+
+
+def nudge_text(request: Nudge, interface: Interface = SHELL) -> Text:
+    """Format a nudge. The frame marker shows the agent that the user did not type it."""
+    nonce = secrets.token_hex(4)
+    counted = one_line(counted_by_sender(request.waiting), LINE_LIMIT)
+    line = f"[fleettrio {nonce}] {counted}; fetch: {interface.fetch()}"
+    return Text(framed=line, notice=line, short_id=nonce, nonce=nonce)
 
 
 def _status(state: AgentState) -> str:

@@ -21,24 +21,24 @@ from fleettrio.runtime.tasks.isolation import isolated
 from fleettrio.wire.causal import Causal, read_causal
 from fleettrio.wire.envelope import decode_envelope
 
-__all__ = ("announce_place", "drift_of", "run_looks")
+__all__ = ("DRIFT_CAPACITY", "announce_place", "drift_of", "run_looks")
 
-CAPACITY = 256
+DRIFT_CAPACITY = 256
 """The maximum number of queued drift checks. Beyond it, messages are delivered without a drift note."""
 
 log = get_logger("look")
 
 
-async def run_looks(executor: Executor, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+async def run_looks(
+    requests: trio.MemoryReceiveChannel[CheckDrift],
+    executor: Executor,
+    *,
+    task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
+) -> None:
     """Run the drift checks for messages about to be offered to pull clients, one recipient at a time."""
-    send, receive = trio.open_memory_channel[CheckDrift](CAPACITY)
-    executor.looks = send
     task_status.started()
-    try:
-        async for request in receive:
-            await executor.handle(await _check(request, executor))
-    finally:
-        executor.looks = None
+    async for request in requests:
+        await executor.handle(await _check(request, executor))
 
 
 async def _check(request: CheckDrift, executor: Executor) -> DriftChecked:

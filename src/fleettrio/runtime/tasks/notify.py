@@ -35,10 +35,10 @@ from fleettrio.runtime.executor import Executor
 from fleettrio.runtime.tasks.isolation import isolated
 from fleettrio.transports.text.sanitise import clean, one_line
 
-__all__ = ("Notifier", "run_notify")
+__all__ = ("NOTIFY_CAPACITY", "Notifier", "run_notify")
 
 LIMIT_S = 10.0
-CAPACITY = 32
+NOTIFY_CAPACITY = 32
 TEXT_LIMIT = 300
 BODY_LIMIT = 2_000
 _PLACEHOLDER = re.compile(r"\{(text|what|host)\}")
@@ -53,10 +53,13 @@ class Notifier:
         self.section = section
         self.problems: dict[str, str] = {}
         self.terminal = ""
-        """The terminal device on which the operator last ran a command."""
         self._executor = executor
         self._host = executor.gateway.settings.me.host
         self._env = inheritable(env)
+
+    def set_terminal(self, terminal: str) -> None:
+        """Set the terminal device for the bell: the one on which the operator last ran a command."""
+        self.terminal = terminal
 
     async def tell(self, notification: Notify) -> dict[str, str]:
         """Send a notification on every configured channel, and return each channel's error (empty on success).
@@ -148,14 +151,14 @@ class Notifier:
 
 
 async def run_notify(
-    notifier: Notifier, executor: Executor, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
+    notifications: trio.MemoryReceiveChannel[Notify],
+    notifier: Notifier,
+    *,
+    task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
 ) -> None:
     """Send queued notifications until cancelled. Any still queued at that point are dropped."""
-    send, receive = trio.open_memory_channel[Notify](CAPACITY)
-    if notifier.section.is_on:
-        executor.notices = send
     task_status.started()
-    async for notification in receive:
+    async for notification in notifications:
         with isolated("notification"):
             await notifier.tell(notification)
 

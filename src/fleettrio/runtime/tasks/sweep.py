@@ -14,11 +14,7 @@ async def run_sweep(executor: Executor, *, task_status: trio.TaskStatus[None] = 
     """Fire timers until cancelled. Cancellation loses no deadline, because the core holds them all."""
     task_status.started()
     while True:
-        deadline = executor.gateway.next_deadline()
-        executor.sleeping_until = deadline
-        with trio.CancelScope(deadline=float("inf") if deadline is None else deadline):
-            await executor.deadline_changed()
-            continue
+        await executor.wait_for_deadline()
         if executor.session is not None:
             await executor.handle(LinkActive(executor.session.broker.last_heard))
         if executor.coordinator is not None:
