@@ -49,6 +49,8 @@ _BACKLOG = 4 * LINE_LIMIT
 _OWN_ID = "fleettrio-mcp"
 """The id of the requests that the proxy itself sends."""
 _REPLAY_ID = "fleettrio-mcp-replay"
+_COMPAT_NAMES = "seed4"
+"""The socket protocol's value for `--names compat`. The command line accepts it too."""
 _ID = re.compile(rb'"id"\s*:\s*("(?:[^"\\]|\\.){0,200}"|-?\d{1,18})')
 _TOO_LONG = f"this call is longer than {LINE_LIMIT} bytes and was not made: send a file's path instead of its content"
 
@@ -334,10 +336,10 @@ def _write_out(data: bytes) -> None:
         view = view[os.write(1, view) :]
 
 
-_USAGE = """usage: fleettrio mcp [--names seed4]
+_USAGE = """usage: fleettrio mcp [--names compat]
 
-MCP server on standard input and output, for a harness to start.
-`--names seed4` adds the tools msg_send, inbox_read, inbox_ack, session_wake.
+Serve MCP on standard input and output. A harness starts this command.
+`--names compat` adds the tools msg_send, inbox_read, inbox_ack and session_wake.
 
 Example:
   claude mcp add --scope user fleet -- fleettrio mcp
@@ -349,11 +351,11 @@ def main(arguments: list[str]) -> int:
     if arguments in (["--help"], ["-h"]):
         sys.stdout.write(_USAGE)
         return 0
-    if arguments not in ([], ["--names", "seed4"], ["--names=seed4"]):
+    if arguments not in ([], ["--names", "seed4"], ["--names=seed4"], ["--names", "compat"], ["--names=compat"]):
         sys.stderr.write(f"error: unrecognised arguments for fleettrio mcp: {' '.join(arguments)!r}\n{_USAGE}")
         return 2
     try:
-        Shim(os.environ, "seed4" if arguments else "", _write_out).run(0)
+        Shim(os.environ, _COMPAT_NAMES if arguments else "", _write_out).run(0)
     except (BrokenPipeError, KeyboardInterrupt):
         pass  # the harness exited
     return 0
