@@ -156,5 +156,5 @@ FAILS = bool(_FAILPOINT.name)
 
 
 def failpoint(name: str, *, about: str = "") -> None:
-    """Mark a step at which a test can crash the daemon. `about` is a message id. Costs one comparison if unarmed."""
+    """Mark a step at which a test can crash the daemon. Costs one comparison if no fail point is armed."""
     _FAILPOINT.passed(name, about)
