@@ -11,7 +11,6 @@ from fleettrio.config.broker import BrokerSettings
 from fleettrio.config.env import override_keys
 from fleettrio.config.paths import SOCKET_PATH_LIMIT, make_run_dir, resolve_paths
 from fleettrio.config.settings import SECTIONS, Config, NotifySection, default_host_id, load_config
-from fleettrio.core.notify.operator import NEWS
 from fleettrio.errors import ConfigError
 from fleettrio.wire.gids import is_name
 
@@ -223,7 +222,7 @@ def test_notifications_are_off_until_a_channel_is_set(home: Path) -> None:
     assert config.notify.is_on
     assert config.notify.on == ("reply",)
     assert load(home, FLEETTRIO_NOTIFY_BELL="yes").notify.is_on
-    assert NotifySection().on == NEWS
+    assert NotifySection().on == ("blocked", "loop", "failed", "reply", "host")
 
 
 @pytest.mark.parametrize(
