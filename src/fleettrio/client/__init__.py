@@ -1,0 +1,1 @@
+"""The Python client for the daemon's local socket. See `connection.Client`."""

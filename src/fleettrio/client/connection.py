@@ -1,4 +1,4 @@
-"""A plain client of the local socket: standard-library sockets and msgspec, no Trio, so that a command starts fast."""
+"""A blocking client for the daemon's local socket. It avoids importing Trio, so that commands start quickly."""
 
 from __future__ import annotations
 
@@ -19,18 +19,19 @@ from fleettrio.schema import METHODS, Hello, Welcome
 __all__ = ("REQUEST_LIMIT", "CallFailed", "Client", "ConnectionLost", "DaemonEnded", "DaemonMissing", "SocketDenied")
 
 REQUEST_LIMIT = 2 * 1024 * 1024
-"""Bytes of one request line; the daemon takes no longer one."""
-_ANSWER_LIMIT = 128 * 1024 * 1024
+"""Maximum size in bytes of a request line that the daemon accepts."""
+_RESPONSE_LIMIT = 128 * 1024 * 1024
 _CHUNK = 256 * 1024
 RECONNECT_S = 60.0
 """How long a waiting command waits for the daemon to restart."""
 _RETRY_S = 0.1
-_ANSWER_S = 75.0
-"""No call takes longer than 50 s by contract."""
+_DEFAULT_TIMEOUT_S = 75.0
+"""The default call timeout. The socket API limits long polls to 50 seconds."""
+_STATUS_HINT = "check `fleettrio status`, and run `fleettrio up` if the daemon has stopped"
 
 
 class DaemonMissing(FleetTrioError):
-    """Nobody answers on the socket."""
+    """No daemon accepts connections on the socket."""
 
     exit_code = NO_DAEMON
 
@@ -42,7 +43,7 @@ class SocketDenied(FleetTrioError):
 
 
 class ConnectionLost(FleetTrioError):
-    """The daemon went, or fell silent, while it had a request in hand: it may or may not have been carried out."""
+    """The daemon disconnected or timed out during a request, which may or may not have been carried out."""
 
     exit_code = NO_DAEMON
 
@@ -52,7 +53,7 @@ class DaemonEnded(ConnectionLost):
 
 
 class CallFailed(FleetTrioError):
-    """The daemon's answer is an error. `exit_code` is the command's, `reason` one word for programs."""
+    """The daemon returned an error. `reason` is a machine-readable code, and `exit_code` is the CLI's exit code."""
 
     def __init__(self, message: str, *, hint: str, reason: str, exit_code: int, retry_ms: int = 0) -> None:
         super().__init__(message, hint=hint)
@@ -61,7 +62,7 @@ class CallFailed(FleetTrioError):
         self.retry_ms = retry_ms
 
 
-class _Call(msgspec.Struct):
+class _Request(msgspec.Struct):
     id: int
     method: str
     params: msgspec.Struct
@@ -80,29 +81,34 @@ class _Error(msgspec.Struct):
     data: _ErrorData = msgspec.field(default_factory=_ErrorData)
 
 
-class _Answer(msgspec.Struct):
+class _Response(msgspec.Struct):
     id: int | str | None = None
     result: msgspec.Raw = msgspec.Raw()
     error: _Error | None = None
 
 
 class Client:
-    """One connection: `with Client.connect(path, token) as client: client.call("status", Empty())`.
+    """A connection to the daemon.
 
-    Calls are made one after the other. After `ConnectionLost`, or a KeyboardInterrupt inside a call, it must reconnect.
+    Example::
+
+        with Client.connect(path, token) as client:
+            status = client.call("status", Empty())
+
+    Calls are sequential. Reconnect after `ConnectionLost`, or after a `KeyboardInterrupt` during a call.
     """
 
     def __init__(self, connection: socket.socket) -> None:
         self._connection = connection
         self._buffer = bytearray()
-        self._calls = 0
+        self._last_id = 0
         self._address: tuple[pathlib.Path, str]
         self.welcome: Welcome
-        """Who we are to the daemon."""
+        """The daemon's response to `hello`, which identifies the caller."""
 
     @classmethod
     def connect(cls, path: pathlib.Path, token: str = "") -> Client:
-        """Connect and say hello. Raises DaemonMissing when nobody answers."""
+        """Connect and perform the `hello` handshake. Raise `DaemonMissing` if no daemon is listening."""
         client = cls(_open(path))
         client._address = path, token
         try:
@@ -122,31 +128,31 @@ class Client:
                 new = Client.connect(*self._address)
                 self._connection, self._buffer, self.welcome = new._connection, new._buffer, new.welcome
                 return
-        raise DaemonEnded("the daemon ended and was not restarted in time", hint=_LOOK)
+        raise DaemonEnded("the daemon stopped and was not restarted in time", hint=_STATUS_HINT)
 
-    def call(self, method: str, params: msgspec.Struct, limit_s: float = _ANSWER_S) -> Any:
-        """The method's result, of the type that `schema.METHODS` names.
+    def call(self, method: str, params: msgspec.Struct, limit_s: float = _DEFAULT_TIMEOUT_S) -> Any:
+        """Call a method and return its result, decoded to the type listed in `schema.METHODS`.
 
-        Raises CallFailed when the daemon answers with an error, ConnectionLost when no answer comes within `limit_s`.
+        Raise `CallFailed` if the daemon returns an error, or `ConnectionLost` if it does not respond within `limit_s`.
         """
-        self._calls += 1
-        line = msgspec.json.encode(_Call(self._calls, method, params)) + b"\n"
+        self._last_id += 1
+        line = msgspec.json.encode(_Request(self._last_id, method, params)) + b"\n"
         if len(line) > REQUEST_LIMIT:
             raise CallFailed(
-                f"the request is {len(line)} bytes long, at most {REQUEST_LIMIT} go through",
-                hint="send a smaller body, or send the path of a file",
+                f"the request is too large: {len(line)} bytes (maximum {REQUEST_LIMIT})",
+                hint="send a smaller body or a file path",
                 reason="too-large",
                 exit_code=USAGE,
             )
         if self._connection.fileno() < 0:
-            raise DaemonEnded("the connection to the daemon is closed", hint=_LOOK)
+            raise DaemonEnded("the connection to the daemon is closed", hint=_STATUS_HINT)
         self._connection.settimeout(limit_s)
-        # A daemon that refuses us may close before it has read all: its reason is still there to be read.
+        # A daemon that rejects the connection may close it mid-request. Its error response can still be read.
         with contextlib.suppress(ConnectionError):
             self._write(line, method, limit_s)
-        answer = self._read_answer(method, limit_s)
-        if answer.error is not None:
-            error = answer.error
+        response = self._read_response(method, limit_s)
+        if response.error is not None:
+            error = response.error
             raise CallFailed(
                 error.message,
                 hint=error.data.hint,
@@ -155,15 +161,15 @@ class Client:
                 retry_ms=error.data.retry_ms,
             )
         try:
-            return msgspec.json.decode(answer.result, type=METHODS[method][1])
+            return msgspec.json.decode(response.result, type=METHODS[method][1])
         except msgspec.DecodeError as problem:
             raise ConnectionLost(
-                f"the daemon answered {method} with something else: {problem}",
-                hint="the daemon may be of another version: fleettrio down, then fleettrio up",
+                f"unexpected response to {method} from the daemon: {problem}",
+                hint="the daemon may be a different version; run `fleettrio down`, then `fleettrio up`",
             ) from None
 
     def close(self) -> None:
-        """Hang up. What was offered and not confirmed is offered again."""
+        """Close the connection. Messages that were fetched but not acknowledged will be delivered again."""
         self._connection.close()
 
     def __enter__(self) -> Self:
@@ -178,40 +184,37 @@ class Client:
         try:
             self._connection.sendall(line)
         except TimeoutError:
-            raise _silence(method, limit_s) from None
+            raise _timeout_error(method, limit_s) from None
 
-    def _read_answer(self, method: str, limit_s: float) -> _Answer:
+    def _read_response(self, method: str, limit_s: float) -> _Response:
         while True:
             line = self._read_line(method, limit_s)
             try:
-                answer = msgspec.json.decode(line, type=_Answer)
+                response = msgspec.json.decode(line, type=_Response)
             except msgspec.DecodeError as problem:
-                raise ConnectionLost(f"the daemon's answer cannot be read: {problem}", hint=_LOOK) from None
-            # Without an id it is about the connection itself: too many clients, a line that could not be read.
-            if answer.id == self._calls or (answer.id is None and answer.error is not None):
-                return answer
+                raise ConnectionLost(f"invalid response from the daemon: {problem}", hint=_STATUS_HINT) from None
+            # An error without an id concerns the connection itself, such as too many clients or an unparsable line.
+            if response.id == self._last_id or (response.id is None and response.error is not None):
+                return response
 
     def _read_line(self, method: str, limit_s: float) -> bytes:
         searched = 0
         while (end := self._buffer.find(b"\n", searched)) < 0:
             searched = len(self._buffer)
-            if searched > _ANSWER_LIMIT:
-                raise ConnectionLost(f"the daemon's answer to {method} has no end", hint=_LOOK)
+            if searched > _RESPONSE_LIMIT:
+                raise ConnectionLost(f"the daemon's response to {method} is too large", hint=_STATUS_HINT)
             try:
                 chunk = self._connection.recv(_CHUNK)
             except TimeoutError:
-                raise _silence(method, limit_s) from None
+                raise _timeout_error(method, limit_s) from None
             except OSError:
                 chunk = b""
             if not chunk:
-                raise DaemonEnded(f"the daemon ended during a request ({method})", hint=_LOOK)
+                raise DaemonEnded(f"the daemon stopped during a request ({method})", hint=_STATUS_HINT)
             self._buffer += chunk
         line = bytes(self._buffer[:end])
         del self._buffer[: end + 1]
         return line
-
-
-_LOOK = "fleettrio status; if it is gone: fleettrio up"
 
 
 def _open(path: pathlib.Path) -> socket.socket:
@@ -228,15 +231,19 @@ def _open(path: pathlib.Path) -> socket.socket:
                 hint="use the MCP tools (fleet_reply, fleet_send, fleet_read), or ask the user to allow this command",
             ) from None
         raise DaemonMissing(
-            "no fleettrio daemon runs here" if _is_absence(problem) else f"cannot reach the daemon: {problem}",
-            hint=f"check the permissions of {path}" if problem.errno == errno.EACCES else "start it: fleettrio up",
+            "the fleettrio daemon is not running"
+            if _is_not_running(problem)
+            else f"cannot reach the daemon: {problem}",
+            hint=f"check the permissions of {path}"
+            if problem.errno == errno.EACCES
+            else "start it with `fleettrio up`",
         ) from None
     return connection
 
 
-def _silence(method: str, limit_s: float) -> ConnectionLost:
-    return ConnectionLost(f"the daemon did not answer {method} within {limit_s:.0f} s", hint="fleettrio doctor")
+def _timeout_error(method: str, limit_s: float) -> ConnectionLost:
+    return ConnectionLost(f"the daemon did not respond to {method} within {limit_s:.0f} s", hint="fleettrio doctor")
 
 
-def _is_absence(problem: OSError) -> bool:
+def _is_not_running(problem: OSError) -> bool:
     return isinstance(problem, FileNotFoundError | ConnectionRefusedError)

@@ -1,8 +1,10 @@
-"""Parameters and results of every method of the local socket, as types; the reference documentation is made from them.
+"""Parameter and result types for every method of the daemon's local socket.
 
-Bytes travel as base64. Times are milliseconds since the epoch. A client speaks first with `hello`. Every parameter has
-a bound, and what is out of it is refused before anything happens. Each module has the types of one subject and the
-methods that use them.
+A client calls `hello` first. Bytes are encoded as base64, and timestamps are milliseconds since the Unix epoch.
+Parameters are bounded, and a request that exceeds a bound is rejected before it has any effect.
+
+Each module defines the types and methods of one subject, and `METHODS` combines them. The socket API reference is
+generated from these docstrings.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Agents of this host: made known, let go, shown."""
+"""Attach and detach local agents, and issue their tokens."""
 
 from __future__ import annotations
 
@@ -19,87 +19,116 @@ __all__ = (
 
 
 class Attach(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+    """Register an agent on this host, or reattach an existing one by name."""
+
     name: Line = ""
+    """The agent's name. If empty, it is derived from the harness and working directory."""
     role: Line = ""
     """A label of at most 64 printable characters."""
     takes: Line = ""
-    """`push`, `pull`, or empty: push with a pane, a command or a transport, else pull."""
+    """Delivery mode, `push` or `pull`. Defaults to push if a pane, command or transport is given, else pull."""
     groups: Annotated[list[Line], Meta(max_length=32)] | None = None
-    """None: those it was in. `all` is for a client that fetches and wants what goes to everybody, too."""
+    """Groups to join; null keeps the current ones. A pull agent joins `all` to receive fleet-wide broadcasts."""
     pane: Line = ""
-    """A tmux pane id (`%3`); with a socket name: `socket:%3`."""
+    """A tmux pane id (`%3`), optionally with its server's socket (`socket:%3`)."""
     command: Annotated[list[Path], Meta(max_length=64)] = []
-    """A headless command that takes each message on its standard input."""
+    """The arguments of a command to run for each message, which it receives on standard input."""
     stream: bool = False
-    """The command stays, and is fed a line of JSON for each message."""
+    """Keep `command` running and write one JSON line per message."""
     transport: Line = ""
-    """A transport by its name (`http`, `codex-queue`, one of another package); with `target`."""
+    """The name of a transport: `http`, `codex-queue` or a plugin. Requires `target`."""
     target: Path = ""
+    """The agent's address for `transport`."""
     harness: Line = ""
+    """The program that the agent runs in, such as `claude`, if it cannot be detected."""
     cwd: Path = ""
+    """The agent's working directory."""
     pid: Pid = 0
-    """The agent's own process, living, of this user."""
+    """The agent's process id. The process must be running and belong to the same user."""
     reply: Annotated[str, Meta(pattern="^(auto|nag|manual)?$")] = ""
-    """What becomes of an answer that it does not give; empty: as it was, at first `auto`."""
+    """What happens if the agent does not reply.
+
+    `auto` sends its final output, `nag` reminds it once and `manual` does nothing. Empty keeps the current setting,
+    which is initially `auto`.
+    """
     program: Pid = 0
-    """With a pane: the harness that was started at its shell's prompt. Once it has ended, the agent is away."""
+    """The process id of the harness running in `pane`. The agent becomes away when that process exits."""
     session: Line = ""
-    """What its harness calls its session."""
+    """The harness's own session id."""
     take: bool = False
-    """Take the name although a live session holds it (a person's choice)."""
+    """Take over the name even if an active session is using it. Only the operator may do this."""
     env: bytes | msgspec.UnsetType = msgspec.UNSET
     """The environment for its command or transport: NUL-separated `NAME=value` entries. Only the operator's is used."""
 
 
 class Attached(msgspec.Struct):
+    """An agent's identity and its new token."""
+
     gid: str
+    """The agent's global id."""
     name: str
     host: str
     token: str
-    """Given once, for the agent's environment (`FLEETTRIO_TOKEN`)."""
+    """The value for `FLEETTRIO_TOKEN` in the agent's environment. It cannot be retrieved again."""
     is_new: bool
+    """False if the agent already existed."""
     found: str = ""
-    """What was seen in its pane, and whether it would take a message now; empty for one without a pane."""
+    """Describes the program detected in the pane and whether it is ready for a message. Empty without a pane."""
 
 
 class Detach(msgspec.Struct, forbid_unknown_fields=True):
+    """End an agent's session, keeping its name and inbox."""
+
     name: Line
     forget: bool = False
+    """Also remove the agent and its inbox permanently. Queued messages fail."""
 
 
 class Token(msgspec.Struct, forbid_unknown_fields=True):
+    """Issue a new token for an agent and revoke its previous one. Operator only."""
+
     name: Line
+    """The agent's name. If there is no such agent, it is attached."""
 
 
 class AgentView(msgspec.Struct, kw_only=True):
+    """An agent as listed in this host's roster."""
+
     gid: str
+    """The agent's global id."""
     name: str
     host: str
     address: str
+    """`name@host`."""
     role: str
     takes: str
+    """Delivery mode, `push` or `pull`."""
     groups: list[str]
     status: str
+    """The agent's state, such as `idle`, `working`, `blocked` or `away`."""
     since: int
+    """When the agent entered that state."""
     harness: str
     path: str
-    """The ways into it, best first: `hook, tmux`, `http, tmux`."""
+    """The agent's transports in order of preference, such as `hook, tmux`."""
     wakes: bool
+    """Whether a message can wake the agent when it is idle."""
     waiting: int
-    """Messages that wait for it here (0 for agents of other hosts)."""
+    """Number of messages queued for the agent. Always 0 for remote agents."""
     full: bool = False
+    """Whether the agent's inbox is full."""
     paused: str = ""
-    """Who paused what lands in it; empty when nobody did."""
+    """Who paused delivery to the agent; empty if it is not paused."""
     inbox: str = ""
-    """State of its broker queue: `open`, `opening`, `waiting-for-lock`, `owned-elsewhere`, `local`."""
+    """State of the agent's broker queue: `open`, `opening`, `waiting-for-lock`, `owned-elsewhere` or `local`."""
     profile: str = ""
-    """The profile that it was started by here; empty for one that was attached."""
+    """The profile that this host spawned the agent from; empty for an attached agent."""
     attach: str = ""
-    """The command by which a person at this host looks at it, for one that was started in a pane."""
+    """The shell command that opens the agent's pane on this host, if it was started in one."""
     session: str = ""
-    """What its harness calls its session; `session:<id>` is an address on its own host."""
+    """The harness's own session id. On the agent's host, `session:<id>` works as an address."""
     pid: int = 0
-    """Its own process, where that is known."""
+    """The agent's process id, or 0 if unknown."""
     problem: str = ""
     """Set while the screen of a local agent is not recognised; names the client version."""
 

@@ -1,4 +1,4 @@
-"""Ask and answer: a question to somebody who listens now, its answer the result of the call that asked."""
+"""Synchronous questions and their answers."""
 
 from __future__ import annotations
 
@@ -12,18 +12,24 @@ __all__ = ("METHODS", "Answer", "Ask")
 
 
 class Ask(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+    """Ask a question and wait for the answer. Fails if the recipient is not currently listening."""
+
     to: Line
+    """The recipient, as `name` or `name@host`."""
     body: bytes
     timeout_s: float = 600.0
-    """How long the answer is waited for in all; at most an hour."""
+    """Seconds until the question expires; at most one hour."""
     wait: bool = True
-    """False: no call waits for the answer; it is put into the asker, while its turn goes on."""
+    """If false, return immediately. The answer is then injected into the caller's current turn."""
     limit_s: Seconds = 50.0
-    """How long this call waits, at most 50; then it says "call again", which is `wait` with the id of the question."""
+    """Seconds that this call blocks; at most 50. If `done` is false, continue with `wait` on the question's id."""
 
 
 class Answer(msgspec.Struct, forbid_unknown_fields=True):
+    """Answer an open question that was addressed to the caller."""
+
     id: Line
+    """The question's id."""
     body: bytes
 
 

@@ -1,4 +1,4 @@
-"""What every part of the local socket uses: bounded words and numbers, the greeting, the empty answers."""
+"""The `hello` handshake and the types that all socket methods share."""
 
 from __future__ import annotations
 
@@ -19,44 +19,64 @@ __all__ = (
 )
 
 Line = Annotated[str, Meta(max_length=256)]
-"""A name, an address, an id, a label: room for every good one, and none that floods a log."""
+"""A name, address, id or label. The limit fits every valid value and keeps log lines short."""
 Path = Annotated[str, Meta(max_length=4096)]
 Seconds = Annotated[float, Meta(ge=0)]
 Pid = Annotated[int, Meta(ge=0, le=2**31 - 1)]
 
 
 class Empty(msgspec.Struct, forbid_unknown_fields=True):
-    """No parameters."""
+    """The parameters of methods that take none.
+
+    - `status`: Return the state of the daemon, its broker connection and the fleet.
+    - `list`: List the hosts and agents in the fleet.
+    - `doctor`: Run the daemon's diagnostic checks.
+    - `reload`: Reload the fleet file.
+    - `accept_clock`: Confirm that this host's clock is correct after it was ahead.
+    - `leave_safe`: Leave the safe mode that the daemon enters after repeated crashes.
+    - `copy_ended`: Confirm that no other machine still uses this host's key.
+    - `down`: Stop the daemon.
+    - `beside`: Return the caller's queued messages and the events since the operator was last active.
+    """
 
 
 class Done(msgspec.Struct):
-    """It was done; `detail` says what, in one sentence."""
+    """The result of a successful request that returns no data."""
 
     detail: str = ""
+    """A one-sentence summary for display."""
 
 
 class Hello(msgspec.Struct, forbid_unknown_fields=True):
-    """Who calls: the token if there is one (an agent's, the operator's), and the client's version."""
+    """Identify the client. Call this first on a new connection."""
 
     token: Line = ""
+    """An agent's or the operator's token. Without one, the caller is identified by its process and terminal."""
     version: Line = ""
+    """The client's version."""
 
 
 class Welcome(msgspec.Struct):
+    """The identities of the daemon and the caller."""
+
     host: str
     version: str
     caller: str
-    """Name of the entity this connection speaks for, empty when it has no identity (see `caller_problem`)."""
+    """The name that this connection acts as; empty if the caller was not identified."""
     gid: str
+    """The caller's global id."""
     is_person: bool
+    """Whether the caller is the host's operator."""
     caller_problem: str = ""
+    """Why the caller could not be identified."""
     pid: int = 0
+    """The daemon's process id."""
     is_nobody: bool = False
-    """Nothing says who calls, and nothing that it is an agent: a script without a terminal and a token."""
+    """Whether the caller is unidentified and not known to be an agent, like a script with no terminal or token."""
 
 
 Methods = dict[str, tuple[type[msgspec.Struct], type[msgspec.Struct]]]
-"""Method → its parameters, its result."""
+"""Maps a method name to its parameter type and result type."""
 
 METHODS: Methods = {
     "hello": (Hello, Welcome),

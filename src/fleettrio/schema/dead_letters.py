@@ -1,4 +1,4 @@
-"""Dead letters: what the broker set aside, and what a person does about it."""
+"""Inspect, retry and delete dead letters: messages that the broker could not deliver."""
 
 from __future__ import annotations
 
@@ -13,61 +13,80 @@ __all__ = ("DeadLetter", "DeadLetters", "DropLetters", "ListLetters", "RetryLett
 
 
 class DeadLetter(msgspec.Struct, kw_only=True):
+    """A summary of one dead letter."""
+
     msg_id: str
-    """Empty for what cannot be read."""
+    """Empty if the message cannot be decoded."""
     short: str
+    """The short form of the id."""
     kind: str
     sender: str
-    """`name@host`, as far as this host knows."""
+    """`name@host`, if this host knows the sender."""
     queue: str
-    """Where it died."""
+    """The queue from which the message was dead-lettered."""
     reason: str
-    """As the broker says: `expired`, `rejected`, `maxlen`, `delivery_limit`; or why it cannot be trusted."""
+    """The broker's reason (`expired`, `rejected`, `maxlen`, `delivery_limit`), or why verification failed."""
     at: int
-    """When it was set aside; 0 when that is not told."""
+    """When the message was dead-lettered, or 0 if unknown."""
     size: int
     expires_at: int
     trace_id: str
     is_reported: bool
-    """False: no reporter has taken it yet."""
+    """Whether a host with the `report` grant has processed it."""
 
 
 class ListLetters(msgspec.Struct, forbid_unknown_fields=True):
+    """List dead letters, oldest first."""
+
     limit: Annotated[int, Meta(ge=1, le=1000)] = 50
     coordinator: bool = False
-    """Those of the coordinator's virtual host, here and below."""
+    """Use the coordinator's dead-letter queue instead of the fleet's."""
 
 
 class DeadLetters(msgspec.Struct):
+    """The oldest dead letters, with totals."""
+
     letters: list[DeadLetter]
     reported: int
-    """All that were set aside, listed or not."""
+    """Total number of reported dead letters, including any beyond the limit."""
     waiting: int
-    """Those that no reporter has taken yet."""
+    """Number of dead letters that have not been reported yet."""
 
 
 class ShowLetter(msgspec.Struct, forbid_unknown_fields=True):
+    """Return a dead letter with its body."""
+
     id: Line
     coordinator: bool = False
+    """Use the coordinator's dead-letter queue instead of the fleet's."""
 
 
 class ShownLetter(msgspec.Struct):
+    """A dead letter and its body."""
+
     letter: DeadLetter
     body: bytes
     text: str
-    """The cleaned text, for showing."""
+    """The body, sanitised for display."""
     sentence: str
+    """Status text that explains the failure and what to do."""
 
 
 class RetryLetter(msgspec.Struct, forbid_unknown_fields=True):
+    """Resend an unexpired dead letter, unchanged, to its original recipient."""
+
     id: Line
     coordinator: bool = False
+    """Use the coordinator's dead-letter queue instead of the fleet's."""
 
 
 class DropLetters(msgspec.Struct, forbid_unknown_fields=True):
+    """Delete one or all dead letters permanently."""
+
     id: Line = ""
-    """Empty: all."""
+    """The dead letter to delete. If empty, all are deleted."""
     coordinator: bool = False
+    """Use the coordinator's dead-letter queue instead of the fleet's."""
 
 
 METHODS: Methods = {

@@ -1,4 +1,4 @@
-"""The host and its fleet: who is there, what is wrong, what to do."""
+"""Status, diagnostics and administration of this host and its fleet."""
 
 from __future__ import annotations
 
@@ -24,53 +24,66 @@ __all__ = (
 
 
 KEPT_OFF = "kept-off"
+"""The value of `Status.broker` while the daemon deliberately stays disconnected, as in safe mode."""
 CLOCK_WARN_MS = 5_000
-"""A clock further off than this is a problem that a person mends."""
+"""A clock offset above this is reported as a problem."""
 
 
 class HostView(msgspec.Struct, kw_only=True):
+    """A host as listed in this host's roster."""
+
     host: str
     is_self: bool
     status: str
-    """`up`, `unknown` (not heard for 3 beats), `left` (its daemon was ended), `never-heard`, `revoked`."""
+    """`up`, `unknown` (3 heartbeats missed), `left` (daemon stopped), `never-heard` or `revoked`."""
     heard_at: int
+    """When the host was last seen, or 0 if never."""
     offset_ms: int
-    """Its clock minus ours."""
+    """That host's clock minus the local clock."""
     version: str
     trusted: bool
+    """Whether the local fleet file trusts the host."""
     refuses_us: str
+    """Why the host rejects messages from here; empty if it does not."""
     we_refuse: str
+    """Why messages from the host are rejected here; empty if they are not."""
     agents: int
     profiles: list[str] = []
+    """Names of the host's spawn profiles."""
     paused: str = ""
-    """Who paused what lands here; empty when nobody did. Known of this host alone."""
+    """Who paused delivery on the host; empty if it is not paused. Set only for the local host."""
 
 
 class LeadView(msgspec.Struct, kw_only=True):
-    """Who the lead here is among the leads of other fleets."""
+    """This fleet's lead, the agent that represents it to other fleets, and its coordinator connection."""
 
     coord_id: str
+    """The id by which other leads address this one."""
     lead: str
-    """The name of the agent here."""
+    """The name of the local agent that acts as lead."""
     broker: str
-    """Its link to the coordinator's broker, in the words of `Status.broker`."""
+    """State of the connection to the coordinator's broker, with the same values as `Status.broker`."""
     detail: str
     mailbox: str
-    """`open`, or why nothing is fetched from it."""
+    """`open`, or the reason that the lead's queue is not being consumed."""
     others: list[str]
-    """The coordIds of the other leads."""
+    """The ids of the other leads."""
 
 
 class Fleet(msgspec.Struct):
+    """The hosts and agents known to this host."""
+
     host: str
     fleet_id: str
     hosts: list[HostView]
     agents: list[AgentView]
     coordination: LeadView | None = None
-    """None without a coordinator."""
+    """Null if no coordinator is configured."""
 
 
 class Status(msgspec.Struct, kw_only=True):
+    """The state of the daemon, its broker connection and the fleet."""
+
     host: str
     fleet_id: str
     version: str
@@ -80,61 +93,79 @@ class Status(msgspec.Struct, kw_only=True):
     implementation: str
     """`compiled` or `pure`."""
     broker: str
-    """`standalone`, `connected`, `connecting`, `suspect`, `blocked`, `refused-login`, `kept-off` (not tried)."""
+    """`standalone`, `connected`, `connecting`, `suspect`, `blocked`, `refused-login` or `kept-off` (not attempted)."""
     broker_detail: str
     broker_since: int
+    """When the broker connection entered its current state."""
     lane: str = ""
-    """Which way messages take to the broker: `fast`, or `stock`, the slower one of the library; empty without one."""
+    """The AMQP code path: `fast`, or `stock` for the slower standard path. Empty without a broker."""
     waiting: int
+    """Number of messages queued for recipients on this host."""
     outstanding: int
+    """Number of sent messages that have no final outcome yet."""
     refused: dict[str, int]
-    """Refused deliveries by reason, since the start."""
+    """Number of rejected incoming messages since start-up, by reason."""
     problems: list[str]
     next_step: str
+    """A suggested action for the operator, if any."""
     fleet: Fleet
     out_of_date: str = ""
-    """What the daemon cannot take up while it runs; empty when there is nothing."""
+    """Describes changes that need a daemon restart; empty if there are none."""
 
 
 class ForgetHost(msgspec.Struct, forbid_unknown_fields=True):
-    """Take away what is known of a host and its agents."""
+    """Remove a host and its agents from the local roster, without changing whether it is trusted."""
 
     host: Line
 
 
 class Ping(msgspec.Struct, forbid_unknown_fields=True):
+    """Test the connection to a host and measure the round-trip time."""
+
     target: Line
     """A host, or an agent (`name@host`)."""
 
 
 class Pong(msgspec.Struct):
+    """A host's response to a ping."""
+
     host: str
     rtt_ms: float
     version: str
     offset_ms: int
+    """That host's clock minus the local clock."""
     trusts_us: bool
+    """Whether the remote host trusts this one."""
     agent: str = ""
+    """Set if the target was an agent."""
     agent_status: str = ""
 
 
 class Check(msgspec.Struct):
+    """The result of one diagnostic check."""
+
     name: str
     ok: bool
     detail: str
     fix: str = ""
-    """The command or step that mends it."""
+    """The command or action that fixes the problem."""
 
 
 class DoctorReport(msgspec.Struct):
+    """The results of all diagnostic checks."""
+
     checks: list[Check]
 
 
 class Reloaded(msgspec.Struct):
+    """The fleet file in effect after a reload."""
+
     fleet_id: str
     rev: int
+    """The fleet file's revision."""
     hosts: list[str]
     out_of_date: str = ""
-    """As in `Status`."""
+    """Describes changes that need a daemon restart; empty if there are none."""
 
 
 METHODS: Methods = {

@@ -1,4 +1,4 @@
-"""What a harness's hook tells the daemon, and what it is to print."""
+"""Hook events that a harness reports to the daemon."""
 
 from __future__ import annotations
 
@@ -13,19 +13,21 @@ __all__ = ("METHODS", "Hook", "HookAnswer")
 
 
 class Hook(msgspec.Struct, forbid_unknown_fields=True):
-    """An event of a harness, as it gave it to its hook.
+    """Report a harness's hook event.
 
-    `input` is what stood on the hook's stdin, as it was; `env` the parts of its environment that tell where it runs,
-    `NAME=value` separated by NUL.
+    - `hook`: Process a hook event and return the hook's output.
+    - `hook.wait`: Wait for a message that should wake the agent. A newer call for the agent ends an older one.
     """
 
     harness: Line
     input: Annotated[bytes, Meta(max_length=1_400_000)] = b""
+    """The hook's standard input, unchanged."""
     env: Annotated[bytes, Meta(max_length=65_536)] = b""
+    """The environment variables that identify where the hook runs, as NUL-separated `NAME=value` entries."""
 
 
 class HookAnswer(msgspec.Struct):
-    """What the hook prints, byte for byte, and exits with. The hook reads it by this order of the fields."""
+    """The exact output and exit code for the hook. The hook program depends on the order of these fields."""
 
     stdout: bytes = b""
     stderr: bytes = b""

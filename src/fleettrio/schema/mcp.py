@@ -1,4 +1,4 @@
-"""The connection that speaks MCP from then on."""
+"""Switch a connection to the Model Context Protocol (MCP)."""
 
 from __future__ import annotations
 
@@ -13,13 +13,14 @@ __all__ = ("METHODS", "Mcp")
 
 
 class Mcp(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
-    """Every line after the answer is MCP's."""
+    """Switch this connection to MCP. Every line after the response is an MCP message."""
 
     token: Line = ""
+    """The caller's token, as for `hello`."""
     names: Annotated[str, Meta(pattern="^(seed4|)$")] = ""
-    """`seed4` adds the tools of that name."""
+    """`seed4` adds the compatibility tools, as `fleettrio mcp --names compat` does."""
     cwd: Path = ""
-    """Where the harness stands: what its messages are about is looked at there."""
+    """The harness's working directory, used to attach a git worktree snapshot to its messages."""
 
 
 METHODS: Methods = {"mcp": (Mcp, Done)}

@@ -1,4 +1,4 @@
-"""Messages that there are: waiting for them, pulling, looking, calling back."""
+"""Wait for, fetch, inspect, trace and cancel messages."""
 
 from __future__ import annotations
 
@@ -32,133 +32,178 @@ __all__ = (
 
 
 class MessageView(msgspec.Struct, kw_only=True):
-    """One message to one recipient, as one side knows it."""
+    """The status of a message to one recipient, as recorded by the sending or receiving host."""
 
     msg_id: str
     short: str
+    """The short form of the id."""
     kind: str
+    """The message type, such as `SEND`, `REPLY` or `ASK`."""
     direction: str
-    """`out` (we sent it) or `in` (it came to an entity here)."""
+    """`out` for the sender's record, `in` for the recipient's."""
     sender: str
     """`name@host`."""
     recipient: str
     gid: str
+    """The recipient's global id."""
     state: str
-    """In the words of `docs/states.md`; `waiting` for a confirmed one without a word of its recipient yet."""
+    """The delivery state. A message that the broker has confirmed is `waiting` until a receipt arrives."""
     reason: str
+    """A machine-readable reason for the state, if any."""
     detail: str
     sentence: str
-    """Where it is, why, and what to do."""
+    """Status text for display. Do not parse it; use `state` and `reason`."""
     trace_id: str
+    """The id shared by all messages of a conversation."""
     ts: int
+    """When the message was created."""
     expires_at: int
+    """When the message expires; 0 while it is scheduled."""
     at: int
+    """When the message entered its current state or, if it is scheduled, when it is due."""
     via: str
+    """How the message was delivered to the agent."""
     size: int
+    """Body size in bytes, or 0 if this record has no body."""
     re: str | None
+    """The id of the message that this one replies to."""
     answered_by: str | None
+    """The id of the reply, if there is one."""
     exit_code: int
-    """What the CLI exits with for this state."""
+    """The CLI's exit code for this state."""
     stale: str = ""
-    """What had moved in the recipient's work tree when it landed."""
+    """Describes how the recipient's worktree had changed by the time of delivery."""
     to: str = ""
-    """The key of a broadcast, else empty."""
+    """The routing key of a broadcast; empty for other messages."""
     is_head: bool = False
-    """The broadcast itself; its members follow as messages of their own, with the same id."""
+    """Whether this is a broadcast's parent record. One record per recipient follows, with the same id."""
     late: bool = False
-    """A member that was not known when the broadcast went out."""
+    """Whether this broadcast recipient was unknown when the broadcast was sent."""
     host: str = ""
-    """Who tells it: this host, or another one in a trace."""
+    """The host that supplied this record, which in a trace may be a remote one."""
     sender_gid: str = ""
     preview: str = ""
-    """First line of the body, cleaned and cut; only for messages whose body is on this host."""
+    """The first line of the body, sanitised and truncated. Set only if the body is on this host."""
 
 
 class Wait(msgspec.Struct, forbid_unknown_fields=True):
-    """Wait up to `limit_s` (at most 50) for the answer to, or the receipt for, these messages of the caller."""
+    """Wait for replies to, or the delivery of, messages that the caller sent."""
 
     ids: Annotated[list[Line], Meta(max_length=1000)]
     until: Line = "answer"
+    """`answer` to wait for replies, or `delivered` to wait for delivery receipts."""
     limit_s: Seconds = 50.0
+    """Seconds that this call blocks; at most 50."""
     framed: bool = False
-    """What comes is shown as it is: an agent is to read it in a frame."""
+    """If the caller is an agent, fill in `framed` on the returned messages."""
 
 
 class InboxMessage(msgspec.Struct, kw_only=True):
-    """A message handed to a client."""
+    """A message delivered to a client, with its body."""
 
     msg_id: str
     short: str
+    """The short form of the id."""
     kind: str
     sender: str
     gid: str
+    """The recipient's global id."""
     trace_id: str
     ts: int
+    """When the message was created."""
     re: str | None
+    """The id of the message that this one replies to."""
     intent: str
     auto: bool
+    """Whether this is an agent's final output, sent as an automatic reply."""
     repeat: bool
+    """Whether the message may have been delivered before."""
     wants_reply: bool
     stale: str = ""
-    """What had moved in the work tree since it was written."""
+    """Describes how the worktree has changed since the message was written."""
     body: bytes
     text: str = ""
-    """The cleaned text, put there by the client that shows it: many take the bytes."""
+    """The sanitised body. The daemon leaves this empty; clients that display the message fill it in."""
     framed: str = ""
-    """All of it, cleaned and in a frame, where an agent asked for that."""
+    """The full message, sanitised and framed for an agent to read, if that was requested."""
     sender_gid: str = ""
     expires_at: int = 0
 
 
 class Waited(msgspec.Struct):
+    """The progress of a wait."""
+
     done: bool
-    """False: nothing yet, call again."""
+    """If false, the wait is not over: call `wait` again."""
     messages: list[MessageView]
+    """The current status of the awaited messages."""
     answers: list[InboxMessage]
     cursor: int
+    """Pass this to `confirm` to acknowledge `answers` and `questions`."""
     questions: list[InboxMessage] = []
-    """Asked of the caller meanwhile: to be shown, confirmed with `cursor`, and answered; then call again."""
+    """Questions that the caller received while waiting. Display, confirm and answer them, then wait again."""
 
 
 class Pull(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+    """Fetch the caller's queued messages. They are delivered again unless acknowledged with `confirm`."""
+
     sender: Line = ""
+    """Fetch only messages from this agent."""
     limit: Annotated[int, Meta(ge=1, le=200)] = 20
     wait_s: Seconds = 0.0
+    """Seconds to wait if no message is queued; at most 50."""
 
 
 class Pulled(msgspec.Struct):
+    """Fetched messages that have not been acknowledged yet."""
+
     messages: list[InboxMessage]
     cursor: int
+    """Pass this to `confirm` to acknowledge the messages."""
     failed: list[str] = []
-    """A line for each message of the caller's own that failed and that it was not told of yet."""
+    """One line for each of the caller's sent messages that failed and has not been reported before."""
 
 
 class Confirm(msgspec.Struct, forbid_unknown_fields=True):
+    """Acknowledge messages returned by `pull`, `wait` or `ask`, so that they are not delivered again."""
+
     cursor: Annotated[int, Meta(ge=0)]
+    """The `cursor` from that result."""
 
 
 class Inbox(msgspec.Struct, forbid_unknown_fields=True):
+    """List the caller's messages without fetching or acknowledging them."""
+
     sent: bool = False
+    """List sent messages instead of received ones."""
     all: bool = False
-    """With final rows too."""
+    """Include messages that have reached a final state."""
     limit: Annotated[int, Meta(ge=1, le=1000)] = 50
 
 
 class InboxRows(msgspec.Struct):
+    """A listing of the messages received or sent by `owner`."""
+
     owner: str
     messages: list[MessageView]
-    """The newest ones, at most as many as were asked for."""
+    """The newest messages, up to the requested limit."""
     total: int = 0
-    """So many there are."""
+    """Total number of matching messages."""
 
 
 class Show(msgspec.Struct, forbid_unknown_fields=True):
+    """Return a message's status for each recipient, and its journal."""
+
     id: Line
+    """A full message id, a unique prefix or suffix of at least 4 characters, or `@last`."""
 
 
 class JournalLine(msgspec.Struct):
+    """One event in a host's journal."""
+
     at: int
     what: str
+    """The event name, such as `confirmed`."""
     msg_id: str
     gid: str
     trace_id: str
@@ -166,56 +211,76 @@ class JournalLine(msgspec.Struct):
     reason: str
     detail: str
     host: str
+    """The host that recorded the event."""
     who: str = ""
-    """Address of the agent that it is about, where that is known."""
+    """The address of the agent concerned, if known."""
     ms: int = 0
-    """Since the message came to that host, or was sent from it; 0 where there is no such moment."""
+    """Milliseconds since that host received or sent the message, or 0 if not applicable."""
 
 
 class Shown(msgspec.Struct):
+    """The status records and journal entries of a message."""
+
     messages: list[MessageView]
     journal: list[JournalLine]
 
 
 class BodyOf(msgspec.Struct, forbid_unknown_fields=True):
+    """Return the content of a message.
+
+    - `body`: Return a message's exact body and its sanitised text.
+    - `framed`: Return a message, sanitised and framed for an agent to read.
+    """
+
     id: Line
+    """A message id, as for `show`."""
 
 
 class Body(msgspec.Struct):
+    """A message's body."""
+
     msg_id: str
     body: bytes
     text: str
+    """The body, sanitised for display."""
 
 
 class Framed(msgspec.Struct):
+    """A message formatted for an agent to read."""
+
     msg_id: str
     text: str
-    """The whole message, cleaned, in a frame with a nonce of its own."""
+    """The full sanitised message, between frame markers that carry a fresh nonce."""
 
 
 class Cancel(msgspec.Struct, forbid_unknown_fields=True):
+    """Recall a message if it has not been delivered yet, and return its status."""
+
     id: Line
+    """A message id, as for `show`."""
 
 
 class Trace(msgspec.Struct, forbid_unknown_fields=True):
+    """Return the messages and journal entries of a conversation."""
+
     id: Line
-    """A trace id, a message id, or an ending or beginning of one."""
+    """A trace id, a message id, or a prefix or suffix of either."""
     local: bool = True
-    """Only what this host knows; else the others are asked, for up to 2 s."""
+    """If false, also query the other hosts, waiting up to 2 seconds."""
 
 
 class Traced(msgspec.Struct):
-    """In one order over all hosts; times are by this host's clock."""
+    """A conversation in causal order across hosts, with times adjusted to this host's clock."""
 
     trace_id: str
     messages: list[MessageView]
     journal: list[JournalLine]
     silent: list[str]
-    """Hosts of the fleet that did not answer."""
+    """Hosts that did not respond."""
     others: int = 0
-    """Messages of this trace between others, which an agent is not shown."""
+    """Number of messages hidden because the calling agent is neither their sender nor their recipient."""
     cut: list[str] = []
-    """Hosts that know more of it than they told."""
+    """Hosts whose results were truncated."""
 
 
 METHODS: Methods = {

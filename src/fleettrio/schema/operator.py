@@ -1,4 +1,4 @@
-"""The person beside the agents: what happened meanwhile, what waits, how the person is told."""
+"""The operator's activity summary and notification channels."""
 
 from __future__ import annotations
 
@@ -11,35 +11,41 @@ __all__ = ("Beside", "Notified", "Notify", "Way")
 
 
 class Beside(msgspec.Struct, kw_only=True):
-    """What the caller finds on coming back."""
+    """The caller's queued messages, and the events since the operator was last active."""
 
     away_since: int = 0
-    """When the person was last at a terminal here, if that was more than 15 minutes ago and this call is from one."""
+    """When the operator was last active, if over 15 minutes ago and this call is from a terminal; otherwise 0."""
     meanwhile: list[str] = []
-    """What happened since then, a line each."""
+    """One line for each event since `away_since`."""
     mail: list[MessageView] = []
-    """What waits for the caller: questions first, then the newest."""
+    """The caller's queued messages: questions first, then the newest messages."""
     waiting: int = 0
-    """So many wait, listed or not."""
+    """Total number of queued messages, including any not listed."""
 
 
 class Notify(msgspec.Struct, forbid_unknown_fields=True):
+    """Return the status of the operator's notification channels."""
+
     test: bool = False
-    """Tell something now."""
+    """Send a test notification on every channel first."""
 
 
 class Way(msgspec.Struct):
-    """`command`, `bell` or `url`."""
+    """A notification channel."""
 
     name: str
+    """`command`, `bell` or `url`."""
     problem: str
-    """What went wrong the last time; empty when nothing did."""
+    """The error from the last attempt; empty if there was none."""
 
 
 class Notified(msgspec.Struct):
+    """The notification settings and the status of each channel."""
+
     on: list[str]
-    """What is told of; nothing without a way."""
+    """The events that trigger a notification; empty if no channel is configured."""
     ways: list[Way]
+    """The configured channels."""
 
 
 METHODS: Methods = {

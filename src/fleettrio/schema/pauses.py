@@ -1,4 +1,4 @@
-"""The red button: what is held, and let go."""
+"""Pause and resume delivery."""
 
 from __future__ import annotations
 
@@ -10,24 +10,33 @@ __all__ = ("Pause", "Paused", "PausedAt")
 
 
 class Pause(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+    """Pause or resume delivery.
+
+    - `pause`: Pause delivery. Messages stay queued until it is resumed or they expire.
+    - `resume`: Resume delivery after a pause or a detected loop. Operator only.
+    """
+
     target: Line = ""
-    """An agent (`name`, `name@host`), a host, a trace, or a message (its trace)."""
+    """An agent (`name` or `name@host`), a host, a trace id, or a message id, which selects its trace."""
     all: bool = False
-    """Everything, on every host of the fleet, instead of a target."""
+    """Apply to all delivery on every host, instead of to `target`."""
 
 
 class PausedAt(msgspec.Struct):
-    """What one host made of it."""
+    """The outcome of a pause or resume request on one host."""
 
     host: str
     state: str
-    """`done`, `failed`, `waiting` for its word, or `refused`: asked with all hosts, and never granted it."""
+    """`done`, `failed`, `waiting` (no response yet) or `refused` (a fleet-wide request without the `pause` grant)."""
     sentence: str
+    """Status text for display."""
 
 
 class Paused(msgspec.Struct):
+    """The outcome of a pause or resume request on each host."""
+
     target: str
-    """In words."""
+    """A description of the target, for display."""
     hosts: list[PausedAt]
 
 

@@ -1,4 +1,4 @@
-"""Messages that are to be: sending, to one or many, answering, and what came of it."""
+"""Send, broadcast, reply to and retry messages."""
 
 from __future__ import annotations
 
@@ -27,80 +27,105 @@ __all__ = (
 
 
 class Send(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+    """Send a message. Each recipient gets its own message, and all share one trace."""
+
     to: Annotated[list[Line], Meta(max_length=100)]
+    """Recipient addresses, such as `name`, `name@host` or `role:NAME`."""
     body: bytes
     when: Annotated[str, Meta(pattern="^(idle|turn|now)$")] = "idle"
+    """Deliver once the agent is waiting for input (`idle`, `turn`), or even while it is working (`now`)."""
     intent: Annotated[str, Meta(pattern="^(directive|handoff|warning)$")] = "directive"
+    """The purpose of the message, shown to the recipient."""
     priority: Annotated[int, Meta(ge=0, le=9)] | None = None
+    """Priority in the recipient's queue; higher goes first. Defaults to 4."""
     expires_s: float | None = None
+    """Seconds until an undelivered message expires; null selects the default."""
     wants_reply: bool | None = None
+    """Whether a reply is requested; null selects the default."""
     live: bool = False
+    """Fail immediately if the recipient's host is offline."""
     supersedes: Line = ""
+    """The id of an earlier message that this one replaces."""
     cwd: Path = ""
-    """Where the sender stands: what it sees of the repository there goes with the message. Empty: nothing does."""
+    """The sender's working directory. If set, a snapshot of its git worktree is attached to detect stale messages."""
     paths: Annotated[list[Path], Meta(max_length=1000)] = []
-    """The files that the message is about; none: those that the body names."""
+    """Files that the message refers to. Defaults to those named in the body."""
     on_stale: Annotated[str, Meta(pattern="^(note|drop)$")] = "note"
+    """Whether to add a note or drop the message if HEAD or one of `paths` changes before delivery."""
     claim: Path = ""
-    """Only the recipient who gets this key is given the message; with `role:x` it goes to all who have that role."""
+    """Deliver only to the recipient that wins this claim. With `role:NAME`, all agents in that role compete."""
     key: Line = ""
+    """Idempotency key: repeating the request with the same key sends only once."""
     after_s: float = 0.0
-    """Not before so long from now; it is made then."""
+    """Seconds to delay the send. The message is created when it is due."""
     remind_s: float = 0.0
-    """So long after it was sent the sender is told when nobody has answered; 0: never."""
+    """Remind the sender if there is no reply this many seconds after sending; 0 disables the reminder."""
 
 
 class Broadcast(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+    """Send one message to a group or the whole fleet. Fields shared with `send` have the same meaning."""
+
     group: Line = "all"
-    """A group's name; `all` is everybody."""
+    """The group's name, or `all` for the whole fleet."""
     body: bytes
     when: Annotated[str, Meta(pattern="^(idle|turn|now)$")] = "idle"
     intent: Annotated[str, Meta(pattern="^(directive|handoff|warning)$")] = "directive"
     priority: Annotated[int, Meta(ge=0, le=9)] | None = None
     expires_s: float | None = None
-    """At most a day."""
+    """Seconds until an undelivered message expires; one hour by default and at most one day."""
     wants_reply: bool = False
     key: Line = ""
 
 
 class Coord(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
-    """Coordination for another lead, by way of the coordinator."""
+    """Send a coordination message to another fleet's lead through the coordinator."""
 
     coord_id: Line
+    """The id of the receiving lead."""
     body: bytes
     expires_s: float | None = None
+    """Seconds until an undelivered message expires; null selects the default."""
     key: Line = ""
+    """Idempotency key, as for `send`."""
 
 
 class Reply(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+    """Reply to a message that the caller received."""
+
     re: Line
-    """The message answered: a full id, a unique ending of at least 4, or `@last` (the newest to reply to)."""
+    """A full message id, a unique suffix of at least 4 characters, or `@last` for the newest to reply to."""
     body: bytes
     key: Line = ""
+    """Idempotency key, as for `send`."""
 
 
 class Retry(msgspec.Struct, forbid_unknown_fields=True):
+    """Resend a message that failed."""
+
     id: Line
     body: bytes
+    """The original body, which the sending host does not store."""
 
 
 class SendResult(msgspec.Struct):
+    """The initial status of a sent message for each recipient."""
+
     trace_id: str
     messages: list[MessageView]
 
 
 class SendMany(msgspec.Struct, forbid_unknown_fields=True):
-    """Several messages at once, each as `Send`; one that cannot be sent keeps none of the others."""
+    """Send a batch of messages. A message that is rejected does not affect the others."""
 
     messages: Annotated[list[Send], Meta(min_length=1, max_length=256)]
 
 
 class SentWord(msgspec.Struct, omit_defaults=True):
-    """A message to one recipient in the fewest words; the fields mean what they mean in `MessageView`."""
+    """The compact status of a message to one recipient. The fields are as in `MessageView`."""
 
     msg_id: str
     gid: str
-    """Of the recipient; empty while nobody has the name that is to get it later."""
+    """The recipient's global id; empty for a scheduled message whose recipient does not exist yet."""
     state: str
     reason: str = ""
     detail: str = ""
@@ -108,7 +133,7 @@ class SentWord(msgspec.Struct, omit_defaults=True):
 
 
 class NotSent(msgspec.Struct):
-    """Why a message was not sent: nothing of it was kept."""
+    """The error for a rejected message. Nothing was stored or sent."""
 
     reason: str
     message: str
@@ -117,15 +142,17 @@ class NotSent(msgspec.Struct):
 
 
 class Sent(msgspec.Struct, omit_defaults=True):
-    """What came of one of several: a message for each of its recipients, or why there is none."""
+    """The result for one item of a batch: a status for each recipient, or an error."""
 
     messages: list[SentWord] = []
     error: NotSent | None = None
 
 
 class SentMany(msgspec.Struct):
+    """The results of a batch."""
+
     results: list[Sent]
-    """One for each that was asked for, in that order."""
+    """One result for each item, in request order."""
 
 
 METHODS: Methods = {

@@ -1,4 +1,4 @@
-"""Agents that are started and ended by request, on this host or another one."""
+"""Start and stop agents on any host, and clean up after them."""
 
 from __future__ import annotations
 
@@ -14,54 +14,67 @@ __all__ = ("Ordered", "Orphan", "Prune", "Pruned", "Spawn", "Stop")
 
 
 class Spawn(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+    """Start an agent from one of a host's profiles."""
+
     profile: Line
     host: Line = ""
-    """Empty: this host."""
+    """Defaults to this host."""
     name: Line = ""
-    """Empty: made from the profile's, there."""
+    """The agent's name. If empty, the target host derives it from the profile's name."""
     cwd: Path = ""
-    """An absolute path on that host, under a root of the profile; empty: the profile's own folder."""
+    """An absolute path on the target host, under one of the profile's roots. Defaults to the profile's directory."""
     worktree: bool = False
-    """Give it a git worktree of the repository at that folder, with a branch of its own."""
+    """Give the agent its own git worktree and branch of the repository at `cwd`."""
     groups: Annotated[list[Line], Meta(max_length=32)] = []
     brief: bytes | None = None
-    """Its first message, sent to it once it is ready."""
+    """The initial prompt, sent once the agent is ready."""
 
 
 class Stop(msgspec.Struct, forbid_unknown_fields=True):
+    """Stop an agent permanently and delete its inbox. Queued messages fail."""
+
     target: Line
-    """`name`, `name@host`, a gid, or the id of the SPAWN that asked for it."""
+    """`name`, `name@host`, a global id, or the id of the SPAWN request that started the agent."""
     reason: Line = ""
+    """A reason to record with the request."""
 
 
 class Ordered(msgspec.Struct):
-    """What was asked, as the asking side knows it; it ends `ready`, `done` or `failed` (`wait` until `delivered`)."""
+    """A submitted spawn or stop request.
+
+    To follow it, call `wait` with `until` set to `delivered`. Its final state is `ready`, `done` or `failed`.
+    """
 
     message: MessageView
     gid: str
-    """Of the agent that is started, or ended."""
+    """The global id of the agent being started or stopped."""
     host: str
     brief: str = ""
-    """Id of the brief; it goes out when the agent is ready, and fails when it cannot be."""
+    """The message id of the initial prompt, which is sent when the agent is ready and fails if it cannot start."""
 
 
 class Prune(msgspec.Struct, forbid_unknown_fields=True):
+    """List or remove the panes, worktrees and inboxes of agents that no longer exist."""
+
     take: bool = False
-    """False: only look."""
+    """Remove them instead of only listing them."""
 
 
 class Orphan(msgspec.Struct):
-    """Something of an agent that is gone."""
+    """A resource left behind by an agent that no longer exists."""
 
     kind: str
     """`pane`, `worktree` or `inbox`."""
     what: str
+    """The resource's name or path."""
     detail: str
     gone: bool = False
-    """It was taken away now; else `detail` says why not."""
+    """Whether this call removed the resource. If not, `detail` gives the reason."""
 
 
 class Pruned(msgspec.Struct):
+    """The resources that `prune` found."""
+
     orphans: list[Orphan]
 
 
