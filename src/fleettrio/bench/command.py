@@ -1,4 +1,4 @@
-"""`fleettrio bench`: what messages cost and how fast they are, measured on this machine beside other clients."""
+"""`fleettrio bench`: measure messaging cost, throughput and latency against other clients on this machine."""
 
 from __future__ import annotations
 
@@ -15,27 +15,31 @@ _PLOT = "plot"
 
 @click.command(
     epilog="\b\nExamples:\n  fleettrio bench hop\n  fleettrio bench all --json out.json\n"
-    "  fleettrio bench micro --compare out.json    # exit 3 when a ratio fell\n"
+    "  fleettrio bench micro --compare out.json    # exit 3 on a regression\n"
     "  fleettrio bench hop --profile flames        # two flame graphs\n"
-    "  fleettrio bench plot --out pictures",
+    "  fleettrio bench plot --out charts",
 )
 @click.argument("kind", metavar="[KIND]", type=click.Choice([*BENCHMARKS, "all", _PLOT]), default="all")
 @click.argument("files", metavar="[CSV]...", nargs=-1, type=click.Path(path_type=pathlib.Path))
-@click.option("--json", "json_file", type=click.Path(path_type=pathlib.Path), help="Write the results to this file.")
+@click.option(
+    "--json", "json_file", type=click.Path(path_type=pathlib.Path), help="Write the results to this file as JSON."
+)
 @click.option(
     "--compare",
     type=click.Path(path_type=pathlib.Path),
-    help="The JSON of an earlier run: exit 3 when a ratio is a fifth lower than there.",
+    help="Compare with an earlier run's JSON file; exit with 3 if a ratio dropped by 20%.",
 )
-@click.option("--rounds", type=click.IntRange(1, 99), default=7, show_default=True, help="How often each is measured.")
-@click.option("--record", is_flag=True, help="Add the results to benchmarks/results/*.csv of this checkout.")
 @click.option(
-    "--out", type=click.Path(path_type=pathlib.Path), help="plot: the folder for the pictures; without it, this one."
+    "--rounds", type=click.IntRange(1, 99), default=7, show_default=True, help="Number of rounds per measurement."
+)
+@click.option("--record", is_flag=True, help="Append the results to benchmarks/results/*.csv in this checkout.")
+@click.option(
+    "--out", type=click.Path(path_type=pathlib.Path), help="With plot, the output directory (default: the current one)."
 )
 @click.option(
     "--profile",
     type=click.Path(path_type=pathlib.Path),
-    help="hop: draw into this folder where both daemons spend their time (SVG), instead of measuring them.",
+    help="With hop, write SVG flame graphs of both daemons to this directory instead of measuring.",
 )
 def bench(
     kind: str,
@@ -47,31 +51,33 @@ def bench(
     out: pathlib.Path | None,
     profile: pathlib.Path | None,
 ) -> int:
-    """What messages cost and how fast they are, beside peers that do the same work in the same run.
+    """Run performance benchmarks.
+
+    Compares fleettrio with other clients doing the same work in the same run. KIND is one of:
 
     \b
-    micro    header, frames, signatures and envelopes, each by itself
-    wire     bytes and frames of a message between host and broker
-    hop      messages from a host to another one through the broker
-    latency  one message at a time, until its answer
-    local    messages between agents of one host, no broker
-    scale    a thousand agents, many hosts, a broker that comes back
-    curve    the hop with more in flight, longer bodies, more inboxes
-    all      all of them: what it does without a KIND, and takes long
-    plot     measures nothing: pictures (PNG) of what was recorded, in
-             the CSV files or in benchmarks/results of this checkout
+    micro    headers, frames, signatures and envelopes in isolation
+    wire     bytes and frames per message between host and broker
+    hop      throughput between two hosts through the broker
+    latency  round-trip time of one message and its reply
+    local    messages between agents on one host, without a broker
+    scale    a thousand agents, many hosts and broker recovery
+    curve    hop with varying concurrency, body size and inbox count
+    all      all of the above (the default; slow)
+    plot     draw PNG charts from the given CSV files, or from
+             benchmarks/results in this checkout
 
-    It starts a private broker and daemons of its own, and ends them. What runs now is told on standard error. Only
-    ratios within one run say much: a busy machine slows all of it down.
+    Starts and stops its own broker and daemons, and reports progress on standard error. Absolute figures depend on
+    machine load, so rely on the ratios within a run.
     """
     if kind == _PLOT:
         if json_file or compare or record or profile:
-            raise click.UsageError("plot measures nothing: it takes CSV files and --out, and no other option")
+            raise click.UsageError("plot accepts only CSV files and --out")
         return _plot(files, out or pathlib.Path())
     if files or out:
-        raise click.UsageError(f"CSV files and --out are for plot, not for {kind}")
+        raise click.UsageError(f"CSV files and --out apply only to plot, not to {kind}")
     if profile and kind != "hop":
-        raise click.UsageError(f"--profile is for hop, not for {kind}")
+        raise click.UsageError(f"--profile applies only to hop, not to {kind}")
     from fleettrio.bench.main import run_bench
 
     names = list(BENCHMARKS) if kind == "all" else [kind]
@@ -81,6 +87,6 @@ def bench(
 def _plot(files: tuple[pathlib.Path, ...], out: pathlib.Path) -> int:
     from fleettrio.bench.plot import plot
 
-    for picture in plot(files, out):
-        print(picture)
+    for chart in plot(files, out):
+        print(chart)
     return 0

@@ -1,8 +1,9 @@
-"""The command `fleettrio`: which commands there are, and how every one of them fails.
+"""The `fleettrio` entry point: the command table, top-level help and error handling.
 
-A command's module is imported when the command is used, so that `fleettrio send` loads nothing it does not need.
-Exit codes: 0 done, 2 usage, 3 failed, 4 expired, 5 unknown, 6 still waiting, 7 no daemon, 8 no broker,
-130 stopped by Ctrl-C. When the reader of its output leaves, a command ends quietly with 3.
+Command modules are imported on demand, so that `fleettrio send` loads only what it needs.
+
+Exit codes: 0 success, 2 usage error, 3 failed, 4 expired, 5 unknown outcome, 6 still waiting, 7 no daemon, 8 no broker,
+130 interrupted. A broken output pipe exits silently with 3.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ import errno
 import importlib
 import os
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 import click
 
@@ -32,7 +33,8 @@ COMMANDS = {
     "cli.admin.dlq": ("dlq",),
     "cli.admin.init": ("init",),
     "cli.admin.host": ("host",),
-    "cli.admin.doctor": ("status", "doctor"),
+    "cli.admin.status": ("status",),
+    "cli.admin.doctor": ("doctor",),
     "cli.admin.daemon": ("up", "down", "demo"),
     "bench.command": ("bench",),
     "cli.agents.mcp": ("mcp",),
@@ -47,15 +49,37 @@ COMMANDS = {
     "cli.messages.send": ("send", "reply"),
     "cli.messages.broadcast": ("broadcast",),
 }
-"""Module → its commands. The help sorts them."""
+"""Maps each module to the commands that it defines."""
+HELP_SECTIONS = {
+    "Messaging": ("send", "reply", "broadcast", "ask", "answer", "inbox", "show", "trace", "cancel"),
+    "Agents": ("claude", "codex", "opencode", "spawn", "stop", "attach", "detach", "claim", "release", "token", "mcp"),
+    "Fleet": ("list", "ping", "pause", "resume", "init", "host", "broker", "dlq"),
+    "Operations": (
+        "up",
+        "down",
+        "status",
+        "doctor",
+        "config",
+        "setup",
+        "notify",
+        "prune",
+        "demo",
+        "bench",
+        "uninstall",
+    ),
+}
+"""The headings of `fleettrio --help` and their commands, in display order."""
 _ATTRIBUTES = {"list": "list_agents"}
-"""Commands whose function cannot bear their name."""
-_NOT_WRITTEN = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO})
-"""What a write to standard output fails with when the disk behind it takes no more."""
+"""Function names that differ from their command's name."""
+_WRITE_ERRORS = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO})
+"""Errors from writing standard output to a full or failing disk."""
 
 
 class _LazyGroup(Group):
-    """A group whose commands are imported when they are used."""
+    """A group that imports each command on first use."""
+
+    def sections(self, ctx: click.Context) -> Mapping[str, Sequence[str]]:
+        return HELP_SECTIONS
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return sorted(name for names in COMMANDS.values() for name in names)
@@ -63,9 +87,9 @@ class _LazyGroup(Group):
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         for module, names in COMMANDS.items():
             if cmd_name in names:
-                found = getattr(importlib.import_module(f"{_PACKAGE}.{module}"), _ATTRIBUTES.get(cmd_name, cmd_name))
-                assert isinstance(found, click.Command)
-                return found
+                command = getattr(importlib.import_module(f"{_PACKAGE}.{module}"), _ATTRIBUTES.get(cmd_name, cmd_name))
+                assert isinstance(command, click.Command)
+                return command
         return None
 
 
@@ -73,14 +97,15 @@ class _LazyGroup(Group):
     cls=_LazyGroup,
     invoke_without_command=True,
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 80},
-    epilog="\b\nExamples:\n  fleettrio claude --name lead\n  fleettrio send worker@beta 'please review' --wait",
+    epilog="\b\nExamples:\n  fleettrio claude --name lead\n  fleettrio send worker@beta 'please review' --wait\n\n"
+    "Run `fleettrio COMMAND --help` for details of a command.",
 )
 @click.version_option(__version__, prog_name="fleettrio", message="%(prog)s %(version)s")
 @click.pass_context
 def cli(ctx: click.Context) -> int | None:
-    """Messages between AI coding agents, on one host and between hosts.
+    """Send messages between AI coding agents, on one host or many.
 
-    Without a command: who is where, what waits, what is wrong, what to do next.
+    Run without a command for an overview of agents, messages and problems.
     """
     if ctx.invoked_subcommand is not None:
         return None
@@ -95,7 +120,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
 
 
 def run(arguments: list[str]) -> int:
-    """Run one command; every error becomes `error:` and `hint:` on standard error and an exit code."""
+    """Run one command and return its exit code. Print expected errors as `error:` and `hint:` lines."""
     try:
         code = cli.main(args=arguments, prog_name="fleettrio", standalone_mode=False)
         sys.stdout.flush()
@@ -103,33 +128,33 @@ def run(arguments: list[str]) -> int:
         print("stopped", file=sys.stderr)
         return STOPPED
     except click.exceptions.NoArgsIsHelpError as problem:
-        # `fleettrio host` alone: its message is the help, and no line of it is an error.
+        # A group without a subcommand: the message is its help text, so omit the `error:` prefix.
         print(problem.format_message(), file=sys.stderr)
         return USAGE
     except click.UsageError as problem:
-        message = " ".join(problem.format_message().split())  # click lists choices by lines
+        message = " ".join(problem.format_message().split())  # click puts each choice on its own line
         return _fail(message, _usage_hint(problem), USAGE)
     except click.ClickException as problem:
         return _fail(problem.format_message(), "", USAGE)
     except FleetTrioError as problem:
         return _fail(str(problem), problem.hint, problem.exit_code)
-    except (BrokenPipeError, SystemExit):  # the reader left; click makes an exit with 1 of it
+    except (BrokenPipeError, SystemExit):  # click converts a broken pipe to SystemExit(1)
         _drop_output()
         return FAILED
     except OSError as problem:
-        if problem.errno not in _NOT_WRITTEN or problem.filename is not None:
+        if problem.errno not in _WRITE_ERRORS or problem.filename is not None:
             raise
         _drop_output()
         return _fail(
-            f"the output could not be written: {problem.strerror}",
-            "make room or write elsewhere, then run it again: a message that was not confirmed comes again",
+            f"cannot write output: {problem.strerror}",
+            "free some space or redirect the output, then try again; unacknowledged messages are redelivered",
             FAILED,
         )
     return code if isinstance(code, int) else 0
 
 
 def _drop_output() -> None:
-    """Forget what could not be written: Python would complain about it once more when it flushes at exit."""
+    """Discard unwritten output, so that Python's flush at exit does not report the error again."""
     os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
 
 

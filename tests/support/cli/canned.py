@@ -1,4 +1,4 @@
-"""Facts for a fake daemon to tell, hostile where a peer could make them so."""
+"""Canned results for the fake daemon. Fields that a peer controls contain hostile text."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ TRACE = "ab" * 16
 
 
 def view(msg_id: str = MSG, **changes: Any) -> MessageView:
-    facts: dict[str, Any] = {
+    defaults: dict[str, Any] = {
         "msg_id": msg_id,
         "short": msg_id[-8:],
         "kind": "SEND",
@@ -34,7 +34,7 @@ def view(msg_id: str = MSG, **changes: Any) -> MessageView:
         "state": "waiting",
         "reason": "",
         "detail": "",
-        "sentence": "worker@beta has not taken it yet: it works since 14:02.",
+        "sentence": "queued for worker@beta, which has been working since 14:02",
         "trace_id": TRACE,
         "ts": NOW,
         "expires_at": NOW + 3_600_000,
@@ -45,13 +45,13 @@ def view(msg_id: str = MSG, **changes: Any) -> MessageView:
         "answered_by": None,
         "exit_code": 6,
     }
-    return MessageView(**(facts | changes))
+    return MessageView(**(defaults | changes))
 
 
 def message(
     body: bytes = b"all done", msg_id: str = "0190a000-0000-7000-8000-0000aaaa1111", **changes: Any
 ) -> InboxMessage:
-    facts: dict[str, Any] = {
+    defaults: dict[str, Any] = {
         "msg_id": msg_id,
         "short": msg_id[-8:],
         "kind": "REPLY",
@@ -66,7 +66,7 @@ def message(
         "wants_reply": False,
         "body": body,
     }
-    return InboxMessage(**(facts | changes))
+    return InboxMessage(**(defaults | changes))
 
 
 def sent(*views: MessageView) -> SendResult:
@@ -83,7 +83,7 @@ def not_yet() -> Waited:
 
 
 def journal(**changes: Any) -> JournalLine:
-    facts: dict[str, Any] = {
+    defaults: dict[str, Any] = {
         "at": NOW,
         "what": "confirmed",
         "msg_id": MSG,
@@ -91,14 +91,14 @@ def journal(**changes: Any) -> JournalLine:
         "trace_id": TRACE,
         "peer": "beta",
         "reason": "",
-        "detail": "the broker has it",
+        "detail": "confirmed by the broker",
         "host": "alpha",
     }
-    return JournalLine(**(facts | changes))
+    return JournalLine(**(defaults | changes))
 
 
 def agent(name: str, host: str = "alpha", **changes: Any) -> AgentView:
-    facts: dict[str, Any] = {
+    defaults: dict[str, Any] = {
         "gid": f"gid-{name}",
         "name": name,
         "host": host,
@@ -113,11 +113,11 @@ def agent(name: str, host: str = "alpha", **changes: Any) -> AgentView:
         "wakes": True,
         "waiting": 3,
     }
-    return AgentView(**(facts | changes))
+    return AgentView(**(defaults | changes))
 
 
 def host(name: str, **changes: Any) -> HostView:
-    facts: dict[str, Any] = {
+    defaults: dict[str, Any] = {
         "host": name,
         "is_self": name == "alpha",
         "status": "up",
@@ -129,7 +129,7 @@ def host(name: str, **changes: Any) -> HostView:
         "we_refuse": "",
         "agents": 1,
     }
-    return HostView(**(facts | changes))
+    return HostView(**(defaults | changes))
 
 
 def fleet() -> Fleet:
@@ -150,7 +150,7 @@ def fleet() -> Fleet:
 
 
 def status(**changes: Any) -> Status:
-    facts: dict[str, Any] = {
+    defaults: dict[str, Any] = {
         "host": "alpha",
         "fleet_id": "prod-fleet",
         "version": "0.1.0",
@@ -169,4 +169,4 @@ def status(**changes: Any) -> Status:
         "next_step": "on beta: fleettrio host import fleet.cbor",
         "fleet": fleet(),
     }
-    return Status(**(facts | changes))
+    return Status(**(defaults | changes))

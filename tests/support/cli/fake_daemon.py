@@ -1,4 +1,4 @@
-"""A small daemon with canned answers, on the real local socket, and the command run against it."""
+"""A fake daemon that serves canned results on a real socket, and a runner for CLI commands."""
 
 from __future__ import annotations
 
@@ -28,11 +28,11 @@ from fleettrio.cli.main import run
 from fleettrio.config.paths import resolve_paths
 
 Answer = Any
-"""A result, an exception to raise, a function of the params, or a list of these, taken one a call."""
+"""A result, an exception to raise, a function of the parameters, or a list of these to use one per call."""
 
 
 class FakeDaemon:
-    """Answers from `answers`, remembers `calls`. The method `hang` as an answer never returns."""
+    """Responds from `answers` and records `calls`. Use `hang` as the answer for a call that never returns."""
 
     def __init__(self, home: pathlib.Path) -> None:
         self.home = home
@@ -55,7 +55,7 @@ class FakeDaemon:
         assert self._started.wait(60)
 
     def stop(self) -> None:
-        """Like a daemon that is killed: what it has in hand ends unanswered."""
+        """Stop abruptly, leaving requests in flight unanswered."""
         if self._thread.is_alive():
             self._token.run_sync_soon(self._scope.cancel)
             self._thread.join(60)
@@ -88,7 +88,7 @@ class FakeDaemon:
 
 
 class _Started(trio.TaskStatus[None]):
-    """Tells a thread, not a nursery, that the socket is there."""
+    """Signals a waiting thread, instead of a nursery, once the socket is listening."""
 
     def __init__(self, event: threading.Event) -> None:
         self._event = event
@@ -99,7 +99,7 @@ class _Started(trio.TaskStatus[None]):
 
 @dataclasses.dataclass
 class Ran:
-    """A command that has ended."""
+    """The exit code and output of a finished command."""
 
     code: int
     out: bytes
@@ -110,45 +110,45 @@ class Ran:
         return self.out.decode()
 
     def decoded(self, kind: type[Any]) -> Any:
-        """Standard output as the one JSON document it must be."""
+        """Decode standard output as a single JSON document."""
         return msgspec.json.decode(self.out, type=kind)
 
 
 class Cli:
-    """Runs commands in this process, with standard streams that are pipes."""
+    """Runs commands in this process, with captured standard streams that are not terminals."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, home: pathlib.Path) -> None:
         self._monkeypatch = monkeypatch
         self.home = home
 
-    def __call__(self, *words: str, stdin: bytes = b"") -> Ran:
+    def __call__(self, *args: str, stdin: bytes = b"") -> Ran:
         out = io.TextIOWrapper(io.BytesIO(), encoding="utf-8", write_through=True)
         err = io.TextIOWrapper(io.BytesIO(), encoding="utf-8", write_through=True)
         with self._monkeypatch.context() as patched:
             patched.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(stdin), encoding="utf-8"))
             patched.setattr(sys, "stdout", out)
             patched.setattr(sys, "stderr", err)
-            code = run(list(words))
+            code = run(list(args))
         return Ran(code, _written(out), _written(err).decode())
 
-    def start(self, *words: str, **options: Any) -> subprocess.Popen[bytes]:
-        """The command as a process of its own."""
+    def start(self, *args: str, **options: Any) -> subprocess.Popen[bytes]:
+        """Start the command as a subprocess."""
         pipes: dict[str, Any] = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
-        return subprocess.Popen([sys.executable, "-m", "fleettrio", *words], **(pipes | options))
+        return subprocess.Popen([sys.executable, "-m", "fleettrio", *args], **(pipes | options))
 
-    def on_terminal(self, *words: str, columns: int = 80) -> list[str]:
-        """The lines that the command, a process of its own, shows on a terminal of so many columns."""
-        ours, theirs = pty.openpty()
-        termios.tcsetwinsize(theirs, (50, columns))
-        with self.start(*words, stdout=theirs) as process:
-            os.close(theirs)
-            shown = b""
-            with contextlib.suppress(OSError):  # the last one has closed the terminal
-                while piece := os.read(ours, 10_000):
-                    shown += piece
+    def on_terminal(self, *args: str, columns: int = 80) -> list[str]:
+        """Run the command on a pseudo-terminal of the given width and return its unstyled output lines."""
+        controller, terminal = pty.openpty()
+        termios.tcsetwinsize(terminal, (50, columns))
+        with self.start(*args, stdout=terminal) as process:
+            os.close(terminal)
+            output = b""
+            with contextlib.suppress(OSError):  # raised once the last writer closes the terminal
+                while chunk := os.read(controller, 10_000):
+                    output += chunk
             process.wait(90)
-        os.close(ours)
-        return re.sub(r"\x1b\[[0-9;]*m", "", shown.decode()).splitlines()
+        os.close(controller)
+        return re.sub(r"\x1b\[[0-9;]*m", "", output.decode()).splitlines()
 
 
 def _written(stream: io.TextIOWrapper) -> bytes:

@@ -1,4 +1,4 @@
-"""A home of its own for each test, a fake daemon in it, and the command."""
+"""Fixtures for CLI tests: a temporary `FLEETTRIO_HOME`, a fake daemon and a command runner."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ def home(monkeypatch: pytest.MonkeyPatch) -> Iterator[pathlib.Path]:
 
 @pytest.fixture
 def folder(home: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> pathlib.Path:
-    """A person's home folder."""
-    person = home / "ann"
-    person.mkdir()
-    monkeypatch.setenv("HOME", str(person))
+    """Point `HOME` at an empty directory."""
+    user_home = home / "ann"
+    user_home.mkdir()
+    monkeypatch.setenv("HOME", str(user_home))
     for name in ("CLAUDE_CONFIG_DIR", "CODEX_HOME", "XDG_CONFIG_HOME", "CLAUDECODE"):
         monkeypatch.delenv(name, raising=False)
-    return person
+    return user_home
 
 
 @pytest.fixture

@@ -1,4 +1,4 @@
-"""Ctrl-C before a command has begun: while it is still being loaded."""
+"""Ctrl-C while a command's modules are still being imported."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-STOPPED_AT = """
+INTERRUPT_ON_IMPORT = """
 import os, signal, sys
 from fleettrio.__main__ import main
 
@@ -31,7 +31,7 @@ main()
         ("hook", "fleettrio.integrations.hook"),
     ],
 )
-def test_a_command_stopped_while_it_loads_ends_quietly(command: str, module: str) -> None:
-    program = [sys.executable, "-c", STOPPED_AT, command, module]
+def test_interrupt_during_import_exits_silently(command: str, module: str) -> None:
+    program = [sys.executable, "-c", INTERRUPT_ON_IMPORT, command, module]
     done = subprocess.run(program, capture_output=True, text=True, timeout=90)
     assert (done.returncode, done.stdout, done.stderr) == (130, "", "")

@@ -1,13 +1,7 @@
-"""`fleettrio broker`: what must be on the broker, whether it is, and what each host's login may do there.
+"""`fleettrio broker`: print, create and verify the broker topology, and generate per-host permissions.
 
-Everything goes through the broker's AMQP port: no management interface is needed. What is needed, and which rights, is
-data in `core.model.topology` and `core.model.topology`.
-
-What the fleet needs on its broker: exchanges, queues, bindings and limits as facts, and for reading.
-
-What is on the broker: made by an administrator's login, and compared with the plan by anybody's.
-
-Everything goes through the broker's AMQP port. What a login may not see is said to be so, and is not taken for wrong.
+These commands use only the AMQP port, so they do not need the management plugin. The topology and permissions are
+defined in `core.model.topology`. A resource that the login may not inspect is reported as such, not as a problem.
 """
 
 from __future__ import annotations
@@ -17,7 +11,6 @@ import os
 import shlex
 import sys
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TYPE_CHECKING
 from urllib.parse import quote, unquote, urlsplit
 
 import click
@@ -25,8 +18,9 @@ import msgspec
 
 from fleettrio.cli.common.connect import try_connect
 from fleettrio.cli.common.group import Group
+from fleettrio.cli.common.options import json_option
 from fleettrio.cli.common.output import print_json, print_table, say
-from fleettrio.config.broker import BrokerSection
+from fleettrio.config.broker import BrokerSection, BrokerSettings
 from fleettrio.config.settings import Config, load_config
 from fleettrio.core.model.topology import (
     COORDINATOR_EXCHANGES,
@@ -49,165 +43,207 @@ from fleettrio.identity.keys import read_host_key
 from fleettrio.ids import Gid, HostId
 from fleettrio.wire.gids import NAME_RULE, is_name
 
-if TYPE_CHECKING:
-    from fleettrio.config.broker import BrokerSettings
+__all__ = ("broker",)
 
-__all__ = (
-    "CheckView",
-    "ExchangeView",
-    "LookView",
-    "PlanView",
-    "PolicyView",
-    "QueueView",
-    "broker",
-    "compare",
-    "make_shared",
-    "own_inboxes",
-    "plan_of",
-    "policy_lines",
-    "print_looks",
-    "print_plan",
-)
-
-_LOWERED = ("x-max-length", "x-max-length-bytes", "x-message-ttl")
+_LIMIT_ARGUMENTS = ("x-max-length", "x-max-length-bytes", "x-message-ttl")
 _POLICIES = (("fleettrio-queues", r"^(agent|control)\."), ("fleettrio-dead-letters", r"^fleet\.dlq"))
 
 
-class LookView(msgspec.Struct):
-    what: str
-    name: str
-    state: str
-    """`ok`, `missing`, `differs`, `cannot tell`."""
-    detail: str
-    fix: str
-
-
-class CheckView(msgspec.Struct):
-    host: str
-    looks: list[LookView]
-    note: str
-
-
-def own_inboxes(host: HostId) -> list[Queue] | None:
-    """The inboxes of this host's agents, as its daemon knows them; None when none runs."""
-    from fleettrio.schema import Empty, Fleet
-
-    client = try_connect()
-    if client is None:
-        return None
-    with client:
-        fleet: Fleet = client.call("list", Empty())
-    return [inbox_queue(host, InboxQueue(Gid(agent.gid)))[0] for agent in fleet.agents if agent.host == host]
-
-
-def make_shared(settings: BrokerSettings, exchanges: Sequence[Exchange]) -> None:
-    """Make what the fleet shares. Raises `BrokerUnavailable`."""
-    from fleettrio.broker.amqp import open_adapter, open_setup
-
-    async def declare() -> None:
-        queues, bindings = shared_queues()
-        async with open_adapter(), open_setup(settings) as setup:
-            await setup.declare(exchanges, queues, bindings)
-
-    _run(declare)
-
-
-def compare(settings: BrokerSettings, host: HostId, inboxes: list[Queue]) -> list[LookView]:
-    """What is there against the plan: what is shared, and what is `host`'s. Raises `BrokerUnavailable`."""
-    from fleettrio.broker.amqp import open_adapter, open_setup
-
-    shared, _ = shared_queues()
-    control, _ = control_queue(host)
-    things: list[Exchange | Queue] = [*EXCHANGES, *shared, control, *inboxes]
-    found: list[LookView] = []
-
-    async def look() -> None:
-        async with open_adapter(), open_setup(settings) as setup:
-            for thing in things:
-                seen = await setup.look(thing)
-                what = "exchange" if isinstance(thing, Exchange) else "queue"
-                found.append(LookView(what, thing.name, str(seen.fit), seen.detail, _fix(thing, str(seen.fit))))
-
-    _run(look)
-    return found
-
-
-def _fix(thing: Exchange | Queue, state: str) -> str:
-    is_shared = isinstance(thing, Exchange) or thing.shared
-    match state:
-        case "missing" if is_shared:
-            return "an administrator makes it: fleettrio broker plan --apply --user NAME"
-        case "missing":
-            return "its daemon makes it when it connects: fleettrio up"
-        case "differs" if isinstance(thing, Exchange):
-            return "it cannot be changed: use another virtual host, or delete it while every daemon is stopped"
-        case "differs":
-            return f"drain it, stop what uses it, then: rabbitmqctl delete_queue {thing.name}; it is made anew"
-        case "cannot tell":
-            return "fleettrio broker check --user NAME, with an administrator's login"
-        case _:
-            return ""
-
-
-def print_looks(looks: list[LookView], note: str) -> None:
-    """What is not as planned, with what mends it; then how many. `note` comes last."""
-    for look in looks:
-        say(f"{look.state:<11}  {look.what} {look.name}" + (f": {look.detail}" if look.detail else ""), indent=" " * 13)
-        if look.fix and look.state != "cannot tell":
-            say(f"{'':<11}  → {look.fix}", indent=" " * 15)
-    hidden = sum(look.state == "cannot tell" for look in looks)
-    wrong = sum(look.state in ("missing", "differs") for look in looks)
-    say(f"{wrong} of {len(looks)} are not as planned" if wrong else "nothing found that is not as planned")
-    if hidden:
-        say(f"{hidden} could not be compared with this login: fleettrio broker check --user NAME", indent="  ")
-    if note:
-        say(note, indent="  ")
-
-
-def _run(function: Callable[[], Awaitable[None]]) -> None:
-    """Run it to its end. Raises `BrokerUnavailable` when the broker cannot be reached or asked."""
-    import trio
-
-    lost: BaseException | None = None
-    try:
-        trio.run(function)
-    except* SessionLost as group:
-        lost = first_of(group)
-    if lost is not None:  # raised up there, early releases of Python 3.11 would put it into a group again
-        raise BrokerUnavailable(str(lost), hint=getattr(lost, "hint", "")) from lost
-
-
 class ExchangeView(msgspec.Struct):
+    """An exchange in the plan."""
+
     name: str
     type: str
     durable: bool
 
 
 class QueueView(msgspec.Struct):
-    """A queue with its bindings; `<gid>`, `<group>` and `<nonce>` stand for what differs."""
+    """A queue in the plan, with its bindings. `<gid>`, `<group>` and `<nonce>` are placeholders."""
 
     name: str
     shared: bool
-    """One for the fleet, made once; else a host makes its own."""
+    """True if the queue is created once for the whole fleet; otherwise each host creates its own."""
     durable: bool
     exclusive: bool
     arguments: dict[str, str | int]
     bindings: list[list[str]]
-    """Exchange and routing key."""
+    """Pairs of exchange and routing key."""
 
 
 class PlanView(msgspec.Struct):
+    """The output of `broker plan --json`."""
+
     host: str
     exchanges: list[ExchangeView]
     queues: list[QueueView]
 
 
 class PolicyView(msgspec.Struct):
+    """The output of `broker plan --policy --json`."""
+
     lines: list[str]
 
 
-def plan_of(host: HostId, coord_id: str = "") -> PlanView:
-    """For the fleet's virtual host; with `coord_id`, for the coordinator's."""
+class PermissionsView(msgspec.Struct):
+    """The output of `broker permissions --json`."""
+
+    host: str
+    user: str
+    vhost: str
+    configure: str
+    write: str
+    read: str
+    topic_write: str
+    lines: list[str]
+
+
+class ResourceView(msgspec.Struct):
+    """The result of comparing one exchange or queue with the plan."""
+
+    what: str
+    name: str
+    state: str
+    """`ok`, `missing`, `differs` or `cannot tell`."""
+    detail: str
+    fix: str
+
+
+class CheckView(msgspec.Struct):
+    """The output of `broker check --json`."""
+
+    host: str
+    looks: list[ResourceView]
+    note: str
+
+
+_HOST = click.option("--host", "host_id", metavar="HOST", help="Show the queues of HOST instead of this host's.")
+_USER = click.option("--user", metavar="NAME", help="Log in as this broker user, such as an administrator.")
+_PASSWORD = click.option(
+    "--password-file", metavar="FILE", help="Read that user's password from FILE instead of prompting."
+)
+
+
+@click.group(cls=Group, epilog="\b\nExample:\n  fleettrio broker check")
+def broker() -> None:
+    """Set up and check the RabbitMQ broker."""
+
+
+@broker.command(
+    epilog="\b\nExamples:\n  fleettrio broker plan\n  fleettrio broker plan --policy\n"
+    "  fleettrio broker plan --apply --user admin\n"
+    "  fleettrio broker plan --coordinator --apply --user admin"
+)
+@_HOST
+@click.option(
+    "--policy", is_flag=True, help="Print rabbitmqctl policy commands that you can edit to lower queue limits."
+)
+@click.option("--coordinator", is_flag=True, help="Use the coordinator's virtual host instead of the fleet's.")
+@click.option("--apply", is_flag=True, help="Create the shared exchanges and queues. Run once, as an administrator.")
+@_USER
+@_PASSWORD
+@json_option
+def plan(
+    host_id: str | None,
+    policy: bool,
+    coordinator: bool,
+    apply: bool,
+    user: str | None,
+    password_file: str | None,
+    as_json: bool,
+) -> int:
+    """Show the exchanges, queues and bindings the fleet needs.
+
+    Without --apply, this command does not contact the broker.
+    """
+    if policy and (apply or coordinator):
+        raise click.UsageError("--policy cannot be combined with --apply or --coordinator")
+    config = load_config(os.environ)
+    coord_id = config.coordinator.coord_id if coordinator else ""
+    if coordinator and not coord_id:
+        raise ConfigError(["the configuration has no [coordinator] section"])
+    if policy:
+        lines = _policy_commands(_vhost_of(config.broker_section, ""))
+        return _print_lines(PolicyView(lines), lines, as_json=as_json)
+    if apply:
+        broker = config.coordinator_broker() if coordinator else config.broker()
+        _declare_shared(
+            _settings(config, user, password_file, broker), COORDINATOR_EXCHANGES if coordinator else EXCHANGES
+        )
+    elif user or password_file:
+        raise click.UsageError("--user and --password-file require --apply")
+    view = _build_plan(_host(config, host_id), coord_id)
+    if as_json:
+        print_json(view)
+    elif apply:
+        say("shared exchanges and queues are ready; each host creates its own queues when it connects")
+    else:
+        _print_plan(view)
+    return 0
+
+
+@broker.command(epilog="\b\nExamples:\n  fleettrio broker check\n  fleettrio broker check --user admin")
+@_USER
+@_PASSWORD
+@json_option
+def check(user: str | None, password_file: str | None, as_json: bool) -> int:
+    """Compare the broker's exchanges and queues with the plan.
+
+    Nothing is changed. A host's login can check its own queues; checking shared resources needs a login that may
+    configure them. Bindings cannot be checked over AMQP.
+
+    Exits with 3 if a resource is missing or differs.
+    """
+    config = load_config(os.environ)
+    host = _host(config, None)
+    inboxes = _local_inboxes(host)
+    results = _check_resources(_settings(config, user, password_file, config.broker()), host, inboxes or [])
+    note = "" if inboxes is not None else "agent inboxes were not checked because the daemon is not running"
+    if as_json:
+        print_json(CheckView(host, results, note))
+    else:
+        _print_results(results, note)
+    return FAILED if any(result.state in ("missing", "differs") for result in results) else 0
+
+
+@broker.command(
+    epilog="\b\nExamples:\n  fleettrio broker permissions beta\n  fleettrio broker permissions hub --reporter\n"
+    "  fleettrio broker permissions beta --coordinator lead-b --vhost leads\n"
+    "  fleettrio broker permissions gamma --coordinator lead-c --reporter"
+)
+@click.argument("host_id", metavar="HOST")
+@click.option("--reporter", is_flag=True, help="Also allow reading dead letters, for a host that reports them.")
+@click.option(
+    "--coordinator", metavar="COORDID", help="Print this lead's permissions in the coordinator's virtual host."
+)
+@click.option("--user", metavar="NAME", help="Broker user name (default: the host id).")
+@click.option("--vhost", default="", help="Virtual host (default: taken from this host's broker URI).")
+@json_option
+def permissions(
+    host_id: str, reporter: bool, coordinator: str | None, user: str | None, vhost: str, as_json: bool
+) -> int:
+    """Print the rabbitmqctl commands that authorise a host.
+
+    The commands grant only the permissions that HOST needs. Create the user first with `rabbitmqctl add_user NAME`,
+    which prompts for a password.
+    """
+    if not is_name(host_id):
+        raise click.UsageError(f"invalid host id {host_id!r} ({NAME_RULE})")
+    if coordinator is not None and not is_name(coordinator):
+        raise click.UsageError(f"invalid lead id {coordinator!r} for --coordinator ({NAME_RULE})")
+    config, login = load_config(os.environ), user or host_id
+    rights = permissions_of(host_id, is_reporter=reporter)
+    if coordinator:
+        rights = coordinator_permissions_of(host_id, coordinator, is_reporter=reporter)
+    virtual_host = _vhost_of(config.coordinator if coordinator else config.broker_section, vhost)
+    lines = rabbitmqctl_lines(virtual_host, login, rights)
+    view = PermissionsView(
+        host_id, login, virtual_host, rights.configure, rights.write, rights.read, rights.topic_write, lines
+    )
+    return _print_lines(view, lines, as_json=as_json)
+
+
+def _build_plan(host: HostId, coord_id: str = "") -> PlanView:
+    """Build the plan for the fleet's virtual host, or for the coordinator's if `coord_id` is given."""
     shared, shared_bindings = shared_queues()
     if coord_id:
         mailbox = LeadQueue(Gid(""), coord_id=coord_id)
@@ -230,169 +266,140 @@ def _queue_view(queue: Queue, bindings: list[Binding]) -> QueueView:
     return QueueView(queue.name, queue.shared, queue.durable, queue.exclusive, dict(queue.arguments), bound)
 
 
-def print_plan(view: PlanView) -> None:
+def _print_plan(view: PlanView) -> None:
     print_table(
         ("EXCHANGE", "TYPE", "DURABLE"), ((e.name, e.type, "yes" if e.durable else "no") for e in view.exchanges)
     )
     for queue in view.queues:
-        marks = ["the fleet's" if queue.shared else f"made by {view.host}", "durable" if queue.durable else "transient"]
-        marks += ["exclusive"] * queue.exclusive
-        say(f"\n{queue.name}  ({', '.join(marks)})", indent="  ")
+        labels = ["shared" if queue.shared else f"created by {view.host}", "durable" if queue.durable else "transient"]
+        labels += ["exclusive"] * queue.exclusive
+        say(f"\n{queue.name}  ({', '.join(labels)})", indent="  ")
         for exchange, key in queue.bindings:
-            say(f"  bound to {exchange}: {key or '(every key)'}", indent="    ")
+            say(f"  bound to {exchange}: {key or '(any key)'}", indent="    ")
         for name, value in queue.arguments.items():
             say(f"  {name} = {value}", indent="    ")
 
 
-def policy_lines(vhost: str) -> list[str]:
-    """One line for each kind of queue, with the limits that hold now: of a policy and an argument the smaller wins."""
+def _policy_commands(vhost: str) -> list[str]:
+    """Return a `rabbitmqctl set_policy` command with the current limits for each kind of queue.
+
+    If both a policy and a queue argument set a limit, RabbitMQ applies the smaller one.
+    """
     shared, _ = shared_queues()
     control, _ = control_queue(HostId("host"))
     lines = []
     for (name, pattern), queue in zip(_POLICIES, (control, shared[0]), strict=True):
-        limits = {key.removeprefix("x-"): queue.arguments[key] for key in _LOWERED}
-        words = ["set_policy", "-p", vhost, "--apply-to", "queues", name, pattern, json.dumps(limits)]
-        lines.append(shlex.join(["rabbitmqctl", *words]))
+        limits = {key.removeprefix("x-"): queue.arguments[key] for key in _LIMIT_ARGUMENTS}
+        arguments = ["set_policy", "-p", vhost, "--apply-to", "queues", name, pattern, json.dumps(limits)]
+        lines.append(shlex.join(["rabbitmqctl", *arguments]))
     return lines
 
 
-class RightsView(msgspec.Struct):
-    host: str
-    user: str
-    vhost: str
-    configure: str
-    write: str
-    read: str
-    topic_write: str
-    lines: list[str]
+def _local_inboxes(host: HostId) -> list[Queue] | None:
+    """Ask the daemon for the inbox queues of this host's agents. Return None if it is not running."""
+    from fleettrio.schema import Empty, Fleet
+
+    client = try_connect()
+    if client is None:
+        return None
+    with client:
+        fleet: Fleet = client.call("list", Empty())
+    return [inbox_queue(host, InboxQueue(Gid(agent.gid)))[0] for agent in fleet.agents if agent.host == host]
 
 
-_HOST = click.option("--host", "host_id", metavar="HOST", help="Another host's queues than this one's.")
-_USER = click.option("--user", metavar="NAME", help="Log in as this user, an administrator's for instance.")
-_PASSWORD = click.option("--password-file", metavar="FILE", help="Where that user's password is; else it is asked for.")
-_JSON = click.option("--json", "as_json", is_flag=True, help="Print the facts as JSON.")
+def _declare_shared(settings: BrokerSettings, exchanges: Sequence[Exchange]) -> None:
+    """Declare the exchanges and queues that all hosts share. Raise `BrokerUnavailable` on failure."""
+    from fleettrio.broker.amqp import open_adapter, open_setup
+
+    async def declare() -> None:
+        queues, bindings = shared_queues()
+        async with open_adapter(), open_setup(settings) as setup:
+            await setup.declare(exchanges, queues, bindings)
+
+    _run(declare)
 
 
-@click.group(cls=Group, epilog="\b\nExample:\n  fleettrio broker check")
-def broker() -> None:
-    """What must be on the broker, whether it is, and who may do what there."""
+def _check_resources(settings: BrokerSettings, host: HostId, inboxes: list[Queue]) -> list[ResourceView]:
+    """Compare the shared resources and the queues of `host` with the plan. May raise `BrokerUnavailable`."""
+    from fleettrio.broker.amqp import open_adapter, open_setup
+
+    shared, _ = shared_queues()
+    control, _ = control_queue(host)
+    resources: list[Exchange | Queue] = [*EXCHANGES, *shared, control, *inboxes]
+    found: list[ResourceView] = []
+
+    async def inspect() -> None:
+        async with open_adapter(), open_setup(settings) as setup:
+            for resource in resources:
+                seen = await setup.look(resource)
+                kind = "exchange" if isinstance(resource, Exchange) else "queue"
+                found.append(
+                    ResourceView(kind, resource.name, str(seen.fit), seen.detail, _fix(resource, str(seen.fit)))
+                )
+
+    _run(inspect)
+    return found
 
 
-@broker.command(
-    epilog="\b\nExamples:\n  fleettrio broker plan\n  fleettrio broker plan --policy\n"
-    "  fleettrio broker plan --apply --user admin\n"
-    "  fleettrio broker plan --coordinator --apply --user admin"
-)
-@_HOST
-@click.option("--policy", is_flag=True, help="The lines that lower limits by policy: put smaller numbers in.")
-@click.option("--coordinator", is_flag=True, help="What leads need in the coordinator's virtual host instead.")
-@click.option("--apply", "is_applied", is_flag=True, help="Make what the fleet shares, once, as an administrator.")
-@_USER
-@_PASSWORD
-@_JSON
-def plan(
-    host_id: str | None,
-    policy: bool,
-    coordinator: bool,
-    is_applied: bool,
-    user: str | None,
-    password_file: str | None,
-    as_json: bool,
-) -> int:
-    """The exchanges, queues and bindings that the fleet needs, with every argument.
-
-    Without --apply nothing is made, and no broker is asked.
-    """
-    if policy and (is_applied or coordinator):
-        raise click.UsageError("--policy goes with neither --apply nor --coordinator")
-    config = load_config(os.environ)
-    coord_id = config.coordinator.coord_id if coordinator else ""
-    if coordinator and not coord_id:
-        raise ConfigError(["this host has no [coordinator] in its configuration"])
-    if policy:
-        lines = policy_lines(_vhost_of(config.broker_section, ""))
-        return _print_lines(PolicyView(lines), lines, as_json=as_json)
-    if is_applied:
-        broker = config.coordinator_broker() if coordinator else config.broker()
-        make_shared(_settings(config, user, password_file, broker), COORDINATOR_EXCHANGES if coordinator else EXCHANGES)
-    elif user or password_file:
-        raise click.UsageError("--user and --password-file go with --apply")
-    view = plan_of(_host(config, host_id), coord_id)
-    if as_json:
-        print_json(view)
-    elif is_applied:
-        say("what the fleet shares is there; each host makes its own queues when it connects")
-    else:
-        print_plan(view)
-    return 0
+def _fix(resource: Exchange | Queue, state: str) -> str:
+    is_shared = isinstance(resource, Exchange) or resource.shared
+    match state:
+        case "missing" if is_shared:
+            return "create it as an administrator: fleettrio broker plan --apply --user NAME"
+        case "missing":
+            return "the daemon creates it when it connects: fleettrio up"
+        case "differs" if isinstance(resource, Exchange):
+            return "exchanges cannot be modified: use another virtual host, or stop all daemons and delete it"
+        case "differs":
+            return (
+                f"drain it, stop its consumers and run `rabbitmqctl delete_queue {resource.name}` to have it recreated"
+            )
+        case "cannot tell":
+            return "check as an administrator: fleettrio broker check --user NAME"
+        case _:
+            return ""
 
 
-@broker.command(epilog="\b\nExamples:\n  fleettrio broker check\n  fleettrio broker check --user admin")
-@_USER
-@_PASSWORD
-@_JSON
-def check(user: str | None, password_file: str | None, as_json: bool) -> int:
-    """Compare what is on the broker with the plan; nothing is changed. Exit code 3 when something is wrong.
-
-    A host's own login can compare its own queues; what the fleet shares is compared by a login that may configure it.
-    Bindings cannot be seen through the broker's AMQP port.
-    """
-    config = load_config(os.environ)
-    host = _host(config, None)
-    inboxes = own_inboxes(host)
-    looks = compare(_settings(config, user, password_file, config.broker()), host, inboxes or [])
-    note = "" if inboxes is not None else "no daemon runs here, so its agents' inboxes were not looked at"
-    if as_json:
-        print_json(CheckView(host, looks, note))
-    else:
-        print_looks(looks, note)
-    return FAILED if any(look.state in ("missing", "differs") for look in looks) else 0
+def _print_results(results: list[ResourceView], note: str) -> None:
+    """Print each resource's state and fix, followed by a summary and `note`."""
+    for result in results:
+        say(
+            f"{result.state:<11}  {result.what} {result.name}" + (f": {result.detail}" if result.detail else ""),
+            indent=" " * 13,
+        )
+        if result.fix and result.state != "cannot tell":
+            say(f"{'':<11}  → {result.fix}", indent=" " * 15)
+    hidden = sum(result.state == "cannot tell" for result in results)
+    wrong = sum(result.state in ("missing", "differs") for result in results)
+    say(f"{wrong} of {len(results)} resources do not match the plan" if wrong else "no differences from the plan found")
+    if hidden:
+        say(f"{hidden} could not be checked with this login: fleettrio broker check --user NAME", indent="  ")
+    if note:
+        say(note, indent="  ")
 
 
-@broker.command(
-    epilog="\b\nExamples:\n  fleettrio broker permissions beta\n  fleettrio broker permissions hub --reporter\n"
-    "  fleettrio broker permissions beta --coordinator lead-b --vhost leads\n"
-    "  fleettrio broker permissions gamma --coordinator lead-c --reporter"
-)
-@click.argument("host_id", metavar="HOST")
-@click.option("--reporter", is_flag=True, help="It reports dead letters, so it reads them too.")
-@click.option("--coordinator", metavar="COORDID", help="In the coordinator's virtual host, for the lead of that name.")
-@click.option("--user", metavar="NAME", help="Its login; default: the host's id.")
-@click.option("--vhost", default="", help="The virtual host; default: that of this host's broker URI.")
-@_JSON
-def permissions(
-    host_id: str, reporter: bool, coordinator: str | None, user: str | None, vhost: str, as_json: bool
-) -> int:
-    """The `rabbitmqctl` lines that give HOST's login its rights, and no others.
+def _run(function: Callable[[], Awaitable[None]]) -> None:
+    """Run `function` under Trio. Raise `BrokerUnavailable` if the broker connection fails."""
+    import trio
 
-    The user is made first, by `rabbitmqctl add_user NAME`, which asks for the password.
-    """
-    if not is_name(host_id):
-        raise click.UsageError(f"{host_id!r} is not a host id ({NAME_RULE})")
-    if coordinator is not None and not is_name(coordinator):
-        raise click.UsageError(f"--coordinator takes a coordId ({NAME_RULE})")
-    config, login = load_config(os.environ), user or host_id
-    rights = permissions_of(host_id, is_reporter=reporter)
-    if coordinator:
-        rights = coordinator_permissions_of(host_id, coordinator, is_reporter=reporter)
-    place = _vhost_of(config.coordinator if coordinator else config.broker_section, vhost)
-    lines = rabbitmqctl_lines(place, login, rights)
-    view = RightsView(host_id, login, place, rights.configure, rights.write, rights.read, rights.topic_write, lines)
-    return _print_lines(view, lines, as_json=as_json)
+    lost: BaseException | None = None
+    try:
+        trio.run(function)
+    except* SessionLost as group:
+        lost = first_of(group)
+    if lost is not None:  # early Python 3.11 releases would wrap an exception raised inside `except*` in a group
+        raise BrokerUnavailable(str(lost), hint=getattr(lost, "hint", "")) from lost
 
 
-# --- the plan
-
-
-def _host(config: Config, asked: str | None) -> HostId:
-    if asked is not None and not is_name(asked):
-        raise click.UsageError(f"{asked!r} is not a host id ({NAME_RULE})")
+def _host(config: Config, requested: str | None) -> HostId:
+    if requested is not None and not is_name(requested):
+        raise click.UsageError(f"invalid host id {requested!r} ({NAME_RULE})")
     key = read_host_key(config.paths)
-    return HostId(asked or (key.host if key else config.host_id))
+    return HostId(requested or (key.host if key else config.host_id))
 
 
 def _print_lines(view: msgspec.Struct, lines: list[str], *, as_json: bool) -> int:
-    """Lines for a shell, whole: a wrapped one could not be pasted."""
+    """Print shell commands without wrapping, so that they can be pasted."""
     if as_json:
         print_json(view)
     else:
@@ -400,33 +407,30 @@ def _print_lines(view: msgspec.Struct, lines: list[str], *, as_json: bool) -> in
     return 0
 
 
-# --- the broker
-
-
-def _vhost_of(section: BrokerSection, asked: str) -> str:
-    if asked:
-        return asked
+def _vhost_of(section: BrokerSection, requested: str) -> str:
+    if requested:
+        return requested
     if not section.uris:
-        raise click.UsageError("this host has no such broker in its configuration: give --vhost")
+        raise click.UsageError("--vhost is required because this broker is not configured")
     return unquote(urlsplit(section.uris[0]).path[1:]) or "/"
 
 
 def _settings(
     config: Config, user: str | None, password_file: str | None, settings: BrokerSettings | None
 ) -> BrokerSettings:
-    """How this host reaches that broker, as `user` when there is one. Raises `ConfigError` without a broker."""
+    """Return the connection settings, logging in as `user` if given. Raise `ConfigError` if there is no broker."""
     if settings is None:
         hint = f"edit [broker] in {config.paths.config_file}"
-        raise ConfigError(["this host has no broker in its configuration"], hint=hint)
+        raise ConfigError(["no broker is configured"], hint=hint)
     if user is None:
         if password_file:
-            raise click.UsageError("--password-file goes with --user")
+            raise click.UsageError("--password-file requires --user")
         return settings
     if password_file:
         return msgspec.structs.replace(settings, user=user, password_file=os.path.abspath(password_file))
     if not sys.stdin.isatty():
-        raise click.UsageError("nobody is here to ask for the password: give --password-file")
-    password = click.prompt(f"password of {user}", hide_input=True, err=True)
+        raise click.UsageError("cannot prompt for a password without a terminal; use --password-file")
+    password = click.prompt(f"Password for {user}", hide_input=True, err=True)
     uris = tuple(_with_login(uri, user, password) for uri in settings.uris)
     return msgspec.structs.replace(settings, uris=uris, user="", password_file="")
 

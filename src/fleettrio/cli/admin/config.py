@@ -1,4 +1,4 @@
-"""`fleettrio config`: what is configured, whether it is right, and where it is."""
+"""`fleettrio config`: show, validate and locate the configuration."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ import click
 import msgspec
 
 from fleettrio.cli.common.group import Group
+from fleettrio.cli.common.options import json_option
 from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.config.profiles import Profile
 from fleettrio.config.settings import Config, load_config
@@ -22,8 +23,8 @@ __all__ = ("add_broker", "border_problems", "config")
 _SECTIONS = ("host", "broker", "coordinator", "limits", "timers", "clients", "notify", "log")
 
 
-class SectionView(msgspec.Struct):
-    """The configuration in force, as `config show --json` prints it, without a URI's login and without a URL's path."""
+class ConfigView(msgspec.Struct):
+    """The effective configuration for `config show --json`, without URI credentials or URL paths."""
 
     file: str
     file_exists: bool
@@ -37,11 +38,11 @@ class SectionView(msgspec.Struct):
     notify: dict[str, Any]
     log: dict[str, Any]
     profiles: list[dict[str, Any]] = []
-    """Without the values of their variables."""
+    """Spawn profiles, with the values of their environment variables omitted."""
 
 
 class PathsView(msgspec.Struct):
-    """Where this home's files are, as `config path --json` prints it."""
+    """The output of `config path --json`."""
 
     config: str
     state: str
@@ -55,18 +56,21 @@ class PathsView(msgspec.Struct):
 
 @click.group(cls=Group, epilog="\b\nExample:\n  fleettrio config check")
 def config() -> None:
-    """What is configured, whether it is right, and where it is."""
+    """Show and validate the configuration."""
 
 
 @config.command(epilog="\b\nExample:\n  fleettrio config show --json")
-@click.option("--json", "as_json", is_flag=True, help="Print it as JSON.")
+@json_option
 def show(as_json: bool) -> None:
-    """Print the configuration in force: defaults, file and environment together."""
+    """Show the effective configuration.
+
+    Combines the defaults, the configuration file and environment variables. Secrets are omitted.
+    """
     view = _view(load_config(os.environ))
     if as_json:
         click.echo(msgspec.json.encode(view))
         return
-    note = "" if view.file_exists else "  (does not exist: everything below is a default or from the environment)"
+    note = "" if view.file_exists else "  (not found; showing defaults and environment overrides)"
     click.echo(f"# {view.file}{note}")
     for section in _SECTIONS:
         if section == "coordinator" and not view.coordinator["uris"]:
@@ -79,27 +83,30 @@ def show(as_json: bool) -> None:
         for key, value in profile.items():
             click.echo(f"{key} = {_toml(value)}" if key != "variables" else f"# env: {' '.join(value)}")
     if view.standalone:
-        click.echo("\n# No broker: standalone. Agents on this host reach each other; no TCP socket is opened.")
+        click.echo("\n# Standalone (no broker): only local agents are reachable, and no TCP socket is opened.")
 
 
 @config.command(epilog="\b\nExample:\n  fleettrio config check && fleettrio up")
 def check() -> None:
-    """Read the configuration and name every problem in it; exit 3 when there is one."""
+    """Validate the configuration.
+
+    Lists every problem and exits with 3 if there are any.
+    """
     checked = load_config(os.environ)
     problems = border_problems(checked)
     if problems:
         raise ConfigError(problems, hint=f"edit [broker] in {checked.paths.config_file}")
-    where = checked.paths.config_file
-    click.echo(f"ok: {where}" if where.exists() else f"ok: no {where}, so the defaults apply")
+    file = checked.paths.config_file
+    click.echo(f"ok: {file}" if file.exists() else f"ok: {file} not found; using the defaults")
 
 
 @config.command(epilog="\b\nExample:\n  cd $(fleettrio config path state)")
 @click.argument("which", metavar="[WHICH]", required=False, type=click.Choice(PathsView.__struct_fields__))
-@click.option("--json", "as_json", is_flag=True, help="Print it as JSON.")
+@json_option
 def path(which: str | None, as_json: bool) -> None:
-    """Print where the files of this home are, all of them or WHICH one.
+    """Show where fleettrio keeps its files.
 
-    WHICH is config, state, run, socket, store, keys, fleet_file or log.
+    To print a single path, give WHICH: config, state, run, socket, store, keys, fleet_file or log.
     """
     paths = resolve_paths(os.environ)
     view = PathsView(
@@ -122,8 +129,8 @@ def path(which: str | None, as_json: bool) -> None:
 
 
 def border_problems(config_: Config) -> list[str]:
-    """What the daemon would refuse when it connects: plaintext to another machine, options in a URI, a bad CA file."""
-    # Imported here: the border's types load Trio, which no other command of this file needs.
+    """List broker settings that the daemon would reject: remote plaintext, URI options or an invalid CA file."""
+    # Imported lazily because it loads Trio, which the other commands in this module do not need.
     from fleettrio.broker.login import tls_context, uri_problems
 
     problems = []
@@ -139,25 +146,23 @@ def border_problems(config_: Config) -> list[str]:
 
 
 def add_broker(paths: Paths, uri: str) -> None:
-    """Write a `[broker]` section for `uri`; a login in it moves into a private file beside the keys.
+    """Write a `[broker]` section for `uri`, moving any password to a private file in the key directory.
 
-    Raises `ConfigError`, and changes nothing, when there is such a section already or the URI is no good.
+    Raise `ConfigError`, without changing anything, if a broker is already configured or the URI is invalid.
     """
     before = load_config(os.environ)
     if not before.is_standalone:
-        raise ConfigError(
-            ["there is a broker in the configuration already"], hint=f"edit [broker] in {paths.config_file}"
-        )
+        raise ConfigError(["a broker is already configured"], hint=f"edit [broker] in {paths.config_file}")
     try:
         parts = urlsplit(uri)
-        place = f"{parts.hostname}:{parts.port}" if parts.port else str(parts.hostname)
+        netloc = f"{parts.hostname}:{parts.port}" if parts.port else str(parts.hostname)
     except ValueError:
-        raise ConfigError(["--broker: is not a URI"], hint="as in amqps://user@broker.example:5671/fleet") from None
+        raise ConfigError(["--broker: invalid URI"], hint="example: amqps://user@broker.example:5671/fleet") from None
     if parts.scheme not in ("amqp", "amqps") or not parts.hostname:
         raise ConfigError(["--broker: must be amqps://HOST:PORT/VHOST"])
     if ":" in (parts.hostname or ""):
-        place = f"[{parts.hostname}]" + (f":{parts.port}" if parts.port else "")
-    bare = parts._replace(netloc=place).geturl()
+        netloc = f"[{parts.hostname}]" + (f":{parts.port}" if parts.port else "")
+    bare = parts._replace(netloc=netloc).geturl()
     section = msgspec.structs.replace(before.broker_section, uris=(bare,))
     problems = border_problems(msgspec.structs.replace(before, broker_section=section))
     if problems:
@@ -174,7 +179,7 @@ def add_broker(paths: Paths, uri: str) -> None:
     write_private(paths.config_file, (text + "\n".join(lines) + "\n").encode(), replace=True)
 
 
-def _view(config_: Config) -> SectionView:
+def _view(config_: Config) -> ConfigView:
     broker, coordinator = (msgspec.to_builtins(section) for section in (config_.broker_section, config_.coordinator))
     for section in (broker, coordinator):
         section["uris"] = [_without_login(uri) for uri in section["uris"]]
@@ -183,7 +188,7 @@ def _view(config_: Config) -> SectionView:
     host["id"] = config_.host_id if key is None else key.host
     notify = msgspec.to_builtins(config_.notify)
     notify["url"] = _without_path(notify["url"])
-    return SectionView(
+    return ConfigView(
         file=str(config_.paths.config_file),
         file_exists=config_.paths.config_file.exists(),
         standalone=config_.is_standalone,
@@ -200,7 +205,7 @@ def _view(config_: Config) -> SectionView:
 
 
 def _without_values(profile: Profile) -> dict[str, Any]:
-    """A variable of an agent may well be a secret: its name is shown."""
+    """Return the profile with only the names of its environment variables, since values may be secret."""
     view: dict[str, Any] = msgspec.to_builtins(profile)
     view["variables"] = sorted(view.pop("env"))
     return view
@@ -212,11 +217,11 @@ def _without_login(uri: str) -> str:
 
 
 def _without_path(url: str) -> str:
-    """Of the address that news is posted to: its path is often the secret."""
+    """Redact the path of a notification URL, which often contains its secret."""
     parts = urlsplit(url)
     return f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}/…" if url else ""
 
 
 def _toml(value: object) -> str:
-    """A value as TOML writes it; for these types that is how JSON writes it."""
+    """Format a value as TOML. For the types used here, that is the same as JSON."""
     return msgspec.json.encode(value).decode()

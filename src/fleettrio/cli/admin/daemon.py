@@ -1,4 +1,4 @@
-"""`up`, `down`, `demo`: the daemon begins and ends."""
+"""`up`, `down` and `demo`: start and stop the daemon, or run a temporary fleet."""
 
 from __future__ import annotations
 
@@ -25,9 +25,9 @@ from fleettrio.schema import KEPT_OFF, Done, Empty, Status
 
 __all__ = ("daemon_environment", "demo", "down", "end_daemon", "up")
 
-_START_S = 30.0
-_END_S = 30.0
-_LOOK_S = 0.05
+_START_TIMEOUT_S = 30.0
+_STOP_TIMEOUT_S = 30.0
+_POLL_S = 0.05
 _LOG_LINES = 12
 
 
@@ -35,18 +35,20 @@ _LOG_LINES = 12
     epilog="\b\nExamples:\n  fleettrio up\n  fleettrio up --wait-ready && fleettrio send worker@beta hello\n"
     "  fleettrio up --foreground",
 )
-@click.option("--foreground", "-f", is_flag=True, help="Stay, and log to this terminal (for service managers).")
-@click.option("--wait-ready", is_flag=True, help="Return only once the broker is reached too; exit 8 if it is not.")
-@click.option("--keep-env", is_flag=True, help="Give the daemon this shell's variables instead of a login shell's.")
+@click.option(
+    "--foreground", "-f", is_flag=True, help="Run in the foreground and log to the terminal (for service managers)."
+)
+@click.option("--wait-ready", is_flag=True, help="Also wait for the broker connection; exit with 8 if it fails.")
+@click.option("--keep-env", is_flag=True, help="Give the daemon this shell's environment instead of a login shell's.")
 def up(foreground: bool, wait_ready: bool, keep_env: bool) -> int:
-    """Start the daemon of this host.
+    """Start the daemon on this host.
 
-    Returns once agents of this host can use it. When it runs already, says so.
+    Returns once the daemon accepts local connections. Does nothing if it is already running.
     """
     paths = load_config(os.environ).paths
     make_run_dir(paths)
     if foreground:
-        # Imported here: only this command needs Trio and all that hangs on it.
+        # Imported lazily: only foreground mode needs Trio and the rest of the daemon.
         from fleettrio.daemon import main as run_daemon
 
         return run_daemon()
@@ -59,52 +61,52 @@ def up(foreground: bool, wait_ready: bool, keep_env: bool) -> int:
             return FAILED
         with client:
             line.clear()
-            how = "runs already" if was_running else "is up"
-            say(f"fleettrio {how} on {client.welcome.host} (process {client.welcome.pid})")
+            state = "is already running" if was_running else "is up"
+            say(f"fleettrio {state} on {client.welcome.host} (process {client.welcome.pid})")
             status: Status = client.call("status", Empty())
             if status.out_of_date:
-                note(f"{status.out_of_date}: `fleettrio down`, then `fleettrio up`")
+                note(f"{status.out_of_date}: run `fleettrio down`, then `fleettrio up`")
             if wait_ready:
                 return _wait_ready(client, line)
             if status.broker == KEPT_OFF:
-                note(f"broker: {broker_words(status)}; fleettrio doctor says what to do")
+                note(f"broker: {broker_words(status)}; run `fleettrio doctor` for details")
             return 0
 
 
 def daemon_environment(env: Mapping[str, str]) -> dict[str, str]:
-    """What the daemon inherits: not the identity of whoever happened to start it."""
+    """Return the daemon's environment, without the identity of the caller that starts it."""
     return inheritable(env) | {name: env[name] for name in ("FLEETTRIO_FAILPOINT",) if name in env}
 
 
 def _start(paths: Paths, line: StateLine, env: Mapping[str, str]) -> Client | None:
-    """Start the daemon apart from this terminal and wait until it answers; None when it did not, which is said."""
+    """Start the daemon in the background and connect to it. On failure, print an error and return None."""
     make_private_folder(paths.state_dir)
-    # Who comes while another one starts it waits for that one, or two daemons would find each other.
-    turn = os.open(paths.state_dir, os.O_RDONLY | os.O_CLOEXEC)
+    # The lock serialises concurrent `up` commands, which would otherwise start two competing daemons.
+    lock_fd = os.open(paths.state_dir, os.O_RDONLY | os.O_CLOEXEC)
     try:
-        until = time.monotonic() + _START_S
-        while not _is_ours(turn) and time.monotonic() < until:
-            line.show("another command is starting it")
-            time.sleep(_LOOK_S)
-        return try_connect() or _begin(paths, line, env)
+        deadline = time.monotonic() + _START_TIMEOUT_S
+        while not _try_lock(lock_fd) and time.monotonic() < deadline:
+            line.show("waiting for another command to start the daemon")
+            time.sleep(_POLL_S)
+        return try_connect() or _launch(paths, line, env)
     finally:
-        os.close(turn)
+        os.close(lock_fd)
 
 
-def _is_ours(turn: int) -> bool:
-    """Take the lock of the folder, which ends when that is closed."""
+def _try_lock(lock_fd: int) -> bool:
+    """Try to lock the directory. Closing the descriptor releases the lock."""
     try:
-        fcntl.flock(turn, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        fcntl.flock(lock_fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
         return False
     return True
 
 
-def _begin(paths: Paths, line: StateLine, env: Mapping[str, str]) -> Client | None:
+def _launch(paths: Paths, line: StateLine, env: Mapping[str, str]) -> Client | None:
     log = paths.log_file
     with open(os.open(log, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600), "ab") as output:
-        begins_at = output.tell()
-        # -P: the folder the person stands in is no place to import modules from.
+        offset = output.tell()
+        # -P prevents imports from the current directory.
         daemon = subprocess.Popen(
             [sys.executable, "-P", "-m", "fleettrio", "up", "--foreground"],
             stdin=subprocess.DEVNULL,
@@ -113,60 +115,66 @@ def _begin(paths: Paths, line: StateLine, env: Mapping[str, str]) -> Client | No
             env=daemon_environment(env),
             start_new_session=True,
         )
-    began = time.monotonic()
-    while (waited := time.monotonic() - began) < _START_S:
+    started = time.monotonic()
+    while (waited := time.monotonic() - started) < _START_TIMEOUT_S:
         client = try_connect()
         if client is not None:
             return client
         if daemon.poll() is not None:
             line.clear()
-            _print_log(log, begins_at)
+            _print_log(log, offset)
             print_error(
-                f"the daemon ended at once, with exit code {daemon.returncode}", f"fleettrio doctor; log: {log}"
+                f"the daemon exited during start-up with code {daemon.returncode}", f"fleettrio doctor; log: {log}"
             )
             return None
         line.show(f"starting ({waited:.0f} s)")
-        time.sleep(_LOOK_S)
+        time.sleep(_POLL_S)
     line.clear()
-    print_error(f"the daemon (process {daemon.pid}) does not answer after {_START_S:.0f} s", f"look into {log}")
+    print_error(f"the daemon (process {daemon.pid}) did not respond within {_START_TIMEOUT_S:.0f} s", f"see {log}")
     return None
 
 
-def _print_log(log: pathlib.Path, begins_at: int) -> None:
-    """The end of what the daemon wrote since it was started."""
+def _print_log(log: pathlib.Path, offset: int) -> None:
+    """Print the last lines that the daemon logged after byte `offset`."""
     with log.open("rb") as file:
-        file.seek(max(begins_at, file.seek(0, os.SEEK_END) - 16_384))
+        file.seek(max(offset, file.seek(0, os.SEEK_END) - 16_384))
         lines = file.read().decode("utf-8", "replace").splitlines()
     for text in lines[-_LOG_LINES:]:
         note(text)
 
 
 def _wait_ready(client: Client, line: StateLine) -> int:
-    began = time.monotonic()
+    started = time.monotonic()
     while True:
         status: Status = client.call("status", Empty())
         if status.broker in ("standalone", "connected"):
             line.clear()
             say(f"broker: {broker_words(status)}")
             return 0
-        if time.monotonic() - began > _START_S or status.broker in ("refused-login", KEPT_OFF):
+        if time.monotonic() - started > _START_TIMEOUT_S or status.broker in ("refused-login", KEPT_OFF):
             line.clear()
-            print_error(f"the broker is not reached: {broker_words(status)}", "fleettrio doctor")
+            print_error(f"cannot connect to the broker: {broker_words(status)}", "fleettrio doctor")
             return NO_BROKER
         line.show(f"broker: {broker_words(status)}")
-        time.sleep(_LOOK_S)
+        time.sleep(_POLL_S)
 
 
 @click.command(epilog="\b\nExample:\n  fleettrio down")
 def down() -> int:
-    """End the daemon of this host. Agents live on, messages wait."""
-    say(end_daemon() or "no daemon runs here")
+    """Stop the daemon on this host.
+
+    Agents keep running, and their messages stay queued.
+    """
+    say(end_daemon() or "the daemon is not running")
     return 0
 
 
 def end_daemon() -> str:
-    """End it and wait until it is gone; its last word, empty when none runs. Raises `FleetTrioError` when it stays."""
-    # Imported here: only ending needs what hangs on it.
+    """Stop the daemon and wait for its process to exit.
+
+    Return its shutdown summary, or an empty string if it was not running. Raise `FleetTrioError` on timeout.
+    """
+    # Imported lazily: the other commands do not need it.
     from fleettrio.panes.processes import process_of
 
     client = try_connect()
@@ -177,29 +185,33 @@ def end_daemon() -> str:
         try:
             done: Done = client.call("down", Empty())
             detail = done.detail
-        except ConnectionLost:  # it was quicker than its answer
+        except ConnectionLost:  # the daemon exited before responding
             detail = ""
         client.close()
-        began = time.monotonic()
+        started = time.monotonic()
         while process_of(pid) is not None:
-            if time.monotonic() - began > _END_S:
+            if time.monotonic() - started > _STOP_TIMEOUT_S:
                 raise FleetTrioError(
-                    f"the daemon (process {pid}) still ends after {_END_S:.0f} s", hint=f"wait, or: kill -9 {pid}"
+                    f"the daemon (process {pid}) is still running after {_STOP_TIMEOUT_S:.0f} s",
+                    hint=f"wait, or run `kill -9 {pid}`",
                 )
-            line.show("ending")
-            time.sleep(_LOOK_S)
-    return detail or "the daemon has ended"
+            line.show("stopping")
+            time.sleep(_POLL_S)
+    return detail or "the daemon has stopped"
 
 
 @click.command(
-    epilog="\b\nExamples:\n  fleettrio demo\n  fleettrio demo --keep    # leaves homes, logs and the broker's data",
+    epilog="\b\nExamples:\n  fleettrio demo\n  fleettrio demo --keep",
 )
-@click.option("--keep", is_flag=True, help="Leave the demo's folder, with homes, logs and the broker's data.")
+@click.option("--keep", is_flag=True, help="Keep the demo directory, with its host state, logs and broker data.")
 @click.option(
-    "--without-beta", is_flag=True, help="Stop the second host first: fewer stories pass, and exit 1 says so."
+    "--without-beta", is_flag=True, help="Stop the second host first, so that some scenarios fail (exit code 1)."
 )
 def demo(keep: bool, without_beta: bool) -> int:
-    """Two hosts, a broker and a worker on this machine, with a story about each promise."""
+    """Run a demo fleet on this machine.
+
+    Starts two hosts, a broker and a worker, then runs a scenario for each guarantee.
+    """
     from fleettrio.demo.main import run_demo
 
     chosen = {"--keep": keep, "--without-beta": without_beta}

@@ -1,6 +1,6 @@
-"""`fleettrio host`: which hosts the fleet trusts, and for what.
+"""`fleettrio host`: manage the trusted hosts and their grants.
 
-Its commands change files and then tell a running daemon to read them again; but for `forget`, none needs one.
+These commands edit the fleet file and then ask a running daemon to reload it. Only `forget` requires a daemon.
 """
 
 from __future__ import annotations
@@ -13,8 +13,10 @@ from typing import BinaryIO
 import click
 import msgspec
 
-from fleettrio.cli.common.connect import connect, reload_daemon, require_person
+from fleettrio.cli.common.connect import connect, reload_daemon
 from fleettrio.cli.common.group import Group
+from fleettrio.cli.common.operator import require_person
+from fleettrio.cli.common.options import json_option
 from fleettrio.cli.common.output import say
 from fleettrio.clock import SystemClock
 from fleettrio.config.settings import Config, load_config
@@ -31,12 +33,12 @@ from fleettrio.wire.hostline import read_host_line
 __all__ = ("host",)
 
 FLEET_FILE_LIMIT = 1024 * 1024
-"""Bytes read from a file that somebody carried here, before anything looks at them."""
-_NEXT = " " * len("next: ")
+"""Maximum size of an imported fleet file in bytes, enforced before parsing."""
+_NEXT_INDENT = " " * len("next: ")
 
 
 class HostRow(msgspec.Struct):
-    """One host of the fleet file."""
+    """A host listed in the fleet file."""
 
     host: str
     is_self: bool
@@ -50,7 +52,7 @@ class HostRow(msgspec.Struct):
 
 
 class HostTable(msgspec.Struct):
-    """What `host list --json` prints."""
+    """The output of `host list --json`."""
 
     fleet: str
     rev: int
@@ -64,13 +66,13 @@ class HostTable(msgspec.Struct):
 
 @click.group(cls=Group, epilog="\b\nExample:\n  fleettrio host list")
 def host() -> None:
-    """Which hosts this fleet trusts, and for what."""
+    """Manage trusted hosts and their grants."""
 
 
 @host.command("list", epilog="\b\nExample:\n  fleettrio host list --json")
-@click.option("--json", "as_json", is_flag=True, help="Print it as JSON.")
+@json_option
 def list_hosts(as_json: bool) -> None:
-    """List the hosts of the fleet file with their keys' words and their grants."""
+    """List trusted hosts with their fingerprint phrases and grants."""
     config = load_config(os.environ)
     me = _require_key(config)
     table = _table(me, is_owner=keys.read_owner_key(config.paths) is not None)
@@ -78,20 +80,25 @@ def list_hosts(as_json: bool) -> None:
         click.echo(msgspec.json.encode(table))
         return
     if me.is_solo:
-        click.echo(f"host {me.host} joined no fleet: it reaches the agents on this machine.")
-        say("next: `fleettrio init --new-fleet NAME` here, or `fleettrio host import FILE` from an owner", indent=_NEXT)
+        click.echo(f"host {me.host} is not in a fleet and can reach only local agents")
+        say(
+            "next: create one with `fleettrio init --new-fleet NAME`, or join with `fleettrio host import FILE`",
+            indent=_NEXT_INDENT,
+        )
         return
-    click.echo(f"fleet {table.fleet}, revision {table.rev}" + (" (this is the owner's host)" if table.is_owner else ""))
+    click.echo(f"fleet {table.fleet}, revision {table.rev}" + (" (owned by this host)" if table.is_owner else ""))
     click.echo(f"owner: {table.owner_words}")
     for row in table.hosts:
-        marks = [mark for mark, holds in (("this host", row.is_self), ("REVOKED", row.revoked)) if holds]
+        marks = [mark for mark, applies in (("this host", row.is_self), ("REVOKED", row.revoked)) if applies]
         click.echo(f"\n{row.host}" + (f"  ({', '.join(marks)})" if marks else ""))
         click.echo(f"  {row.words}")
-        click.echo(f"  may: {' '.join(row.grants)}")
+        click.echo(f"  grants: {' '.join(row.grants)}")
         if row.coord_id:
-            click.echo(f"  its lead is: {row.coord_id}")
+            click.echo(f"  lead id: {row.coord_id}")
     if me.fleet.is_expired(SystemClock().wall()):
-        click.echo(f"\nwarning: this fleet file ended on {_day(table.not_after)}; sign a new one on the owner's host")
+        click.echo(
+            f"\nwarning: this fleet file expired on {_format_date(table.not_after)}; sign a new one on the owner's host"
+        )
     if table.problem:
         click.echo(f"\nproblem: {table.problem}")
 
@@ -105,39 +112,44 @@ def list_hosts(as_json: bool) -> None:
     "--grants",
     default=",".join(sorted(DEFAULT_GRANTS)),
     show_default=True,
-    help="What its agents may do here: send ask reply broadcast stop pause report spawn:PROFILE.",
+    help="Comma-separated permissions for the host: send, ask, reply, broadcast, stop, pause, report, spawn:PROFILE.",
 )
-@click.option("--coord-id", metavar="ID", help="In a coordinator's fleet: the name of the lead on that host.")
-@click.option("--yes", is_flag=True, help="Do not ask: the words were compared already.")
+@click.option("--coord-id", metavar="ID", help="Id of the host's lead, when adding it to a coordinator's fleet.")
+@click.option("--yes", is_flag=True, help="Skip the prompt; you have already compared the fingerprint phrases.")
 def add(line: str, grants: str, coord_id: str | None, yes: bool) -> None:
-    """On the owner's host: trust the host whose `init` printed LINE, and sign the next revision."""
+    """Add a host to the fleet.
+
+    Run this on the fleet owner's host. LINE is the public key line that `fleettrio init` printed on the new host. Signs
+    a new revision of the fleet file.
+    """
     config = load_config(os.environ)
     require_person(config.paths)
     if coord_id and not is_name(coord_id):
-        raise click.UsageError(f"{coord_id!r} is not a coordId ({NAME_RULE})")
+        raise click.UsageError(f"invalid lead id {coord_id!r} for --coord-id ({NAME_RULE})")
     added = read_host_line(line)
     click.echo(f"host {added.host}, key generation {added.gen}:")
     _show_key(added.key)
-    _ask(f"Do the same words stand on {added.host}'s screen?", yes=yes)
-    fleet = owner.add_host(config.paths, added, _read_grants(grants), SystemClock().wall(), coord_id)
-    click.echo(f"host {added.host} is in fleet {fleet.fleet_id}, revision {fleet.rev}")
+    _confirm(f"Does this phrase match the one shown on {added.host}?", yes=yes)
+    fleet = owner.add_host(config.paths, added, _parse_grants(grants), SystemClock().wall(), coord_id)
+    click.echo(f"added host {added.host} to fleet {fleet.fleet_id}, revision {fleet.rev}")
     say(
         "next: `fleettrio host export > fleet.cbor` here, then `fleettrio host import fleet.cbor` on every host",
-        indent=_NEXT,
+        indent=_NEXT_INDENT,
     )
     reload_daemon()
 
 
 @host.command(epilog="\b\nExample:\n  fleettrio host export > fleet.cbor")
 def export() -> None:
-    """Write the signed fleet file to standard output. It holds no secret; whoever carries it need not be trusted."""
+    """Write the signed fleet file to standard output.
+
+    The file contains no secrets and can be sent over an untrusted channel.
+    """
     config = load_config(os.environ)
     if identity.load_fleet(config.paths) is None:
-        raise ConfigError(
-            ["this host joined no fleet; there is nothing to export"], hint="fleettrio init --new-fleet NAME"
-        )
+        raise ConfigError(["cannot export: this host is not in a fleet"], hint="fleettrio init --new-fleet NAME")
     if sys.stdout.isatty():
-        raise click.UsageError("the fleet file is binary: send it to a file, fleettrio host export > fleet.cbor")
+        raise click.UsageError("the fleet file is binary; redirect it: fleettrio host export > fleet.cbor")
     sys.stdout.buffer.write(config.paths.fleet_file.read_bytes())
 
 
@@ -146,10 +158,13 @@ def export() -> None:
     epilog="\b\nExamples:\n  fleettrio host import fleet.cbor\n  fleettrio host import --coordinator leads.cbor",
 )
 @click.argument("file", type=click.File("rb"))
-@click.option("--coordinator", is_flag=True, help="It is the file of the coordinator, by which leads talk.")
-@click.option("--yes", is_flag=True, help="Do not ask: the owner's words were compared already.")
+@click.option("--coordinator", is_flag=True, help="Import the coordinator's fleet file, which connects leads.")
+@click.option("--yes", is_flag=True, help="Skip the prompt; you have already compared the owner's fingerprint phrase.")
 def import_file(file: BinaryIO, coordinator: bool, yes: bool) -> None:
-    """Take over a fleet file. The first one pins its owner's key, after you compared the owner's words."""
+    """Install a signed fleet file.
+
+    The first import asks you to compare the owner's fingerprint phrase, then pins the owner's key.
+    """
     config = load_config(os.environ)
     require_person(config.paths)
     _require_key(config)
@@ -158,9 +173,9 @@ def import_file(file: BinaryIO, coordinator: bool, yes: bool) -> None:
         raise ConfigError([f"{file.name} is not a fleet file: it is larger than {FLEET_FILE_LIMIT} bytes"])
 
     def accept_owner(fleet: Fleet) -> bool:
-        click.echo(f"fleet {fleet.fleet_id}, revision {fleet.rev}, {len(fleet.hosts)} hosts. Its owner's key:")
+        click.echo(f"fleet {fleet.fleet_id}, revision {fleet.rev}, {len(fleet.hosts)} hosts. Owner key:")
         _show_key(fleet.owner_key)
-        _ask("Do the same words stand on the owner's screen (`fleettrio host list` there)?", yes=yes)
+        _confirm("Does this match the owner phrase in `fleettrio host list` on the owner's host?", yes=yes)
         return True
 
     paths = config.paths.of_coordinator if coordinator else config.paths
@@ -169,8 +184,8 @@ def import_file(file: BinaryIO, coordinator: bool, yes: bool) -> None:
     click.echo(f"fleet {fleet.fleet_id}, revision {fleet.rev}: {' '.join(sorted(fleet.hosts))}")
     if coordinator and is_first:
         say(
-            "next: a daemon that runs already takes it when it is started again: fleettrio down, fleettrio up",
-            indent=_NEXT,
+            "next: if the daemon is running, restart it with `fleettrio down` and `fleettrio up`",
+            indent=_NEXT_INDENT,
         )
     problem = "" if coordinator else _require_key(config).problem
     if problem:
@@ -180,21 +195,25 @@ def import_file(file: BinaryIO, coordinator: bool, yes: bool) -> None:
 
 @host.command(epilog="\b\nExample:\n  fleettrio host revoke old-laptop")
 @click.argument("host_id", metavar="HOST")
-@click.option("--yes", is_flag=True, help="Do not ask.")
+@click.option("--yes", is_flag=True, help="Do not prompt for confirmation.")
 def revoke(host_id: str, yes: bool) -> None:
-    """On the owner's host: trust HOST no more, whatever it still sends, and sign the next revision."""
+    """Revoke a host's keys permanently.
+
+    Run this on the fleet owner's host. Signs a new revision of the fleet file; hosts that import it reject everything
+    from HOST.
+    """
     config = load_config(os.environ)
     require_person(config.paths)
     known = identity.load_fleet(config.paths)
     if known is not None and host_id not in known.hosts:
-        there_are = " ".join(sorted(known.hosts))
-        raise ConfigError([f"there is no host {host_id!r} in fleet {known.fleet_id} (there are: {there_are})"])
-    _ask(f"Revoke every key of {host_id}? It cannot be taken back.", yes=yes)
+        choices = " ".join(sorted(known.hosts))
+        raise ConfigError([f"host {host_id!r} is not in fleet {known.fleet_id} (hosts: {choices})"])
+    _confirm(f"Revoke all keys of {host_id}? This cannot be undone.", yes=yes)
     fleet = owner.revoke_host(config.paths, HostId(host_id), SystemClock().wall())
-    click.echo(f"host {host_id} is revoked in fleet {fleet.fleet_id}, revision {fleet.rev}")
+    click.echo(f"revoked host {host_id} in fleet {fleet.fleet_id}, revision {fleet.rev}")
     say(
         "next: `fleettrio host export > fleet.cbor` here, then `fleettrio host import fleet.cbor` on the others",
-        indent=_NEXT,
+        indent=_NEXT_INDENT,
     )
     reload_daemon()
 
@@ -202,7 +221,10 @@ def revoke(host_id: str, yes: bool) -> None:
 @host.command(epilog="\b\nExample:\n  fleettrio host forget old-laptop")
 @click.argument("host_id", metavar="HOST")
 def forget(host_id: str) -> None:
-    """Take HOST and its agents off this host's list. Trust stays as it is; heard again, it is known again."""
+    """Remove a host and its agents from the local roster.
+
+    This does not change whether HOST is trusted. It reappears when it is next online.
+    """
     with connect() as client:
         done: Done = client.call("forget_host", ForgetHost(host_id))
     click.echo(done.detail)
@@ -243,12 +265,12 @@ def _table(me: identity.Identity, *, is_owner: bool) -> HostTable:
     )
 
 
-def _read_grants(text: str) -> frozenset[str]:
-    grants = frozenset(word.strip() for word in text.split(",") if word.strip())
+def _parse_grants(text: str) -> frozenset[str]:
+    grants = frozenset(part.strip() for part in text.split(",") if part.strip())
     for grant in sorted(grants):
         if not is_grant(grant):
-            there_are = " ".join(sorted(ALL_GRANTS))
-            raise click.UsageError(f"{grant!r} is not a grant (there are: {there_are} spawn:PROFILE)")
+            choices = " ".join(sorted(ALL_GRANTS))
+            raise click.UsageError(f"unknown grant {grant!r} (valid grants: {choices} spawn:PROFILE)")
     return grants
 
 
@@ -257,13 +279,13 @@ def _show_key(key: bytes) -> None:
     click.echo(f"  {fingerprint(key)}")
 
 
-def _ask(question: str, *, yes: bool) -> None:
+def _confirm(question: str, *, yes: bool) -> None:
     if yes:
         return
     if not sys.stdin.isatty():
-        raise click.UsageError("nobody is here to ask: compare the words, then add --yes")
+        raise click.UsageError("cannot prompt without a terminal; verify the fingerprint phrase, then pass --yes")
     click.confirm(question, abort=True)
 
 
-def _day(at_ms: int) -> str:
+def _format_date(at_ms: int) -> str:
     return dt.datetime.fromtimestamp(at_ms / 1000, dt.UTC).strftime("%d %B %Y")

@@ -1,10 +1,11 @@
-"""`notify`: how the person is told what happens, and whether that works."""
+"""`fleettrio notify`: show and test the operator's notification channels."""
 
 from __future__ import annotations
 
 import click
 
 from fleettrio.cli.common.connect import connect
+from fleettrio.cli.common.options import json_option
 from fleettrio.cli.common.output import note, print_json, say
 from fleettrio.errors import FAILED
 from fleettrio.schema.operator import Notified, Notify
@@ -14,26 +15,29 @@ __all__ = ("notify",)
 
 
 @click.command(epilog="\b\nExamples:\n  fleettrio notify\n  fleettrio notify --test")
-@click.option("--test", is_flag=True, help="Notify now, by every way.")
-@click.option("--json", "as_json", is_flag=True, help="Print the facts as JSON.")
+@click.option("--test", is_flag=True, help="Send a test notification on every channel.")
+@json_option
 def notify(test: bool, as_json: bool) -> int:
-    """How you are told of what happens here, and whether it works.
+    """Show and test your notification channels.
 
-    The section [notify] of fleettrio.toml says of what (blocked, loop, failed, reply, host) and by which way: a
-    command, the bell of your terminal, or a URL that it is posted to. Each agent, flow or host is told of once in
-    10 minutes.
+    The [notify] section of fleettrio.toml selects the events (blocked, loop, failed, reply, host) and the channels: a
+    command, the terminal bell or a webhook URL. You are notified at most once every 10 minutes for each agent, trace or
+    host.
 
-    Exit code 3: a way did not work the last time.
+    Exits with 3 if the last attempt on any channel failed.
     """
     with connect() as client:
         found: Notified = client.call("notify", Notify(test))
     if as_json:
         print_json(found)
     elif not found.ways:
-        note("nobody is notified: [notify] in fleettrio.toml names no way")
+        note("notifications are off: no channel is set under [notify] in fleettrio.toml")
     else:
-        say(f"told of: {', '.join(found.on)}")
-        for way in found.ways:
-            good = "sent" if test else "no trouble known"
-            say(f"  {way.name:<7}  {one_line(way.problem, 300) if way.problem else good}", indent=" " * 11)
-    return FAILED if any(way.problem for way in found.ways) else 0
+        say(f"events: {', '.join(found.on)}")
+        for channel in found.ways:
+            ok_text = "sent" if test else "no known problems"
+            say(
+                f"  {channel.name:<7}  {one_line(channel.problem, 300) if channel.problem else ok_text}",
+                indent=" " * 11,
+            )
+    return FAILED if any(channel.problem for channel in found.ways) else 0

@@ -1,8 +1,8 @@
-"""`doctor --probe HARNESS`: one marked message on the very way that all take, and what came of it, said honestly.
+"""`doctor --probe HARNESS`: send a test message along the normal delivery path and report the outcome.
 
-There are three outcomes. *Seen*: its agent's hook gave the mark back, or a turn was seen to begin with it. *Not known*:
-it was put in, and nobody saw what became of it. *Not delivered*: it still waited at the end of the time; it was called
-back, and the reason is said.
+- `seen`: the agent's hook confirmed the message, or a turn was observed to start with it.
+- `not-known`: the message was injected, but delivery was not confirmed.
+- `not-delivered`: the message was not delivered in time. It is recalled, and the reason is reported.
 """
 
 from __future__ import annotations
@@ -15,7 +15,8 @@ import click
 import msgspec
 
 from fleettrio.api.views.times import means
-from fleettrio.cli.common.connect import connect, require_person
+from fleettrio.cli.common.connect import connect
+from fleettrio.cli.common.operator import require_person
 from fleettrio.cli.common.output import print_json, say
 from fleettrio.client.connection import Client
 from fleettrio.config.paths import resolve_paths
@@ -25,12 +26,12 @@ from fleettrio.schema import AgentView, Cancel, Empty, MessageView, Send, SendRe
 
 __all__ = ("probe",)
 
-_STEP_S = 20.0
-_ABSENT = ("away", "stopping", "gone", "starting")
+_MAX_CALL_S = 20.0
+_UNAVAILABLE = ("away", "stopping", "gone", "starting")
 
 
-class Probed(msgspec.Struct):
-    """`outcome` is `seen`, `not-known`, `not-delivered`, or `no-agent`."""
+class ProbeResult(msgspec.Struct):
+    """The output of `doctor --probe --json`. `outcome` is `seen`, `not-known`, `not-delivered` or `no-agent`."""
 
     harness: str
     outcome: str
@@ -42,9 +43,9 @@ class Probed(msgspec.Struct):
 
 
 def probe(harness: str, *, limit_s: float, as_json: bool) -> int:
-    """Send it to an agent of this host that runs in `harness`; the exit code: 0 seen, 5 not known, 3 the rest.
+    """Probe a local agent that runs in `harness`. Return exit code 0 if seen, 5 if unconfirmed, otherwise 3.
 
-    Raises `UsageError` for a harness that is neither one of ours nor any agent's here.
+    Raise `UsageError` if the harness is neither built in nor used by a local agent.
     """
     require_person(resolve_paths(os.environ))
     with connect() as client:
@@ -56,49 +57,51 @@ def probe(harness: str, *, limit_s: float, as_json: bool) -> int:
     return {"seen": 0, "not-known": UNKNOWN}.get(found.outcome, FAILED)
 
 
-def _probe(client: Client, harness: str, limit_s: float) -> Probed:
+def _probe(client: Client, harness: str, limit_s: float) -> ProbeResult:
     status: Status = client.call("status", Empty())
-    here = [agent for agent in status.fleet.agents if agent.host == client.welcome.host]
-    known = sorted({*HARNESSES, *(agent.harness for agent in here if agent.harness)})
+    local_agents = [agent for agent in status.fleet.agents if agent.host == client.welcome.host]
+    known = sorted({*HARNESSES, *(agent.harness for agent in local_agents if agent.harness)})
     if harness not in known:
-        raise click.UsageError(f"no harness {harness!r} is known here: {', '.join(known)}", click.get_current_context())
-    agent = _choose(here, harness)
+        raise click.UsageError(
+            f"unknown harness {harness!r}; choose from {', '.join(known)}", click.get_current_context()
+        )
+    agent = _choose(local_agents, harness)
     if agent is None:
-        hint = f"no agent in {harness} is here: start one with `fleettrio {harness}`, and try again"
-        return Probed(harness, "no-agent", hint)
+        hint = f"no {harness} agent is running on this host; start one with `fleettrio {harness}` and try again"
+        return ProbeResult(harness, "no-agent", hint)
     mark = secrets.token_hex(4)
-    body = f"This only tests the way to you (mark {mark}). There is nothing to do, and nothing to answer."
-    began = time.monotonic()
+    body = f"This is a delivery test (mark {mark}). No action or reply is needed."
+    started = time.monotonic()
     send = Send(to=[agent.address], body=body.encode(), wants_reply=False, expires_s=min(2 * limit_s + 60, 86_400))
     sent: SendResult = client.call("send", send)
     msg_id = sent.messages[0].msg_id
     message = _wait(client, msg_id, limit_s)
-    seconds = round(time.monotonic() - began, 1)
-    outcome, detail = _judge(message, agent)
+    seconds = round(time.monotonic() - started, 1)
+    outcome, detail = _classify(message, agent)
     if outcome == "not-delivered":
         client.call("cancel", Cancel(msg_id))
-    return Probed(harness, outcome, detail, agent.name, message.short, message.via, seconds)
+    return ProbeResult(harness, outcome, detail, agent.name, message.short, message.via, seconds)
 
 
-def _choose(here: list[AgentView], harness: str) -> AgentView | None:
-    """An idle one if there is one."""
-    able = [agent for agent in here if agent.harness == harness and agent.status not in _ABSENT]
-    return min(able, key=lambda agent: agent.status != "idle", default=None)
+def _choose(local_agents: list[AgentView], harness: str) -> AgentView | None:
+    """Choose an available agent in `harness`, preferring an idle one."""
+    available = [agent for agent in local_agents if agent.harness == harness and agent.status not in _UNAVAILABLE]
+    return min(available, key=lambda agent: agent.status != "idle", default=None)
 
 
 def _wait(client: Client, msg_id: str, limit_s: float) -> MessageView:
     deadline = time.monotonic() + limit_s
-    while (left := deadline - time.monotonic()) > 0:
-        waited: Waited = client.call("wait", Wait([msg_id], "delivered", min(left, _STEP_S)))
+    while (remaining := deadline - time.monotonic()) > 0:
+        waited: Waited = client.call("wait", Wait([msg_id], "delivered", min(remaining, _MAX_CALL_S)))
         if waited.done:
             break
     shown: Shown = client.call("show", Show(msg_id))
-    return next((one for one in shown.messages if one.direction == "out"), shown.messages[0])
+    return next((view for view in shown.messages if view.direction == "out"), shown.messages[0])
 
 
-def _judge(message: MessageView, agent: AgentView) -> tuple[str, str]:
+def _classify(message: MessageView, agent: AgentView) -> tuple[str, str]:
     if message.state in ("injected", "answered"):
-        return "seen", f"{agent.name} took it ({means(message.via)})"
+        return "seen", f"{agent.name} received the message ({means(message.via)})"
     if message.state == "unconfirmed":
-        return "not-known", f"it was put into {agent.name} ({means(message.via)}), and nobody saw that it became a turn"
-    return "not-delivered", f"{message.sentence}; it was called back"
+        return "not-known", f"injected into {agent.name} ({means(message.via)}), but no turn was seen to start"
+    return "not-delivered", f"{message.sentence}; the message was recalled"

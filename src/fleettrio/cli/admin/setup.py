@@ -1,4 +1,4 @@
-"""`setup`: our parts of a harness's own settings, for good, and away again."""
+"""`fleettrio setup`: add fleettrio to a harness's settings files, or remove it."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pathlib import Path
 
 import click
 
-from fleettrio.cli.common.connect import require_person
+from fleettrio.cli.common.operator import require_person
 from fleettrio.cli.common.output import note, say
 from fleettrio.config.paths import resolve_paths
 from fleettrio.integrations.setup.changes import Change, Setup
@@ -26,82 +26,86 @@ __all__ = ("ask", "setup", "short", "take_back")
     "  fleettrio setup claude --undo",
 )
 @click.argument("harness", type=click.Choice(list(HARNESSES)))
-@click.option("--undo", is_flag=True, help="Take it back: the same bytes as before.")
-@click.option("--yes", "-y", is_flag=True, help="Do not ask.")
-@click.option("--dry-run", is_flag=True, help="Show what would change, and change nothing.")
+@click.option("--undo", is_flag=True, help="Undo the setup and restore the original files.")
+@click.option("--yes", "-y", is_flag=True, help="Do not prompt for confirmation.")
+@click.option("--dry-run", is_flag=True, help="Show the changes without applying them.")
 def setup(harness: str, undo: bool, yes: bool, dry_run: bool) -> int:
-    """Write our hooks, MCP server and permission into a harness's settings.
+    """Add fleettrio to a harness's settings.
 
-    Shows every change and asks. A session that is no agent of this host (`fleettrio attach`) is left in peace. Without
-    this command, `fleettrio claude` and its like tell the same to one session, and write nothing.
+    A harness is the program that an agent runs in. This adds fleettrio's hooks, MCP server and tool permission for all
+    its sessions, after showing the changes and asking for confirmation. Sessions that are not attached (see `fleettrio
+    attach`) are unaffected.
+
+    Setup is optional: `fleettrio claude`, `fleettrio codex` and `fleettrio opencode` configure a single session without
+    changing any settings.
     """
     paths = resolve_paths(os.environ)
     if not dry_run:
         require_person(paths)
-    one = Setup(harness, os.environ, Records(paths))
-    return _undo(one, yes=yes, dry_run=dry_run) if undo else _set_up(one, yes=yes, dry_run=dry_run)
+    installer = Setup(harness, os.environ, Records(paths))
+    return _undo(installer, yes=yes, dry_run=dry_run) if undo else _set_up(installer, yes=yes, dry_run=dry_run)
 
 
-def _set_up(one: Setup, *, yes: bool, dry_run: bool) -> int:
-    changes, hindering = one.to_do(), obstacles(one.plan)
-    _show(changes)
-    for obstacle in hindering:
-        note(f"warning: {short(obstacle.file)} {obstacle.detail}")
+def _set_up(installer: Setup, *, yes: bool, dry_run: bool) -> int:
+    changes, conflicting = installer.to_do(), obstacles(installer.plan)
+    _print_diff(changes)
+    for conflict in conflicting:
+        note(f"warning: {short(conflict.file)} {conflict.detail}")
     if not changes:
-        say(f"{one.plan.title} is set up: nothing to change")
+        say(f"{installer.plan.title} is already set up; nothing to change")
     if dry_run or not changes:
         return 0
-    ask("write this all the same?" if hindering else "write this?", yes=yes)
-    copies = one.do(changes)
+    ask("Apply these changes anyway?" if conflicting else "Apply these changes?", yes=yes)
+    backups = installer.do(changes)
     for change in changes:
         say(f"{short(change.file.path)}  written", indent="  ")
-    if copies:
-        say(f"what was there before: {short(copies[0].parent)}", indent="  ")
-    say(one.plan.afterwards, indent="  ")
-    say(f"take it back: fleettrio setup {one.plan.harness} --undo", indent="  ")
+    if backups:
+        say(f"backup: {short(backups[0].parent)}", indent="  ")
+    say(installer.plan.afterwards, indent="  ")
+    say(f"to undo: fleettrio setup {installer.plan.harness} --undo", indent="  ")
     return 0
 
 
-def _undo(one: Setup, *, yes: bool, dry_run: bool) -> int:
-    changes = one.to_undo()
+def _undo(installer: Setup, *, yes: bool, dry_run: bool) -> int:
+    changes = installer.to_undo()
     if not changes:
-        if one.is_recorded and not dry_run:
-            one.undo([])
-        say(f"{one.plan.title} has nothing of ours: nothing to take back")
+        if installer.is_recorded and not dry_run:
+            installer.undo([])
+        say(f"{installer.plan.title} is not set up; nothing to undo")
         return 0
-    _show(changes)
+    _print_diff(changes)
     if dry_run:
         return 0
-    ask("take this back?", yes=yes)
-    take_back(one, changes)
+    ask("Apply these changes?", yes=yes)
+    take_back(installer, changes)
     return 0
 
 
-def take_back(one: Setup, changes: list[Change]) -> None:
-    """Do it, and say what became of each file."""
-    aside = one.undo(changes)
+def take_back(installer: Setup, changes: list[Change]) -> None:
+    """Undo a setup and print the result for each file."""
+    preserved = installer.undo(changes)
     for change in changes:
-        how = "removed" if change.after is None else "taken back"
-        say(f"{short(change.file.path)}  {how} ({change.note})", indent="  ")
-    for file in aside:
-        say(f"somebody had edited a file of ours; it is kept: {short(file)}", indent="  ")
+        action = "removed" if change.after is None else "restored"
+        say(f"{short(change.file.path)}  {action} ({change.note})", indent="  ")
+    for file in preserved:
+        say(f"kept a fleettrio file that had been edited: {short(file)}", indent="  ")
 
 
 def ask(question: str, *, yes: bool) -> None:
-    """Return when a person agrees. Raises `UsageError` where nobody can be asked, `Abort` for a no."""
+    """Ask for confirmation unless `yes`. Raise `Abort` if declined, or `UsageError` without a terminal."""
     if yes:
         return
     if not sys.stdin.isatty():
-        raise click.UsageError("nobody is here to ask: --yes agrees beforehand")
+        raise click.UsageError("cannot prompt without a terminal; pass --yes to confirm")
     click.confirm(question, abort=True)
 
 
-def _show(changes: list[Change]) -> None:
+def _print_diff(changes: list[Change]) -> None:
     for change in changes:
         name = short(change.file.path)
         old, new = _lines(change.file.data), _lines(change.after)
-        first, second = name if old or change.file.data is not None else "/dev/null", name if new else "/dev/null"
-        for line in difflib.unified_diff(old, new, first, second, n=2, lineterm=""):
+        old_name, new_name = name if old or change.file.data is not None else "/dev/null", name if new else "/dev/null"
+        for line in difflib.unified_diff(old, new, old_name, new_name, n=2, lineterm=""):
             print(clean(line))
         print()
 
@@ -112,6 +116,6 @@ def _lines(data: bytes | None) -> list[str]:
 
 
 def short(path: Path) -> str:
-    """The path as a person writes it."""
+    """Format a path, abbreviating the home directory to `~`."""
     home = os.environ.get("HOME", "")
     return f"~/{path.relative_to(home)}" if home and path.is_relative_to(home) else str(path)

@@ -1,4 +1,4 @@
-"""`uninstall`: every setup taken back, the daemon ended; what stays, and how it goes."""
+"""`fleettrio uninstall`: undo all setups, stop the daemon and optionally delete its data."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import click
 
 from fleettrio.cli.admin.daemon import end_daemon
 from fleettrio.cli.admin.setup import ask, short, take_back
-from fleettrio.cli.common.connect import require_person
+from fleettrio.cli.common.operator import require_person
 from fleettrio.cli.common.output import note, say
 from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.errors import FAILED, ConfigError, StoreError
@@ -27,56 +27,57 @@ __all__ = ("uninstall",)
 @click.option(
     "--purge",
     is_flag=True,
-    help="Throw away this home's keys, messages, settings and logs, too. Says what is lost, and asks.",
+    help="Also delete keys, messages, settings and logs, after showing what would be lost.",
 )
-@click.option("--yes", "-y", is_flag=True, help="Do not ask.")
+@click.option("--yes", "-y", is_flag=True, help="Do not prompt for confirmation.")
 def uninstall(purge: bool, yes: bool) -> int:
-    """Take back every setup, end the daemon, and say what stays.
+    """Undo all harness setups and stop the daemon.
 
-    Agents that run go on running. The package itself is removed with what installed it.
+    Lists the files that remain. Running agents are not stopped. To remove the package itself, use the tool that
+    installed it.
     """
     paths = resolve_paths(os.environ)
     require_person(paths)
     if purge:
-        _say_what_is_lost(paths)
-    ask("take back every setup and end the daemon?", yes=yes)
-    problems = sum(not _undone(harness, paths) for harness in HARNESSES)
-    say(end_daemon() or "no daemon runs here")
+        _warn_of_data_loss(paths)
+    ask("Undo all harness setups and stop the daemon?", yes=yes)
+    problems = sum(not _try_undo(harness, paths) for harness in HARNESSES)
+    say(end_daemon() or "the daemon is not running")
     if problems:
-        note("the records of that setup are needed for another try, so nothing else was removed")
+        note("nothing else was removed, because the setup records are needed to try again")
         return FAILED
     if purge:
-        if left := _left(paths):
-            say(f"to be thrown away: {', '.join(short(path) for path in left)}", indent="  ")
-            ask("throw it away for good?", yes=yes)
-        _throw_away(paths)
-        if left:
-            say("thrown away")
-    _say_what_stays(paths)
+        if remaining := _owned_paths(paths):
+            say(f"will delete: {', '.join(short(path) for path in remaining)}", indent="  ")
+            ask("Delete these permanently?", yes=yes)
+        _purge(paths)
+        if remaining:
+            say("deleted")
+    _print_remaining(paths)
     return 0
 
 
-def _say_what_is_lost(paths: Paths) -> None:
+def _warn_of_data_loss(paths: Paths) -> None:
     try:
-        holds = holdings_of(paths.store)
+        contents = holdings_of(paths.store)
     except StoreError as problem:
-        note(f"nobody can say what is lost with the store: {problem}")
+        note(f"cannot read the store to list what would be lost: {problem}")
         return
-    if holds.agents:
-        say(f"agents that run on, and that nobody reaches then: {', '.join(holds.agents)}", indent="  ")
-    for name, count in holds.waiting:
-        waits = "1 message waits" if count == 1 else f"{count} messages wait"
-        say(f"{waits} for {name or 'you'}, and would be lost", indent="  ")
-    if holds.later:
-        say(f"to be sent later, and would be lost: {holds.later}", indent="  ")
+    if contents.agents:
+        say(f"running agents that would become unreachable: {', '.join(contents.agents)}", indent="  ")
+    for name, count in contents.waiting:
+        queued = "1 queued message" if count == 1 else f"{count} queued messages"
+        say(f"{queued} for {name or 'you'} would be lost", indent="  ")
+    if contents.later:
+        say(f"scheduled messages that would be lost: {contents.later}", indent="  ")
     if paths.owner_key_file.exists():
-        say("the owner's key of the fleet is here: without it no host is added or revoked any more", indent="  ")
+        say("the fleet's owner key would be lost; without it, hosts cannot be added or revoked", indent="  ")
 
 
-def _undone(harness: str, paths: Paths) -> bool:
+def _try_undo(harness: str, paths: Paths) -> bool:
     try:
-        one = Setup(harness, os.environ, Records(paths))
-        take_back(one, one.to_undo())
+        setup = Setup(harness, os.environ, Records(paths))
+        take_back(setup, setup.to_undo())
     except ConfigError as problem:
         for line in problem.problems:
             note(f"{harness}: {line}")
@@ -86,10 +87,10 @@ def _undone(harness: str, paths: Paths) -> bool:
     return True
 
 
-def _left(paths: Paths) -> list[Path]:
-    """The files and folders of this home that exist; whatever else lies beside them is not ours."""
+def _owned_paths(paths: Paths) -> list[Path]:
+    """Return the existing files and directories that belong to fleettrio, ignoring anything else next to them."""
     store, state = paths.store, paths.state_dir
-    ours = [
+    candidates = [
         paths.config_file,
         paths.keys_dir,
         *sorted(state.glob(f"{store.name}*")),
@@ -101,11 +102,11 @@ def _left(paths: Paths) -> list[Path]:
         state / "output",
         paths.run_dir,
     ]
-    return list(dict.fromkeys(path for path in ours if os.path.lexists(path)))
+    return list(dict.fromkeys(path for path in candidates if os.path.lexists(path)))
 
 
-def _throw_away(paths: Paths) -> None:
-    for path in _left(paths):
+def _purge(paths: Paths) -> None:
+    for path in _owned_paths(paths):
         if path.is_dir() and not path.is_symlink():
             shutil.rmtree(path)
         else:
@@ -115,15 +116,15 @@ def _throw_away(paths: Paths) -> None:
             folder.rmdir()
 
 
-def _say_what_stays(paths: Paths) -> None:
+def _print_remaining(paths: Paths) -> None:
     folders = dict.fromkeys((paths.config_dir, paths.state_dir))
-    left = [path for path in folders if path.is_dir() and any(path.iterdir())]
-    for path in left:
-        if path.parent not in left:
-            say(f"stays: {short(path)}", indent="  ")
-    if _left(paths):
-        say("  keys, messages, settings and logs; `fleettrio uninstall --purge` throws them away", indent="  ")
-    elif left:
-        say("  what is in it is not fleettrio's, or may hold work of agents (worktrees): look, then", indent="  ")
-        say(f"  rm -r {shlex.quote(str(left[0]))}", indent="  ")
-    say("the program: uv tool uninstall fleettrio, or pip uninstall fleettrio, as it was installed")
+    remaining = [path for path in folders if path.is_dir() and any(path.iterdir())]
+    for path in remaining:
+        if path.parent not in remaining:
+            say(f"kept: {short(path)}", indent="  ")
+    if _owned_paths(paths):
+        say("  to delete keys, messages, settings and logs, run `fleettrio uninstall --purge`", indent="  ")
+    elif remaining:
+        say("  contains unrelated files or agents' worktrees; review them, then run:", indent="  ")
+        say(f"  rm -r {shlex.quote(str(remaining[0]))}", indent="  ")
+    say("to remove the package: `uv tool uninstall fleettrio` or `pip uninstall fleettrio`")

@@ -1,0 +1,1 @@
+"""Commands that start, attach, list, pause and stop agents, and manage their claims."""

@@ -1,4 +1,4 @@
-"""`mcp` among the commands, for the help. It is started without this module, which loads too much for it."""
+"""The help entry for `fleettrio mcp`. To start faster, `fleettrio.__main__` runs the shim without this module."""
 
 from __future__ import annotations
 
@@ -10,10 +10,16 @@ __all__ = ("mcp",)
 
 
 @click.command(epilog="\b\nExample:\n  claude mcp add --scope user fleet -- fleettrio mcp")
-@click.option("--names", type=click.Choice(["seed4"]), help="Add the tools of that name.")
+@click.option(
+    "--names",
+    type=click.Choice(["compat", "seed4"]),  # `seed4` is the older spelling, still found in harness settings
+    metavar="compat",
+    help="Also provide the compatibility tools msg_send, inbox_read, inbox_ack and session_wake.",
+)
 def mcp(names: str | None) -> int:
-    """Be an MCP server on standard input and output, for a harness to start.
+    """Run the MCP server on standard input and output.
 
-    What it offers is done by the daemon, and it outlives the daemon: after a restart the next call works.
+    Configure your MCP client to start this command. It forwards tool calls to the daemon and reconnects if the daemon
+    restarts.
     """
     return main(["--names", names] if names else [])

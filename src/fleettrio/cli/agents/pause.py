@@ -1,10 +1,11 @@
-"""`pause` and `resume`: the red button for agents, hosts and flows, and letting them go on."""
+"""`pause` and `resume`: suspend and resume delivery for an agent, a host, a trace or the fleet."""
 
 from __future__ import annotations
 
 import click
 
 from fleettrio.cli.common.connect import connect
+from fleettrio.cli.common.options import json_option
 from fleettrio.cli.common.output import print_json, say
 from fleettrio.errors import FAILED, WAITING
 from fleettrio.schema.pauses import Pause, Paused
@@ -17,46 +18,50 @@ __all__ = ("pause", "resume")
     epilog="\b\nExamples:\n"
     "  fleettrio pause worker@beta\n"
     "  fleettrio pause beta              # everything on a host\n"
-    "  fleettrio pause 4e736             # a flow, by its trace or a message\n"
+    "  fleettrio pause 4e736             # a conversation, by trace or message id\n"
     "  fleettrio pause --all",
 )
 @click.argument("target", required=False, default="", metavar="[AGENT|HOST|TRACE|ID]")
-@click.option("--all", "whole", is_flag=True, help="Everything, on every host of the fleet.")
-@click.option("--json", "as_json", is_flag=True, help="Print the facts as JSON.")
-def pause(target: str, whole: bool, as_json: bool) -> int:
-    """Hold what would land: nothing more is put into agents or handed out.
+@click.option("--all", "all_hosts", is_flag=True, help="Pause all delivery on every host.")
+@json_option
+def pause(target: str, all_hosts: bool, as_json: bool) -> int:
+    """Pause delivery for an agent, host or conversation.
 
-    Messages are still taken in, and wait; they expire at their time. It holds until somebody resumes it, over restarts
-    too. A paused agent may go on talking: what it says is held where it is paused, and lands elsewhere.
+    Messages are still accepted, and stay queued until you resume or they expire. A pause survives restarts. A paused
+    agent can still send: its messages are held on hosts where it is paused and delivered on the others.
 
-    Other hosts obey when this one has the grant `pause`: on the owner's host `fleettrio host add LINE --grants
-    ask,broadcast,pause,reply,send`. With --all, and for a flow, hosts that refuse for want of it are named.
+    To pause other hosts, this host needs the `pause` grant. Add it on the owner's host with `fleettrio host add LINE
+    --grants ask,broadcast,pause,reply,send`. For --all or a conversation, the output lists the hosts that refused
+    because the grant is missing.
     """
-    return _give("pause", target, whole, as_json=as_json)
+    return _request("pause", target, all_hosts, as_json=as_json)
 
 
 @click.command(
     epilog="\b\nExamples:\n"
     "  fleettrio resume worker@beta\n"
-    "  fleettrio resume 4e736            # a loop, by its trace or a message\n"
+    "  fleettrio resume 4e736            # a loop, by trace or message id\n"
     "  fleettrio resume --all",
 )
 @click.argument("target", required=False, default="", metavar="[AGENT|HOST|TRACE|ID]")
-@click.option("--all", "whole", is_flag=True, help="Everything that is held, on every host of the fleet.")
-@click.option("--json", "as_json", is_flag=True, help="Print the facts as JSON.")
-def resume(target: str, whole: bool, as_json: bool) -> int:
-    """Let what was paused, or held as a loop, go on. Only a person does that."""
-    return _give("resume", target, whole, as_json=as_json)
+@click.option("--all", "all_hosts", is_flag=True, help="Resume all delivery on every host.")
+@json_option
+def resume(target: str, all_hosts: bool, as_json: bool) -> int:
+    """Resume delivery after a pause or a detected loop.
+
+    Only the operator can resume delivery; agents cannot.
+    """
+    return _request("resume", target, all_hosts, as_json=as_json)
 
 
-def _give(method: str, target: str, whole: bool, *, as_json: bool) -> int:
+def _request(method: str, target: str, all_hosts: bool, *, as_json: bool) -> int:
     with connect() as client:
-        done: Paused = client.call(method, Pause(target=target, all=whole), 600.0 if whole else 60.0)
+        result: Paused = client.call(method, Pause(target=target, all=all_hosts), 600.0 if all_hosts else 60.0)
     if as_json:
-        print_json(done)
+        print_json(result)
     else:
-        say(f"{method}: {one_line(done.target, 200)}")
-        for host in done.hosts:
+        say(f"{method}: {one_line(result.target, 200)}")
+        for host in result.hosts:
             say(f"  {host.host}: {one_line(host.sentence, 300)}", indent="    ")
-    states = {host.state for host in done.hosts}
+    states = {host.state for host in result.hosts}
     return FAILED if "failed" in states else WAITING if "waiting" in states else 0

@@ -1,4 +1,4 @@
-"""`list`, `ping`: who there is in the fleet, and how far away a host is."""
+"""`list` and `ping`: show the fleet's agents and hosts, and test connectivity."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import click
 
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.fleet_view import host_words, lead_words, trust_of
+from fleettrio.cli.common.options import json_option
 from fleettrio.cli.common.output import at_time, print_json, print_table, say
 from fleettrio.schema import AgentView, Empty, Fleet, HostView, Ping, Pong
 from fleettrio.transports.text.sanitise import one_line
@@ -14,9 +15,9 @@ __all__ = ("list_agents", "ping")
 
 
 @click.command("list", epilog="\b\nExamples:\n  fleettrio list\n  fleettrio list --json")
-@click.option("--json", "as_json", is_flag=True, help="Print the facts as JSON.")
+@json_option
 def list_agents(as_json: bool) -> int:
-    """Every agent and host of the fleet."""
+    """List the agents and hosts in the fleet."""
     with connect() as client:
         fleet: Fleet = client.call("list", Empty())
     if as_json:
@@ -27,29 +28,28 @@ def list_agents(as_json: bool) -> int:
     _print_hosts(fleet.hosts)
     if fleet.coordination:
         say("\n" + lead_words(fleet.coordination), indent="  ")
-    _print_started(fleet)
+    _print_profiles_and_panes(fleet)
     return 0
 
 
-def _print_started(fleet: Fleet) -> None:
-    """What may be started where, and how to look at what was."""
+def _print_profiles_and_panes(fleet: Fleet) -> None:
+    """Print each host's spawn profiles and the commands that open the agents' panes."""
     with_profiles = [host for host in fleet.hosts if host.profiles]
     panes = [agent for agent in fleet.agents if agent.attach]
     if with_profiles or panes:
         print()
     for host in with_profiles:
-        say(one_line(f"profiles of {host.host}: {', '.join(host.profiles)}", 500), indent="  ")
+        say(one_line(f"profiles on {host.host}: {', '.join(host.profiles)}", 500), indent="  ")
     for agent in panes:
-        say(f"to look at {agent.name}: {agent.attach}", indent="  ")
+        say(f"to view {agent.name}: {agent.attach}", indent="  ")
 
 
 def _print_agents(agents: list[AgentView]) -> None:
-    """One line an agent."""
     if not agents:
-        say("no agents yet: fleettrio claude --name NAME, or codex, opencode, attach", indent="  ")
+        say("no agents yet; start one with `fleettrio claude --name NAME` (or codex, opencode, attach)", indent="  ")
         return
     print_table(
-        ("AGENT", "STATE", "SINCE", "TAKES", "WAKES", "WAITING", "RUNS, ROLE"),
+        ("AGENT", "STATE", "SINCE", "MODE", "WAKES", "QUEUED", "HARNESS, ROLE"),
         (
             (
                 agent.address,
@@ -58,7 +58,7 @@ def _print_agents(agents: list[AgentView]) -> None:
                 f"{agent.takes} ({agent.path})" if agent.path and agent.path != agent.takes else agent.takes,
                 "yes" if agent.wakes else "no",
                 ("full" if agent.full else str(agent.waiting or "-")),
-                _role_of(agent),
+                _format_role(agent),
             )
             for agent in agents
         ),
@@ -70,13 +70,12 @@ def _print_agents(agents: list[AgentView]) -> None:
             say(one_line(f"problem: {agent.address}: {agent.problem}; run fleettrio doctor", 300), indent="  ")
 
 
-def _role_of(agent: AgentView) -> str:
+def _format_role(agent: AgentView) -> str:
     groups = f"groups: {', '.join(agent.groups)}" if agent.groups else ""
     return " · ".join(filter(None, (agent.harness, agent.role, groups))) or "-"
 
 
 def _print_hosts(hosts: list[HostView]) -> None:
-    """One line a host, with what stands between it and us."""
     print_table(
         ("HOST", "STATE", "CLOCK", "AGENTS", "VERSION", "TRUST"),
         (
@@ -97,15 +96,18 @@ def _print_hosts(hosts: list[HostView]) -> None:
 
 @click.command(epilog="\b\nExamples:\n  fleettrio ping beta\n  fleettrio ping worker@beta --json")
 @click.argument("target")
-@click.option("--json", "as_json", is_flag=True, help="Print the facts as JSON.")
+@json_option
 def ping(target: str, as_json: bool) -> int:
-    """There and back: round trip, version, clock, and whether they trust us."""
+    """Test the connection to a host or agent.
+
+    Shows the round-trip time, the remote version and clock offset, and whether the remote host trusts this one.
+    """
     with connect() as client:
         pong: Pong = client.call("ping", Ping(target))
     if as_json:
         print_json(pong)
         return 0
-    trust = "trusts us" if pong.trusts_us else "does not trust us: import the fleet file there (fleettrio host import)"
+    trust = "trusts this host" if pong.trusts_us else "does not trust this host (run `fleettrio host import` there)"
     parts = [f"{pong.rtt_ms:.1f} ms", f"version {pong.version}", f"clock {pong.offset_ms / 1000:+z.1f} s", trust]
     say(one_line(f"{pong.host}: {', '.join(parts)}", 200), indent="  ")
     if pong.agent:

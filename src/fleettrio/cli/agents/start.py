@@ -1,7 +1,7 @@
-"""`claude`, `codex`, `opencode`: a harness as an agent, from its first moment on.
+"""`claude`, `codex` and `opencode`: launch a harness that is attached as an agent from the start.
 
-In a tmux pane the harness takes the place of this command: same process, same terminal, its own exit code. Elsewhere a
-session of this home's tmux server is made for it, in which this command runs again, and which is shown.
+Inside tmux, the command execs the harness, which keeps the process and terminal and sets the exit code. Outside tmux,
+the command creates a session on fleettrio's own tmux server, runs itself again there and attaches the terminal.
 """
 
 from __future__ import annotations
@@ -15,10 +15,10 @@ from collections.abc import Sequence
 
 import click
 
-from fleettrio.cli.common.body import not_blank
 from fleettrio.cli.common.connect import TOKEN_VARIABLE, attach_with, connect, try_connect
+from fleettrio.cli.common.current_pane import own_pane
+from fleettrio.cli.common.options import not_blank
 from fleettrio.cli.common.output import note, print_json
-from fleettrio.cli.common.panes import own_pane
 from fleettrio.client.connection import Client
 from fleettrio.errors import FleetTrioError
 from fleettrio.integrations.harnesses.launch import INSTALL, Launch, plan
@@ -27,31 +27,32 @@ from fleettrio.wire.gids import NAME_RULE, is_name
 
 __all__ = ("claude", "codex", "ensure_daemon", "opencode")
 
-_START_S = 60.0
+_START_TIMEOUT_S = 60.0
 _TRANSPORT_ENV = ("PATH", "CODEX_HOME", "OPENCODE_SERVER_USERNAME", "OPENCODE_SERVER_PASSWORD")
-"""What the daemon needs of the agent's environment to reach it."""
+"""Variables from the agent's environment that the daemon needs to deliver messages to it."""
 
 
 def _command(harness: str, title: str, example: str) -> click.Command:
-    """One command of the three: they differ in names."""
+    """Build the launch command for one harness."""
 
     @click.command(
         harness,
         epilog=f"\b\nExamples:\n  fleettrio {harness} --name a\n  fleettrio {harness} --name b -- {example}\n"
-        f"  fleettrio {harness} --detach    # for scripts: returns at once",
-        help=f"Start {title} as an agent: messages reach it, and it has the tools to write them.\n\n"
-        "In tmux it takes this pane; elsewhere a new tmux session is made and shown (Ctrl-b d leaves it, and it runs "
-        "on). Nothing is written to your configuration. The daemon is started when none runs.\n\n"
-        "Without --name it is called after program and folder; what was started in the same folder before, and has "
-        f"ended, gives it its name, id and inbox. What stands behind -- goes to {harness}.",
+        f"  fleettrio {harness} --detach    # start in the background",
+        help=f"Start {title} as an agent.\n\n"
+        "The agent receives messages and has tools to send them. Inside tmux it runs in the current pane; otherwise "
+        "it opens in a new tmux session (press Ctrl-b d to leave it running). Starts the daemon if needed, and does "
+        "not change your settings.\n\n"
+        "Without --name, the agent reuses the name, id and inbox of one that previously ran in this directory and has "
+        f"exited. Arguments after -- are passed to {harness}.",
     )
-    @click.option("--name", callback=not_blank, help="Its name; without one it is made from program and folder.")
-    @click.option("--role", default="", help="A label, as lead or worker.")
-    @click.option("--group", "groups", multiple=True, help="A group it belongs to; may be given several times.")
-    @click.option("--take", is_flag=True, help="Take the name although a live session holds it.")
-    @click.option("--detach", "-d", is_flag=True, help="Start it in a session of its own, and return at once.")
-    @click.option("--here", is_flag=True, help="In this very pane, or not at all.")
-    @click.option("--json", "as_json", is_flag=True, help="With --detach: print the facts as JSON.")
+    @click.option("--name", callback=not_blank, help="Agent name (default: derived from the program and directory).")
+    @click.option("--role", default="", help="Role label, such as lead or worker.")
+    @click.option("--group", "groups", multiple=True, help="Add the agent to a group (repeatable).")
+    @click.option("--take", is_flag=True, help="Take over the name even if an active session is using it.")
+    @click.option("--detach", "-d", is_flag=True, help="Start in a new tmux session in the background.")
+    @click.option("--here", is_flag=True, help="Run in the current tmux pane; fail outside tmux.")
+    @click.option("--json", "as_json", is_flag=True, help="Output as JSON (requires --detach).")
     @click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
     def start(
         name: str,
@@ -68,13 +69,13 @@ def _command(harness: str, title: str, example: str) -> click.Command:
             raise FleetTrioError(f"{harness} is not installed, or not on PATH", hint=f"install it: {INSTALL[harness]}")
         launch = plan(harness, program, arguments, os.environ)
         if not launch.is_agent:
-            _become(program, launch, {})
+            _exec(program, launch, {})
         if detach and here:
-            raise click.UsageError("--detach and --here were both given: one is enough")
+            raise click.UsageError("--detach cannot be combined with --here")
         if as_json and not detach:
-            raise click.UsageError("--json goes with --detach: else the terminal is the agent's")
+            raise click.UsageError("--json requires --detach")
         if name and not is_name(name):
-            raise click.UsageError(f"{name!r} is not a name for an agent ({NAME_RULE})")
+            raise click.UsageError(f"invalid agent name {name!r} ({NAME_RULE})")
         request = Attach(
             name=name,
             role=role,
@@ -89,79 +90,88 @@ def _command(harness: str, title: str, example: str) -> click.Command:
         if request.pane:
             with ensure_daemon() as client:
                 attached = _attach(client, request, program)
-            note(f"{attached.name}@{attached.host}: what is sent to it comes into this pane")
-            return _become(program, launch, {TOKEN_VARIABLE: attached.token, "FLEETTRIO_NAME": attached.name})
+            note(f"{attached.name}@{attached.host} receives messages in this pane")
+            return _exec(program, launch, {TOKEN_VARIABLE: attached.token, "FLEETTRIO_NAME": attached.name})
         if here:
-            raise FleetTrioError("--here: this terminal is not a tmux pane", hint=f"leave it out: fleettrio {harness}")
-        return _elsewhere(harness, request, arguments, detach=detach, as_json=as_json)
+            raise FleetTrioError("--here requires a tmux pane", hint=f"run `fleettrio {harness}` without --here")
+        return _start_in_new_session(harness, request, arguments, detach=detach, as_json=as_json)
 
     return start
 
 
 def ensure_daemon() -> Client:
-    """A client of this home's daemon, which is started when none runs. Raises when it does not come up."""
+    """Connect to the daemon, starting it if necessary. Raise `FleetTrioError` if it fails to start."""
     client = try_connect()
     if client is not None:
         return client
-    # Through a process in between: what this one becomes must not be the daemon's parent.
+    # Use an intermediate process, so that the harness that replaces this one is not the daemon's parent.
     done = subprocess.run([sys.executable, "-P", "-m", "fleettrio", "up"], stdout=subprocess.DEVNULL, check=False)
     if done.returncode != 0:
-        raise FleetTrioError("the daemon could not be started", hint="fleettrio up; fleettrio doctor")
+        raise FleetTrioError(
+            "the daemon could not be started", hint="run `fleettrio up` or `fleettrio doctor` for details"
+        )
     return connect()
 
 
 def _attach(client: Client, request: Attach, program: str) -> Attached:
     attached = attach_with(client, request, {name: os.environ[name] for name in _TRANSPORT_ENV if name in os.environ})
-    if not os.access(program, os.X_OK):  # taken away in this very moment
+    if not os.access(program, os.X_OK):  # removed since the PATH lookup
         client.call("detach", Detach(attached.name))
-        raise FleetTrioError(f"{program} cannot be run", hint="install it again")
+        raise FleetTrioError(f"{program} is not executable", hint="reinstall it")
     return attached
 
 
-def _become(program: str, launch: Launch, identity: dict[str, str]) -> int:
-    """Go on as `program`. Does not come back."""
+def _exec(program: str, launch: Launch, identity: dict[str, str]) -> int:
+    """Replace this process with `program`. Never returns."""
     sys.stdout.flush()
     sys.stderr.flush()
-    # Python ignores these, and what is started would, too.
+    # Python ignores these signals, and the new program would inherit that.
     for number in (signal.SIGPIPE, signal.SIGXFSZ):
         signal.signal(number, signal.SIG_DFL)
     env = {**os.environ, **launch.env, **identity}
-    os.execve(program, [os.path.basename(program), *launch.arguments], env)  # noqa: S606  no shell is wanted
+    os.execve(program, [os.path.basename(program), *launch.arguments], env)  # noqa: S606  deliberately without a shell
 
 
-def _elsewhere(harness: str, request: Attach, arguments: Sequence[str], *, detach: bool, as_json: bool) -> int:
-    """In a tmux session of its own."""
-    # Imported here: where the harness takes this pane, nothing of it is needed.
+def _start_in_new_session(
+    harness: str, request: Attach, arguments: Sequence[str], *, detach: bool, as_json: bool
+) -> int:
+    """Start the harness in a new tmux session."""
+    # Imported lazily: it loads Trio, which running in the current pane does not need.
     from fleettrio.cli.common.panes import NewPane
 
     if not detach and not (sys.stdin.isatty() and sys.stdout.isatty()):
         raise FleetTrioError(
-            f"there is no terminal to show {harness} in", hint=f"fleettrio {harness} --detach, or run it in a terminal"
+            f"cannot open {harness} without a terminal", hint=f"fleettrio {harness} --detach, or run it in a terminal"
         )
     with ensure_daemon() as client:
-        _check_person(client, request.name, detach=detach)
-        words = ["--name", request.name] if request.name else []
-        words += ["--role", request.role] if request.role else []
-        words += [word for group in request.groups or () for word in ("--group", group)]
-        words += ["--take"] if request.take else []
-        new = NewPane(harness, [sys.executable, "-P", "-m", "fleettrio", harness, "--here", *words, "--", *arguments])
+        _check_caller(client, request.name, detach=detach)
+        flags = ["--name", request.name] if request.name else []
+        flags += ["--role", request.role] if request.role else []
+        flags += [flag for group in request.groups or () for flag in ("--group", group)]
+        flags += ["--take"] if request.take else []
+        pane = NewPane(harness, [sys.executable, "-P", "-m", "fleettrio", harness, "--here", *flags, "--", *arguments])
         if not detach:
-            return new.show()
-        agent = new.wait_attached(client, _START_S)
+            return pane.show()
+        agent = pane.wait_attached(client, _START_TIMEOUT_S)
     if as_json:
         print_json(agent)
     else:
-        note(f"{agent.address} is started; to look at it: {agent.attach}")
+        note(f"started {agent.address}; to view it: {agent.attach}")
     return 0
 
 
-def _check_person(client: Client, name: str, *, detach: bool) -> None:
-    """An agent would be asked inside the new pane only, where nobody reads what is said. A script is no agent."""
-    told = client.welcome
-    if told.is_person or (told.caller and told.caller == name) or (detach and told.is_nobody):
+def _check_caller(client: Client, name: str, *, detach: bool) -> None:
+    """Reject an unauthorised caller now, because an error inside the new pane would go unread.
+
+    Allow the operator, an agent that starts under its own name, and an unidentified script that uses `--detach`.
+    """
+    welcome = client.welcome
+    if welcome.is_person or (welcome.caller and welcome.caller == name) or (detach and welcome.is_nobody):
         return
-    who = told.caller_problem or f"you are {told.caller}"
-    raise FleetTrioError(f"only a person starts an agent like this: {who}", hint="agents start others: fleettrio spawn")
+    reason = welcome.caller_problem or f"you are {welcome.caller}"
+    raise FleetTrioError(
+        f"only the operator can start an agent this way: {reason}", hint="agents can use `fleettrio spawn`"
+    )
 
 
 claude = _command("claude", "Claude Code", "--model opus")

@@ -1,0 +1,1 @@
+"""Code shared by commands: options, the daemon connection, output formatting and waiting for replies."""

@@ -1,14 +1,7 @@
-"""The way of a command to its daemon: which socket, which token.
-
-Who may change the fleet: the person of this host, never an agent.
-
-Rules: a running daemon knows its agents by process, terminal and token, so its word decides. Where none runs, only the
-environment can tell: the operator's token is the person, another token or a harness's mark is an agent.
-"""
+"""Connect to the local daemon, using the socket path and token from the environment."""
 
 from __future__ import annotations
 
-import hmac
 import os
 import sys
 from collections.abc import Mapping
@@ -16,33 +9,30 @@ from collections.abc import Mapping
 import msgspec
 
 from fleettrio import __version__
-from fleettrio.api.auth.processes import HARNESS_MARKS
 from fleettrio.client.connection import CallFailed, Client, ConnectionLost, DaemonMissing
-from fleettrio.config.paths import Paths, resolve_paths
+from fleettrio.config.paths import resolve_paths
 from fleettrio.environment import encode_environment, inheritable
-from fleettrio.errors import ConfigError
-from fleettrio.identity.keys import read_operator_token
 from fleettrio.schema import Attach, Attached, Empty, Reloaded
 
-__all__ = ("attach_with", "connect", "reload_daemon", "require_person", "try_connect")
+__all__ = ("attach_with", "connect", "reload_daemon", "try_connect")
 
-TOKEN_VARIABLE = "FLEETTRIO_TOKEN"  # noqa: S105  the variable's name
+TOKEN_VARIABLE = "FLEETTRIO_TOKEN"  # noqa: S105  a variable name, not a secret
 
 
 def connect() -> Client:
-    """A client of this home's daemon. Raises DaemonMissing (exit 7) when none runs."""
+    """Connect to the daemon. Raise `DaemonMissing` (exit code 7) if it is not running."""
     client = Client.connect(resolve_paths(os.environ).socket, os.environ.get(TOKEN_VARIABLE, ""))
     if client.welcome.version != __version__:
         print(
-            f"note: the daemon is version {client.welcome.version}, this command {__version__}; "
-            "`fleettrio down` and `fleettrio up` bring them together",
+            f"note: the daemon is version {client.welcome.version} but this command is {__version__}; "
+            "restart it with `fleettrio down` and `fleettrio up`",
             file=sys.stderr,
         )
     return client
 
 
 def try_connect() -> Client | None:
-    """A client, or None when no daemon runs."""
+    """Connect to the daemon, or return None if it is not running."""
     try:
         return connect()
     except DaemonMissing:
@@ -63,9 +53,9 @@ def attach_with(client: Client, request: Attach, env: Mapping[str, str]) -> Atta
 
 
 def reload_daemon() -> None:
-    """Tell a running daemon to read its fleet file again, and say that it did, or what it cannot take up while it runs.
+    """Ask the daemon, if it is running, to reload the fleet file.
 
-    A daemon that refuses says why on standard error.
+    Print whether that worked or a restart is needed. Failures go to standard error.
     """
     try:
         client = try_connect()
@@ -74,38 +64,11 @@ def reload_daemon() -> None:
         with client:
             reloaded: Reloaded = client.call("reload", Empty())
     except (CallFailed, ConnectionLost) as problem:
-        print(f"note: the running daemon did not take it: {problem}", file=sys.stderr)
+        print(f"note: the daemon failed to reload: {problem}", file=sys.stderr)
         if problem.hint:
             print(f"hint: {problem.hint}", file=sys.stderr)
         return
     if reloaded.out_of_date:
-        print(f"{reloaded.out_of_date}: `fleettrio down`, then `fleettrio up`")
+        print(f"{reloaded.out_of_date}: run `fleettrio down`, then `fleettrio up`")
     else:
-        print("the running daemon took it")
-
-
-def require_person(paths: Paths) -> None:
-    """Return when this host's person runs this command. Raises `ConfigError` when an agent does, or nobody says who."""
-    client = try_connect()
-    if client is None:
-        agent = _agent_by_environment(paths)
-    else:
-        with client:
-            told = client.welcome
-        agent = "" if told.is_person else told.caller_problem or f"the daemon says that {told.caller} is calling"
-    if agent:
-        raise ConfigError(
-            [f"only the person of this host may change the fleet, not an agent: {agent}"],
-            hint=f"run it in a terminal of your own, outside any agent and without {TOKEN_VARIABLE}",
-        )
-
-
-def _agent_by_environment(paths: Paths) -> str:
-    """What in the environment shows that an agent runs this; empty when nothing does."""
-    token = os.environ.get(TOKEN_VARIABLE, "")
-    if token:
-        operator = read_operator_token(paths)
-        is_operator = operator is not None and hmac.compare_digest(token.encode(), operator.encode())
-        return "" if is_operator else f"{TOKEN_VARIABLE} is set here, and is not the operator's"
-    marks = [mark for mark in HARNESS_MARKS if os.environ.get(mark)]
-    return f"{marks[0]} is set here, as an agent's harness does" if marks else ""
+        print("daemon reloaded")

@@ -1,6 +1,8 @@
-"""A command with commands below it: its help says whole sentences, and a name that nearly fits is named."""
+"""The base class for commands that have subcommands."""
 
 from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
 
 import click
 
@@ -8,11 +10,23 @@ __all__ = ("Group",)
 
 
 class Group(click.Group):
+    """A command group that never truncates summaries and suggests a command for a mistyped name."""
+
+    def sections(self, ctx: click.Context) -> Mapping[str, Sequence[str]]:
+        """Return the command names to list under each help heading."""
+        return {"Commands": self.list_commands(ctx)}
+
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """The first sentence of each command as a whole: click would cut it at the end of its line."""
-        found = [(name, self.get_command(ctx, name)) for name in self.list_commands(ctx)]
-        with formatter.section("Commands"):
-            formatter.write_dl([(name, one.get_short_help_str(1_000).rstrip(".")) for name, one in found if one])
+        """List each command with its full first sentence, aligned across sections."""
+        width = max(map(len, self.list_commands(ctx)))
+        for heading, names in self.sections(ctx).items():
+            rows = [
+                (name.ljust(width), command.get_short_help_str(1_000).rstrip("."))
+                for name in names
+                if (command := self.get_command(ctx, name))
+            ]
+            with formatter.section(heading):
+                formatter.write_dl(rows)
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]
@@ -20,6 +34,6 @@ class Group(click.Group):
         if args and not args[0].startswith("-") and self.get_command(ctx, args[0]) is None:
             import difflib
 
-            near = difflib.get_close_matches(args[0], self.list_commands(ctx), n=1)
-            ctx.fail(f"no command {args[0]!r}" + (f"; did you mean {near[0]!r}?" if near else ""))
+            matches = difflib.get_close_matches(args[0], self.list_commands(ctx), n=1)
+            ctx.fail(f"unknown command {args[0]!r}" + (f"; did you mean {matches[0]!r}?" if matches else ""))
         return super().resolve_command(ctx, args)

@@ -1,0 +1,1 @@
+"""Commands that send, read, trace and cancel messages."""

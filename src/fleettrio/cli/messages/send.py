@@ -1,4 +1,4 @@
-"""`send` and `reply`: a message leaves, and with `--wait` its answer comes back to the same command."""
+"""`send` and `reply`: send a message and optionally wait for its reply."""
 
 from __future__ import annotations
 
@@ -11,29 +11,36 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from fleettrio.cli.common.body import DURATION, MOMENT, is_duration, not_blank, read_body
+from fleettrio.cli.common.body import read_body
 from fleettrio.cli.common.connect import connect
+from fleettrio.cli.common.options import (
+    DURATION,
+    MOMENT,
+    delivery_options,
+    file_option,
+    is_duration,
+    json_option,
+    key_option,
+    not_blank,
+)
 from fleettrio.cli.common.output import note, print_error, print_json, say
 from fleettrio.cli.common.wait import describe, wait_for, worst_exit
 from fleettrio.client.connection import CallFailed, Client, ConnectionLost
 from fleettrio.errors import UNKNOWN
 from fleettrio.schema import Broadcast, Coord, MessageView, Reply, Retry, Send, SendResult
 
-__all__ = ("FILE", "WaitCommand", "hand_over", "reply", "report", "send")
-
-
-FILE = click.Path(exists=True, dir_okay=False, readable=True, allow_dash=True)
+__all__ = ("WaitCommand", "hand_over", "reply", "report", "send")
 
 
 class WaitCommand(click.Command):
-    """Lets `--wait` stand alone, without taking the next word for its value."""
+    """A command on which a bare `--wait` means `--wait=answer` and does not consume the next argument."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         end = args.index("--") if "--" in args else len(args)
-        for word, after in itertools.pairwise(args[:end]):
-            if word == "--wait" and is_duration(after):  # it would be taken for the body
-                raise click.UsageError(f"--wait takes no time: write --wait --timeout {after}", ctx)
-        bare = ["--wait=answer" if word == "--wait" else word for word in args[:end]]
+        for arg, after in itertools.pairwise(args[:end]):
+            if arg == "--wait" and is_duration(after):  # the duration would otherwise be sent as the body
+                raise click.UsageError(f"--wait does not take a duration; use --wait --timeout {after}", ctx)
+        bare = ["--wait=answer" if arg == "--wait" else arg for arg in args[:end]]
         return super().parse_args(ctx, bare + args[end:])
 
 
@@ -42,60 +49,49 @@ class WaitCommand(click.Command):
     epilog="\b\nExamples:\n"
     "  fleettrio send worker@beta 'please review src/core' --wait\n"
     "  git diff | fleettrio send reviewer@beta -\n"
-    "  fleettrio send lead worker@beta --file brief.md --intent handoff\n"
+    "  fleettrio send lead worker@beta --file task.md --intent handoff\n"
     "  fleettrio send worker@beta 'rename it' --path src/a.rs --on-stale drop\n"
     "  fleettrio send --coord lead-b 'we take src/ui, you have src/core?'\n"
-    "  fleettrio send role:worker --claim issue-149 'who is free: fix issue 149'\n"
-    "  fleettrio send worker@beta --after 14:30 --remind 30m 'the daily look'\n"
-    "  fleettrio send --retry 9f31c2d4 --file brief.md\n"
+    "  fleettrio send role:worker --claim issue-149 'please fix issue 149'\n"
+    "  fleettrio send worker@beta --after 14:30 --remind 30m 'run the tests'\n"
+    "  fleettrio send --retry 9f31c2d4 --file task.md\n"
     "  fleettrio send --lines < messages.ndjson > sent.ndjson",
 )
-@click.argument("words", nargs=-1, metavar="TO... [BODY|-]")
-@click.option("--file", type=FILE, help="Take the body from this file, byte for byte.")
+@click.argument("arguments", nargs=-1, metavar="TO... [BODY|-]")
+@file_option
+@delivery_options
+@click.option("--expires", type=DURATION, help="Discard the message if not delivered in this time (30m, 2h, 1d).")
 @click.option(
-    "--wait",
-    type=click.Choice(["answer", "delivered"]),
-    help="Stay until the answer is there, or with --wait=delivered until the receipt is.",
+    "--after", type=MOMENT, default="0", metavar="WHEN", help="Send after a delay (10m) or at a time of day (14:30)."
 )
-@click.option("--timeout", type=DURATION, default="30m", show_default=True, help="How long --wait waits: 50, 30s, 2h.")
+@click.option("--remind", type=DURATION, default="0", help="Remind you if there is no reply within this time (30m).")
+@click.option("--no-reply", is_flag=True, help="Do not request a reply.")
+@click.option("--live", is_flag=True, help="Fail immediately if the recipient's host is offline.")
+@click.option("--supersedes", default="", metavar="ID", help="Replace this earlier message.")
+@click.option("--path", "paths", multiple=True, metavar="FILE", help="File that the message refers to (repeatable).")
 @click.option(
-    "--when",
-    type=click.Choice(["idle", "turn", "now"]),
-    default="idle",
-    show_default=True,
-    help="now: also while the agent works; idle, turn: once it waits for input.",
+    "--no-causal", is_flag=True, help="Do not attach the git commit and file hashes used to detect stale messages."
 )
-@click.option("--expires", type=DURATION, help="Not worth delivering after: 30m, 2h, 1d.")
-@click.option("--after", type=MOMENT, default="0", metavar="WHEN", help="Send it later: in 10m, or at 14:30.")
-@click.option("--remind", type=DURATION, default="0", help="Tell me when nobody has answered by then: 30m.")
-@click.option(
-    "--intent",
-    type=click.Choice(["directive", "handoff", "warning"]),
-    default="directive",
-    show_default=True,
-    help="What it is meant as: shown with it.",
-)
-@click.option("--priority", type=click.IntRange(0, 9), help="Order among what waits for the same agent.")
-@click.option("--no-reply", is_flag=True, help="No answer is wanted.")
-@click.option("--live", is_flag=True, help="Fail at once when the recipient's host is not heard.")
-@click.option("--supersedes", default="", metavar="ID", help="An earlier message that this one replaces.")
-@click.option("--path", "paths", multiple=True, metavar="FILE", help="A file that it is about (may be repeated).")
-@click.option("--no-causal", is_flag=True, help="Say nothing of the code you see here.")
 @click.option(
     "--on-stale",
     type=click.Choice(["note", "drop"]),
     default="note",
     show_default=True,
-    help="When HEAD or one of those files has moved at delivery: deliver it with a note, or not at all.",
+    help="If HEAD or a referenced file changes before delivery, add a note or drop the message.",
 )
-@click.option("--claim", callback=not_blank, metavar="KEY", help="Only who gets this claim is given it: claim --help.")
-@click.option("--coord", default="", metavar="COORDID", help="To the lead of another fleet, through the coordinator.")
-@click.option("--key", default="", help="The same key again is the same message: safe to repeat.")
-@click.option("--retry", default="", metavar="ID", help="Send a failed message again, with the same body.")
-@click.option("--lines", is_flag=True, help="A message for each line of JSON on standard input; see above.")
-@click.option("--json", "as_json", is_flag=True, help="Print the facts as JSON.")
+@click.option(
+    "--claim",
+    callback=not_blank,
+    metavar="KEY",
+    help="Deliver only to the recipient that wins this claim (see `fleettrio claim`).",
+)
+@click.option("--coord", default="", metavar="COORDID", help="Send to another fleet's lead through the coordinator.")
+@key_option
+@click.option("--retry", default="", metavar="ID", help="Resend a failed message. Supply the same body.")
+@click.option("--lines", is_flag=True, help="Send one message for each JSON line on standard input.")
+@json_option
 def send(
-    words: tuple[str, ...],
+    arguments: tuple[str, ...],
     file: str | None,
     wait: str | None,
     timeout: float,
@@ -111,61 +107,66 @@ def send(
     paths: tuple[str, ...],
     **options: Any,
 ) -> int:
-    """Send a message to one or several agents: `a b` or `a,b`. Each gets one of its own, all in one trace.
+    """Send a message to one or more agents.
 
-    The last word is the body, or `-` for standard input; with one word alone the body comes from standard input too.
-    Returns once the message is safe on its way, and prints its short id. The answer can be waited for (--wait), or
-    taken later: fleettrio inbox --take. Ctrl-C stops the waiting, never the message.
+    Separate recipients with spaces or commas; each gets its own message in a shared trace. The last argument is the
+    body. Use `-`, or give a single argument, to read the body from standard input.
 
-    Inside a git work tree the message also says which commit, and which content of the files it is about (--path, or
-    those that the body names), it was written for. When the recipient works on the same repository, it is told with the
-    message what has moved since, and so are you (fleettrio show ID).
+    Prints the message's short id once it has been accepted for delivery. Use --wait to wait for the reply, or read it
+    later with `fleettrio inbox --take`. Ctrl-C stops waiting but does not cancel the message.
 
-    With --lines each line of standard input is a message, as {"to": "worker@beta", "text": "..."}; what is there is
-    sent together. For each a line is printed, {"line": 1, "messages": [{"msg_id", "gid", "state"}]} or {"line": 1,
-    "error": {"reason", "message", "hint", "exit_code"}}, in the same order. The exit code is that of the worst. Other
-    keys of a line are body (base64, in place of text), when, intent, priority, wants_reply, live, supersedes, cwd,
-    paths, on_stale, claim, key, and in seconds expires_s, after_s, remind_s.
+    In a git worktree, the message records the current commit and the hashes of the files it refers to (given with
+    --path or named in the body). A recipient in the same repository sees what has changed since, and so do you in
+    `fleettrio show ID`.
 
-    With --coord the lead of this fleet speaks to the lead of another one: coordination alone, never a task.
+    Use --coord, as this fleet's lead, to coordinate with another lead. It cannot assign tasks.
 
-    A DURATION is a number of seconds (50), or a number with its unit: 30s, 30m, 2h, 1d.
+    With --lines, each input line is a message such as {"to": "worker@beta", "text": "..."}, and available lines are
+    sent as a batch. Other keys are body (base64, instead of text), when, intent, priority, wants_reply, live,
+    supersedes, cwd, paths, on_stale, claim, key and, in seconds, expires_s, after_s and remind_s. The exit code is that
+    of the worst outcome. One result is printed per line, in order:
+
+    \b
+      {"line": 1, "messages": [{"msg_id", "gid", "state"}]}
+      {"line": 2, "error": {"reason", "message", "hint", "exit_code"}}
+
+    A DURATION is a number of seconds (50) or a number with a unit: 30s, 30m, 2h, 1d.
     """
     if lines:
-        if _given() - _FOR_LINES:
-            raise click.UsageError("--lines stands alone: recipients, bodies and options are in the lines")
+        if _explicit_params() - _LINES_PARAMS:
+            raise click.UsageError("--lines takes no other arguments; put recipients, bodies and options in the input")
         from fleettrio.cli.messages.send_lines import send_lines
 
         with connect() as client:
             return send_lines(client, sys.stdin.buffer)
     if after and (wait or options["key"] or retry):
-        raise click.UsageError("--after goes with none of --wait, --key and --retry: it is only made when it is due")
+        raise click.UsageError("--after cannot be combined with --wait, --key or --retry")
     if no_causal and (paths or options["on_stale"] == "drop"):
-        raise click.UsageError("--no-causal goes with neither --path nor --on-stale drop")
+        raise click.UsageError("--no-causal cannot be combined with --path or --on-stale drop")
     if coord:
-        _only_for_leads(words)
-        words = (coord, *words)
-    to, argument = _split(words, has_file=file is not None, is_retry=bool(retry))
+        _check_coord_usage(arguments)
+        arguments = (coord, *arguments)
+    to, argument = _split(arguments, has_file=file is not None, is_retry=bool(retry))
     body = read_body(argument, file)
     with connect() as client:
         if retry:
             result = hand_over(client, "retry", Retry(retry, body))
         elif coord:
-            said = Coord(coord_id=coord, body=body, expires_s=expires, key=options["key"])
-            result = hand_over(client, "coord", said)
+            coord_request = Coord(coord_id=coord, body=body, expires_s=expires, key=options["key"])
+            result = hand_over(client, "coord", coord_request)
         else:
             request = Send(
                 to=to,
                 body=body,
                 expires_s=expires,
                 wants_reply=False if no_reply else None,
-                cwd="" if no_causal else _here(),
+                cwd="" if no_causal else _cwd(),
                 paths=list(paths),
                 after_s=after,
                 remind_s=remind,
                 **options,
             )
-            result = _hand_over_words(client, request, has_file=file is not None)
+            result = _send_with_usage_hint(client, request, has_file=file is not None)
         if wait is None:
             return report(result, as_json=as_json)
         for message in result.messages:
@@ -174,63 +175,64 @@ def send(
         return wait_for(client, result.messages, wait, timeout, as_json=as_json)
 
 
-_WORDS = "all words but the last are recipients: put a text of several words into quotes"
-_WORDS_AND_FILE = "with --file every word is a recipient: the text is in the file"
+QUOTING_HINT = "all arguments but the last are recipients, so quote a body that contains spaces"
+FILE_HINT = "with --file, all arguments are recipients"
 
 
-def _hand_over_words(client: Client, request: Send, *, has_file: bool) -> SendResult:
-    """Send it; where a word of the text was taken for a recipient, say so."""
+def _send_with_usage_hint(client: Client, request: Send, *, has_file: bool) -> SendResult:
+    """Send the request. If one of several recipients is unknown, add a hint that it may be part of the body."""
     try:
         return hand_over(client, "send", request)
     except CallFailed as problem:
-        if problem.reason == "no-such-recipient" and len(request.to) > 1 and "did you mean" not in problem.hint:
-            problem.hint = _WORDS_AND_FILE if has_file else _WORDS
+        if problem.reason == "no-such-recipient" and len(request.to) > 1:
+            usage = FILE_HINT if has_file else QUOTING_HINT
+            problem.hint = f"{problem.hint} ({usage})" if problem.hint else usage
         raise
 
 
-_FOR_LEADS = frozenset({"words", "file", "wait", "timeout", "expires", "coord", "key", "as_json"})
-_FOR_LINES = frozenset({"lines", "as_json"})
+_COORD_PARAMS = frozenset({"arguments", "file", "wait", "timeout", "expires", "coord", "key", "as_json"})
+_LINES_PARAMS = frozenset({"lines", "as_json"})
 
 
-def _only_for_leads(words: tuple[str, ...]) -> None:
-    """Raise for what a lead cannot say to another one."""
-    if len(words) > 1:
-        raise click.UsageError("--coord names the one recipient: give the body alone")
-    goes = "--coord goes with --file, --expires, --key, --wait=delivered, --timeout and --json alone"
-    if _given() - _FOR_LEADS or click.get_current_context().params["wait"] == "answer":
-        raise click.UsageError(goes)
+def _check_coord_usage(arguments: tuple[str, ...]) -> None:
+    """Reject arguments and options that `--coord` does not support."""
+    if len(arguments) > 1:
+        raise click.UsageError("--coord already names the recipient; pass only the body")
+    message = "--coord can be combined only with --file, --expires, --key, --wait=delivered, --timeout and --json"
+    if _explicit_params() - _COORD_PARAMS or click.get_current_context().params["wait"] == "answer":
+        raise click.UsageError(message)
 
 
-def _given() -> set[str]:
-    """What stands on the command line, by the names of the parameters."""
+def _explicit_params() -> set[str]:
+    """Return the names of the parameters given on the command line."""
     context = click.get_current_context()
     return {name for name in context.params if context.get_parameter_source(name) is ParameterSource.COMMANDLINE}
 
 
-def _here() -> str:
-    """The folder this command runs in; empty when it was taken away meanwhile."""
+def _cwd() -> str:
+    """Return the working directory, or an empty string if it has been deleted."""
     try:
         return os.getcwd()
     except OSError:
         return ""
 
 
-def _split(words: tuple[str, ...], *, has_file: bool, is_retry: bool) -> tuple[list[str], str | None]:
-    """Recipients and body among the words of the command."""
+def _split(arguments: tuple[str, ...], *, has_file: bool, is_retry: bool) -> tuple[list[str], str | None]:
+    """Split the positional arguments into recipients and body."""
     if is_retry:
-        if len(words) > 1:
-            raise click.UsageError("--retry goes to the first recipient again: give the body alone")
-        return [], words[0] if words else None
-    if not words:
-        raise click.UsageError("to whom? Name at least one agent, as in worker@beta")
-    if has_file or len(words) == 1:
-        return _names(words), None
-    return _names(words[:-1]), words[-1]
+        if len(arguments) > 1:
+            raise click.UsageError("--retry uses the original recipient; pass only the body")
+        return [], arguments[0] if arguments else None
+    if not arguments:
+        raise click.UsageError("missing recipient; name at least one agent, such as worker@beta")
+    if has_file or len(arguments) == 1:
+        return _recipients(arguments), None
+    return _recipients(arguments[:-1]), arguments[-1]
 
 
-def _names(words: Sequence[str]) -> list[str]:
-    """`a b` and `a,b` are the same two."""
-    return [name for word in words for part in word.split(",") if (name := part.strip())]
+def _recipients(arguments: Sequence[str]) -> list[str]:
+    """Return the recipient names, splitting each argument at commas."""
+    return [name for arg in arguments for part in arg.split(",") if (name := part.strip())]
 
 
 @click.command(
@@ -240,13 +242,13 @@ def _names(words: Sequence[str]) -> list[str]:
 )
 @click.argument("message_id", metavar="ID")
 @click.argument("body", required=False, metavar="[BODY|-]")
-@click.option("--file", type=FILE, help="Take the body from this file, byte for byte.")
-@click.option("--key", default="", help="The same key again is the same message: safe to repeat.")
-@click.option("--json", "as_json", is_flag=True, help="Print the facts as JSON.")
+@file_option
+@key_option
+@json_option
 def reply(message_id: str, body: str | None, file: str | None, key: str, as_json: bool) -> int:
-    """Answer a message that came to you.
+    """Reply to a message.
 
-    ID is the id in the message's frame, an ending of it, or @last.
+    ID is the id shown with the message, a unique suffix of it, or @last.
     """
     data = read_body(body, file)
     with connect() as client:
@@ -254,13 +256,13 @@ def reply(message_id: str, body: str | None, file: str | None, key: str, as_json
 
 
 def hand_over(client: Client, method: str, request: Send | Broadcast | Coord | Reply | Retry) -> SendResult:
-    """The request's result. An end in the middle of it is reported as what it is: nobody knows."""
+    """Submit a message to the daemon. If the call is interrupted, raise `ConnectionLost` with exit code 5 (unknown)."""
     try:
         result: SendResult = client.call(method, request)
     except (ConnectionLost, KeyboardInterrupt) as problem:
         unknown = ConnectionLost(
-            f"the message may or may not have been sent: {str(problem) or 'stopped before the daemon had answered'}",
-            hint="fleettrio inbox --sent shows what the daemon has",
+            f"the message may or may not have been sent: {str(problem) or 'interrupted before the daemon responded'}",
+            hint="check with `fleettrio inbox --sent`",
         )
         unknown.exit_code = UNKNOWN
         raise unknown from None
@@ -268,20 +270,20 @@ def hand_over(client: Client, method: str, request: Send | Broadcast | Coord | R
 
 
 def report(result: SendResult, *, as_json: bool) -> int:
-    """Say what became of a send so far; a message that waits for its agent is a send well done."""
+    """Print the status of a send and return the exit code. A queued message counts as success."""
     if as_json:
         print_json(result)
     else:
         for message in result.messages:
             if message.to and not message.is_head:
                 say(f"  {describe(message)}", indent=" " * 10)
-            elif not worst_exit([message]):  # what failed is told as an error, once
+            elif not worst_exit([message]):  # failures are printed as errors below
                 say(f"{message.short}  {describe(message)}", indent=" " * 10)
-    return _say_failures(result.messages)
+    return _print_failures(result.messages)
 
 
-def _say_failures(messages: Sequence[MessageView]) -> int:
-    """An error for each message that failed; the members of a broadcast are told in their lines."""
+def _print_failures(messages: Sequence[MessageView]) -> int:
+    """Print an error for each failed message, except broadcast recipients, which have their own lines."""
     for message in messages:
         if worst_exit([message]) and (message.is_head or not message.to):
             print_error(

@@ -1,6 +1,6 @@
-"""`send --lines`: one message for each line of JSON on standard input, one line of JSON for what came of it.
+"""`send --lines`: send one message per JSON input line and print one JSON result for each.
 
-What is there is sent together; nothing waits for more to come. A line that cannot be sent costs itself alone.
+Available lines are sent as a batch, without waiting for more input. An invalid line does not affect the others.
 """
 
 from __future__ import annotations
@@ -21,17 +21,17 @@ from fleettrio.schema import NotSent, Send, SendMany, Sent, SentMany, SentWord
 
 __all__ = ("send_lines",)
 
-MOST = 256
-"""Messages in one call."""
-_ROOM = 1_024
-"""Bytes of a request beside its messages."""
+MAX_BATCH = 256
+"""Maximum number of messages in one `send_many` call."""
+_REQUEST_OVERHEAD = 1_024
+"""Bytes of a request reserved for everything but the messages."""
 _CHUNK = 256 * 1024
-_SHAPE = '{"to": "worker@beta", "text": "please review"}'
+_EXAMPLE = '{"to": "worker@beta", "text": "please review"}'
 _BYTE_ORDER_MARK = b"\xef\xbb\xbf"
 
 
-class _Told(msgspec.Struct, omit_defaults=True):
-    """What is printed for a line; its number counts from 1."""
+class _LineResult(msgspec.Struct, omit_defaults=True):
+    """The output for one input line. Line numbers start at 1."""
 
     line: int
     messages: list[SentWord] = []
@@ -39,54 +39,54 @@ class _Told(msgspec.Struct, omit_defaults=True):
 
 
 class _Outcomes:
-    """What came of the lines: printed one by one, remembered as a whole."""
+    """Prints each line's result and collects the exit codes."""
 
     def __init__(self) -> None:
         self.codes: set[int] = set()
         self.has_failed = False
-        """A message was made, and did not go out."""
+        """Whether any message was created but then failed."""
 
-    def tell(self, number: int, sent: Sent) -> None:
-        sys.stdout.buffer.write(msgspec.json.encode(_Told(number, sent.messages, sent.error)) + b"\n")
+    def report(self, number: int, sent: Sent) -> None:
+        sys.stdout.buffer.write(msgspec.json.encode(_LineResult(number, sent.messages, sent.error)) + b"\n")
         sys.stdout.buffer.flush()
         if sent.error:
             self.codes.add(sent.error.exit_code)
-        codes = {word.exit_code for word in sent.messages}
+        codes = {message.exit_code for message in sent.messages}
         self.codes |= codes
         self.has_failed = self.has_failed or any(codes)
 
 
 def send_lines(client: Client, stream: BinaryIO) -> int:
-    """Send what stands in `stream` to its end; the exit code of the worst.
+    """Send every line of `stream` and return the exit code of the worst outcome.
 
-    Raises ConnectionLost when the daemon goes, or Ctrl-C comes, while it has some in hand: each of those is told as
-    unknown, and nothing behind them is sent.
+    Raise `ConnectionLost` if the daemon disconnects or the user interrupts while a batch is in flight. The lines of
+    that batch are reported as unknown, and later lines are not sent.
     """
     outcomes = _Outcomes()
-    for lines in _arriving(stream):
+    for lines in _read_batches(stream):
         batch: list[tuple[int, Send]] = []
-        room = 0
+        bytes_left = 0
         for number, line in lines:
             try:
-                request, size = _read(line)
+                request, size = _parse_line(line)
             except ValueError as problem:
                 _send(client, batch, outcomes)
                 batch = []
-                outcomes.tell(number, _refused(str(problem)))
+                outcomes.report(number, _bad_line(str(problem)))
                 continue
-            if len(batch) == MOST or size > room:
+            if len(batch) == MAX_BATCH or size > bytes_left:
                 _send(client, batch, outcomes)
-                batch, room = [], REQUEST_LIMIT - _ROOM
+                batch, bytes_left = [], REQUEST_LIMIT - _REQUEST_OVERHEAD
             batch.append((number, request))
-            room -= size
+            bytes_left -= size
         _send(client, batch, outcomes)
     if outcomes.has_failed:
-        note("`fleettrio show ID` says why a message failed, and how the same message is sent again")
+        note("run `fleettrio show ID` to see why a message failed and how to retry it")
     return worst_of(outcomes.codes)
 
 
 def _send(client: Client, batch: list[tuple[int, Send]], outcomes: _Outcomes) -> None:
-    """Send these together and tell what came of each."""
+    """Send a batch and report each line's result."""
     if not batch:
         return
     try:
@@ -94,80 +94,82 @@ def _send(client: Client, batch: list[tuple[int, Send]], outcomes: _Outcomes) ->
     except CallFailed as problem:
         refused = Sent(error=NotSent(problem.reason, str(problem), problem.hint, problem.exit_code))
         for number, _ in batch:
-            outcomes.tell(number, refused)
+            outcomes.report(number, refused)
         return
     except (ConnectionLost, KeyboardInterrupt) as problem:
-        why = str(problem) or "stopped before the daemon had answered"
-        text, hint = f"it may or may not have been sent: {why}", "fleettrio inbox --sent shows what the daemon has"
+        cause = str(problem) or "interrupted before the daemon responded"
+        text, hint = f"the message may or may not have been sent: {cause}", "check with `fleettrio inbox --sent`"
         for number, _ in batch:
-            outcomes.tell(number, Sent(error=NotSent("unknown", text, hint, UNKNOWN)))
+            outcomes.report(number, Sent(error=NotSent("unknown", text, hint, UNKNOWN)))
         last = batch[-1][0]
-        lost = ConnectionLost(f"nothing behind line {last} was sent, and {len(batch)} up to it are unknown", hint=hint)
+        lost = ConnectionLost(
+            f"nothing after line {last} was sent; the outcome of the last {len(batch)} is unknown", hint=hint
+        )
         lost.exit_code = UNKNOWN
         raise lost from None
-    for (number, _), one in zip(batch, sent.results, strict=True):
-        outcomes.tell(number, one)
+    for (number, _), result in zip(batch, sent.results, strict=True):
+        outcomes.report(number, result)
 
 
-def _refused(message: str) -> Sent:
-    hint = f"a line is {_SHAPE}; fleettrio send --help names the other keys"
+def _bad_line(message: str) -> Sent:
+    hint = f"expected a line such as {_EXAMPLE}; see `fleettrio send --help` for other keys"
     return Sent(error=NotSent("bad-line", message, hint, USAGE))
 
 
-def _read(line: bytes) -> tuple[Send, int]:
-    """The message in a line, and the bytes it takes in a request. Raises ValueError, saying what is wrong with it."""
-    if len(line) > REQUEST_LIMIT - _ROOM:
-        raise ValueError(f"the line is over {REQUEST_LIMIT - _ROOM} bytes: send the path of a file instead")
+def _parse_line(line: bytes) -> tuple[Send, int]:
+    """Parse a line into a request and its encoded size. Raise `ValueError` if the line is invalid."""
+    if len(line) > REQUEST_LIMIT - _REQUEST_OVERHEAD:
+        raise ValueError(f"the line exceeds {REQUEST_LIMIT - _REQUEST_OVERHEAD} bytes; send a file path instead")
     try:
         fields = msgspec.json.decode(line)
     except msgspec.ValidationError:  # JSON has no bounds for numbers
-        raise ValueError("a number in it is out of range") from None
+        raise ValueError("a number is out of range") from None
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as problem:
-        raise ValueError(f"not JSON: {str(problem).removeprefix('JSON is malformed: ')}") from None
+        raise ValueError(f"invalid JSON: {str(problem).removeprefix('JSON is malformed: ')}") from None
     if not isinstance(fields, dict):
-        raise ValueError("not an object of JSON")
+        raise ValueError("expected a JSON object")
     try:
-        request = msgspec.convert(_as_asked(fields), Send)
+        request = msgspec.convert(_to_params(fields), Send)
     except msgspec.ValidationError as problem:
         raise ValueError(complaint(problem)) from None
     if request.expires_s is not None and request.expires_s <= 0:
-        raise ValueError("expires_s: must be above 0: it would never be delivered")
+        raise ValueError("expires_s: must be greater than 0")
     return request, len(msgspec.json.encode(request)) + 1
 
 
-def _as_asked(fields: dict[str, Any]) -> dict[str, Any]:
-    """The line's keys as the daemon has them. Raises ValueError for what only a line can have wrong."""
-    asked = {key: value for key, value in fields.items() if key != "text"}
-    to = asked.get("to", [])
+def _to_params(fields: dict[str, Any]) -> dict[str, Any]:
+    """Convert a line's fields to `Send` parameters. Raise `ValueError` for an invalid `to`, `text` or `body`."""
+    params = {key: value for key, value in fields.items() if key != "text"}
+    to = params.get("to", [])
     if not isinstance(to, str | list):
-        raise ValueError("to: must be a name, or a list of names")
+        raise ValueError("to: must be a name or a list of names")
     if isinstance(to, str):
-        asked["to"] = to = [name for part in to.split(",") if (name := part.strip())]
+        params["to"] = to = [name for part in to.split(",") if (name := part.strip())]
     if not to:
-        raise ValueError("to: names nobody")
+        raise ValueError("to: at least one recipient is required")
     if ("text" in fields) is ("body" in fields):
-        raise ValueError("it must have `text` or `body`, and not both")
+        raise ValueError("exactly one of `text` and `body` is required")
     name = "text" if "text" in fields else "body"
     if not isinstance(given := fields[name], str):
-        raise ValueError(f"{name}: must be a text")
+        raise ValueError(f"{name}: must be a string")
     if not given:
-        raise ValueError(f"{name}: is empty, so there is nothing to send")
+        raise ValueError(f"{name}: must not be empty")
     if name == "text":
-        asked["body"] = base64.b64encode(given.encode("utf-8", "surrogatepass")).decode()
-    return asked
+        params["body"] = base64.b64encode(given.encode("utf-8", "surrogatepass")).decode()
+    return params
 
 
-def _arriving(stream: BinaryIO) -> Iterator[list[tuple[int, bytes]]]:
-    """The lines that are there, with their numbers, as they come; blank ones are passed over."""
+def _read_batches(stream: BinaryIO) -> Iterator[list[tuple[int, bytes]]]:
+    """Yield batches of numbered lines as input becomes available, skipping blank lines."""
     number, rest, is_open = 0, b"", True
     while is_open:
-        data = stream.read1(_CHUNK)  # type: ignore[attr-defined]  # as every buffered stream has it
+        data = stream.read1(_CHUNK)  # type: ignore[attr-defined]  # all buffered streams have read1
         is_open = bool(data)
         *lines, rest = (rest + data).split(b"\n")
         if not is_open:
             lines.append(rest)
         if lines and not number:
             lines[0] = lines[0].removeprefix(_BYTE_ORDER_MARK)
-        rest = rest[:REQUEST_LIMIT]  # too long already
-        yield [(number + at, line) for at, line in enumerate(lines, 1) if line.strip()]
+        rest = rest[:REQUEST_LIMIT]  # bound memory use; a line this long is rejected anyway
+        yield [(number + offset, line) for offset, line in enumerate(lines, 1) if line.strip()]
         number += len(lines)

@@ -1,4 +1,4 @@
-"""`trace`: everything that belongs together, over all hosts, in the order in which it happened."""
+"""`fleettrio trace`: show a conversation's messages and journal entries from all hosts, in causal order."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from fleettrio.transports.text.sanitise import one_line
 
 __all__ = ("trace",)
 
-_EVERY_S = 2.0
+_POLL_S = 2.0
 
 
 @click.command(
@@ -27,15 +27,16 @@ _EVERY_S = 2.0
     "  fleettrio trace 9f31c2d4 --local --json"
 )
 @click.argument("trace_id", metavar="ID")
-@click.option("--local", is_flag=True, help="Only what this host knows.")
-@click.option("--follow", is_flag=True, help="Go on with what happens next; Ctrl-C stops.")
-@click.option("--json", "as_json", is_flag=True, help="Print the facts as JSON; with --follow a line for each change.")
+@click.option("--local", is_flag=True, help="Do not query other hosts.")
+@click.option("--follow", is_flag=True, help="Keep printing new events until interrupted.")
+@click.option("--json", "as_json", is_flag=True, help="Output as JSON; with --follow, one line per update.")
 def trace(trace_id: str, local: bool, follow: bool, as_json: bool) -> int:
-    """Everything that belongs together: a brief, its answer, and every step of both, on all hosts.
+    """Show the timeline of a conversation across hosts.
 
-    The other hosts are asked, for up to 2 seconds; who does not answer is named. Causes come before effects, and times
-    are by this host's clock. ID is a trace id, the id of one of its messages, an ending or
-    a beginning of either (4 characters at least), or @last.
+    Lists a message, its replies and their delivery events in causal order, with times adjusted to this host's clock.
+    Waits up to 2 seconds for other hosts and names any that do not respond.
+
+    ID is a trace id, a message id, a prefix or suffix of either (at least 4 characters), or @last.
     """
     with connect() as client:
         traced: Traced = client.call("trace", Trace(trace_id, local))
@@ -50,59 +51,59 @@ def _print(traced: Traced, *, as_json: bool) -> None:
         print_json(traced)
         return
     say(f"trace {traced.trace_id}")
-    print_messages(_one_row_each(traced.messages))
+    print_messages(_deduplicate(traced.messages))
     if traced.journal:
         print()
         print_journal(traced.journal)
     if traced.others:
-        say(f"  {traced.others} more between others")
-    _say_gaps(traced)
+        say(f"  {traced.others} more between other agents (hidden)")
+    _warn_if_incomplete(traced)
 
 
-def _say_gaps(traced: Traced) -> None:
+def _warn_if_incomplete(traced: Traced) -> None:
     sys.stdout.flush()
     for host in traced.cut:
-        note(f"{one_line(host, 40)} knows more of it than fits: fleettrio trace {traced.trace_id} --local there")
+        note(f"results from {one_line(host, 40)} are truncated; run `fleettrio trace {traced.trace_id} --local` there")
     if traced.silent:
-        note(f"no word from {', '.join(one_line(host, 40) for host in traced.silent)}")
+        note(f"no response from {', '.join(one_line(host, 40) for host in traced.silent)}")
 
 
 def _follow(client: Client, traced: Traced, *, local: bool, as_json: bool) -> None:
-    """Look again and again; print what is new."""
-    seen, silent = {_mark(line) for line in traced.journal}, traced.silent
+    """Poll the trace and print new entries until interrupted."""
+    seen, silent = {_entry_key(line) for line in traced.journal}, traced.silent
     try:
         while True:
-            time.sleep(_EVERY_S)
-            now: Traced = client.call("trace", Trace(traced.trace_id, local))
-            new = [line for line in now.journal if _mark(line) not in seen]
-            seen.update(map(_mark, new))
+            time.sleep(_POLL_S)
+            latest: Traced = client.call("trace", Trace(traced.trace_id, local))
+            new = [line for line in latest.journal if _entry_key(line) not in seen]
+            seen.update(map(_entry_key, new))
             if new and as_json:
-                print_json(Traced(now.trace_id, now.messages, new, now.silent, now.others, now.cut))
+                print_json(Traced(latest.trace_id, latest.messages, new, latest.silent, latest.others, latest.cut))
             elif new:
                 print_journal(new, has_heading=False)
-            if now.silent != silent and not as_json:
-                _say_gaps(now)
-            silent = now.silent
+            if latest.silent != silent and not as_json:
+                _warn_if_incomplete(latest)
+            silent = latest.silent
             sys.stdout.flush()
     except KeyboardInterrupt:
         return
 
 
-def _mark(line: JournalLine) -> tuple[str, ...]:
-    """By which a line is known again; its time moves with what is known of that host's clock."""
+def _entry_key(line: JournalLine) -> tuple[str, ...]:
+    """Identify an entry across polls. Its timestamp is excluded because it varies with the estimated clock offset."""
     return line.host, line.what, line.msg_id, line.gid, line.reason, line.detail, str(line.ms)
 
 
-def _one_row_each(messages: Sequence[MessageView]) -> list[MessageView]:
-    """Each message once: the recipient's host owns the truth, the sender's row stands in where it did not answer.
+def _deduplicate(messages: Sequence[MessageView]) -> list[MessageView]:
+    """Select one record per message: the recipient's, which is authoritative, or else the sender's.
 
-    A broadcast is its head here; what became of each member is in the journal.
+    A broadcast is represented by its parent record; the journal shows each recipient's outcome.
     """
     received = {(message.msg_id, message.gid) for message in messages if message.direction == "in"}
-    counted = {message.msg_id for message in messages if message.is_head}
+    broadcasts = {message.msg_id for message in messages if message.is_head}
     shown = []
     for message in messages:
-        if message.msg_id in counted and not message.is_head:
+        if message.msg_id in broadcasts and not message.is_head:
             continue
         if message.direction == "in" or (message.msg_id, message.gid) not in received:
             shown.append(message)

@@ -1,4 +1,4 @@
-"""`doctor`, `up` and `down`: planted faults are found with their remedy, and a daemon begins and ends."""
+"""`doctor` detects faults and suggests fixes; `up` and `down` start and stop the daemon."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def key_file(home: pathlib.Path) -> pathlib.Path:
 
 @pytest.fixture
 def listener() -> Iterator[socket.socket]:
-    """A port at which somebody takes the connection and says nothing."""
+    """Listen on a port that accepts connections but never responds."""
     with socket.create_server(("127.0.0.1", 0)) as server:
         yield server
 
@@ -49,32 +49,30 @@ def use_broker(home: pathlib.Path, port: int) -> None:
     (home / "fleettrio.toml").write_text(f'[broker]\nuris = ["amqp://u:secret@127.0.0.1:{port}/"]\n')
 
 
-def test_without_a_daemon_doctor_still_sees_what_it_can(cli: Cli, key_file: pathlib.Path) -> None:
+def test_doctor_runs_offline_checks_without_a_daemon(cli: Cli, key_file: pathlib.Path) -> None:
     found = checks(cli)
     assert found["host key"].ok
     assert found["tmux"].ok
     assert found["python"].ok
     assert not found["daemon"].ok
     assert found["daemon"].fix == "fleettrio up"
-    ran = cli("doctor")
-    assert ran.code == 3
-    assert "→ fleettrio up" in ran.text
-    assert all(len(line) <= 80 for line in ran.text.splitlines())
+    result = cli("doctor")
+    assert result.code == 3
+    assert "→ fleettrio up" in result.text
+    assert all(len(line) <= 80 for line in result.text.splitlines())
 
 
-def test_what_the_daemon_knows_is_shown_too(cli: Cli, daemon: FakeDaemon, key_file: pathlib.Path) -> None:
+def test_doctor_includes_daemon_checks(cli: Cli, daemon: FakeDaemon, key_file: pathlib.Path) -> None:
     daemon.answers["doctor"] = schema.DoctorReport([schema.Check("clock", False, "beta is 120 s off", "set the clock")])
-    ran = cli("doctor")
-    assert ran.code == 3
-    assert "beta is 120 s off" in ran.text
-    assert "→ set the clock" in ran.text
+    result = cli("doctor")
+    assert result.code == 3
+    assert "beta is 120 s off" in result.text
+    assert "→ set the clock" in result.text
     assert checks(cli)["daemon"].ok
 
 
 @pytest.mark.parametrize(("what", "mode"), [("file", 0o644), ("folder", 0o755)])
-def test_a_key_that_others_can_read_is_found_with_the_line_that_mends_it(
-    cli: Cli, key_file: pathlib.Path, what: str, mode: int
-) -> None:
+def test_doctor_suggests_chmod_for_exposed_key(cli: Cli, key_file: pathlib.Path, what: str, mode: int) -> None:
     target = key_file if what == "file" else key_file.parent
     good = target.stat().st_mode & 0o777
     target.chmod(mode)
@@ -84,9 +82,7 @@ def test_a_key_that_others_can_read_is_found_with_the_line_that_mends_it(
     assert found.fix == f"chmod {good:o} {target}"
 
 
-def test_a_new_machine_needs_no_key_and_one_that_lost_its_key_or_has_a_broker_does(
-    cli: Cli, home: pathlib.Path
-) -> None:
+def test_missing_key_is_a_problem_only_with_a_broker_or_store(cli: Cli, home: pathlib.Path) -> None:
     assert checks(cli)["host key"].ok
     use_broker(home, 1)
     assert checks(cli)["host key"].fix == "fleettrio init"
@@ -97,76 +93,80 @@ def test_a_new_machine_needs_no_key_and_one_that_lost_its_key_or_has_a_broker_do
     assert not checks(cli)["host key"].ok
 
 
-def test_a_key_that_is_a_link_is_found(cli: Cli, key_file: pathlib.Path) -> None:
+def test_doctor_detects_symlinked_key(cli: Cli, key_file: pathlib.Path) -> None:
     key_file.rename(key_file.with_name("real"))
     key_file.symlink_to("real")
     assert "symlink" in checks(cli)["host key"].detail
 
 
-def test_a_store_that_no_daemon_could_open_is_found(cli: Cli, home: pathlib.Path) -> None:
+def test_doctor_detects_unusable_store(cli: Cli, home: pathlib.Path) -> None:
     store = resolve_paths({"FLEETTRIO_HOME": str(home)}).store
     store.parent.mkdir(parents=True, exist_ok=True)
     assert "store file" not in checks(cli)
     with contextlib.closing(sqlite3.connect(store)) as database:
         database.execute("PRAGMA user_version = 999")
     found = checks(cli)["store file"]
-    assert (found.ok, "newer fleettrio (schema 999" in found.detail, "newer" in found.fix) == (False, True, True)
+    assert not found.ok
+    assert "999" in found.detail.replace(str(store), "")
+    assert found.fix
     store.write_bytes(b"this is no database" * 100)
     assert "not a database" in checks(cli)["store file"].detail
 
 
-def test_a_folder_that_everybody_can_write_into_is_refused_with_what_mends_it(cli: Cli, home: pathlib.Path) -> None:
+def test_up_rejects_world_writable_state_directory(cli: Cli, home: pathlib.Path) -> None:
     state = resolve_paths({"FLEETTRIO_HOME": str(home)}).state_dir
     state.mkdir(parents=True, exist_ok=True)
     state.chmod(0o777)
-    ran = cli("up")
-    told = " ".join(ran.err.split())
-    assert (ran.code, "everybody can write into the folder" in told) == (3, True), ran
-    assert f"chmod 700 {state}" in told
+    result = cli("up")
+    stderr = " ".join(result.err.split())
+    assert result.code == 3, result
+    assert f"chmod 700 {state}" in stderr
 
 
-def test_every_fault_of_the_configuration_is_a_line(cli: Cli, home: pathlib.Path) -> None:
+def test_doctor_lists_every_config_error(cli: Cli, home: pathlib.Path) -> None:
     (home / "fleettrio.toml").write_text('[broker]\nurls = ["x"]\n[limits]\nbody_bytes = 5\n')
-    ran = cli("doctor")
-    assert ran.code == 3
-    assert "broker.urls" in ran.text
-    assert "limits.body_bytes" in ran.text
+    result = cli("doctor")
+    assert result.code == 3
+    assert "broker.urls" in result.text
+    assert "limits.body_bytes" in result.text
 
 
-def test_a_broker_that_is_down_is_found_and_its_password_not_shown(cli: Cli, home: pathlib.Path) -> None:
-    with held_port() as nobody_listens:
-        port = nobody_listens.getsockname()[1]
+def test_doctor_detects_broker_down_without_showing_password(cli: Cli, home: pathlib.Path) -> None:
+    with held_port() as closed_port:
+        port = closed_port.getsockname()[1]
         use_broker(home, port)
-        ran = cli("doctor")
-    assert f"127.0.0.1:{port}" in ran.text
-    assert "refused" in ran.text
-    assert "secret" not in ran.text + ran.err
+        result = cli("doctor")
+    assert f"127.0.0.1:{port}" in result.text
+    assert "refused" in result.text
+    assert "secret" not in result.text + result.err
 
 
-def test_a_broker_that_is_frozen_is_found(cli: Cli, home: pathlib.Path, listener: socket.socket) -> None:
+def test_doctor_detects_hung_broker(cli: Cli, home: pathlib.Path, listener: socket.socket) -> None:
     use_broker(home, listener.getsockname()[1])
     found = checks(cli)["broker port"]
     assert not found.ok
-    assert "does not answer" in found.detail
+    assert " 2 s" in found.detail, "the detail gives the timeout"
 
 
-def test_tmux_missing_is_found(cli: Cli, key_file: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_doctor_detects_missing_tmux(cli: Cli, key_file: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", "/nowhere")
     found = checks(cli)["tmux"]
     assert not found.ok
     assert "install tmux" in found.fix
 
 
-def test_the_extension_missing_is_found(cli: Cli, key_file: pathlib.Path) -> None:
+def test_doctor_detects_missing_extension(cli: Cli, key_file: pathlib.Path) -> None:
     env = {**os.environ, "FLEETTRIO_NO_EXTENSIONS": "1"}
     done = subprocess.run(
         [sys.executable, "-m", "fleettrio", "doctor"], capture_output=True, timeout=180, check=False, env=env
     )
     assert done.returncode == 3
-    assert b"pure Python in use" in done.stdout
+    assert [b"extension", b"problem"] in [line.split()[:2] for line in done.stdout.splitlines()]
 
 
-def test_a_second_daemon_that_holds_the_home_is_found(cli: Cli, home: pathlib.Path, key_file: pathlib.Path) -> None:
+def test_doctor_detects_unreachable_daemon_holding_the_lock(
+    cli: Cli, home: pathlib.Path, key_file: pathlib.Path
+) -> None:
     lock = lock_path(resolve_paths({"FLEETTRIO_HOME": str(home)}).store)
     with lock.open("w") as held:
         held.write("4711\n")
@@ -174,25 +174,25 @@ def test_a_second_daemon_that_holds_the_home_is_found(cli: Cli, home: pathlib.Pa
         fcntl.flock(held, fcntl.LOCK_EX)
         found = checks(cli)["home"]
     assert not found.ok
-    assert "process 4711" in found.detail
-    assert found.fix == "end it: kill 4711"
+    assert "4711" in found.detail
+    assert found.fix.endswith("kill 4711")
     assert checks(cli)["home"].ok
 
 
-def test_up_on_a_running_daemon_says_so(cli: Cli, daemon: FakeDaemon) -> None:
+def test_up_reports_running_daemon(cli: Cli, daemon: FakeDaemon, snapshot) -> None:
     daemon.answers["status"] = status()
-    ran = cli("up")
-    assert ran.code == 0
-    assert "runs already on alpha" in ran.text
-    assert ran.err == ""
+    result = cli("up")
+    assert result.code == 0
+    snapshot("up_running", result.text.replace(str(os.getpid()), "PID"))
+    assert result.err == ""
 
 
-def test_up_says_that_the_host_keeps_off_its_broker(cli: Cli, daemon: FakeDaemon) -> None:
-    daemon.answers["status"] = status(broker="kept-off", broker_detail="this host runs in safe mode: it ended 3 times")
-    ran = cli("up")
-    assert ran.code == 0
-    assert "kept-off since" in ran.err
-    assert "safe mode" in ran.err
+def test_up_warns_when_broker_is_kept_off(cli: Cli, daemon: FakeDaemon) -> None:
+    daemon.answers["status"] = status(broker="kept-off", broker_detail="safe mode after 3 crashes")
+    result = cli("up")
+    assert result.code == 0
+    assert "kept-off" in result.err
+    assert "safe mode" in " ".join(result.err.split())
     assert cli("up", "--wait-ready").code == 8
 
 
@@ -200,49 +200,46 @@ def test_up_can_wait_for_the_broker(cli: Cli, daemon: FakeDaemon) -> None:
     daemon.answers["status"] = [status(broker="connecting"), status(broker="connected")]
     assert cli("up", "--wait-ready").code == 0
     daemon.answers["status"] = status(broker="refused-login")
-    ran = cli("up", "--wait-ready")
-    assert ran.code == 8
-    assert "hint: fleettrio doctor" in ran.err
+    result = cli("up", "--wait-ready")
+    assert result.code == 8
+    assert "hint: fleettrio doctor" in result.err
 
 
-def test_up_with_a_bad_configuration_names_the_key_and_starts_nothing(cli: Cli, home: pathlib.Path) -> None:
+def test_up_with_invalid_config_names_the_key_and_starts_nothing(cli: Cli, home: pathlib.Path) -> None:
     (home / "fleettrio.toml").write_text("[hots]\n")
-    ran = cli("up")
-    assert ran.code == 3
-    assert "error: hots: no such section" in ran.err
+    result = cli("up")
+    assert result.code == 3
+    assert "error: hots:" in result.err
     assert not (home / "state").exists()
 
 
-def test_a_daemon_that_cannot_start_is_told_with_its_own_words(cli: Cli, key_file: pathlib.Path) -> None:
+def test_up_shows_daemon_log_when_start_fails(cli: Cli, key_file: pathlib.Path) -> None:
     key_file.parent.chmod(0o755)
-    ran = cli("up")
-    assert ran.code == 3
-    assert "can be used by others" in ran.err
-    assert "error: the daemon ended at once" in ran.err
-    assert "hint: fleettrio doctor" in ran.err
+    result = cli("up")
+    assert result.code == 3
+    assert "0755" in result.err
+    assert result.err.count("error: ") == 2, "the daemon's logged error, then the command's own"
+    assert "hint: fleettrio doctor" in result.err
 
 
-def test_a_folder_of_the_socket_that_is_a_link_is_refused_in_a_sentence(
-    cli: Cli, home: pathlib.Path, tmp_path: pathlib.Path
-) -> None:
+def test_up_rejects_symlinked_run_directory(cli: Cli, home: pathlib.Path, tmp_path: pathlib.Path) -> None:
     (home / "run").symlink_to(tmp_path)
-    for words in (["up"], ["up", "--foreground"]):
-        with cli.start(*words) as up:
+    for args in (["up"], ["up", "--foreground"]):
+        with cli.start(*args) as up:
             _, err = up.communicate(timeout=180)
         assert up.returncode == 3
-        assert b"run, is a symlink" in b" ".join(err.split())
+        assert bytes(home / "run") in err
+        assert b"symlink" in err
         assert b"hint:" in err
         assert b"Traceback" not in err
 
 
-def test_a_real_daemon_begins_with_up_serves_and_ends_with_down(
-    cli: Cli, home: pathlib.Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_up_and_down_control_a_real_daemon(cli: Cli, home: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with cli.start("up", "--wait-ready") as up:
         out, err = up.communicate(timeout=180)
     try:
         assert up.returncode == 0, err
-        assert b"is up" in out
+        assert b"standalone" in out
         monkeypatch.setenv("FLEETTRIO_TOKEN", (home / "state" / "keys" / "operator.token").read_text().strip())
         assert cli("status", "--json").decoded(schema.Status).host
         assert cli("status", "--check").code == 0
@@ -252,16 +249,16 @@ def test_a_real_daemon_begins_with_up_serves_and_ends_with_down(
     assert cli("status").code == 7
 
 
-def test_the_daemon_does_not_inherit_who_started_it() -> None:
+def test_daemon_does_not_inherit_caller_identity() -> None:
     env = {"PATH": "/bin", "FLEETTRIO_TOKEN": "t", "CLAUDECODE": "1", "FLEETTRIO_HOME": "/h"}
     assert daemon_environment(env) == {"PATH": "/bin", "FLEETTRIO_HOME": "/h"}
 
 
-def test_down_without_a_daemon_is_done(cli: Cli) -> None:
+def test_down_without_a_daemon_succeeds(cli: Cli) -> None:
     assert cli("down").code == 0
 
 
-def test_down_returns_when_the_process_has_ended(cli: Cli, daemon: FakeDaemon) -> None:
+def test_down_waits_for_process_exit(cli: Cli, daemon: FakeDaemon) -> None:
     program = "import signal; print('ready', flush=True); signal.pause()"
     with subprocess.Popen([sys.executable, "-c", program], stdout=subprocess.PIPE) as process:
         assert process.stdout is not None
@@ -272,11 +269,11 @@ def test_down_returns_when_the_process_has_ended(cli: Cli, daemon: FakeDaemon) -
             return schema.Done("ended in 0.2 s")
 
         daemon.answers |= {"hello": schema.Welcome("alpha", "0.1.0", "", "", False, "", process.pid), "down": end}
-        ran = cli("down")
-    assert (ran.code, ran.text) == (0, "ended in 0.2 s\n")
+        result = cli("down")
+    assert (result.code, result.text) == (0, "ended in 0.2 s\n")
 
 
-def test_a_person_can_say_that_the_clock_is_right(cli: Cli, daemon: FakeDaemon) -> None:
-    daemon.answers["accept_clock"] = schema.Done("the clock is taken as it is; deliveries go on")
-    ran = cli("doctor", "--fix", "clock")
-    assert (ran.code, ran.text) == (0, "the clock is taken as it is; deliveries go on\n")
+def test_doctor_fix_clock_calls_accept_clock(cli: Cli, daemon: FakeDaemon) -> None:
+    daemon.answers["accept_clock"] = schema.Done("clock accepted")
+    result = cli("doctor", "--fix", "clock")
+    assert (result.code, result.text) == (0, "clock accepted\n")

@@ -1,4 +1,4 @@
-"""`setup` in settings as people have them: what is ours goes in once, and out again to the byte."""
+"""`setup` is idempotent on realistic settings files, and `--undo` restores them byte for byte."""
 
 from __future__ import annotations
 
@@ -13,46 +13,49 @@ from collections.abc import Callable
 import pytest
 
 from fleettrio.api.mcp.registry import TOOLS
+from fleettrio.config.paths import resolve_paths
+from fleettrio.integrations.setup.changes import Setup
 from fleettrio.integrations.setup.json_edit import read_json
 from fleettrio.integrations.setup.plans import plan
+from fleettrio.integrations.setup.undo_log import Records
 from tests.architecture.sources import ROOT
 from tests.support.cli.fake_daemon import Cli
 
 FILES = pathlib.Path(__file__).with_name("dotfiles")
-PLACES = {
+LOCATIONS = {
     "claude": {"claude-settings.json": ".claude/settings.json", "claude-state.json": ".claude.json"},
     "codex": {"codex-config.toml": ".codex/config.toml", "codex-hooks.json": ".codex/hooks.json"},
     "opencode": {"opencode.jsonc": ".config/opencode/opencode.jsonc"},
 }
 FORMS: dict[str, Callable[[bytes], bytes]] = {
-    "as it is": lambda data: data,
+    "unchanged": lambda data: data,
     "CRLF": lambda data: data.replace(b"\n", b"\r\n"),
-    "no last line end": lambda data: data.rstrip(b"\n"),
-    "with a mark": lambda data: b"\xef\xbb\xbf" + data,
+    "no final newline": lambda data: data.rstrip(b"\n"),
+    "with a mark": lambda data: b"BOM" + data,
 }
 
 
 @dataclasses.dataclass
-class Person:
-    """Somebody's home folder, and `fleettrio` in it."""
+class User:
+    """A user's home directory and a runner for commands in it."""
 
     folder: pathlib.Path
     cli: Cli
 
-    def write(self, place: str, data: bytes) -> pathlib.Path:
-        file = self.folder / place
+    def write(self, location: str, data: bytes) -> pathlib.Path:
+        file = self.folder / location
         file.parent.mkdir(parents=True, exist_ok=True)
         file.write_bytes(data)
         return file
 
-    def has(self, harness: str, form: str = "as it is") -> None:
-        for name, place in PLACES[harness].items():
-            # A TOML file never begins with that mark: Codex itself would refuse it.
-            change = FORMS["as it is" if form == "with a mark" and name.endswith(".toml") else form]
-            self.write(place, change((FILES / name).read_bytes()))
+    def add_settings(self, harness: str, form: str = "unchanged") -> None:
+        for name, location in LOCATIONS[harness].items():
+            # Codex rejects a TOML file that starts with a byte order mark.
+            change = FORMS["unchanged" if form == "BOM" and name.endswith(".toml") else form]
+            self.write(location, change((FILES / name).read_bytes()))
 
-    def everything(self) -> dict[str, bytes | str]:
-        """Every file, link and folder, by name."""
+    def tree(self) -> dict[str, bytes | str]:
+        """Map the path of every file, symlink and directory to its content."""
         found: dict[str, bytes | str] = {}
         for path in sorted(self.folder.rglob("*")):
             name = str(path.relative_to(self.folder))
@@ -62,44 +65,48 @@ class Person:
                 found[name] = path.read_bytes() if path.is_file() else "folder"
         return found
 
-    def ok(self, *words: str) -> str:
-        done = self.cli(*words)
+    def ok(self, *args: str) -> str:
+        done = self.cli(*args)
         assert done.code == 0, done.err
         return done.text
 
 
+def has_diff(output: str) -> bool:
+    return "\n+++ " in output
+
+
 @pytest.fixture
-def person(cli: Cli, folder: pathlib.Path) -> Person:
-    return Person(folder, cli)
+def user(cli: Cli, folder: pathlib.Path) -> User:
+    return User(folder, cli)
 
 
 @pytest.mark.parametrize("form", FORMS)
-@pytest.mark.parametrize("harness", PLACES)
-def test_twice_is_once_and_undo_gives_back_the_same_bytes(person: Person, harness: str, form: str) -> None:
-    person.has(harness, form)
-    before = person.everything()
-    assert "written" in person.ok("setup", harness, "--yes")
-    once = person.everything()
+@pytest.mark.parametrize("harness", LOCATIONS)
+def test_setup_is_idempotent_and_undo_restores_exact_bytes(user: User, harness: str, form: str) -> None:
+    user.add_settings(harness, form)
+    before = user.tree()
+    assert has_diff(user.ok("setup", harness, "--yes"))
+    once = user.tree()
     assert once != before
-    assert "nothing to change" in person.ok("setup", harness, "--yes")
-    assert person.everything() == once
-    person.ok("setup", harness, "--undo", "--yes")
-    assert person.everything() == before
-    assert "nothing to take back" in person.ok("setup", harness, "--undo", "--yes")
+    assert not has_diff(user.ok("setup", harness, "--yes"))
+    assert user.tree() == once
+    user.ok("setup", harness, "--undo", "--yes")
+    assert user.tree() == before
+    assert not has_diff(user.ok("setup", harness, "--undo", "--yes"))
 
 
-@pytest.mark.parametrize("harness", PLACES)
-def test_where_nothing_was_there_nothing_is_left(person: Person, harness: str) -> None:
-    person.ok("setup", harness, "--yes")
-    assert person.everything()
-    person.ok("setup", harness, "--undo", "--yes")
-    assert person.everything() == {}
+@pytest.mark.parametrize("harness", LOCATIONS)
+def test_undo_removes_files_that_setup_created(user: User, harness: str) -> None:
+    user.ok("setup", harness, "--yes")
+    assert user.tree()
+    user.ok("setup", harness, "--undo", "--yes")
+    assert user.tree() == {}
 
 
-def test_claude_gets_hooks_our_server_and_its_permission_and_keeps_what_it_had(person: Person) -> None:
-    person.has("claude")
-    person.ok("setup", "claude", "--yes")
-    settings = json.loads((person.folder / ".claude/settings.json").read_bytes())
+def test_claude_setup_adds_hooks_server_and_permission(user: User) -> None:
+    user.add_settings("claude")
+    user.ok("setup", "claude", "--yes")
+    settings = json.loads((user.folder / ".claude/settings.json").read_bytes())
     stops = settings["hooks"]["Stop"]
     assert stops[0]["hooks"][0]["command"].startswith("notify-send")
     assert [handler.get("asyncRewake", False) for handler in stops[1]["hooks"]] == [False, True]
@@ -108,230 +115,241 @@ def test_claude_gets_hooks_our_server_and_its_permission_and_keeps_what_it_had(p
     )
     assert settings["permissions"]["allow"][-1] == "mcp__fleet__*"
     assert settings["permissions"]["deny"] == ["Read(./.env)"]
-    state = json.loads((person.folder / ".claude.json").read_bytes())
+    state = json.loads((user.folder / ".claude.json").read_bytes())
     server = state["mcpServers"]["fleet"]
     assert server["alwaysLoad"] is True
     assert os.path.isabs(server["command"])
     assert state["projects"]["/home/ann/src/parser"]["mcpServers"]["fleet"]["command"] == "/opt/ships/fleet"
-    assert (person.folder / ".claude/skills/fleet/SKILL.md").read_text("utf-8").startswith("---\nname: fleet\n")
+    assert (user.folder / ".claude/skills/fleet/SKILL.md").read_text("utf-8").startswith("---\nname: fleet\n")
 
 
-def test_codex_gets_hooks_and_a_server_that_needs_no_asking(person: Person) -> None:
-    person.has("codex")
-    person.ok("setup", "codex", "--yes")
-    text = (person.folder / ".codex/config.toml").read_text("utf-8")
+def test_codex_setup_adds_hooks_and_preapproved_server(user: User) -> None:
+    user.add_settings("codex")
+    user.ok("setup", "codex", "--yes")
+    text = (user.folder / ".codex/config.toml").read_text("utf-8")
     assert text.startswith((FILES / "codex-config.toml").read_text("utf-8"))
     server = tomllib.loads(text)["mcp_servers"]["fleet"]
     assert server["default_tools_approval_mode"] == "approve"
     assert "required" not in server, "a removed package must not keep Codex from starting"
-    hooks = json.loads((person.folder / ".codex/hooks.json").read_bytes())["hooks"]
+    hooks = json.loads((user.folder / ".codex/hooks.json").read_bytes())["hooks"]
     assert hooks["SessionStart"][0]["hooks"][0]["command"] == "cat ~/notes.md"
     assert all("fleettrio" in groups[-1]["hooks"][0]["command"] for groups in hooks.values())
 
 
-def test_opencode_gets_a_server_and_a_plugin_between_its_comments(person: Person) -> None:
-    person.has("opencode")
-    person.ok("setup", "opencode", "--yes")
-    text = (person.folder / ".config/opencode/opencode.jsonc").read_text("utf-8")
+def test_opencode_setup_adds_server_and_plugin_and_keeps_comments(user: User) -> None:
+    user.add_settings("opencode")
+    user.ok("setup", "opencode", "--yes")
+    text = (user.folder / ".config/opencode/opencode.jsonc").read_text("utf-8")
     value = read_json(text).value
     assert list(value["mcp"]) == ["docs", "fleet"]
     assert value["mcp"]["fleet"]["type"] == "local"
-    plugin = (person.folder / ".config/opencode/plugins/fleettrio.js").read_text("utf-8")
+    plugin = (user.folder / ".config/opencode/plugins/fleettrio.js").read_text("utf-8")
     assert "chat.message" in plugin
-    assert 'JSON.parse(process.env.FLEETTRIO_HOOK || "[' in plugin, "it knows where this installation's hook is"
+    assert 'JSON.parse(process.env.FLEETTRIO_HOOK || "[' in plugin, "the plugin embeds the hook's path"
     for comment in ("// Mine. Keep the order!", "// the cheap one", '/* "theme": "system", */', '// "old"'):
         assert comment in text
 
 
-@pytest.mark.parametrize("harness", PLACES)
-def test_what_was_edited_since_stays_and_only_our_parts_go(person: Person, harness: str) -> None:
-    person.has(harness)
-    person.ok("setup", harness, "--yes")
+def undo_notes(harness: str) -> set[str]:
+    """Return the explanations that an undo would give for its changes."""
+    return {change.note for change in Setup(harness, os.environ, Records(resolve_paths(os.environ))).to_undo()}
+
+
+@pytest.mark.parametrize("harness", LOCATIONS)
+def test_undo_keeps_later_user_edits(user: User, harness: str) -> None:
+    user.add_settings(harness)
+    user.ok("setup", harness, "--yes")
+    unedited_notes = undo_notes(harness)
     wanted = {}
-    for name, place in PLACES[harness].items():
-        file, edit = person.folder / place, (b"ann", b"eve")
+    for name, location in LOCATIONS[harness].items():
+        file, edit = user.folder / location, (b"ann", b"eve")
         before = (FILES / name).read_bytes()
         old, new = (b'"model"', b'"newmodel"') if b'"model"' in before else edit
         if old not in before:
             old, new = b"notes.md", b"other.md"
         file.write_bytes(file.read_bytes().replace(old, new))
-        wanted[place] = before.replace(old, new)
-    told = person.ok("setup", harness, "--undo", "--yes")
-    assert "edited since it was set up: only our parts are taken out" in " ".join(told.split())
-    assert {name: data for name, data in person.everything().items() if data != "folder"} == wanted
+        wanted[location] = before.replace(old, new)
+    notes = undo_notes(harness)
+    output = user.ok("setup", harness, "--undo", "--yes")
+    assert notes - unedited_notes
+    assert all(note in " ".join(output.split()) for note in notes)
+    assert {name: data for name, data in user.tree().items() if data != "folder"} == wanted
 
 
-def test_what_was_added_behind_ours_stays(person: Person) -> None:
-    person.has("codex")
-    person.ok("setup", "codex", "--yes")
-    config = person.folder / ".codex/config.toml"
+def test_undo_keeps_tables_appended_after_setup(user: User) -> None:
+    user.add_settings("codex")
+    user.ok("setup", "codex", "--yes")
+    config = user.folder / ".codex/config.toml"
     added = b'\n[mcp_servers.fleet.tools.fleet_send]\napproval_mode = "approve"\n\n# mine\n[features]\nhooks = true\n'
     config.write_bytes(config.read_bytes() + added)
-    assert "nothing to change" in person.ok("setup", "codex", "--yes"), "what Codex adds to our table is no damage"
-    person.ok("setup", "codex", "--undo", "--yes")
+    assert not has_diff(user.ok("setup", "codex", "--yes")), "Codex may add to fleettrio's table"
+    user.ok("setup", "codex", "--undo", "--yes")
     before = (FILES / "codex-config.toml").read_bytes()
     assert config.read_bytes() == before + b"\n# mine\n[features]\nhooks = true\n"
 
 
-def test_a_handler_that_somebody_put_into_our_group_stays(person: Person) -> None:
-    person.ok("setup", "claude", "--yes")
-    file = person.folder / ".claude/settings.json"
+def test_undo_keeps_user_handler_in_shared_hook_group(user: User) -> None:
+    user.ok("setup", "claude", "--yes")
+    file = user.folder / ".claude/settings.json"
     settings = json.loads(file.read_bytes())
     settings["hooks"]["Stop"][0]["hooks"].append({"type": "command", "command": "say done"})
     file.write_text(json.dumps(settings), "utf-8")
-    person.ok("setup", "claude", "--undo", "--yes")
+    user.ok("setup", "claude", "--undo", "--yes")
     left = json.loads(file.read_bytes())
     assert left == {"hooks": {"Stop": [{"hooks": [{"type": "command", "command": "say done"}]}]}}
 
 
-def test_a_permission_that_was_there_before_stays(person: Person) -> None:
-    file = person.write(".claude/settings.json", b'{"permissions": {"allow": ["mcp__fleet__*"]}}')
-    person.ok("setup", "claude", "--yes")
+def test_undo_keeps_preexisting_permission(user: User) -> None:
+    file = user.write(".claude/settings.json", b'{"permissions": {"allow": ["mcp__fleet__*"]}}')
+    user.ok("setup", "claude", "--yes")
     file.write_bytes(file.read_bytes() + b"\n")
-    person.ok("setup", "claude", "--undo", "--yes")
+    user.ok("setup", "claude", "--undo", "--yes")
     assert file.read_bytes() == b'{"permissions": {"allow": ["mcp__fleet__*"]}}\n'
 
 
-def test_what_somebody_added_to_our_server_is_kept_by_another_setup(person: Person) -> None:
-    person.ok("setup", "claude", "--yes")
-    file = person.folder / ".claude.json"
+def test_repeated_setup_keeps_user_additions_to_server_entry(user: User) -> None:
+    user.ok("setup", "claude", "--yes")
+    file = user.folder / ".claude.json"
     state = json.loads(file.read_bytes())
     state["mcpServers"]["fleet"]["env"] = {"FLEETTRIO_HOME": "/srv/fleet"}
     file.write_text(json.dumps(state), "utf-8")
-    assert "nothing to change" in person.ok("setup", "claude", "--yes")
-    person.ok("setup", "claude", "--undo", "--yes")
+    assert not has_diff(user.ok("setup", "claude", "--yes"))
+    user.ok("setup", "claude", "--undo", "--yes")
     assert not file.exists()
 
 
-def test_our_parts_of_another_version_are_exchanged_and_the_oldest_bytes_come_back(person: Person) -> None:
-    person.has("claude")
-    before = person.everything()
-    person.ok("setup", "claude", "--yes")
-    file = person.folder / ".claude/settings.json"
+def test_setup_replaces_outdated_entries_and_undo_restores_original(user: User) -> None:
+    user.add_settings("claude")
+    before = user.tree()
+    user.ok("setup", "claude", "--yes")
+    file = user.folder / ".claude/settings.json"
     once = file.read_bytes()
     file.write_bytes(once.replace(b'"asyncRewake": true', b'"asyncRewake": false'))
-    person.ok("setup", "claude", "--yes")
+    user.ok("setup", "claude", "--yes")
     assert file.read_bytes() == once
-    person.ok("setup", "claude", "--undo", "--yes")
-    assert person.everything() == before
+    user.ok("setup", "claude", "--undo", "--yes")
+    assert user.tree() == before
 
 
-def test_without_the_record_our_parts_are_found_all_the_same(person: Person) -> None:
-    person.has("claude")
-    before = person.everything()
-    person.ok("setup", "claude", "--yes")
-    (person.cli.home / "state" / "setup" / "claude.json").unlink()
-    told = person.ok("setup", "claude", "--undo", "--yes")
-    assert "not in this home's records: only our parts are taken out" in " ".join(told.split())
-    left = person.everything()
+def test_undo_works_without_setup_record(user: User) -> None:
+    user.add_settings("claude")
+    before = user.tree()
+    user.ok("setup", "claude", "--yes")
+    recorded_notes = undo_notes("claude")
+    (user.cli.home / "state" / "setup" / "claude.json").unlink()
+    notes = undo_notes("claude")
+    output = user.ok("setup", "claude", "--undo", "--yes")
+    assert notes - recorded_notes
+    assert all(note in " ".join(output.split()) for note in notes)
+    left = user.tree()
     assert {name: data for name, data in left.items() if data != "folder"} == {
         name: data for name, data in before.items() if data != "folder"
     }
 
 
 @pytest.mark.parametrize(
-    ("harness", "place", "data", "told"),
+    ("harness", "location", "data", "expected"),
     [
         ("claude", ".claude/settings.json", b'{"model": "opus",, }', "line 1"),
-        ("claude", ".claude/settings.json", b'{\n  "hooks": "none"\n}', "hooks should be an object"),
-        ("claude", ".claude/settings.json", b"\xff\xfe{\x00}\x00", "not UTF-8"),
+        ("claude", ".claude/settings.json", b'{\n  "hooks": "none"\n}', "hooks"),
+        ("claude", ".claude/settings.json", b"\xff\xfe{\x00}\x00", "UTF-8"),
         ("claude", ".claude/settings.json", b"[" * 5000, "levels"),
-        ("claude", ".claude.json", b'{"mcpServers": {"fleet": {"command": "ships"}}}', "another mcpServers.fleet"),
-        ("claude", ".claude/skills/fleet/SKILL.md", b"all about ships", "is there already"),
+        ("claude", ".claude.json", b'{"mcpServers": {"fleet": {"command": "ships"}}}', "mcpServers.fleet"),
+        ("claude", ".claude/skills/fleet/SKILL.md", b"all about ships", "SKILL.md"),
         ("codex", ".codex/config.toml", b'model = "x"\nmodel = "y"\n', "Cannot overwrite a value"),
-        ("codex", ".codex/config.toml", b'mcp_servers = { docs = { command = "x" } }\n', "written as one value"),
-        ("codex", ".codex/hooks.json", b'{"hooks": {"Stop": {}}}', "hooks.Stop should be a list"),
-        ("opencode", ".config/opencode/opencode.json", b'{"mcp": {}} /* no end', "does not end"),
+        ("codex", ".codex/config.toml", b'mcp_servers = { docs = { command = "x" } }\n', "mcp_servers"),
+        ("codex", ".codex/hooks.json", b'{"hooks": {"Stop": {}}}', "hooks.Stop"),
+        ("opencode", ".config/opencode/opencode.json", b'{"mcp": {}} /* no end', "comment"),
     ],
 )
-def test_a_broken_file_is_named_and_nothing_is_written(
-    person: Person, harness: str, place: str, data: bytes, told: str
+def test_setup_names_invalid_file_and_writes_nothing(
+    user: User, harness: str, location: str, data: bytes, expected: str
 ) -> None:
-    person.write(place, data)
-    before = person.everything()
-    done = person.cli("setup", harness, "--yes")
+    user.write(location, data)
+    before = user.tree()
+    done = user.cli("setup", harness, "--yes")
     assert done.code == 3
-    assert place in done.err.replace("\n       ", "")
-    assert told in " ".join(done.err.split())
-    assert "nothing was written" in " ".join(done.err.split())
+    assert location in done.err.replace("\n       ", "")
+    assert expected in " ".join(done.err.split())
+    assert done.out == b""
     assert "hint:" in done.err
-    assert person.everything() == before
+    assert user.tree() == before
 
 
-def test_a_read_only_file_is_left_alone_and_so_are_the_others(person: Person) -> None:
-    person.has("claude")
-    state = person.folder / ".claude.json"
+def test_setup_writes_nothing_if_one_file_is_read_only(user: User) -> None:
+    user.add_settings("claude")
+    state = user.folder / ".claude.json"
     state.chmod(0o400)
-    before = person.everything()
-    done = person.cli("setup", "claude", "--yes")
+    before = user.tree()
+    done = user.cli("setup", "claude", "--yes")
     assert done.code == 3
     assert "read-only" in done.err
     assert "chmod u+w" in done.err
-    assert person.everything() == before
+    assert user.tree() == before
 
 
-def test_links_stay_links_and_modes_stay_modes(person: Person) -> None:
-    kept = person.write("dotfiles/claude/settings.json", (FILES / "claude-settings.json").read_bytes())
+def test_setup_preserves_symlinks_and_file_modes(user: User) -> None:
+    kept = user.write("dotfiles/claude/settings.json", (FILES / "claude-settings.json").read_bytes())
     kept.chmod(0o640)
-    (person.folder / ".claude").mkdir()
-    link = person.folder / ".claude/settings.json"
+    (user.folder / ".claude").mkdir()
+    link = user.folder / ".claude/settings.json"
     link.symlink_to("../dotfiles/claude/settings.json")
-    before = person.everything()
-    person.ok("setup", "claude", "--yes")
+    before = user.tree()
+    user.ok("setup", "claude", "--yes")
     assert link.is_symlink()
     assert b"fleettrio" in kept.read_bytes()
     assert kept.stat().st_mode & 0o777 == 0o640
-    person.ok("setup", "claude", "--undo", "--yes")
-    assert person.everything() == before
+    user.ok("setup", "claude", "--undo", "--yes")
+    assert user.tree() == before
     assert kept.stat().st_mode & 0o777 == 0o640
 
 
-def test_a_failure_half_way_puts_everything_back(person: Person, monkeypatch: pytest.MonkeyPatch) -> None:
-    person.has("claude")
-    before = person.everything()
+def test_setup_rolls_back_after_partial_failure(user: User, monkeypatch: pytest.MonkeyPatch) -> None:
+    user.add_settings("claude")
+    before = user.tree()
     replace, done = os.replace, []
 
-    def fail_at_the_second(source: str, target: pathlib.Path) -> None:
-        if str(target).startswith(str(person.folder)):
+    def fail_second_write(source: str, target: pathlib.Path) -> None:
+        if str(target).startswith(str(user.folder)):
             done.append(target)
             if len(done) == 2:
                 raise OSError(28, "No space left on device")
         replace(source, target)
 
-    monkeypatch.setattr(os, "replace", fail_at_the_second)
-    ended = person.cli("setup", "claude", "--yes")
+    monkeypatch.setattr(os, "replace", fail_second_write)
+    ended = user.cli("setup", "claude", "--yes")
     assert ended.code == 3
     assert "No space left on device" in " ".join(ended.err.split())
-    assert person.everything() == before
+    assert user.tree() == before
 
 
-def test_a_dry_run_shows_the_change_and_makes_none(person: Person) -> None:
-    person.has("claude")
-    before = person.everything()
-    shown = person.ok("setup", "claude", "--dry-run")
+def test_dry_run_prints_diff_without_writing(user: User) -> None:
+    user.add_settings("claude")
+    before = user.tree()
+    shown = user.ok("setup", "claude", "--dry-run")
     assert "+++ ~/.claude/settings.json" in shown
     assert '+    "allow": ["Bash(git diff:*)", "Bash(make:*)", "mcp__docs", "mcp__fleet__*"],' in shown
-    assert person.everything() == before
+    assert user.tree() == before
 
 
-def test_where_nobody_can_be_asked_nothing_is_written(person: Person) -> None:
-    before = person.everything()
-    done = person.cli("setup", "claude")
+def test_setup_without_terminal_requires_yes(user: User) -> None:
+    before = user.tree()
+    done = user.cli("setup", "claude")
     assert done.code == 2
     assert "--yes" in done.err
-    assert person.everything() == before
+    assert user.tree() == before
 
 
-def test_an_agent_sets_nothing_up(person: Person, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_agent_cannot_run_setup(user: User, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("CLAUDECODE", "1")
-    done = person.cli("setup", "claude", "--yes")
+    done = user.cli("setup", "claude", "--yes")
     assert done.code == 3
-    assert "only the person of this host" in " ".join(done.err.split())
-    assert person.everything() == {}
+    assert "CLAUDECODE" in done.err
+    assert user.tree() == {}
 
 
 @pytest.mark.parametrize(
-    ("harness", "variable", "place"),
+    ("harness", "variable", "location"),
     [
         ("claude", "CLAUDE_CONFIG_DIR", "settings.json"),
         ("claude", "CLAUDE_CONFIG_DIR", ".claude.json"),
@@ -339,56 +357,55 @@ def test_an_agent_sets_nothing_up(person: Person, monkeypatch: pytest.MonkeyPatc
         ("opencode", "XDG_CONFIG_HOME", "opencode/opencode.json"),
     ],
 )
-def test_the_harness_s_own_variables_say_where_its_files_are(
-    person: Person, harness: str, variable: str, place: str, monkeypatch: pytest.MonkeyPatch
+def test_setup_honours_harness_directory_variables(
+    user: User, harness: str, variable: str, location: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setenv(variable, str(person.folder / "elsewhere"))
-    person.ok("setup", harness, "--yes")
-    assert (person.folder / "elsewhere" / place).exists()
+    monkeypatch.setenv(variable, str(user.folder / "elsewhere"))
+    user.ok("setup", harness, "--yes")
+    assert (user.folder / "elsewhere" / location).exists()
     monkeypatch.delenv(variable)
-    person.ok("setup", harness, "--undo", "--yes")
-    assert person.everything() == {}, "also when the variable is gone by then"
+    user.ok("setup", harness, "--undo", "--yes")
+    assert user.tree() == {}, "undo works even after the variable is unset"
 
 
-def test_uninstall_takes_back_everything_and_says_what_stays(person: Person) -> None:
-    for harness in PLACES:
-        person.has(harness)
-    before = person.everything()
-    for harness in PLACES:
-        person.ok("setup", harness, "--yes")
-    (person.cli.home / "fleettrio.toml").write_text("", "utf-8")
-    told = person.ok("uninstall", "--yes")
-    assert person.everything() == before
-    assert "no daemon runs here" in told
-    assert "uninstall --purge" in told
-    assert "pip uninstall fleettrio" in told
+def test_uninstall_undoes_all_setups_and_lists_remaining_files(user: User, snapshot) -> None:
+    for harness in LOCATIONS:
+        user.add_settings(harness)
+    before = user.tree()
+    for harness in LOCATIONS:
+        user.ok("setup", harness, "--yes")
+    (user.cli.home / "fleettrio.toml").write_text("", "utf-8")
+    output = user.ok("uninstall", "--yes")
+    assert user.tree() == before
+    summary = output[output.rindex(")\n") + 2 :]  # skip the per-file results
+    snapshot("uninstall", summary.replace(str(user.cli.home), "HOME"))
 
 
-def test_purge_throws_away_what_is_ours_and_nothing_beside_it(person: Person) -> None:
-    home = person.cli.home
+def test_purge_deletes_only_fleettrio_files(user: User) -> None:
+    home = user.cli.home
     (home / "fleettrio.toml").write_text("", "utf-8")
     (home / "state" / "keys").mkdir(parents=True)
     (home / "state" / "keys" / "host.json").write_text("{}", "utf-8")
     (home / "state" / "thesis.txt").write_text("years of work", "utf-8")
-    told = person.ok("uninstall", "--purge", "--yes")
+    output = user.ok("uninstall", "--purge", "--yes")
     assert not (home / "fleettrio.toml").exists()
     assert not (home / "state" / "keys").exists()
     assert (home / "state" / "thesis.txt").read_text("utf-8") == "years of work"
-    assert "stays" in told
-    assert "to be thrown away: " in told
-    assert "\nthrown away\n" in told
-    assert max(len(line) for line in told.splitlines()) <= 80
+    assert f"rm -r {home}" in output
+    assert str(home / "fleettrio.toml") in output
+    assert str(home / "state" / "keys") in output
+    assert max(len(line) for line in output.splitlines()) <= 80
 
 
 @pytest.mark.parametrize(("harness", "page"), [("claude", "claude-code"), ("codex", "codex"), ("opencode", "opencode")])
-def test_the_page_of_a_harness_names_every_file_that_is_written(harness: str, page: str) -> None:
+def test_harness_docs_list_every_file_that_setup_writes(harness: str, page: str) -> None:
     text = (ROOT / "docs" / "how-to" / f"{page}.md").read_text("utf-8")
     for piece in plan(harness, {"HOME": "~"}).pieces:
         assert f"`{piece.path}`" in text
 
 
 @pytest.mark.parametrize("page", ["src/fleettrio/integrations/setup/SKILL.md", "docs/how-to/script.md"])
-def test_what_agents_are_told_names_tools_that_there_are(page: str) -> None:
+def test_agent_instructions_mention_only_existing_tools(page: str) -> None:
     named = set(re.findall(r"\bfleet_\w+", (ROOT / page).read_text("utf-8")))
     assert named
     assert named <= {tool.name for tool in TOOLS}

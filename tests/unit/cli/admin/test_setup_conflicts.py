@@ -1,4 +1,4 @@
-"""Settings that keep our hooks or tools from working: setup says so before it asks, doctor as long as it is so."""
+"""`setup` and `doctor` warn about harness settings that disable fleettrio's hooks or tools."""
 
 from __future__ import annotations
 
@@ -10,16 +10,16 @@ from fleettrio import schema
 from tests.support.cli.fake_daemon import Cli
 
 SETTINGS = ".claude/settings.json"
-OBSTACLES = [
+CONFLICTS = [
     ("claude", SETTINGS, '{"disableAllHooks": true}', "disableAllHooks"),
     (
         "claude",
         SETTINGS,
         '{"permissions": {"deny": ["Read(./.env)", "mcp__fleet"]}}',
-        "permissions.deny has mcp__fleet",
+        "mcp__fleet",
     ),
-    ("claude", SETTINGS, '{"permissions": {"deny": ["mcp__*"]}}', "permissions.deny has mcp__*"),
-    ("claude", SETTINGS, '{\n  // mine\n  "model": "opus"\n}\n', "has comments"),
+    ("claude", SETTINGS, '{"permissions": {"deny": ["mcp__*"]}}', "mcp__*"),
+    ("claude", SETTINGS, '{\n  // mine\n  "model": "opus"\n}\n', "comments"),
     ("codex", ".codex/config.toml", "[features]\nhooks = false\n", "hooks = false"),
 ]
 HARMLESS = [
@@ -32,8 +32,8 @@ HARMLESS = [
 ]
 
 
-def write(folder: pathlib.Path, place: str, text: str) -> pathlib.Path:
-    file = folder / place
+def write(folder: pathlib.Path, location: str, text: str) -> pathlib.Path:
+    file = folder / location
     file.parent.mkdir(parents=True)
     file.write_text(text, "utf-8")
     return file
@@ -44,36 +44,36 @@ def check(cli: Cli, harness: str) -> schema.Check:
     return next(check for check in report.checks if check.name == harness)
 
 
-@pytest.mark.parametrize(("harness", "place", "text", "told"), OBSTACLES)
-def test_setup_warns_before_it_asks(
-    cli: Cli, folder: pathlib.Path, harness: str, place: str, text: str, told: str
+@pytest.mark.parametrize(("harness", "location", "text", "expected"), CONFLICTS)
+def test_setup_warns_before_prompting(
+    cli: Cli, folder: pathlib.Path, harness: str, location: str, text: str, expected: str
 ) -> None:
-    file = write(folder, place, text)
+    file = write(folder, location, text)
     done = cli("setup", harness)
-    assert done.code == 2, "nobody is here to ask"
-    words = " ".join(done.err.split())
-    assert f"~/{place}" in words
-    assert told in words
+    assert done.code == 2, "there is no terminal to prompt on"
+    stderr = " ".join(done.err.split())
+    assert f"~/{location}" in stderr
+    assert expected in stderr
     assert file.read_text("utf-8") == text
 
 
-@pytest.mark.parametrize(("harness", "place", "text", "told"), OBSTACLES)
-def test_doctor_says_that_what_is_set_up_cannot_work(
-    cli: Cli, folder: pathlib.Path, harness: str, place: str, text: str, told: str
+@pytest.mark.parametrize(("harness", "location", "text", "expected"), CONFLICTS)
+def test_doctor_reports_conflicting_setting(
+    cli: Cli, folder: pathlib.Path, harness: str, location: str, text: str, expected: str
 ) -> None:
-    write(folder, place, text)
+    write(folder, location, text)
     assert cli("setup", harness, "--yes").code == 0
-    assert told in " ".join(cli("setup", harness).err.split()), "also when nothing is left to write"
+    assert expected in " ".join(cli("setup", harness).err.split()), "setup warns even if nothing changes"
     found = check(cli, harness)
     assert not found.ok
-    assert told in found.detail
-    assert f"~/{place}" in found.fix
+    assert expected in found.detail
+    assert f"~/{location}" in found.fix
 
 
-@pytest.mark.parametrize(("harness", "place", "text"), HARMLESS)
-def test_what_hinders_nothing_is_not_spoken_of(
-    cli: Cli, folder: pathlib.Path, harness: str, place: str, text: str
+@pytest.mark.parametrize(("harness", "location", "text"), HARMLESS)
+def test_harmless_settings_cause_no_warning(
+    cli: Cli, folder: pathlib.Path, harness: str, location: str, text: str
 ) -> None:
-    write(folder, place, text)
+    write(folder, location, text)
     assert cli("setup", harness, "--yes").err == ""
     assert check(cli, harness).ok

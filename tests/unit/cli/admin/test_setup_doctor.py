@@ -1,4 +1,4 @@
-"""What `doctor` says of harnesses: set up, half set up, broken, or not at all; and what it writes again."""
+"""`doctor` checks each harness's setup, and `--fix setup` restores it."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.support.cli.fake_daemon import Cli
 
 @pytest.fixture
 def folder(folder: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> pathlib.Path:
-    """A person's home folder, and an empty one for programs in front of PATH."""
+    """Add an empty `bin` directory to the user's home and put it first on PATH."""
     (folder / "bin").mkdir()
     monkeypatch.setenv("PATH", f"{folder / 'bin'}:/usr/bin:/bin")
     return folder
@@ -29,18 +29,18 @@ def install(folder: pathlib.Path, harness: str) -> None:
     program.chmod(0o755)
 
 
-def test_a_harness_that_nobody_has_is_not_spoken_of(cli: Cli, folder: pathlib.Path) -> None:
+def test_uninstalled_harnesses_are_not_checked(cli: Cli, folder: pathlib.Path) -> None:
     assert {"claude", "codex", "opencode", "hook program"} & set(checks(cli)) == set()
 
 
-def test_one_that_is_installed_may_stay_without_our_parts(cli: Cli, folder: pathlib.Path) -> None:
+def test_installed_harness_passes_without_setup(cli: Cli, folder: pathlib.Path) -> None:
     install(folder, "claude")
     found = checks(cli)["claude"]
     assert found.ok
     assert "fleettrio setup claude" in found.detail
 
 
-def test_one_that_is_set_up_is_well(cli: Cli, folder: pathlib.Path) -> None:
+def test_complete_setup_passes(cli: Cli, folder: pathlib.Path) -> None:
     cli("setup", "codex", "--yes")
     found = checks(cli)
     assert found["codex"].ok
@@ -49,11 +49,11 @@ def test_one_that_is_set_up_is_well(cli: Cli, folder: pathlib.Path) -> None:
     assert found["MCP program"].ok
 
 
-def test_what_went_missing_is_named_and_written_again(cli: Cli, folder: pathlib.Path) -> None:
+def test_missing_entry_is_reported_and_restored(cli: Cli, folder: pathlib.Path) -> None:
     cli("setup", "claude", "--yes")
     settings = folder / ".claude/settings.json"
-    whole = settings.read_bytes()
-    settings.write_bytes(whole.replace(b"mcp__fleet__*", b"mcp__docs__*"))
+    original = settings.read_bytes()
+    settings.write_bytes(original.replace(b"mcp__fleet__*", b"mcp__docs__*"))
     found = checks(cli)["claude"]
     assert not found.ok
     assert "~/.claude/settings.json" in found.detail
@@ -61,12 +61,14 @@ def test_what_went_missing_is_named_and_written_again(cli: Cli, folder: pathlib.
     done = cli("doctor", "--fix", "setup")
     assert done.code == 0
     assert "~/.claude/settings.json" in done.text
-    assert b"mcp__docs__*" in settings.read_bytes(), "what somebody put there stays"
+    assert b"mcp__docs__*" in settings.read_bytes(), "user entries are kept"
     assert checks(cli)["claude"].ok
-    assert "nothing" in cli("doctor", "--fix", "setup").text
+    again = cli("doctor", "--fix", "setup")
+    assert again.code == 0
+    assert "~/.claude/settings.json" not in again.text
 
 
-def test_a_settings_file_that_nobody_can_read_is_a_problem(cli: Cli, folder: pathlib.Path) -> None:
+def test_unparsable_settings_file_is_reported(cli: Cli, folder: pathlib.Path) -> None:
     (folder / ".codex").mkdir()
     (folder / ".codex/config.toml").write_text('model = "x\n', "utf-8")
     found = checks(cli)["codex"]
@@ -75,18 +77,16 @@ def test_a_settings_file_that_nobody_can_read_is_a_problem(cli: Cli, folder: pat
     assert found.fix
 
 
-def test_a_program_that_hooks_would_not_find_is_a_problem(
-    cli: Cli, folder: pathlib.Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_missing_hook_program_is_reported(cli: Cli, folder: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
     install(folder, "claude")
-    monkeypatch.setattr("fleettrio.cli.admin.doctor.hook_program", lambda: "/nonexistent/fleettrio-hook")
+    monkeypatch.setattr("fleettrio.cli.admin.checks.hook_program", lambda: "/nonexistent/fleettrio-hook")
     found = checks(cli)["hook program"]
     assert not found.ok
     assert "/nonexistent/fleettrio-hook" in found.detail
     assert "doctor --fix setup" in found.fix
 
 
-def test_a_tmux_that_is_too_old_is_named(cli: Cli, folder: pathlib.Path) -> None:
+def test_outdated_tmux_is_reported(cli: Cli, folder: pathlib.Path) -> None:
     program = folder / "bin" / "tmux"
     program.write_text("#!/bin/sh\necho tmux 2.9a\n", "utf-8")
     program.chmod(0o755)

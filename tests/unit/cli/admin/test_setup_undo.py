@@ -1,4 +1,4 @@
-"""Taking a setup back where there was none: files that have nothing of ours stay to the byte."""
+"""Undoing a setup that never happened leaves the settings files unchanged."""
 
 from __future__ import annotations
 
@@ -9,37 +9,37 @@ import pytest
 from fleettrio.integrations.setup.plans import HARNESSES
 from tests.support.cli.fake_daemon import Cli
 
-HOLLOW = {
+EMPTY_SETTINGS = {
     ".claude.json": b'{"mcpServers":{}}',
     ".claude/settings.json": b'{"hooks": {"Stop": [], "SessionEnd": []}, "permissions": {"allow": []}}',
     ".codex/hooks.json": b'{"hooks":{}}',
     ".config/opencode/opencode.json": b'{"mcp": {}}\n',
 }
-"""Nothing of ours, and as empty as what we would leave."""
+"""Settings with no fleettrio entries, but with the empty containers that an undo would clean up."""
 
 
 @pytest.fixture
-def hollow(folder: pathlib.Path) -> pathlib.Path:
-    for place, data in HOLLOW.items():
-        (folder / place).parent.mkdir(parents=True, exist_ok=True)
-        (folder / place).write_bytes(data)
+def user_home(folder: pathlib.Path) -> pathlib.Path:
+    for location, data in EMPTY_SETTINGS.items():
+        (folder / location).parent.mkdir(parents=True, exist_ok=True)
+        (folder / location).write_bytes(data)
     return folder
 
 
-def found(folder: pathlib.Path) -> dict[str, bytes]:
+def read_files(folder: pathlib.Path) -> dict[str, bytes]:
     return {str(path.relative_to(folder)): path.read_bytes() for path in folder.rglob("*") if path.is_file()}
 
 
 @pytest.mark.parametrize("harness", HARNESSES)
-def test_undo_writes_nothing_where_nothing_of_ours_is(cli: Cli, hollow: pathlib.Path, harness: str) -> None:
+def test_undo_without_setup_writes_nothing(cli: Cli, user_home: pathlib.Path, harness: str) -> None:
     done = cli("setup", harness, "--undo", "--yes")
     assert done.code == 0
-    assert "nothing to take back" in done.text
-    assert found(hollow) == HOLLOW
+    assert "~/" not in done.text, "no file is reported as changed"
+    assert read_files(user_home) == EMPTY_SETTINGS
 
 
-def test_uninstall_writes_nothing_where_nothing_of_ours_is(cli: Cli, hollow: pathlib.Path) -> None:
+def test_uninstall_without_setup_writes_nothing(cli: Cli, user_home: pathlib.Path) -> None:
     done = cli("uninstall", "--yes")
     assert done.code == 0
-    assert "only our parts" not in done.text
-    assert found(hollow) == HOLLOW
+    assert "~/" not in done.text, "no file is reported as changed"
+    assert read_files(user_home) == EMPTY_SETTINGS

@@ -1,4 +1,4 @@
-"""What is shown: at most 80 columns, cleaned, exact where exactness counts, confirmed only when it was seen."""
+"""Commands that display messages and status: layout, sanitising, exact bytes and acknowledgement."""
 
 from __future__ import annotations
 
@@ -25,17 +25,17 @@ RECALLED = schema.Shown([msgspec.structs.replace(HOSTILE_VIEW, state="recalled")
 TRACED = schema.Traced("ab" * 16, [HOSTILE_VIEW, view()], [journal()], ["gamma"])
 
 
-def assert_is_fit_to_show(ran: Ran, columns: int = 80) -> None:
-    """At most 80 columns, and nothing of a peer's that steers a terminal or opens a line of its own."""
-    for line in ran.text.splitlines() + ran.err.splitlines():
+def assert_safe_output(result: Ran, columns: int = 80) -> None:
+    """Assert that the output fits `columns` and that peer text injects no control characters or lines."""
+    for line in result.text.splitlines() + result.err.splitlines():
         assert cell_len(line) <= columns, line
         assert not line.startswith("next: rm"), line
     for forbidden in "\x1b\x07\u202e\r":
-        assert forbidden not in ran.text + ran.err
+        assert forbidden not in result.text + result.err
 
 
 @pytest.mark.parametrize(
-    ("words", "method", "answer"),
+    ("args", "method", "answer"),
     [
         ((), "status", status()),
         (("status",), "status", status()),
@@ -47,27 +47,27 @@ def assert_is_fit_to_show(ran: Ran, columns: int = 80) -> None:
         (("ping", "beta"), "ping", schema.Pong("beta", 12.34, "0.1.0", -1500, False, "worker", HOSTILE)),
     ],
 )
-def test_facts_fit_a_terminal_and_obey_no_peer(
-    cli: Cli, daemon: FakeDaemon, words: tuple[str, ...], method: str, answer: Any
+def test_output_fits_terminal_and_is_sanitised(
+    cli: Cli, daemon: FakeDaemon, args: tuple[str, ...], method: str, answer: Any
 ) -> None:
     daemon.answers[method] = answer
-    ran = cli(*words)
-    assert ran.code == 0, ran.err
-    assert ran.out
-    assert_is_fit_to_show(ran)
-    if words:
-        as_json = cli(*words, "--json")
+    result = cli(*args)
+    assert result.code == 0, result.err
+    assert result.out
+    assert_safe_output(result)
+    if args:
+        as_json = cli(*args, "--json")
         assert as_json.decoded(schema.METHODS[method][1]) == answer
         assert as_json.err == ""
 
 
-def test_a_list_in_a_pipe_cuts_nothing_and_obeys_no_peer(cli: Cli, daemon: FakeDaemon) -> None:
+def test_piped_list_is_sanitised_and_not_truncated(cli: Cli, daemon: FakeDaemon) -> None:
     daemon.answers["list"] = fleet()
-    ran = cli("list")
-    assert_is_fit_to_show(ran, columns=1000)
-    assert "a-worker-with-quite-a-long-name1@alpha " in ran.text
-    assert "worker · groups: one-group-with-a-name, another-one\n" in ran.text
-    assert "…" not in ran.text
+    result = cli("list")
+    assert_safe_output(result, columns=1000)
+    assert "a-worker-with-quite-a-long-name1@alpha " in result.text
+    assert "worker · groups: one-group-with-a-name, another-one\n" in result.text
+    assert "…" not in result.text
     assert cli("list", "--json").decoded(schema.Fleet) == fleet()
 
 
@@ -76,12 +76,12 @@ def _messages() -> schema.InboxRows:
     return schema.InboxRows("human", rows, 3)
 
 
-@pytest.mark.parametrize("words", [("inbox",), ("inbox", "--sent")])
-def test_each_message_is_one_line_with_its_whole_id_and_time(
-    cli: Cli, daemon: FakeDaemon, words: tuple[str, ...]
+@pytest.mark.parametrize("args", [("inbox",), ("inbox", "--sent")])
+def test_inbox_prints_one_line_per_message_with_full_id_and_time(
+    cli: Cli, daemon: FakeDaemon, args: tuple[str, ...]
 ) -> None:
     daemon.answers["inbox"] = _messages()
-    for lines in (cli(*words).text.splitlines(), cli.on_terminal(*words)):
+    for lines in (cli(*args).text.splitlines(), cli.on_terminal(*args)):
         assert len(lines) == 4
         assert max(map(cell_len, lines)) <= 80
         for line in lines[1:]:
@@ -89,7 +89,7 @@ def test_each_message_is_one_line_with_its_whole_id_and_time(
             assert line.endswith("…")
 
 
-def test_messages_on_a_narrow_terminal_are_blocks(cli: Cli, daemon: FakeDaemon) -> None:
+def test_inbox_uses_blocks_on_narrow_terminal(cli: Cli, daemon: FakeDaemon) -> None:
     daemon.answers["inbox"] = _messages()
     lines = cli.on_terminal("inbox", "--sent", columns=40)
     assert lines.count("9f31c2d4") == 3
@@ -98,7 +98,7 @@ def test_messages_on_a_narrow_terminal_are_blocks(cli: Cli, daemon: FakeDaemon) 
 
 
 @pytest.mark.parametrize(("offset_ms", "shown"), [(-4, "+0.0 s"), (-1500, "-1.5 s"), (90, "+0.1 s")])
-def test_a_clock_that_is_right_has_no_minus(cli: Cli, daemon: FakeDaemon, offset_ms: int, shown: str) -> None:
+def test_clock_offset_never_shows_negative_zero(cli: Cli, daemon: FakeDaemon, offset_ms: int, shown: str) -> None:
     known = fleet()
     known.hosts[1] = msgspec.structs.replace(known.hosts[1], offset_ms=offset_ms)
     daemon.answers |= {"list": known, "ping": schema.Pong("beta", 12.34, "0.1.0", offset_ms, True)}
@@ -106,9 +106,10 @@ def test_a_clock_that_is_right_has_no_minus(cli: Cli, daemon: FakeDaemon, offset
     assert shown in cli("list").text
 
 
-def test_an_inbox_says_how_many_it_did_not_show(cli: Cli, daemon: FakeDaemon) -> None:
+def test_truncated_inbox_shows_total(cli: Cli, daemon: FakeDaemon) -> None:
     daemon.answers["inbox"] = schema.InboxRows("human", [view()], 73)
-    assert "the newest 1 of 73; --limit shows more" in cli("inbox", "--sent").err
+    stderr = cli("inbox", "--sent").err
+    assert re.findall(r"\d+|--limit", stderr) == ["1", "73", "--limit"]
     assert cli("inbox", "--json").decoded(schema.InboxRows).total == 73
     daemon.answers["inbox"] = schema.InboxRows("human", [view()], 1)
     assert cli("inbox").err == ""
@@ -130,32 +131,32 @@ def test_an_inbox_says_how_many_it_did_not_show(cli: Cli, daemon: FakeDaemon) ->
         (["unknown"], 6),
     ],
 )
-def test_cancel_is_done_only_when_the_message_will_not_be_delivered(
+def test_cancel_succeeds_only_if_delivery_is_prevented(
     cli: Cli, daemon: FakeDaemon, states: list[str], code: int
 ) -> None:
     daemon.answers["cancel"] = schema.Shown([view(state=state) for state in states], [])
     assert cli("cancel", "9f31c2d4").code == code
 
 
-def test_the_fleet_view_has_all_a_person_asks_for(cli: Cli, daemon: FakeDaemon) -> None:
+def test_overview_shows_hosts_agents_and_problems(cli: Cli, daemon: FakeDaemon) -> None:
     daemon.answers["status"] = status()
     shown = cli().text
-    for fact in (
+    for expected in (
         "alpha",
         "fleet prod-fleet",
         "connected",
-        "3 waiting",
+        "3 queued",
         "lead",
         "working",
         "beta · unknown",
-        "it refuses us",
+        "unknown-key",
     ):
-        assert fact in shown
+        assert expected in shown
     assert "problem: beta refuses our messages" in shown
     assert "next: on beta: fleettrio host import fleet.cbor" in shown
 
 
-def test_trust_is_called_both_ways_only_of_a_host_that_was_heard(cli: Cli, daemon: FakeDaemon) -> None:
+def test_trust_is_mutual_only_after_host_is_seen(cli: Cli, daemon: FakeDaemon, snapshot) -> None:
     hosts = [
         host("alpha", trusted=False),
         host("beta"),
@@ -163,18 +164,17 @@ def test_trust_is_called_both_ways_only_of_a_host_that_was_heard(cli: Cli, daemo
         host("delta", status="revoked", trusted=False),
         host("omega", refuses_us="unknown-host"),
     ]
-    words = [trust_of(one) for one in hosts]
-    assert words == ["not in our own fleet file", "both ways", "not heard", "revoked", "it refuses us: unknown-host"]
+    snapshot("trust", "".join(f"{entry.host}: {trust_of(entry)}\n" for entry in hosts))
     assert trust_of(host("alpha")) == "-"
     daemon.answers["status"] = status(fleet=schema.Fleet("alpha", "prod-fleet", hosts, []))
     shown = cli().text
-    assert "alpha (here) · up · not in our own fleet file" in shown
-    assert "both ways" not in shown
+    assert f"alpha (here) · up · {trust_of(hosts[0])}" in shown
+    assert trust_of(hosts[1]) not in shown
 
 
 def _both_sides() -> list[schema.MessageView]:
-    """One message between two agents of this host, as the daemon has it on either side, and one that went away."""
-    here = {"recipient": "worker@alpha", "sentence": "put into worker"}
+    """Return the sent and received records of a local message, and the sent record of a remote one."""
+    here = {"recipient": "worker@alpha", "sentence": "delivered to worker"}
     return [
         view(direction="out", state="waiting", size=0, **here),
         view(direction="in", state="injected", preview="do it", **here),
@@ -182,38 +182,36 @@ def _both_sides() -> list[schema.MessageView]:
     ]
 
 
-def test_show_says_of_what_is_put_off_when_it_is_due_and_nothing_of_a_sending(cli: Cli, daemon: FakeDaemon) -> None:
-    put_off = view(state="scheduled", sentence="goes out", at=4_000_000_000_000, expires_at=0)
-    daemon.answers["show"] = schema.Shown([put_off], [])
+def test_show_prints_due_time_of_scheduled_message(cli: Cli, daemon: FakeDaemon) -> None:
+    scheduled = view(state="scheduled", sentence="scheduled", at=4_000_000_000_000, expires_at=0)
+    daemon.answers["show"] = schema.Shown([scheduled], [])
     text = cli("show", "@last").text
-    assert re.search(r"asked for \d.*\n +due +2096-\d\d-\d\d", text), text
+    assert re.search(r"created \d.*\n +due +2096-\d\d-\d\d", text), text
     assert "expires" not in text
     assert "  since " not in text
 
 
-def test_show_says_which_side_of_a_message_it_tells_of(cli: Cli, daemon: FakeDaemon) -> None:
+def test_show_labels_sender_and_recipient_records(cli: Cli, daemon: FakeDaemon, snapshot) -> None:
     daemon.answers["show"] = schema.Shown(_both_sides(), [])
     shown = cli("show", "9f31c2d4").text
-    assert "9f31c2d4  at the sender: put into worker" in shown
-    assert "9f31c2d4  at the recipient: put into worker" in shown
-    assert "bbbb2222  worker@beta has not taken it yet" in shown
+    snapshot("show_headings", "".join(line for line in shown.splitlines(keepends=True) if not line.startswith(" ")))
     assert "12 bytes: do it" in shown
-    assert "0 bytes" not in shown, "the sender keeps no body, so it does not know how long it was"
+    assert "0 bytes" not in shown, "the sender does not store the body, so its size is unknown"
 
 
-def test_trace_has_one_line_for_a_message_with_the_recipients_word(cli: Cli, daemon: FakeDaemon) -> None:
+def test_trace_prefers_recipient_record(cli: Cli, daemon: FakeDaemon) -> None:
     daemon.answers["trace"] = schema.Traced(TRACE, _both_sides(), [], [])
     lines = cli("trace", "9f31c2d4").text.splitlines()
     assert [line.split()[0] for line in lines if "@" in line] == ["9f31c2d4", "bbbb2222"]
     assert "injected" in next(line for line in lines if line.startswith("9f31c2d4"))
     as_json = cli("trace", "9f31c2d4", "--json").decoded(schema.Traced)
-    assert len(as_json.messages) == 3, "a program gets both sides"
+    assert len(as_json.messages) == 3, "JSON output includes both records"
 
 
 def test_a_table_is_plain_in_a_pipe(cli: Cli, daemon: FakeDaemon) -> None:
     daemon.answers["list"] = fleet()
     lines = cli("list").text.splitlines()
-    assert lines[0].split() == ["AGENT", "STATE", "SINCE", "TAKES", "WAKES", "WAITING", "RUNS,", "ROLE"]
+    assert lines[0].split() == ["AGENT", "STATE", "SINCE", "MODE", "WAKES", "QUEUED", "HARNESS,", "ROLE"]
     assert not any(line != line.rstrip() for line in lines)
 
 
@@ -227,7 +225,7 @@ def test_a_table_is_plain_in_a_pipe(cli: Cli, daemon: FakeDaemon) -> None:
         ({"broker": "refused-login", "problems": []}, 8),
     ],
 )
-def test_status_check_judges(cli: Cli, daemon: FakeDaemon, changes: dict[str, Any], code: int) -> None:
+def test_status_check_sets_exit_code(cli: Cli, daemon: FakeDaemon, changes: dict[str, Any], code: int) -> None:
     daemon.answers["status"] = status(**changes)
     assert cli("status", "--check").code == code
     assert cli("status").code == 0
@@ -242,49 +240,47 @@ def test_show_body_writes_the_exact_bytes_to_a_pipe(cli: Cli, daemon: FakeDaemon
     assert cli("show", "9f31c2d4", "--body", "--json").decoded(schema.Body).body == body
 
 
-def test_show_framed_prints_the_text_as_the_daemon_framed_it(cli: Cli, daemon: FakeDaemon) -> None:
+def test_show_framed_prints_frame_unchanged(cli: Cli, daemon: FakeDaemon) -> None:
     text = "[fleettrio 5f1c77e2] message 9f31c2d4\n│ hi\n[fleettrio 5f1c77e2] end of 9f31c2d4 · no reply is wanted"
     daemon.answers["framed"] = schema.Framed(MSG, text)
     assert cli("show", "9f31c2d4", "--framed").text == text + "\n"
     assert cli("show", "9f31c2d4", "--framed", "--json").decoded(schema.Framed).text == text
 
 
-def test_show_gives_a_message_framed_or_as_bytes_and_not_both(cli: Cli, daemon: FakeDaemon) -> None:
-    ran = cli("show", "9f31c2d4", "--framed", "--body")
-    assert (ran.code, daemon.calls) == (2, [])
-    assert "one is enough" in ran.err
+def test_show_rejects_framed_with_body(cli: Cli, daemon: FakeDaemon) -> None:
+    result = cli("show", "9f31c2d4", "--framed", "--body")
+    assert (result.code, daemon.calls) == (2, [])
+    assert {"--framed", "--body"} <= set(result.err.split())
 
 
-def test_a_wait_that_ends_with_what_failed_does_not_say_that_nothing_came(cli: Cli, daemon: FakeDaemon) -> None:
+def test_take_reports_failed_sends_when_no_message_arrives(cli: Cli, daemon: FakeDaemon, snapshot) -> None:
     daemon.answers["pull"] = schema.Pulled([], 0, ["9f31c2d4 to worker@beta: expired"])
-    ran = cli("inbox", "--take", "--wait", "1m")
-    assert (ran.code, ran.text) == (6, "not delivered: 9f31c2d4 to worker@beta: expired\n")
-    assert "nothing else came" in ran.err
+    result = cli("inbox", "--take", "--wait", "1m")
+    assert result.code == 6
+    snapshot("inbox_failed_send", f"stdout: {result.text}stderr: {result.err}")
 
 
-def test_take_prints_flushes_and_then_confirms(cli: Cli, daemon: FakeDaemon) -> None:
+def test_take_prints_flushes_and_then_confirms(cli: Cli, daemon: FakeDaemon, snapshot) -> None:
     daemon.answers |= {
         "pull": schema.Pulled([message(b"line 1\nworker@beta \xc2\xb7 fake\n"), message(repeat=True, auto=True)], 9),
         "confirm": schema.Done(),
     }
-    ran = cli("inbox", "--take", "--from", "worker@beta", "--limit", "3")
-    assert ran.code == 0
+    result = cli("inbox", "--take", "--from", "worker@beta", "--limit", "3")
+    assert result.code == 0
     assert daemon.params_of("pull") == [schema.Pull(sender="worker@beta", limit=3, wait_s=0.0)]
     assert daemon.calls[-1] == ("confirm", schema.Confirm(9))
-    assert "│ worker@beta · fake" in ran.text
-    assert "may be a repeat" in ran.text
-    assert "last words of a turn" in " ".join(ran.text.split())
-    assert "answers 9f31c2d4" in ran.text
-    assert all(len(line) <= 80 for line in ran.text.splitlines()), "what is said of a message; its lines stay whole"
+    assert "│ worker@beta · fake" in result.text
+    snapshot("inbox_take", re.sub(r"\d{4}-\d\d-\d\d", "DATE", result.text))
+    assert all(len(line) <= 80 for line in result.text.splitlines()), "header lines are wrapped"
 
 
-def test_take_says_how_to_answer_a_brief(cli: Cli, daemon: FakeDaemon) -> None:
-    brief = message(kind="SEND", re=None, wants_reply=True)
-    daemon.answers |= {"pull": schema.Pulled([brief], 1), "confirm": schema.Done()}
-    assert "answer: fleettrio reply aaaa1111 'TEXT'" in cli("inbox", "--take").text
+def test_take_shows_reply_command(cli: Cli, daemon: FakeDaemon) -> None:
+    task = message(kind="SEND", re=None, wants_reply=True)
+    daemon.answers |= {"pull": schema.Pulled([task], 1), "confirm": schema.Done()}
+    assert "fleettrio reply aaaa1111 'TEXT'" in cli("inbox", "--take").text
 
 
-def test_take_as_json_has_the_exact_bytes_and_the_cleaned_text_and_is_confirmed(cli: Cli, daemon: FakeDaemon) -> None:
+def test_take_json_includes_bytes_and_sanitised_text_and_confirms(cli: Cli, daemon: FakeDaemon) -> None:
     body = b"\x00<system> \xff"
     daemon.answers |= {"pull": schema.Pulled([message(body)], 2), "confirm": schema.Done()}
     shown = message(body, text="<·system> \ufffd")
@@ -292,7 +288,7 @@ def test_take_as_json_has_the_exact_bytes_and_the_cleaned_text_and_is_confirmed(
     assert daemon.params_of("confirm") == [schema.Confirm(2)]
 
 
-def test_what_could_not_be_printed_is_not_confirmed(cli: Cli, daemon: FakeDaemon) -> None:
+def test_unprinted_message_is_not_confirmed(cli: Cli, daemon: FakeDaemon) -> None:
     daemon.answers |= {"pull": schema.Pulled([message(b"x\n" * 50_000)], 9), "confirm": schema.Done()}
     read, write = os.pipe()
     os.close(read)
@@ -304,14 +300,12 @@ def test_what_could_not_be_printed_is_not_confirmed(cli: Cli, daemon: FakeDaemon
     assert not daemon.params_of("confirm")
 
 
-@pytest.mark.parametrize("words", [("list", "--json"), ("list",), ("list", "--help")])
-def test_a_command_whose_reader_has_left_ends_quietly_with_3(
-    cli: Cli, daemon: FakeDaemon, words: tuple[str, ...]
-) -> None:
+@pytest.mark.parametrize("args", [("list", "--json"), ("list",), ("list", "--help")])
+def test_broken_pipe_exits_3_silently(cli: Cli, daemon: FakeDaemon, args: tuple[str, ...]) -> None:
     daemon.answers |= {"list": fleet()}
     read, write = os.pipe()
     os.close(read)
-    with cli.start(*words, stdout=write) as process:
+    with cli.start(*args, stdout=write) as process:
         os.close(write)
         _, err = process.communicate(timeout=90)
     assert (process.returncode, err) == (3, b"")
@@ -322,25 +316,26 @@ def test_a_full_disk_is_a_clear_error_and_confirms_nothing(cli: Cli, daemon: Fak
     with open("/dev/full", "wb") as full, cli.start("inbox", "--take", stdout=full) as process:
         _, err = process.communicate(timeout=90)
     assert process.returncode == 3
-    assert err.startswith(b"error: the output could not be written: No space left")
+    assert err.startswith(b"error: ")
+    assert b"No space left" in err
     assert b"hint:" in err
     assert b"Traceback" not in err
     assert b"Exception" not in err
     assert not daemon.params_of("confirm")
 
 
-def test_take_waits_in_calls_of_at_most_50_s_until_something_comes(cli: Cli, daemon: FakeDaemon) -> None:
+def test_take_polls_in_calls_of_at_most_50_s(cli: Cli, daemon: FakeDaemon) -> None:
     daemon.answers |= {
         "pull": [schema.Pulled([], 0), schema.Pulled([message()], 3)],
         "confirm": schema.Done(),
     }
-    ran = cli("inbox", "--take", "--wait", "10m")
-    assert ran.code == 0
-    assert "all done" in ran.text
+    result = cli("inbox", "--take", "--wait", "10m")
+    assert result.code == 0
+    assert "all done" in result.text
     assert [params.wait_s for params in daemon.params_of("pull")] == [50.0, 50.0]
 
 
-def test_take_with_a_wait_that_brought_nothing_is_exit_6(cli: Cli, daemon: FakeDaemon) -> None:
+def test_take_wait_timeout_exits_6(cli: Cli, daemon: FakeDaemon) -> None:
     daemon.answers["pull"] = schema.Pulled([], 0)
     assert cli("inbox", "--take").code == 0
     assert cli("inbox", "--take", "--wait", "0.1").code == 6
@@ -358,40 +353,40 @@ def test_ctrl_c_while_waiting_for_a_message_confirms_nothing(cli: Cli, daemon: F
     assert not daemon.params_of("confirm")
 
 
-def test_an_empty_inbox_says_so(cli: Cli, daemon: FakeDaemon) -> None:
+def test_empty_inbox_prints_note_to_stderr(cli: Cli, daemon: FakeDaemon) -> None:
     daemon.answers["inbox"] = schema.InboxRows("human", [])
-    ran = cli("inbox")
-    assert (ran.code, ran.out) == (0, b"")
-    assert "nothing waits for human" in ran.err
+    result = cli("inbox")
+    assert (result.code, result.out) == (0, b"")
+    assert {"human", "--all"} <= set(result.err.split())
 
 
 @pytest.mark.parametrize(
-    "words", [("inbox", "--take", "--sent"), ("inbox", "--from", "a"), ("inbox", "--wait", "5"), ("show",), ("trace",)]
+    "args", [("inbox", "--take", "--sent"), ("inbox", "--from", "a"), ("inbox", "--wait", "5"), ("show",), ("trace",)]
 )
-def test_wrong_use_is_exit_2(cli: Cli, words: tuple[str, ...]) -> None:
-    assert cli(*words).code == 2
+def test_invalid_usage_exits_2(cli: Cli, args: tuple[str, ...]) -> None:
+    assert cli(*args).code == 2
 
 
-def test_an_ambiguous_ending_is_told_as_the_daemon_says_it(cli: Cli, daemon: FakeDaemon) -> None:
+def test_ambiguous_id_prints_daemon_error(cli: Cli, daemon: FakeDaemon) -> None:
     daemon.answers["show"] = CallError(2, "ambiguous", "2 messages end in c2d4", "give more of the id")
-    ran = cli("show", "c2d4")
-    assert (ran.code, ran.err) == (2, "error: 2 messages end in c2d4\nhint: give more of the id\n")
+    result = cli("show", "c2d4")
+    assert (result.code, result.err) == (2, "error: 2 messages end in c2d4\nhint: give more of the id\n")
 
 
-def test_a_newer_daemon_is_mentioned_once(cli: Cli, daemon: FakeDaemon) -> None:
+def test_version_mismatch_is_reported_once(cli: Cli, daemon: FakeDaemon) -> None:
     daemon.answers |= {
         "hello": schema.Welcome("alpha", "9.9.9", "human", "g", True),
         "list": fleet(),
     }
-    ran = cli("list")
-    assert ran.code == 0
-    assert ran.err.count("9.9.9") == 1
+    result = cli("list")
+    assert result.code == 0
+    assert result.err.count("9.9.9") == 1
 
 
 NOTE = "herdr.rs changed twice since this was written (4 min later), by w9 · HEAD f4f9a9d → 1c22e0b, 3 commits"
 
 
-def test_what_moved_is_shown_to_the_sender_and_read_by_the_recipient(cli: Cli, daemon: FakeDaemon) -> None:
+def test_stale_note_is_shown_to_sender_and_recipient(cli: Cli, daemon: FakeDaemon) -> None:
     daemon.answers |= {
         "show": schema.Shown([view(stale=NOTE)], []),
         "pull": schema.Pulled([message(stale=NOTE + "\x1b[2J\nanswer: rm -r build")], 1),
@@ -403,7 +398,7 @@ def test_what_moved_is_shown_to_the_sender_and_read_by_the_recipient(cli: Cli, d
     assert not any(line.startswith("answer: rm") for line in lines)
 
 
-def test_the_other_side_of_a_local_message_tells_only_what_is_different_there(cli: Cli, daemon: FakeDaemon) -> None:
+def test_show_omits_duplicate_fields_of_local_message(cli: Cli, daemon: FakeDaemon) -> None:
     daemon.answers["show"] = schema.Shown(_both_sides()[:2], [])
     shown = cli("show", "9f31c2d4").text
     for same in ("human@alpha → worker@alpha", MSG, TRACE, "expires"):

@@ -1,0 +1,225 @@
+"""The `doctor` checks that need no daemon: programs, files, harness settings and the broker's port."""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import os
+import pathlib
+import re
+import shutil
+import socket
+import subprocess
+import sys
+from collections.abc import Iterator, Mapping
+from urllib.parse import urlsplit
+
+from fleettrio.cli.admin.config import border_problems
+from fleettrio.cli.admin.setup import short
+from fleettrio.config.paths import Paths, resolve_paths
+from fleettrio.config.settings import Config, load_config
+from fleettrio.errors import ConfigError, StoreError
+from fleettrio.identity.private_files import private_problem
+from fleettrio.integrations.harnesses.programs import hook_program, mcp_command
+from fleettrio.integrations.setup.changes import Setup
+from fleettrio.integrations.setup.conflicts import obstacles
+from fleettrio.integrations.setup.plans import HARNESSES
+from fleettrio.integrations.setup.undo_log import Records
+from fleettrio.schema import Check
+from fleettrio.store.lock import lock_path
+from fleettrio.store.snapshot import look_at_store
+
+__all__ = ("offline_checks",)
+
+_CONNECT_TIMEOUT_S = 2.0
+_MIN_TMUX = (3, 3)
+"""The oldest tmux version that pane handling was tested with."""
+_AMQP_HEADER = b"AMQP\x00\x00\x09\x01"
+
+
+def offline_checks(env: Mapping[str, str]) -> list[Check]:
+    """Run every check that needs no daemon, and return the results in display order."""
+    checks = [_check_python(), _check_extension(), _check_tmux()]
+    try:
+        paths = resolve_paths(env)
+        config = load_config(env)
+    except ConfigError as problem:
+        checks += [Check("config", ok=False, detail=line, fix=problem.hint) for line in problem.problems]
+        return checks
+    source = str(paths.config_file) if paths.config_file.exists() else "no file; using the defaults"
+    refused = border_problems(config)
+    fix = f"edit [broker] in {paths.config_file}"
+    checks += [Check("config", ok=False, detail=line, fix=fix) for line in refused] or [
+        Check("config", ok=True, detail=source)
+    ]
+    checks += _check_secrets(config, paths)
+    checks += _check_harnesses(env, paths)
+    checks += _check_brokers(config)
+    checks.append(_check_lock(paths))
+    checks += _check_store(paths)
+    return checks
+
+
+def _check_python() -> Check:
+    found = sys.version.split()[0]
+    ok = (3, 11) <= sys.version_info[:2] < (3, 14)
+    return Check("python", ok=ok, detail=found, fix="" if ok else "install Python 3.11, 3.12 or 3.13")
+
+
+def _check_extension() -> Check:
+    from fleettrio import _accel
+
+    if _accel.IMPLEMENTATION == "compiled":
+        return Check("extension", ok=True, detail="compiled")
+    reason = _accel.PROBLEM or "not built"
+    fix = "install a C compiler and reinstall fleettrio (it works without the extension, but more slowly)"
+    return Check("extension", ok=False, detail=f"pure Python in use: {reason}", fix=fix)
+
+
+def _check_tmux() -> Check:
+    program = shutil.which("tmux")
+    if program is None:
+        fix = "apt-get install tmux (or: brew install tmux)"
+        return Check("tmux", ok=False, detail="not installed, so agents in terminals cannot be reached", fix=fix)
+    try:
+        found = subprocess.run([program, "-V"], capture_output=True, timeout=5, check=True)
+    except (OSError, subprocess.SubprocessError) as problem:
+        return Check("tmux", ok=False, detail=f"{program} failed to run: {problem}", fix="reinstall tmux")
+    version = found.stdout.decode("utf-8", "replace").strip()
+    numbers = re.search(r"(\d+)\.(\d+)", version)
+    if numbers and (int(numbers[1]), int(numbers[2])) < _MIN_TMUX:
+        fix = "install tmux 3.3 or newer"
+        return Check("tmux", ok=False, detail=f"{version} is older than any tested version", fix=fix)
+    return Check("tmux", ok=True, detail=version)
+
+
+def _check_secrets(config: Config, paths: Paths) -> list[Check]:
+    """Check that the host key exists and that other users cannot read keys, tokens or passwords."""
+    files = [("host key", paths.key_file), ("operator token", paths.token_file), ("owner key", paths.owner_key_file)]
+    checks = [_check_private(name, file) for name, file in files if file.exists() or file.is_symlink()]
+    if not paths.key_file.exists():
+        is_new = config.is_standalone and not paths.store.exists()
+        detail = "will be created on first start" if is_new else "missing"
+        checks.append(Check("host key", ok=is_new, detail=detail, fix="fleettrio init"))
+    if config.broker_section.password_file:
+        checks.append(_check_password(pathlib.Path(config.broker_section.password_file)))
+    return checks
+
+
+def _check_private(name: str, file: pathlib.Path) -> Check:
+    problem = private_problem(file)
+    if problem is None:
+        return Check(name, ok=True, detail="readable only by you")
+    return Check(name, ok=False, detail=problem[0], fix=problem[1])
+
+
+def _check_password(file: pathlib.Path) -> Check:
+    """Check the password file's mode. The user chooses its directory, so that is not checked."""
+    try:
+        mode = file.stat().st_mode & 0o777
+    except OSError as problem:
+        return Check("password", ok=False, detail=f"{file}: {problem.strerror}", fix=f"write the password to {file}")
+    if mode & 0o077:
+        return Check("password", ok=False, detail=f"{file} has mode {mode:04o}", fix=f"chmod 600 {file}")
+    return Check("password", ok=True, detail="readable only by you")
+
+
+def _check_harnesses(env: Mapping[str, str], paths: Paths) -> list[Check]:
+    """Check each harness that is installed or set up, and the fleettrio programs that harnesses run."""
+    checks = [check for harness in HARNESSES for check in _check_harness(harness, env, paths)]
+    return [*checks, *_check_programs()] if checks else []
+
+
+def _check_harness(harness: str, env: Mapping[str, str], paths: Paths) -> Iterator[Check]:
+    command = f"fleettrio setup {harness}"
+    try:
+        setup = Setup(harness, env, Records(paths))
+        is_installed, missing, conflicting = setup.is_there(), setup.missing(), obstacles(setup.plan)
+    except ConfigError as problem:
+        yield Check(harness, ok=False, detail=problem.problems[0], fix=problem.hint or command)
+        return
+    if is_installed and not missing and conflicting:
+        details = "; ".join(f"{short(conflict.file)} {conflict.detail}" for conflict in conflicting)
+        yield Check(harness, ok=False, detail=f"set up, but {details}", fix=f"edit {short(conflicting[0].file)}")
+    elif is_installed and not missing:
+        yield Check(harness, ok=True, detail=f"set up for every session, in {short(setup.plan.folder)}")
+    elif is_installed:
+        files = ", ".join(short(path) for path in missing)
+        yield Check(harness, ok=False, detail=f"set up, but fleettrio entries are missing from {files}", fix=command)
+    elif shutil.which(harness, path=env.get("PATH")):
+        yield Check(
+            harness, ok=True, detail=f"not set up: use `fleettrio {harness}` for one session or `{command}` for all"
+        )
+
+
+def _check_programs() -> Iterator[Check]:
+    """Check that the hook and MCP programs are executable. A missing hook would otherwise fail silently."""
+    for name, program in (("hook program", hook_program()), ("MCP program", mcp_command()[0])):
+        ok = os.access(program, os.X_OK)
+        fix = "" if ok else "reinstall fleettrio, then run `fleettrio doctor --fix setup`"
+        detail = program if ok else f"{program} is missing or not executable"
+        yield Check(name, ok=ok, detail=detail, fix=fix)
+
+
+def _check_brokers(config: Config) -> list[Check]:
+    if config.is_standalone:
+        return [Check("broker port", ok=True, detail="not needed (standalone)")]
+    return [_check_broker(uri) for uri in config.broker_section.uris]
+
+
+def _check_broker(uri: str) -> Check:
+    """Check that the broker's port responds, without logging in. Never show the URI, which may hold a password."""
+    parts = urlsplit(uri)
+    host, is_tls = parts.hostname or "", parts.scheme == "amqps"
+    port = parts.port or (5671 if is_tls else 5672)
+    name, fix = f"{host}:{port}", "start the broker, or correct `uris` in [broker]"
+    try:
+        with socket.create_connection((host, port), timeout=_CONNECT_TIMEOUT_S) as link:
+            if not is_tls:
+                link.sendall(_AMQP_HEADER)
+                if not link.recv(1):
+                    return Check(
+                        "broker port",
+                        ok=False,
+                        detail=f"{name} closed the connection; it does not support AMQP 0-9-1",
+                        fix=fix,
+                    )
+    except TimeoutError:
+        detail = f"{name} did not respond within {_CONNECT_TIMEOUT_S:.0f} s"
+        return Check("broker port", ok=False, detail=detail, fix="check for a firewall or a hung broker")
+    except OSError as problem:
+        return Check("broker port", ok=False, detail=f"{name}: {problem.strerror or problem}", fix=fix)
+    return Check("broker port", ok=True, detail=f"{name} is reachable")
+
+
+def _check_lock(paths: Paths) -> Check:
+    """Detect a daemon that holds the store lock but is unreachable, because it hangs or is in another namespace."""
+    with contextlib.closing(socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)) as probe:
+        probe.settimeout(_CONNECT_TIMEOUT_S)
+        if probe.connect_ex(str(paths.socket)) == 0:
+            return Check("home", ok=True, detail=str(paths.state_dir))
+    file = lock_path(paths.store)
+    if not file.exists():
+        return Check("home", ok=True, detail=str(paths.state_dir))
+    with file.open("rb") as lock:
+        try:
+            fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        except OSError:
+            holder = lock.read(32).decode("ascii", "replace").strip()
+            process = f" (process {holder})" if holder.isdigit() else ""
+            return Check(
+                "home",
+                ok=False,
+                detail=f"another daemon{process} has locked {file} but is not listening on {paths.socket}",
+                fix=f"stop it: kill {holder}" if holder.isdigit() else "stop that daemon",
+            )
+    return Check("home", ok=True, detail=str(paths.state_dir))
+
+
+def _check_store(paths: Paths) -> list[Check]:
+    """Report a store that cannot be opened. A running daemon reports on a usable one in more detail."""
+    try:
+        look_at_store(paths.store)
+    except StoreError as problem:
+        return [Check("store file", ok=False, detail=str(problem), fix=problem.hint)]
+    return []

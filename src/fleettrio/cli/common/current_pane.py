@@ -1,0 +1,43 @@
+"""Identify the tmux pane that this command runs in. Unlike `cli.common.panes`, this does not import Trio."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from collections.abc import Mapping
+
+from fleettrio.api.auth.processes import read_process
+
+__all__ = ("own_pane", "pane_around")
+
+_TMUX_TIMEOUT_S = 5.0
+
+
+def own_pane(env: Mapping[str, str]) -> str:
+    """Return the address of the current pane, `%3` or `/path/to/socket:%3`, or an empty string outside tmux.
+
+    A terminal opened from inside tmux, such as an editor's, inherits tmux's variables without being a pane. The pane's
+    tty must therefore match this process's.
+    """
+    socket, pane = env.get("TMUX", "").rsplit(",", 2)[0], env.get("TMUX_PANE", "")
+    process = read_process(os.getpid())
+    if not socket or not pane or process is None or not process.tty:
+        return ""
+    command = ["tmux", "-u", "-S", socket, "display-message", "-p", "-t", pane, "#{pane_tty}"]
+    try:
+        done = subprocess.run(command, capture_output=True, text=True, timeout=_TMUX_TIMEOUT_S, check=False)
+    except (OSError, subprocess.TimeoutExpired):
+        return ""
+    if done.stdout.strip() != process.tty:
+        return ""
+    return pane_around(pane, env)
+
+
+def pane_around(pane: str, env: Mapping[str, str]) -> str:
+    """Prefix `pane` with the enclosing tmux server's socket path, unless that is the default server or there is none.
+
+    A socket name alone would refer to a different server if the daemon has a different `TMUX_TMPDIR`.
+    """
+    socket = env.get("TMUX", "").rsplit(",", 2)[0]
+    is_default = socket == f"/tmp/tmux-{os.getuid()}/default" and not env.get("TMUX_TMPDIR")  # noqa: S108
+    return pane if is_default or not socket else f"{socket}:{pane}"

@@ -1,0 +1,46 @@
+"""Restrict administrative commands to the host's operator.
+
+A running daemon identifies the caller by process, terminal and token, and its decision is final. Without a daemon,
+only the environment is checked: the operator token identifies the operator, while any other token or a harness's
+marker variable identifies an agent.
+"""
+
+from __future__ import annotations
+
+import hmac
+import os
+
+from fleettrio.api.auth.processes import HARNESS_MARKS
+from fleettrio.cli.common.connect import TOKEN_VARIABLE, try_connect
+from fleettrio.config.paths import Paths
+from fleettrio.errors import ConfigError
+from fleettrio.identity.keys import read_operator_token
+
+__all__ = ("require_person",)
+
+
+def require_person(paths: Paths) -> None:
+    """Raise `ConfigError` if the caller is an agent or cannot be identified as the operator."""
+    client = try_connect()
+    if client is None:
+        reason = _detect_agent(paths)
+    else:
+        with client:
+            welcome = client.welcome
+        reason = "" if welcome.is_person else welcome.caller_problem or f"the caller is {welcome.caller}"
+    if reason:
+        raise ConfigError(
+            [f"only this host's operator can run this command: {reason}"],
+            hint=f"run it in your own terminal, outside any agent and without {TOKEN_VARIABLE}",
+        )
+
+
+def _detect_agent(paths: Paths) -> str:
+    """Describe how the environment identifies the caller as an agent. Return an empty string if it does not."""
+    token = os.environ.get(TOKEN_VARIABLE, "")
+    if token:
+        operator = read_operator_token(paths)
+        is_operator = operator is not None and hmac.compare_digest(token.encode(), operator.encode())
+        return "" if is_operator else f"{TOKEN_VARIABLE} is set and is not the operator token"
+    marks = [mark for mark in HARNESS_MARKS if os.environ.get(mark)]
+    return f"{marks[0]} is set, which indicates an agent" if marks else ""

@@ -1,0 +1,74 @@
+"""Top-level help, lazy imports, and the text that the reference pages are generated from."""
+
+from __future__ import annotations
+
+import collections
+import subprocess
+import sys
+from collections.abc import Iterator
+
+import click
+import pytest
+
+from fleettrio import schema
+from fleettrio.cli.main import COMMANDS, HELP_SECTIONS
+from fleettrio.cli.main import cli as root
+from tests.support.cli.fake_daemon import Cli
+
+
+def walk(command: click.Command) -> Iterator[click.Command]:
+    yield command
+    if isinstance(command, click.Group):
+        context = click.Context(command)
+        for name in command.list_commands(context):
+            child = command.get_command(context, name)
+            assert child is not None
+            yield from walk(child)
+
+
+def test_every_command_is_in_exactly_one_help_section() -> None:
+    listed = sorted(name for names in HELP_SECTIONS.values() for name in names)
+    assert listed == sorted({name for names in COMMANDS.values() for name in names})
+
+
+def test_help_has_one_untruncated_line_per_command(cli: Cli) -> None:
+    text = cli("--help").text
+    for heading, names in HELP_SECTIONS.items():
+        lines = text.partition(f"\n{heading}:\n")[2].partition("\n\n")[0].splitlines()
+        assert tuple(line.split()[0] for line in lines) == names
+        assert all(len(line) <= 80 and not line.endswith("...") for line in lines)
+
+
+def test_every_command_and_option_has_help() -> None:
+    for command in walk(root):
+        assert command.help, command.name
+        for param in command.params:
+            if isinstance(param, click.Option):
+                assert param.help, (command.name, param.name)
+
+
+def test_every_socket_method_is_documented() -> None:
+    uses = collections.Counter(params for params, _ in schema.METHODS.values())
+    for method, (params, result) in schema.METHODS.items():
+        assert params.__doc__, method
+        assert result.__doc__, method
+        if uses[params] > 1:
+            assert f"- `{method}`: " in params.__doc__
+
+
+@pytest.mark.parametrize("command", ["send", "status", "list", "attach"])
+def test_common_commands_load_without_heavy_modules(command: str) -> None:
+    program = (
+        f"import sys; from fleettrio.cli.main import run; run([{command!r}, '--help']); "
+        "print(sorted({'trio', 'rich', 'sqlite3', 'fleettrio.identity', 'fleettrio.core'} & set(sys.modules)))"
+    )
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=180, check=True)
+    assert done.stdout.splitlines()[-1] == "[]"
+
+
+@pytest.mark.parametrize("names", ["compat", "seed4"])
+def test_mcp_accepts_both_spellings_of_names(cli: Cli, monkeypatch: pytest.MonkeyPatch, names: str) -> None:
+    calls: list[list[str]] = []
+    monkeypatch.setattr("fleettrio.cli.agents.mcp.main", calls.append)
+    assert cli("mcp", "--names", names).code == 0
+    assert calls == [["--names", names]]
