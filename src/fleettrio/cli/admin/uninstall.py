@@ -127,4 +127,4 @@ def _print_remaining(paths: Paths) -> None:
     elif remaining:
         say("  contains unrelated files or agents' worktrees; review them, then run:", indent="  ")
         say(f"  rm -r {shlex.quote(str(remaining[0]))}", indent="  ")
-    say("to remove the package: `uv tool uninstall fleettrio` or `pip uninstall fleettrio`")
+    say("to remove the package: uv tool uninstall fleettrio, or pip uninstall fleettrio")

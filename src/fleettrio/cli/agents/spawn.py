@@ -150,7 +150,7 @@ def prune(yes: bool, as_json: bool) -> int:
         print_json(pruned)
     for orphan in pruned.orphans if not as_json else ():
         state = "removed" if orphan.gone else "kept"
-        say(one_line(f"{state}  {orphan.kind} {orphan.what}: {orphan.detail}", 500), indent="      ")
+        say(one_line(f"{state}  {orphan.kind} {orphan.what}: {orphan.detail}", 500), indent="  ")
     if not pruned.orphans:
         note("nothing to prune")
     elif not yes:

@@ -19,7 +19,7 @@ def print_message(message: InboxMessage) -> None:
     kind = {"SEND": message.intent, "ASK": "question"}.get(message.kind, message.kind.lower())
     labels = [kind, message.short]
     if message.re is not None:
-        labels.append(f"reply to {message.re[-8:]}")
+        labels.append(f"re {message.re[-8:]}")
     if message.auto:
         labels.append("automatic reply")
     if message.repeat:

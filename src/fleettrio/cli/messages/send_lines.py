@@ -150,12 +150,12 @@ def _to_params(fields: dict[str, Any]) -> dict[str, Any]:
     if ("text" in fields) is ("body" in fields):
         raise ValueError("exactly one of `text` and `body` is required")
     name = "text" if "text" in fields else "body"
-    if not isinstance(given := fields[name], str):
+    if not isinstance(content := fields[name], str):
         raise ValueError(f"{name}: must be a string")
-    if not given:
+    if not content:
         raise ValueError(f"{name}: must not be empty")
     if name == "text":
-        params["body"] = base64.b64encode(given.encode("utf-8", "surrogatepass")).decode()
+        params["body"] = base64.b64encode(content.encode("utf-8", "surrogatepass")).decode()
     return params
 
 

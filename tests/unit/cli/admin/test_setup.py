@@ -31,7 +31,7 @@ FORMS: dict[str, Callable[[bytes], bytes]] = {
     "unchanged": lambda data: data,
     "CRLF": lambda data: data.replace(b"\n", b"\r\n"),
     "no final newline": lambda data: data.rstrip(b"\n"),
-    "with a mark": lambda data: b"BOM" + data,
+    "BOM": lambda data: b"\xef\xbb\xbf" + data,
 }
 
 

@@ -94,7 +94,7 @@ def test_inbox_uses_blocks_on_narrow_terminal(cli: Cli, daemon: FakeDaemon) -> N
     lines = cli.on_terminal("inbox", "--sent", columns=40)
     assert lines.count("9f31c2d4") == 3
     assert max(map(cell_len, lines)) <= 40
-    assert "  TO     worker@beta" in lines
+    assert "  TO       worker@beta" in lines
 
 
 @pytest.mark.parametrize(("offset_ms", "shown"), [(-4, "+0.0 s"), (-1500, "-1.5 s"), (90, "+0.1 s")])
@@ -186,7 +186,7 @@ def test_show_prints_due_time_of_scheduled_message(cli: Cli, daemon: FakeDaemon)
     scheduled = view(state="scheduled", sentence="scheduled", at=4_000_000_000_000, expires_at=0)
     daemon.answers["show"] = schema.Shown([scheduled], [])
     text = cli("show", "@last").text
-    assert re.search(r"created \d.*\n +due +2096-\d\d-\d\d", text), text
+    assert re.search(r"created +\d.*\n +due +2096-\d\d-\d\d", text), text
     assert "expires" not in text
     assert "  since " not in text
 
