@@ -11,7 +11,7 @@ cdef object confirm = _pure.Confirm
 cdef class FrameReader:
     """Parses the bytes received from the broker on one connection."""
 
-    cdef public Py_ssize_t frame_max
+    cdef readonly Py_ssize_t frame_max
     cdef object reference  # the pure reader, which assembles partially received messages
     cdef dict contents  # shared with `reference`
     cdef bytes rest

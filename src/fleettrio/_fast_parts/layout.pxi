@@ -81,7 +81,7 @@ cdef class Layout:
         self.cls = cls
         self.extra = _offset_of(cls, "extra")
         self.keep_alive = []
-        version_field = _pure.Field("v", "", _pure.Form.NUMBER, "", least=version, most=version)
+        version_field = _pure.Field("v", "", _pure.Form.NUMBER, "", minimum=version, maximum=version)
         ordered = sorted([version_field, *fields], key=lambda field: (len(field.name.encode()), field.name.encode()))
         names = [field.name for field in ordered]
         self.count = len(ordered)
@@ -141,8 +141,8 @@ cdef int _load_spec(Layout self, list fields, Py_ssize_t at) except -1:
     else:
         spec.offset = spec.rank = -1
     spec.form = field.form
-    spec.minimum = field.least
-    spec.maximum = field.most
+    spec.minimum = field.minimum
+    spec.maximum = field.maximum
     spec.choices = len(choices)
     for choice in range(spec.choices):
         _load_choice(spec, choices, choice)

@@ -32,13 +32,13 @@ class Form(enum.IntEnum):
     NAME = 4
     KEY = 5
     PRINTABLE = 6
-    """Text of `least` to `most` characters."""
+    """Text of `minimum` to `maximum` characters."""
     CHOICE = 7
     """One of `choices`."""
     BYTES = 8
-    """A byte string of `least` to `most` bytes."""
+    """A byte string of `minimum` to `maximum` bytes."""
     NUMBER = 9
-    """An integer from `least` to `most`."""
+    """An integer from `minimum` to `maximum`."""
     FLAG = 10
 
 
@@ -65,19 +65,19 @@ class Field(msgspec.Struct, frozen=True):
     attribute: str
     form: Form
     requirement: str
-    least: int = 0
-    most: int = 0
+    minimum: int = 0
+    maximum: int = 0
     choices: frozenset[str] = frozenset()
 
     def accepts(self, value: Any) -> bool:
         """Return whether `value`, already known to have the right type, has valid syntax and is within bounds."""
         match self.form:
             case Form.NUMBER:
-                return bool(self.least <= value <= self.most)
+                return bool(self.minimum <= value <= self.maximum)
             case Form.BYTES:
-                return self.least <= len(value) <= self.most
+                return self.minimum <= len(value) <= self.maximum
             case Form.PRINTABLE:
-                return self.least <= len(value) <= self.most and value.isprintable()
+                return self.minimum <= len(value) <= self.maximum and value.isprintable()
             case Form.CHOICE:
                 return value in self.choices
             case Form.FLAG:

@@ -294,7 +294,7 @@ class FastPath:
     def begin(self, frame_max: int) -> None:
         """Set the negotiated maximum frame size in bytes, or 0 for no limit."""
         self.frame_max = frame_max
-        self._reader.frame_max = frame_max
+        self._reader.set_frame_max(frame_max)
 
     def publisher(self, channel: int, on_results: Decided) -> Publisher:
         """Register `channel` for publishing. It must be open, with publisher confirms enabled."""
