@@ -40,8 +40,7 @@ from fleettrio.core.control import pause
 from fleettrio.core.fleet import epochs
 from fleettrio.core.gateway import Gateway, RestoredState, Settings
 from fleettrio.core.model import actions as do
-from fleettrio.core.model.envelopes import GatewayIdentity as WireIdentity
-from fleettrio.core.model.envelopes import human_of
+from fleettrio.core.model.envelopes import GatewayIdentity, human_of
 from fleettrio.core.model.rows import Entity, Spawnable
 from fleettrio.core.model.settings import CoordinatorSettings, InboxLimits
 from fleettrio.core.notify import operator
@@ -164,7 +163,17 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
             notifier = Notifier(config.notify, executor, env)
             await local.start(run_notify, notify_recv, notifier)
             await local.start(
-                run_local_socket, config, executor, trust, launcher, notifier, sessions, hooks, stopping.set, token
+                run_local_socket,
+                config,
+                executor,
+                trust,
+                launcher,
+                notifier,
+                sessions,
+                hooks,
+                environments,
+                stopping.set,
+                token,
             )
             log.info("serving", host=identity.host, fleet=identity.fleet_id, socket=str(config.paths.socket))
             await _run_sessions(config, identity, executor, verifier, trust, stopping)
@@ -172,8 +181,8 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
             local.cancel_scope.cancel()
 
 
-def _wire_identity(identity: Identity, fleet_id: FleetId) -> WireIdentity:
-    return WireIdentity(
+def _gateway_identity(identity: Identity, fleet_id: FleetId) -> GatewayIdentity:
+    return GatewayIdentity(
         host=identity.host,
         fleet_id=fleet_id,
         gid=derive_gid(fleet_id, identity.host, GATEWAY_SALT),
@@ -187,13 +196,13 @@ def _coordinator(config: Config, identity: Identity) -> CoordinatorSettings | No
     section, fleet = config.coordinator, load_fleet(config.paths.of_coordinator)
     if not section.uris or fleet is None:
         return None
-    me = _wire_identity(identity, fleet.fleet_id)
+    me = _gateway_identity(identity, fleet.fleet_id)
     return CoordinatorSettings(me=me, coord_id=section.coord_id, lead=section.lead, fleet=fleet)
 
 
 def gateway_of(config: Config, identity: Identity, contents: StoreContents, now: WallMs) -> Gateway:
     """Build this host's gateway from its configuration, its identity and the contents of its store."""
-    me, coordinator = _wire_identity(identity, identity.fleet_id), _coordinator(config, identity)
+    me, coordinator = _gateway_identity(identity, identity.fleet_id), _coordinator(config, identity)
     is_missing = bool(config.coordinator.uris) and coordinator is None
     no_coordinator = "the coordinator's fleet file has not been imported yet" if is_missing else ""
     entities = {entity.gid: entity for entity in contents.entities}
@@ -280,8 +289,7 @@ async def _run_sessions(
 
     if fleet is not None:
         sessions.append(session(fleet, executor, identity.fleet_id, verifier))
-    if leads is not None and settings is not None:
-        trust.coordinator = Verifier(settings.fleet)
+    if leads is not None and settings is not None and trust.coordinator is not None:
         sessions.append(session(leads, CoordinatorRealm(executor), settings.me.fleet_id, trust.coordinator))
     if not sessions:
         await stopping.wait()

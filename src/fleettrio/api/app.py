@@ -47,6 +47,7 @@ async def run_local_socket(
     notifier: Notifier,
     sessions: Sessions,
     hooks: Hooks,
+    environments: Environments,
     stop: Callable[[], None],
     operator_token: str,
     *,
@@ -60,7 +61,7 @@ async def run_local_socket(
     messages, operator = InspectMethods(executor), OperatorMethods(executor, notifier)
     handlers = (
         messages,
-        AttachMethods(executor, uses, Environments(config.paths, os.environ)),
+        AttachMethods(executor, uses, environments),
         StatusMethods(executor, config, executor.clock.now().wall, trust, stop, notifier, hooks.last_seen),
         HostMethods(executor),
         TraceMethods(executor),

@@ -11,13 +11,13 @@ import random
 
 import trio
 
-from fleettrio.broker.port import ConsumerLocked, QueueMismatch
-from fleettrio.core.model.events import SessionClosed
+from fleettrio.broker.port import ConsumerLocked, QueueMismatch, is_login_refused
+from fleettrio.core.model.events import CloseCause, SessionClosed
 from fleettrio.errors import ConfigError, PortRefused, SessionLost, first_of
 from fleettrio.observe import get_logger
 from fleettrio.runtime.session import Session, run_session
 
-__all__ = ("run_supervisor",)
+__all__ = ("close_cause", "run_supervisor")
 
 FIRST_RETRY_S, MAX_RETRY_S, MAX_REFUSED_RETRY_S = 0.2, 5.0, 1.0
 STEADY_S = 10.0
@@ -49,13 +49,20 @@ async def run_supervisor(session: Session, *, task_status: trio.TaskStatus[None]
         if lost is None:
             continue
         log.warning("session lost", epoch=epoch, coordinator=session.is_coordinator, reason=str(lost))
-        await session.realm.handle(SessionClosed(epoch, str(lost)))
+        await session.realm.handle(SessionClosed(epoch, str(lost), close_cause(lost)))
         if trio.current_time() - began > STEADY_S:
             wait_s = FIRST_RETRY_S
         max_s = MAX_REFUSED_RETRY_S if isinstance(lost, PortRefused) else MAX_RETRY_S
         wait_s = min(wait_s, max_s)
         await _pause(wait_s * random.uniform(0.8, 1.2), session.stopping)  # noqa: S311 - not for secrets
         wait_s *= 2
+
+
+def close_cause(error: BaseException) -> CloseCause:
+    """Classify the error that ended a session."""
+    if isinstance(error, ConsumerLocked) and error.in_use:
+        return "host-id-in-use"  # a locked inbox does not end the session, so this is one of the host's own queues
+    return "login-refused" if is_login_refused(error) else ""
 
 
 async def _pause(seconds: float, stopping: trio.Event) -> None:

@@ -21,7 +21,7 @@ MAY_SKIP: frozenset[str] = frozenset()
 """Ids of tests that may be skipped on this system. Empty where it counts: as root on Linux, which is what CI is."""
 if sys.platform != "linux" or os.geteuid() != 0:
     MAY_SKIP |= {  # they mount a small disk
-        "tests/unit/store/test_file.py::test_a_full_disk_is_told_and_gets_over",
+        "tests/unit/store/test_file.py::test_store_reports_full_disk_and_recovers",
         "tests/e2e/admin/test_failures.py::test_a_full_disk_fails_sends_loudly_and_gets_over",
     }
 if sys.platform != "linux":

@@ -175,7 +175,6 @@ def test_codex_rollout_ends_a_turn_that_ran_no_hook(tmp_path, payload, expected)
 
 @pytest.mark.parametrize("listed_at", [3, None])
 def test_delivery_waits_for_the_tools_for_a_limited_time(listed_at):
-    tracker = AgentStateTracker()
-    tracker.tools_wait_s = 10
+    tracker = AgentStateTracker(tools_wait_s=10)
     waited = [now for now in range(20) if tracker.awaits_tools(GID, now >= (listed_at or 99), now)]
     assert waited == list(range(4 if listed_at else 10))

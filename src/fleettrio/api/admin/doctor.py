@@ -55,7 +55,7 @@ def broker_word(link: BrokerLink, *, is_kept_off: bool = False) -> str:
     """Return the value for `schema.Status.broker`. `is_kept_off` means that no connection is being attempted."""
     if link.state is LinkState.DOWN and is_kept_off:
         return KEPT_OFF
-    if link.state is LinkState.DOWN and "login" in link.detail:
+    if link.state is LinkState.DOWN and link.close_cause == "login-refused":
         return "refused-login"
     return _LINK_STATES[link.state]
 
@@ -163,16 +163,15 @@ class Diagnostics:
                 return "check whether the broker's machine has frozen"
             case _ if self._is_name_taken():
                 return "stop the other daemon, or give this one a different host id"
-            case _ if "login" in link.detail:
+            case _ if link.close_cause == "login-refused":
                 return "correct [broker] user and the password in its password_file"
             case _:
                 return "start the broker, or correct [broker] uris in fleettrio.toml"
 
     def _is_name_taken(self) -> bool:
         """Return whether another connection has exclusive use of this host's control queue."""
-        queue, _ = control_queue(self._gateway.settings.me.host)
-        detail = self._gateway.link.detail
-        return queue.name in detail and "exclusive" in detail
+        link = self._gateway.link
+        return link.state is LinkState.DOWN and link.close_cause == "host-id-in-use"
 
     def _identity_problems(self) -> list[Check]:
         if self._gateway.safe:

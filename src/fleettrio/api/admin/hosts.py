@@ -78,7 +78,8 @@ class Trust:
         self._config = config
         self._verifier = verifier
         self._executor = executor
-        self.coordinator: Verifier | None = None
+        coordinator = executor.gateway.settings.coordinator
+        self.coordinator = Verifier(coordinator.fleet) if coordinator else None
         """Verifies messages from the coordinator's broker."""
 
     async def reload(self) -> Fleet:

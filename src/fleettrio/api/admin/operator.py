@@ -43,7 +43,7 @@ class OperatorMethods:
         terminal = connection.ancestors[0].tty if connection.ancestors else ""
         if not caller.is_person or not terminal or method in ("hello", "beside"):
             return
-        self._notifier.terminal = terminal
+        self._notifier.set_terminal(terminal)
         if self._now() >= self._gateway.operator_seen_at + ACTIVITY_INTERVAL_MS:
             await self._executor.handle(OperatorActed())
 

@@ -19,7 +19,7 @@ import msgspec
 from fleettrio.core.fleet.roster import BEAT_S
 from fleettrio.core.model.actions import Action, AppendJournal, AtCoordinator, Publish, RecordKey, Republish
 from fleettrio.core.model.envelopes import exchange_for
-from fleettrio.core.model.events import LinkActive, LinkBlocked
+from fleettrio.core.model.events import CloseCause, LinkActive, LinkBlocked
 from fleettrio.core.model.handlers import Handlers
 from fleettrio.core.model.rows import InboxRow, Key, SentRow
 from fleettrio.core.model.timers import Timers
@@ -107,6 +107,8 @@ class BrokerLink:
 
     def __init__(self, timers: Timers, *, standalone: bool, is_coordinator: bool = False) -> None:
         self.state = LinkState.STANDALONE if standalone else LinkState.DOWN
+        self.close_cause: CloseCause = ""
+        """The cause of the last disconnection. Only meaningful while the link is down."""
         self.detail = ""
         self.opened_at: Seconds | None = None
         self._timers = timers
@@ -154,19 +156,20 @@ class BrokerLink:
 
     def explain(self, detail: str) -> None:
         """Set the explanation shown while no connection is being attempted."""
-        self.detail = detail
+        self.detail, self.close_cause = detail, ""
 
     def opened(self, now: Now) -> None:
         self.state, self.detail, self.opened_at = LinkState.UP, "", now.mono
         self._last_activity = now.mono
         self._pending = {publish_id: entry for publish_id, entry in self._pending.items() if not entry.session_ended}
 
-    def closed(self, reason: str) -> list[tuple[Purpose, bool]]:
+    def closed(self, reason: str, cause: CloseCause) -> list[tuple[Purpose, bool]]:
         """End the session and return `(purpose, was_written)` for each publish that has no result.
 
         An unwritten publish is never sent. A written one may have arrived, and its result may still be in flight.
         """
         self.state, self.detail, self.opened_at = LinkState.DOWN, reason, None
+        self.close_cause = cause
         ended = [
             (entry.purpose, entry.written_at is not None) for entry in self._pending.values() if not entry.session_ended
         ]

@@ -6,6 +6,8 @@ event that a peer can cause is legal in every state. Requests from local clients
 
 from __future__ import annotations
 
+from typing import Literal
+
 import msgspec
 
 from fleettrio.core.model.actions import StoreAction
@@ -25,6 +27,7 @@ __all__ = (
     "AgentSeen",
     "Arrived",
     "ClockAccepted",
+    "CloseCause",
     "ControlLocked",
     "DriftChecked",
     "DuplicateArrived",
@@ -76,11 +79,16 @@ class SessionOpened(Event, frozen=True):
     epoch: int
 
 
+CloseCause = Literal["", "login-refused", "host-id-in-use"]
+"""The causes of a lost session for which `doctor` has specific advice."""
+
+
 class SessionClosed(Event, frozen=True):
     """The broker session ended."""
 
     epoch: int
     reason: str
+    cause: CloseCause = ""
 
 
 class LinkBlocked(Event, frozen=True):

@@ -78,7 +78,7 @@ class Recipients:
         for address in event.to:
             target = self._roster.resolve(address)
             if isinstance(target, UnknownRecipient):
-                return Fail(event.call, FAILED, "no-such-recipient", target.message, target.hint)
+                return Fail(event.call, FAILED, "no-such-recipient", target.message, target.hint, target.tool_hint)
             if text := self._roster.why_not_spoken(target.host, event.kind):
                 return Fail(event.call, FAILED, "unknown-kind", text, f"update fleettrio on {target.host}")
             targets.append(target)

@@ -65,7 +65,7 @@ async def _try_consume(broker: BrokerSession, realm: Realm, send: trio.MemorySen
             return False
         await broker.consume(DEAD_LETTERS, prefetch=PREFETCH, deliveries=send)
     except ConsumerLocked as locked:
-        is_denied = "exclusive" not in str(locked)  # otherwise another gateway is the reporter
+        is_denied = not locked.in_use  # otherwise another gateway is the reporter
         log.debug("not the reporter", reason=str(locked))
         return False
     finally:

@@ -17,6 +17,7 @@ from fleettrio.api.auth.callers import Caller
 from fleettrio.api.server.listener import CallError, Connection
 from fleettrio.api.views.messages import inbox_view, sent_view
 from fleettrio.api.views.reasons import REVOKED
+from fleettrio.broker.port import ConsumerLocked
 from fleettrio.config.settings import Config, load_config
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.requests import DetachRequested
@@ -24,6 +25,7 @@ from fleettrio.core.model.settings import InboxLimits
 from fleettrio.identity.host import load_identity
 from fleettrio.ids import Now, WallMs
 from fleettrio.runtime.executor import Executor
+from fleettrio.runtime.supervisor import close_cause
 from fleettrio.runtime.tasks.notify import Notifier
 from fleettrio.store.store import open_store
 from fleettrio.transports.base import AgentState
@@ -170,7 +172,7 @@ async def test_ping_from_a_standalone_host_suggests_configuring_a_broker(tmp_pat
 
 async def test_second_daemon_with_the_same_host_id_is_diagnosed(tmp_path: Path, snapshot) -> None:
     _, _, beta = pair()
-    beta.run(ev.SessionClosed(1, QUEUE_IN_USE))
+    beta.run(ev.SessionClosed(1, QUEUE_IN_USE, close_cause(ConsumerLocked(QUEUE_IN_USE, in_use=True))))
     async with status_api(beta, tmp_path) as api:
         check = (await api.doctor())["broker"]
         snapshot("doctor_duplicate_host", f"{check.detail}\n{check.fix}\n")
@@ -178,8 +180,11 @@ async def test_second_daemon_with_the_same_host_id_is_diagnosed(tmp_path: Path, 
 
 async def test_other_broker_errors_are_not_diagnosed_as_a_second_daemon(tmp_path: Path) -> None:
     _, _, beta = pair()
-    for detail in ("connection refused", "access to queue 'control.beta' in vhost '/' refused for user 'x'"):
-        beta.run(ev.SessionClosed(1, detail))
+    for detail in (
+        "login.example: connection refused",
+        "access to queue 'control.beta' in vhost '/' refused for user 'x'",
+    ):
+        beta.run(ev.SessionClosed(1, detail, close_cause(ConsumerLocked(detail))))
         async with status_api(beta, tmp_path / str(len(detail))) as api:
             assert "[broker] uris" in (await api.doctor())["broker"].fix
 

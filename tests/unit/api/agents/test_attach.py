@@ -70,7 +70,7 @@ class AttachApi:
 
 
 @pytest.fixture
-def desk(tmp_path: Path) -> Callable[[], AbstractAsyncContextManager[AttachApi]]:
+def attach_api(tmp_path: Path) -> Callable[[], AbstractAsyncContextManager[AttachApi]]:
     @asynccontextmanager
     async def open_api() -> AsyncIterator[AttachApi]:
         async with running("alpha", tmp_path, MemoryBroker(), connected=False) as shell:
@@ -95,16 +95,16 @@ def in_pane(room: TmuxRoom, pane: str, *marks: str) -> tuple[Process, ...]:
     return Process(900_003, pid, tty, marks, pid), Process(pid, 1, tty, (), pid)
 
 
-async def test_caller_without_terminal_token_or_harness_cannot_attach(desk: Desks) -> None:
-    async with desk() as api:
+async def test_caller_without_terminal_token_or_harness_cannot_attach(attach_api: Desks) -> None:
+    async with attach_api() as api:
         refused = await api.refused(UNIDENTIFIED, name="x")
         assert (refused.reason, "fleettrio token create" in refused.hint) == ("no-identity", True)
         assert (await api.refused(PERSON, "unknown token", name="x")).reason == "no-identity"
         assert api.shell.gateway.roster.by_name("x") is None
 
 
-async def test_unattached_agent_can_attach_only_itself(desk: Desks, room: TmuxRoom) -> None:
-    async with desk() as api:
+async def test_unattached_agent_can_attach_only_itself(attach_api: Desks, room: TmuxRoom) -> None:
+    async with attach_api() as api:
         pane = f"{room.socket}:{room.run(['cat'])}"
         assert (await api.refused(HARNESS, name="x", pane=pane)).reason == "not-yours"
         assert (await api.refused(HARNESS, name="x", command=["cat"])).reason == "not-a-person"
@@ -114,16 +114,16 @@ async def test_unattached_agent_can_attach_only_itself(desk: Desks, room: TmuxRo
         assert (await api.refused(HARNESS, attached.token, name="y")).reason == "attached-already"
 
 
-async def test_agent_can_attach_its_own_pane(desk: Desks, room: TmuxRoom) -> None:
-    async with desk() as api:
+async def test_agent_can_attach_its_own_pane(attach_api: Desks, room: TmuxRoom) -> None:
+    async with attach_api() as api:
         pane = room.run(["cat"])
         caller = in_pane(room, pane, "CLAUDECODE")
         await api.attach(caller, name="x", pane=f"{room.socket}:{pane}")
         assert (api.who(caller).name, api.who(caller[1:]).name) == ("x", "x")
 
 
-async def test_missing_process_or_ancestor_of_the_daemon_is_refused(desk: Desks) -> None:
-    async with desk() as api:
+async def test_missing_process_or_ancestor_of_the_daemon_is_refused(attach_api: Desks) -> None:
+    async with attach_api() as api:
         for process in lineage(os.getpid(), read_process):
             assert (await api.refused(PERSON, name="x", pid=process.pid)).reason == "bad-pid"
         assert (await api.refused(PERSON, name="x", pid=1)).reason == "bad-pid"
@@ -132,21 +132,21 @@ async def test_missing_process_or_ancestor_of_the_daemon_is_refused(desk: Desks)
 
 
 @pytest.mark.parametrize("role", ["r" * 65, "two\nlines", "\x1b[31mred"])
-async def test_overlong_or_unprintable_role_is_refused(desk: Desks, role: str) -> None:
-    async with desk() as api:
+async def test_overlong_or_unprintable_role_is_refused(attach_api: Desks, role: str) -> None:
+    async with attach_api() as api:
         refused = await api.refused(PERSON, name="x", role=role)
         assert (refused.exit_code, refused.reason, "64" in str(refused)) == (2, "bad-role", True)
 
 
-async def test_command_with_a_missing_program_is_refused(desk: Desks) -> None:
-    async with desk() as api:
+async def test_command_with_a_missing_program_is_refused(attach_api: Desks) -> None:
+    async with attach_api() as api:
         refused = await api.refused(PERSON, name="batch", command=["cat;", "exit", "3"])
         assert (refused.reason, refused.exit_code) == ("no-program", 2)
         await api.attach(PERSON, name="batch", command=["cat"])
 
 
-async def test_only_the_operator_can_detach(desk: Desks) -> None:
-    async with desk() as api:
+async def test_only_the_operator_can_detach(attach_api: Desks) -> None:
+    async with attach_api() as api:
         token = (await api.attach(PERSON, name="x")).token
         for processes, presented in ((HARNESS, token), (HARNESS, ""), (UNIDENTIFIED, "")):
             with pytest.raises(CallError) as refused:
@@ -156,8 +156,8 @@ async def test_only_the_operator_can_detach(desk: Desks) -> None:
         assert api.shell.gateway.roster.by_name("x").status == "away"
 
 
-async def test_terminal_of_an_away_agent_can_reattach_only_that_pane(desk: Desks, room: TmuxRoom) -> None:
-    async with desk() as api:
+async def test_terminal_of_an_away_agent_can_reattach_only_that_pane(attach_api: Desks, room: TmuxRoom) -> None:
+    async with attach_api() as api:
         pane = room.run(["cat"])
         target, pane_caller = f"{room.socket}:{pane}", in_pane(room, pane)
         await api.attach(PERSON, name="worker", pane=target)
@@ -170,25 +170,25 @@ async def test_terminal_of_an_away_agent_can_reattach_only_that_pane(desk: Desks
         assert (again.is_new, api.who(pane_caller).name) == (False, "worker")
 
 
-async def test_agent_cannot_use_its_token_to_unregister_its_pane(desk: Desks, room: TmuxRoom) -> None:
+async def test_agent_cannot_use_its_token_to_unregister_its_pane(attach_api: Desks, room: TmuxRoom) -> None:
     """A process that escaped the pane presents the token. Unregistering would make the pane the operator's."""
-    async with desk() as api:
+    async with attach_api() as api:
         pane = room.run(["cat"])
         token = (await api.attach(PERSON, name="worker", pane=f"{room.socket}:{pane}")).token
         assert (await api.refused(UNIDENTIFIED, token, name="worker")).reason == "name-held"
         assert api.who(in_pane(room, pane)).name == "worker"
 
 
-async def test_token_holder_can_reclaim_its_name(desk: Desks) -> None:
-    async with desk() as api:
+async def test_token_holder_can_reclaim_its_name(attach_api: Desks) -> None:
+    async with attach_api() as api:
         first = await api.attach(PERSON, name="ci")
         again = await api.attach(UNIDENTIFIED, first.token, name="ci")
         assert (again.gid, again.is_new) == (first.gid, False)
         assert api.who(UNIDENTIFIED, again.token).name == "ci"
 
 
-async def test_name_is_live_while_its_token_was_used_recently(desk: Desks) -> None:
-    async with desk() as api:
+async def test_name_is_live_while_its_token_was_used_recently(attach_api: Desks) -> None:
+    async with attach_api() as api:
         home = {"name": "lead", "cwd": "/home/ann/shop"}
         token = (await api.attach(HARNESS, "", **home)).token
         api.who(UNIDENTIFIED, token)
@@ -200,8 +200,8 @@ async def test_name_is_live_while_its_token_was_used_recently(desk: Desks) -> No
         assert not (await api.attach(HARNESS, "", **home)).is_new
 
 
-async def test_operator_can_take_over_a_live_name(desk: Desks) -> None:
-    async with desk() as api:
+async def test_operator_can_take_over_a_live_name(attach_api: Desks) -> None:
+    async with attach_api() as api:
         token = (await api.attach(PERSON, name="lead")).token
         api.who(UNIDENTIFIED, token)
         await api.attach(PERSON, name="lead", take=True)
@@ -224,8 +224,8 @@ async def test_only_the_operator_can_reload_the_fleet_file(tmp_path: Path, name:
         assert reloaded.fleet_id == shell.gateway.fleet.fleet_id
 
 
-async def test_only_the_operator_supplies_an_environment(desk: Desks, tmp_path: Path) -> None:
-    async with desk() as api:
+async def test_only_the_operator_supplies_an_environment(attach_api: Desks, tmp_path: Path) -> None:
+    async with attach_api() as api:
         await api.attach(HARNESS, name="a", env=b"PATH=/a")
         await api.attach(PERSON, name="b", env=b"PATH=/b")
     assert [file.read_bytes() for file in (tmp_path / "environments").iterdir()] == [b"PATH=/b"]
