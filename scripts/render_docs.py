@@ -12,6 +12,6 @@ from tests.unit.api.mcp import bundled_tools
 from tests.unit.core.tables.page import TABLES, draw
 
 draw()
-bundled_tools.draw()
+bundled_tools.write_table()
 figures.draw()
 print(f"{len(TABLES)} tables of states, the kinds, the tools, and {len(figures.TABLES)} tables of figures")

@@ -17,7 +17,7 @@ import trio
 from fleettrio.errors import ConfigError
 from fleettrio.ids import Now, Seconds, WallMs
 
-__all__ = ("Clock", "Stall", "StallDetector", "SystemClock", "since_boot", "standstill_limit")
+__all__ = ("Clock", "Stall", "StallDetector", "SystemClock", "since_boot", "stall_limit")
 
 OFFSET_VARIABLE = "FLEETTRIO_CLOCK_OFFSET_MS"
 MAX_OFFSET_MS = 10 * 365 * 24 * 60 * 60 * 1000
@@ -112,7 +112,7 @@ class StallDetector:
         return Stall(max(seconds, asleep), max(0.0, asleep))
 
 
-def standstill_limit(heartbeat_s: float) -> float:
+def stall_limit(heartbeat_s: float) -> float:
     """Return the `StallDetector` limit that detects every stall of 1.5 AMQP heartbeat intervals.
 
     The broker releases this host's queues no sooner than two intervals after the last frame, and receives a frame every

@@ -24,16 +24,16 @@ from collections.abc import Iterator, Mapping
 import trio
 
 import fleettrio
-from fleettrio.api.admin.hosts import Trust
+from fleettrio.api.admin.hosts import TrustReloader
 from fleettrio.api.app import run_local_socket
-from fleettrio.api.hooks.delivery import Handing
-from fleettrio.api.hooks.handler import Hooks
+from fleettrio.api.hooks.delivery import HookDeliverer
+from fleettrio.api.hooks.handler import HookMethods
 from fleettrio.api.hooks.spool import Spool
-from fleettrio.api.hooks.transcript import Evidence, run_evidence
+from fleettrio.api.hooks.transcript import TranscriptWatcher, run_transcript_watcher
 from fleettrio.api.server.sessions import Sessions
 from fleettrio.api.views.digest import Digests
 from fleettrio.broker.amqp import open_adapter, open_session
-from fleettrio.clock import StallDetector, SystemClock, standstill_limit
+from fleettrio.clock import StallDetector, SystemClock, stall_limit
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.config.settings import Config, load_config
 from fleettrio.core.control import pause
@@ -56,25 +56,25 @@ from fleettrio.runtime.realm import CoordinatorRealm, Realm
 from fleettrio.runtime.session import Session
 from fleettrio.runtime.supervisor import run_supervisor
 from fleettrio.runtime.tasks.agent import AgentTask
-from fleettrio.runtime.tasks.agent_watch import run_program, run_sightings
-from fleettrio.runtime.tasks.drift import DRIFT_CAPACITY, run_looks
+from fleettrio.runtime.tasks.agent_watch import watch_program, watch_session_files
+from fleettrio.runtime.tasks.drift import DRIFT_CAPACITY, run_drift_checks
 from fleettrio.runtime.tasks.isolation import isolated
-from fleettrio.runtime.tasks.launch import Launches
+from fleettrio.runtime.tasks.launch import LaunchRunner
 from fleettrio.runtime.tasks.notify import NOTIFY_CAPACITY, Notifier, run_notify
-from fleettrio.runtime.tasks.stall_watch import run_pulse
+from fleettrio.runtime.tasks.stall_watch import watch_stalls
 from fleettrio.runtime.tasks.store_reads import run_reads
 from fleettrio.runtime.tasks.sweep import run_sweep
 from fleettrio.store.snapshot import StoreContents
 from fleettrio.store.store import Store, open_store
 from fleettrio.transports.agent_state import AgentStateTracker
 from fleettrio.transports.environments import Environments
-from fleettrio.transports.factory import end_strays
+from fleettrio.transports.factory import terminate_orphans
 from fleettrio.transports.text.sanitise import one_line
 from fleettrio.transports.worker_token import worker_token
 from fleettrio.wire.gids import GATEWAY_SALT, HUMAN_SALT, derive_gid
 from fleettrio.wire.signing import Signer, Verifier
 
-__all__ = ("gateway_of", "main", "run_daemon")
+__all__ = ("build_gateway", "main", "run_daemon")
 
 WATCH_CAPACITY = 4_096
 READ_CAPACITY = 4_096
@@ -108,15 +108,15 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
     """Run the daemon until it is stopped. Cancellation closes everything in order, with a time limit on each step."""
     clock = SystemClock(env)
     identity = load_identity(config.paths, config)
-    async with open_store(config.paths.store, at=clock.wall(), deaths=config.limits.deaths) as store:
+    async with open_store(config.paths.store, at=clock.wall(), crash_limit=config.limits.deaths) as store:
         contents = await store.load(clock.wall())
-        gateway = gateway_of(config, identity, contents, clock.wall())
+        gateway = build_gateway(config, identity, contents, clock.wall())
         watch_send, watch_recv = trio.open_memory_channel[do.WatchEntity](WATCH_CAPACITY)
         read_send, read_recv = trio.open_memory_channel[StoreRequest](READ_CAPACITY)
         launch_send, launch_recv = trio.open_memory_channel[do.Launch | do.EndAgent](LAUNCH_CAPACITY)
         drift_send, drift_recv = trio.open_memory_channel[do.CheckDrift](DRIFT_CAPACITY)
         notify_send, notify_recv = trio.open_memory_channel[do.Notify](NOTIFY_CAPACITY)
-        stall_detector = StallDetector(standstill_limit(config.broker_section.heartbeat_s))
+        stall_detector = StallDetector(stall_limit(config.broker_section.heartbeat_s))
         executor = Executor(
             gateway,
             store,
@@ -130,13 +130,13 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
             agent_states=AgentStateTracker(config.clients.tools_wait_s),
         )
         verifier = Verifier(identity.fleet)
-        trust = Trust(config, identity, verifier, executor)
+        trust = TrustReloader(config, identity, verifier, executor)
         stopping = trio.Event()
         if identity.problem:
             log.error("identity", problem=identity.problem)
-        gateway.keep_safe(store.in_hand.safe)
-        if gateway.safe:
-            log.error("safe mode", reason=gateway.safe, hint="fleettrio doctor --fix safe")
+        gateway.set_safe_mode(store.crash_guard.safe_mode_reason)
+        if gateway.safe_mode_reason:
+            log.error("safe mode", reason=gateway.safe_mode_reason, hint="fleettrio doctor --fix safe")
         token = read_operator_token(config.paths) or ""
         await executor.start()
         environments = Environments(config.paths, env)
@@ -148,16 +148,16 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
         gc.set_threshold(GC_THRESHOLD, *gc.get_threshold()[1:])
         async with trio.open_nursery() as local:
             local.start_soon(_run_signals, stopping, local.cancel_scope, trust)
-            await local.start(run_pulse, stall_detector, executor)
+            await local.start(watch_stalls, stall_detector, executor)
             await local.start(run_sweep, executor)
             await local.start(run_reads, read_recv, executor)
-            await local.start(run_looks, drift_recv, executor)
+            await local.start(run_drift_checks, drift_recv, executor)
             sessions, hooks = await _start_hooks(local, config, executor)  # first: an agent may have answered and quit
-            await local.start(run_sightings, executor)
+            await local.start(watch_session_files, executor)
             await local.start(_run_agents, watch_recv, executor, environments, token)
             profiles = {profile.name: profile for profile in config.profiles}
             launcher = Launcher(config.paths, env)
-            launches = Launches(launcher, profiles, executor, env, token)
+            launches = LaunchRunner(launcher, profiles, executor, env, token)
             local.start_soon(_run_launches, launch_recv, launches)
             local.start_soon(_run_pruning, store, clock)
             notifier = Notifier(config.notify, executor, env)
@@ -200,7 +200,7 @@ def _coordinator(config: Config, identity: Identity) -> CoordinatorSettings | No
     return CoordinatorSettings(me=me, coord_id=section.coord_id, lead=section.lead, fleet=fleet)
 
 
-def gateway_of(config: Config, identity: Identity, contents: StoreContents, now: WallMs) -> Gateway:
+def build_gateway(config: Config, identity: Identity, contents: StoreContents, now: WallMs) -> Gateway:
     """Build this host's gateway from its configuration, its identity and the contents of its store."""
     me, coordinator = _gateway_identity(identity, identity.fleet_id), _coordinator(config, identity)
     is_missing = bool(config.coordinator.uris) and coordinator is None
@@ -216,19 +216,19 @@ def gateway_of(config: Config, identity: Identity, contents: StoreContents, now:
             standalone=config.is_standalone,
             epoch=max(int(contents.settings.get(epochs.SETTING, "0")) + 1, now),
             trace_id=TraceId(secrets.token_hex(16)),
-            born=contents.born,
+            store_created_at=contents.created_at,
             highest_wall=WallMs(int(contents.settings.get(clock_guard.SETTING, "0"))),
             paused=contents.settings.get(pause.SETTING, ""),
-            person_seen=WallMs(int(contents.settings.get(operator.SETTING, "0"))),
-            news=config.notify.on,
+            operator_seen_at=WallMs(int(contents.settings.get(operator.SETTING, "0"))),
+            notify_on=config.notify.on,
             limits=InboxLimits(config.limits.inbox_messages, config.limits.inbox_bytes),
             body_limit=config.limits.body_bytes,
             coordinator=coordinator,
-            no_coordinator=no_coordinator,
+            coordinator_error=no_coordinator,
             profiles=tuple(
                 Spawnable(
                     name=profile.name,
-                    most=profile.max,
+                    max_agents=profile.max,
                     transport=profile.runtime,
                     role=profile.role,
                     harness=profile.harness,
@@ -241,15 +241,15 @@ def gateway_of(config: Config, identity: Identity, contents: StoreContents, now:
         RestoredState(
             entities=tuple(entities.values()),
             inbox=contents.inbox,
-            landed=contents.landed,
+            delivered=contents.delivered,
             sent=contents.sent,
             peers=contents.peers,
-            others=contents.peer_entities,
+            remote_entities=contents.peer_entities,
             spawns=contents.spawns,
             claims=contents.claims,
-            dues=contents.dues,
-            owed=contents.owed,
-            untold=contents.untold,
+            jobs=contents.jobs,
+            resend_bodies=contents.resend_bodies,
+            unreported=contents.unreported,
             seq=contents.next_seq - 1,
         ),
     )
@@ -258,7 +258,7 @@ def gateway_of(config: Config, identity: Identity, contents: StoreContents, now:
 async def _clean_up(entities: Mapping[Gid, Entity], environments: Environments, env: Mapping[str, str]) -> None:
     """Remove the programs and files that the previous daemon left of agents that no longer exist."""
     with isolated("cleanup"):
-        await end_strays(filter(_needs_delivery_task, entities.values()), env)
+        await terminate_orphans(filter(_needs_delivery_task, entities.values()), env)
         environments.keep_only(entities)
 
 
@@ -267,7 +267,7 @@ async def _run_sessions(
     identity: Identity,
     executor: Executor,
     verifier: Verifier,
-    trust: Trust,
+    trust: TrustReloader,
     stopping: trio.Event,
 ) -> None:
     """Supervise a session with each configured broker (fleet and coordinator) until `stopping` is set."""
@@ -299,16 +299,16 @@ async def _run_sessions(
             supervisors.start_soon(run_supervisor, one)
 
 
-async def _start_hooks(nursery: trio.Nursery, config: Config, executor: Executor) -> tuple[Sessions, Hooks]:
+async def _start_hooks(nursery: trio.Nursery, config: Config, executor: Executor) -> tuple[Sessions, HookMethods]:
     """Start the tasks behind the hook methods, and apply the events that were saved while no daemon ran."""
-    sessions, evidence = Sessions(executor), Evidence(Handing(executor))
-    hooks = Hooks(executor, sessions, evidence, Digests(executor), Spool(config.paths.socket.with_name("hooks")))
-    await nursery.start(run_evidence, evidence)
+    sessions, evidence = Sessions(executor), TranscriptWatcher(HookDeliverer(executor))
+    hooks = HookMethods(executor, sessions, evidence, Digests(executor), Spool(config.paths.socket.with_name("hooks")))
+    await nursery.start(run_transcript_watcher, evidence)
     await nursery.start(hooks.run_replay)
     return sessions, hooks
 
 
-async def _run_signals(stopping: trio.Event, scope: trio.CancelScope, trust: Trust) -> None:
+async def _run_signals(stopping: trio.Event, scope: trio.CancelScope, trust: TrustReloader) -> None:
     """Stop gracefully on SIGTERM or SIGINT, and immediately on a second one. Reload the fleet file on SIGHUP."""
     with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT, signal.SIGHUP) as signals:
         async for number in signals:
@@ -324,7 +324,7 @@ async def _run_signals(stopping: trio.Event, scope: trio.CancelScope, trust: Tru
                 stopping.set()
 
 
-async def _run_launches(actions: trio.MemoryReceiveChannel[do.Launch | do.EndAgent], launches: Launches) -> None:
+async def _run_launches(actions: trio.MemoryReceiveChannel[do.Launch | do.EndAgent], launches: LaunchRunner) -> None:
     """Run each start or stop of an agent in its own task. Cancellation leaves the agents running."""
     async with trio.open_nursery() as nursery:
         async for action in actions:
@@ -354,7 +354,7 @@ async def _run_agents(
                     running.pop(entity.gid).cancel()
                     ending = {gid: finished for gid, finished in ending.items() if not finished.is_set()}
                     ending[entity.gid] = before.finished
-                if watch.present and entity.program and not await nursery.start(run_program, entity, executor):
+                if watch.present and entity.program and not await nursery.start(watch_program, entity, executor):
                     continue
                 if watch.present and _needs_delivery_task(entity):
                     task = AgentTask(entity, executor, environments, worker_token(operator_token, entity))

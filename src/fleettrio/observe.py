@@ -19,7 +19,16 @@ from structlog.typing import EventDict, FilteringBoundLogger, Processor, Wrapped
 
 from fleettrio.config.settings import LogSection
 
-__all__ = ("COUNTERS", "FAILS", "Counters", "FailPoint", "about", "failpoint", "get_logger", "set_up_log")
+__all__ = (
+    "COUNTERS",
+    "FAILPOINT_ARMED",
+    "Counters",
+    "FailPoint",
+    "failpoint",
+    "get_logger",
+    "log_context",
+    "set_up_log",
+)
 
 FAILPOINT_VARIABLE = "FLEETTRIO_FAILPOINT"
 FAILPOINT_EXIT = 137
@@ -73,7 +82,7 @@ def get_logger(part: str) -> FilteringBoundLogger:
 
 
 @contextlib.contextmanager
-def about(*, trace_id: str = "", msg_id: str = "") -> Iterator[None]:
+def log_context(*, trace_id: str = "", msg_id: str = "") -> Iterator[None]:
     """Add these ids to every line logged within the block, including by the functions that it calls."""
     bound = {key: value for key, value in (("trace_id", trace_id), ("msg_id", msg_id)) if value}
     with structlog.contextvars.bound_contextvars(**bound):
@@ -139,8 +148,8 @@ class FailPoint:
         self.name, _, self._msg_id_suffix = name.partition("@")
         self._passes_left = int(number) if number.isdecimal() else 1
 
-    def passed(self, name: str, about: str) -> None:
-        if name != self.name or not about.endswith(self._msg_id_suffix):
+    def passed(self, name: str, msg_id: str) -> None:
+        if name != self.name or not msg_id.endswith(self._msg_id_suffix):
             return
         self._passes_left -= 1
         if self._passes_left <= 0:
@@ -151,10 +160,10 @@ class FailPoint:
 _FAILPOINT = FailPoint(os.environ)
 
 
-FAILS = bool(_FAILPOINT.name)
+FAILPOINT_ARMED = bool(_FAILPOINT.name)
 """Whether a fail point is armed. Hot paths skip their fail point checks otherwise."""
 
 
-def failpoint(name: str, *, about: str = "") -> None:
+def failpoint(name: str, *, msg_id: str = "") -> None:
     """Mark a step at which a test can crash the daemon. Costs one comparison if no fail point is armed."""
-    _FAILPOINT.passed(name, about)
+    _FAILPOINT.passed(name, msg_id)

@@ -15,7 +15,7 @@ import pytest
 
 from fleettrio.demo.examples import Example, examples
 from fleettrio.demo.worker import ANSWER, Worker, find_id
-from fleettrio.transports.text.frame import FrameFacts, frame
+from fleettrio.transports.text.frame import FrameInfo, frame
 from fleettrio.transports.text.sanitise import clean
 
 SHORT = "9f31c2d4"
@@ -88,7 +88,7 @@ def set_up(tmp_path: Path) -> Iterator[SetUp]:
 
 
 def framed(body: bytes, *, wants_reply: bool = True, stale: str = "") -> str:
-    facts = FrameFacts(
+    facts = FrameInfo(
         sender="lead@alpha",
         is_person=False,
         verified=True,

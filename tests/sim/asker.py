@@ -64,7 +64,7 @@ class Asker:
         await process.enter(lambda: process.executor.handle(asked))
 
     async def _wait(self, process: Process, question: Question) -> None:
-        rows = await process.store.sent_known([(question.msg_id, question.to.gid)])
+        rows = await process.store.lookup_sent([(question.msg_id, question.to.gid)])
         call = process.calls.new()
 
         async def then(result: object) -> None:
@@ -99,7 +99,7 @@ class Asker:
         question = self._world.history.questions[number]
 
         async def step() -> None:
-            (row,) = await process.store.known([(question.msg_id, party.gid)])
+            (row,) = await process.store.lookup_inbox([(question.msg_id, party.gid)])
             if row is None:
                 return
             question.given.append(f"!{number}.{len(question.given)} by {party.address}")

@@ -66,7 +66,7 @@ class Client:
                 await process.executor.handle(ask.CallAgain(session, self.party.gid))
                 return
             assert isinstance(result, Offered)
-            rows = await process.store.known(result.keys)
+            rows = await process.store.lookup_inbox(result.keys)
             stored = await process.store.messages(result.keys)
             process.step()
             if session != self._session or not result.keys:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from fleettrio.core.model import actions as do
 from fleettrio.core.model.events import AgentSeen
 from fleettrio.core.model.rows import Entity
-from fleettrio.runtime.executor import LaneWork
+from fleettrio.runtime.executor import DeliveryAction
 from fleettrio.runtime.tasks.deliver import reserve, write
 from fleettrio.transports.base import Reserved
 from tests.sim.agent import Agent, Hand
@@ -33,14 +33,14 @@ class Desk:
     def close(self) -> None:
         self._is_closed = True
 
-    def glance(self) -> bool:
+    def check_ready_nowait(self) -> bool:
         if self._is_busy or self._work:
             return False
         found = self._hand.glance()
         self._reserved = found or self._reserved
         return found is not None
 
-    def send_nowait(self, request: LaneWork) -> None:
+    def send_nowait(self, request: DeliveryAction) -> None:
         self._process.step()
         assert not isinstance(request, do.Nudge), "nobody who fetches has a pane here"
         self._work.append(request)

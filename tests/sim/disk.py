@@ -15,7 +15,7 @@ import trio
 from fleettrio.core.model.actions import RecordSent, StoreAction
 from fleettrio.core.model.rows import SentRow
 from fleettrio.ids import WallMs
-from fleettrio.store.errors import REFUSED, store_error
+from fleettrio.store.errors import STATEMENT_ERRORS, store_error
 from fleettrio.store.reader import Reader
 from fleettrio.store.schema import MIGRATIONS, migrate
 from fleettrio.store.statements import Transaction
@@ -69,7 +69,7 @@ class _StraightWriter(Writer):
         return ticket
 
     @property
-    def is_waited_with(self) -> bool:
+    def has_deferred(self) -> bool:
         return bool(self._waiting)
 
 
@@ -77,7 +77,7 @@ class _StraightReader(Reader):
     async def read(self, query: Callable[[sqlite3.Connection], T]) -> T:
         try:
             return query(self._connection)
-        except REFUSED as error:
+        except STATEMENT_ERRORS as error:
             raise store_error(error, "reading the store") from error
 
 

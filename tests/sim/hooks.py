@@ -78,7 +78,14 @@ class Hooks:
         if via == REWAKE:
             self._waiting = (process, call)
         asked = HookDeliveryRequested(
-            call=call, session=session, gid=gid, whens=WHENS, room=9_000, most=3, via=via, wait=via == REWAKE
+            call=call,
+            session=session,
+            gid=gid,
+            whens=WHENS,
+            max_chars=9_000,
+            max_messages=3,
+            via=via,
+            wait=via == REWAKE,
         )
         await process.executor.handle(asked)
 
@@ -91,7 +98,7 @@ class Hooks:
             await process.executor.handle(ask.CallEnded(call, "", gone=False))
 
     async def _show(self, process: Process, taken: Offered, session: str, via: str) -> None:
-        rows = await process.store.known(taken.keys)
+        rows = await process.store.lookup_inbox(taken.keys)
         stored = await process.store.messages(taken.keys)
         process.step()
         is_killed = self._rng.random() < 0.15

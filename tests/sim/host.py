@@ -9,7 +9,7 @@ from fleettrio.core.model.envelopes import GatewayIdentity, human_of
 from fleettrio.core.model.rows import Entity, SentRow
 from fleettrio.core.model.settings import CoordinatorSettings, InboxLimits
 from fleettrio.ids import HostId, TraceId, WallMs
-from fleettrio.store.snapshot import contents_of
+from fleettrio.store.snapshot import load_contents
 from fleettrio.wire.fleet import Fleet
 from fleettrio.wire.gids import GATEWAY_SALT, derive_gid
 from tests.sim.agent import Agent
@@ -19,7 +19,7 @@ from tests.sim.history import Party
 from tests.sim.hooks import Hooks
 from tests.sim.process import Process
 from tests.sim.world import START, Clock
-from tests.support.core.builders import FLEET, TRACE, agent, person
+from tests.support.core.builders import FLEET, TRACE, agent, operator_entity
 
 if TYPE_CHECKING:
     from fleettrio.ids import Gid
@@ -49,7 +49,7 @@ class Host:
         self.process: Process | None = None
         self._processes = 0
         self.entities: list[Entity] = [
-            person(name),
+            operator_entity(name),
             *(agent(lead, name, takes="pull", transport="pull") for lead in LEADS),
             *(agent(worker, name) for worker in WORKERS),
         ]
@@ -111,7 +111,7 @@ class Host:
 
     def sees_silent(self, name: HostId) -> bool:
         """Whether `list` says that this host is not heard."""
-        return self.process is not None and self.process.executor.gateway.roster.is_silent(name, self.clock.now().wall)
+        return self.process is not None and self.process.executor.gateway.roster.is_offline(name, self.clock.now().wall)
 
     def knows_epoch(self, name: HostId, epoch: int) -> bool:
         """Whether it has heard that host since its last start."""
@@ -121,7 +121,7 @@ class Host:
     def settings(self) -> tuple[Settings, RestoredState]:
         """What the daemon tells a gateway at its start."""
         now = self.clock.now().wall
-        contents = contents_of(self.disk, now)
+        contents = load_contents(self.disk, now)
         known = {e.gid: e for e in (*self.entities, *contents.entities)}
         settings = Settings(
             me=GatewayIdentity(
@@ -132,7 +132,7 @@ class Host:
             standalone=False,
             epoch=max(int(contents.settings.get("epoch", "0")) + 1, now),
             trace_id=TraceId(TRACE),
-            born=contents.born,
+            store_created_at=contents.created_at,
             limits=self.limits,
             highest_wall=WallMs(int(contents.settings.get("highest-wall", "0"))),
             coordinator=self.coordinator,
@@ -142,7 +142,7 @@ class Host:
             inbox=contents.inbox,
             sent=contents.sent,
             peers=contents.peers,
-            others=contents.peer_entities,
+            remote_entities=contents.peer_entities,
             seq=contents.next_seq - 1,
         )
         return settings, kept

@@ -74,7 +74,7 @@ def _ack_first(perform: Any) -> Any:
     async def broken(self: Executor, listed: list[do.Action], now: Any) -> None:
         for action in listed:
             if isinstance(action, do.Ack):
-                self.hand_over(action)
+                self.dispatch(action)
         await perform(self, [action for action in listed if not isinstance(action, do.Ack)], now)
 
     return broken
@@ -139,7 +139,7 @@ def _by_own_clock(bound_passed: Any) -> Any:
 
 def _drained_at_once(pull: Any) -> Any:
     def broken(self: PullDelivery, call: Any, now: Any) -> list[do.Action]:
-        return [*pull(self, call, now), *self.confirmed(call.session, self._cursor, now)]
+        return [*pull(self, call, now), *self.acknowledge(call.session, self._cursor, now)]
 
     return broken
 
@@ -206,17 +206,17 @@ def _taken_whatever_epoch(beat: Any) -> Any:
 MUTANTS = (
     Mutant("ack before commit", ((Executor, "_perform", _ack_first),)),
     Mutant("injecting after the first byte", ((PushDelivery, "reserved", _unmarked),)),
-    Mutant("hand-out marked after its result", ((HookDelivery, "_hand_out", _taken_unmarked),)),
+    Mutant("hand-out marked after its result", ((HookDelivery, "_deliver", _taken_unmarked),)),
     Mutant("no ledger", ((Consumer, "_known", _nothing_known), (Ledger, "get", _only_open_rows))),
     Mutant("ledger by msgId alone", ((Consumer, "_known", _known_by_id_alone),)),
     Mutant("remembered before verification", ((Verifier, "judge", _remembered_unverified),)),
     Mutant("recipient judged by routing key", ((InboxQueue, "takes", _whatever_the_key_says),)),
-    Mutant("notice from any host taken", ((incoming, "party", _anybodys_word),)),
+    Mutant("notice from any host taken", ((incoming, "receipt_source", _anybodys_word),)),
     Mutant(
         "notice not repeated",
         ((ReceiptQueue, "session_opened", _nothing_to_tell), (ReceiptQueue, "retry", _nothing_to_tell)),
     ),
-    Mutant("word about coordination from any lead taken", ((coordinator, "party", _anybodys_word),)),
+    Mutant("word about coordination from any lead taken", ((coordinator, "receipt_source", _anybodys_word),)),
     Mutant(
         "notice to a lead not repeated",
         (
@@ -224,8 +224,11 @@ MUTANTS = (
             (CoordinatorReceiptQueue, "retry", _nothing_to_tell),
         ),
     ),
-    Mutant("lower epoch taken", ((PeerTracker, "_check_number", _any_number), (Roster, "beat", _taken_whatever_epoch))),
-    Mutant("expired by the sender's clock", ((Outbox, "bound_passed", _by_own_clock),)),
+    Mutant(
+        "lower epoch taken",
+        ((PeerTracker, "_check_number", _any_number), (Roster, "apply_heartbeat", _taken_whatever_epoch)),
+    ),
+    Mutant("expired by the sender's clock", ((Outbox, "deadline_passed", _by_own_clock),)),
     Mutant("drain without confirmation", ((PullDelivery, "pull", _drained_at_once),)),
     Mutant("replay refused instead of acked", ((Verifier, "judge", _refused_replays),)),
     Mutant("crash closed as failed", ((Ledger, "finish", _failed_when_crashed),)),

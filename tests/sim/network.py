@@ -104,5 +104,5 @@ class Way:
     def close(self) -> None:
         """This end is done: every publish without a verdict gets one."""
         self.cut(0.0)
-        self.session.end()
-        self.session.give_up()
+        self.session.mark_closed()
+        self.session.abandon_pending()

@@ -126,7 +126,7 @@ class Sender:
             return
 
         async def step() -> None:
-            (row,) = await process.store.known([(original.msg_id, agent.gid)])
+            (row,) = await process.store.lookup_inbox([(original.msg_id, agent.gid)])
             if row is None:
                 return
             message = self._asked(agent, original.sender, "REPLY", "idle", REPLY_LIFETIME_S)

@@ -28,9 +28,10 @@ from fleettrio.core.model.topology import (
 )
 from fleettrio.runtime.executor import InboxRequest, SessionPorts
 from fleettrio.runtime.realm import CoordinatorRealm, Realm
-from fleettrio.runtime.tasks.consume import MOST_IN_BATCH, Consumer
+from fleettrio.runtime.tasks.consume import MAX_BATCH as MOST_IN_BATCH
+from fleettrio.runtime.tasks.consume import Consumer
 from fleettrio.runtime.tasks.inboxes import Inboxes
-from fleettrio.runtime.tasks.publish import publish_batch, tell_verdicts
+from fleettrio.runtime.tasks.publish import publish_batch, report_confirms
 from fleettrio.wire.signing import MAX_BATCH, Signer, Verifier
 from tests.sim.network import Way
 
@@ -107,12 +108,12 @@ class Sessions:
 
     async def sweep(self) -> None:
         if self.current:
-            await self.realm.handle(ev.LinkActive(self.current.way.session.last_heard))
+            await self.realm.handle(ev.LinkActive(self.current.way.session.last_received))
 
     async def connect(self) -> None:
         if self.current is not None:
             return
-        if self.host.is_cut_off or self.realm.gateway.why_no_session:
+        if self.host.is_cut_off or self.realm.gateway.offline_reason:
             self._connect_again()
             return
         self._epoch += 1
@@ -189,11 +190,11 @@ class Sessions:
         if lost:
             await self.realm.handle(*lost)
         self.realm.set_session(None)
-        verdicts = session.way.session.verdicts
-        await tell_verdicts(verdicts, self.realm)
+        verdicts = session.way.session.results
+        await report_confirms(verdicts, self.realm)
         await self.realm.handle(ev.SessionClosed(session.epoch, reason))
         session.way.close()
-        await tell_verdicts(verdicts, self.realm)
+        await report_confirms(verdicts, self.realm)
         await self.realm.handle(ev.SessionClosed(session.epoch, reason))
         self._connect_again()
 
@@ -233,7 +234,7 @@ class Sessions:
         session.is_listening = False
         if self.current is not session:
             return
-        await tell_verdicts(session.way.session.verdicts, self.realm)
+        await report_confirms(session.way.session.results, self.realm)
         await self._take(session, session.control[1], session.owners.get)
         await self._take(session, session.intake[1], session.inboxes.owner_of)
 
@@ -245,7 +246,7 @@ class Sessions:
     ) -> None:
         consumer = Consumer(self.realm, owner_of, self._verifier, BODY_LIMIT)
         while batch := taken(deliveries, MOST_IN_BATCH):
-            await consumer.take(batch)
+            await consumer.handle_batch(batch)
 
     def _to_inboxes(self, session: _Session, request: InboxRequest) -> None:
         session.inboxes_at = max(session.inboxes_at, self.world.now + self.world.a_moment())
@@ -261,13 +262,13 @@ class Sessions:
                 self.world.faults.struck["full-inbox"] += 1
                 self.world.after(self.world.a_moment(0.1, 2.0), self.world.asks)
                 queue = session.inboxes.name_of(gid)
-                session.inboxes.ended(queue)
+                session.inboxes.consumer_stopped(queue)
                 await session.way.session.stop_consuming(queue)
             case do.CloseInbox(owner):
                 queue = session.inboxes.name_of(owner.gid)
                 _, bindings = inbox_queue(self.host.name, owner)
                 await session.way.session.unbind(bindings)
-                session.inboxes.ended(queue)
+                session.inboxes.consumer_stopped(queue)
                 await session.way.session.stop_consuming(queue)
                 await session.way.session.delete_queue(queue)
                 session.inboxes.drop(owner.gid)
@@ -283,7 +284,7 @@ class Sessions:
                 await session.way.session.consume(
                     queue.name, prefetch=session.inboxes.prefetch(), deliveries=session.intake[0]
                 )
-                session.inboxes.began(queue.name)
+                session.inboxes.consumer_started(queue.name)
         except ConsumerLocked as error:
             is_given_up = self.world.now - since > LOCKED_FOR_S
             trouble = "owned-elsewhere" if is_given_up else "waiting-for-lock"

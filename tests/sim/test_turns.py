@@ -15,7 +15,7 @@ MUTANTS = {
         lambda self, gid, _: list(self._agents[gid].tasks.values()),
     ),
     "the binding is not stored": (replies.ReplyTracker, "_store_binding", lambda *_: []),
-    "operator prompts are ignored": (replies.ReplyTracker, "typed", lambda *_: []),
+    "operator prompts are ignored": (replies.ReplyTracker, "on_prompt_typed", lambda *_: []),
     "tasks never lapse": (replies.ReplyTracker, "_lapse", lambda *_: []),
     "no grace for late hooks": (replies, "GRACE_S", 0.5),
     "no event is late": (TurnTracker, "_is_late", lambda *_: False),

@@ -41,7 +41,7 @@ class Simulation:
         self.steps, self.numbers = [], itertools.count(1)
         self.tasks, self.turns, self.running = [], [], None
         self.in_flight, self.newest = 0, 0.0
-        self.observe(HookEvent(what=EventType.TURN_OVER, event="", session=self.session, turn="t0"), self.now, ())
+        self.observe(HookEvent(kind=EventType.TURN_ENDED, name="", session=self.session, turn="t0"), self.now, ())
 
     @property
     def now(self):
@@ -73,7 +73,7 @@ class Simulation:
     def check(self, task):
         (turn,) = [turn for turn in self.turns if turn.task == task]
         replies = [self.sender.bodies[key] for key, row in self.sender.ledger.items() if row.re == task]
-        right = [turn.name.encode()] if turn.end is EventType.TURN_OVER and not turn.is_steered else []
+        right = [turn.name.encode()] if turn.end is EventType.TURN_ENDED and not turn.is_steered else []
         if replies != right and (replies or turn.is_provable):
             return f"got {replies} instead of {right}"
         return "" if self.sender.sent(task).answer == ("auto" if replies else "ended") else "its sender still waits"
@@ -84,15 +84,15 @@ class Simulation:
         self.tasks.append(self.sender.send("worker@beta"))
 
     def look(self):
-        self.host.run(ev.AgentSeen(self.gid, "working" if self.running else "idle", looked=True))
+        self.host.run(ev.AgentSeen(self.gid, "working" if self.running else "idle", observed=True))
 
     def deliver(self):
-        while self.host.asked:
-            request = self.host.asked.pop(0)
+        while self.host.deliveries:
+            request = self.host.deliveries.pop(0)
             task = request.row.msg_id
             if isinstance(request, do.Inject):
                 self.begin(task)
-                self.transmit(self.strikes("late-transport", 0.3), self.host.typed, task, "worker")
+                self.transmit(self.strikes("late-transport", 0.3), self.host.finish_write, task, "worker")
             elif self.running:
                 self.host.run(ev.AgentNotReady(self.gid, task, "it is working", "working"))
             else:
@@ -113,9 +113,11 @@ class Simulation:
         if end := step.end:
             reply_ids = tuple(self.host.new_id() for _ in self.tasks)
             self.host.run(
-                ev.TurnEnded(self.gid, end.words and end.words.encode(), ENDS[end.what], reply_ids, step.turn)
+                ev.TurnEnded(
+                    self.gid, end.final_output and end.final_output.encode(), ENDS[end.kind], reply_ids, step.turn
+                )
             )
-        if told.what is EventType.SESSION_OVER and not step.is_late:
+        if told.kind is EventType.SESSION_ENDED and not step.is_late:
             self.host.run(ev.AgentSeen(self.gid, "away"))
 
     def transmit(self, is_late, step, *arguments):
@@ -129,9 +131,9 @@ class Simulation:
     # --- the agent
 
     def hook(self, turn, what, ids=(), **fields):
-        told = HookEvent(what=what, event="", session=turn.session, turn=turn.name, **fields)
+        told = HookEvent(kind=what, name="", session=turn.session, turn=turn.name, **fields)
         if self.strikes("missing-hook", 0.1):
-            turn.is_provable &= what is EventType.AT_WORK
+            turn.is_provable &= what is EventType.TOOL_USE
         else:
             self.transmit(self.strikes("late-hook", 0.3), self.observe, told, self.now, ids)
 
@@ -139,17 +141,17 @@ class Simulation:
         if self.running:
             return
         if self.strikes("clear", 0.15):
-            over = HookEvent(what=EventType.SESSION_OVER, event="", session=self.session)
+            over = HookEvent(kind=EventType.SESSION_ENDED, name="", session=self.session)
             self.after(self.rng.uniform(0.1, 10), lambda: self.observe(over, self.now, ()))
             self.session = f"s{next(self.numbers)}"
-            self.observe(HookEvent(what=EventType.SESSION_BEGAN, event="", session=self.session), self.now, ())
-        end = self.rng.choice([EventType.TURN_OVER] * 4 + list(ENDS))
+            self.observe(HookEvent(kind=EventType.SESSION_STARTED, name="", session=self.session), self.now, ())
+        end = self.rng.choice([EventType.TURN_ENDED] * 4 + list(ENDS))
         turn = self.running = Turn(f"t{next(self.numbers)}", self.session, task, end)
         self.turns.append(turn)
         self.hook(turn, EventType.PROMPT, (task,) if task else (), prompt=FRAME if task else "mine")
         self.look()
         seconds = self.rng.choice((0.2, 0.2, 1, 2, 3, 12))
-        self.after(seconds / 3, self.hook, turn, EventType.AT_WORK)
+        self.after(seconds / 3, self.hook, turn, EventType.TOOL_USE)
         if self.strikes("operator-steers", 0.15):
             self.after(seconds / 2, self.steer, turn)
         self.after(seconds, self.finish, turn)
@@ -157,9 +159,9 @@ class Simulation:
     def steer(self, turn):
         """These two events always arrive: nothing else could show that the operator typed."""
         turn.is_steered = True
-        for what in (EventType.PROMPT, EventType.AT_WORK):
+        for what in (EventType.PROMPT, EventType.TOOL_USE):
             self.observe(
-                HookEvent(what=what, event="", session=turn.session, turn=turn.name, prompt="mine"), self.now, ()
+                HookEvent(kind=what, name="", session=turn.session, turn=turn.name, prompt="mine"), self.now, ()
             )
 
     def finish(self, turn):

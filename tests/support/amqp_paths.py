@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 from fleettrio.broker.amqp import FAST_PATH_DISABLED
-from fleettrio.broker.library_compat import why_stock
+from fleettrio.broker.library_compat import library_fallback_reason
 from fleettrio.config.broker import BrokerSettings
 
-__all__ = ("LANES", "lane_of")
+__all__ = ("IO_PATHS", "expected_io_path")
 
-LANES = ("fast", "stock")
+IO_PATHS = ("fast", "stock")
 
 
-def lane_of(settings: BrokerSettings) -> tuple[str, str]:
+def expected_io_path(settings: BrokerSettings) -> tuple[str, str]:
     """Return the expected `BrokerSession.io_path`. Untested library versions always select the standard path."""
     if not settings.fast_lane:
         return "stock", FAST_PATH_DISABLED
-    return ("stock" if why_stock() else "fast"), why_stock()
+    return ("stock" if library_fallback_reason() else "fast"), library_fallback_reason()

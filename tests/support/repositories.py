@@ -6,9 +6,9 @@ import os
 import subprocess
 from pathlib import Path
 
-__all__ = ("WRITTEN", "Repo")
+__all__ = ("MESSAGE_TIME", "Repo")
 
-WRITTEN = 2_100_000_000_000
+MESSAGE_TIME = 2_100_000_000_000
 """The time, in milliseconds, at which a test's message was written.
 
 It is far in the future, so that changes made by a test are also newer than a message from a real daemon.
@@ -32,7 +32,7 @@ class Repo:
 
     def git(self, *command: str, at_min: float = -60, by: str = "lead") -> str:
         env = {name: value for name, value in os.environ.items() if not name.startswith("GIT_")}
-        when = f"@{WRITTEN // 1000 + int(at_min * 60)} +0000"
+        when = f"@{MESSAGE_TIME // 1000 + int(at_min * 60)} +0000"
         env |= {"GIT_CONFIG_NOSYSTEM": "1", "GIT_CONFIG_GLOBAL": os.devnull, "GIT_ALLOW_PROTOCOL": "file"}
         for who in ("AUTHOR", "COMMITTER"):
             env |= {f"GIT_{who}_NAME": by, f"GIT_{who}_EMAIL": f"{by}@example.org", f"GIT_{who}_DATE": when}
@@ -45,7 +45,7 @@ class Repo:
             file = self.folder / name.replace("__", "/").replace("_", ".")
             file.parent.mkdir(parents=True, exist_ok=True)
             file.write_text(content)
-            seconds = WRITTEN / 1000 + at_min * 60
+            seconds = MESSAGE_TIME / 1000 + at_min * 60
             os.utime(file, (seconds, seconds))
 
     def commit(self, at_min: float, by: str, **files: str) -> str:

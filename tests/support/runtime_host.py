@@ -22,7 +22,7 @@ from fleettrio.runtime.executor import Executor, StoreRequest
 from fleettrio.runtime.session import Session
 from fleettrio.runtime.supervisor import run_supervisor
 from fleettrio.runtime.tasks.deliver import run_deliver
-from fleettrio.runtime.tasks.drift import DRIFT_CAPACITY, run_looks
+from fleettrio.runtime.tasks.drift import DRIFT_CAPACITY, run_drift_checks
 from fleettrio.runtime.tasks.store_reads import run_reads
 from fleettrio.runtime.tasks.sweep import run_sweep
 from fleettrio.store.statements import Transaction
@@ -32,7 +32,7 @@ from fleettrio.testing.broker_model.session import SETTINGS, MemoryBroker, Memor
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text, Turn
 from fleettrio.wire.gids import GATEWAY_SALT, derive_gid, new_msg_id
 from fleettrio.wire.signing import Signer, Verifier
-from tests.support.core.builders import FLEET, TRACE, agent, fleet_of, gid_of, person, seed_of
+from tests.support.core.builders import FLEET, TRACE, agent, fleet_of, gid_of, operator_entity, seed_of
 
 LIMIT_S = 20.0
 
@@ -55,7 +55,7 @@ async def until_stored(read: Callable[[], Awaitable[object]], what: str = "the r
     raise AssertionError(f"{what} was not stored within {LIMIT_S:.0f} s")
 
 
-class UnkindStore(Store):
+class FaultyStore(Store):
     """The real store, with switches that make reads or writes fail, or commits hang."""
 
     refuses_writes = False
@@ -74,15 +74,15 @@ class UnkindStore(Store):
             raise StoreError("writing the store failed (disk-full)", reason="disk-full")
         await super().probe()
 
-    async def known(self, keys: Sequence[tuple[MsgId, Gid]]) -> list[InboxRow | None]:
+    async def lookup_inbox(self, keys: Sequence[tuple[MsgId, Gid]]) -> list[InboxRow | None]:
         if self.refuses_reads:
             raise StoreError("reading the store failed (io)")
-        return await super().known(keys)
+        return await super().lookup_inbox(keys)
 
-    async def sent_known(self, keys: Sequence[tuple[MsgId, Gid]]) -> list[SentRow | None]:
+    async def lookup_sent(self, keys: Sequence[tuple[MsgId, Gid]]) -> list[SentRow | None]:
         if self.refuses_reads:
             raise StoreError("reading the store failed (io)")
-        return await super().sent_known(keys)
+        return await super().lookup_sent(keys)
 
 
 class Pane:
@@ -99,9 +99,9 @@ class Pane:
         self.writing = trio.Event()
         self.may_finish = trio.Event()
         self.may_finish.set()
-        self.looking = trio.Event()
-        self.may_look = trio.Event()
-        self.may_look.set()
+        self.checking = trio.Event()
+        self.may_check = trio.Event()
+        self.may_check.set()
         self.breaks = False
 
     async def state(self) -> AgentState:
@@ -109,11 +109,11 @@ class Pane:
         return self.state_now
 
     async def reserve(self, when: str) -> Reserved | NotReady:
-        self.looking.set()
+        self.checking.set()
         # Use two tasks, so that cancellation raises an exception group as in a transport that runs a subprocess.
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self.may_look.wait)
-            nursery.start_soon(self.may_look.wait)
+            nursery.start_soon(self.may_check.wait)
+            nursery.start_soon(self.may_check.wait)
         if self.not_ready:
             return NotReady(AgentState.BLOCKED, self.not_ready)
         return Reserved("1", self.state_now)
@@ -131,7 +131,7 @@ class Pane:
         await trio.lowlevel.checkpoint()
 
 
-class Stays(Pane):
+class ManagedPane(Pane):
     """A fake `ManagedTransport`, whose readiness is known without blocking."""
 
     def glance(self) -> Reserved | None:
@@ -144,13 +144,13 @@ class Stays(Pane):
         """Do nothing: there is no process to stop."""
 
 
-class Shell:
+class RuntimeHost:
     """One running host."""
 
     def __init__(
         self,
         name: str,
-        store: UnkindStore,
+        store: FaultyStore,
         gateway: Gateway,
         broker: MemoryBroker,
         clock: SystemClock,
@@ -205,10 +205,10 @@ class Shell:
         return msg_id, await self.executor.calls.result(call)
 
     async def is_state(self, msg_id: MsgId, name: str, state: str) -> bool:
-        (row,) = await self.store.known([(msg_id, self.gid(name))])
+        (row,) = await self.store.lookup_inbox([(msg_id, self.gid(name))])
         return row is not None and row.state == state
 
-    async def is_fate(self, msg_id: MsgId, gid: Gid, state: str) -> bool:
+    async def is_sent_state(self, msg_id: MsgId, gid: Gid, state: str) -> bool:
         row = await self.store.sent(msg_id, gid)
         return row is not None and row.state == state
 
@@ -217,7 +217,7 @@ class Shell:
         return str(self.gateway.link.state)
 
     @property
-    def now_open(self) -> MemorySession:
+    def broker_session(self) -> MemorySession:
         """The open broker session, for injecting faults."""
         assert self.executor.session is not None
         assert isinstance(self.executor.session.broker, MemorySession)
@@ -236,14 +236,14 @@ async def running(
     deliver: bool = True,
     coordinator: CoordinatorSettings | None = None,
     **executor_options,
-) -> AsyncIterator[Shell]:
+) -> AsyncIterator[RuntimeHost]:
     """Run a host for the duration of the block."""
     clock = SystemClock({})
     async with open_store(folder / f"{name}.db", at=WallMs(clock.wall() - 60_000)) as opened:
-        opened.__class__ = UnkindStore
-        assert isinstance(opened, UnkindStore)
+        opened.__class__ = FaultyStore
+        assert isinstance(opened, FaultyStore)
         contents = await opened.load(clock.wall())
-        known = {e.gid: e for e in (person(name), *entities, *contents.entities)}
+        known = {e.gid: e for e in (operator_entity(name), *entities, *contents.entities)}
         me = GatewayIdentity(
             HostId(name), FLEET, derive_gid(FLEET, name, GATEWAY_SALT), human_of(FLEET, HostId(name)), 1
         )
@@ -255,7 +255,7 @@ async def running(
                 standalone=False,
                 epoch=max(int(contents.settings.get("epoch", "0")) + 1, clock.wall()),
                 trace_id=TraceId(TRACE),
-                born=contents.born,
+                store_created_at=contents.created_at,
                 limits=limits or InboxLimits(),
                 coordinator=coordinator,
             ),
@@ -264,16 +264,16 @@ async def running(
                 inbox=contents.inbox,
                 sent=contents.sent,
                 peers=contents.peers,
-                others=contents.peer_entities,
+                remote_entities=contents.peer_entities,
                 seq=contents.next_seq - 1,
             ),
         )
-        shell = Shell(name, opened, gateway, broker, clock, **executor_options)
+        shell = RuntimeHost(name, opened, gateway, broker, clock, **executor_options)
         await shell.executor.start()
         async with trio.open_nursery() as nursery:
             await nursery.start(run_sweep, shell.executor)
             await nursery.start(run_reads, shell.reads, shell.executor)
-            await nursery.start(run_looks, shell.drift_checks, shell.executor)
+            await nursery.start(run_drift_checks, shell.drift_checks, shell.executor)
             for entity in known.values():
                 if entity.takes == "push" and deliver:
                     shell.panes[entity.gid] = Pane()
@@ -288,13 +288,15 @@ async def running(
 
 
 @contextlib.asynccontextmanager
-async def two(folder: Path, broker: MemoryBroker, **beta_options) -> AsyncIterator[tuple[Shell, Shell]]:
+async def two_hosts(
+    folder: Path, broker: MemoryBroker, **beta_options
+) -> AsyncIterator[tuple[RuntimeHost, RuntimeHost]]:
     """Run alpha with a pulling lead and beta with a worker in a pane, and wait until they know each other's agents."""
     lead = agent("lead", "alpha", takes="pull", transport="pull")
     async with (
         running("alpha", folder, broker, [lead]) as alpha,
         running("beta", folder, broker, [agent("worker", "beta")], **beta_options) as beta,
     ):
-        await until(lambda: beta.gid("worker") in alpha.gateway.roster.others, "the worker in alpha's roster")
-        await until(lambda: alpha.gid("lead") in beta.gateway.roster.others, "the lead in beta's roster")
+        await until(lambda: beta.gid("worker") in alpha.gateway.roster.remote_entities, "the worker in alpha's roster")
+        await until(lambda: alpha.gid("lead") in beta.gateway.roster.remote_entities, "the lead in beta's roster")
         yield alpha, beta

@@ -6,14 +6,14 @@ from typing import Generic, TypeVar
 
 import trio
 
-from fleettrio.broker.port import BrokerSession, PublishVerdict, RawDelivery
+from fleettrio.broker.port import BrokerSession, PublishResult, RawDelivery
 
-__all__ = ("Singly", "consume_singly", "receive_verdicts")
+__all__ = ("ItemReceiver", "consume_items", "receive_results")
 
 T = TypeVar("T")
 
 
-class Singly(Generic[T]):
+class ItemReceiver(Generic[T]):
     """Receives one item at a time from a memory channel of lists."""
 
     def __init__(self, lists: trio.MemoryReceiveChannel[list[T]]) -> None:
@@ -36,18 +36,18 @@ class Singly(Generic[T]):
         self._lists.close()
 
 
-async def consume_singly(
+async def consume_items(
     session: BrokerSession, queue: str, *, prefetch: int, capacity: int, exclusive: bool = True
-) -> Singly[RawDelivery]:
+) -> ItemReceiver[RawDelivery]:
     deliveries, received = trio.open_memory_channel[list[RawDelivery]](capacity)
     await session.consume(queue, prefetch=prefetch, deliveries=deliveries, exclusive=exclusive)
-    return Singly(received)
+    return ItemReceiver(received)
 
 
-async def receive_verdicts(session: BrokerSession, count: int) -> dict[int, PublishVerdict]:
+async def receive_results(session: BrokerSession, count: int) -> dict[int, PublishResult]:
     """Wait for `count` publish results and return them by publish id. Fail if the last batch holds more."""
-    results: list[PublishVerdict] = []
+    results: list[PublishResult] = []
     while len(results) < count:
-        results += await session.verdicts.receive()
+        results += await session.results.receive()
     assert len(results) == count
     return {result.id: result for result in results}

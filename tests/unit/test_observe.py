@@ -14,7 +14,7 @@ import pytest
 from fleettrio.clock import SystemClock
 from fleettrio.config.settings import LogSection
 from fleettrio.errors import ConfigError
-from fleettrio.observe import FAILPOINT_EXIT, Counters, about, get_logger, set_up_log
+from fleettrio.observe import FAILPOINT_EXIT, Counters, get_logger, log_context, set_up_log
 
 
 def lines(stream: io.StringIO) -> list[dict[str, object]]:
@@ -25,7 +25,7 @@ def test_log_context_adds_ids_to_every_line() -> None:
     stream = io.StringIO()
     set_up_log(LogSection(format="json"), stream)
     log = get_logger("consume")
-    with about(trace_id="t1", msg_id="m1"):
+    with log_context(trace_id="t1", msg_id="m1"):
         log.info("refused", reason="signature")
     log.info("after")
     first, second = lines(stream)

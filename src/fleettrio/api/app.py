@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 import trio
 
 from fleettrio.api.admin.dead_letters import DeadLetterMethods
-from fleettrio.api.admin.hosts import HostMethods, Trust
+from fleettrio.api.admin.hosts import HostMethods, TrustReloader
 from fleettrio.api.admin.operator import OperatorMethods
 from fleettrio.api.admin.pause import PauseMethods
 from fleettrio.api.admin.status import StatusMethods
@@ -18,7 +18,7 @@ from fleettrio.api.agents.prune import PruneMethods
 from fleettrio.api.agents.spawn import SpawnMethods
 from fleettrio.api.auth.callers import CallerRules, TokenUse, hash_token
 from fleettrio.api.auth.processes import read_process
-from fleettrio.api.hooks.handler import Hooks
+from fleettrio.api.hooks.handler import HookMethods
 from fleettrio.api.mcp.context import McpContext
 from fleettrio.api.mcp.endpoint import McpEndpoint
 from fleettrio.api.messages.ask import AskMethods
@@ -42,11 +42,11 @@ __all__ = ("run_local_socket",)
 async def run_local_socket(
     config: Config,
     executor: Executor,
-    trust: Trust,
+    trust: TrustReloader,
     launcher: Launcher,
     notifier: Notifier,
     sessions: Sessions,
-    hooks: Hooks,
+    hooks: HookMethods,
     environments: Environments,
     stop: Callable[[], None],
     operator_token: str,
@@ -75,24 +75,24 @@ async def run_local_socket(
         hooks,
     )
     methods = {name: method for handler in handlers for name, method in handler.methods().items()}
-    on_disconnect = messages.waiting.gone
+    on_disconnect = messages.waiting.on_disconnect
     mcp = McpEndpoint(McpContext(methods, executor, sessions, on_disconnect))
     methods["attach"] = mcp.preloading(methods["attach"])
     await serve(
         config.paths.socket,
         methods,
         _callers(executor.gateway, uses, operator_token),
-        together=messages.sending.together(),
+        batch_handlers=messages.sending.batch_handlers(),
         streams={"mcp": mcp.serve},
         on_close=on_disconnect,
-        on_call=operator.called,
+        on_call=operator.on_call,
         task_status=task_status,
     )
 
 
 def _callers(gateway: Gateway, uses: TokenUse, operator_token: str) -> CallerRules:
     """Build the rules that identify the operator and the local agents, including agents that are still starting."""
-    roster, started = gateway.roster, gateway.spawns.started
+    roster, started = gateway.roster, gateway.spawns.active_row
 
     def entities() -> tuple[Entity, ...]:
         return (*roster.entities.values(), *roster.starting.values())

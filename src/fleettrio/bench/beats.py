@@ -19,7 +19,7 @@ import trio
 from fleettrio.broker.amqp import open_adapter, open_session
 from fleettrio.broker.port import CONTENT_TYPE, BrokerSession, RawDelivery, RawPublish
 from fleettrio.config.broker import BrokerSettings
-from fleettrio.core.fleet.roster import BEAT_S
+from fleettrio.core.fleet.roster import HEARTBEAT_INTERVAL_S
 from fleettrio.core.model.envelopes import GatewayIdentity, control, exchange_for, gateway_of, human_of, presence
 from fleettrio.core.model.topology import control_queue
 from fleettrio.ids import FleetId, HostId, Now, Seconds, TraceId, WallMs
@@ -127,7 +127,7 @@ async def _beat(hosts: Sequence[_Host], speaker: _Speaker) -> None:
     """Every host once in each beat, evenly spread."""
     started = trio.current_time()
     for number, host in enumerate(itertools.cycle(hosts)):
-        await trio.sleep_until(started + number * BEAT_S / len(hosts))
+        await trio.sleep_until(started + number * HEARTBEAT_INTERVAL_S / len(hosts))
         now = _now()
         speaker.say(host, host.beat(now), now)
 
@@ -149,7 +149,7 @@ async def _answer(
 
 async def _drain(broker: BrokerSession) -> None:
     """What becomes of a beat is nobody's question."""
-    async for _ in broker.verdicts:
+    async for _ in broker.results:
         pass
 
 

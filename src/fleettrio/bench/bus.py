@@ -115,10 +115,10 @@ async def bus(
             standalone=not elsewhere,
             epoch=clock.wall(),
             trace_id=TraceId(os.urandom(16).hex()),
-            born=contents.born,
+            store_created_at=contents.created_at,
             limits=limits or InboxLimits(),
         )
-        gateway = Gateway(settings, RestoredState(entities=tuple(entities), others=others))
+        gateway = Gateway(settings, RestoredState(entities=tuple(entities), remote_entities=others))
         watches, _watched = trio.open_memory_channel[WatchEntity](len(entities))
         reads, asked = trio.open_memory_channel[StoreRequest](_CAPACITY)
         executor = Executor(gateway, store, clock, watches, reads)

@@ -25,11 +25,11 @@ from fleettrio.bench.programs import CountsDiffer
 from fleettrio.bench.results import Row, no_figure, row, times_as_good
 from fleettrio.bench.samples import Samples
 from fleettrio.broker.fast_path import FastPath
-from fleettrio.broker.port import BrokerSession, PublishVerdict, RawPublish
+from fleettrio.broker.port import BrokerSession, PublishResult, RawPublish
 from fleettrio.core.model.events import PublishSettled, SessionOpened
 from fleettrio.ids import Seconds
 from fleettrio.runtime.executor import InboxRequest, SessionPorts
-from fleettrio.runtime.tasks.publish import ToPublish, run_publish
+from fleettrio.runtime.tasks.publish import PublishQueue, run_publish
 from fleettrio.testing.stopping import run_until_stopped
 from fleettrio.wire.signing import MAX_BATCH, Signer
 
@@ -67,7 +67,7 @@ class _Socket:
         self.written = trio.Event()
         self.ids: list[int] = []
         self._lane = FastPath(self._write, lambda: None, lambda _: None)
-        self._lane.begin(_FRAME_MAX)
+        self._lane.set_frame_max(_FRAME_MAX)
         self._publisher = self._lane.publisher(_CHANNEL, self._decided)
 
     @property
@@ -82,7 +82,7 @@ class _Socket:
     def _write(self, _: bytes) -> None:
         self.written_at = time.perf_counter()
 
-    def _decided(self, verdicts: list[PublishVerdict]) -> None:
+    def _decided(self, verdicts: list[PublishResult]) -> None:
         raise CountsDiffer(f"a lone message was not written: {verdicts[0].detail}")
 
 
@@ -109,10 +109,10 @@ async def _session(host: Bus, socket: _Socket, most: int | None, nursery: trio.N
     """A session with a publisher that signs at most so many together; None: as many as it does."""
     identity = host.executor.gateway.settings.me
     signer = Signer(identity.fleet_id, identity.host, 1, bytes(32))
-    requests = ToPublish(MAX_BATCH)
+    requests = PublishQueue(MAX_BATCH)
     inboxes, _ = trio.open_memory_channel[InboxRequest](MAX_BATCH)
     broker = cast(BrokerSession, socket)  # nothing else of it is asked for here
-    await nursery.start(functools.partial(run_publish, most=most), requests, broker, host.executor, signer)
+    await nursery.start(functools.partial(run_publish, max_batch=most), requests, broker, host.executor, signer)
     return SessionPorts(broker, requests, inboxes, lambda _: None)
 
 

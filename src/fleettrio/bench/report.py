@@ -6,7 +6,7 @@ import itertools
 from collections.abc import Iterable, Mapping, Sequence
 
 from fleettrio.bench.results import Row
-from fleettrio.cli.common.output import print_table, say
+from fleettrio.cli.common.output import echo, print_table
 
 __all__ = ("GOALS", "deciding", "figure", "print_environment", "print_goals", "print_rows", "verdicts")
 
@@ -28,7 +28,7 @@ def print_goals(rows: Sequence[Row]) -> None:
     _print_table(deciding(rows))
     print()
     for sentence in verdicts(rows):
-        say(sentence)
+        echo(sentence)
 
 
 def deciding(rows: Iterable[Row]) -> list[Row]:
@@ -73,12 +73,12 @@ def _print_table(rows: Sequence[Row]) -> None:
     columns = zip(_HEADERS, *lines.values(), strict=True)
     headers = [column[0].ljust(max(map(len, column))) for column in columns]
     for number, what in enumerate(dict.fromkeys(map(_what, rows))):
-        say(what)
+        echo(what)
         of_it = [lines[id(row)] for row in rows if _what(row) == what]
         print_table(headers, of_it, indent="  ", has_heading=not number)
     for row in rows:
         for note in row.notes:
-            say(f"{row.key}: {note}", indent="    ")
+            echo(f"{row.key}: {note}", indent="    ")
 
 
 def _what(row: Row) -> str:

@@ -43,30 +43,30 @@ import trio_asyncio
 from aiormq.channel import Channel
 from aiormq.connection import Connection
 
-from fleettrio.broker.connection import AmqpChannel, Decided, Refused
-from fleettrio.broker.declare import Setup
+from fleettrio.broker.connection import AmqpChannel, Refused, ResultCallback
+from fleettrio.broker.declare import TopologyChannel
 from fleettrio.broker.fast_path import FastChannel, FastPath
 from fleettrio.broker.library_compat import (
     BLOCKED,
     FAILURES,
     REFUSALS,
     UNBLOCKED,
-    doubt_of,
-    in_words,
+    connection_fallback_reason,
+    describe_error,
     install_reader,
-    plain,
-    why_stock,
+    library_fallback_reason,
+    translate_connect_errors,
 )
-from fleettrio.broker.login import Address, Rotation, tls_context
+from fleettrio.broker.login import Address, Failover, tls_context
 from fleettrio.broker.port import BrokerSession, LinkBlocked, LinkUnblocked, SessionEvent
 from fleettrio.broker.session import AmqpSession
-from fleettrio.broker.standard_path import StandardChannel, look_at
+from fleettrio.broker.standard_path import StandardChannel, discard_result
 from fleettrio.broker.streams import ABORT_S, Streams
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.errors import ProtocolMisuse, SessionLost
 from fleettrio.ids import Seconds
 
-__all__ = ("FAST_PATH_DISABLED", "open_adapter", "open_session", "open_setup")
+__all__ = ("FAST_PATH_DISABLED", "open_adapter", "open_session", "open_topology_channel")
 
 T = TypeVar("T")
 
@@ -93,7 +93,7 @@ class _DrainingLoop(trio_asyncio.TrioEventLoop):  # type: ignore[misc]
 @dataclasses.dataclass(frozen=True, slots=True)
 class _Adapter:
     loop: asyncio.AbstractEventLoop
-    brokers: Rotation
+    brokers: Failover
 
 
 _ADAPTER: contextvars.ContextVar[_Adapter] = contextvars.ContextVar("fleettrio AMQP adapter")
@@ -112,7 +112,7 @@ async def open_adapter() -> AsyncIterator[None]:
         logging.getLogger(name).setLevel(level)
     async with trio_asyncio.open_loop() as loop:
         loop.__class__ = _DrainingLoop  # open_loop() accepts no loop class; this changes only our instance
-        token = _ADAPTER.set(_Adapter(loop, Rotation()))
+        token = _ADAPTER.set(_Adapter(loop, Failover()))
         try:
             yield
         finally:
@@ -139,7 +139,7 @@ class _Link:
         self._heartbeat_s = settings.heartbeat_s
         self._call_limit_s = settings.call_limit_s
         self.epoch = epoch
-        self._fallback_reason = why_stock() if settings.fast_lane else FAST_PATH_DISABLED
+        self._fallback_reason = library_fallback_reason() if settings.fast_lane else FAST_PATH_DISABLED
         self._fast_path = (
             None if self._fallback_reason else FastPath(self._write, self._flush_soon, self._on_protocol_error)
         )
@@ -151,11 +151,11 @@ class _Link:
         self.publishing: set[asyncio.Task[None]] = set()
 
     @property
-    def heard(self) -> Seconds:
+    def last_received(self) -> Seconds:
         return Seconds(0.0) if self._streams.reader is None else self._streams.reader.last_received
 
     @property
-    def lane(self) -> tuple[str, str]:
+    def io_path(self) -> tuple[str, str]:
         return ("stock" if self._fallback_reason else "fast"), self._fallback_reason
 
     @property
@@ -184,9 +184,11 @@ class _Link:
         self._pika.kwargs["transport_factory"] = self._streams
         await self._pika.connect()
         if self._fast_path is not None and self._streams.writer is not None:
-            self._fallback_reason = doubt_of(self._connection, self._streams.writer.writes_whole_frames)
+            self._fallback_reason = connection_fallback_reason(
+                self._connection, self._streams.writer.writes_whole_frames
+            )
             if not self._fallback_reason:
-                self._fast_path.begin(self._connection.connection_tune.frame_max)
+                self._fast_path.set_frame_max(self._connection.connection_tune.frame_max)
 
     def _write(self, data: bytes) -> None:
         self._streams.write(data)
@@ -200,23 +202,23 @@ class _Link:
             self._on_lost(SessionLost(f"protocol error on the {self._role} connection: {reason}"))
         self.abort()
 
-    def watch(self, lost: Callable[[SessionLost], None], tell: Callable[[SessionEvent], None]) -> None:
-        self._on_lost = lost
+    def watch(self, on_lost: Callable[[SessionLost], None], on_event: Callable[[SessionEvent], None]) -> None:
+        self._on_lost = on_lost
 
         async def aio_blocked(frame: Any) -> None:
             if self._fast_path is not None:
-                self._fast_path.hold("alarm")
-            tell(LinkBlocked(frame.reason or ""))
+                self._fast_path.pause_publishing("alarm")
+            on_event(LinkBlocked(frame.reason or ""))
 
         async def aio_unblocked(_frame: Any) -> None:
             if self._fast_path is not None:
-                self._fast_path.release("alarm")
-            tell(LinkUnblocked())
+                self._fast_path.resume_publishing("alarm")
+            on_event(LinkUnblocked())
 
         setattr(self._connection, BLOCKED, aio_blocked)
         setattr(self._connection, UNBLOCKED, aio_unblocked)
         self._connection.closing.add_done_callback(
-            lambda closing: lost(SessionLost(f"the {self._role} connection was closed: {_close_reason(closing)}"))
+            lambda closing: on_lost(SessionLost(f"the {self._role} connection was closed: {_close_reason(closing)}"))
         )
 
     async def call(self, what: str, coroutine: Coroutine[Any, Any, T]) -> T:
@@ -226,11 +228,11 @@ class _Link:
         except trio.TooSlowError:
             lost = SessionLost(f"{what}: the broker did not answer within {self._call_limit_s:g} s")
         except tuple(REFUSALS) as error:
-            raise Refused(REFUSALS[type(error)], plain(error)) from error
+            raise Refused(REFUSALS[type(error)], describe_error(error)) from error
         except (*FAILURES, asyncio.CancelledError) as error:
             if not self.is_closed and isinstance(error, aiormq.ChannelInvalidStateError):
                 raise Refused(504, "its AMQP channel is closed") from error
-            lost = SessionLost(f"{what}: {plain(error)}")
+            lost = SessionLost(f"{what}: {describe_error(error)}")
         if self._on_lost is not None:
             self._on_lost(lost)
         raise lost
@@ -238,22 +240,22 @@ class _Link:
     async def open_channel(
         self,
         *,
-        decided: Decided | None = None,
-        closed: Callable[[AmqpChannel, str], None] | None = None,
-        cancelled: Callable[[], None] | None = None,
+        on_results: ResultCallback | None = None,
+        on_closed: Callable[[AmqpChannel, str], None] | None = None,
+        on_cancelled: Callable[[], None] | None = None,
     ) -> AmqpChannel:
         if self.is_closed:
             raise SessionLost(f"the {self._role} connection is closed")
-        opening = self._connection.channel(publisher_confirms=decided is not None, on_return_raises=True)
+        opening = self._connection.channel(publisher_confirms=on_results is not None, on_return_raises=True)
         opened = cast(Channel, await self.call(f"an AMQP channel of the {self._role} connection", opening))
-        channel: AmqpChannel = StandardChannel(self, opened, next(self._serials), decided)
+        channel: AmqpChannel = StandardChannel(self, opened, next(self._serials), on_results)
         if self._fast_path is not None and not self._fallback_reason:
-            channel = fast = FastChannel(self._fast_path, channel, opened.number, self.epoch, decided)
-            opened.closing.add_done_callback(lambda closing: fast.closed(_close_reason(closing)))
-        if closed is not None:
-            opened.closing.add_done_callback(lambda closing: closed(channel, _close_reason(closing)))
-        if cancelled is not None:
-            opened.on_consumer_cancel_callbacks.add(lambda _frame: cancelled())
+            channel = fast = FastChannel(self._fast_path, channel, opened.number, self.epoch, on_results)
+            opened.closing.add_done_callback(lambda closing: fast.on_closed(_close_reason(closing)))
+        if on_closed is not None:
+            opened.closing.add_done_callback(lambda closing: on_closed(channel, _close_reason(closing)))
+        if on_cancelled is not None:
+            opened.on_consumer_cancel_callbacks.add(lambda _frame: on_cancelled())
         return channel
 
     def spawn(self, coroutine: Coroutine[Any, Any, None], tasks: set[asyncio.Task[None]]) -> asyncio.Task[None]:
@@ -261,7 +263,7 @@ class _Link:
         task = self.loop.create_task(coroutine)
         tasks.add(task)
         task.add_done_callback(tasks.discard)
-        task.add_done_callback(look_at)
+        task.add_done_callback(discard_result)
         return task
 
     async def aio_close(self) -> None:
@@ -298,7 +300,7 @@ class _Link:
 
 def _abandon(task: asyncio.Future[Any]) -> None:
     """Cancel `task` and discard its result."""
-    task.add_done_callback(look_at)
+    task.add_done_callback(discard_result)
     task.cancel()
 
 
@@ -322,7 +324,7 @@ async def _run_on_loop(
 
 
 def _close_reason(closing: asyncio.Future[Any]) -> str:
-    return plain(None if closing.cancelled() else closing.exception())
+    return describe_error(None if closing.cancelled() else closing.exception())
 
 
 # The session -------------------------------------------------------------------------------------------------------
@@ -342,20 +344,20 @@ async def open_session(settings: BrokerSettings, epoch: int) -> AsyncIterator[Br
         await session.start()
         yield session
     finally:
-        session.end()
+        session.mark_closed()
         await _close(links)
-        session.give_up()
+        session.abandon_pending()
 
 
 @contextlib.asynccontextmanager
-async def open_setup(settings: BrokerSettings) -> AsyncIterator[Setup]:
+async def open_topology_channel(settings: BrokerSettings) -> AsyncIterator[TopologyChannel]:
     """Connect to the broker only to inspect and declare exchanges, queues and bindings.
 
     Use it inside `open_adapter()`. It connects, fails and closes like `open_session`.
     """
     links = await _connect(settings, 0)
     try:
-        yield Setup(links[0])
+        yield TopologyChannel(links[0])
     finally:
         await _close(links)
 
@@ -365,7 +367,7 @@ async def _connect(settings: BrokerSettings, epoch: int) -> tuple[_Link, _Link]:
     adapter = _ADAPTER.get(None)
     if adapter is None:
         raise ProtocolMisuse("a broker session must be opened inside open_adapter()")
-    return await adapter.brokers.first(settings, functools.partial(_connect_both, adapter.loop, settings, epoch))
+    return await adapter.brokers.connect_any(settings, functools.partial(_connect_both, adapter.loop, settings, epoch))
 
 
 async def _connect_both(
@@ -376,7 +378,7 @@ async def _connect_both(
     deadline = trio.current_time() + settings.connect_limit_s
     try:
         for link in links:
-            with in_words(address, settings):
+            with translate_connect_errors(address, settings):
                 await _run_on_loop(
                     loop, link.aio_connect(), limit_s=max(0.0, deadline - trio.current_time()), shield=False
                 )

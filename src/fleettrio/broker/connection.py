@@ -8,15 +8,15 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any, Protocol, TypeAlias
 
-from fleettrio.broker.port import PublishVerdict, RawDelivery, RawPublish, SessionEvent
+from fleettrio.broker.port import PublishResult, RawDelivery, RawPublish, SessionEvent
 from fleettrio.errors import SessionLost
 from fleettrio.ids import Seconds
 
-__all__ = ("AmqpChannel", "Decided", "Deliver", "Link", "Refused")
+__all__ = ("AmqpChannel", "DeliveryCallback", "Link", "Refused", "ResultCallback")
 
 
-Decided: TypeAlias = Callable[[list[PublishVerdict]], None]
-Deliver: TypeAlias = Callable[[list[RawDelivery]], None]
+ResultCallback: TypeAlias = Callable[[list[PublishResult]], None]
+DeliveryCallback: TypeAlias = Callable[[list[RawDelivery]], None]
 
 
 class Refused(Exception):
@@ -48,7 +48,7 @@ class AmqpChannel(Protocol):
         is shielded, because cancelling it would close the channel.
         """
 
-    async def consume(self, queue: str, *, prefetch: int, exclusive: bool, deliver: Deliver) -> str:
+    async def consume(self, queue: str, *, prefetch: int, exclusive: bool, deliver: DeliveryCallback) -> str:
         """Start a consumer and return its tag. `deliver` must not block. Raises the same errors as `call`."""
 
     async def get(self, queue: str) -> RawDelivery | None:
@@ -74,17 +74,17 @@ class Link(Protocol):
     """One AMQP connection."""
 
     @property
-    def heard(self) -> Seconds:
+    def last_received(self) -> Seconds:
         """Monotonic time at which data was last received from the broker."""
 
     @property
     def is_closed(self) -> bool: ...
 
     @property
-    def lane(self) -> tuple[str, str]:
+    def io_path(self) -> tuple[str, str]:
         """See `BrokerSession.io_path`."""
 
-    def watch(self, lost: Callable[[SessionLost], None], tell: Callable[[SessionEvent], None]) -> None:
+    def watch(self, on_lost: Callable[[SessionLost], None], on_event: Callable[[SessionEvent], None]) -> None:
         """Register the connection's callbacks.
 
         `on_lost` is called when it closes or stops responding, and `on_event` when the broker blocks or unblocks it.
@@ -93,9 +93,9 @@ class Link(Protocol):
     async def open_channel(
         self,
         *,
-        decided: Decided | None = None,
-        closed: Callable[[AmqpChannel, str], None] | None = None,
-        cancelled: Callable[[], None] | None = None,
+        on_results: ResultCallback | None = None,
+        on_closed: Callable[[AmqpChannel, str], None] | None = None,
+        on_cancelled: Callable[[], None] | None = None,
     ) -> AmqpChannel:
         """Open an AMQP channel, with publisher confirms if `on_results` is given.
 

@@ -20,12 +20,12 @@ from fleettrio.broker.port import ConsumerLocked, QueueMismatch
 from fleettrio.core.model.topology import Binding, Exchange, Queue
 from fleettrio.errors import SessionLost
 
-__all__ = ("Fit", "Look", "Setup", "about_ours")
+__all__ = ("Inspection", "ResourceState", "TopologyChannel", "translate_refusal")
 
 ACCESS_REFUSED, NOT_FOUND, LOCKED, MISMATCH = 403, 404, 405, 406
 
 
-class Fit(enum.StrEnum):
+class ResourceState(enum.StrEnum):
     """How an exchange or queue on the broker compares with its expected definition."""
 
     OK = "ok"
@@ -35,14 +35,14 @@ class Fit(enum.StrEnum):
     """The resource exists, but this user lacks the permission needed to compare it."""
 
 
-class Look(msgspec.Struct, frozen=True):
+class Inspection(msgspec.Struct, frozen=True):
     """The result of inspecting an exchange or queue. `detail` explains a refusal by the broker."""
 
-    fit: Fit
+    state: ResourceState
     detail: str = ""
 
 
-class Setup:
+class TopologyChannel:
     """Manages exchanges, queues and bindings on a dedicated channel. Exclusive queues belong to `link`."""
 
     def __init__(self, link: Link) -> None:
@@ -76,7 +76,7 @@ class Setup:
         for binding in bindings:
             await self._bind(binding)
 
-    async def look(self, resource: Exchange | Queue) -> Look:
+    async def inspect(self, resource: Exchange | Queue) -> Inspection:
         """Compare `resource` with the broker's definition of it, without creating anything.
 
         Any user may check that a resource exists. The broker compares type and arguments only when the resource is
@@ -90,15 +90,15 @@ class Setup:
             arguments = _queue_arguments(resource)
         try:
             if await self._call_if_exists(what, method, **name, passive=True) is None:
-                return Look(Fit.MISSING)
+                return Inspection(ResourceState.MISSING)
             await self._call(what, method, **name, **arguments)
         except Refused as refused:
             if refused.code == MISMATCH:
-                return Look(Fit.DIFFERS, str(refused))
+                return Inspection(ResourceState.DIFFERS, str(refused))
             if refused.code == ACCESS_REFUSED:
-                return Look(Fit.HIDDEN, "this user lacks the configure permission needed to compare it")
-            return Look(Fit.HIDDEN, str(refused))
-        return Look(Fit.OK)
+                return Inspection(ResourceState.HIDDEN, "this user lacks the configure permission needed to compare it")
+            return Inspection(ResourceState.HIDDEN, str(refused))
+        return Inspection(ResourceState.OK)
 
     async def _declare_exchange(self, exchange: Exchange) -> None:
         what = f"exchange {exchange.name}"
@@ -108,7 +108,7 @@ class Setup:
 
     async def _declare_queue(self, queue: Queue) -> None:
         what = f"queue {queue.name}"
-        with _translate_shared_refusal(what) if queue.shared else about_ours(what, queue.name):
+        with _translate_shared_refusal(what) if queue.shared else translate_refusal(what, queue.name):
             if (
                 queue.shared
                 and await self._call_if_exists(what, "queue_declare", queue=queue.name, passive=True) is not None
@@ -118,7 +118,7 @@ class Setup:
 
     async def _bind(self, binding: Binding) -> None:
         what = f"binding of {binding.queue} to {binding.exchange}"
-        with about_ours(what, binding.queue):
+        with translate_refusal(what, binding.queue):
             try:
                 await self._call(what, "queue_bind", **_binding_arguments(binding))
             except Refused as refused:
@@ -130,20 +130,20 @@ class Setup:
         """See `BrokerSession.unbind`."""
         for binding in bindings:
             what = f"binding of {binding.queue} to {binding.exchange}"
-            with about_ours(what, binding.queue):
+            with translate_refusal(what, binding.queue):
                 await self._call_if_exists(what, "queue_unbind", **_binding_arguments(binding))
 
     async def message_count(self, queue: str) -> int | None:
         """See `BrokerSession.message_count`."""
         what = f"queue {queue}"
-        with about_ours(what, queue):
+        with translate_refusal(what, queue):
             reply = await self._call_if_exists(what, "queue_declare", queue=queue, passive=True)
         return None if reply is None else int(reply.message_count)
 
     async def delete_queue(self, queue: str, *, if_empty: bool) -> bool:
         """See `BrokerSession.delete_queue`."""
         what = f"queue {queue}"
-        with about_ours(what, queue):
+        with translate_refusal(what, queue):
             try:
                 await self._call_if_exists(what, "queue_delete", queue=queue, if_empty=if_empty)
             except Refused as refused:
@@ -171,7 +171,7 @@ def _binding_arguments(binding: Binding) -> dict[str, str]:
 
 
 @contextlib.contextmanager
-def about_ours(what: str, queue: str) -> Iterator[None]:
+def translate_refusal(what: str, queue: str) -> Iterator[None]:
     """Convert a refused call on `queue` to `ConsumerLocked`, `QueueMismatch` or `SessionLost`."""
     try:
         yield

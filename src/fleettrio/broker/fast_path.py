@@ -30,8 +30,8 @@ from fleettrio._accel import (
     encode_publishes,
     encode_reject,
 )
-from fleettrio.broker.connection import AmqpChannel, Decided, Deliver
-from fleettrio.broker.port import PublishVerdict, RawDelivery, RawPublish, Verdict
+from fleettrio.broker.connection import AmqpChannel, DeliveryCallback, ResultCallback
+from fleettrio.broker.port import PublishResult, PublishStatus, RawDelivery, RawPublish
 from fleettrio.ids import Tag
 from fleettrio.wire.headers import MAX_TABLE
 
@@ -63,7 +63,7 @@ class Consumer:
         self._serial = serial
         self._settle_soon = settle_soon
         self._queue = ""
-        self._deliver: Deliver = lambda _: None
+        self._deliver: DeliveryCallback = lambda _: None
         self._batch: list[RawDelivery] = []
         self._unacked: set[int] = set()
         self._acks: list[int] = []
@@ -71,7 +71,7 @@ class Consumer:
         self._duplicate_acks: list[bytes] = []
         self._is_stopped = False
 
-    def begin(self, queue: str, deliver: Deliver) -> None:
+    def start(self, queue: str, deliver: DeliveryCallback) -> None:
         """Attribute further deliveries to `queue` and pass them to `deliver`."""
         self._queue, self._deliver = queue, deliver
 
@@ -150,7 +150,7 @@ class Publisher:
     4. Once the channel closes, all pending and later publishes get the result `UNKNOWN`.
     """
 
-    def __init__(self, fast_path: _Output, channel: int, on_results: Decided) -> None:
+    def __init__(self, fast_path: _Output, channel: int, on_results: ResultCallback) -> None:
         self._fast_path = fast_path
         self._channel = channel
         self._on_results = on_results
@@ -162,7 +162,7 @@ class Publisher:
         self._next_tag = 1
         self._lowest_pending_tag = 1
         """Every tag below this one already has a result."""
-        self._batch: list[PublishVerdict] = []
+        self._batch: list[PublishResult] = []
         self._is_stopped = False
         self._close_reason = ""
 
@@ -170,7 +170,7 @@ class Publisher:
         """Queue `messages` in order and write as many as possible."""
         self._queued.extend(messages)
         if self._close_reason:
-            self.give_up(self._close_reason)
+            self.abandon_pending(self._close_reason)
         else:
             self.write_queued()
 
@@ -195,7 +195,9 @@ class Publisher:
         if skipped:
             # Report these as nacks, since the broker would not accept them either.
             refused = [(chunk[index].id, f"not sent: {reason}") for index, reason in skipped.items()]
-            self._on_results([PublishVerdict(publish_id, Verdict.NACKED, reason) for publish_id, reason in refused])
+            self._on_results(
+                [PublishResult(publish_id, PublishStatus.NACKED, reason) for publish_id, reason in refused]
+            )
 
     def collect(self, item: object) -> None:
         """Add the results of a confirm or return to the batch for the current socket read."""
@@ -207,7 +209,7 @@ class Publisher:
             tag = self._tags.pop(publish_id, None)
             if tag is not None:
                 del self._ids[tag]
-                self._add_result(publish_id, Verdict.UNROUTABLE, "no queue is bound to this routing key")
+                self._add_result(publish_id, PublishStatus.UNROUTABLE, "no queue is bound to this routing key")
 
     def _on_confirm(self, confirm: Confirm) -> None:
         """Record the results of a confirm, in amortised O(1) time per message whatever tags the broker sends.
@@ -225,12 +227,12 @@ class Publisher:
             if publish_id is not None:
                 del self._tags[publish_id]
                 if confirm.nacked:
-                    self._add_result(publish_id, Verdict.NACKED, "the broker refused it: a queue is full")
+                    self._add_result(publish_id, PublishStatus.NACKED, "the broker refused it: a queue is full")
                 else:
-                    self._add_result(publish_id, Verdict.CONFIRMED, "")
+                    self._add_result(publish_id, PublishStatus.CONFIRMED, "")
 
-    def _add_result(self, publish_id: int, status: Verdict, detail: str) -> None:
-        self._batch.append(PublishVerdict(publish_id, status, detail))
+    def _add_result(self, publish_id: int, status: PublishStatus, detail: str) -> None:
+        self._batch.append(PublishResult(publish_id, status, detail))
 
     def dispatch(self) -> None:
         """Report the results collected during the current socket read."""
@@ -242,7 +244,7 @@ class Publisher:
         """Stop writing on this channel."""
         self._is_stopped = True
 
-    def give_up(self, reason: str) -> None:
+    def abandon_pending(self, reason: str) -> None:
         """Report every pending publish as `UNKNOWN`, because the channel has closed."""
         self._is_stopped, self._close_reason = True, reason
         lost = [*self._ids.values(), *(message.id for message in self._queued)]
@@ -250,7 +252,7 @@ class Publisher:
         self._tags.clear()
         self._queued.clear()
         if lost:
-            self._on_results([PublishVerdict(each, Verdict.UNKNOWN, f"no confirm: {reason}") for each in lost])
+            self._on_results([PublishResult(each, PublishStatus.UNKNOWN, f"no confirm: {reason}") for each in lost])
 
 
 class _ChannelHandler(Protocol):
@@ -291,12 +293,12 @@ class FastPath:
         self._pause_reasons: set[str] = set()
         self.frame_max = 0
 
-    def begin(self, frame_max: int) -> None:
+    def set_frame_max(self, frame_max: int) -> None:
         """Set the negotiated maximum frame size in bytes, or 0 for no limit."""
         self.frame_max = frame_max
         self._reader.set_frame_max(frame_max)
 
-    def publisher(self, channel: int, on_results: Decided) -> Publisher:
+    def publisher(self, channel: int, on_results: ResultCallback) -> Publisher:
         """Register `channel` for publishing. It must be open, with publisher confirms enabled."""
         publisher = Publisher(self, channel, on_results)
         self._publishers.append(publisher)
@@ -327,7 +329,7 @@ class FastPath:
 
     # Reading
 
-    def hear(self, data: bytes, now: float) -> bytes:
+    def receive_data(self, data: bytes, now: float) -> bytes:
         """Handle the fast path's frames in `data` and return the rest for aiormq. `now` is in monotonic seconds."""
         if self._is_amqp is None:
             self._is_amqp = data[:1] != b"A"  # a protocol header means that the peer wants another version
@@ -354,11 +356,11 @@ class FastPath:
 
     # Writing
 
-    def hold(self, reason: str) -> None:
+    def pause_publishing(self, reason: str) -> None:
         """Pause publishing until `resume_publishing(reason)` is called. Acks and rejects are still written."""
         self._pause_reasons.add(reason)
 
-    def release(self, reason: str) -> None:
+    def resume_publishing(self, reason: str) -> None:
         self._pause_reasons.discard(reason)
         for publisher in self._publishers:
             publisher.write_queued()
@@ -387,7 +389,7 @@ class FastChannel:
     """
 
     def __init__(
-        self, fast_path: FastPath, standard: AmqpChannel, number: int, epoch: int, on_results: Decided | None
+        self, fast_path: FastPath, standard: AmqpChannel, number: int, epoch: int, on_results: ResultCallback | None
     ) -> None:
         self.serial = standard.serial
         self._fast_path = fast_path
@@ -401,10 +403,10 @@ class FastChannel:
     def is_closed(self) -> bool:
         return self._standard.is_closed
 
-    def closed(self, reason: str) -> None:
+    def on_closed(self, reason: str) -> None:
         """Report pending publishes as `UNKNOWN` after the channel has closed."""
         if self._publisher is not None:
-            self._publisher.give_up(reason)
+            self._publisher.abandon_pending(reason)
 
     async def call(self, what: str, method: str, **arguments: Any) -> Any:
         self._fast_path.flush()
@@ -412,10 +414,10 @@ class FastChannel:
             self._fast_path.stop(self._number)
         return await self._standard.call(what, method, **arguments)
 
-    async def consume(self, queue: str, *, prefetch: int, exclusive: bool, deliver: Deliver) -> str:
+    async def consume(self, queue: str, *, prefetch: int, exclusive: bool, deliver: DeliveryCallback) -> str:
         if self._consumer is None:
             self._consumer = self._fast_path.consumer(self._number, self._epoch, self.serial)
-        self._consumer.begin(queue, deliver)
+        self._consumer.start(queue, deliver)
         return await self._standard.consume(queue, prefetch=prefetch, exclusive=exclusive, deliver=deliver)
 
     async def get(self, queue: str) -> RawDelivery | None:

@@ -20,7 +20,7 @@ import trio
 from aiormq.connection import Connection
 
 from fleettrio.broker.fast_path import HEARTBEAT
-from fleettrio.broker.login import Address, is_refused
+from fleettrio.broker.login import Address, is_connection_refused
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.errors import ConfigError, LoginRefused, PortRefused, SessionLost
 from fleettrio.wire.headers import read_content_header
@@ -28,15 +28,15 @@ from fleettrio.wire.headers import read_content_header
 __all__ = (
     "BLOCKED",
     "FAILURES",
-    "FAST",
+    "FAST_PATH_VERSIONS",
     "REFUSALS",
     "UNBLOCKED",
     "UNRESPONSIVE",
-    "doubt_of",
-    "in_words",
+    "connection_fallback_reason",
+    "describe_error",
     "install_reader",
-    "plain",
-    "why_stock",
+    "library_fallback_reason",
+    "translate_connect_errors",
 )
 
 BLOCKED, UNBLOCKED = "_Connection__handle_connection_blocked", "_Connection__handle_connection_unblocked"
@@ -51,7 +51,7 @@ REFUSALS: dict[type[Exception], int] = {
 }
 UNRESPONSIVE = "the broker stopped answering"
 _SUPPORTED_VERSIONS = (("pamqp", "4."), ("aiormq", "7."), ("aio-pika", "10."), ("trio-asyncio", "0.16."))
-FAST = (("pamqp", "4.0.1"), ("aiormq", "7.2.4"))
+FAST_PATH_VERSIONS = (("pamqp", "4.0.1"), ("aiormq", "7.2.4"))
 _MIN_FRAME_MAX = 4096
 """The smallest `frame_max` that AMQP allows."""
 _HINT = "Reinstall fleettrio with the dependency versions in requirements.lock."
@@ -97,9 +97,9 @@ def _short_str(value: bytes) -> tuple[int, str]:
     return end, value[1:end].decode("utf-8", "backslashreplace")
 
 
-def why_stock() -> str:
+def library_fallback_reason() -> str:
     """Return the reason why the installed libraries rule out the fast path, or an empty string."""
-    for package, required in FAST:
+    for package, required in FAST_PATH_VERSIONS:
         version = importlib.metadata.version(package)
         if version != required:
             return f"{package} {version} is installed, but the fast path requires {required}"
@@ -108,7 +108,7 @@ def why_stock() -> str:
     return ""
 
 
-def doubt_of(connection: Connection, writes_whole_frames: bool) -> str:
+def connection_fallback_reason(connection: Connection, writes_whole_frames: bool) -> str:
     """Return the reason why the open `connection` cannot use the fast path, or an empty string.
 
     The fast path writes between any two of aiormq's writes, so those must be complete frames. It also needs the
@@ -122,7 +122,7 @@ def doubt_of(connection: Connection, writes_whole_frames: bool) -> str:
     return ""
 
 
-def plain(error: BaseException | None) -> str:
+def describe_error(error: BaseException | None) -> str:
     """Describe a library error without the broker URL, which several errors print and which may hold a password."""
     if isinstance(error, ssl.SSLCertVerificationError):
         return f"certificate verification failed: {error.verify_message}"
@@ -136,7 +136,7 @@ def plain(error: BaseException | None) -> str:
 
 
 @contextlib.contextmanager
-def in_words(address: Address, settings: BrokerSettings) -> Iterator[None]:
+def translate_connect_errors(address: Address, settings: BrokerSettings) -> Iterator[None]:
     """Convert a connection failure to `SessionLost` or a subclass that names the broker but never its URL."""
     try:
         yield
@@ -154,6 +154,6 @@ def in_words(address: Address, settings: BrokerSettings) -> Iterator[None]:
             hint="Check that the virtual host exists and that this user has permissions in it.",
         ) from error
     except (*FAILURES, asyncio.CancelledError) as error:
-        if is_refused(error):
+        if is_connection_refused(error):
             raise PortRefused(f"{address}: connection refused, no broker is listening") from error
-        raise SessionLost(f"{address}: {plain(error)}") from error
+        raise SessionLost(f"{address}: {describe_error(error)}") from error

@@ -22,7 +22,7 @@ from fleettrio.config.broker import BrokerSettings
 from fleettrio.errors import ConfigError, LoginRefused, SessionLost
 from fleettrio.identity.private_files import read_private
 
-__all__ = ("Address", "Rotation", "addresses", "is_refused", "tls_context", "uri_problems")
+__all__ = ("Address", "Failover", "addresses", "is_connection_refused", "tls_context", "uri_problems")
 
 _PORTS = {"amqp": 5672, "amqps": 5671}
 
@@ -139,7 +139,7 @@ def tls_context(ca_file: str) -> ssl.SSLContext:
     return context
 
 
-def is_refused(error: BaseException) -> bool:
+def is_connection_refused(error: BaseException) -> bool:
     """Return whether `error` is a refused TCP connection.
 
     If a name resolves to several addresses, asyncio merges their errors into one message and sets no `errno`.
@@ -148,13 +148,13 @@ def is_refused(error: BaseException) -> bool:
     return isinstance(error, OSError) and (error.errno == number or f"[Errno {number}]" in str(error))
 
 
-class Rotation:
+class Failover:
     """Tries brokers in turn, starting at the one that last worked for the same list of URIs."""
 
     def __init__(self) -> None:
         self._last_good: dict[tuple[str, ...], int] = {}
 
-    async def first(self, settings: BrokerSettings, connect: Callable[[Address], Awaitable[T]]) -> T:
+    async def connect_any(self, settings: BrokerSettings, connect: Callable[[Address], Awaitable[T]]) -> T:
         """Call `connect` for each broker in `settings.uris` until it succeeds, and return its result.
 
         Raises `ConfigError` for invalid settings. If every broker fails, raises the exception type that the failures

@@ -30,13 +30,13 @@ __all__ = (
     "ConsumerLocked",
     "LinkBlocked",
     "LinkUnblocked",
-    "PublishVerdict",
+    "PublishResult",
+    "PublishStatus",
     "QueueMismatch",
     "RawDelivery",
     "RawHeaders",
     "RawPublish",
     "SessionEvent",
-    "Verdict",
     "is_login_refused",
 )
 
@@ -44,7 +44,7 @@ __all__ = (
 CONTENT_TYPE = "application/octet-stream"
 
 
-class Verdict(enum.StrEnum):
+class PublishStatus(enum.StrEnum):
     """The outcome of a publish. Each publish has exactly one, although a late one may follow `UNKNOWN`."""
 
     CONFIRMED = "confirmed"
@@ -79,11 +79,11 @@ class RawPublish(msgspec.Struct, frozen=True, gc=False):
     body: bytes
 
 
-class PublishVerdict(msgspec.Struct, frozen=True, gc=False):
+class PublishResult(msgspec.Struct, frozen=True, gc=False):
     """The result of publishing the `RawPublish` with this `id`."""
 
     id: int
-    verdict: Verdict
+    status: PublishStatus
     detail: str = ""
 
 
@@ -135,15 +135,15 @@ class BrokerSession(Protocol):
     """
 
     epoch: int
-    verdicts: trio.MemoryReceiveChannel[list[PublishVerdict]]
+    results: trio.MemoryReceiveChannel[list[PublishResult]]
     events: trio.MemoryReceiveChannel[SessionEvent]
 
     @property
-    def lane(self) -> tuple[str, str]:
+    def io_path(self) -> tuple[str, str]:
         """The implementation in use (`fast`, `stock` or `model`), and the reason if it is not the fast path."""
 
     @property
-    def last_heard(self) -> Seconds:
+    def last_received(self) -> Seconds:
         """Monotonic time at which data was last received on the publishing connection."""
 
     async def declare(
@@ -171,7 +171,7 @@ class BrokerSession(Protocol):
     async def unbind(self, bindings: Sequence[Binding]) -> None:
         """Remove the bindings, ignoring any that do not exist."""
 
-    def in_hand(self, queue: str) -> int:
+    def unacked_count(self, queue: str) -> int:
         """Count the deliveries from `queue` not yet acked or rejected, even if its consumer has been stopped."""
 
     async def delete_queue(self, queue: str, *, if_empty: bool = True) -> bool:

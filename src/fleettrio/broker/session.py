@@ -17,15 +17,8 @@ from collections.abc import Iterator, Sequence
 import trio
 
 from fleettrio.broker.connection import AmqpChannel, Link, Refused
-from fleettrio.broker.declare import MISMATCH, Setup, about_ours
-from fleettrio.broker.port import (
-    ConsumerCancelled,
-    PublishVerdict,
-    RawDelivery,
-    RawPublish,
-    SessionEvent,
-    Verdict,
-)
+from fleettrio.broker.declare import MISMATCH, TopologyChannel, translate_refusal
+from fleettrio.broker.port import ConsumerCancelled, PublishResult, PublishStatus, RawDelivery, RawPublish, SessionEvent
 from fleettrio.core.model.topology import Binding, Exchange, Queue
 from fleettrio.errors import ProtocolMisuse, SessionLost
 from fleettrio.ids import Seconds, Tag
@@ -59,11 +52,11 @@ class AmqpSession:
         self.epoch = epoch
         self._publishing = publishing
         self._consuming = consuming
-        self._send_results, self.verdicts = trio.open_memory_channel[list[PublishVerdict]](_RESULT_CAPACITY)
+        self._send_results, self.results = trio.open_memory_channel[list[PublishResult]](_RESULT_CAPACITY)
         self._send_event, self.events = trio.open_memory_channel[SessionEvent](_EVENT_CAPACITY)
         self._lost = trio.Event()
         self._error: Exception = SessionLost("the session has not started")
-        self._idle_setups: list[Setup] = []
+        self._idle_setups: list[TopologyChannel] = []
         self._publish_channel: AmqpChannel | None = None
         self._pending_ids: set[int] = set()
         self._consumers: dict[str, _Consumer] = {}
@@ -78,24 +71,24 @@ class AmqpSession:
         for link in (self._publishing, self._consuming):
             link.watch(self._fail, self._emit)
         self._publish_channel = await self._publishing.open_channel(
-            decided=self._on_results, closed=self._publish_closed
+            on_results=self._on_results, on_closed=self._publish_closed
         )
 
-    def end(self) -> None:
+    def mark_closed(self) -> None:
         """Mark the session as closed, so that closing its connections is not reported as a failure."""
         self._fail(SessionLost(CLOSED))
 
-    def give_up(self) -> None:
+    def abandon_pending(self) -> None:
         """Report every pending publish as `UNKNOWN`. Call this once the connections are closed."""
         self._report_unknown(list(self._pending_ids), "the session ended before the broker confirmed")
 
     @property
-    def lane(self) -> tuple[str, str]:
-        return self._publishing.lane
+    def io_path(self) -> tuple[str, str]:
+        return self._publishing.io_path
 
     @property
-    def last_heard(self) -> Seconds:
-        return self._publishing.heard
+    def last_received(self) -> Seconds:
+        return self._publishing.last_received
 
     async def run_until_lost(self) -> None:
         await self._lost.wait()
@@ -115,9 +108,9 @@ class AmqpSession:
     # Topology
 
     @contextlib.contextmanager
-    def _setup(self) -> Iterator[Setup]:
+    def _setup(self) -> Iterator[TopologyChannel]:
         """Borrow an idle `TopologyChannel` or create one, so that concurrent declarations do not block each other."""
-        setup = self._idle_setups.pop() if self._idle_setups else Setup(self._consuming)
+        setup = self._idle_setups.pop() if self._idle_setups else TopologyChannel(self._consuming)
         try:
             yield setup
         finally:
@@ -146,7 +139,7 @@ class AmqpSession:
             with self._setup() as setup:
                 return await setup.delete_queue(queue, if_empty=if_empty)
         # Delete on the consumer's channel, after its rejects: the broker drops unacked deliveries with the queue.
-        with about_ours(f"queue {queue}", queue):
+        with translate_refusal(f"queue {queue}", queue):
             try:
                 await channel.call(f"queue {queue}", "queue_delete", queue=queue, if_empty=if_empty)
             except Refused as refused:
@@ -173,13 +166,13 @@ class AmqpSession:
             raise ProtocolMisuse(f"queue {queue} is already being consumed")
         if consumer.channel is None or consumer.channel.is_closed:
             consumer.channel = await self._consuming.open_channel(
-                closed=functools.partial(self._channel_closed, consumer),
-                cancelled=functools.partial(self._on_consumer_ended, consumer, QUEUE_DELETED),
+                on_closed=functools.partial(self._channel_closed, consumer),
+                on_cancelled=functools.partial(self._on_consumer_ended, consumer, QUEUE_DELETED),
             )
             self._channels[consumer.channel.serial] = consumer.channel
             self._unacked[consumer.channel.serial] = 0
         consumer.ended_early = ""
-        with about_ours(f"consumer of {queue}", queue):
+        with translate_refusal(f"consumer of {queue}", queue):
             consumer.tag = await consumer.channel.consume(
                 queue,
                 prefetch=prefetch,
@@ -229,7 +222,7 @@ class AmqpSession:
                 self._settled(delivery_tag)
                 channel.reject(delivery_tag.delivery, requeue=True)
 
-    def in_hand(self, queue: str) -> int:
+    def unacked_count(self, queue: str) -> int:
         consumer = self._consumers.get(queue)
         channel = consumer.channel if consumer is not None else None
         return self._unacked.get(channel.serial, 0) if channel is not None else 0
@@ -240,9 +233,9 @@ class AmqpSession:
         async with self._browsing:
             channel = self._browsed.get(queue)
             if channel is None or channel.is_closed:
-                channel = await self._consuming.open_channel(closed=self._browsing_ended)
+                channel = await self._consuming.open_channel(on_closed=self._browsing_ended)
                 self._browsed[queue] = self._channels[channel.serial] = channel
-        with about_ours(f"queue {queue}", queue):
+        with translate_refusal(f"queue {queue}", queue):
             return await channel.get(queue)
 
     async def release(self, queue: str) -> None:
@@ -288,9 +281,9 @@ class AmqpSession:
             self._publish_channel.publish(messages)
 
     def _report_unknown(self, ids: Sequence[int], reason: str) -> None:
-        self._on_results([PublishVerdict(publish_id, Verdict.UNKNOWN, reason) for publish_id in ids])
+        self._on_results([PublishResult(publish_id, PublishStatus.UNKNOWN, reason) for publish_id in ids])
 
-    def _on_results(self, results: Sequence[PublishVerdict]) -> None:
+    def _on_results(self, results: Sequence[PublishResult]) -> None:
         """Report the results of pending publishes, and ignore late results for those that already have one."""
         pending = [result for result in results if result.id in self._pending_ids]
         if not pending:

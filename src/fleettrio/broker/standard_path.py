@@ -16,13 +16,13 @@ from aiormq.abc import DeliveredMessage
 from aiormq.channel import Channel
 from pamqp.commands import Basic
 
-from fleettrio.broker.connection import Decided, Deliver
-from fleettrio.broker.library_compat import plain
-from fleettrio.broker.port import PublishVerdict, RawDelivery, RawPublish, Verdict
+from fleettrio.broker.connection import DeliveryCallback, ResultCallback
+from fleettrio.broker.library_compat import describe_error
+from fleettrio.broker.port import PublishResult, PublishStatus, RawDelivery, RawPublish
 from fleettrio.ids import Tag
 from fleettrio.wire.headers import MAX_TABLE, RawHeaders, table_size
 
-__all__ = ("StandardChannel", "look_at")
+__all__ = ("StandardChannel", "discard_result")
 
 T = TypeVar("T")
 
@@ -45,7 +45,7 @@ class StandardLink(Protocol):
 class StandardChannel:
     """An implementation of `fleettrio.broker.connection.AmqpChannel` on aiormq."""
 
-    def __init__(self, link: StandardLink, channel: Channel, serial: int, on_results: Decided | None) -> None:
+    def __init__(self, link: StandardLink, channel: Channel, serial: int, on_results: ResultCallback | None) -> None:
         self._link = link
         self._channel = channel
         self.serial = serial
@@ -64,7 +64,7 @@ class StandardChannel:
 
         return await self._link.call(what, aio_call_after_acks())
 
-    async def consume(self, queue: str, *, prefetch: int, exclusive: bool, deliver: Deliver) -> str:
+    async def consume(self, queue: str, *, prefetch: int, exclusive: bool, deliver: DeliveryCallback) -> str:
         async def aio_deliver(message: DeliveredMessage) -> None:
             deliver([self._delivery(queue, message)])
 
@@ -105,14 +105,14 @@ class StandardChannel:
             if size > MAX_TABLE or len(message.routing_key.encode()) > _SHORT_STRING:
                 # Rule 7. Report a nack, since the broker would not accept this message either.
                 limits = f"header table ({size} bytes, limit {MAX_TABLE}) or key (limit {_SHORT_STRING}) too large"
-                self._on_results([PublishVerdict(message.id, Verdict.NACKED, f"not sent: {limits}")])
+                self._on_results([PublishResult(message.id, PublishStatus.NACKED, f"not sent: {limits}")])
                 continue
             # Order is preserved because tasks start in order and the channel's lock is fair.
             task = self._link.spawn(self._aio_publish(message), self._link.publishing)
             task.add_done_callback(functools.partial(self._published, message.id))
 
     def _published(self, publish_id: int, task: asyncio.Task[None]) -> None:
-        self._on_results([PublishVerdict(publish_id, *_status_of(task))])
+        self._on_results([PublishResult(publish_id, *_status_of(task))])
 
     async def _aio_publish(self, message: RawPublish) -> None:
         table = {key: value if isinstance(value, str) else bytearray(value) for key, value in message.headers.items()}
@@ -131,19 +131,19 @@ class StandardChannel:
         )
 
 
-def _status_of(task: asyncio.Task[None]) -> tuple[Verdict, str]:
+def _status_of(task: asyncio.Task[None]) -> tuple[PublishStatus, str]:
     """Convert a finished `basic_publish()` task to a publish status and a detail message."""
     error = None if task.cancelled() else task.exception()
     if isinstance(error, aiormq.PublishError):
-        return Verdict.UNROUTABLE, "no queue is bound to this routing key"
+        return PublishStatus.UNROUTABLE, "no queue is bound to this routing key"
     if isinstance(error, aiormq.DeliveryError):
-        return Verdict.NACKED, "the broker refused it: a queue is full"
+        return PublishStatus.NACKED, "the broker refused it: a queue is full"
     if task.cancelled() or error is not None:
-        return Verdict.UNKNOWN, f"no confirm: {plain(error)}"
-    return Verdict.CONFIRMED, ""
+        return PublishStatus.UNKNOWN, f"no confirm: {describe_error(error)}"
+    return PublishStatus.CONFIRMED, ""
 
 
-def look_at(task: asyncio.Future[Any]) -> None:
+def discard_result(task: asyncio.Future[Any]) -> None:
     """Retrieve the exception of `task`, if any, so that asyncio does not log it as never retrieved."""
     if not task.cancelled():
         task.exception()

@@ -29,7 +29,7 @@ class _Reader(asyncio.StreamReader):
     def feed_data(self, data: Any) -> None:
         self.last_received = Seconds(trio.current_time())
         if self._fast_path is not None:
-            data = self._fast_path.hear(data, self.last_received)
+            data = self._fast_path.receive_data(data, self.last_received)
         super().feed_data(data)
 
 
@@ -43,12 +43,12 @@ class _Protocol(asyncio.StreamReaderProtocol):
     def pause_writing(self) -> None:
         super().pause_writing()
         if self._fast_path is not None:
-            self._fast_path.hold("socket")
+            self._fast_path.pause_publishing("socket")
 
     def resume_writing(self) -> None:
         super().resume_writing()
         if self._fast_path is not None:
-            self._fast_path.release("socket")
+            self._fast_path.resume_publishing("socket")
 
 
 class _Writer(asyncio.StreamWriter):

@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-__all__ = ("complaint", "decode_section", "nearest")
+__all__ = ("decode_section", "describe_error", "suggest")
 
 _TYPES = {
     "str": "a string",
@@ -34,7 +34,7 @@ _CHOICE = re.compile(r"Expected `str` matching regex '\^\((?P<words>[\w|-]+)\)\$
 _Section = TypeVar("_Section", bound=msgspec.Struct)
 
 
-def complaint(problem: msgspec.ValidationError, name: str = "") -> str:
+def describe_error(problem: msgspec.ValidationError, name: str = "") -> str:
     """Rephrase a validation error as one sentence, prefixed with `name` and the path to the invalid value.
 
     Errors of an unrecognised form keep msgspec's wording.
@@ -71,12 +71,12 @@ def decode_section(kind: type[_Section], name: str, table: Mapping[str, Any], pr
     valid: dict[str, Any] = {}
     for key, value in table.items():
         if key not in fields:
-            problems.append(f"{name}.{key}: no such key{nearest(key, fields)}")
+            problems.append(f"{name}.{key}: no such key{suggest(key, fields)}")
             continue
         try:
             valid[key] = msgspec.convert(value, fields[key].type)
         except msgspec.ValidationError as error:
-            message = complaint(error, f"{name}.{key}")
+            message = describe_error(error, f"{name}.{key}")
             problems.append(f"{message} (got {msgspec.json.encode(value).decode()})" if _showable(value) else message)
     return kind(**valid)
 
@@ -86,7 +86,7 @@ def _showable(value: Any) -> bool:
     return isinstance(value, int | float | bool)
 
 
-def nearest(word: str, known: Iterable[str]) -> str:
+def suggest(word: str, known: Iterable[str]) -> str:
     """Return an error suffix that suggests the closest known word, or lists them all if none is close."""
     known = tuple(known)
     near = difflib.get_close_matches(word, known, n=1, cutoff=0.6)

@@ -11,7 +11,7 @@ from typing import Any, TypeAlias
 
 import msgspec
 
-from fleettrio.config.decoding import nearest
+from fleettrio.config.decoding import suggest
 
 __all__ = ("apply_overrides", "override_keys")
 
@@ -43,7 +43,7 @@ def apply_overrides(
             else:
                 tables.setdefault(section, {})[key] = value
         elif variable.startswith(prefixes):
-            problems.append(f"{variable}: no such setting{nearest(variable, keys)}")
+            problems.append(f"{variable}: no such setting{suggest(variable, keys)}")
         elif near := _misspelt(variable, keys):
             problems.append(f'{variable}: no such setting; did you mean "{near}"?')
 

@@ -18,7 +18,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from fleettrio.config.broker import BrokerSection, CoordinatorSection, broker_problems, coordinator_problems
-from fleettrio.config.decoding import decode_section, nearest
+from fleettrio.config.decoding import decode_section, suggest
 from fleettrio.config.env import apply_overrides
 from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.config.profiles import PROFILES, Profile, read_profiles
@@ -284,7 +284,7 @@ def _read_tables(file: Path, problems: list[str]) -> tuple[dict[str, dict[str, A
         elif name == PROFILES:
             profiles = table if isinstance(table, list) else [table]
         elif name not in SECTIONS:
-            problems.append(f"{name}: no such section{nearest(name, (*SECTIONS, PROFILES))}")
+            problems.append(f"{name}: no such section{suggest(name, (*SECTIONS, PROFILES))}")
         elif not isinstance(table, dict):
             problems.append(f"{name}: must be a section, [{name}]")
         else:

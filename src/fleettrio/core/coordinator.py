@@ -28,7 +28,7 @@ from fleettrio.core.fleet.link import BrokerLink
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.deduplication import is_duplicate
 from fleettrio.core.inbound.inbox import Inbox
-from fleettrio.core.inbound.trust import lost_trust
+from fleettrio.core.inbound.trust import revoked_hosts
 from fleettrio.core.model.actions import Ack, Action, AppendJournal, AtCoordinator, Fail, OpenInbox, PauseInbox, Reject
 from fleettrio.core.model.calls import CallRegistry, SendCall
 from fleettrio.core.model.envelopes import gateway_of, message, sent_row
@@ -57,7 +57,7 @@ from fleettrio.core.model.topology import ControlQueue, LeadQueue, lead_key
 from fleettrio.core.outbound.send import Sender
 from fleettrio.core.receipts.confirms import ConfirmHandler
 from fleettrio.core.receipts.dead_letters import DeadLetterReporter
-from fleettrio.core.receipts.incoming import REPORT, party, words_of
+from fleettrio.core.receipts.incoming import REPORT, decode_receipts, receipt_source
 from fleettrio.core.receipts.refusals import Refusals
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.state.loader import RowLoader
@@ -83,25 +83,25 @@ class LeadDirectory:
 
     def __init__(self, settings: Settings, roster: Roster) -> None:
         config = settings.coordinator
-        self.is_there = config is not None
+        self.is_configured = config is not None
         self.me = config.me if config else settings.me
         self.fleet = config.fleet if config else settings.fleet
         self.coord_id = config.coord_id if config else ""
         self.lead_name = config.lead if config else ""
-        self.why_not = settings.no_coordinator or "this host's configuration has no [coordinator] section"
+        self.unavailable_reason = settings.coordinator_error or "this host's configuration has no [coordinator] section"
         self._roster = roster
 
     def set_fleet(self, fleet: Fleet) -> list[HostId]:
         """Replace the coordinator's fleet file and return the hosts that are no longer trusted."""
         before, self.fleet = self.fleet, fleet
-        return lost_trust(before, fleet)
+        return revoked_hosts(before, fleet)
 
     def lead(self) -> Entity | None:
         """Return the local lead, or None if it is missing, starting, stopping or gone."""
-        entity = self._roster.by_name(self.lead_name) if self.is_there else None
+        entity = self._roster.by_name(self.lead_name) if self.is_configured else None
         return None if entity is None or entity.status in _INACTIVE_STATES else entity
 
-    def kept_as(self, gid: Gid) -> Gid:
+    def local_gid(self, gid: Gid) -> Gid:
         """Map a recipient gid in the coordinator's realm to the gid under which its messages are stored locally.
 
         Remote leads address this gateway's gid, but the rows belong to the local lead.
@@ -116,14 +116,14 @@ class LeadDirectory:
 
     def address(self, host: HostId) -> str:
         """Return the display address of the lead on a host in the coordinator's realm."""
-        coord_id = self.fleet.coord_id(host) if self.is_there else ""
+        coord_id = self.fleet.coord_id(host) if self.is_configured else ""
         return lead_key(coord_id) if coord_id else f"a lead at {host}"
 
     @property
     def problem(self) -> tuple[str, str] | None:
         """A configuration problem and the hint for fixing it, or None. Connectivity is not checked."""
         paired = self.fleet.coord_id(self.me.host)
-        if not self.is_there:
+        if not self.is_configured:
             return None
         if paired != self.coord_id:
             pairing = f"calls the lead on {self.me.host} {paired!r}" if paired else f"has no lead on {self.me.host}"
@@ -134,7 +134,7 @@ class LeadDirectory:
             return text, f"fleettrio attach --name {self.lead_name}, or correct coordinator.lead in fleettrio.toml"
         return None
 
-    def others(self) -> list[str]:
+    def other_leads(self) -> list[str]:
         """Return the coordIds of the remote leads."""
         return sorted(h.coord_id for h in self.fleet.hosts.values() if h.coord_id and h.coord_id != self.coord_id)
 
@@ -144,10 +144,10 @@ class LeadDirectory:
         return sorted(h.coord_id for h in hosts if h.coord_id and REPORT in self.fleet.grants(h.host))
 
     def _other_leads_hint(self) -> str:
-        return f"the other leads are: {', '.join(self.others()) or 'none yet'}"
+        return f"the other leads are: {', '.join(self.other_leads()) or 'none yet'}"
 
     def unknown_lead(self, event: CoordRequested) -> Fail:
-        suggestions = difflib.get_close_matches(event.coord_id, self.others(), n=3)
+        suggestions = difflib.get_close_matches(event.coord_id, self.other_leads(), n=3)
         text = f"the coordinator's fleet file has no lead {event.coord_id!r}"
         hint = f"did you mean {' or '.join(suggestions)}?" if suggestions else self._other_leads_hint()
         return Fail(event.call, FAILED, "no-such-recipient", text, hint)
@@ -182,10 +182,10 @@ class Mailbox:
         return []
 
     def failed(self, event: InboxFailed, now: Now) -> list[Action]:
-        self.state = event.trouble
+        self.state = event.error
         return []
 
-    def follow(self) -> list[Action]:
+    def sync(self) -> list[Action]:
         """Start or stop consuming the mailbox to match the lead's current state."""
         if not self._link.is_open or self._synced_rev == self._roster.rev:
             return []
@@ -234,16 +234,16 @@ class Coordination:
         self.receipts = receipts
         self.handlers: Handlers = {CoordRequested: self._send, FromCoordinator: self._from_coordinator}
         self.timer_handlers: TimerHandlers = {
-            "coordinator-link": lambda _, now: self.confirms.late(now),
+            "coordinator-link": lambda _, now: self.confirms.on_timeout(now),
             self.receipts.timer: lambda name, now: self.receipts.retry(HostId(name[0]), now),
         }
         self._session_handlers: Handlers = {
             Arrived: self._arrived,
             DuplicateArrived: lambda event, _: [AtCoordinator(Ack(event.tag))],
             RefusedArrival: lambda event, now: self._refuse(event.tag, event.refusal, now),
-            PublishWritten: self.confirms.handed,
-            PublishNotWritten: self.confirms.not_handed,
-            PublishSettled: self.confirms.verdict,
+            PublishWritten: self.confirms.on_written,
+            PublishNotWritten: self.confirms.on_not_written,
+            PublishSettled: self.confirms.on_settled,
             SessionOpened: self._opened,
             SessionClosed: self._closed,
             LinkBlocked: self.link.blocked,
@@ -264,14 +264,14 @@ class Coordination:
 
     def _send(self, event: CoordRequested, now: Now) -> list[Action]:
         to = lead_key(event.coord_id)
-        if (replayed := self._outbound.keys.again_to(event, to)) is not None:
+        if (replayed := self._outbound.keys.replay_by_address(event, to)) is not None:
             return replayed
         lead, host = self._leads.lead(), self._leads.fleet.host_of_lead(event.coord_id)
         if refused := self._validate(event, lead):
             return [refused]
         if lead is None or host is None:
             return [self._leads.unknown_lead(event)]
-        step = self._outbound.step(lead)
+        step = self._outbound.next_hop(lead)
         envelope = message(
             self._leads.me,
             Kind.COORD,
@@ -287,8 +287,8 @@ class Coordination:
         row = sent_row(envelope, header, event.body, gateway_of(self._leads.me.fleet_id, host), host)
         row = msgspec.structs.replace(row, sender=lead.gid)  # local rows use the lead's local gid
         key = row.key
-        keyed = self._outbound.keys.keyed(event.key, event.sender, {key: row})
-        row, actions = self._outbound.router.to_broker(row, envelope, event.body, keyed, now)
+        keyed = self._outbound.keys.register(event.key, event.sender, {key: row})
+        row, actions = self._outbound.router.publish(row, envelope, event.body, keyed, now)
         if keyed and not self._outbox.rows.get(key):
             actions.insert(0, keyed)  # the send failed immediately, but the idempotency key still refers to it
         self._calls.add_send(SendCall(event.call, {key: self._outbox.get(key) or row}))
@@ -296,9 +296,9 @@ class Coordination:
 
     def _validate(self, event: CoordRequested, lead: Entity | None) -> Fail | None:
         """Return an error if the request is invalid or the caller may not send to other leads."""
-        if not self._leads.is_there:
+        if not self._leads.is_configured:
             hint = "check the [coordinator] section with `fleettrio config show`"
-            return Fail(event.call, USAGE, "no-coordinator", self._leads.why_not, hint)
+            return Fail(event.call, USAGE, "no-coordinator", self._leads.unavailable_reason, hint)
         if lead is None or event.sender != lead.gid:
             text = f"only the lead of this host ({self._leads.lead_name!r}) can send to other leads"
             return Fail(
@@ -313,23 +313,23 @@ class Coordination:
             return Fail(
                 event.call, USAGE, "lifetime", text, "use a shorter --expires", tool_hint="use a shorter expires_s"
             )
-        return self._outbound.recipients.unfit(event.call, event.body)
+        return self._outbound.recipients.check_body(event.call, event.body)
 
-    def no_reply(self, event: ReplyRequested) -> Fail:
+    def reject_reply(self, event: ReplyRequested) -> Fail:
         """Reject a reply to a COORD, whose sender never waits for one."""
         name = self._leads.correspondent(event.original).removeprefix(lead_key(""))
         text = "cannot reply to a message from another lead; send a new message instead"
         hint, tool_hint = f"fleettrio send --coord {name} 'text'", f"fleet_send with coord {name}"
         return Fail(event.call, USAGE, "not-repliable", text, hint, tool_hint=tool_hint)
 
-    def no_cancel(self, event: CancelRequested) -> Fail:
+    def reject_cancel(self, event: CancelRequested) -> Fail:
         text = "cannot recall a message to another lead: the coordinator's broker does not carry recall requests"
         return Fail(event.call, USAGE, "not-recallable", text, "send the other lead a correction")
 
     # --- incoming messages
 
     def _arrived(self, event: Arrived, now: Now) -> list[Action]:
-        self.link.heard(now.mono)
+        self.link.record_activity(now.mono)
         envelope = event.message.envelope
         try:
             if isinstance(event.owner, LeadQueue):
@@ -359,12 +359,12 @@ class Coordination:
         if known is not None and is_duplicate(verified, known.leaf):
             return []
         sender = gateway_of(self._leads.me.fleet_id, envelope.host)
-        return self._inbox.intake.arrive(verified, owner.gid, now, sender=sender)
+        return self._inbox.intake.receive(verified, owner.gid, now, sender=sender)
 
     def _on_receipts(self, tag: Tag, verified: VerifiedEnvelope, now: Now) -> list[Action]:
         """Record receipts for COORD messages sent from here, then acknowledge them. Invariant 3 decides which count."""
         receipts, host, grants = (
-            words_of(verified),
+            decode_receipts(verified),
             verified.envelope.host,
             self._leads.fleet.grants(verified.envelope.host),
         )
@@ -375,7 +375,7 @@ class Coordination:
             for receipt, loaded in zip(receipts, rows, strict=True):
                 row = self._outbox.get(receipt.key) or loaded
                 is_ours = row is not None and row.kind == Kind.COORD and row.leaf == receipt.leaf
-                source = party(receipt, row, verified.envelope, grants) if row and is_ours else ""
+                source = receipt_source(receipt, row, verified.envelope, grants) if row and is_ours else ""
                 if row is None or not source:
                     trace_id, state = verified.envelope.trace_id, receipt.state[:64]
                     actions.append(
@@ -383,14 +383,14 @@ class Coordination:
                     )
                     continue
                 is_party = True
-                actions += self._outbox.word(row, receipt, source, now)
+                actions += self._outbox.apply_receipt(row, receipt, source, now)
             return [*actions, AtCoordinator(Ack(tag) if is_party else Reject(tag))]
 
         return self._loader.look_up((), [w.key for w in receipts], on_loaded, now)
 
     def _refuse(self, tag: Tag, refusal: Refusal, now: Now) -> list[Action]:
         """Report and count a refusal under the gateway's gid, which identifies the mailbox in this realm."""
-        self.link.heard(now.mono)
+        self.link.record_activity(now.mono)
         refused = self.refusals.refuse(tag, ControlQueue(self._leads.me.host), refusal, now)
         return [AtCoordinator(action) if isinstance(action, Ack | Reject) else action for action in refused]
 

@@ -54,7 +54,7 @@ class Dispatcher:
         refusals: Refusals,
         *,
         messages: Mapping[str, MessageHandler],
-        about_ours: Mapping[str, ResponseHandler],
+        responses: Mapping[str, ResponseHandler],
         control: Mapping[str, ControlHandler],
         tagged: Mapping[str, TaggedHandler],
     ) -> None:
@@ -64,23 +64,23 @@ class Dispatcher:
         self._control_server = control_server
         self._refusals = refusals
         self.messages: dict[str, MessageHandler] = {
-            Kind.SEND: self.into_inbox,
-            Kind.REPLY: self.into_inbox,
+            Kind.SEND: self.enqueue,
+            Kind.REPLY: self.enqueue,
             Kind.BROADCAST: self._broadcast,
             **messages,
         }
-        self.about_ours = about_ours
+        self.responses = responses
         self.control = control
         self.tagged = tagged
         if missing := [kind for kind in SUPPORTED_KINDS if not self._has_handler(kind)]:
             raise ValueError(f"no handler for the supported kinds {', '.join(missing)}")
 
     def _has_handler(self, kind: str) -> bool:
-        if kind in self.messages or kind in self.about_ours or kind in self.control or kind in self.tagged:
+        if kind in self.messages or kind in self.responses or kind in self.control or kind in self.tagged:
             return True
-        return self._control_server.knows(kind)
+        return self._control_server.handles(kind)
 
-    def take(self, event: Arrived, now: Now) -> list[Action]:
+    def dispatch(self, event: Arrived, now: Now) -> list[Action]:
         """Pass a message to its handler, turning `Refused` and `MalformedEnvelope` into a refusal."""
         try:
             return self._route(event, now)
@@ -89,15 +89,15 @@ class Dispatcher:
         except Refused as refused:
             return self._refuse(event, refused.reason, refused.detail, now)
 
-    def again(self, event: DuplicateArrived, now: Now) -> list[Action]:
+    def on_duplicate(self, event: DuplicateArrived, now: Now) -> list[Action]:
         """Acknowledge a duplicate. For a control request, also resend its result."""
-        return [*(self._control_server.again(event.request, now) if event.request else []), Ack(event.tag)]
+        return [*(self._control_server.on_duplicate(event.request, now) if event.request else []), Ack(event.tag)]
 
     def _route(self, event: Arrived, now: Now) -> list[Action]:
         message, kind, tag = event.message, event.message.envelope.kind, event.tag
         if not self._has_handler(kind):
             raise Refused("unknown-kind", f"{kind} is not supported by this version")
-        if isinstance(event.owner, InboxQueue) and kind in self.about_ours:
+        if isinstance(event.owner, InboxQueue) and kind in self.responses:
             return self._response(event, event.owner, now)
         if isinstance(event.owner, InboxQueue):
             return [*self._message(event.owner, message, event.known, now), Ack(tag)]
@@ -105,7 +105,7 @@ class Dispatcher:
             return self.tagged[kind](tag, message, now)
         if kind in self.control:
             return [*self.control[kind](message, now), Ack(tag)]
-        return [*self._control_server.take(message, now), Ack(tag)]
+        return [*self._control_server.accept(message, now), Ack(tag)]
 
     def _response(self, event: Arrived, owner: InboxQueue, now: Now) -> list[Action]:
         message, envelope = event.message, event.message.envelope
@@ -115,7 +115,7 @@ class Dispatcher:
                 known = self._existing_row(owner, message)
                 if known is not None and not is_tombstone(known):
                     return [Ack(event.tag)]
-                return [*self.about_ours[envelope.kind](message, owner.gid, sent[0], now), Ack(event.tag)]
+                return [*self.responses[envelope.kind](message, owner.gid, sent[0], now), Ack(event.tag)]
             except Refused as refused:
                 return self._refuse(event, refused.reason, refused.detail, now)
 
@@ -138,17 +138,17 @@ class Dispatcher:
             return []
         tombstone = known or stored
         if tombstone is not None and is_tombstone(tombstone):
-            ended = self._inbox.intake.replaced(message, owner.gid, tombstone, now)
+            ended = self._inbox.intake.apply_tombstone(message, owner.gid, tombstone, now)
             if ended is not None:
                 return ended
         return self.messages[envelope.kind](message, owner.gid, now)
 
-    def into_inbox(self, message: VerifiedEnvelope, gid: Gid, now: Now) -> list[Action]:
-        return self._inbox.intake.arrive(message, gid, now)
+    def enqueue(self, message: VerifiedEnvelope, gid: Gid, now: Now) -> list[Action]:
+        return self._inbox.intake.receive(message, gid, now)
 
     def _broadcast(self, message: VerifiedEnvelope, gid: Gid, now: Now) -> list[Action]:
         """Queue a broadcast, unless this member of the group is its sender."""
-        return [] if gid == message.envelope.sender else self._inbox.intake.arrive(message, gid, now)
+        return [] if gid == message.envelope.sender else self._inbox.intake.receive(message, gid, now)
 
     def _refuse(self, event: Arrived, reason: str, detail: str, now: Now) -> list[Action]:
         envelope = event.message.envelope

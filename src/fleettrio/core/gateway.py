@@ -24,7 +24,7 @@ from fleettrio.core.model.events import PromptTyped
 from fleettrio.core.model.handlers import Handler, Handlers, TimerHandlers, merge_tables
 from fleettrio.core.model.rows import InboxRow, SentRow
 from fleettrio.core.model.settings import RestoredState, Settings
-from fleettrio.core.receipts.reconcile import LIVE
+from fleettrio.core.receipts.reconcile import LIVE_KINDS
 from fleettrio.core.state.ledger import queue_owner
 from fleettrio.core.wiring import Components
 from fleettrio.errors import ProtocolMisuse
@@ -53,7 +53,7 @@ class Gateway:
         self.scheduler = components.scheduler
         self.clock_guard = components.clock_guard
         self._restored = restored
-        self.safe = ""
+        self.safe_mode_reason = ""
         self.handlers, self.timer_handlers = self._handlers(), self._timer_handlers()
         self.inbox_state: dict[Gid, str] = {}
         """`open` or an error code for each inbox in this session. An inbox that is still opening has no entry."""
@@ -62,19 +62,19 @@ class Gateway:
 
     def start(self, now: Now) -> list[Action]:
         """Recover the previous process's unfinished work and resume watching agents. Call once, before any event."""
-        actions = [*self.components.epochs.start(now), *self.clock_guard.saw(now)]
+        actions = [*self.components.epochs.start(now), *self.clock_guard.observe(now)]
         actions += self.components.peer_tracker.start(now)
         actions += [*self.outbox.start(now), *self.components.spawn_client.start(now)]
         entities = self.roster.entities.values()
-        actions += [WatchEntity(e, present=True) for e in entities if not self.spawns.to_adopt(e.gid)]
+        actions += [WatchEntity(e, present=True) for e in entities if not self.spawns.needs_adoption(e.gid)]
         restored, gateway_gid = self._restored, self.settings.me.gid
-        self.components.depths.start(restored.landed)
+        self.components.depths.start(restored.delivered)
         self.components.loop_guard.start(restored.inbox)
         self.components.replies.start(restored.inbox, entities)
         actions += self.components.pending_asks.start(restored.sent, now)
-        actions += self.components.responder.start((row for row in restored.inbox if row.kind in LIVE), now)
-        self.components.auto_replier.start(restored.sent, restored.owed)
-        messages = [row for row in restored.inbox if row.gid != gateway_gid and row.kind not in LIVE]
+        actions += self.components.responder.start((row for row in restored.inbox if row.kind in LIVE_KINDS), now)
+        self.components.auto_replier.start(restored.sent, restored.resend_bodies)
+        messages = [row for row in restored.inbox if row.gid != gateway_gid and row.kind not in LIVE_KINDS]
         actions += self.components.inbox.start(messages, now)
         actions += self.components.control_server.start([row for row in restored.inbox if row.gid == gateway_gid], now)
         actions += [*self.spawns.start(now), *self.components.stops.start(now), *self.scheduler.start(now)]
@@ -92,26 +92,26 @@ class Gateway:
         handler = self.handlers.get(type(event))
         if handler is None:
             raise ProtocolMisuse(f"no handler for {event!r}")
-        if self.components.store_failure.trouble and isinstance(event, requests.Request) and event.needs_store:
+        if self.components.store_failure.error and isinstance(event, requests.Request) and event.needs_store:
             return [self.components.store_failure.refuse(event.call)]
         return handler(event, now)
 
     def settle(self, decided: Sequence[Action], now: Now) -> list[Action]:
         """Finish a batch: add deliveries, call results, receipts and notifications, and put store actions first."""
-        actions = [*self.clock_guard.saw(now), *decided]
+        actions = [*self.clock_guard.observe(now), *decided]
         actions += [
-            *self.components.inbox.intake.settle(now),
+            *self.components.inbox.intake.end_batch(now),
             *self.components.calls.settle(),
-            *self.coordination.mailbox.follow(),
+            *self.coordination.mailbox.sync(),
         ]
-        actions += [*self.components.receipts.tell(now), *self.coordination.receipts.tell(now)]
+        actions += [*self.components.receipts.flush(now), *self.coordination.receipts.flush(now)]
         records, effects = split_actions(actions)
         notifications = [
-            *self.components.failures.follow(records, effects),
-            *self.components.alerts.follow(records, effects, now),
+            *self.components.failures.observe(records, effects),
+            *self.components.alerts.observe(records, effects, now),
         ]
         notification_records, notification_effects = split_actions(
-            [*notifications, *self.components.nudges.follow(records, now)]
+            [*notifications, *self.components.nudges.observe(records, now)]
         )
         return [*records, *notification_records, *effects, *notification_effects]
 
@@ -138,12 +138,12 @@ class Gateway:
     @property
     def store_error(self) -> str:
         """The reason why the store cannot be written; empty if it can."""
-        return self.components.store_failure.trouble
+        return self.components.store_failure.error
 
     @property
     def clone_error(self) -> str:
         """The evidence that another machine uses this host's key; empty if there is none."""
-        return self.components.epochs.copy
+        return self.components.epochs.clone_error
 
     @property
     def operator_seen_at(self) -> WallMs:
@@ -158,27 +158,27 @@ class Gateway:
     @property
     def push_suspended(self) -> str:
         """The reason why push delivery is suspended; empty if it is not."""
-        return self.components.inbox.push_delivery.closed
+        return self.components.inbox.push_delivery.suspend_reason
 
     def is_control_request(self, kind: str) -> bool:
         """Return whether messages of this kind are stored and deduplicated as control requests."""
-        return self.components.control_server.knows(kind)
+        return self.components.control_server.handles(kind)
 
     def unreported_failures(self, sender: Gid) -> list[SentRow]:
         """Return the failed messages that have not been reported to their sender yet."""
-        return self.components.failures.of(sender)
+        return self.components.failures.unreported(sender)
 
     def being_injected(self, gid: Gid) -> InboxRow | None:
         """Return the message that is being injected into the agent."""
-        return self.components.inbox.push_delivery.being_written(gid)
+        return self.components.inbox.push_delivery.current_injection(gid)
 
     def last_injected(self, gid: Gid) -> InboxRow | None:
         """Return the message most recently injected into the agent."""
-        return self.components.inbox.push_delivery.latest(gid)
+        return self.components.inbox.push_delivery.last_injected(gid)
 
     def why_queued(self, gid: Gid) -> tuple[str, WallMs]:
         """Return why the agent's messages are still queued, and since when."""
-        return self.components.inbox.push_delivery.why_waiting(gid)
+        return self.components.inbox.push_delivery.wait_reason(gid)
 
     def open_task_count(self, gid: Gid) -> int:
         """Return the number of delivered tasks that await a reply from the agent."""
@@ -201,15 +201,15 @@ class Gateway:
     def _handlers(self) -> Handlers:
         return merge_tables(
             {
-                ev.Arrived: self._with_link_activity(self.components.dispatcher.take),
-                ev.DuplicateArrived: self._with_link_activity(self.components.dispatcher.again),
+                ev.Arrived: self._with_link_activity(self.components.dispatcher.dispatch),
+                ev.DuplicateArrived: self._with_link_activity(self.components.dispatcher.on_duplicate),
                 ev.RefusedArrival: self._with_link_activity(self.components.refusals.refused),
-                ev.PublishWritten: self.components.confirms.handed,
-                ev.PublishNotWritten: self.components.confirms.not_handed,
-                ev.PublishSettled: self.components.confirms.verdict,
+                ev.PublishWritten: self.components.confirms.on_written,
+                ev.PublishNotWritten: self.components.confirms.on_not_written,
+                ev.PublishSettled: self.components.confirms.on_settled,
                 ev.AgentFoundReady: self.components.inbox.push_delivery.found_ready,
                 ev.AgentReserved: self.components.inbox.push_delivery.reserved,
-                ev.DriftChecked: self.components.inbox.looked,
+                ev.DriftChecked: self.components.inbox.on_drift_checked,
                 ev.Injected: self._injected,
                 ev.SessionOpened: self._session_opened,
                 ev.SessionClosed: self._session_closed,
@@ -254,14 +254,14 @@ class Gateway:
     def _timer_handlers(self) -> TimerHandlers:
         return merge_tables(
             {
-                "link": lambda _, now: self.components.confirms.late(now),
-                "expiry": lambda name, now: self.components.inbox.expired(Gid(name[0]), now),
+                "link": lambda _, now: self.components.confirms.on_timeout(now),
+                "expiry": lambda name, now: self.components.inbox.expire(Gid(name[0]), now),
                 "gate": lambda name, now: self.components.inbox.push_delivery.pump(Gid(name[0]), now),
-                "offer": lambda name, now: self.components.inbox.intake.let_go([Gid(name[0])], now),
-                "held": lambda name, now: self.components.inbox.intake.still_held(Gid(name[0]), now),
-                "lease": lambda name, now: self.components.inbox.lease_over(int(name[0]), now),
-                "turn": self.components.pending_asks.due,
-                "question": self.components.responder.due,
+                "offer": lambda name, now: self.components.inbox.intake.release([Gid(name[0])], now),
+                "held": lambda name, now: self.components.inbox.intake.report_held(Gid(name[0]), now),
+                "lease": lambda name, now: self.components.inbox.end_lease(int(name[0]), now),
+                "turn": self.components.pending_asks.on_timer,
+                "question": self.components.responder.on_timer,
                 "notice": lambda name, now: self.components.receipts.retry(HostId(name[0]), now),
             },
             self.components.inbox.hook_delivery.timer_handlers,
@@ -283,7 +283,7 @@ class Gateway:
         """Wrap a delivery handler so that each delivery also counts as broker activity."""
 
         def wrapper(event: ev.Event, now: Now) -> list[Action]:
-            self.link.heard(now.mono)
+            self.link.record_activity(now.mono)
             return handler(event, now)
 
         return wrapper
@@ -291,8 +291,8 @@ class Gateway:
     # --- publishes and sessions
 
     def _session_opened(self, _: ev.SessionOpened, now: Now) -> list[Action]:
-        if self.components.epochs.copy:
-            return self.components.presence.goodbye()
+        if self.components.epochs.clone_error:
+            return self.components.presence.disconnect_if_cloned()
         self.link.opened(now)
         self.inbox_state.clear()
         inboxes = [OpenInbox(queue_owner(e)) for e in self.roster.entities.values() if not self.ledger.is_full(e.gid)]
@@ -318,36 +318,36 @@ class Gateway:
         return [*self.components.agents.unbound(event.gid, event.unbound), *self.spawns.inbox_open(event.gid, now)]
 
     def _inbox_failed(self, event: ev.InboxFailed, now: Now) -> list[Action]:
-        self.inbox_state[event.gid] = event.trouble
+        self.inbox_state[event.gid] = event.error
         return []
 
     def _injected(self, event: ev.Injected, now: Now) -> list[Action]:
         actions = [
             *self.components.inbox.push_delivery.injected(event, now),
-            *self.components.stops.written(event.gid, now),
+            *self.components.stops.on_write_finished(event.gid, now),
         ]
         after = self.ledger.get((event.msg_id, event.gid))
-        return [*actions, *(self.components.replies.took(after, now) if after else [])]
+        return [*actions, *(self.components.replies.on_delivered(after, now) if after else [])]
 
     def _prompt_typed(self, event: PromptTyped, now: Now) -> list[Action]:
         if event.gid not in self.roster.entities:
             return []
-        self.components.depths.typed(event.gid)
-        self.components.loop_guard.typed(event.gid)
-        return self.components.replies.typed(event)
+        self.components.depths.prompt_typed(event.gid)
+        self.components.loop_guard.on_prompt_typed(event.gid)
+        return self.components.replies.on_prompt_typed(event)
 
-    def keep_safe(self, reason: str) -> None:
+    def set_safe_mode(self, reason: str) -> None:
         """Enter safe mode, or leave it if `reason` is empty.
 
         After repeated crashes, safe mode keeps the daemon disconnected from the broker until the operator clears it.
         """
-        self.safe = reason
+        self.safe_mode_reason = reason
         self.link.explain(f"this host runs in safe mode: {reason}" if reason else "")
 
     @property
-    def why_no_session(self) -> str:
+    def offline_reason(self) -> str:
         """The reason why no broker session may be opened; empty if one may."""
-        return self.components.store_failure.trouble or self.components.epochs.copy or self.safe
+        return self.components.store_failure.error or self.components.epochs.clone_error or self.safe_mode_reason
 
     # --- client requests
 
@@ -356,12 +356,12 @@ class Gateway:
 
     def _reply(self, event: requests.ReplyRequested, now: Now) -> list[Action]:
         if event.original.kind == Kind.COORD:
-            return [self.coordination.no_reply(event)]
+            return [self.coordination.reject_reply(event)]
         return self.components.outbound.reply(event, now)
 
     def _cancel(self, event: requests.CancelRequested, now: Now) -> list[Action]:
         if event.row.kind == Kind.COORD:
-            return [self.coordination.no_cancel(event)]
+            return [self.coordination.reject_cancel(event)]
         if event.row.kind == Kind.ASK:
             return self.components.pending_asks.cancel(event, now)
         return self.components.outbound.cancel(event, now)

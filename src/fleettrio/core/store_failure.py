@@ -13,7 +13,7 @@ from typing import Any
 
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.inbox import Inbox
-from fleettrio.core.inbound.push import CLOSED
+from fleettrio.core.inbound.push import UNAVAILABLE_STATUSES
 from fleettrio.core.model.actions import (
     Action,
     EndSession,
@@ -57,7 +57,7 @@ class StoreFailureHandler:
         undo: Mapping[type, Undo],
         on_recovered: Sequence[Callable[[Now], list[Action]]],
     ) -> None:
-        self.trouble = ""
+        self.error = ""
         """The reason why the store is not writable; empty if it is."""
         self._inbox = inbox
         self._outbound = outbound
@@ -80,18 +80,18 @@ class StoreFailureHandler:
         self.timer_handlers: TimerHandlers = {"probe": self._probe}
 
     def _suspend(self, reason: str, now: Now) -> list[Action]:
-        is_first, self.trouble = not self.trouble, reason
+        is_first, self.error = not self.error, reason
         self._inbox.push_delivery.suspend("this host cannot write to its store")
         self._timers.set_if_unset(("probe",), Seconds(now.mono + PROBE_S))
         return [EndSession(f"store: {reason}")] if is_first else []
 
-    def unrecorded(self, keys: Iterable[Key], reason: str, now: Now) -> list[Action]:
+    def publish_not_recorded(self, keys: Iterable[Key], reason: str, now: Now) -> list[Action]:
         """Fail the messages whose outbox rows the publisher could not store, and suspend the gateway."""
         return [*self._suspend(reason, now), *self._outbound.not_recorded(keys, reason)]
 
     def refuse(self, call: int) -> Fail:
         """Return the error for a request that needs a writable store."""
-        text = f"this host cannot record messages: {self.trouble}"
+        text = f"this host cannot record messages: {self.error}"
         return Fail(call, FAILED, "store", text, "free some disk space, then run `fleettrio doctor`")
 
     def _failed(self, event: StoreFailed, now: Now) -> list[Action]:
@@ -103,21 +103,21 @@ class StoreFailureHandler:
         return [*(self.refuse(call) for call in event.calls), *actions]
 
     def _load_failed(self, event: LoadFailed, now: Now) -> list[Action]:
-        self._loader.not_loaded(event.ask)
+        self._loader.load_failed(event.load_id)
         return self._suspend(event.reason, now)
 
     def _recovered(self, _: StoreRecovered, now: Now) -> list[Action]:
         """Resume delivery, and store and watch every agent again in case one attached during the outage."""
-        self.trouble = ""
+        self.error = ""
         self._inbox.push_delivery.resume()
         agents: list[Action] = []
         for entity in self._roster.entities.values():
-            agents += [RecordEntity(entity), WatchEntity(entity, present=entity.status not in CLOSED)]
+            agents += [RecordEntity(entity), WatchEntity(entity, present=entity.status not in UNAVAILABLE_STATUSES)]
         resumed = [action for recovered in self._on_recovered for action in recovered(now)]
-        return [*agents, *resumed, *self._inbox.recovered(now)]
+        return [*agents, *resumed, *self._inbox.on_store_recovered(now)]
 
     def _probe(self, _: tuple[str, ...], now: Now) -> list[Action]:
-        if not self.trouble:
+        if not self.error:
             return []
         self._timers.set(("probe",), Seconds(now.mono + PROBE_S))
         return [ProbeStore()]

@@ -85,24 +85,24 @@ class Components:
         # The first policy that holds or ends a message decides, so a paused message is never checked for drift.
         self.policies: Sequence[Policy] = (
             check_expiry,
-            self.pauses.judge,
-            self.loop_guard.judge,
-            self.inbox.drift_checks.judge,
-            self.claim_gate.judge,
-            self.pending_asks.judge,
+            self.pauses.check,
+            self.loop_guard.check,
+            self.inbox.drift_checks.check,
+            self.claim_gate.check,
+            self.pending_asks.check,
         )
 
     def _build_state(self, settings: Settings, restored: RestoredState) -> None:
         me = settings.me
         self.timers = Timers()
         self.calls = CallRegistry()
-        self.clock_guard = ClockGuard(settings.highest_wall, settings.born)
+        self.clock_guard = ClockGuard(settings.highest_wall, settings.store_created_at)
         self.roster = Roster(
-            me, restored.entities, restored.peers, restored.others, settings.epoch, settings.fleet.hosts
+            me, restored.entities, restored.peers, restored.remote_entities, settings.epoch, settings.fleet.hosts
         )
         self.leads = LeadDirectory(settings, self.roster)
         self.link = BrokerLink(self.timers, standalone=settings.standalone)
-        self.coordinator_link = BrokerLink(self.timers, standalone=not self.leads.is_there, is_coordinator=True)
+        self.coordinator_link = BrokerLink(self.timers, standalone=not self.leads.is_configured, is_coordinator=True)
         self.outbox = Outbox(restored.sent, self.roster, self.calls, self.timers, callbacks=self)
         self.coordinator_receipts = CoordinatorReceiptQueue(
             self.leads.me, self.coordinator_link, self.timers, self.roster, by_kind={}, callbacks=self
@@ -164,7 +164,7 @@ class Components:
     def _build_agents(self, settings: Settings, restored: RestoredState) -> None:
         me = settings.me
         self.agents = AgentRegistry(
-            self.roster, self.inbox, self.presence, self.depths, on_gone=self.claims.gone, callbacks=self
+            self.roster, self.inbox, self.presence, self.depths, on_gone=self.claims.release_all, callbacks=self
         )
         self.spawns = Spawns(
             me,
@@ -174,8 +174,8 @@ class Components:
             self.control_server,
             standalone=settings.standalone,
             grants=self.trust.grants,
-            put_into=self.depths.begun,
-            seen=self.agents.seen,
+            set_depth=self.depths.spawned,
+            seen=self.agents.on_agent_seen,
             profiles=settings.profiles,
             rows=restored.spawns,
         )
@@ -189,15 +189,22 @@ class Components:
             self.ledger,
             self.receipts,
             self.timers,
-            reply_mode=self.spawns.reply_of,
-            confirm_polled=self.inbox.hook_delivery.turn_over,
-            auto_reply=self.auto_replier.say,
+            reply_mode=self.spawns.reply_mode,
+            confirm_polled=self.inbox.hook_delivery.on_turn_ended,
+            auto_reply=self.auto_replier.send,
         )
 
     def _build_outbound(self, settings: Settings, restored: RestoredState) -> None:
         me = settings.me
         self.reconciler = Reconciler(
-            me, self.link, self.roster, self.inbox, self.outbox, self.loader, self.timers, hold_reason=self.pauses.word
+            me,
+            self.link,
+            self.roster,
+            self.inbox,
+            self.outbox,
+            self.loader,
+            self.timers,
+            hold_reason=self.pauses.hold_reason,
         )
         self.peer_tracker = PeerTracker(
             me,
@@ -224,7 +231,7 @@ class Components:
         )
         self.broadcasts = Broadcasts(me, self.roster, self.link, self.inbox, self.outbox, self.outbound, self.calls)
         self.spawn_client = SpawnClient(me, self.roster, self.control_client, self.outbox, self.outbound)
-        jobs = [job for job in restored.dues if job.what != NUDGE]
+        jobs = [job for job in restored.jobs if job.what != NUDGE]
         self.scheduler = Scheduler(
             me, self.roster, self.outbound, self.link, self.inbox, self.loader, self.timers, jobs
         )
@@ -253,7 +260,7 @@ class Components:
             self.immediate,
             self.ledger,
             self.pending_asks,
-            self.outbound.step,
+            self.outbound.next_hop,
             settings.body_limit,
             deliver_locally=self.responder.arrive,
         )
@@ -277,11 +284,11 @@ class Components:
             self.roster,
             self.trust.grants,
             self.presence.refused,
-            on_ask_lost=self.pending_asks.absent,
+            on_ask_lost=self.pending_asks.on_absent,
         )
         self.local_receipts = LocalReceipts(self.outbox, self.loader)
         self.confirms = self._confirm_handler(self.link)
-        self.refusals = Refusals(me, self.link, self.roster, self.presence.stranger_asked)
+        self.refusals = Refusals(me, self.link, self.roster, self.presence.reannounce)
         self.dead_letters = DeadLetterReporter(me, self.link)
 
     def _build_coordinator(self) -> None:
@@ -299,10 +306,10 @@ class Components:
         )
 
     def _build_notify(self, settings: Settings, restored: RestoredState) -> None:
-        self.alerts = OperatorAlerts(settings.me, self.roster, self.link, self.timers, settings.news)
-        self.failures = Failures(self.outbox, restored.untold)
-        self.operator_activity = OperatorActivity(settings.person_seen)
-        jobs = [job for job in restored.dues if job.what == NUDGE]
+        self.alerts = OperatorAlerts(settings.me, self.roster, self.link, self.timers, settings.notify_on)
+        self.failures = Failures(self.outbox, restored.unreported)
+        self.operator_activity = OperatorActivity(settings.operator_seen_at)
+        jobs = [job for job in restored.jobs if job.what == NUDGE]
         self.nudges = Nudges(self.roster, self.ledger, self.inbox.gate, self.leads, self.timers, jobs)
 
     def _confirm_handler(self, link: BrokerLink) -> ConfirmHandler:
@@ -344,7 +351,7 @@ class Components:
             self.control_server,
             self.refusals,
             messages={Kind.ASK: self.responder.arrive},
-            about_ours={Kind.ANSWER: self.pending_asks.take},
+            responses={Kind.ANSWER: self.pending_asks.receive_answer},
             control={
                 Kind.QUERY: self.reconciler.on_query,
                 Kind.RECALL: self.reconciler.on_recall,
@@ -359,38 +366,38 @@ class Components:
             tagged={
                 Kind.PRESENCE: self.peer_tracker.arrive,
                 Kind.ABANDONED: self.responder.abandoned,
-                **dict.fromkeys(receipts, self.receipt_handler.arrive),
+                **dict.fromkeys(receipts, self.receipt_handler.receive),
             },
         )
 
     # --- DeliveryPolicies
 
     def acquire_claim(self, row: InboxRow, now: Now) -> tuple[Decision | None, list[Action]]:
-        return self.claim_gate.take(row, now)
+        return self.claim_gate.acquire(row, now)
 
     # --- CoreCallbacks
 
     def local_receipt(self, row: InboxRow, now: Now) -> list[Action]:
         # In the coordinator's realm, a sender with this host's name is not a local agent.
-        return [] if row.kind == Kind.COORD else self.local_receipts.tell(row, now)
+        return [] if row.kind == Kind.COORD else self.local_receipts.report(row, now)
 
     def local_abandon(self, row: SentRow, now: Now) -> list[Action]:
-        return self.responder.abandoned_here(row, now)
+        return self.responder.abandoned_locally(row, now)
 
     def agent_seen(self, before: Entity, event: AgentSeen, now: Now) -> list[Action]:
-        return [*self.pending_asks.seen(before, event, now), *self.replies.seen(before, event, now)]
+        return [*self.pending_asks.on_agent_seen(before, event, now), *self.replies.on_agent_seen(before, event, now)]
 
     def current_turn(self, gid: Gid) -> str:
         return self.replies.turn_of(gid)
 
     def message_injected(self, row: InboxRow, now: Now, turn: str) -> list[Action]:
-        return self.replies.took(row, now, turn)
+        return self.replies.on_delivered(row, now, turn)
 
     def injection_finished(self, gid: Gid, now: Now) -> list[Action]:
-        return self.stops.written(gid, now)
+        return self.stops.on_write_finished(gid, now)
 
     def outcome_recorded(self, row: SentRow, now: Now) -> list[Action]:
-        return self.spawn_client.word(row, now) if row.kind == Kind.SPAWN else []
+        return self.spawn_client.on_receipt(row, now) if row.kind == Kind.SPAWN else []
 
     def publish_not_recorded(self, keys: Iterable[Key], reason: str, now: Now) -> list[Action]:
-        return self.store_failure.unrecorded(keys, reason, now)
+        return self.store_failure.publish_not_recorded(keys, reason, now)

@@ -17,32 +17,32 @@ import msgspec
 
 from fleettrio.ids import WallMs
 
-__all__ = ("MOST_BYTES", "FileRead", "NotJudged", "read_file", "top_of")
+__all__ = ("MAX_BYTES", "FileContent", "FingerprintError", "find_worktree_root", "read_file")
 
-MOST_BYTES = 4 * 1024 * 1024
+MAX_BYTES = 4 * 1024 * 1024
 _OPEN_FLAGS = os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC
 _MAX_ANCESTORS = 64
 
 
-class NotJudged(Exception):
+class FingerprintError(Exception):
     """A path cannot be fingerprinted. The message explains why to the user who gave the path."""
 
 
-class FileRead(msgspec.Struct, frozen=True):
+class FileContent(msgspec.Struct, frozen=True):
     """A file's content, hash and modification time."""
 
     content: bytes
     sha256: bytes
-    written: WallMs
+    modified_at: WallMs
 
-    def blob(self, like: str) -> str:
+    def blob_id(self, like: str) -> str:
         """Return the git blob id of the content, using the same hash algorithm as the object id `like`."""
         blob = b"blob %d\0" % len(self.content) + self.content
         is_sha1 = len(like) == 40
         return (hashlib.sha1(blob, usedforsecurity=False) if is_sha1 else hashlib.sha256(blob)).hexdigest()
 
 
-def top_of(folder: str) -> str | None:
+def find_worktree_root(folder: str) -> str | None:
     """Return the root of the worktree that contains `folder`, or None if there is none.
 
     This does not run git, because a repository's configuration can point git at other directories.
@@ -58,7 +58,7 @@ def top_of(folder: str) -> str | None:
     return None
 
 
-def read_file(tree: str, path: str) -> FileRead | None:
+def read_file(tree: str, path: str) -> FileContent | None:
     """Read `path` from the worktree `tree`, or return None if it does not exist. Blocks on disk I/O.
 
     `path` must satisfy `wire.causal.is_tree_path`. Raises `FingerprintError` unless it names a regular file of at most
@@ -78,8 +78,8 @@ def read_file(tree: str, path: str) -> FileRead | None:
     except FileNotFoundError:
         return None
     except OSError as error:  # a symlink in the path, a file in place of a directory, or no permission
-        raise NotJudged(f"cannot read {path} as a file inside the worktree: {error.strerror}") from None
-    return FileRead(content, hashlib.sha256(content).digest(), WallMs(info.st_mtime_ns // 1_000_000))
+        raise FingerprintError(f"cannot read {path} as a file inside the worktree: {error.strerror}") from None
+    return FileContent(content, hashlib.sha256(content).digest(), WallMs(info.st_mtime_ns // 1_000_000))
 
 
 def _open(name: str, dir_fd: int | None, flags: int, opened: contextlib.ExitStack) -> int:
@@ -90,9 +90,9 @@ def _open(name: str, dir_fd: int | None, flags: int, opened: contextlib.ExitStac
 
 def _check(info: os.stat_result, path: str) -> None:
     if not stat.S_ISREG(info.st_mode):
-        raise NotJudged(f"{path} is not a regular file")
-    if info.st_size > MOST_BYTES:
-        raise NotJudged(f"{path} is larger than {MOST_BYTES // 1024 // 1024} MiB")
+        raise FingerprintError(f"{path} is not a regular file")
+    if info.st_size > MAX_BYTES:
+        raise FingerprintError(f"{path} is larger than {MAX_BYTES // 1024 // 1024} MiB")
 
 
 def _read(fd: int, path: str) -> bytes:
@@ -100,6 +100,6 @@ def _read(fd: int, path: str) -> bytes:
     while part := os.read(fd, 1024 * 1024):
         parts.append(part)
         size += len(part)
-        if size > MOST_BYTES:
-            raise NotJudged(f"{path} is larger than {MOST_BYTES // 1024 // 1024} MiB")
+        if size > MAX_BYTES:
+            raise FingerprintError(f"{path} is larger than {MAX_BYTES // 1024 // 1024} MiB")
     return b"".join(parts)

@@ -24,12 +24,22 @@ from typing import TypeVar
 import msgspec
 import trio
 
-from fleettrio.core.model.drift import Change, FileSeen, Relation, TreeSeen, WorktreeSnapshot
-from fleettrio.git.files import NotJudged, read_file, top_of
+from fleettrio.core.model.drift import Change, FileState, Relation, TreeState, WorktreeSnapshot
+from fleettrio.git.files import FingerprintError, find_worktree_root, read_file
 from fleettrio.ids import WallMs
-from fleettrio.wire.causal import MAX_BRANCH, MAX_CAUSAL, MOST_PATHS, Causal, is_branch, is_object_id, is_tree_path
+from fleettrio.wire.causal import MAX_BRANCH, MAX_CAUSAL, MAX_PATHS, Causal, is_branch, is_object_id, is_tree_path
 
-__all__ = ("LIMIT_S", "WorktreeInfo", "believe", "git_output", "look", "mentioned", "place_of", "run_git", "trees_of")
+__all__ = (
+    "LIMIT_S",
+    "WorktreeInfo",
+    "compare_worktree",
+    "git_output",
+    "inspect_worktree",
+    "mentioned_paths",
+    "run_git",
+    "take_snapshot",
+    "worktree_roots",
+)
 
 _OPTIONS = (
     *("--no-optional-locks", "--no-pager"),
@@ -100,7 +110,7 @@ class WorktreeInfo(msgspec.Struct, frozen=True):
     """Empty if HEAD is detached or the name is too long to send."""
 
 
-async def place_of(cwd: str, repo: str = "") -> WorktreeInfo | None:
+async def inspect_worktree(cwd: str, repo: str = "") -> WorktreeInfo | None:
     """Describe the worktree that contains `cwd`.
 
     Pass the root commit's id as `repo` if an earlier call for the same directory already found it.
@@ -110,19 +120,19 @@ async def place_of(cwd: str, repo: str = "") -> WorktreeInfo | None:
     return None
 
 
-async def trees_of(folders: Iterable[str]) -> dict[str, str]:
+async def worktree_roots(folders: Iterable[str]) -> dict[str, str]:
     """Map each directory to the root of its worktree, omitting those that are outside any worktree."""
     unique = tuple(set(folders))
 
     def look_up() -> dict[str, str]:
-        return {folder: top for folder in unique if (top := top_of(folder)) is not None}
+        return {folder: top for folder in unique if (top := find_worktree_root(folder)) is not None}
 
     with trio.move_on_after(LIMIT_S):
         return await _in_thread(look_up)
     return {}
 
 
-async def believe(cwd: str, paths: Sequence[str], mentions: Sequence[str] = ()) -> WorktreeSnapshot | None:
+async def take_snapshot(cwd: str, paths: Sequence[str], mentions: Sequence[str] = ()) -> WorktreeSnapshot | None:
     """Record the commit and file hashes that a sender in `cwd` currently sees.
 
     The snapshot covers `paths` or, if that is empty, the tracked files among `mentions`. Both may be absolute or
@@ -137,8 +147,10 @@ async def believe(cwd: str, paths: Sequence[str], mentions: Sequence[str] = ()) 
         names = await _in_thread(lambda: [_tree_path(tree, cwd, path) for path in paths])
         if not paths:
             names = await _tracked(worktree.tree, cwd, mentions)
-        if len(set(names)) > MOST_PATHS:
-            raise NotJudged(f"{len(set(names))} paths were given, but a message can refer to at most {MOST_PATHS}")
+        if len(set(names)) > MAX_PATHS:
+            raise FingerprintError(
+                f"{len(set(names))} paths were given, but a message can refer to at most {MAX_PATHS}"
+            )
         fingerprints: dict[str, bytes] = {}
         budget = _PATH_BUDGET
         for name in dict.fromkeys(names):
@@ -146,11 +158,13 @@ async def believe(cwd: str, paths: Sequence[str], mentions: Sequence[str] = ()) 
             if budget < 0 and not paths:
                 break
             if budget < 0:
-                raise NotJudged("the combined length of the paths is too large for one message; give fewer paths")
+                raise FingerprintError(
+                    "the combined length of the paths is too large for one message; give fewer paths"
+                )
             if (sha256 := await _fingerprint(tree, name, required=bool(paths))) is not None:
                 fingerprints[name] = sha256
             elif paths:
-                raise NotJudged(f"{name} does not exist in {worktree.tree}")
+                raise FingerprintError(f"{name} does not exist in {worktree.tree}")
         return WorktreeSnapshot(
             worktree.tree,
             worktree.repo,
@@ -162,7 +176,7 @@ async def believe(cwd: str, paths: Sequence[str], mentions: Sequence[str] = ()) 
     return None
 
 
-async def look(cwd: str, causal: Causal, repo: str = "") -> TreeSeen | None:
+async def compare_worktree(cwd: str, causal: Causal, repo: str = "") -> TreeState | None:
     """Compare the worktree that contains `cwd` with the sender's snapshot in `causal`.
 
     Returns None if the worktree belongs to another repository or cannot be inspected.
@@ -174,17 +188,17 @@ async def look(cwd: str, causal: Causal, repo: str = "") -> TreeSeen | None:
         base, relation = await _base(worktree, causal)
         if worktree.repo != causal.repo and (worktree.repo or relation is Relation.MISSING or not base):
             return None  # a shallow clone lacks its root commit, so it matches only if it has the base commit
-        if worktree.is_shallow and relation in (Relation.MISSING, Relation.APART):
-            relation = Relation.UNSAID  # the connecting history may have been truncated
+        if worktree.is_shallow and relation in (Relation.MISSING, Relation.DIVERGED):
+            relation = Relation.UNKNOWN  # the connecting history may have been truncated
         count = 0
         if relation is Relation.BEHIND:
             count = int(await git_output(worktree.tree, "rev-list", "--count", f"{base}..HEAD") or 0)
         files = await _changed_files(worktree, causal, base, relation)
-        return TreeSeen(worktree.head, base, relation, count, files, worktree.repo)
+        return TreeState(worktree.head, base, relation, count, files, worktree.repo)
     return None
 
 
-def mentioned(text: str) -> list[str]:
+def mentioned_paths(text: str) -> list[str]:
     """Return the words of `text` that could be file paths: those that contain a dot or a slash."""
     words = (word.strip(".:!?*") for word in _WORD.findall(text[:_MAX_SCANNED_CHARS]))
     likely = (re.sub(r":\d+(?::\d+)?$", "", word) for word in words if "/" in word or "." in word)
@@ -192,7 +206,7 @@ def mentioned(text: str) -> list[str]:
 
 
 async def _inspect(cwd: str, repo: str) -> WorktreeInfo | None:
-    tree = await _in_thread(lambda: top_of(cwd))
+    tree = await _in_thread(lambda: find_worktree_root(cwd))
     if tree is None:
         return None
     queries = ("--is-shallow-repository", "HEAD^{commit}", "--symbolic-full-name", "HEAD")
@@ -221,24 +235,26 @@ async def _base(worktree: WorktreeInfo, causal: Causal) -> tuple[str, Relation]:
 
 async def _relation(worktree: WorktreeInfo, head: str) -> Relation:
     if not head:
-        return Relation.UNSAID
+        return Relation.UNKNOWN
     if head == worktree.head:
         return Relation.SAME
     result = await run_git(worktree.tree, "merge-base", "--is-ancestor", head, "HEAD")
-    return {0: Relation.BEHIND, 1: Relation.APART}.get(result.returncode if result else -1, Relation.MISSING)
+    return {0: Relation.BEHIND, 1: Relation.DIVERGED}.get(result.returncode if result else -1, Relation.MISSING)
 
 
-async def _changed_files(worktree: WorktreeInfo, causal: Causal, base: str, relation: Relation) -> tuple[FileSeen, ...]:
+async def _changed_files(
+    worktree: WorktreeInfo, causal: Causal, base: str, relation: Relation
+) -> tuple[FileState, ...]:
     """Return the files whose content differs from the sender's fingerprints."""
     differing: list[tuple[str, str, WallMs]] = []
 
     def compare(path: str, fingerprint: bytes) -> None:
-        with contextlib.suppress(NotJudged):
+        with contextlib.suppress(FingerprintError):
             read = read_file(worktree.tree, path)
             if read is None:
                 differing.append((path, "", WallMs(0)))
             elif read.sha256 != fingerprint:
-                differing.append((path, read.blob(like=worktree.head), read.written))
+                differing.append((path, read.blob_id(like=worktree.head), read.modified_at))
 
     for path, fingerprint in zip(causal.paths, causal.fingerprints, strict=True):
         await _in_thread(partial(compare, path, fingerprint))
@@ -248,16 +264,16 @@ async def _changed_files(worktree: WorktreeInfo, causal: Causal, base: str, rela
     is_known = relation is not Relation.MISSING and bool(base)
     at_head = await _blobs(worktree.tree, "HEAD", paths)
     at_base = await _blobs(worktree.tree, base, paths) if is_known else {}
-    has_changes = relation in (Relation.BEHIND, Relation.APART)
+    has_changes = relation in (Relation.BEHIND, Relation.DIVERGED)
     return tuple(
         [
-            FileSeen(
+            FileState(
                 path=path,
                 exists=bool(blob),
                 blob=blob,
-                blob_then=at_base.get(path, ""),
+                blob_base=at_base.get(path, ""),
                 blob_head=at_head.get(path, ""),
-                written=written,
+                modified_at=written,
                 changes=await _changes(worktree.tree, base, path) if has_changes else (),
             )
             for path, blob, written in differing
@@ -288,7 +304,7 @@ async def _tracked(tree: str, cwd: str, mentions: Iterable[str]) -> list[str]:
         names: list[str] = []
         for mention in mentions:
             for base in (cwd, tree):
-                with contextlib.suppress(NotJudged):
+                with contextlib.suppress(FingerprintError):
                     names.append(_tree_path(tree, base, mention))
         return names
 
@@ -297,7 +313,7 @@ async def _tracked(tree: str, cwd: str, mentions: Iterable[str]) -> list[str]:
         return []
     listed = await git_output(tree, "ls-files", "-z", "--", *dict.fromkeys(names))
     tracked = set(listed.split("\0"))
-    return [name for name in dict.fromkeys(names) if name in tracked][:MOST_PATHS]
+    return [name for name in dict.fromkeys(names) if name in tracked][:MAX_PATHS]
 
 
 def _tree_path(tree: str, base: str, path: str) -> str:
@@ -305,7 +321,7 @@ def _tree_path(tree: str, base: str, path: str) -> str:
     absolute = os.path.normpath(os.path.join(os.path.realpath(base), path))
     name = os.path.relpath(absolute, tree)
     if not is_tree_path(name):
-        raise NotJudged(f"{path!r} is not a file path inside the worktree {tree}")
+        raise FingerprintError(f"{path!r} is not a file path inside the worktree {tree}")
     return name
 
 
@@ -316,7 +332,7 @@ async def _fingerprint(tree: str, path: str, *, required: bool) -> bytes | None:
     """
     try:
         read = await _in_thread(lambda: read_file(tree, path))
-    except NotJudged:
+    except FingerprintError:
         if required:
             raise
         return None

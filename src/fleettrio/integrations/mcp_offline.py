@@ -17,16 +17,26 @@ TYPE_CHECKING = False  # as in `mcp_shim`
 if TYPE_CHECKING:
     from typing import Any
 
-__all__ = ("AWAY", "LOST", "TABLE", "WAITING", "answer", "failure", "is_message", "refusal", "wait_ended")
+__all__ = (
+    "DAEMON_DOWN",
+    "DAEMON_STOPPED",
+    "HELD_METHODS",
+    "TABLE",
+    "answer",
+    "failure",
+    "invalid_message",
+    "needs_no_response",
+    "wait_ended",
+)
 
 TABLE = os.path.join(os.path.dirname(__file__), "tools.json")
 """A copy of the daemon's tool list and instructions. `make docs` generates it, and a test checks that it is current."""
-WAITING = ("initialize", "tools/list", "server/discover", "subscriptions/listen")
+HELD_METHODS = ("initialize", "tools/list", "server/discover", "subscriptions/listen")
 """Requests that are held briefly in case a daemon is starting."""
 
 _START = "Ask the user to run `fleettrio up`"
-AWAY = f"The fleettrio daemon is not running, so nothing was done. {_START}, then call again."
-LOST = (
+DAEMON_DOWN = f"The fleettrio daemon is not running, so nothing was done. {_START}, then call again."
+DAEMON_STOPPED = (
     "The fleettrio daemon stopped during this call, which may or may not have taken effect. "
     "Before repeating it, check with the trace tool (id @last)."
 )
@@ -54,7 +64,7 @@ def answer(request: dict[str, Any], names: str, refused: str) -> dict[str, Any]:
         case "ping":
             return _result(request, {})
         case "tools/call" | "subscriptions/listen":
-            return failure(request, refused or AWAY)
+            return failure(request, refused or DAEMON_DOWN)
         case _:
             return _error(
                 request["id"], _METHOD_NOT_FOUND, "method not available while the fleettrio daemon is not running"
@@ -71,7 +81,7 @@ def failure(request: dict[str, Any], why: str) -> dict[str, Any]:
 def wait_ended(request: dict[str, Any], ids: list[str]) -> dict[str, Any]:
     """Answer a call whose wait, for the sent messages `ids` or for any message, ended with the daemon down."""
     if not ids:
-        return failure(request, AWAY)
+        return failure(request, DAEMON_DOWN)
     return failure(
         request,
         f"Sent. Do not resend. The fleettrio daemon stopped during the wait. {_START}, "
@@ -79,7 +89,7 @@ def wait_ended(request: dict[str, Any], ids: list[str]) -> dict[str, Any]:
     )
 
 
-def refusal(line: bytes) -> dict[str, Any]:
+def invalid_message(line: bytes) -> dict[str, Any]:
     """Return the same error as the daemon for a line that is not a valid JSON-RPC message."""
     try:
         found = json.loads(line)
@@ -91,7 +101,7 @@ def refusal(line: bytes) -> dict[str, Any]:
     )
 
 
-def is_message(line: dict[str, Any]) -> bool:
+def needs_no_response(line: dict[str, Any]) -> bool:
     """Return whether the line is a notification or a response, neither of which is answered."""
     is_notification = isinstance(line.get("method"), str) and "id" not in line
     return is_notification or "result" in line or "error" in line

@@ -160,12 +160,12 @@ class Shim:
             if _is_request(request):
                 self._in_flight[request["id"]] = request
             self._to_daemon += line
-        elif _is_request(request) and request["method"] in mcp_offline.WAITING:
+        elif _is_request(request) and request["method"] in mcp_offline.HELD_METHODS:
             self._held.append((request, line))
         elif _is_request(request):
             self._answer_offline(request)
-        elif not mcp_offline.is_message(request):
-            self._answer(mcp_offline.refusal(line))
+        elif not mcp_offline.needs_no_response(request):
+            self._answer(mcp_offline.invalid_message(line))
 
     def _try_held(self) -> None:
         if not self._held:
@@ -300,7 +300,7 @@ class Shim:
         pending, self._in_flight = self._in_flight, {}
         for request in pending.values():
             if request["method"] == "tools/call" and request["id"] not in self._resumes:
-                self._fail(request, self._refused or mcp_offline.LOST)
+                self._fail(request, self._refused or mcp_offline.DAEMON_STOPPED)
             else:
                 self._held.append((request, _line(request)))
 
@@ -339,7 +339,7 @@ def _write_out(data: bytes) -> None:
 _USAGE = """usage: fleettrio mcp [--names compat]
 
 Serve MCP on standard input and output. A harness starts this command.
-`--names compat` adds the tools msg_send, inbox_read, inbox_ack and session_wake.
+`--names compat` adds the tools msg_send, inbox_read, inbox_ack, session_wake.
 
 Example:
   claude mcp add --scope user fleet -- fleettrio mcp

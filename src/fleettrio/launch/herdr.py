@@ -15,7 +15,7 @@ import trio
 
 from fleettrio.config.profiles import Profile
 from fleettrio.launch.errors import LaunchError
-from fleettrio.panes.herdr import Herdr, HerdrAgent, HerdrError, socket_of
+from fleettrio.panes.herdr import Herdr, HerdrAgent, HerdrError, find_herdr_socket
 from fleettrio.panes.terminal import Screen
 
 __all__ = ("HerdrPane", "HerdrRuntime")
@@ -44,7 +44,7 @@ class HerdrRuntime:
     """Starts and stops agents in the herdr server that `env` selects. All methods can raise `LaunchError`."""
 
     def __init__(self, env: Mapping[str, str]) -> None:
-        self._herdr = Herdr(socket_of(env))
+        self._herdr = Herdr(find_herdr_socket(env))
 
     async def start(self, label: str, profile: Profile, cwd: str, env: Mapping[str, str]) -> HerdrPane:
         """Start the profile's command in a new workspace called `label`, adding `env` to herdr's environment.
@@ -71,10 +71,10 @@ class HerdrRuntime:
                     raise
             await trio.sleep(POLL_S)
 
-    async def look(self, terminal: str) -> Screen | None:
+    async def snapshot(self, terminal: str) -> Screen | None:
         """Return the agent's screen, or None if the agent has exited."""
         try:
-            return await self._herdr.look(await self._herdr.agent(terminal))
+            return await self._herdr.snapshot(await self._herdr.agent(terminal))
         except HerdrError as error:
             if error.code in _GONE:
                 return None

@@ -28,19 +28,19 @@ from fleettrio.environment import inheritable
 from fleettrio.ids import Gid
 from fleettrio.launch.errors import LaunchError
 from fleettrio.launch.herdr import HerdrRuntime
-from fleettrio.launch.ready import listens, until_ready
+from fleettrio.launch.ready import is_listening, until_ready
 from fleettrio.launch.worktree import make_worktree, remove_worktree
 from fleettrio.panes.processes import Process, end_process, process_of, scope_prefix
 from fleettrio.panes.tmux import TmuxError
-from fleettrio.panes.tmux_server import OwnServer, Pane
+from fleettrio.panes.tmux_server import Pane, PrivateTmuxServer
 
-__all__ = ("Launched", "Launcher", "Order", "attach_command", "find_folder", "server_name")
+__all__ = ("LaunchSpec", "Launched", "Launcher", "attach_command", "resolve_cwd", "server_name")
 
 LAST_LINES = 12
 """Number of screen lines included in the error when an agent does not become ready."""
 
 
-def find_folder(requested: str, roots: Sequence[str]) -> Path:
+def resolve_cwd(requested: str, roots: Sequence[str]) -> Path:
     """Resolve `requested` to a real directory under one of `roots`, following symlinks. Blocks briefly.
 
     Raises `LaunchError` otherwise. Relative paths are rejected because their meaning depends on the current directory.
@@ -64,7 +64,7 @@ def _real_directory(path: Path) -> Path | None:
         return None
 
 
-class Order(msgspec.Struct, frozen=True, kw_only=True):
+class LaunchSpec(msgspec.Struct, frozen=True, kw_only=True):
     """The parameters for starting one agent."""
 
     spawn_id: Gid
@@ -117,20 +117,20 @@ class Launcher:
         self._worktrees = paths.state_dir / "worktrees"
         self._env = dict(env)
         self.server = server_name(paths)
-        self._tmux = OwnServer(self.server, env, scope_prefix(env))
+        self._tmux = PrivateTmuxServer(self.server, env, scope_prefix(env))
         self._herdr = HerdrRuntime(env)
 
-    async def launch(self, spec: Order) -> Launched:
+    async def launch(self, spec: LaunchSpec) -> Launched:
         """Start an agent without waiting for it to become ready.
 
         On failure, cleans up and raises `LaunchError`. After cancellation, call `end` with the spawn id to clean up.
         """
         profile = spec.profile
-        folder = await trio.to_thread.run_sync(find_folder, spec.cwd or profile.cwd, profile.roots)
+        folder = await trio.to_thread.run_sync(resolve_cwd, spec.cwd or profile.cwd, profile.roots)
         env = self._environment(spec)
         if profile.runtime != "herdr":  # herdr locates the program itself
             _check_program(profile, folder, env)
-        if profile.ready == "port" and await listens(profile.port):
+        if profile.ready == "port" and await is_listening(profile.port):
             raise LaunchError("command", f"port {profile.port} is already in use by another program")
         name = session_name(spec.spawn_id, spec.name)
         created = await make_worktree(folder, self._worktrees, name, self._env) if spec.worktree else None
@@ -160,13 +160,13 @@ class Launcher:
         """
         if launched.transport == "herdr":
             terminal = launched.target.rpartition("#")[2]
-            await until_ready(profile, lambda: self._herdr.look(terminal), has_state)
+            await until_ready(profile, lambda: self._herdr.snapshot(terminal), has_state)
             return
         if launched.transport != "tmux":
             return
         pane = launched.target.rpartition(":")[2]
         try:
-            await until_ready(profile, lambda: self._tmux.look(pane, joined=False), has_state)
+            await until_ready(profile, lambda: self._tmux.snapshot(pane, joined=False), has_state)
         except LaunchError as error:
             error.screen = await self._tmux.last_lines(pane, LAST_LINES)
             raise
@@ -211,7 +211,7 @@ class Launcher:
             await end_process(process)
 
     async def _launch_in_herdr(
-        self, spec: Order, name: str, env: Mapping[str, str], cwd: str, worktree: str
+        self, spec: LaunchSpec, name: str, env: Mapping[str, str], cwd: str, worktree: str
     ) -> Launched:
         try:
             pane = await self._herdr.start(name, spec.profile, cwd, env)
@@ -240,7 +240,7 @@ class Launcher:
             started=process.started,
         )
 
-    def _environment(self, spec: Order) -> dict[str, str]:
+    def _environment(self, spec: LaunchSpec) -> dict[str, str]:
         inherited = inheritable(self._env)
         identity = {"FLEETTRIO_NAME": spec.name} | ({"FLEETTRIO_TOKEN": spec.token} if spec.token else {})
         return {**inherited, **spec.profile.env, **identity}

@@ -21,7 +21,7 @@ from fleettrio.config.profiles import Profile
 from fleettrio.launch.errors import LaunchError
 from fleettrio.panes.terminal import Screen
 
-__all__ = ("listens", "until_ready")
+__all__ = ("is_listening", "until_ready")
 
 POLL_S = 0.1
 
@@ -72,7 +72,7 @@ class _ReadinessCheck:
             case "pattern":
                 return self._pattern.search("\n".join(screen.lines)) is not None
             case "port":
-                return await listens(self._profile.port)
+                return await is_listening(self._profile.port)
         return await self._has_state()
 
     def _is_quiet(self, screen: Screen) -> bool:
@@ -82,7 +82,7 @@ class _ReadinessCheck:
         return now - self._since >= self._profile.quiet_s
 
 
-async def listens(port: int) -> bool:
+async def is_listening(port: int) -> bool:
     """Return whether a local program accepts connections on `port`."""
     for host in ("127.0.0.1", "::1"):
         try:

@@ -17,10 +17,10 @@ import msgspec
 
 from fleettrio.panes.terminal import PaneFacts
 
-__all__ = ("MOST_OF_A_LINE", "Foreground", "foreground", "takes_lines", "unwrapped")
+__all__ = ("MAX_CANONICAL_LINE", "Foreground", "foreground", "is_canonical_mode", "unwrapped")
 
 INTERPRETERS = frozenset({"bun", "node", "nodejs", "python"})
-MOST_OF_A_LINE = 4_095 if sys.platform == "linux" else 1_023
+MAX_CANONICAL_LINE = 4_095 if sys.platform == "linux" else 1_023
 """Maximum bytes per input line that the kernel keeps in canonical mode."""
 
 SHELLS = frozenset({"ash", "bash", "csh", "dash", "elvish", "fish", "ksh", "mksh", "nu", "sh", "tcsh", "xonsh", "zsh"})
@@ -32,7 +32,7 @@ class Foreground(msgspec.Struct, frozen=True):
     group: int
     """The foreground process group, or 0 if unknown."""
     at_shell_prompt: bool
-    words: tuple[str, ...] = ()
+    program_names: tuple[str, ...] = ()
     """The file name of the executable, followed by that of the script if the executable is an interpreter."""
 
 
@@ -59,7 +59,7 @@ def unwrapped(name: str) -> str:
     return re.sub(r"(?:-(?:un)?wrapped_*|[.-](?:real|bin)|\.exe|\.[cm]?js)+$", "", name.lstrip("."))
 
 
-def takes_lines(tty: str) -> bool:
+def is_canonical_mode(tty: str) -> bool:
     """Return whether the terminal is in canonical (line-buffered) mode, which rules out pasting. Never raises."""
     try:
         fd = os.open(tty, os.O_RDONLY | os.O_NOCTTY | os.O_NONBLOCK | os.O_CLOEXEC)

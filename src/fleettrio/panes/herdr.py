@@ -30,7 +30,7 @@ from fleettrio.panes.terminal import PaneFacts, Screen
 from fleettrio.panes.tty import tty_of
 
 __all__ = (
-    "MOST_SENT",
+    "MAX_REQUEST_BYTES",
     "NO_EFFECT_CODES",
     "RESPONSE_TIMEOUT_S",
     "Herdr",
@@ -39,13 +39,13 @@ __all__ = (
     "HerdrProcess",
     "HerdrSocket",
     "HerdrWorkspace",
-    "socket_of",
-    "target_of",
+    "find_herdr_socket",
+    "parse_herdr_target",
 )
 
 RESPONSE_TIMEOUT_S = 10.0
 """Timeout for requests that do not wait. The server's own timeout is 5 s."""
-MOST_SENT = 1024 * 1024
+MAX_REQUEST_BYTES = 1024 * 1024
 """The server rejects a longer request line."""
 MAX_RESPONSE_BYTES = 4 * 1024 * 1024
 
@@ -107,8 +107,10 @@ class HerdrSocket:
         """Call `method` and decode its result. Raises `HerdrError`. A cancelled call may still take effect."""
         request_id = secrets.token_hex(8)
         request = msgspec.json.encode({"id": request_id, "method": method, "params": params}) + b"\n"
-        if len(request) > MOST_SENT:
-            raise HerdrError("too_long", f"the request has {len(request)} bytes, but herdr accepts at most {MOST_SENT}")
+        if len(request) > MAX_REQUEST_BYTES:
+            raise HerdrError(
+                "too_long", f"the request has {len(request)} bytes, but herdr accepts at most {MAX_REQUEST_BYTES}"
+            )
         line = await self._exchange(method, request, limit_s)
         try:
             response = msgspec.json.decode(line, type=_Response)
@@ -160,7 +162,7 @@ async def _read_line(stream: trio.SocketStream) -> bytes:
     return bytes(data)
 
 
-def socket_of(env: Mapping[str, str]) -> str:
+def find_herdr_socket(env: Mapping[str, str]) -> str:
     """Locate the socket as herdr does: by `HERDR_SOCKET_PATH`, then by `HERDR_SESSION`, then at the default path."""
     if path := env.get("HERDR_SOCKET_PATH"):
         return path
@@ -282,9 +284,9 @@ class Herdr:
     @staticmethod
     def fits(text: str) -> bool:
         """Return whether `text` is small enough for `prompt`."""
-        return len(msgspec.json.encode(text)) < MOST_SENT - 1024
+        return len(msgspec.json.encode(text)) < MAX_REQUEST_BYTES - 1024
 
-    async def look(self, agent: HerdrAgent) -> Screen:
+    async def snapshot(self, agent: HerdrAgent) -> Screen:
         """Return the agent's screen. herdr does not report the pane size or the cursor position."""
         params = {"target": agent.pane_id, "source": "visible", "format": "text"}
         text = (await self._call("agent.read", params, _Read)).read.text
@@ -331,7 +333,7 @@ class Herdr:
         await self._call("workspace.close", {"workspace_id": workspace}, dict[str, Any])
 
 
-def target_of(target: str) -> tuple[str, str]:
+def parse_herdr_target(target: str) -> tuple[str, str]:
     """Split `SOCKET#TERMINAL` into the socket path and terminal id. Raises `ConfigError` if it is malformed."""
     socket, _, terminal = target.rpartition("#")
     if not socket.startswith("/") or not terminal or not terminal.isprintable():

@@ -98,10 +98,10 @@ class Tmux:
 
     async def capture(self, pane: str) -> tuple[str, ...] | None:
         """Return the visible lines with wrapped lines joined, or None if the pane does not exist."""
-        screen = await self.look(pane, joined=True)
+        screen = await self.snapshot(pane, joined=True)
         return screen.lines if screen else None
 
-    async def look(self, pane: str, *, joined: bool) -> Screen | None:
+    async def snapshot(self, pane: str, *, joined: bool) -> Screen | None:
         """Read a pane's metadata and visible lines atomically. Return None if the pane does not exist.
 
         `joined` merges the rows that tmux wrapped. tmux keeps a row's wrap flag even after a program redraws the row,

@@ -21,7 +21,7 @@ from fleettrio.environment import session_environment
 from fleettrio.panes.processes import process_of
 from fleettrio.panes.tmux import Tmux, TmuxError
 
-__all__ = ("OwnServer", "Pane")
+__all__ = ("Pane", "PrivateTmuxServer")
 
 WIDTH, HEIGHT = 160, 50
 """Initial pane size. Once a user attaches, their terminal sets the size."""
@@ -57,7 +57,7 @@ class _ExitStatus(msgspec.Struct, frozen=True):
         return self.dead == "1" and not self.status and not self.signal
 
 
-class OwnServer(Tmux):
+class PrivateTmuxServer(Tmux):
     """The private tmux server named `socket`.
 
     `prefix` is prepended to any command that may start the server (see `panes.processes.scope_prefix`).
@@ -122,11 +122,11 @@ class OwnServer(Tmux):
         lines = [line.rstrip() for line in result.stdout.decode("utf-8", "replace").splitlines()]
         return tuple([line for line in lines if line and not line.startswith(_DEAD)][-count:])
 
-    def watch(self, pane: Pane) -> list[str]:
+    def attach_command(self, pane: Pane) -> list[str]:
         """Return the command line that attaches the current terminal to `pane`."""
         return [*self._argv, "attach-session", "-t", pane.pane]
 
-    async def let_go(self, pane: Pane) -> None:
+    async def detach_clients(self, pane: Pane) -> None:
         """Detach all clients from the pane's session."""
         await self._run("detach-client", "-s", pane.session)
 

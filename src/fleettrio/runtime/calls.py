@@ -14,7 +14,7 @@ import trio
 from fleettrio.core.model.actions import Fail
 from fleettrio.errors import FleetTrioError
 
-__all__ = ("CallFailed", "Group", "PendingCalls")
+__all__ = ("CallFailed", "CallGroup", "PendingCalls")
 
 
 class CallFailed(FleetTrioError):
@@ -27,12 +27,12 @@ class CallFailed(FleetTrioError):
         self.tool_hint = fail.tool_hint
 
 
-class Group:
+class CallGroup:
     """A set of calls whose results are awaited together."""
 
     __slots__ = ("_calls", "_changed", "_results", "open")
 
-    def __init__(self, calls: dict[int, Group]) -> None:
+    def __init__(self, calls: dict[int, CallGroup]) -> None:
         self._calls = calls
         self._results: list[tuple[int, object]] = []
         self._changed = trio.Event()
@@ -48,7 +48,7 @@ class Group:
         self._results.append((number, result))
         self._changed.set()
 
-    async def some(self) -> list[tuple[int, object]]:
+    async def next_results(self) -> list[tuple[int, object]]:
         """Wait for at least one result and return all that are ready, including any `Fail`.
 
         Return an empty list once every result has been collected. Cancellation loses no results.
@@ -72,14 +72,14 @@ class PendingCalls:
 
     def __init__(self) -> None:
         self._numbers = itertools.count(1)
-        self._waiting: dict[int, Group] = {}
+        self._waiting: dict[int, CallGroup] = {}
 
-    def new(self, group: Group | None = None) -> int:
+    def new(self, group: CallGroup | None = None) -> int:
         """Register a call and return its number. Await it with `result`, or through `group` if given."""
         return (group or self.group()).add(next(self._numbers))
 
-    def group(self) -> Group:
-        return Group(self._waiting)
+    def group(self) -> CallGroup:
+        return CallGroup(self._waiting)
 
     def resolve(self, number: int, result: object) -> None:
         if group := self._waiting.get(number):
@@ -88,7 +88,7 @@ class PendingCalls:
     async def result(
         self,
         number: int,
-        patience: trio.CancelScope | None = None,
+        wait_scope: trio.CancelScope | None = None,
         timed_out: Callable[[], Awaitable[None]] | None = None,
     ) -> object:
         """Wait for a call's result, raising `CallFailed` if it failed.
@@ -98,11 +98,11 @@ class PendingCalls:
         """
         group, results = self._waiting[number], list[tuple[int, object]]()
         try:
-            with patience or trio.CancelScope():
-                results = await group.some()
+            with wait_scope or trio.CancelScope():
+                results = await group.next_results()
             if not results and timed_out is not None:
                 await timed_out()
-            (_, result), *_ = results or await group.some()
+            (_, result), *_ = results or await group.next_results()
         finally:
             group.drop(number)
         if isinstance(result, Fail):

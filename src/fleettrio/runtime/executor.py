@@ -26,7 +26,7 @@ import trio
 
 from fleettrio.broker.port import CONTENT_TYPE, BrokerSession, RawPublish
 from fleettrio.clock import Clock, StallDetector
-from fleettrio.core.control.rpc import RpcAnswer
+from fleettrio.core.control.rpc import RpcResult
 from fleettrio.core.fleet.link import BrokerLink
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model import actions as do
@@ -52,12 +52,12 @@ from fleettrio.core.model.rows import InboxState
 from fleettrio.core.notify.nudges import Nudged
 from fleettrio.errors import ProtocolMisuse, StoreError
 from fleettrio.ids import Gid, HostId, MsgId, Now, Seconds, TraceId, WallMs
-from fleettrio.observe import COUNTERS, FAILS, failpoint, get_logger
+from fleettrio.observe import COUNTERS, FAILPOINT_ARMED, failpoint, get_logger
 from fleettrio.runtime.calls import PendingCalls
-from fleettrio.store.crash_guard import Hand
+from fleettrio.store.crash_guard import InFlightSlot
 from fleettrio.store.store import Store
 from fleettrio.transports.agent_state import AgentStateTracker
-from fleettrio.transports.nonces import Echoes, Nonces
+from fleettrio.transports.nonces import Nonces, PromptConfirmations
 from fleettrio.transports.tools import ToolRegistry
 from fleettrio.wire.fleet import Fleet
 from fleettrio.wire.gids import MsgIds
@@ -66,10 +66,10 @@ from fleettrio.wire.signing import Refusal
 __all__ = (
     "COMMIT_LIMIT_S",
     "INTERNAL_ERROR",
+    "DeliveryAction",
     "DeliveryWorker",
     "Executor",
     "InboxRequest",
-    "LaneWork",
     "SessionPorts",
     "Sink",
     "StoreRequest",
@@ -79,7 +79,7 @@ __all__ = (
 T_contra = TypeVar("T_contra", contravariant=True)
 
 InboxRequest = do.OpenInbox | do.PauseInbox | do.CloseInbox
-LaneWork = do.Reserve | do.Inject | do.Nudge
+DeliveryAction = do.Reserve | do.Inject | do.Nudge
 """The actions that an agent's delivery task executes."""
 StoreRequest = do.Load | do.LoadTrace | do.ProbeStore
 _BrokerAction = do.Publish | do.Republish | do.Ack | do.Reject | InboxRequest
@@ -98,10 +98,10 @@ class Sink(Protocol[T_contra]):
     def send_nowait(self, value: T_contra) -> None: ...
 
 
-class DeliveryWorker(Sink[LaneWork], Protocol):
+class DeliveryWorker(Sink[DeliveryAction], Protocol):
     """The work queue of one agent's delivery task."""
 
-    def glance(self) -> bool:
+    def check_ready_nowait(self) -> bool:
         """Return whether the agent is known to be ready right now, without blocking.
 
         A successful check also serves as the reservation for the next `Inject`.
@@ -115,7 +115,7 @@ class SessionPorts(msgspec.Struct, frozen=True):
     publishes: Sink[do.Publish]
     inboxes: Sink[InboxRequest]
     end: Callable[[str], None]
-    reports_in_vain: bool = False
+    dead_letters_denied: bool = False
     """This host has the `report` grant, but its broker login may not read the dead-letter queue."""
 
 
@@ -148,7 +148,7 @@ class Executor:
         self.stall_detector = stall_detector
         self.calls = calls or PendingCalls()
         self.nonces = Nonces()
-        self.echoes = Echoes()
+        self.echoes = PromptConfirmations()
         self.agent_states = agent_states or AgentStateTracker()
         self.tools = ToolRegistry()
         self.link_changed_at = WallMs(0)
@@ -157,7 +157,7 @@ class Executor:
         """The open session with the fleet's broker."""
         self.coordinator: SessionPorts | None = None
         """The open session with the coordinator's broker."""
-        self.lanes: dict[Gid, DeliveryWorker] = {}
+        self.workers: dict[Gid, DeliveryWorker] = {}
         """The registered delivery worker of each agent."""
         self._reads = reads
         self._drift_checks = drift_checks
@@ -194,21 +194,21 @@ class Executor:
         """The trusted hosts, as listed in the fleet file."""
         return self.gateway.fleet
 
-    def kept_as(self, gid: Gid) -> Gid:
+    def storage_gid(self, gid: Gid) -> Gid:
         """Return the gid under which messages addressed to `gid` are stored."""
         return gid
 
     @property
-    def hands(self) -> Sequence[Hand]:
+    def in_flight_slots(self) -> Sequence[InFlightSlot]:
         """The crash guard slots of the inbox consumer and the control consumer, in that order."""
-        return self.store.in_hand.hands[:2]
+        return self.store.crash_guard.slots[:2]
 
-    def acts_on(self, kind: str) -> bool:
+    def is_control_request(self, kind: str) -> bool:
         """Return whether messages of this kind are control requests, which are stored and deduplicated."""
         return self.gateway.is_control_request(kind)
 
     @property
-    def may_take(self) -> bool:
+    def may_consume(self) -> bool:
         """False from a process stall until the next session: in-flight deliveries may have gone to another gateway."""
         return self.stall_detector is None or not self.stall_detector.is_in_doubt
 
@@ -222,12 +222,12 @@ class Executor:
 
     def register_worker(self, gid: Gid, worker: DeliveryWorker) -> None:
         """Dispatch the agent's deliveries to `worker`, replacing any earlier worker."""
-        self.lanes[gid] = worker
+        self.workers[gid] = worker
 
     def unregister_worker(self, gid: Gid, worker: DeliveryWorker) -> None:
         """Remove `worker`, unless another one has already replaced it."""
-        if self.lanes.get(gid) is worker:
-            del self.lanes[gid]
+        if self.workers.get(gid) is worker:
+            del self.workers[gid]
 
     def new_msg_id(self) -> MsgId:
         """Return a new message id that sorts after all earlier ones."""
@@ -298,12 +298,12 @@ class Executor:
             with trio.CancelScope(shield=True, deadline=trio.current_time() + COMMIT_LIMIT_S):
                 await self.handle(CallEnded(call, "", gone=False))
             raise
-        assert isinstance(answer, RpcAnswer)
+        assert isinstance(answer, RpcResult)
         return answer.value
 
     async def confirms_settled(self, link: BrokerLink | None = None) -> None:
         """Wait until every publish on `link` (by default the fleet's) has a result. Safe to cancel."""
-        while (link or self.link).open_count:
+        while (link or self.link).pending_count:
             await self._handled.wait()
 
     async def wait_for_deadline(self) -> None:
@@ -331,10 +331,10 @@ class Executor:
                 return
             if limit.cancelled_caught:
                 raise StoreError(f"the disk did not respond for {COMMIT_LIMIT_S:.0f} s", hint="check dmesg")
-            if FAILS:
+            if FAILPOINT_ARMED:
                 _failpoints(records)
             _log_alarms(records)
-        follow_ups = [event for action in effects if (event := self.hand_over(action))]
+        follow_ups = [event for action in effects if (event := self.dispatch(action))]
         self._handled.set()
         self._handled = trio.Event()
         if follow_ups:
@@ -355,15 +355,15 @@ class Executor:
             self._deadline_changed = trio.Event()
             self._sleeping_until = deadline
 
-    def glances(self, gids: Iterable[Gid]) -> list[Event]:
+    def readiness_events(self, gids: Iterable[Gid]) -> list[Event]:
         """Return an `AgentFoundReady` event for each of these agents that is ready right now.
 
         Handle the events immediately, in the same batch as the messages for those agents.
         """
-        workers = ((gid, self.lanes.get(gid)) for gid in dict.fromkeys(gids))
-        return [AgentFoundReady(gid) for gid, worker in workers if worker is not None and worker.glance()]
+        workers = ((gid, self.workers.get(gid)) for gid in dict.fromkeys(gids))
+        return [AgentFoundReady(gid) for gid, worker in workers if worker is not None and worker.check_ready_nowait()]
 
-    def hand_over(self, action: do.Action) -> Event | None:
+    def dispatch(self, action: do.Action) -> Event | None:
         """Dispatch a side effect without blocking, and return the follow-up event for the core, if any."""
         return self._dispatchers[type(action)](action)
 
@@ -392,10 +392,10 @@ class Executor:
             if session:
                 session.end(action.reason)
 
-    def _to_worker(self, action: LaneWork) -> Event | None:
+    def _to_worker(self, action: DeliveryAction) -> Event | None:
         """Queue work for the agent's delivery task, which may not exist yet: it starts after the rows are loaded."""
         gid = action.gid if isinstance(action, do.Nudge) else action.row.gid
-        if worker := self.lanes.get(gid):
+        if worker := self.workers.get(gid):
             worker.send_nowait(action)
             return None
         return not_delivered(action, _NO_TASK)
@@ -483,7 +483,7 @@ def _republish(action: do.Republish, session: SessionPorts | None) -> Event | No
     return PublishWritten((action.id,))
 
 
-def not_delivered(action: LaneWork, reason: str) -> Event:
+def not_delivered(action: DeliveryAction, reason: str) -> Event:
     """Return the event that tells the core that nothing was written to the agent for `action`."""
     if isinstance(action, do.Nudge):
         return Nudged(action.gid, "nothing-written")

@@ -17,7 +17,7 @@ from fleettrio.core.model.events import Event, FromCoordinator, StoreFailed
 from fleettrio.ids import Gid
 from fleettrio.runtime.calls import PendingCalls
 from fleettrio.runtime.executor import Executor, SessionPorts
-from fleettrio.store.crash_guard import Hand
+from fleettrio.store.crash_guard import InFlightSlot
 from fleettrio.store.store import Store
 from fleettrio.wire.fleet import Fleet
 
@@ -49,19 +49,19 @@ class Realm(Protocol):
         """The hosts that this realm trusts."""
 
     @property
-    def may_take(self) -> bool: ...
+    def may_consume(self) -> bool: ...
 
     @property
-    def hands(self) -> Sequence[Hand]:
+    def in_flight_slots(self) -> Sequence[InFlightSlot]:
         """The crash guard slots of the inbox consumer and the control consumer, in that order."""
 
-    def acts_on(self, kind: str) -> bool:
+    def is_control_request(self, kind: str) -> bool:
         """Return whether messages of this kind are control requests, which are stored and deduplicated."""
 
-    def kept_as(self, gid: Gid) -> Gid:
+    def storage_gid(self, gid: Gid) -> Gid:
         """Return the gid under which messages addressed to `gid` in this realm are stored."""
 
-    def glances(self, gids: Iterable[Gid]) -> list[Event]:
+    def readiness_events(self, gids: Iterable[Gid]) -> list[Event]:
         """Return readiness events for these agents, to be handled in the same batch as their messages."""
 
     async def handle(self, *events: Event) -> None: ...
@@ -93,21 +93,21 @@ class CoordinatorRealm:
         return self.gateway.leads.fleet
 
     @property
-    def may_take(self) -> bool:
-        return self._executor.may_take
+    def may_consume(self) -> bool:
+        return self._executor.may_consume
 
     @property
-    def hands(self) -> Sequence[Hand]:
-        return self.store.in_hand.hands[2:]
+    def in_flight_slots(self) -> Sequence[InFlightSlot]:
+        return self.store.crash_guard.slots[2:]
 
-    def acts_on(self, kind: str) -> bool:
+    def is_control_request(self, kind: str) -> bool:
         """Return False: this host accepts no control requests through the coordinator."""
         return False
 
-    def kept_as(self, gid: Gid) -> Gid:
-        return self.gateway.leads.kept_as(gid)
+    def storage_gid(self, gid: Gid) -> Gid:
+        return self.gateway.leads.local_gid(gid)
 
-    def glances(self, gids: Iterable[Gid]) -> list[Event]:
+    def readiness_events(self, gids: Iterable[Gid]) -> list[Event]:
         """Return no events: the lead's delivery task checks readiness for coordination messages."""
         return []
 

@@ -20,7 +20,7 @@ from fleettrio.broker.port import (
     LinkBlocked,
     LinkUnblocked,
     OpenSession,
-    PublishVerdict,
+    PublishResult,
     RawDelivery,
 )
 from fleettrio.config.broker import BrokerSettings
@@ -42,10 +42,10 @@ from fleettrio.observe import get_logger
 from fleettrio.runtime.executor import Executor, SessionPorts
 from fleettrio.runtime.realm import CoordinatorRealm, Realm
 from fleettrio.runtime.tasks.consume import Consumer
-from fleettrio.runtime.tasks.dead_letters import run_deadletters
+from fleettrio.runtime.tasks.dead_letters import run_dead_letters
 from fleettrio.runtime.tasks.heartbeat import run_heartbeat
-from fleettrio.runtime.tasks.inboxes import Inboxes, Opening, run_inboxes
-from fleettrio.runtime.tasks.publish import ToPublish, run_publish, run_verdicts, tell_verdicts
+from fleettrio.runtime.tasks.inboxes import Inboxes, InboxRequests, run_inboxes
+from fleettrio.runtime.tasks.publish import PublishQueue, report_confirms, run_confirms, run_publish
 from fleettrio.wire.signing import Signer, Verifier
 
 __all__ = ("Session", "run_session")
@@ -103,16 +103,16 @@ async def run_session(session: Session, epoch: int) -> None:
     On cancellation, both connections are closed within a time limit and unconfirmed publishes become `outcome-unknown`.
     """
     realm = session.realm
-    results: trio.MemoryReceiveChannel[list[PublishVerdict]] | None = None
+    results: trio.MemoryReceiveChannel[list[PublishResult]] | None = None
     try:
         async with session.open_session(session.settings, epoch) as broker:
-            results = broker.verdicts
+            results = broker.results
             await _run_connected(session, broker, epoch)
     finally:
         if results is not None:
             # On closing, the adapter settled every outstanding publish. Report those results to the waiting senders.
             with trio.CancelScope(shield=True, deadline=trio.current_time() + 5):
-                await tell_verdicts(results, realm)
+                await report_confirms(results, realm)
 
 
 async def _run_connected(session: Session, broker: BrokerSession, epoch: int) -> None:
@@ -123,8 +123,8 @@ async def _run_connected(session: Session, broker: BrokerSession, epoch: int) ->
     inboxes = Inboxes(host)
     intake_send, intake_recv = trio.open_memory_channel[list[RawDelivery]](INTAKE_CAPACITY)
     control_send, control_recv = trio.open_memory_channel[list[RawDelivery]](INTAKE_CAPACITY)
-    publish_queue = ToPublish(PUBLISH_CAPACITY)
-    inbox_requests = Opening()
+    publish_queue = PublishQueue(PUBLISH_CAPACITY)
+    inbox_requests = InboxRequests()
     end_request = _EndRequest()
     reason = "closed"
     try:
@@ -133,13 +133,13 @@ async def _run_connected(session: Session, broker: BrokerSession, epoch: int) ->
             outbound.start_soon(end_request.run)
             outbound.start_soon(_run_events, broker, realm, inboxes, end_request)
             await outbound.start(run_publish, publish_queue, broker, realm, session.signer)
-            await outbound.start(run_verdicts, broker.verdicts, realm)
+            await outbound.start(run_confirms, broker.results, realm)
             if isinstance(realm, Executor):
                 await outbound.start(run_heartbeat, realm, session.beat_s)
             async with trio.open_nursery() as intake:
                 for deliveries, owner_of, slot in (
-                    (intake_recv, inboxes.owner_of, realm.hands[0]),
-                    (control_recv, owners.get, realm.hands[1]),
+                    (intake_recv, inboxes.owner_of, realm.in_flight_slots[0]),
+                    (control_recv, owners.get, realm.in_flight_slots[1]),
                 ):
                     consumer = Consumer(realm, owner_of, session.verifier, session.body_limit)
                     await intake.start(consumer.run, deliveries, slot)
@@ -159,8 +159,8 @@ async def _run_connected(session: Session, broker: BrokerSession, epoch: int) ->
                 realm.set_session(SessionPorts(broker, publish_queue, inbox_requests, end_request.set))
                 await _consume_own(session, broker, list(owners), control_send)
                 await realm.handle(ev.SessionOpened(epoch))
-                await intake.start(run_deadletters, broker, realm, session.verifier, session.body_limit)
-                lane, why = broker.lane
+                await intake.start(run_dead_letters, broker, realm, session.verifier, session.body_limit)
+                lane, why = broker.io_path
                 log.info("session open", epoch=epoch, coordinator=session.is_coordinator, lane=lane, lane_why=why)
                 await session.stopping.wait()
                 intake.cancel_scope.cancel()
@@ -174,7 +174,7 @@ async def _run_connected(session: Session, broker: BrokerSession, epoch: int) ->
     finally:
         realm.set_session(None)
         with trio.CancelScope(shield=True, deadline=trio.current_time() + 5):
-            await tell_verdicts(broker.verdicts, realm)  # first, or closing would make these outcomes unknown
+            await report_confirms(broker.results, realm)  # first, or closing would make these outcomes unknown
             await realm.handle(ev.SessionClosed(epoch, reason))
 
 
@@ -230,7 +230,7 @@ async def _run_events(broker: BrokerSession, realm: Realm, inboxes: Inboxes, end
                 await realm.handle(ev.LinkUnblocked())
             case ConsumerCancelled(queue, reason):
                 owner = inboxes.owner_of(queue)
-                inboxes.ended(queue)
+                inboxes.consumer_stopped(queue)
                 if owner is None:
                     end_request.set(f"the consumer of {queue} ended: {reason}")
                 elif realm.session is not None and owner.gid in realm.gateway.roster.entities:

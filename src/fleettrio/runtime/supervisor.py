@@ -34,7 +34,7 @@ async def run_supervisor(session: Session, *, task_status: trio.TaskStatus[None]
     task_status.started()
     wait_s, epoch = FIRST_RETRY_S, 0
     while not session.stopping.is_set():
-        if session.realm.gateway.why_no_session:
+        if session.realm.gateway.offline_reason:
             await _pause(MAX_RETRY_S / 5, session.stopping)
             continue
         epoch += 1

@@ -73,9 +73,9 @@ from fleettrio.schema.sends import (
     SendResult,
     Sent,
     SentMany,
-    SentWord,
+    SentStatus,
 )
-from fleettrio.schema.spawns import Ordered, Orphan, Prune, Pruned, Spawn, Stop
+from fleettrio.schema.spawns import ControlResult, Orphan, Prune, Pruned, Spawn, Stop
 
 __all__ = (
     "CLOCK_WARN_MS",
@@ -90,6 +90,7 @@ __all__ = (
     "Cancel",
     "Check",
     "Confirm",
+    "ControlResult",
     "Coord",
     "Detach",
     "DoctorReport",
@@ -126,6 +127,7 @@ __all__ = (
     "SendResult",
     "Sent",
     "SentMany",
+    "SentStatus",
     "SentWord",
     "Show",
     "Shown",
@@ -155,3 +157,8 @@ METHODS: base.Methods = {
     **mcp.METHODS,
     **operator.METHODS,
 }
+
+
+# Names from release 0.1.0.
+Ordered = ControlResult
+SentWord = SentStatus

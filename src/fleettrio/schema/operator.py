@@ -7,10 +7,10 @@ import msgspec
 from fleettrio.schema.base import Empty, Methods
 from fleettrio.schema.messages import MessageView
 
-__all__ = ("Beside", "Notified", "Notify", "Way")
+__all__ = ("ActivitySummary", "Beside", "Notified", "Notify", "NotifyChannel", "Way")
 
 
-class Beside(msgspec.Struct, kw_only=True):
+class ActivitySummary(msgspec.Struct, kw_only=True):
     """The caller's queued messages, and the events since the operator was last active."""
 
     away_since: int = 0
@@ -30,7 +30,7 @@ class Notify(msgspec.Struct, forbid_unknown_fields=True):
     """Send a test notification on every channel first."""
 
 
-class Way(msgspec.Struct):
+class NotifyChannel(msgspec.Struct):
     """A notification channel."""
 
     name: str
@@ -44,11 +44,16 @@ class Notified(msgspec.Struct):
 
     on: list[str]
     """The events that trigger a notification; empty if no channel is configured."""
-    ways: list[Way]
+    ways: list[NotifyChannel]
     """The configured channels."""
 
 
 METHODS: Methods = {
-    "beside": (Empty, Beside),
+    "beside": (Empty, ActivitySummary),
     "notify": (Notify, Notified),
 }
+
+
+# Names from release 0.1.0.
+Beside = ActivitySummary
+Way = NotifyChannel

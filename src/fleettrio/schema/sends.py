@@ -22,6 +22,7 @@ __all__ = (
     "SendResult",
     "Sent",
     "SentMany",
+    "SentStatus",
     "SentWord",
 )
 
@@ -120,7 +121,7 @@ class SendMany(msgspec.Struct, forbid_unknown_fields=True):
     messages: Annotated[list[Send], Meta(min_length=1, max_length=256)]
 
 
-class SentWord(msgspec.Struct, omit_defaults=True):
+class SentStatus(msgspec.Struct, omit_defaults=True):
     """The compact status of a message to one recipient. The fields are as in `MessageView`."""
 
     msg_id: str
@@ -144,7 +145,7 @@ class NotSent(msgspec.Struct):
 class Sent(msgspec.Struct, omit_defaults=True):
     """The result for one item of a batch: a status for each recipient, or an error."""
 
-    messages: list[SentWord] = []
+    messages: list[SentStatus] = []
     error: NotSent | None = None
 
 
@@ -163,3 +164,7 @@ METHODS: Methods = {
     "reply": (Reply, SendResult),
     "retry": (Retry, SendResult),
 }
+
+
+# Names from release 0.1.0.
+SentWord = SentStatus

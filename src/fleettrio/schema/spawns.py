@@ -10,7 +10,7 @@ from msgspec import Meta
 from fleettrio.schema.base import Line, Methods, Path
 from fleettrio.schema.messages import MessageView
 
-__all__ = ("Ordered", "Orphan", "Prune", "Pruned", "Spawn", "Stop")
+__all__ = ("ControlResult", "Ordered", "Orphan", "Prune", "Pruned", "Spawn", "Stop")
 
 
 class Spawn(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
@@ -39,7 +39,7 @@ class Stop(msgspec.Struct, forbid_unknown_fields=True):
     """A reason to record with the request."""
 
 
-class Ordered(msgspec.Struct):
+class ControlResult(msgspec.Struct):
     """A submitted spawn or stop request.
 
     To follow it, call `wait` with `until` set to `delivered`. Its final state is `ready`, `done` or `failed`.
@@ -80,6 +80,10 @@ class Pruned(msgspec.Struct):
 
 METHODS: Methods = {
     "prune": (Prune, Pruned),
-    "spawn": (Spawn, Ordered),
-    "stop": (Stop, Ordered),
+    "spawn": (Spawn, ControlResult),
+    "stop": (Stop, ControlResult),
 }
+
+
+# Names from release 0.1.0.
+Ordered = ControlResult

@@ -32,14 +32,14 @@ class WriteCache:
         self._ids: OrderedDict[Key, None] = OrderedDict()
         self._bound = MsgId("")
         """Ids up to and including this one may be in the file."""
-        self.is_bound = False
+        self.is_primed = False
         """Whether the greatest id in the file has been read."""
 
-    def found(self, newest: MsgId) -> None:
+    def prime(self, newest: MsgId) -> None:
         """Set the greatest id in the file, or "" if it has none. Writes cached before this call still count."""
-        self._bound, self.is_bound = max(newest, self._bound), True
+        self._bound, self.is_primed = max(newest, self._bound), True
 
-    def took(self, actions: Iterable[StoreAction]) -> None:
+    def add(self, actions: Iterable[StoreAction]) -> None:
         """Cache the keys and bodies of a submitted transaction."""
         ids = self._ids
         for action in actions:
@@ -62,7 +62,7 @@ class WriteCache:
 
     def is_new(self, key: Key) -> bool:
         """Return True only if it is certain that no row has this key."""
-        return self.is_bound and key[0] > self._bound and key not in self._ids
+        return self.is_primed and key[0] > self._bound and key not in self._ids
 
     def messages(self, keys: Sequence[Key]) -> list[StoredMessage] | None:
         """Return the messages in the order of `keys`, or None if any of them is not cached."""

@@ -27,20 +27,20 @@ from fleettrio.errors import ConfigError, FleetTrioError, StoreError
 from fleettrio.identity.private_files import write_private
 from fleettrio.ids import WallMs
 
-__all__ = ("HANDS", "CrashGuard", "Hand", "hold_in_hand", "name_of")
+__all__ = ("SLOTS", "CrashGuard", "InFlightSlot", "header_digest", "open_crash_guard")
 
-HANDS = 4
+SLOTS = 4
 """One slot per consumer: messages and control, for both the fleet and the coordinator."""
-MOST = 256
+MAX_IN_FLIGHT = 256
 CRASH_WINDOW_MS = 60_000
 MAX_SUSPECTS = 256
 """Number of most recent suspects to remember."""
 _DIGEST_BYTES = 16
-_SLOT_BYTES = 2 + MOST * _DIGEST_BYTES
+_SLOT_BYTES = 2 + MAX_IN_FLIGHT * _DIGEST_BYTES
 _RUNNING, _STOPPED = b"R", b"."
 
 
-def name_of(header: bytes | None) -> bytes:
+def header_digest(header: bytes | None) -> bytes:
     """Return the digest that identifies a delivery. The header is not parsed, so it may be malformed."""
     return hashlib.blake2b(header or b"", digest_size=_DIGEST_BYTES).digest()
 
@@ -56,14 +56,14 @@ class _CrashHistory(msgspec.Struct):
     """The reason for safe mode, or "" if it is off."""
 
 
-class Hand:
+class InFlightSlot:
     """The region of the `.in-hand` file in which one consumer records its current batch."""
 
     def __init__(self, file: int, number: int) -> None:
         self._file = file
         self._offset = len(_RUNNING) + number * _SLOT_BYTES
 
-    def take(self, digests: Sequence[bytes]) -> None:
+    def begin(self, digests: Sequence[bytes]) -> None:
         """Record up to `MAX_IN_FLIGHT` deliveries as in flight."""
         os.pwrite(self._file, len(digests).to_bytes(2, "big") + b"".join(digests), self._offset)
 
@@ -78,10 +78,10 @@ class CrashGuard:
     def __init__(self, file: int, path: Path, history: _CrashHistory) -> None:
         self._path = path
         self._history = history
-        self.hands = tuple(Hand(file, number) for number in range(HANDS))
+        self.slots = tuple(InFlightSlot(file, number) for number in range(SLOTS))
 
     @property
-    def safe(self) -> str:
+    def safe_mode_reason(self) -> str:
         """Why the daemon must run in safe mode, or "" if it need not."""
         return self._history.safe
 
@@ -89,16 +89,16 @@ class CrashGuard:
     def has_suspects(self) -> bool:
         return bool(self._history.found)
 
-    def times_found(self, digest: bytes) -> int:
+    def crash_count(self, digest: bytes) -> int:
         """Return the number of crashes during which this delivery was in flight."""
         return self._history.found.get(digest.hex(), 0)
 
-    def cleared(self, digest: bytes) -> None:
+    def clear_suspect(self, digest: bytes) -> None:
         """Stop suspecting a delivery that was processed alone without a crash."""
         if self._history.found.pop(digest.hex(), 0):
             self._write()
 
-    def leave_safe(self) -> None:
+    def leave_safe_mode(self) -> None:
         """Leave safe mode at the operator's request."""
         self._history.safe, self._history.at = "", []
         self._write()
@@ -112,7 +112,7 @@ class CrashGuard:
         for digest in dict.fromkeys(digests):
             history.found[digest.hex()] = history.found.pop(digest.hex(), 0) + 1
         history.found = dict(list(history.found.items())[-MAX_SUSPECTS:])
-        if any(self.times_found(digest) > 1 for digest in digests):
+        if any(self.crash_count(digest) > 1 for digest in digests):
             history.at = []
         else:
             history.at = [*(at for at in history.at if 0 <= now - at < CRASH_WINDOW_MS), now]
@@ -126,7 +126,7 @@ class CrashGuard:
 
 
 @contextlib.contextmanager
-def hold_in_hand(store: Path, now: WallMs, limit: int) -> Iterator[CrashGuard]:
+def open_crash_guard(store: Path, now: WallMs, limit: int) -> Iterator[CrashGuard]:
     """Record any crash of the previous process, and track this process until the block exits.
 
     The caller must hold the store's lock. `limit` is passed to `CrashGuard.record_crash`. Leaving the block counts as a
@@ -139,11 +139,11 @@ def hold_in_hand(store: Path, now: WallMs, limit: int) -> Iterator[CrashGuard]:
         hint = "check the owner and permissions of its directory"
         raise StoreError(f"cannot open {slots_path}: {error.strerror}", hint=hint) from error
     try:
-        previous = os.pread(file, len(_RUNNING) + HANDS * _SLOT_BYTES, 0)
+        previous = os.pread(file, len(_RUNNING) + SLOTS * _SLOT_BYTES, 0)
         guard = CrashGuard(file, history_path, _read(history_path))
         if previous[:1] == _RUNNING:
             guard.record_crash(_parse_digests(previous), now, limit)
-        os.pwrite(file, _RUNNING + bytes(HANDS * _SLOT_BYTES), 0)
+        os.pwrite(file, _RUNNING + bytes(SLOTS * _SLOT_BYTES), 0)
         try:
             yield guard
         except BaseException as error:
@@ -173,9 +173,9 @@ def _read(path: Path) -> _CrashHistory:
 
 def _parse_digests(previous: bytes) -> list[bytes]:
     digests = []
-    for number in range(HANDS):
+    for number in range(SLOTS):
         begin = len(_RUNNING) + number * _SLOT_BYTES
-        count = min(int.from_bytes(previous[begin : begin + 2], "big"), MOST)
+        count = min(int.from_bytes(previous[begin : begin + 2], "big"), MAX_IN_FLIGHT)
         rest = previous[begin + 2 : begin + 2 + count * _DIGEST_BYTES]
         digests += [rest[i : i + _DIGEST_BYTES] for i in range(0, len(rest), _DIGEST_BYTES)]
     return digests

@@ -6,9 +6,9 @@ import sqlite3
 
 from fleettrio.errors import StoreError
 
-__all__ = ("REFUSED", "is_fatal", "store_error")
+__all__ = ("STATEMENT_ERRORS", "is_fatal", "store_error")
 
-REFUSED = (sqlite3.Error, OverflowError, UnicodeError)
+STATEMENT_ERRORS = (sqlite3.Error, OverflowError, UnicodeError)
 """Exceptions that a statement can raise: SQLite errors, and Python errors for values that SQLite cannot store."""
 
 _SPACE = "free some disk space; fleettrio resumes automatically"

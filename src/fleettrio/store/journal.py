@@ -27,7 +27,7 @@ from fleettrio.core.model.rows import JournalRow
 from fleettrio.ids import Gid, MsgId, TraceId, WallMs
 from fleettrio.store.tables import JOURNAL
 
-__all__ = ("STEPS", "gone_agents", "journal", "step")
+__all__ = ("STEPS", "encode_step", "journal", "removed_agents")
 
 STEPS = "steps"
 """Name of a journal entry that holds all history lines of one message."""
@@ -45,7 +45,7 @@ _encode = msgspec.json.Encoder().encode
 _decode = msgspec.json.Decoder(_Step).decode_lines
 
 
-def step(at: int, what: str, reason: str = "", detail: str = "", ms: int | None = None) -> str:
+def encode_step(at: int, what: str, reason: str = "", detail: str = "", ms: int | None = None) -> str:
     """Encode one line of a message's history."""
     if ms is not None:
         return _encode((at, what, reason, detail, ms)).decode() + "\n"
@@ -84,7 +84,7 @@ _GONE_AGENTS = (
 )
 
 
-def gone_agents(connection: sqlite3.Connection, limit: int) -> list[Gid]:
+def removed_agents(connection: sqlite3.Connection, limit: int) -> list[Gid]:
     """Return up to `limit` permanently removed local agents that are still in the journal, newest first."""
     return [Gid(gid) for (gid,) in connection.execute(_GONE_AGENTS, (limit,))]
 

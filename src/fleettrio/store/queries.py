@@ -16,32 +16,32 @@ import msgspec
 
 from fleettrio.core.model.rows import Entity, InboxRow, Key, SentRow
 from fleettrio.ids import Gid, MsgId, WallMs
-from fleettrio.store.schema import OF_AGENT, OPEN, PUT_IN
+from fleettrio.store.schema import DELIVERED, OF_AGENT, OPEN
 from fleettrio.store.tables import BUS, ENTITY, LEDGER, OUTBOX, StoredMessage
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.gids import is_msg_id
 
 __all__ = (
-    "SHORTEST_PART",
-    "Meanwhile",
+    "MIN_ID_CHARS",
+    "ActivitySummary",
+    "activity_since",
     "by_trace",
     "entity_by_token",
     "find",
     "inbox_rows",
     "key",
-    "known",
-    "last_in",
+    "last_delivered",
     "last_sent",
-    "last_to_reply",
+    "max_msg_id",
     "messages",
-    "newest",
+    "received",
+    "reply_target",
     "sent",
     "sent_rows",
-    "since",
     "unanswered",
 )
 
-SHORTEST_PART = 4
+MIN_ID_CHARS = 4
 """Minimum number of characters needed to search by a partial id."""
 
 _MAX_LIFETIME_MS = 14 * 86_400_000
@@ -73,12 +73,12 @@ _SENT = _by_keys_sql("outbox", OUTBOX.columns)
 _MESSAGES = _by_keys_sql("bus", BUS.columns)
 
 
-def known(connection: sqlite3.Connection, keys: Sequence[Key]) -> list[InboxRow | None]:
+def received(connection: sqlite3.Connection, keys: Sequence[Key]) -> list[InboxRow | None]:
     found = connection.execute(_RECEIVED, (json.dumps(keys),))
     return [None if values[0] is None else LEDGER.row(values) for values in found]
 
 
-def newest(connection: sqlite3.Connection) -> MsgId:
+def max_msg_id(connection: sqlite3.Connection) -> MsgId:
     """Return the greatest message id in the ledger, or "" if the ledger is empty."""
     return MsgId(connection.execute("SELECT coalesce(max(msg_id), '') FROM ledger").fetchone()[0])
 
@@ -139,7 +139,7 @@ def last_sent(connection: sqlite3.Connection, sender: Gid) -> SentRow | None:
 # A message counts as delivered here if it is `injected` or `drained`, or currently `offered`.
 _DELIVERED = (
     f"SELECT {LEDGER.columns} FROM ledger WHERE (msg_id, gid) IN"
-    f" (SELECT msg_id, gid FROM ledger WHERE {PUT_IN} AND gid = ?1 ORDER BY at DESC, seq DESC LIMIT {{}})"
+    f" (SELECT msg_id, gid FROM ledger WHERE {DELIVERED} AND gid = ?1 ORDER BY at DESC, seq DESC LIMIT {{}})"
 )
 _OFFERED = f" UNION ALL SELECT {LEDGER.columns} FROM ledger WHERE gid = ?1 AND {OPEN} AND state = 'offered'"
 _LAST_DELIVERED = f"{_DELIVERED.format(1)}{_OFFERED} ORDER BY at DESC, seq DESC LIMIT 1"
@@ -149,12 +149,12 @@ _LAST_TO_REPLY = (
 )
 
 
-def last_in(connection: sqlite3.Connection, gid: Gid) -> InboxRow | None:
+def last_delivered(connection: sqlite3.Connection, gid: Gid) -> InboxRow | None:
     values = connection.execute(_LAST_DELIVERED, (gid,)).fetchone()
     return None if values is None else LEDGER.row(values)
 
 
-def last_to_reply(connection: sqlite3.Connection, gid: Gid) -> InboxRow | None:
+def reply_target(connection: sqlite3.Connection, gid: Gid) -> InboxRow | None:
     """Return the default target for a reply: the latest delivered message that is not a question or an answer.
 
     Replies and messages that want a reply take precedence over informational messages.
@@ -204,7 +204,7 @@ def _first_match(
     connection: sqlite3.Connection, part: str, searches: Sequence[tuple[str, str]]
 ) -> tuple[list[InboxRow], list[SentRow]]:
     """Return the results of the first search that matches any row."""
-    for inbox_sql, outbox_sql in searches if len(part) >= SHORTEST_PART else ():
+    for inbox_sql, outbox_sql in searches if len(part) >= MIN_ID_CHARS else ():
         inbox = [*map(LEDGER.row, connection.execute(inbox_sql, (part,)))]
         sent = [*map(OUTBOX.row, connection.execute(outbox_sql, (part,)))]
         if inbox or sent:
@@ -220,7 +220,7 @@ def key(connection: sqlite3.Connection, name: str, sender: Gid) -> tuple[MsgId, 
     return None if values is None else tuple(MsgId(msg_id) for msg_id in json.loads(values[0]))
 
 
-def keyed(connection: sqlite3.Connection, names: Iterable[str], sender: Gid) -> dict[str, tuple[SentRow, ...]]:
+def rows_by_key(connection: sqlite3.Connection, names: Iterable[str], sender: Gid) -> dict[str, tuple[SentRow, ...]]:
     """Return the outbox rows for each of the sender's idempotency keys. An unused key maps to an empty tuple."""
     found = {}
     for name in names:
@@ -237,12 +237,12 @@ def entity_by_token(connection: sqlite3.Connection, token_hash: bytes) -> Entity
     return None if values is None else ENTITY.row(values)
 
 
-class Meanwhile(msgspec.Struct, frozen=True, kw_only=True):
+class ActivitySummary(msgspec.Struct, frozen=True, kw_only=True):
     """A summary of the events since the operator was last active."""
 
     sent: Counter[str]
     """Sent messages by outcome: `delivered`, `answered`, `failed`, `expired`, `unknown` or `unconfirmed`."""
-    came: int
+    received: int
     """Number of messages received for the operator."""
     blocked: tuple[str, ...]
     """Names of agents that were blocked at a dialog at any point."""
@@ -264,13 +264,13 @@ _OUTCOMES = {
 }
 
 
-def since(connection: sqlite3.Connection, start: WallMs, operator: str) -> Meanwhile:
+def activity_since(connection: sqlite3.Connection, start: WallMs, operator: str) -> ActivitySummary:
     """Summarise the events after `start`. Messages sent more than 14 days before it are not counted."""
     run = connection.execute
     (first,) = run(_JOURNAL_FROM, (start,)).fetchone()
-    return Meanwhile(
+    return ActivitySummary(
         sent=_count_outcomes(run(_SENT_SINCE, (start - _MAX_LIFETIME_MS, start))),
-        came=run(_RECEIVED_SINCE, (operator, start)).fetchone()[0],
+        received=run(_RECEIVED_SINCE, (operator, start)).fetchone()[0],
         blocked=tuple(name for (name,) in run(_BLOCKED_AGENTS, (first,))),
         loops=run(_LOOPS, (first,)).fetchone()[0],
         hosts=dict(run(_HOSTS, (first,))),

@@ -13,7 +13,7 @@ from typing import TypeVar
 import trio
 
 from fleettrio.errors import StoreError
-from fleettrio.store.errors import REFUSED, store_error
+from fleettrio.store.errors import STATEMENT_ERRORS, store_error
 
 __all__ = ("Reader",)
 
@@ -37,7 +37,7 @@ class Reader:
             raise StoreError("the store is closed", reason="closed")
         try:
             return query(self._connection)
-        except REFUSED as error:
+        except STATEMENT_ERRORS as error:
             raise store_error(error, "reading the store") from error
 
     async def close(self) -> None:

@@ -12,22 +12,22 @@ import sqlite3
 from collections.abc import Sequence
 from pathlib import Path
 
-from fleettrio.core.state.clock_guard import BORN
+from fleettrio.core.state.clock_guard import CREATED_SETTING
 from fleettrio.errors import StoreError
 from fleettrio.ids import WallMs
 
 __all__ = (
+    "DELIVERED",
     "KEEP_UNTIL",
     "MIGRATIONS",
     "OF_AGENT",
     "OPEN",
-    "PUT_IN",
     "UNANSWERED",
     "UNFINISHED",
     "Migration",
-    "copy_path",
+    "backup_path",
     "migrate",
-    "newer_schema",
+    "newer_schema_error",
 )
 
 Migration = tuple[str, ...]
@@ -37,7 +37,7 @@ Migration = tuple[str, ...]
 # They are evaluated on every row change, so they use OR: an IN list of more than two values would build a temporary
 # table each time.
 OPEN = "(state = 'waiting' OR state = 'injecting' OR state = 'offered')"
-PUT_IN = "(state = 'injected' OR state = 'drained')"
+DELIVERED = "(state = 'injected' OR state = 'drained')"
 UNANSWERED = "wants_reply = 1 AND answer = '' AND state = 'injected'"
 """Messages that want a reply and were injected into an agent whose turn may still be running."""
 UNFINISHED = " AND ".join(f"state <> '{state}'" for state in ("drained", "expired", "recalled", "superseded", "failed"))
@@ -174,7 +174,7 @@ _V5: Migration = (
         )
     ),
     f"CREATE INDEX ledger_open ON ledger(gid, seq) WHERE {OPEN}",
-    f"CREATE INDEX ledger_put_in ON ledger(gid, at) WHERE {PUT_IN}",
+    f"CREATE INDEX ledger_put_in ON ledger(gid, at) WHERE {DELIVERED}",
     f"CREATE INDEX outbox_unfinished ON outbox(ts) WHERE {UNFINISHED}",
     f"CREATE INDEX ledger_keep ON ledger({KEEP_UNTIL}, trace_id)",
     "CREATE INDEX outbox_ts ON outbox(ts, trace_id)",
@@ -186,7 +186,7 @@ _V6: Migration = (
     "DROP INDEX ledger_gid",
     "DROP INDEX ledger_put_in",
     "CREATE INDEX ledger_came ON ledger(seq)",
-    f"CREATE INDEX ledger_put_in ON ledger(at, seq, state) WHERE {PUT_IN}",
+    f"CREATE INDEX ledger_put_in ON ledger(at, seq, state) WHERE {DELIVERED}",
 )
 
 MIGRATIONS: tuple[Migration, ...] = (_V1, _V2, _V3, _V4, _V5, _V6)
@@ -195,12 +195,12 @@ OF_AGENT = "(msg_id, gid) IN (SELECT msg_id, gid FROM ledger WHERE gid = ?1)"
 """Selects one agent's rows through a covering index, without reading any other row."""
 
 
-def copy_path(path: Path, version: int) -> Path:
+def backup_path(path: Path, version: int) -> Path:
     """Return the path of the backup that is made before migrating a store from schema `version`."""
     return path.with_name(f"{path.name}.v{version}")
 
 
-def newer_schema(path: Path, version: int, newest: int) -> StoreError:
+def newer_schema_error(path: Path, version: int, newest: int) -> StoreError:
     """Build the error for a store whose schema `version` is higher than `newest`, the latest one supported."""
     return StoreError(
         f"{path} was written by a newer fleettrio (schema {version}; this version supports up to {newest})",
@@ -217,11 +217,11 @@ def migrate(connection: sqlite3.Connection, path: Path, migrations: Sequence[Mig
     version = int(connection.execute("PRAGMA user_version").fetchone()[0])
     newest = len(migrations)
     if version > newest:
-        raise newer_schema(path, version, newest)
+        raise newer_schema_error(path, version, newest)
     if version == newest:
         return
     if version > 0:
-        _back_up(connection, copy_path(path, version))
+        _back_up(connection, backup_path(path, version))
     elif connection.execute("SELECT count(*) FROM sqlite_master").fetchone()[0]:
         raise StoreError(
             f"{path} is another program's database",
@@ -234,7 +234,7 @@ def migrate(connection: sqlite3.Connection, path: Path, migrations: Sequence[Mig
             for statement in step:
                 connection.execute(statement)
         if version == 0:
-            connection.execute("INSERT INTO setting(key, value) VALUES (?, ?)", (BORN, str(at)))
+            connection.execute("INSERT INTO setting(key, value) VALUES (?, ?)", (CREATED_SETTING, str(at)))
         connection.execute(f"PRAGMA user_version = {newest}")
         connection.execute("COMMIT")
     finally:

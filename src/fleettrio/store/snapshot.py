@@ -16,14 +16,14 @@ from urllib.parse import quote
 import msgspec
 
 from fleettrio.core.model.rows import Claim, Entity, InboxRow, Key, Peer, PeerEntity, ScheduledJob, SentRow, SpawnRow
-from fleettrio.core.notify.failures import TOLD
-from fleettrio.core.state.clock_guard import BORN
+from fleettrio.core.notify.failures import REPORTED_PREFIX
+from fleettrio.core.state.clock_guard import CREATED_SETTING
 from fleettrio.ids import WallMs
-from fleettrio.store.errors import REFUSED, store_error
-from fleettrio.store.schema import MIGRATIONS, OPEN, PUT_IN, UNANSWERED, UNFINISHED, newer_schema
-from fleettrio.store.tables import CLAIM, DUE, ENTITY, LEDGER, OUTBOX, PEER, PEER_ENTITY, SPAWN
+from fleettrio.store.errors import STATEMENT_ERRORS, store_error
+from fleettrio.store.schema import DELIVERED, MIGRATIONS, OPEN, UNANSWERED, UNFINISHED, newer_schema_error
+from fleettrio.store.tables import CLAIM, ENTITY, JOB, LEDGER, OUTBOX, PEER, PEER_ENTITY, SPAWN
 
-__all__ = ("PROBE", "Holdings", "StoreContents", "contents_of", "holdings_of", "look_at_store")
+__all__ = ("PROBE", "PendingWork", "StoreContents", "check_store", "load_contents", "pending_work")
 
 REPORT_WINDOW_MS = 2 * 86_400_000
 """Failures of messages older than this are no longer reported to their sender."""
@@ -37,7 +37,7 @@ class StoreContents(msgspec.Struct, frozen=True, kw_only=True):
     entities: tuple[Entity, ...]
     inbox: tuple[InboxRow, ...]
     """Rows that are open, have a pending receipt, or were injected and await a reply, in arrival order."""
-    landed: tuple[InboxRow, ...]
+    delivered: tuple[InboxRow, ...]
     """The last two messages injected into or offered to each entity, oldest first."""
     sent: tuple[SentRow, ...]
     """Rows that have no terminal status or have a pending notice, in send order.
@@ -49,13 +49,13 @@ class StoreContents(msgspec.Struct, frozen=True, kw_only=True):
     spawns: tuple[SpawnRow, ...]
     """Every agent ever spawned on this host, so that no spawn id is reused."""
     claims: tuple[Claim, ...]
-    dues: tuple[ScheduledJob, ...]
-    untold: tuple[SentRow, ...]
+    jobs: tuple[ScheduledJob, ...]
+    unreported: tuple[SentRow, ...]
     """Failed or expired messages of the last two days that were not reported to their sender, oldest first."""
-    owed: dict[Key, bytes]
+    resend_bodies: dict[Key, bytes]
     """Bodies of outgoing messages that must be resent."""
     settings: dict[str, str]
-    born: WallMs
+    created_at: WallMs
     """When the store was created. Older messages that it has no row for may have been delivered already."""
     next_seq: int
     """Sequence number for the next incoming message."""
@@ -65,7 +65,7 @@ _ENTITIES = f"SELECT {ENTITY.columns} FROM entity ORDER BY name"
 _PEERS = f"SELECT {PEER.columns} FROM peer ORDER BY host"
 _PEER_ENTITIES = f"SELECT {PEER_ENTITY.columns} FROM peer_entity ORDER BY host, name"
 _SPAWNS = f"SELECT {SPAWN.columns} FROM spawn ORDER BY at"
-_JOBS = f"SELECT {DUE.columns} FROM due ORDER BY at"
+_JOBS = f"SELECT {JOB.columns} FROM due ORDER BY at"
 _CLAIMS = f"SELECT {CLAIM.columns} FROM claim ORDER BY fence"
 _SETTINGS = "SELECT key, value FROM setting WHERE key <> ?"
 _NEXT_SEQ = "SELECT coalesce(max(seq), 0) + 1 FROM ledger"
@@ -82,7 +82,7 @@ _SENT_AT_START = (
 _LAST_TWO = (
     f"SELECT {LEDGER.columns} FROM ledger WHERE (msg_id, gid) IN (SELECT msg_id, gid FROM ("
     " SELECT msg_id, gid, row_number() OVER (PARTITION BY gid ORDER BY at DESC, seq DESC) AS number FROM ("
-    f"  SELECT msg_id, gid, at, seq FROM ledger WHERE {PUT_IN} UNION ALL"
+    f"  SELECT msg_id, gid, at, seq FROM ledger WHERE {DELIVERED} UNION ALL"
     f"  SELECT msg_id, gid, at, seq FROM ledger WHERE {OPEN} AND state = 'offered')"
     " ) WHERE number <= 2) ORDER BY at, seq"
 )
@@ -95,7 +95,7 @@ _PENDING_BODIES = (
 )
 
 
-def contents_of(connection: sqlite3.Connection, now: WallMs) -> StoreContents:
+def load_contents(connection: sqlite3.Connection, now: WallMs) -> StoreContents:
     """Load the start-up state in one read transaction."""
     run = connection.execute
     run("BEGIN")
@@ -105,32 +105,32 @@ def contents_of(connection: sqlite3.Connection, now: WallMs) -> StoreContents:
         settings = {str(name): str(value) for name, value in run(_SETTINGS, (PROBE,))}
         return StoreContents(
             entities=entities,
-            landed=tuple(row for row in map(LEDGER.row, run(_LAST_TWO)) if row.gid in gids),
+            delivered=tuple(row for row in map(LEDGER.row, run(_LAST_TWO)) if row.gid in gids),
             inbox=tuple(sorted(map(LEDGER.row, run(_INBOX_AT_START)), key=lambda row: row.seq)),
             sent=tuple(map(OUTBOX.row, run(_SENT_AT_START, (now,)))),
             peers=tuple(map(PEER.row, run(_PEERS))),
             peer_entities=tuple(map(PEER_ENTITY.row, run(_PEER_ENTITIES))),
             spawns=tuple(map(SPAWN.row, run(_SPAWNS))),
-            dues=tuple(map(DUE.row, run(_JOBS))),
+            jobs=tuple(map(JOB.row, run(_JOBS))),
             claims=tuple(map(CLAIM.row, run(_CLAIMS))),
-            untold=tuple(map(OUTBOX.row, run(_UNREPORTED, (now - REPORT_WINDOW_MS, TOLD)))),
-            owed={(msg_id, gid): body for msg_id, gid, body in run(_PENDING_BODIES)},
+            unreported=tuple(map(OUTBOX.row, run(_UNREPORTED, (now - REPORT_WINDOW_MS, REPORTED_PREFIX)))),
+            resend_bodies={(msg_id, gid): body for msg_id, gid, body in run(_PENDING_BODIES)},
             settings=settings,
-            born=WallMs(int(settings[BORN])),
+            created_at=WallMs(int(settings[CREATED_SETTING])),
             next_seq=int(run(_NEXT_SEQ).fetchone()[0]),
         )
     finally:
         run("COMMIT")
 
 
-class Holdings(msgspec.Struct, frozen=True):
+class PendingWork(msgspec.Struct, frozen=True):
     """The agents and messages that would be lost if the store were deleted."""
 
     agents: tuple[str, ...] = ()
     """Names of the agents that are currently attached."""
-    waiting: tuple[tuple[str, int], ...] = ()
+    queued: tuple[tuple[str, int], ...] = ()
     """Each recipient's name and number of queued messages. The operator's name is empty."""
-    later: int = 0
+    scheduled: int = 0
     """Number of scheduled sends."""
 
 
@@ -142,7 +142,7 @@ _WAITING = (
 _SCHEDULED = "SELECT count(*) FROM due WHERE what = 'send'"
 
 
-def look_at_store(path: Path) -> None:
+def check_store(path: Path) -> None:
     """Raise `StoreError` if the store at `path` is unreadable or too new. A missing file is not an error."""
     if not path.exists():
         return
@@ -150,26 +150,26 @@ def look_at_store(path: Path) -> None:
         with _open_read_only(path) as connection:
             version = int(connection.execute("PRAGMA user_version").fetchone()[0])
             connection.execute("SELECT count(*) FROM sqlite_master").fetchone()
-    except REFUSED as error:
+    except STATEMENT_ERRORS as error:
         raise store_error(error, f"opening {path}") from error
     if version > len(MIGRATIONS):
-        raise newer_schema(path, version, len(MIGRATIONS))
+        raise newer_schema_error(path, version, len(MIGRATIONS))
 
 
 def _open_read_only(path: Path) -> contextlib.closing[sqlite3.Connection]:
     return contextlib.closing(sqlite3.connect(f"file:{quote(str(path))}?mode=ro", uri=True))
 
 
-def holdings_of(path: Path) -> Holdings:
+def pending_work(path: Path) -> PendingWork:
     """Return the work that deleting the store at `path` would lose. Raise `StoreError` if it is unreadable."""
     if not path.exists():
-        return Holdings()
+        return PendingWork()
     try:
         with _open_read_only(path) as connection:
-            return Holdings(
+            return PendingWork(
                 tuple(name for (name,) in connection.execute(_AGENTS)),
                 tuple(connection.execute(_WAITING)),
                 int(connection.execute(_SCHEDULED).fetchone()[0]),
             )
-    except REFUSED as error:
+    except STATEMENT_ERRORS as error:
         raise store_error(error, "reading the store") from error

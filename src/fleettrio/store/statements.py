@@ -41,8 +41,8 @@ from fleettrio.core.model.actions import (
 from fleettrio.core.model.rows import InboxRow, SentRow
 from fleettrio.core.notify.nudges import NUDGE
 from fleettrio.ids import Gid, MsgId, WallMs, short_id
-from fleettrio.store.journal import step
-from fleettrio.store.tables import CLAIM, DUE, ENTITY, LEDGER, OUTBOX, PEER, PEER_ENTITY, SPAWN, MessageTable
+from fleettrio.store.journal import encode_step
+from fleettrio.store.tables import CLAIM, ENTITY, JOB, LEDGER, OUTBOX, PEER, PEER_ENTITY, SPAWN, MessageTable
 
 __all__ = ("Statements", "Transaction")
 
@@ -64,15 +64,15 @@ M = TypeVar("M", bound=InboxRow | SentRow)
 _BUS = "INSERT OR REPLACE INTO bus(msg_id, gid, header, sig, proof, body) VALUES (?, ?, ?, ?, ?, ?)"
 _DROP_BODY = "DELETE FROM bus WHERE msg_id = ? AND gid = ?"
 _KEY = "INSERT INTO idempotency(key, sender, msg_ids, at) VALUES (?, ?, ?, ?) ON CONFLICT(key, sender) DO NOTHING"
-_ENTITY = ENTITY.replacing()
+_ENTITY = ENTITY.replace_sql()
 _DROP_ENTITY = "DELETE FROM entity WHERE gid = ?"
-_SPAWN = SPAWN.replacing()
-_CLAIM = CLAIM.replacing()
-_JOB = DUE.replacing()
+_SPAWN = SPAWN.replace_sql()
+_CLAIM = CLAIM.replace_sql()
+_JOB = JOB.replace_sql()
 _DROP_JOB = "DELETE FROM due WHERE id = ?"
-_PEER = PEER.replacing()
+_PEER = PEER.replace_sql()
 _FORGET_PEER = "DELETE FROM peer WHERE host = ?"
-_PEER_ENTITY = PEER_ENTITY.replacing()
+_PEER_ENTITY = PEER_ENTITY.replace_sql()
 _CLEAR_PEER_ENTITIES = "DELETE FROM peer_entity WHERE host = ?"
 _SETTING = "INSERT OR REPLACE INTO setting(key, value) VALUES (?, ?)"
 _JOURNAL = (
@@ -150,7 +150,7 @@ class Statements:
                 what, who = "claimed" if claim.holder else "released", (None, claim.holder or None, None)
                 self._add_journal(at, what, who, claim.host, claim.key[:64], f"fence {claim.fence}")
             case RecordJob(row=job):
-                self._add("due", _JOB, DUE.values(job))
+                self._add("due", _JOB, JOB.values(job))
                 is_nudge = job.what == NUDGE
                 job_subject = (None if is_nudge else job.id, job.sender if is_nudge else None, None)
                 self._add_journal(at, f"due {job.what}", job_subject, detail=f"at {job.at}")
@@ -197,7 +197,7 @@ class _MessageRows(Generic[M]):
         """Queue a write of `row`. `before` is its previous value, or None if that is unknown."""
         key = (row.msg_id, row.gid)
         if upsert := self._upserts.get(key):
-            self._upserts[key] = self._table.over(upsert[0], row), _append_steps(upsert[1], steps)
+            self._upserts[key] = self._table.merge(upsert[0], row), _append_steps(upsert[1], steps)
             return
         changed = self._updates.pop(key, None)
         if changed is not None:
@@ -211,7 +211,9 @@ class _MessageRows(Generic[M]):
     def write(self, connection: sqlite3.Connection) -> None:
         table = self._table
         if self._upserts:
-            connection.executemany(table.whole, [(*table.values(row), steps) for row, steps in self._upserts.values()])
+            connection.executemany(
+                table.upsert_sql, [(*table.values(row), steps) for row, steps in self._upserts.values()]
+            )
         if self._updates:
             self._write_changes(connection)
 
@@ -219,13 +221,13 @@ class _MessageRows(Generic[M]):
         table = self._table
         by_fields: dict[tuple[bool, ...], list[_Values]] = defaultdict(list)
         for key, (row, before, steps) in self._updates.items():
-            values = table.changing_values(row)
-            is_changed = tuple(map(ne, values, table.changing_values(before)))
+            values = table.mutable_values(row)
+            is_changed = tuple(map(ne, values, table.mutable_values(before)))
             by_fields[is_changed].append((*compress(values, is_changed), steps, *key))
-        written = [connection.executemany(table.change(mask), rows).rowcount for mask, rows in by_fields.items()]
+        written = [connection.executemany(table.update_sql(mask), rows).rowcount for mask, rows in by_fields.items()]
         if sum(written) < len(self._updates):  # a row was pruned in the meantime
             missing = [(*table.values(row), steps) for row, _, steps in self._updates.values()]
-            connection.executemany(table.whole_if_missing, missing)
+            connection.executemany(table.insert_if_missing_sql, missing)
 
 
 def _append_steps(steps: str, more: str) -> str:
@@ -242,20 +244,20 @@ def _run_in_order(connection: sqlite3.Connection, statements: Sequence[tuple[str
 def _inbox_steps(row: InboxRow, before: InboxRow | None, at: WallMs) -> str:
     """Return the history line for a change. A write that leaves the state unchanged does not repeat the state."""
     if before is None or row.at != before.at or row.state is not before.state or row.reason != before.reason:
-        return step(row.at or at, row.state, row.reason, row.detail)
+        return encode_step(row.at or at, row.state, row.reason, row.detail)
     if row.notified and not before.notified:
-        return step(at, "told", row.state, ms=at - row.at)
+        return encode_step(at, "told", row.state, ms=at - row.at)
     return ""
 
 
 def _sent_steps(row: SentRow, before: SentRow | None, at: WallMs) -> str:
     steps = ""
     if before is None or row.at != before.at or row.state is not before.state or row.reason != before.reason:
-        steps = step(row.at or at, row.state, row.reason, row.detail)
+        steps = encode_step(row.at or at, row.state, row.reason, row.detail)
     if row.recalling and not (before and before.recalling):
-        steps += step(at, "recall")
+        steps += encode_step(at, "recall")
     if row.answered_by and not (before and before.answered_by):
-        steps += step(at, "answered", "", f"by {short_id(row.answered_by)}")
+        steps += encode_step(at, "answered", "", f"by {short_id(row.answered_by)}")
     if row.answer and row.answer != (before.answer if before else ""):
-        steps += step(at, row.answer)
+        steps += encode_step(at, row.answer)
     return steps

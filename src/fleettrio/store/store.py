@@ -25,14 +25,14 @@ from fleettrio.identity.private_files import make_private_folder
 from fleettrio.ids import Gid, MsgId, TraceId, WallMs
 from fleettrio.store import journal, queries
 from fleettrio.store.cache import WriteCache
-from fleettrio.store.crash_guard import CrashGuard, hold_in_hand
+from fleettrio.store.crash_guard import CrashGuard, open_crash_guard
 from fleettrio.store.errors import store_error
 from fleettrio.store.lock import hold_lock
-from fleettrio.store.queries import Meanwhile
+from fleettrio.store.queries import ActivitySummary
 from fleettrio.store.reader import Reader
 from fleettrio.store.retention import Pruned, prune_batch
 from fleettrio.store.schema import MIGRATIONS, Migration, migrate
-from fleettrio.store.snapshot import PROBE, StoreContents, contents_of
+from fleettrio.store.snapshot import PROBE, StoreContents, load_contents
 from fleettrio.store.statements import Transaction
 from fleettrio.store.tables import StoredMessage
 from fleettrio.store.writer import Ticket, Writer
@@ -71,7 +71,7 @@ class Store:
         self._cache = WriteCache()
 
     @property
-    def in_hand(self) -> CrashGuard:
+    def crash_guard(self) -> CrashGuard:
         """The record of in-flight deliveries and earlier crashes. Only a simulated, in-memory store has none."""
         assert self._crash_guard is not None
         return self._crash_guard
@@ -86,7 +86,7 @@ class Store:
         was not queued.
         """
         ticket = self._writer.submit(Transaction(actions, at), may_wait=may_wait)
-        self._cache.took(actions)
+        self._cache.add(actions)
         return ticket
 
     async def probe(self) -> None:
@@ -106,8 +106,8 @@ class Store:
 
     # --- reading --------------------------------------------------------------------------------
 
-    async def _read(self, query: Callable[[sqlite3.Connection], T], *, or_older: bool = False) -> T:
-        if self._writer.is_waited_with and not or_older:
+    async def _read(self, query: Callable[[sqlite3.Connection], T], *, allow_stale: bool = False) -> T:
+        if self._writer.has_deferred and not allow_stale:
             with contextlib.suppress(StoreError):  # a failed write leaves nothing to read
                 await self.submit((), WallMs(0)).done()
         return await self._reader.read(query)
@@ -115,24 +115,24 @@ class Store:
     async def load(self, now: WallMs | None = None) -> StoreContents:
         """Load the state to restore at start-up. `now` decides which rows have expired and defaults to the clock."""
         at = SystemClock().wall() if now is None else now
-        return await self._read(partial(contents_of, now=at))
+        return await self._read(partial(load_contents, now=at))
 
-    async def known(self, keys: Sequence[Key]) -> list[InboxRow | None]:
+    async def lookup_inbox(self, keys: Sequence[Key]) -> list[InboxRow | None]:
         """Return the ledger row for each key, or None where there is none."""
-        if not self._cache.is_bound:
-            self._cache.found(await self._read(queries.newest))
+        if not self._cache.is_primed:
+            self._cache.prime(await self._read(queries.max_msg_id))
         uncertain = [key for key in keys if not self._cache.is_new(key)]
         if not uncertain:
             return [None] * len(keys)
-        rows = dict(zip(uncertain, await self._read(partial(queries.known, keys=uncertain)), strict=True))
+        rows = dict(zip(uncertain, await self._read(partial(queries.received, keys=uncertain)), strict=True))
         return [rows.get(key) for key in keys]
 
-    async def sent_known(self, keys: Sequence[Key]) -> list[SentRow | None]:
+    async def lookup_sent(self, keys: Sequence[Key]) -> list[SentRow | None]:
         """Return the outbox row for each key, or None where there is none."""
         return await self._read(partial(queries.sent, keys=keys))
 
     async def sent(self, msg_id: MsgId, gid: Gid) -> SentRow | None:
-        return (await self.sent_known([(msg_id, gid)]))[0]
+        return (await self.lookup_sent([(msg_id, gid)]))[0]
 
     async def count_inbox(self, gid: Gid, open_only: bool = False) -> int:
         """Return the number of rows that `inbox_rows` would return without a limit."""
@@ -150,13 +150,13 @@ class Store:
         """Return the messages sent by `sender`, or by all entities if it is None, newest first."""
         return await self._read(partial(queries.sent_rows, sender=sender, limit=limit))
 
-    async def find(self, part: str, *, or_older: bool = False) -> tuple[list[InboxRow], list[SentRow]]:
+    async def find(self, part: str, *, allow_stale: bool = False) -> tuple[list[InboxRow], list[SentRow]]:
         """Return up to 1,000 received and 1,000 sent rows whose id ends with `part`, or failing that starts with it.
 
         `part` may be a full id; fewer than 4 characters match nothing. Set `allow_stale` to skip flushing deferred
         writes, if the caller has the latest states in memory.
         """
-        return await self._read(partial(queries.find, part=part), or_older=or_older)
+        return await self._read(partial(queries.find, part=part), allow_stale=allow_stale)
 
     async def by_trace(self, part: str) -> tuple[list[InboxRow], list[SentRow]]:
         """Search like `find`, but by trace id. Rows are returned in send order."""
@@ -171,21 +171,21 @@ class Store:
         cached = self._cache.messages(keys)
         return [*cached] if cached is not None else await self._read(partial(queries.messages, keys=keys))
 
-    async def last_in(self, gid: Gid) -> InboxRow | None:
+    async def last_delivered(self, gid: Gid) -> InboxRow | None:
         """Return the message most recently injected into or offered to `gid`."""
-        return await self._read(partial(queries.last_in, gid=gid))
+        return await self._read(partial(queries.last_delivered, gid=gid))
 
-    async def last_to_reply(self, gid: Gid) -> InboxRow | None:
+    async def reply_target(self, gid: Gid) -> InboxRow | None:
         """Return the default target for a reply from `gid`: the latest suitable message delivered to it."""
-        return await self._read(partial(queries.last_to_reply, gid=gid))
+        return await self._read(partial(queries.reply_target, gid=gid))
 
     async def unanswered(self, gid: Gid, now: WallMs) -> list[InboxRow]:
         """Return up to 32 messages delivered to `gid` that are still waiting for its reply, newest first."""
         return await self._read(partial(queries.unanswered, gid=gid, now=now))
 
-    async def since(self, start: WallMs, operator: Gid) -> Meanwhile:
+    async def activity_since(self, start: WallMs, operator: Gid) -> ActivitySummary:
         """Summarise the events on this host after `start`, for the operator."""
-        return await self._read(partial(queries.since, start=start, operator=operator))
+        return await self._read(partial(queries.activity_since, start=start, operator=operator))
 
     async def last_sent(self, sender: Gid) -> SentRow | None:
         return await self._read(partial(queries.last_sent, sender=sender))
@@ -194,16 +194,16 @@ class Store:
         """Return the message ids recorded under the sender's idempotency key, or None if the key is unused."""
         return await self._read(partial(queries.key, name=key, sender=sender))
 
-    async def keyed(self, keys: Collection[str], sender: Gid) -> Mapping[str, tuple[SentRow, ...]]:
+    async def rows_by_key(self, keys: Collection[str], sender: Gid) -> Mapping[str, tuple[SentRow, ...]]:
         """Return the outbox rows recorded under each of the sender's idempotency keys."""
-        return await self._read(partial(queries.keyed, names=keys, sender=sender))
+        return await self._read(partial(queries.rows_by_key, names=keys, sender=sender))
 
     async def entity_by_token(self, token_hash: bytes) -> Entity | None:
         return await self._read(partial(queries.entity_by_token, token_hash=token_hash))
 
-    async def gone_agents(self, limit: int = 1000) -> list[Gid]:
+    async def removed_agents(self, limit: int = 1000) -> list[Gid]:
         """Return the permanently removed local agents that are still in the journal, newest first."""
-        return await self._read(partial(journal.gone_agents, limit=limit))
+        return await self._read(partial(journal.removed_agents, limit=limit))
 
     async def journal(
         self, msg_ids: Sequence[MsgId] = (), trace_id: TraceId | None = None, limit: int = 1000
@@ -229,7 +229,7 @@ class Store:
 
 @contextlib.asynccontextmanager
 async def open_store(
-    path: Path, *, at: WallMs | None = None, migrations: Sequence[Migration] = MIGRATIONS, deaths: int = 0
+    path: Path, *, at: WallMs | None = None, migrations: Sequence[Migration] = MIGRATIONS, crash_limit: int = 0
 ) -> AsyncIterator[Store]:
     """Open the store at `path`, creating the file (mode 0600) and its directory if necessary.
 
@@ -242,7 +242,7 @@ async def open_store(
     """
     make_private_folder(path.parent)
     now = SystemClock().wall() if at is None else at
-    with hold_lock(path), hold_in_hand(path, now, deaths) as crash_guard:
+    with hold_lock(path), open_crash_guard(path, now, crash_limit) as crash_guard:
         writing, reading = await trio.to_thread.run_sync(_connect, path, migrations, now)
         writer = Writer(writing, path, trio.lowlevel.current_trio_token())
         reader = Reader(reading)

@@ -33,8 +33,8 @@ from fleettrio.core.model.rows import (
 __all__ = (
     "BUS",
     "CLAIM",
-    "DUE",
     "ENTITY",
+    "JOB",
     "JOURNAL",
     "LEDGER",
     "OUTBOX",
@@ -91,7 +91,7 @@ class Table(Generic[R]):
         self._decoders = tuple((index, decoder) for index, decoder in decoders if decoder is not None)
         self._tuples = tuple(i for i, field in enumerate(self.fields) if typing.get_origin(hints[field]) is tuple)
 
-    def replacing(self) -> str:
+    def replace_sql(self) -> str:
         """Return the SQL that inserts a row, replacing any row with the same key."""
         marks = ", ".join("?" * len(self.fields))
         return f"INSERT OR REPLACE INTO {self.name}({self.columns}) VALUES ({marks})"
@@ -124,7 +124,7 @@ class MessageTable(Table[R]):
     def __init__(self, name: str, row: type[R], mutable: Sequence[str], kept_if_empty: Sequence[str] = ()) -> None:
         super().__init__(name, row)
         hints = typing.get_type_hints(row)
-        self.changing_values = attrgetter(*(_bindable_path(field, hints[field]) for field in mutable))
+        self.mutable_values = attrgetter(*(_bindable_path(field, hints[field]) for field in mutable))
         marks = ", ".join("?" * len(self.fields))
         insert = f"INSERT INTO {name}({self.columns}, steps) VALUES ({marks}, ?) ON CONFLICT(msg_id, gid) DO "
         replaced = ", ".join(
@@ -135,21 +135,21 @@ class MessageTable(Table[R]):
             if field not in ("msg_id", "gid")
         )
         is_repeat = "substr(steps, -length(excluded.steps)) = excluded.steps"
-        self.whole = f"{insert} UPDATE SET {replaced}, steps = iif({is_repeat}, steps, steps || excluded.steps)"
+        self.upsert_sql = f"{insert} UPDATE SET {replaced}, steps = iif({is_repeat}, steps, steps || excluded.steps)"
         """SQL that inserts or overwrites a full row, and appends its history lines unless they repeat the last ones."""
-        self.whole_if_missing = f"{insert} NOTHING"
+        self.insert_if_missing_sql = f"{insert} NOTHING"
         self._mutable = tuple(mutable)
         self._kept_if_empty = tuple(kept_if_empty)
         self._update_cache: dict[tuple[bool, ...], str] = {}
 
-    def over(self, row: R, newer: R) -> R:
+    def merge(self, row: R, newer: R) -> R:
         """Return the row that results from writing `newer` over `row`."""
         if not self._kept_if_empty:
             return newer
         kept = {field: getattr(row, field) for field in self._kept_if_empty if not getattr(newer, field)}
         return msgspec.structs.replace(newer, **kept) if kept else newer
 
-    def change(self, mask: tuple[bool, ...]) -> str:
+    def update_sql(self, mask: tuple[bool, ...]) -> str:
         """Return the SQL that updates the mutable fields selected by `mask`, leaving unrelated indexes untouched."""
         if not (sql := self._update_cache.get(mask)):
             changes = "".join(f'"{field}" = ?, ' for field in compress(self._mutable, mask))
@@ -183,7 +183,7 @@ OUTBOX = MessageTable(
 )
 ENTITY = Table("entity", Entity)
 CLAIM = Table("claim", Claim)
-DUE = Table("due", ScheduledJob)
+JOB = Table("due", ScheduledJob)
 PEER = Table("peer", Peer)
 PEER_ENTITY = Table("peer_entity", PeerEntity)
 SPAWN = Table("spawn", SpawnRow)

@@ -24,7 +24,7 @@ from pathlib import Path
 import trio
 
 from fleettrio.errors import StoreError
-from fleettrio.store.errors import REFUSED, is_fatal, store_error
+from fleettrio.store.errors import STATEMENT_ERRORS, is_fatal, store_error
 from fleettrio.store.statements import Statements, Transaction
 
 __all__ = ("GROUP_LIMIT", "Ticket", "Writer")
@@ -70,7 +70,7 @@ class Ticket:
         return self._result
 
     @property
-    def is_over(self) -> bool:
+    def is_done(self) -> bool:
         return self._event.is_set()
 
     def fail(self, error: StoreError) -> None:
@@ -104,9 +104,9 @@ class Writer:
         self._thread.start()
 
     @property
-    def is_waited_with(self) -> bool:
+    def has_deferred(self) -> bool:
         """Whether a deferred transaction has yet to be committed."""
-        return self._last_deferred is not None and not self._last_deferred.is_over
+        return self._last_deferred is not None and not self._last_deferred.is_done
 
     def submit(self, work: Transaction | Job, *, may_wait: bool = False) -> Ticket:
         """Queue a transaction without blocking, or raise `StoreError` (`closed` or `backlog`)."""
@@ -197,7 +197,7 @@ class Writer:
             statements.add(ticket.work)
         try:
             statements.run(self._connection)
-        except REFUSED as error:
+        except STATEMENT_ERRORS as error:
             if is_fatal(error):
                 raise
             self._connection.execute("ROLLBACK")
@@ -221,7 +221,7 @@ class Writer:
         self._connection.execute("SAVEPOINT work")
         try:
             work(self._connection)
-        except REFUSED as error:
+        except STATEMENT_ERRORS as error:
             if is_fatal(error):
                 raise
             self._connection.execute("ROLLBACK TO work")

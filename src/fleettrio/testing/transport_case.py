@@ -14,7 +14,7 @@ import trio
 from fleettrio.testing.agents.room import until
 from fleettrio.testing.bench import Agent, Bench, Situation
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text, Transport
-from fleettrio.transports.text.frame import FrameFacts, frame
+from fleettrio.transports.text.frame import FrameInfo, frame
 
 __all__ = ("Case", "deliver", "framed", "is_notice", "refuses", "reserve", "submit", "turns")
 
@@ -45,7 +45,7 @@ class Case:
 
 def framed(body: bytes | str = BODY, short_id: str = "9c41d2aa", nonce: str = "5f1c77e2") -> Text:
     """A brief of a lead on another host, as the daemon hands it to a transport."""
-    facts = FrameFacts(
+    facts = FrameInfo(
         sender="lead@alpha",
         is_person=False,
         verified=True,

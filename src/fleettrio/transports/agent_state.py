@@ -28,7 +28,7 @@ SILENT_MS = 2_000
 """A turn counts as ended this long after the session file became idle, even if no hook reported it."""
 TOOLS_SETTLE_S = 0.8
 """A client needs a moment to offer the model the tools that it has just listed."""
-LEFT_MS = 5_000
+EXIT_GRACE_MS = 5_000
 """How long a program may stay on the screen after it has reported its exit."""
 
 _BUSY = (AgentState.WORKING, AgentState.BLOCKED)
@@ -60,13 +60,13 @@ class AgentStateTracker:
         """The diagnosis for each agent whose screen is not recognised."""
         self.tools_wait_s = tools_wait_s
 
-    def told(self, gid: Gid, state: AgentState, at: WallMs) -> None:
+    def record_hook(self, gid: Gid, state: AgentState, at: WallMs) -> None:
         """Record the state that a hook reported."""
         self._agent(gid).hook = Report(state, at)
         self._reported.set()
         self._reported = trio.Event()
 
-    def called(self, gid: Gid) -> None:
+    def record_waiting_hook(self, gid: Gid) -> None:
         """Record that a hook is waiting to wake the agent. This implies nothing about the agent's state."""
         self._agent(gid).has_waiting_hook = True
 
@@ -83,7 +83,7 @@ class AgentStateTracker:
             agent.tools_due = now_s + (min(TOOLS_SETTLE_S, self.tools_wait_s) if has_listed else self.tools_wait_s)
         return now_s + lead_s < agent.tools_due
 
-    async def told_something(self) -> None:
+    async def wait_for_hook(self) -> None:
         """Wait until any hook reports a state. Safe to cancel."""
         await self._reported.wait()
 
@@ -96,20 +96,20 @@ class AgentStateTracker:
             if agent.path is not None and agent.hook is not None and agent.hook.state in _BUSY
         ]
 
-    def follow(self, gid: Gid, session: str, path: Path | None) -> None:
+    def set_session_file(self, gid: Gid, session: str, path: Path | None) -> None:
         """Set the path of the agent's session file. None means that there is none, or that it is unknown."""
         agent = self._agent(gid)
         if (agent.session, agent.path) != (session, path):
             agent.session, agent.path, agent.file = session, path, None
 
-    def is_told_by_file(self, gid: Gid) -> bool:
+    def has_session_file(self, gid: Gid) -> bool:
         """Return whether the agent has a session file, which must be read before its state is known."""
         agent = self._agents.get(gid)
         return agent is not None and agent.path is not None
 
-    async def look_at_file(self, gid: Gid) -> None:
+    async def refresh_file(self, gid: Gid) -> None:
         """Run `read_file` in a thread if the agent has a session file. Safe to cancel."""
-        if self.is_told_by_file(gid):
+        if self.has_session_file(gid):
             await trio.to_thread.run_sync(self.read_file, gid)
 
     def read_file(self, gid: Gid) -> None:
@@ -118,13 +118,13 @@ class AgentStateTracker:
         if agent is not None and agent.path is not None:
             agent.file = read_report(agent.path, agent.session)
 
-    def of_harness(self, gid: Gid) -> AgentState | None:
+    def reported_state(self, gid: Gid) -> AgentState | None:
         """Return the state that the harness last reported through a hook or its session file, if any."""
         agent = self._agents.get(gid)
         report = _newest(agent) if agent else None
         return report.state if report else None
 
-    def judge(self, gid: Gid, seen: AgentState, now: WallMs) -> AgentState:
+    def resolve(self, gid: Gid, seen: AgentState, now: WallMs) -> AgentState:
         """Combine all sources into one state. `seen` is the state that the transport just read from the terminal."""
         agent = self._agents.get(gid)
         if agent is None or seen is AgentState.GONE:
@@ -140,7 +140,7 @@ class AgentStateTracker:
             case _ if seen is AgentState.BLOCKED:
                 return seen
             case AgentState.GONE:
-                return AgentState.GONE if age < LEFT_MS else seen
+                return AgentState.GONE if age < EXIT_GRACE_MS else seen
             case AgentState.WORKING:
                 quiet = agent.idle_since is not None and now - max(agent.idle_since, report.at) >= QUIET_MS
                 agent.lapsed = report if quiet else None
@@ -148,9 +148,9 @@ class AgentStateTracker:
             case _:
                 return seen if seen is AgentState.WORKING and age > SETTLED_MS else report.state
 
-    def objection(self, gid: Gid, when: str) -> NotReady | None:
+    def not_ready(self, gid: Gid, when: str) -> NotReady | None:
         """Return why the harness's reported state forbids injection even if the terminal looks ready, or None."""
-        match self.of_harness(gid):
+        match self.reported_state(gid):
             case AgentState.BLOCKED:
                 return NotReady(AgentState.BLOCKED, "the agent is at a dialog or a permission prompt")
             case AgentState.WORKING if when != "now" and self._agents[gid].lapsed != _newest(self._agents[gid]):

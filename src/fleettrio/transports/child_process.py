@@ -30,7 +30,7 @@ from fleettrio.identity.private_files import make_private_folder
 from fleettrio.panes.processes import Process, end_process, process_of, scope_prefix
 from fleettrio.transports.process import open_output
 
-__all__ = ("ChildProcess", "Flood")
+__all__ = ("ChildProcess", "OutputOverflow")
 
 MAX_LINE_BYTES = 4 * 1024 * 1024
 """Longer output lines are discarded."""
@@ -44,7 +44,7 @@ STATE_FILE_BYTES = 256
 """Fixed size of the state file, which holds four values."""
 
 
-class Flood(Exception):
+class OutputOverflow(Exception):
     """The child wrote more than `MAX_OUTPUT_BYTES` of unread output in one turn."""
 
 
@@ -127,7 +127,7 @@ class ChildProcess:
         finally:
             os.close(file)
 
-    async def feed(self, line: bytes) -> None:
+    async def write_line(self, line: bytes) -> None:
         """Write `line` to the child's input. Raises `OSError`.
 
         If an error or cancellation leaves the line partly written, the child is terminated.
@@ -146,7 +146,7 @@ class ChildProcess:
                 with trio.CancelScope(shield=True):
                     await self.end()
 
-    def has_taken_all(self) -> bool:
+    def has_read_input(self) -> bool:
         """Return whether the child has read everything that was written to its input."""
         try:
             pipe = os.open(self._pipe, os.O_WRONLY | os.O_NONBLOCK | os.O_CLOEXEC)
@@ -165,7 +165,7 @@ class ChildProcess:
         """Yield new output lines, reading at most `MAX_READ_BYTES` per call. Raises `OutputOverflow`."""
         with contextlib.suppress(FileNotFoundError), open(self._output, "rb") as output:
             if self._output.stat().st_size - self._offset > MAX_OUTPUT_BYTES:
-                raise Flood
+                raise OutputOverflow
             output.seek(self._offset)
             for _ in range(MAX_READ_BYTES // _CHUNK_BYTES):
                 if not (chunk := output.read(_CHUNK_BYTES)):
@@ -186,7 +186,7 @@ class ChildProcess:
         if process is not None:
             await end_process(process)
 
-    def forget(self) -> None:
+    def remove_files(self) -> None:
         """Delete the child's files, unless another instance has since started a new process in the same directory."""
         if ChildProcess(self._argv, env={}, cwd="", folder=self._folder).is_alive:
             return

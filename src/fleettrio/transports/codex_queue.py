@@ -20,7 +20,7 @@ import trio
 
 from fleettrio.errors import ConfigError
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text
-from fleettrio.transports.nonces import Echoes
+from fleettrio.transports.nonces import PromptConfirmations
 from fleettrio.transports.process import find_program
 from fleettrio.transports.text.sanitise import one_line
 
@@ -40,7 +40,12 @@ class CodexQueue:
     wakes = True
 
     def __init__(
-        self, thread: str, *, env: Mapping[str, str], echoes: Echoes | None = None, echo_s: float = HOOK_TIMEOUT_S
+        self,
+        thread: str,
+        *,
+        env: Mapping[str, str],
+        echoes: PromptConfirmations | None = None,
+        echo_s: float = HOOK_TIMEOUT_S,
     ) -> None:
         if _THREAD.fullmatch(thread) is None:
             raise ConfigError([f"{thread!r} is not a valid Codex thread id"], hint="run /status in Codex to see the id")

@@ -19,7 +19,7 @@ from fleettrio.transports.fallback import FallbackTransport
 from fleettrio.transports.harness import load_harness
 from fleettrio.transports.herdr import HerdrTransport
 from fleettrio.transports.http import HttpTransport
-from fleettrio.transports.nonces import Echoes
+from fleettrio.transports.nonces import PromptConfirmations
 from fleettrio.transports.plugins import open_plugin
 from fleettrio.transports.process import ProcessTransport
 from fleettrio.transports.stream import StreamTransport, dialect_of
@@ -30,12 +30,12 @@ __all__ = (
     "BY_NAME",
     "WITHOUT_TERMINAL",
     "NullTransport",
-    "end_strays",
     "open_transport",
-    "open_way",
-    "place_of",
-    "pull",
-    "ways_of",
+    "open_transport_or_null",
+    "pull_transport",
+    "terminate_orphans",
+    "transport_key",
+    "transport_names",
 )
 
 BUILT_IN = ("pull", "tmux", "herdr", "process", "stream", "http", "codex-queue")
@@ -69,19 +69,21 @@ class NullTransport:
         """Do nothing: this transport holds no resources."""
 
 
-def pull() -> NullTransport:
+def pull_transport() -> NullTransport:
     """Return the placeholder transport for a pull client, which fetches its own messages."""
     return NullTransport("pull", "the agent fetches its own messages")
 
 
-def place_of(entity: Entity) -> tuple[object, ...]:
+def transport_key(entity: Entity) -> tuple[object, ...]:
     """Return the fields that determine an agent's transport. It can be reused while they are unchanged."""
     api = entity.api if entity.harness == "opencode" else ""
     session = entity.session if api or entity.transport == "herdr" else ""
     return (entity.transport, entity.target, entity.harness, entity.pid, entity.tty, entity.program, api, session)
 
 
-def open_way(entity: Entity, env: Mapping[str, str], token: str = "", *, echoes: Echoes | None = None) -> Transport:
+def open_transport_or_null(
+    entity: Entity, env: Mapping[str, str], token: str = "", *, echoes: PromptConfirmations | None = None
+) -> Transport:
     """Call `open_transport`, turning a `ConfigError` into a `NullTransport` that reports it."""
     try:
         return open_transport(entity, env, token, echoes=echoes)
@@ -90,7 +92,7 @@ def open_way(entity: Entity, env: Mapping[str, str], token: str = "", *, echoes:
 
 
 def open_transport(
-    entity: Entity, env: Mapping[str, str], token: str = "", *, echoes: Echoes | None = None
+    entity: Entity, env: Mapping[str, str], token: str = "", *, echoes: PromptConfirmations | None = None
 ) -> Transport:
     """Build the transport for `entity`, as a fallback chain if more than one applies.
 
@@ -103,7 +105,7 @@ def open_transport(
     return transports[0] if len(transports) == 1 else FallbackTransport(transports)
 
 
-def ways_of(entity: Entity) -> tuple[str, ...]:
+def transport_names(entity: Entity) -> tuple[str, ...]:
     """Return the names of an agent's transports, in the order in which they are tried."""
     return ("http", entity.transport) if _has_api(entity) else (entity.transport,)
 
@@ -114,7 +116,7 @@ def _has_api(entity: Entity) -> bool:
     return is_served and entity.transport not in WITHOUT_TERMINAL
 
 
-def _api_transports(entity: Entity, env: Mapping[str, str], echoes: Echoes | None) -> list[Transport]:
+def _api_transports(entity: Entity, env: Mapping[str, str], echoes: PromptConfirmations | None) -> list[Transport]:
     if not _has_api(entity):
         return []
     try:
@@ -124,7 +126,9 @@ def _api_transports(entity: Entity, env: Mapping[str, str], echoes: Echoes | Non
         return []
 
 
-def _configured_transport(entity: Entity, env: Mapping[str, str], token: str, echoes: Echoes | None) -> Transport:
+def _configured_transport(
+    entity: Entity, env: Mapping[str, str], token: str, echoes: PromptConfirmations | None
+) -> Transport:
     harness = load_harness(entity.harness)
     match entity.transport:
         case "tmux":
@@ -150,7 +154,7 @@ def _configured_transport(entity: Entity, env: Mapping[str, str], token: str, ec
         case "pull" if entity.target:  # a pull client in a pane is only sent one-line reminders
             return TmuxTransport(entity.target, harness, env=env, born=entity.pid or None, echoes=echoes)
         case "pull":
-            return pull()
+            return pull_transport()
     return open_plugin(entity.transport, entity.target, harness, env)
 
 
@@ -160,7 +164,7 @@ def _stream_folder(entity: Entity, env: Mapping[str, str]) -> Path:
     return resolve_paths(env).state_dir / "streams" / f"{entity.gid}-{command[:8]}"
 
 
-async def end_strays(entities: Iterable[Entity], env: Mapping[str, str]) -> None:
+async def terminate_orphans(entities: Iterable[Entity], env: Mapping[str, str]) -> None:
     """Terminate stream processes that belong to none of `entities`, left over from a daemon that crashed.
 
     Each takes bounded time. After cancellation some may still be running.
@@ -170,7 +174,7 @@ async def end_strays(entities: Iterable[Entity], env: Mapping[str, str]) -> None
         log.warning("terminating the orphaned process of a detached agent", folder=folder.name)
         orphan = ChildProcess((), env={}, cwd="", folder=folder)
         await orphan.end()
-        orphan.forget()
+        orphan.remove_files()
 
 
 def _child_env(env: Mapping[str, str], token: str = "") -> dict[str, str]:

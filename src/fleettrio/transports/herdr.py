@@ -17,10 +17,10 @@ from __future__ import annotations
 import msgspec
 import trio
 
-from fleettrio.panes.herdr import Herdr, HerdrAgent, HerdrError, target_of
+from fleettrio.panes.herdr import Herdr, HerdrAgent, HerdrError, parse_herdr_target
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text
 from fleettrio.transports.harness import Harness, not_ready, read_screen
-from fleettrio.transports.nonces import Echoes
+from fleettrio.transports.nonces import PromptConfirmations
 from fleettrio.transports.text.sanitise import one_line
 
 __all__ = ("HerdrTransport",)
@@ -55,8 +55,10 @@ class HerdrTransport:
     name = "herdr"
     wakes = True
 
-    def __init__(self, target: str, harness: Harness, *, session: str = "", echoes: Echoes | None = None) -> None:
-        socket, self._terminal = target_of(target)
+    def __init__(
+        self, target: str, harness: Harness, *, session: str = "", echoes: PromptConfirmations | None = None
+    ) -> None:
+        socket, self._terminal = parse_herdr_target(target)
         self._herdr = Herdr(socket)
         self._harness = harness
         self._session = session
@@ -141,7 +143,7 @@ class HerdrTransport:
         if not self._harness.bracketed_paste:
             # There is no description of this program's screen, so rely on herdr's status.
             return _Snapshot(agent, state, "")
-        reading = read_screen(self._harness, await self._herdr.look(agent))
+        reading = read_screen(self._harness, await self._herdr.snapshot(agent))
         if AgentState.BLOCKED in (state, reading.screen, reading.title):
             state = AgentState.BLOCKED
         return _Snapshot(agent, state, reading.draft)

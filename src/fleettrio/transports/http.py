@@ -27,7 +27,7 @@ from fleettrio.errors import ConfigError, FleetTrioError
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text
 
 if TYPE_CHECKING:
-    from fleettrio.transports.nonces import Echoes
+    from fleettrio.transports.nonces import PromptConfirmations
 
 __all__ = ("ConnectError", "HttpTransport", "Response", "ResponseError", "call", "parse_api")
 
@@ -158,7 +158,7 @@ class HttpTransport:
         session: str = "",
         *,
         env: Mapping[str, str] | None = None,
-        echoes: Echoes | None = None,
+        echoes: PromptConfirmations | None = None,
         turn_s: float = TURN_S,
     ) -> None:
         host, port, self._session = parse_api(api, session)

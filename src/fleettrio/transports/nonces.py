@@ -19,13 +19,13 @@ import trio
 
 from fleettrio.ids import Gid, MsgId, short_id
 
-__all__ = ("Echoes", "Nonces", "carries_frame", "fresh", "nonces_in", "short_ids_in")
+__all__ = ("Nonces", "PromptConfirmations", "carries_frame", "new_nonce", "nonces_in", "short_ids_in")
 
 MAX_NONCES = 8_192
 _TAG = re.compile(r"\[fleettrio ([0-9a-f]{8})\]")
 _SHORT_ID = re.compile(r"^(?:\[fleettrio \w+\] )?(?:(?<=\] )end of|fleettrio: message) ([0-9a-f]{8}) ", re.MULTILINE)
 
-MAX_ECHOES = 1024
+MAX_EXPECTED = 1024
 """Maximum number of expected markers. A marker stays after its transport times out, so a late report still counts."""
 
 _MARKER = re.compile(r"\[fleettrio ([0-9a-zA-Z]{1,64})\]|fleettrio: message (\S{1,64}) waits in your inbox")
@@ -44,7 +44,7 @@ def nonces_in(text: str) -> frozenset[str]:
     return frozenset(_TAG.findall(text))
 
 
-def fresh() -> str:
+def new_nonce() -> str:
     """Return an unpredictable nonce without associating it with a delivery."""
     return secrets.token_hex(4)
 
@@ -55,9 +55,9 @@ class Nonces:
     def __init__(self) -> None:
         self._issued: OrderedDict[str, tuple[MsgId, Gid]] = OrderedDict()
 
-    def draw(self, msg_id: MsgId, gid: Gid) -> str:
+    def issue(self, msg_id: MsgId, gid: Gid) -> str:
         """Generate and remember a nonce for the delivery of `msg_id` to `gid`."""
-        nonce = fresh()
+        nonce = new_nonce()
         self._issued[nonce] = self._issued[short_id(msg_id)] = (msg_id, gid)
         while len(self._issued) > MAX_NONCES:
             self._issued.popitem(last=False)
@@ -73,7 +73,7 @@ class Nonces:
         return tuple(dict.fromkeys(msg_id for msg_id, recipient in found if recipient == gid))
 
 
-class Echoes:
+class PromptConfirmations:
     """The markers that transports expect prompt hooks to report. There is one instance per daemon; it never blocks."""
 
     def __init__(self) -> None:
@@ -82,16 +82,16 @@ class Echoes:
     def expect(self, mark: str) -> trio.Event:
         """Return an event that is set when a prompt contains `mark`, a frame's nonce or a notice's short id."""
         event = self._expected.setdefault(mark, trio.Event())
-        while len(self._expected) > MAX_ECHOES:
+        while len(self._expected) > MAX_EXPECTED:
             del self._expected[next(iter(self._expected))]
         return event
 
-    def awaited(self, text: str) -> str:
+    def pending_marker(self, text: str) -> str:
         """Return the first marker in `text` if it is still awaiting confirmation, and otherwise ""."""
         mark = match[1] or match[2] if (match := _MARKER.search(text)) else ""
         return mark if mark in self._expected else ""
 
-    def heard(self, text: str) -> tuple[str, ...]:
+    def confirm(self, text: str) -> tuple[str, ...]:
         """Confirm the expected markers in a submitted prompt and return them in order. Each is confirmed only once."""
         found: list[str] = []
         for match in _MARKER.finditer(text):

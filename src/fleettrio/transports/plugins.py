@@ -28,7 +28,7 @@ from fleettrio.transports.base import AgentState, Delivery, NotReady, Reserved, 
 from fleettrio.transports.harness import Harness
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("GROUP", "Contained", "open_plugin", "plugin_names")
+__all__ = ("GROUP", "PluginTransport", "open_plugin", "plugin_names")
 
 GROUP = "fleettrio.transports"
 CHECK_LIMIT_S = 15.0
@@ -56,7 +56,7 @@ def open_plugin(name: str, target: str, harness: Harness, env: Mapping[str, str]
         raise ConfigError([f"no transport {name!r} is installed"], hint=_install_hint())
     (point, *_) = points
     try:
-        return Contained(name, _guarded(name, lambda: point.load()(target, harness, env)))
+        return PluginTransport(name, _guarded(name, lambda: point.load()(target, harness, env)))
     except PluginError as error:
         raise ConfigError(
             [str(error)], hint=f"the transport comes from {point.value}; fix or reinstall that package"
@@ -70,7 +70,7 @@ def _install_hint() -> str:
     return f"install a package that provides the transport in the entry-point group {GROUP}"
 
 
-class Contained:
+class PluginTransport:
     """Wraps a plugin's transport so that it honours the `Transport` protocol even if the plugin misbehaves."""
 
     def __init__(self, name: str, plugin: Any) -> None:

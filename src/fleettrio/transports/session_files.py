@@ -30,7 +30,7 @@ class Report(msgspec.Struct, frozen=True):
     at: WallMs
     turn: str = ""
     how: str = "interrupt"
-    words: str | None = None
+    output: str | None = None
 
 
 class _Payload(msgspec.Struct):

@@ -33,10 +33,10 @@ from fleettrio.errors import ConfigError
 from fleettrio.observe import get_logger
 from fleettrio.transports.backoff import Backoff
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text, Turn
-from fleettrio.transports.child_process import ChildProcess, Flood
+from fleettrio.transports.child_process import ChildProcess, OutputOverflow
 from fleettrio.transports.process import find_program
 
-__all__ = ("LINES", "STREAM_JSON", "Began", "Dialect", "StreamTransport", "dialect_of")
+__all__ = ("LINES", "STREAM_JSON", "Dialect", "StreamTransport", "TurnStarted", "dialect_of")
 
 MAX_RESULT_CHARS = 48 * 1024
 """Longer final output is cut from the front, because its end usually contains the conclusion."""
@@ -51,46 +51,46 @@ _MAX_FINISHED_TURNS = 64
 log = get_logger("stream")
 
 
-class Began(msgspec.Struct, frozen=True):
+class TurnStarted(msgspec.Struct, frozen=True):
     """The program reported that a turn has started or is in progress."""
 
 
 class Dialect(Protocol):
     """The line protocol that a program uses on its standard input and output."""
 
-    def feed(self, text: Text) -> bytes:
+    def encode(self, text: Text) -> bytes:
         """Encode a message as one input line."""
 
-    def read(self, line: bytes) -> Began | Turn | None:
+    def decode(self, line: bytes) -> TurnStarted | Turn | None:
         """Parse one output line, returning None if it is irrelevant. Never raises."""
 
 
 class _Lines:
-    def feed(self, text: Text) -> bytes:
+    def encode(self, text: Text) -> bytes:
         return _encode_line({"type": "message", "id": text.short_id, "text": text.framed})
 
-    def read(self, line: bytes) -> Began | Turn | None:
+    def decode(self, line: bytes) -> TurnStarted | Turn | None:
         event = _parse_object(line)
         match event.get("type"):
             case "began":
-                return Began()
+                return TurnStarted()
             case "result":
                 return _turn(event.get("text"), failed=event.get("error", False))
         return None
 
 
 class _StreamJson:
-    def feed(self, text: Text) -> bytes:
+    def encode(self, text: Text) -> bytes:
         content = [{"type": "text", "text": text.framed}]
         return _encode_line({"type": "user", "message": {"role": "user", "content": content}})
 
-    def read(self, line: bytes) -> Began | Turn | None:
+    def decode(self, line: bytes) -> TurnStarted | Turn | None:
         event = _parse_object(line)
         match event.get("type"):
             case "result":
                 return _turn(event.get("result"), failed=event.get("is_error", False))
             case "system" | "assistant" | "user" | "stream_event":
-                return Began()
+                return TurnStarted()
         return None
 
 
@@ -183,7 +183,7 @@ class StreamTransport:
         written = False
         with trio.move_on_after(self._turn_s):
             try:
-                await self._child.feed(self._dialect.feed(text))
+                await self._child.write_line(self._dialect.encode(text))
                 written = True
             except OSError as error:
                 return Delivery.unconfirmed(f"the program exited during delivery: {error.strerror}")
@@ -198,7 +198,7 @@ class StreamTransport:
     async def end(self) -> None:
         """Terminate the program and delete its files."""
         await self._child.end()
-        self._child.forget()
+        self._child.remove_files()
 
     async def close(self) -> None:
         """Do nothing: the program keeps running."""
@@ -208,7 +208,7 @@ class StreamTransport:
         while True:
             finished_before = len(self._finished)
             await self._poll_output()
-            has_read = self._dialect is not STREAM_JSON and self._child.has_taken_all()
+            has_read = self._dialect is not STREAM_JSON and self._child.has_read_input()
             if self._began or len(self._finished) > finished_before or has_read:
                 return Delivery(DeliveryOutcome.SUBMITTED, self._program, saw_work=True)
             if not self._child.is_alive:
@@ -260,7 +260,7 @@ class StreamTransport:
         """Process new output. Return False if the program has exceeded the output limit."""
         try:
             for line in self._child.lines():
-                match self._dialect.read(line):
+                match self._dialect.decode(line):
                     case Turn() as turn:
                         if self._child.in_turn:
                             self._end_turn(turn)
@@ -268,7 +268,7 @@ class StreamTransport:
                         continue
                     case _:
                         self._began = True
-        except Flood:
+        except OutputOverflow:
             return False
         except OSError as error:
             log.warning("cannot read the program's output", program=self._program, problem=str(error))

@@ -34,14 +34,14 @@ import msgspec
 import trio
 
 from fleettrio.observe import failpoint
-from fleettrio.panes.foreground import MOST_OF_A_LINE, foreground, takes_lines
+from fleettrio.panes.foreground import MAX_CANONICAL_LINE, foreground, is_canonical_mode
 from fleettrio.panes.terminal import EnterForm, Screen, TerminalError
 from fleettrio.transports.backoff import Backoff
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text
 from fleettrio.transports.harness import Harness, Reading, not_ready, read_screen
-from fleettrio.transports.nonces import Echoes
+from fleettrio.transports.nonces import PromptConfirmations
 
-__all__ = ("Look", "Terminal", "TerminalTransport", "look_at", "trouble")
+__all__ = ("Terminal", "TerminalSnapshot", "TerminalTransport", "enter_blocked_reason", "interpret_screen")
 
 FIRST_POLL_S, POLL_S = 0.005, 0.05
 """The first and the longest polling interval. Taking a snapshot costs about as long as the first."""
@@ -55,7 +55,7 @@ _locks: weakref.WeakValueDictionary[tuple[str, str], trio.Lock] = weakref.WeakVa
 """One lock per terminal, shared by all transports that write to it."""
 
 
-class Look(msgspec.Struct, frozen=True):
+class TerminalSnapshot(msgspec.Struct, frozen=True):
     """A terminal's screen and foreground program at one instant. Take a new snapshot before each write."""
 
     screen: Screen
@@ -105,17 +105,19 @@ class Look(msgspec.Struct, frozen=True):
         return collections.Counter(line for line in bare if line)
 
 
-def look_at(screen: Screen, harness: Harness, program: int) -> Look:
+def interpret_screen(screen: Screen, harness: Harness, program: int) -> TerminalSnapshot:
     """Interpret `screen` for `harness`. `program` is the agent's pid, or 0 if unknown."""
     facts = screen.facts
     front = foreground(facts)
     generation = f"{facts.pane}/{facts.pid}/{front.group}"
     reading = read_screen(harness, screen)
     is_in_front = not program or front.group in (0, _group_of(program))
-    return Look(screen, reading, generation, front.at_shell_prompt, takes_lines(facts.tty), is_in_front)
+    return TerminalSnapshot(
+        screen, reading, generation, front.at_shell_prompt, is_canonical_mode(facts.tty), is_in_front
+    )
 
 
-def trouble(look: Look | None) -> str:
+def enter_blocked_reason(look: TerminalSnapshot | None) -> str:
     """Explain why Enter can no longer be pressed."""
     if look is None:
         return "the pane was closed"
@@ -175,7 +177,7 @@ class TerminalTransport:
         *,
         born: int | None = None,
         program: int = 0,
-        echoes: Echoes | None = None,
+        echoes: PromptConfirmations | None = None,
     ) -> None:
         self.name = name
         self._terminal = terminal
@@ -219,11 +221,11 @@ class TerminalTransport:
     async def close(self) -> None:
         """Do nothing: this transport holds no resources."""
 
-    async def _paste_and_submit(self, text: Text, snapshot: Look) -> Delivery:
+    async def _paste_and_submit(self, text: Text, snapshot: TerminalSnapshot) -> Delivery:
         send_body = self._accepts_body(text, snapshot)
         data, mark = (text.framed, text.nonce) if send_body else (text.notice, text.short_id)
-        if snapshot.takes_lines and len(data.encode()) > MOST_OF_A_LINE:
-            return Delivery.nothing(f"the text exceeds the terminal's limit of {MOST_OF_A_LINE} bytes per line")
+        if snapshot.takes_lines and len(data.encode()) > MAX_CANONICAL_LINE:
+            return Delivery.nothing(f"the text exceeds the terminal's limit of {MAX_CANONICAL_LINE} bytes per line")
         try:
             if not await self._terminal.paste(data.encode(), framed=self._harness.bracketed_paste):
                 return Delivery.nothing("the terminal closed, entered copy mode or had its input disabled")
@@ -236,7 +238,7 @@ class TerminalTransport:
         except TerminalError as error:
             return Delivery.unconfirmed(f"after the paste: {error}")
 
-    def _accepts_body(self, text: Text, snapshot: Look) -> bool:
+    def _accepts_body(self, text: Text, snapshot: TerminalSnapshot) -> bool:
         if snapshot.takes_lines or snapshot.screen.facts.takes_brackets is False:
             return False
         return self._harness.bracketed_paste and len(text.framed.encode()) <= self._harness.max_bytes
@@ -253,18 +255,18 @@ class TerminalTransport:
         first = self._harness.enter
         for form in (first, OTHER_FORM[first]):
             if ready is None or ready.at_shell_prompt or not ready.takes_enter:
-                return Delivery.unconfirmed(f"{trouble(ready)}; {ENTER_NOT_PRESSED}")
+                return Delivery.unconfirmed(f"{enter_blocked_reason(ready)}; {ENTER_NOT_PRESSED}")
             if not ready.holds(mark, self._harness):
                 return Delivery.unconfirmed(f"the text is no longer in the input box; {ENTER_NOT_PRESSED}")
             if not await self._terminal.press(form, ready.word_of(mark, self._harness)):
-                return Delivery.unconfirmed(f"{trouble(await self._snapshot())}; {ENTER_NOT_PRESSED}")
+                return Delivery.unconfirmed(f"{enter_blocked_reason(await self._snapshot())}; {ENTER_NOT_PRESSED}")
             began = await self._poll_until(self._harness.turn_s, self._turn_detector(ready, quiet, confirmed))
             if began is not None:
                 return await self._outcome(began, confirmed, mid_turn=mid_turn)
             ready = await self._snapshot()
         return Delivery.unconfirmed("no turn was observed after pressing both Enter and C-m")
 
-    async def _settle(self, snapshot: Look, *, until_stable: bool) -> tuple[Look | None, bool]:
+    async def _settle(self, snapshot: TerminalSnapshot, *, until_stable: bool) -> tuple[TerminalSnapshot | None, bool]:
         """Give the program time to process the paste. Return a new snapshot and whether the screen is stable.
 
         With `until_stable`, wait up to the harness's `echo_s` for the screen to stop changing.
@@ -278,22 +280,24 @@ class TerminalTransport:
                 return latest, is_stable
             snapshot = latest
 
-    async def _outcome(self, began: Look, confirmed: trio.Event, *, mid_turn: bool) -> Delivery:
+    async def _outcome(self, began: TerminalSnapshot, confirmed: trio.Event, *, mid_turn: bool) -> Delivery:
         if self._confirmations is not None and mid_turn:
             with trio.move_on_after(HOOK_TIMEOUT_S):
                 await confirmed.wait()
         if confirmed.is_set():
             return Delivery(DeliveryOutcome.SUBMITTED)
         if not began.takes_enter:
-            return Delivery.unconfirmed(f"{trouble(began)} as Enter was pressed")
+            return Delivery.unconfirmed(f"{enter_blocked_reason(began)} as Enter was pressed")
         if mid_turn:
             return Delivery.unconfirmed("mid-turn: the message was submitted while the agent was working")
         return Delivery(DeliveryOutcome.SUBMITTED)
 
-    def _turn_detector(self, ready: Look, quiet: bool, confirmed: trio.Event) -> Callable[[Look], bool]:
+    def _turn_detector(
+        self, ready: TerminalSnapshot, quiet: bool, confirmed: trio.Event
+    ) -> Callable[[TerminalSnapshot], bool]:
         """Return a predicate that is true once a turn has started since `ready`, or waiting has become pointless."""
 
-        def test(snapshot: Look) -> bool:
+        def test(snapshot: TerminalSnapshot) -> bool:
             if confirmed.is_set() or not snapshot.takes_enter or snapshot.reading.draft == "":
                 return True
             if snapshot.reading.state is AgentState.WORKING and ready.reading.state is not AgentState.WORKING:
@@ -308,7 +312,7 @@ class TerminalTransport:
 
         return test
 
-    def _check_ready(self, snapshot: Look | None, when: str) -> Reserved | NotReady:
+    def _check_ready(self, snapshot: TerminalSnapshot | None, when: str) -> Reserved | NotReady:
         """Decide from a snapshot whether a message may be typed now."""
         if snapshot is None:
             return NotReady(AgentState.GONE, f"the {self._terminal.name} does not exist", gone=True)
@@ -331,15 +335,15 @@ class TerminalTransport:
             return NotReady(reading.state, "input to the pane is disabled (tmux select-pane -e enables it)")
         return not_ready(reading.state, reading.draft, when) or Reserved(snapshot.generation, reading.state)
 
-    async def _snapshot(self) -> Look | None:
+    async def _snapshot(self) -> TerminalSnapshot | None:
         screen = await self._terminal.look(joined=self._harness.composer_is_last_line)
         if screen is None:
             return None
         if self._pane_pid is None:
             self._pane_pid = screen.facts.pid
-        return look_at(screen, self._harness, self._program)
+        return interpret_screen(screen, self._harness, self._program)
 
-    async def _poll_until(self, timeout_s: float, test: Callable[[Look], bool]) -> Look | None:
+    async def _poll_until(self, timeout_s: float, test: Callable[[TerminalSnapshot], bool]) -> TerminalSnapshot | None:
         """Poll until a snapshot passes `test`. Return None on timeout; raise `TerminalError` if the terminal closes."""
         backoff = Backoff(POLL_S, first_s=FIRST_POLL_S)
         with trio.move_on_after(timeout_s):

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from fleettrio.panes.terminal import EnterForm, Screen
 from fleettrio.panes.tmux import Tmux, parse_target
 from fleettrio.transports.harness import Harness
-from fleettrio.transports.nonces import Echoes
+from fleettrio.transports.nonces import PromptConfirmations
 from fleettrio.transports.terminal import TerminalTransport
 
 __all__ = ("TmuxTransport",)
@@ -28,7 +28,7 @@ class TmuxTransport(TerminalTransport):
         env: Mapping[str, str] | None = None,
         born: int | None = None,
         program: int = 0,
-        echoes: Echoes | None = None,
+        echoes: PromptConfirmations | None = None,
     ) -> None:
         super().__init__("tmux", _PaneTerminal(target, env), harness, born=born, program=program, echoes=echoes)
 
@@ -40,7 +40,7 @@ class _PaneTerminal:
         self.name = f"pane {target}"
 
     async def look(self, *, joined: bool) -> Screen | None:
-        return await self._tmux.look(self._pane, joined=joined)
+        return await self._tmux.snapshot(self._pane, joined=joined)
 
     async def paste(self, data: bytes, *, framed: bool) -> bool:
         """Paste `data`. `framed` is ignored, because tmux tracks whether the program enabled bracketed paste."""

@@ -38,6 +38,7 @@ from fleettrio.wire.records import (
 
 __all__ = (
     "MAX_FATES",
+    "MAX_OUTCOMES",
     "EntityPresence",
     "Failed",
     "Fate",
@@ -59,7 +60,7 @@ __all__ = (
     "TurnNotice",
 )
 
-MAX_FATES = 256
+MAX_OUTCOMES = 256
 """Maximum number of messages listed in one OUTCOME, QUERY or RECALL."""
 
 # --- presence -----------------------------------------------------------------------------------
@@ -158,7 +159,7 @@ class OutcomeEntry(Record, frozen=True, kw_only=True, omit_defaults=True):
 class Outcome(Body, frozen=True, kw_only=True):
     """The body of OUTCOME: a batch of delivery outcomes."""
 
-    fates: Annotated[tuple[OutcomeEntry, ...], list_of(MAX_FATES)]
+    fates: Annotated[tuple[OutcomeEntry, ...], list_of(MAX_OUTCOMES)]
 
     def to_map(self) -> dict[str, Any]:
         fields: dict[str, Any] = msgspec.to_builtins(self, builtin_types=(bytes,))
@@ -177,7 +178,7 @@ class QuestionItem(Record, frozen=True, kw_only=True):
 class Question(Body, frozen=True, kw_only=True):
     """The body of QUERY and RECALL: the messages to report on or to recall."""
 
-    items: Annotated[tuple[QuestionItem, ...], list_of(MAX_FATES)]
+    items: Annotated[tuple[QuestionItem, ...], list_of(MAX_OUTCOMES)]
 
 
 class TurnNotice(Body, frozen=True, kw_only=True):
@@ -265,3 +266,4 @@ class RpcBody(OpenBody, frozen=True, kw_only=True):
 
 # Names from release 0.1.0.
 Fate = OutcomeEntry
+MAX_FATES = MAX_OUTCOMES

@@ -19,6 +19,7 @@ from fleettrio.wire.records import Record, bytes_of, form, list_of
 __all__ = (
     "MAX_BRANCH",
     "MAX_CAUSAL",
+    "MAX_PATHS",
     "MOST_PATHS",
     "Causal",
     "is_branch",
@@ -29,7 +30,7 @@ __all__ = (
 
 MAX_CAUSAL = 3 * 1024
 """Maximum encoded size in bytes. The rest of a header needs less than 1 KiB."""
-MOST_PATHS = 24
+MAX_PATHS = 24
 MAX_BRANCH = 128
 """Maximum length of a branch name, in bytes."""
 _MAX_PATH = 512
@@ -72,8 +73,8 @@ class Causal(Record, frozen=True, kw_only=True):
     """The sender's own commit, if it differs from `head` and the sender is on a branch."""
     own_branch: Annotated[str, _a_branch] = ""
     """The sender's branch. Empty if `own_head` is empty."""
-    paths: Annotated[tuple[Annotated[str, _a_tree_path], ...], list_of(MOST_PATHS)] = ()
-    fingerprints: Annotated[tuple[Annotated[bytes, bytes_of(32)], ...], list_of(MOST_PATHS)] = ()
+    paths: Annotated[tuple[Annotated[str, _a_tree_path], ...], list_of(MAX_PATHS)] = ()
+    fingerprints: Annotated[tuple[Annotated[bytes, bytes_of(32)], ...], list_of(MAX_PATHS)] = ()
 
     def to_bytes(self) -> bytes:
         """Encode the snapshot as canonical CBOR. Raises `MalformedEnvelope` if `from_bytes` would reject it."""
@@ -98,3 +99,7 @@ def read_causal(field: bytes | None) -> Causal | None:
         return Causal.from_bytes(field) if field is not None else None
     except MalformedEnvelope:
         return None
+
+
+# Names from release 0.1.0.
+MOST_PATHS = MAX_PATHS

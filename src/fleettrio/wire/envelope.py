@@ -21,7 +21,7 @@ from fleettrio.wire.gids import GATEWAY_SALT
 from fleettrio.wire.kinds import (
     CONTROL_KINDS,
     MESSAGE_KINDS,
-    NOTICE_KINDS,
+    RECEIPT_KINDS,
     Kind,
     default_lifetime_ms,
     longest_lifetime_ms,
@@ -31,6 +31,7 @@ __all__ = (
     "CONTROL_KINDS",
     "MESSAGE_KINDS",
     "NOTICE_KINDS",
+    "RECEIPT_KINDS",
     "VERSION",
     "Envelope",
     "Kind",
@@ -150,7 +151,7 @@ _TARGETS: Mapping[str, tuple[str, str]] = {
     Kind.BROADCAST: ("broadcast", "a broadcast key"),
     Kind.COORD: ("lead", "a lead key"),
     Kind.PRESENCE: ("roster", "a roster key"),
-    **dict.fromkeys(CONTROL_KINDS | NOTICE_KINDS, ("host", "a host id")),
+    **dict.fromkeys(CONTROL_KINDS | RECEIPT_KINDS, ("host", "a host id")),
 }
 
 
@@ -181,3 +182,7 @@ def decode_envelope(header: bytes) -> Envelope:
     range. Raises `UnsupportedVersion` for a newer major version.
     """
     return _LAYOUT.read(header)
+
+
+# Names from release 0.1.0.
+NOTICE_KINDS = RECEIPT_KINDS

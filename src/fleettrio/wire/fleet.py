@@ -12,7 +12,7 @@ import msgspec
 
 from fleettrio.ids import FleetId, HostId, WallMs
 from fleettrio.wire.gids import is_name
-from fleettrio.wire.kinds import NOTICE_KINDS, Kind
+from fleettrio.wire.kinds import RECEIPT_KINDS, Kind
 
 __all__ = ("ALL_GRANTS", "DEFAULT_GRANTS", "Fleet", "FleetHost", "HostKey", "grant_for", "is_grant", "solo_fleet")
 
@@ -20,7 +20,7 @@ DEFAULT_GRANTS = frozenset({"send", "ask", "reply", "broadcast"})
 ALL_GRANTS = DEFAULT_GRANTS | {"stop", "pause", "report"}
 """Every grant but `spawn:<profile>`."""
 
-_UNRESTRICTED_KINDS = NOTICE_KINDS | {
+_UNRESTRICTED_KINDS = RECEIPT_KINDS | {
     Kind.PRESENCE,
     Kind.PING,
     Kind.PONG,

@@ -9,8 +9,10 @@ __all__ = (
     "CONTROL_KINDS",
     "MESSAGE_KINDS",
     "NOTICE_KINDS",
+    "RECEIPT_KINDS",
     "Kind",
     "default_lifetime_ms",
+    "format_duration_ms",
     "longest_lifetime_ms",
     "span_text",
 )
@@ -51,8 +53,8 @@ class Kind(enum.StrEnum):
 
 
 MESSAGE_KINDS = frozenset({Kind.SEND, Kind.REPLY, Kind.ASK, Kind.ANSWER, Kind.BROADCAST, Kind.COORD})
-NOTICE_KINDS = frozenset({Kind.INJECTED, Kind.FAILED, Kind.NO_WAITER, Kind.TOO_LATE, Kind.ABANDONED, Kind.OUTCOME})
-CONTROL_KINDS = frozenset(Kind) - MESSAGE_KINDS - NOTICE_KINDS - {Kind.PRESENCE}
+RECEIPT_KINDS = frozenset({Kind.INJECTED, Kind.FAILED, Kind.NO_WAITER, Kind.TOO_LATE, Kind.ABANDONED, Kind.OUTCOME})
+CONTROL_KINDS = frozenset(Kind) - MESSAGE_KINDS - RECEIPT_KINDS - {Kind.PRESENCE}
 
 _SECOND = 1000
 _MINUTE = 60 * _SECOND
@@ -88,8 +90,13 @@ def longest_lifetime_ms(kind: str, when: str = "idle") -> int:
     return _LIFETIMES.get(kind, (_LONG, _LONG))[1]
 
 
-def span_text(span_ms: int) -> str:
+def format_duration_ms(span_ms: int) -> str:
     """Format a duration in the largest unit that divides it exactly, such as `14 d` or `90 s`."""
     units = ((_DAY, "d"), (_HOUR, "h"), (_MINUTE, "min"))
     size, unit = next((u for u in units if span_ms >= u[0] and span_ms % u[0] == 0), (_SECOND, "s"))
     return f"{span_ms // size} {unit}"
+
+
+# Names from release 0.1.0.
+NOTICE_KINDS = RECEIPT_KINDS
+span_text = format_duration_ms

@@ -27,7 +27,7 @@ from fleettrio._accel import (
 )
 from fleettrio.errors import ProtocolMisuse
 from fleettrio.ids import FleetId, Gid, HostId, Leaf, WallMs
-from fleettrio.wire.envelope import NOTICE_KINDS, Envelope, Kind
+from fleettrio.wire.envelope import RECEIPT_KINDS, Envelope, Kind
 from fleettrio.wire.fleet import Fleet, grant_for
 from fleettrio.wire.gids import derive_gid, is_fleet_id
 from fleettrio.wire.parsed import Parsed, Refusal, parse_delivery, parse_many
@@ -291,7 +291,7 @@ class Verifier:
             return "expired", f"{now_ms - envelope.expires_at} ms ago"
         # Receipts are exempt: they are idempotent and true whatever the local time is, and a host whose clock is behind
         # would otherwise never learn the outcome of its messages.
-        if envelope.ts > now_ms + SKEW_MS and envelope.kind not in NOTICE_KINDS:
+        if envelope.ts > now_ms + SKEW_MS and envelope.kind not in RECEIPT_KINDS:
             return "future", f"timestamp is {envelope.ts - now_ms} ms in the future; check both hosts' clocks"
         return None
 

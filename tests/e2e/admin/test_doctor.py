@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from fleettrio._accel import IMPLEMENTATION
-from fleettrio.broker.library_compat import why_stock
+from fleettrio.broker.library_compat import library_fallback_reason
 from fleettrio.identity.private_files import write_private
 from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.fleet import Fleet
@@ -97,7 +97,10 @@ def test_a_second_daemon_that_holds_the_home_is_found(tmp_path: Path) -> None:
 
 def test_the_lane_to_the_broker_is_named_and_either_one_carries_messages(pair: Fleet) -> None:
     alpha, beta = pair["alpha"], pair["beta"]
-    for settings, lane in (({}, "stock" if why_stock() else "fast"), ({"FLEETTRIO_BROKER_FAST_LANE": "no"}, "stock")):
+    for settings, lane in (
+        ({}, "stock" if library_fallback_reason() else "fast"),
+        ({"FLEETTRIO_BROKER_FAST_LANE": "no"}, "stock"),
+    ):
         beta.stop()
         beta.up(settings)
         assert beta.ok("status", "--json").json()["lane"] == lane

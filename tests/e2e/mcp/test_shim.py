@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from fleettrio.integrations.mcp_offline import LOST
+from fleettrio.integrations.mcp_offline import DAEMON_STOPPED
 from fleettrio.integrations.mcp_shim import HOLD_S, LINE_LIMIT
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import COMMAND, END_S, Host, clean_environment
@@ -97,7 +97,7 @@ def test_a_call_with_unknown_outcome_is_an_error_and_is_not_repeated(alone, bare
     answer = bare.read()
     assert answer["id"] == sending
     assert answer["result"]["isError"]
-    assert answer["result"]["content"][0]["text"] == LOST
+    assert answer["result"]["content"][0]["text"] == DAEMON_STOPPED
 
 
 def test_a_daemon_that_does_not_serve_it_is_told_with_its_reason(up: Host) -> None:

@@ -11,7 +11,7 @@ import pytest
 from fleettrio.testing.agents.room import StandIn, TmuxRoom
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
-from fleettrio.wire.causal import MAX_CAUSAL, MOST_PATHS
+from fleettrio.wire.causal import MAX_CAUSAL, MAX_PATHS
 from fleettrio.wire.plain import dump_plain
 from tests.support.e2e.forger import good, raw_client
 from tests.support.repositories import Repo
@@ -53,7 +53,7 @@ def hostile(repo: Repo) -> dict[str, bytes]:
         "an absolute path": belief(repo, str(absolute)),
         "git's own files": belief(repo, ".git/config"),
         "a head that is an option": belief(repo, "a.py", head="--output=/tmp/x"),
-        "too many paths": belief(repo, *(f"f{number}" for number in range(MOST_PATHS + 1)))[:MAX_CAUSAL],
+        "too many paths": belief(repo, *(f"f{number}" for number in range(MAX_PATHS + 1)))[:MAX_CAUSAL],
         "through a link, with the right fingerprint": belief(repo, "link", fingerprint=RIGHT),
         "through a link, with a wrong one": belief(repo, "link", fingerprint=WRONG),
     }

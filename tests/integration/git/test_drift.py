@@ -11,11 +11,11 @@ import trio
 
 from fleettrio.core.model.drift import Drift, Relation, drift
 from fleettrio.git import repository
-from fleettrio.git.files import MOST_BYTES, NotJudged, read_file, top_of
-from fleettrio.git.repository import believe, look, mentioned, place_of
+from fleettrio.git.files import MAX_BYTES, FingerprintError, find_worktree_root, read_file
+from fleettrio.git.repository import compare_worktree, inspect_worktree, mentioned_paths, take_snapshot
 from fleettrio.ids import WallMs
-from fleettrio.wire.causal import MOST_PATHS, Causal
-from tests.support.repositories import WRITTEN, Repo
+from fleettrio.wire.causal import MAX_PATHS, Causal
+from tests.support.repositories import MESSAGE_TIME, Repo
 
 TIMEOUT_S = 60.0
 SOURCE_FILE = "crates/src/herdr.rs"
@@ -23,12 +23,12 @@ SOURCE_FILE = "crates/src/herdr.rs"
 
 async def drift_in(tree: Repo, causal: Causal) -> Drift | None:
     """Return the drift reported for a message with this snapshot if it were delivered in `tree` now."""
-    seen = await look(tree.cwd, causal)
-    return drift(causal, seen, WallMs(WRITTEN)) if seen else None
+    seen = await compare_worktree(tree.cwd, causal)
+    return drift(causal, seen, WallMs(MESSAGE_TIME)) if seen else None
 
 
 async def causal_from(sender: Repo, head: str, *paths: str) -> Causal:
-    snapshot = await believe(sender.cwd, paths)
+    snapshot = await take_snapshot(sender.cwd, paths)
     assert snapshot is not None
     return snapshot.causal(head)
 
@@ -110,7 +110,7 @@ async def test_files_with_the_same_name_are_reported_by_path(tmp_path: Path) -> 
 
 
 async def test_note_stays_short_when_many_files_changed(tmp_path: Path) -> None:
-    files = {f"file{i}_txt": "1\n" for i in range(MOST_PATHS)}
+    files = {f"file{i}_txt": "1\n" for i in range(MAX_PATHS)}
     repo = Repo.new(tmp_path / "work", **files)
     causal = await causal_from(repo, repo.head, *(name.replace("_", ".") for name in files))
     repo.commit(1, "w9" * 200, **dict.fromkeys(files, "2\n"))
@@ -196,7 +196,7 @@ async def test_clone_at_another_path_is_the_same_repository(repo: Repo, tmp_path
     repo.git("clone", "-q", repo.cwd, str(tmp_path / "elsewhere" / "checkout"))
     other = Repo(tmp_path / "elsewhere" / "checkout")
     for file in other.folder.rglob("*.*"):
-        os.utime(file, (WRITTEN / 1000 - 999, WRITTEN / 1000 - 999))
+        os.utime(file, (MESSAGE_TIME / 1000 - 999, MESSAGE_TIME / 1000 - 999))
     causal = await causal_from(repo, other.head, SOURCE_FILE)
     assert await drift_in(other, causal) is None
     other.commit(2, "w9", crates__src__herdr_rs="two\n")
@@ -235,10 +235,10 @@ async def test_shallow_clone_reports_drift_only_for_commits_it_has(repo: Repo, t
     repo.commit(1, "w9", crates__src__herdr_rs="two\n")
     repo.git("clone", "-q", "--depth", "1", f"file://{repo.cwd}", str(tmp_path / "shallow"))
     shallow = Repo(tmp_path / "shallow")
-    info = await place_of(shallow.cwd)
+    info = await inspect_worktree(shallow.cwd)
     assert info is not None
     assert (info.repo, info.head, info.is_shallow) == ("", repo.head, True)
-    assert await believe(shallow.cwd, ()) is None  # no snapshot without the root commit
+    assert await take_snapshot(shallow.cwd, ()) is None  # no snapshot without the root commit
     assert await drift_in(shallow, causal) is None  # the commit is missing, so this may be another repository
     at_the_tip = await causal_from(repo, repo.head, SOURCE_FILE)
     assert await drift_in(shallow, at_the_tip) is None
@@ -269,7 +269,7 @@ async def test_submodule_is_a_separate_repository(repo: Repo, tmp_path: Path) ->
     repo.git("submodule", "--quiet", "add", library.cwd, "vendor")
     repo.commit(-20, "lead")
     inside = Repo(repo.folder / "vendor")
-    info = await place_of(inside.cwd)
+    info = await inspect_worktree(inside.cwd)
     assert info is not None
     assert (info.tree, info.repo) == (inside.cwd, library.head)
     causal = await causal_from(repo, repo.head, "vendor/lib.rs")
@@ -278,8 +278,8 @@ async def test_submodule_is_a_separate_repository(repo: Repo, tmp_path: Path) ->
     found = await drift_in(repo, causal)
     assert found is not None
     assert "lib.rs" in found.note
-    with pytest.raises(NotJudged, match="vendor"):
-        await believe(repo.cwd, ["vendor"])
+    with pytest.raises(FingerprintError, match="vendor"):
+        await take_snapshot(repo.cwd, ["vendor"])
 
 
 @pytest.mark.parametrize("kind", ["no repository", "no commit yet", "broken", "bare", "gone", "relative"])
@@ -299,9 +299,9 @@ async def test_directory_without_commits_has_no_snapshot_and_no_drift(tmp_path: 
             folder.rmdir()
         case "relative":
             cwd = "work"
-    assert await place_of(cwd) is None
-    assert await believe(cwd, ()) is None
-    assert await look(cwd, Causal(repo="a" * 40, head="b" * 40)) is None
+    assert await inspect_worktree(cwd) is None
+    assert await take_snapshot(cwd, ()) is None
+    assert await compare_worktree(cwd, Causal(repo="a" * 40, head="b" * 40)) is None
 
 
 # --- the sender's snapshot ----------------------------------------------------------------------
@@ -313,7 +313,7 @@ async def test_paths_are_resolved_from_the_senders_directory(repo: Repo) -> None
         (f"{repo.cwd}/crates", "src/herdr.rs"),
         ("/", f"{repo.cwd}/{SOURCE_FILE}"),
     ]:
-        snapshot = await believe(cwd if cwd != "/" else repo.cwd, [path])
+        snapshot = await take_snapshot(cwd if cwd != "/" else repo.cwd, [path])
         assert snapshot is not None
         assert snapshot.paths == (SOURCE_FILE,)
 
@@ -321,14 +321,14 @@ async def test_paths_are_resolved_from_the_senders_directory(repo: Repo) -> None
 @pytest.mark.parametrize("path", ["../outside", "/etc/passwd", ".git/config", "nothing.rs"])
 async def test_missing_or_forbidden_path_is_an_error_for_the_sender(repo: Repo, path: str) -> None:
     (repo.folder.parent / "outside").write_text("exists, but outside the worktree\n")
-    with pytest.raises(NotJudged, match=path):
-        await believe(repo.cwd, [path])
+    with pytest.raises(FingerprintError, match=path):
+        await take_snapshot(repo.cwd, [path])
 
 
 async def test_too_many_paths_are_an_error_for_the_sender(tmp_path: Path) -> None:
     repo = Repo.new(tmp_path / "work", **{f"f{i}_txt": "x" for i in range(30)})
-    with pytest.raises(NotJudged, match=rf"\b30\b.*\b{MOST_PATHS}\b"):
-        await believe(repo.cwd, [f"f{i}.txt" for i in range(30)])
+    with pytest.raises(FingerprintError, match=rf"\b30\b.*\b{MAX_PATHS}\b"):
+        await take_snapshot(repo.cwd, [f"f{i}.txt" for i in range(30)])
 
 
 async def test_snapshot_covers_tracked_files_mentioned_in_the_text(repo: Repo) -> None:
@@ -336,7 +336,7 @@ async def test_snapshot_covers_tracked_files_mentioned_in_the_text(repo: Repo) -
     text = (
         f"Please look at `{SOURCE_FILE}:12` and (other.md), not at secret.env, ../x, https://example.org/a.b or v1.2."
     )
-    snapshot = await believe(repo.cwd, (), mentioned(text))
+    snapshot = await take_snapshot(repo.cwd, (), mentioned_paths(text))
     assert snapshot is not None
     assert snapshot.paths == (SOURCE_FILE, "other.md")
 
@@ -350,10 +350,10 @@ async def test_nothing_outside_the_tree_is_read_through_a_symlink(repo: Repo, tm
     (repo.folder / "link").symlink_to(tmp_path / "secret" / "key")
     (repo.folder / "folder").symlink_to(tmp_path / "secret")
     for path in ("link", "folder/key"):
-        with pytest.raises(NotJudged):
+        with pytest.raises(FingerprintError):
             read_file(repo.cwd, path)
     causal = Causal(repo=repo.head, paths=("link", "folder/key"), fingerprints=(b"\0" * 32,) * 2)
-    seen = await look(repo.cwd, causal)
+    seen = await compare_worktree(repo.cwd, causal)
     assert seen is not None
     assert seen.files == ()
 
@@ -361,15 +361,15 @@ async def test_nothing_outside_the_tree_is_read_through_a_symlink(repo: Repo, tm
 async def test_special_and_huge_files_are_skipped_without_blocking(repo: Repo) -> None:
     os.mkfifo(repo.folder / "pipe")
     with (repo.folder / "huge").open("wb") as huge:
-        huge.truncate(MOST_BYTES + 1)
+        huge.truncate(MAX_BYTES + 1)
     (repo.folder / "folder").mkdir()
     paths = ("pipe", "huge", "folder", "folder/nothing", f"{SOURCE_FILE}/under-a-file")
     causal = Causal(repo=repo.head, head=repo.head, paths=paths, fingerprints=(b"\0" * 32,) * len(paths))
     with trio.fail_after(TIMEOUT_S):
-        seen = await look(repo.cwd, causal)
+        seen = await compare_worktree(repo.cwd, causal)
     assert seen is not None
     assert [file.path for file in seen.files] == ["folder/nothing"]
-    assert drift(causal, seen, WallMs(WRITTEN)) is None
+    assert drift(causal, seen, WallMs(MESSAGE_TIME)) is None
 
 
 async def test_hanging_git_is_killed_at_the_timeout(
@@ -382,12 +382,12 @@ async def test_hanging_git_is_killed_at_the_timeout(
     monkeypatch.setenv("PATH", f"{program.parent}:{os.environ['PATH']}")
     monkeypatch.setattr(repository, "LIMIT_S", 0.5)
     with trio.fail_after(TIMEOUT_S):
-        assert await look(repo.cwd, Causal(repo="a" * 40)) is None
+        assert await compare_worktree(repo.cwd, Causal(repo="a" * 40)) is None
 
 
 async def test_missing_git_gives_no_result(repo: Repo, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
-    assert await look(repo.cwd, Causal(repo="a" * 40)) is None
+    assert await compare_worktree(repo.cwd, Causal(repo="a" * 40)) is None
 
 
 async def test_drift_check_runs_no_configured_program_and_leaves_the_index_unchanged(
@@ -406,7 +406,7 @@ async def test_drift_check_runs_no_configured_program_and_leaves_the_index_uncha
     repo.write(4, crates__src__herdr_rs="two\n")
     found = await drift_in(repo, causal)
     assert found is not None
-    assert await believe(repo.cwd, (), [SOURCE_FILE]) is not None
+    assert await take_snapshot(repo.cwd, (), [SOURCE_FILE]) is not None
     assert not (tmp_path / "sprung").exists()
     assert (repo.folder / ".git" / "index").read_bytes() == index
 
@@ -415,24 +415,24 @@ async def test_inherited_git_variables_are_ignored(repo: Repo, tmp_path: Path, m
     other = Repo.new(tmp_path / "other", a_txt="x\n")
     monkeypatch.setenv("GIT_DIR", f"{other.cwd}/.git")
     monkeypatch.setenv("GIT_WORK_TREE", other.cwd)
-    info = await place_of(repo.cwd)
+    info = await inspect_worktree(repo.cwd)
     assert info is not None
     assert info.repo == repo.head
 
 
 def test_worktree_root_is_the_nearest_directory_with_a_repository(repo: Repo) -> None:
-    assert top_of(f"{repo.cwd}/crates/src") == repo.cwd
-    assert top_of("crates") is None
+    assert find_worktree_root(f"{repo.cwd}/crates/src") == repo.cwd
+    assert find_worktree_root("crates") is None
 
 
 async def test_comparison_reports_the_relation_between_commits(repo: Repo) -> None:
     first = repo.head
     second = repo.commit(1, "w9", a_txt="x\n")
-    for head, relation in [(second, Relation.SAME), (first, Relation.BEHIND), ("", Relation.UNSAID)]:
-        seen = await look(repo.cwd, Causal(repo=first, head=head))
+    for head, relation in [(second, Relation.SAME), (first, Relation.BEHIND), ("", Relation.UNKNOWN)]:
+        seen = await compare_worktree(repo.cwd, Causal(repo=first, head=head))
         assert seen is not None
         assert seen.relation is relation
     repo.git("reset", "-q", "--hard", first)
-    seen = await look(repo.cwd, Causal(repo=first, head=second))
+    seen = await compare_worktree(repo.cwd, Causal(repo=first, head=second))
     assert seen is not None
-    assert seen.relation is Relation.APART
+    assert seen.relation is Relation.DIVERGED

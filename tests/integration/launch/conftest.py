@@ -15,7 +15,7 @@ import pytest
 from fleettrio.config.paths import resolve_paths
 from fleettrio.config.profiles import Profile
 from fleettrio.ids import Gid
-from fleettrio.launch.launcher import Launcher, Order
+from fleettrio.launch.launcher import Launcher, LaunchSpec
 
 __all__ = ("LaunchHost", "git", "host")
 
@@ -44,9 +44,9 @@ class LaunchHost:
         """Return a new launcher for the same home, as after a daemon restart."""
         return Launcher(self.paths, self.env)
 
-    def spec(self, profile: Profile, *, cwd: str = "", worktree: bool = False, token: str = "") -> Order:
+    def spec(self, profile: Profile, *, cwd: str = "", worktree: bool = False, token: str = "") -> LaunchSpec:
         spawn_id = Gid(f"{secrets.token_hex(4)}-0000-8000-8000-000000000000")
-        return Order(spawn_id=spawn_id, name="worker", profile=profile, cwd=cwd, worktree=worktree, token=token)
+        return LaunchSpec(spawn_id=spawn_id, name="worker", profile=profile, cwd=cwd, worktree=worktree, token=token)
 
     def profile(self, *command: str, **values: object) -> Profile:
         given = {"name": "worker", "cwd": str(self.work), "roots": (str(self.work),), **values}

@@ -8,13 +8,13 @@ import pytest
 
 from fleettrio.cli.admin.daemon import daemon_environment
 from fleettrio.environment import decode_environment, login_environment
-from fleettrio.panes.tmux_server import OwnServer
+from fleettrio.panes.tmux_server import PrivateTmuxServer
 from fleettrio.testing.agents.room import until
 
 
 async def start(host, name, env, *arguments):
     """Start a shell and return its directory in /proc."""
-    server = OwnServer(host.launcher.server, host.env | env)
+    server = PrivateTmuxServer(host.launcher.server, host.env | env)
     argv = ["/bin/sh", "-c", f": >{name}; read x", *arguments]
     pane = await server.start(name, name, argv, str(host.work), host.env | env)
     await until("the shell is running", (host.work / name).exists)

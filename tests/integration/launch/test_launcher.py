@@ -11,7 +11,7 @@ import pytest
 
 from fleettrio.config.profiles import Profile
 from fleettrio.launch.errors import LaunchError
-from fleettrio.launch.launcher import Launched, Launcher, Order
+from fleettrio.launch.launcher import Launched, Launcher, LaunchSpec
 from fleettrio.panes.processes import process_of, scope_prefix
 from fleettrio.testing.agents.room import until
 from fleettrio.testing.ports import held_port
@@ -26,7 +26,7 @@ async def always() -> bool:
     return True
 
 
-async def start(host: LaunchHost, profile: Profile, **options: object) -> tuple[Order, Launched]:
+async def start(host: LaunchHost, profile: Profile, **options: object) -> tuple[LaunchSpec, Launched]:
     spec = host.spec(profile, **options)  # type: ignore[arg-type]
     return spec, await host.launcher.launch(spec)
 
@@ -180,16 +180,16 @@ async def test_unrecorded_agent_is_stopped_by_spawn_id(host: LaunchHost) -> None
     assert "worktrees" not in git(repository, "worktree", "list")
 
 
-def launch_and_die(host: LaunchHost, spec: Order) -> list[str]:
+def launch_and_die(host: LaunchHost, spec: LaunchSpec) -> list[str]:
     """Start the agent from a daemon in its own process group, then kill that group."""
     program = (
         "import os, sys, trio\n"
         "from fleettrio.config.paths import resolve_paths\n"
-        "from fleettrio.launch.launcher import Launcher, Order\n"
+        "from fleettrio.launch.launcher import Launcher, LaunchSpec\n"
         "from fleettrio.config.profiles import Profile\n"
         "launcher = Launcher(resolve_paths(os.environ), os.environ)\n"
         "profile = Profile(name='worker', command=('sleep', '600'), cwd=sys.argv[2], roots=(sys.argv[2],))\n"
-        "launched = trio.run(launcher.launch, Order(spawn_id=sys.argv[1], name='worker', profile=profile))\n"
+        "launched = trio.run(launcher.launch, LaunchSpec(spawn_id=sys.argv[1], name='worker', profile=profile))\n"
         "print(launched.pid, launched.started, launched.target, flush=True); trio.run(trio.sleep_forever)\n"
     )
     daemon = subprocess.Popen(

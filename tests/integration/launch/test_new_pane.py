@@ -8,14 +8,14 @@ import pytest
 
 from fleettrio.cli.common import panes
 from fleettrio.cli.common.panes import NewPane
-from fleettrio.panes.tmux_server import OwnServer
+from fleettrio.panes.tmux_server import PrivateTmuxServer
 from fleettrio.testing.waiting import wait_until
 
 if TYPE_CHECKING:
     from tests.integration.launch.conftest import LaunchHost
 
 
-class _SlowServer(OwnServer):
+class _SlowServer(PrivateTmuxServer):
     """A server that notices a program's exit only on the third query."""
 
     queries = 0
@@ -25,15 +25,18 @@ class _SlowServer(OwnServer):
         return await super().exit_code(pane) if self.queries > 2 else None
 
 
-@pytest.mark.parametrize("server", [OwnServer, _SlowServer])
+@pytest.mark.parametrize("server", [PrivateTmuxServer, _SlowServer])
 def test_exit_code_and_output_are_reported_even_if_tmux_notices_the_exit_late(
-    host: LaunchHost, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str], server: type[OwnServer]
+    host: LaunchHost,
+    monkeypatch: pytest.MonkeyPatch,
+    capfd: pytest.CaptureFixture[str],
+    server: type[PrivateTmuxServer],
 ) -> None:
     for variable, value in host.env.items():
         monkeypatch.setenv(variable, value)
-    monkeypatch.setattr(panes, OwnServer.__name__, server)
+    monkeypatch.setattr(panes, PrivateTmuxServer.__name__, server)
     pane = NewPane("o", [host.script("echo final output; exit 7")])
-    wait_until("the process has exited", lambda: pane.has_ended)
+    wait_until("the process has exited", lambda: pane.has_exited)
     assert pane.show() == 7
     stderr = capfd.readouterr().err
     assert "final output" in stderr

@@ -145,4 +145,4 @@ async def test_wrapped_programs_are_recognised(room: TmuxRoom, command: str, har
     pane = room.run(["bash", "-c", f"exec -a {command}"])
     command_line = Path("/proc", room.fact(pane, "pane_pid"), "cmdline")
     await until("the program is running", lambda: command_line.read_text().startswith(command.split(maxsplit=1)[0]))
-    assert harness_of(foreground(await facts(room, pane)).words) == harness
+    assert harness_of(foreground(await facts(room, pane)).program_names) == harness

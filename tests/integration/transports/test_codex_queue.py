@@ -14,7 +14,7 @@ from fleettrio.testing.agents.room import until
 from fleettrio.testing.transport_case import framed
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved
 from fleettrio.transports.codex_queue import CodexQueue
-from fleettrio.transports.nonces import Echoes, carries_frame
+from fleettrio.transports.nonces import PromptConfirmations, carries_frame
 
 PROGRAM = """#!/bin/sh
 # A fake `codex queue` that logs its arguments.
@@ -51,7 +51,7 @@ async def reserve_and_deliver(transport: CodexQueue) -> Delivery:
 
 
 async def test_notice_confirmed_by_the_prompt_hook_is_submitted(tmp_path: Path) -> None:
-    codex, confirmations = Codex(tmp_path), Echoes()
+    codex, confirmations = Codex(tmp_path), PromptConfirmations()
     transport = CodexQueue("thread-1", env=codex.env, echoes=confirmations)
     result: list[Delivery] = []
 
@@ -61,7 +61,7 @@ async def test_notice_confirmed_by_the_prompt_hook_is_submitted(tmp_path: Path) 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(deliver)
         await until("it is queued", lambda: len(codex.queued()) == 2)
-        await until("the prompt hook has confirmed it", lambda: confirmations.heard(codex.queued()[1]))
+        await until("the prompt hook has confirmed it", lambda: confirmations.confirm(codex.queued()[1]))
     assert result[0].outcome is DeliveryOutcome.SUBMITTED
 
 
@@ -78,7 +78,7 @@ async def test_command_line_contains_the_notice_but_not_the_body(tmp_path: Path)
 
 async def test_queued_notice_without_hook_confirmation_is_unconfirmed(tmp_path: Path) -> None:
     codex = Codex(tmp_path)
-    transport = CodexQueue("thread-1", env=codex.env, echoes=Echoes(), echo_s=0.05)
+    transport = CodexQueue("thread-1", env=codex.env, echoes=PromptConfirmations(), echo_s=0.05)
     result = await reserve_and_deliver(transport)
     assert result.outcome is DeliveryOutcome.UNCONFIRMED
     assert codex.queued()

@@ -11,14 +11,14 @@ import pytest
 import trio
 
 from fleettrio.errors import ConfigError
-from fleettrio.panes.herdr import MOST_SENT, Herdr, HerdrAgent, HerdrError, socket_of
+from fleettrio.panes.herdr import MAX_REQUEST_BYTES, Herdr, HerdrAgent, HerdrError, find_herdr_socket
 from fleettrio.testing.agents.composer import PASTE_BEGIN, PASTE_END
 from fleettrio.testing.herdr_server import HerdrAgentStandIn, HerdrServer
 from fleettrio.testing.transport_case import framed as frame_task
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text
 from fleettrio.transports.harness import load_harness
 from fleettrio.transports.herdr import HerdrTransport
-from fleettrio.transports.nonces import Echoes
+from fleettrio.transports.nonces import PromptConfirmations
 from fleettrio.transports.text.frame import unframe
 from fleettrio.transports.text.sanitise import clean
 
@@ -50,7 +50,7 @@ def make_transport(
     agent: HerdrAgentStandIn,
     harness: str = "claude",
     session: str = "",
-    echoes: Echoes | None = None,
+    echoes: PromptConfirmations | None = None,
 ) -> HerdrTransport:
     return HerdrTransport(server.target(agent), load_harness(harness), session=session, echoes=echoes)
 
@@ -185,13 +185,13 @@ async def test_stalled_prompt_is_unconfirmed_and_not_retried(server: HerdrServer
 
 async def test_prompt_hook_confirms_a_stalled_prompt(server: HerdrServer) -> None:
     agent = server.add(swallow=9)
-    echoes, text = Echoes(), framed()
+    echoes, text = PromptConfirmations(), framed()
     transport = make_transport(server, agent, echoes=echoes)
     reserved = await reserve(transport)
     token = trio.lowlevel.current_trio_token()
 
     def run_hook() -> None:
-        trio.from_thread.run_sync(echoes.heard, text.framed, trio_token=token)
+        trio.from_thread.run_sync(echoes.confirm, text.framed, trio_token=token)
 
     agent.on_prompt = run_hook
     assert (await transport.deliver(reserved, text)).outcome is SUBMITTED
@@ -294,11 +294,11 @@ async def test_malformed_response_gives_an_unknown_state(server: HerdrServer, ga
 
 async def test_body_over_the_herdr_limit_is_replaced_by_the_notice(server: HerdrServer) -> None:
     agent = server.add()
-    text = framed('"' * (MOST_SENT * 2 // 3))
+    text = framed('"' * (MAX_REQUEST_BYTES * 2 // 3))
     assert (await deliver(make_transport(server, agent), text)).outcome is SUBMITTED
     assert agent.turns() == [text.notice]
     with pytest.raises(HerdrError) as caught:
-        await Herdr(server.socket).prompt(HerdrAgent(agent.terminal, agent.pane), "x" * MOST_SENT, 6)
+        await Herdr(server.socket).prompt(HerdrAgent(agent.terminal, agent.pane), "x" * MAX_REQUEST_BYTES, 6)
     assert caught.value.code == "too_long"
 
 
@@ -307,12 +307,13 @@ async def test_ping_returns_the_version(server: HerdrServer) -> None:
 
 
 def test_socket_path_follows_herdrs_lookup_order() -> None:
-    assert socket_of({"HERDR_SOCKET_PATH": "/run/h.sock", "HERDR_SESSION": "x"}) == "/run/h.sock"
+    assert find_herdr_socket({"HERDR_SOCKET_PATH": "/run/h.sock", "HERDR_SESSION": "x"}) == "/run/h.sock"
     assert (
-        socket_of({"HOME": "/home/kim", "HERDR_SESSION": "work"}) == "/home/kim/.config/herdr/sessions/work/herdr.sock"
+        find_herdr_socket({"HOME": "/home/kim", "HERDR_SESSION": "work"})
+        == "/home/kim/.config/herdr/sessions/work/herdr.sock"
     )
-    assert socket_of({"HOME": "/home/kim"}) == "/home/kim/.config/herdr/herdr.sock"
-    assert os.path.isabs(socket_of({}))
+    assert find_herdr_socket({"HOME": "/home/kim"}) == "/home/kim/.config/herdr/herdr.sock"
+    assert os.path.isabs(find_herdr_socket({}))
 
 
 @pytest.mark.parametrize("target", ["", "#", "/run/h.sock", "/run/h.sock#", "h.sock#term-1", "/run/h.sock#\n"])
@@ -322,7 +323,7 @@ def test_malformed_target_is_rejected(target: str) -> None:
 
 
 def test_the_default_session_uses_the_default_socket() -> None:
-    assert socket_of({"HOME": "/h", "HERDR_SESSION": "default"}) == "/h/.config/herdr/herdr.sock"
+    assert find_herdr_socket({"HOME": "/h", "HERDR_SESSION": "default"}) == "/h/.config/herdr/herdr.sock"
 
 
 async def test_response_from_another_terminal_is_unconfirmed(server: HerdrServer) -> None:

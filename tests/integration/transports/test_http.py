@@ -17,7 +17,7 @@ from fleettrio.testing.transport_case import framed
 from fleettrio.transports import http
 from fleettrio.transports.base import AgentState, DeliveryOutcome, NotReady, Reserved
 from fleettrio.transports.http import HttpTransport, parse_api
-from fleettrio.transports.nonces import Echoes
+from fleettrio.transports.nonces import PromptConfirmations
 
 
 @pytest.fixture
@@ -48,13 +48,13 @@ async def test_delivery_is_submitted_once_the_session_is_busy(server: OpencodeSe
 
 async def test_prompt_hook_confirms_a_delivery(server: OpencodeServer) -> None:
     server.deaf = True
-    confirmations, text = Echoes(), framed()
+    confirmations, text = PromptConfirmations(), framed()
     transport = HttpTransport(server.url, "ses_1", echoes=confirmations)
     reserved = await reserve(transport)
 
     async def hook() -> None:
         await until("the prompt has arrived", lambda: "POST /session/ses_1/prompt_async" in server.requests)
-        await until("the mark is expected", lambda: confirmations.heard(text.framed))
+        await until("the mark is expected", lambda: confirmations.confirm(text.framed))
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(hook)

@@ -21,13 +21,13 @@ import msgspec
 import pytest
 import trio
 
-from fleettrio.panes.foreground import MOST_OF_A_LINE
+from fleettrio.panes.foreground import MAX_CANONICAL_LINE
 from fleettrio.testing.agents.composer import NAMED_ENTER, PASTE_BEGIN
 from fleettrio.testing.agents.room import StandIn, TmuxRoom, until
 from fleettrio.testing.transport_case import framed as frame_task
 from fleettrio.transports.base import AgentState, Delivery, DeliveryOutcome, NotReady, Reserved, Text
 from fleettrio.transports.harness import load_harness
-from fleettrio.transports.nonces import Echoes
+from fleettrio.transports.nonces import PromptConfirmations
 from fleettrio.transports.terminal import ENTER_NOT_PRESSED
 from fleettrio.transports.tmux import TmuxTransport
 
@@ -107,10 +107,10 @@ CASES = {
     ),
     "canonical mode, line too long": Case(
         outcome=NOTHING,
-        why=str(MOST_OF_A_LINE),
+        why=str(MAX_CANONICAL_LINE),
         program="lines",
         harness="line",
-        notice="read 9c41d2aa " + "x" * MOST_OF_A_LINE,
+        notice="read 9c41d2aa " + "x" * MAX_CANONICAL_LINE,
     ),
     "Enter swallowed under 50 ms": Case(outcome=SUBMITTED, gets="framed", options=("--swallow-under", "50")),
     "named Enter ignored": Case(
@@ -243,7 +243,7 @@ async def test_prompt_hook_confirms_a_delivery_that_the_screen_cannot(
     room: TmuxRoom, options: tuple[str, ...], when: str
 ) -> None:
     """Covers a working agent, and one whose screen does not change."""
-    agent, confirmations, text = await room.start(*options), Echoes(), framed("")
+    agent, confirmations, text = await room.start(*options), PromptConfirmations(), framed("")
     harness = msgspec.structs.replace(load_harness("script"), turn_s=60.0)
     transport = TmuxTransport(agent.target, harness, env=room.env, echoes=confirmations)
     reserved = await transport.reserve(when)
@@ -256,6 +256,6 @@ async def test_prompt_hook_confirms_a_delivery_that_the_screen_cannot(
     async with trio.open_nursery() as nursery:
         nursery.start_soon(run_delivery)
         await until("Enter", lambda: agent.events("queued") or agent.events("ignored"))
-        confirmations.heard(text.framed)
+        confirmations.confirm(text.framed)
     assert result == [Delivery(SUBMITTED)]
     assert agent.raw().count(b"\r") == 1

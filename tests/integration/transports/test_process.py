@@ -21,7 +21,7 @@ from fleettrio.testing.agents.room import SOURCE, until
 from fleettrio.testing.transport_case import framed as frame_task
 from fleettrio.transports import process
 from fleettrio.transports.base import AgentState, DeliveryOutcome, NotReady, Reserved, Text
-from fleettrio.transports.factory import NullTransport, open_transport, pull
+from fleettrio.transports.factory import NullTransport, open_transport, pull_transport
 from fleettrio.transports.process import ProcessTransport
 from fleettrio.transports.text.frame import unframe
 from fleettrio.transports.text.sanitise import clean
@@ -287,7 +287,7 @@ def test_invalid_transport_settings_are_reported(tmp_path: Path, changes: dict[s
 
 
 async def test_pull_client_never_gets_a_push_delivery() -> None:
-    transport = pull()
+    transport = pull_transport()
     for when in ("idle", "turn", "now"):
         assert isinstance(await transport.reserve(when), NotReady)
     result = await transport.deliver(Reserved("", AgentState.UNKNOWN), framed())

@@ -22,7 +22,7 @@ from fleettrio.testing.transport_contract import Case, cases
 from fleettrio.testing.waiting import wait_until
 from fleettrio.transports.base import Transport
 from fleettrio.transports.harness import Harness, load_harness, parse_harness
-from fleettrio.transports.plugins import Contained
+from fleettrio.transports.plugins import PluginTransport
 
 EXAMPLE = Path(__file__).parents[3] / "examples" / "transports" / "screen"
 spec = importlib.util.spec_from_file_location("fleettrio_screen", EXAMPLE / "fleettrio_screen.py")
@@ -44,7 +44,7 @@ class ScreenAgent(TerminalAgent):
         self._start(self._logs[0])
 
     def open(self) -> Transport:
-        return Contained("screen", example.open_screen(self.session, self._harness, self._env))
+        return PluginTransport("screen", example.open_screen(self.session, self._harness, self._env))
 
     def press(self, keys: str) -> None:
         self._screen("-X", "stuff", keys)

@@ -18,7 +18,7 @@ from fleettrio.testing.agents.room import BOUND_S, SOURCE, StandIn, until
 from fleettrio.testing.transport_case import framed
 from fleettrio.transports import child_process, stream
 from fleettrio.transports.base import AgentState, DeliveryOutcome, ManagedTransport, NotReady, Reserved, Turn
-from fleettrio.transports.stream import LINES, STREAM_JSON, Began, Dialect, StreamTransport
+from fleettrio.transports.stream import LINES, STREAM_JSON, Dialect, StreamTransport, TurnStarted
 
 FAKE_AGENT = [sys.executable, "-m", "fleettrio.testing.agents.talker"]
 
@@ -228,21 +228,21 @@ async def test_missing_program_is_reported(agent: StreamAgent) -> None:
 @pytest.mark.parametrize(
     ("read", "line", "expected"),
     [
-        (LINES.read, b'{"type":"began"}', Began()),
-        (LINES.read, b'{"type":"result","text":"yes","more":1}', Turn(b"yes", "done")),
-        (LINES.read, b'{"type":"result","error":true}', Turn(None, "error")),
-        (LINES.read, b'{"type":"result","text":7}', Turn(None, "error")),
-        (LINES.read, b'{"type":7}', None),
-        (LINES.read, b'[{"type":"result"}]', None),
-        (LINES.read, b"\xff\xfe not JSON", None),
-        (LINES.read, b"", None),
-        (STREAM_JSON.read, b'{"type":"system","subtype":"init","session_id":"s"}', Began()),
-        (STREAM_JSON.read, b'{"type":"assistant","message":{"content":[]}}', Began()),
-        (STREAM_JSON.read, b'{"type":"a kind of a newer version"}', None),
-        (STREAM_JSON.read, b'{"type":"result","subtype":"success","result":"\\ud800 yes"}', Turn(b"? yes", "done")),
-        (LINES.read, b"[" * 200_000, None),
+        (LINES.decode, b'{"type":"began"}', TurnStarted()),
+        (LINES.decode, b'{"type":"result","text":"yes","more":1}', Turn(b"yes", "done")),
+        (LINES.decode, b'{"type":"result","error":true}', Turn(None, "error")),
+        (LINES.decode, b'{"type":"result","text":7}', Turn(None, "error")),
+        (LINES.decode, b'{"type":7}', None),
+        (LINES.decode, b'[{"type":"result"}]', None),
+        (LINES.decode, b"\xff\xfe not JSON", None),
+        (LINES.decode, b"", None),
+        (STREAM_JSON.decode, b'{"type":"system","subtype":"init","session_id":"s"}', TurnStarted()),
+        (STREAM_JSON.decode, b'{"type":"assistant","message":{"content":[]}}', TurnStarted()),
+        (STREAM_JSON.decode, b'{"type":"a kind of a newer version"}', None),
+        (STREAM_JSON.decode, b'{"type":"result","subtype":"success","result":"\\ud800 yes"}', Turn(b"? yes", "done")),
+        (LINES.decode, b"[" * 200_000, None),
         (
-            STREAM_JSON.read,
+            STREAM_JSON.decode,
             b'{"type":"result","subtype":"error_max_turns","is_error":true}',
             Turn(None, "error"),
         ),
@@ -253,7 +253,7 @@ def test_output_line_is_parsed_or_ignored(read: Callable[[bytes], object], line:
 
 
 def test_long_final_output_keeps_its_end() -> None:
-    turn = LINES.read(json.dumps({"type": "result", "text": "x" * 200_000 + " all green"}).encode())
+    turn = LINES.decode(json.dumps({"type": "result", "text": "x" * 200_000 + " all green"}).encode())
     assert isinstance(turn, Turn)
     assert turn.words is not None
     assert turn.words.endswith(b" all green")

@@ -38,7 +38,7 @@ class FakeDaemon:
         self.home = home
         self.calls: list[tuple[str, Any]] = []
         self.called: queue.Queue[str] = queue.Queue()
-        self.answers: dict[str, Answer] = {"hello": self._hello, "beside": schema.operator.Beside()}
+        self.answers: dict[str, Answer] = {"hello": self._hello, "beside": schema.operator.ActivitySummary()}
         self._started = threading.Event()
         self._thread = threading.Thread(target=trio.run, args=(self._main,))
 
@@ -98,7 +98,7 @@ class _Started(trio.TaskStatus[None]):
 
 
 @dataclasses.dataclass
-class Ran:
+class CliResult:
     """The exit code and output of a finished command."""
 
     code: int
@@ -121,7 +121,7 @@ class Cli:
         self._monkeypatch = monkeypatch
         self.home = home
 
-    def __call__(self, *args: str, stdin: bytes = b"") -> Ran:
+    def __call__(self, *args: str, stdin: bytes = b"") -> CliResult:
         out = io.TextIOWrapper(io.BytesIO(), encoding="utf-8", write_through=True)
         err = io.TextIOWrapper(io.BytesIO(), encoding="utf-8", write_through=True)
         with self._monkeypatch.context() as patched:
@@ -129,7 +129,7 @@ class Cli:
             patched.setattr(sys, "stdout", out)
             patched.setattr(sys, "stderr", err)
             code = run(list(args))
-        return Ran(code, _written(out), _written(err).decode())
+        return CliResult(code, _written(out), _written(err).decode())
 
     def start(self, *args: str, **options: Any) -> subprocess.Popen[bytes]:
         """Start the command as a subprocess."""

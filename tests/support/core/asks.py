@@ -18,7 +18,7 @@ from tests.support.core.builders import TRACE, Host, World
 TURN = TurnId("turn-1")
 
 
-def asking(
+def send_question(
     host: Host, to: str = "lead@alpha", sender: str = "worker", body: bytes = b"which port?", **fields: object
 ) -> MsgId:
     """Send a question and return its msgId. The call's result is in `host.results`."""
@@ -30,7 +30,7 @@ def asking(
     return msg_id
 
 
-def answering(host: Host, question: MsgId, sender: str = "lead", body: bytes = b"4711") -> tuple[MsgId, int]:
+def send_answer(host: Host, question: MsgId, sender: str = "lead", body: bytes = b"4711") -> tuple[MsgId, int]:
     """Answer a question and return the answer's msgId and call id."""
     row = host.row(question, sender)
     event = ask.AnswerRequested(
@@ -40,14 +40,14 @@ def answering(host: Host, question: MsgId, sender: str = "lead", body: bytes = b
     return event.msg_id, event.call
 
 
-def listening(host: Host, name: str = "lead", session: str = "ear") -> int:
+def start_listening(host: Host, name: str = "lead", session: str = "ear") -> int:
     """Start a waiting pull and return its call id."""
     call = host.call()
     host.last = host.run(ask.PullRequested(call, session, host.gid(name), 50, True, None))
     return call
 
 
-def waiting(host: Host, question: MsgId, sender: str = "worker", session: str = "asker") -> int:
+def wait_for_answer(host: Host, question: MsgId, sender: str = "worker", session: str = "asker") -> int:
     """Start waiting for the answer to a question and return the call id."""
     rows = tuple(row for row in host.outbox.values() if row.msg_id == question)
     call = host.call()
@@ -55,24 +55,24 @@ def waiting(host: Host, question: MsgId, sender: str = "worker", session: str = 
     return call
 
 
-def heard(host: Host, call: int) -> list[MsgId]:
+def pulled_ids(host: Host, call: int) -> list[MsgId]:
     """Return the ids of the messages that a pull received."""
     result = host.results.get(call)
     return [msg_id for msg_id, _ in result.keys] if isinstance(result, Offered) else []
 
 
-def answers(host: Host, call: int) -> list[MsgId]:
+def answer_ids(host: Host, call: int) -> list[MsgId]:
     """Return the ids of the answers that a waiting call received."""
     result = host.results.get(call)
     return [msg_id for msg_id, _ in result.answers] if isinstance(result, WaitResult) else []
 
 
-def again(host: Host, name: str, call: int, session: str) -> list[do.Action]:
+def time_out_poll(host: Host, name: str, call: int, session: str) -> list[do.Action]:
     """Time out a call and tell its client to poll again."""
     return host.run(ask.CallTimedOut(call, session), ask.CallAgain(session, host.gid(name)))
 
 
-def beating(world: World, seconds: int) -> None:
+def advance_with_heartbeats(world: World, seconds: int) -> None:
     """Advance the clock while all hosts exchange heartbeats."""
     for _ in range(seconds // 5):
         for host in world.hosts:
@@ -87,7 +87,9 @@ def beating(world: World, seconds: int) -> None:
     world.settle()
 
 
-def notice(kind: Kind, sender: Host, to: Host, re: MsgId, gid: Gid, turn_id: TurnId = TURN, reason: str = "") -> Parsed:
+def signed_ask_receipt(
+    kind: Kind, sender: Host, to: Host, re: MsgId, gid: Gid, turn_id: TurnId = TURN, reason: str = ""
+) -> Parsed:
     """Build a NO_WAITER, TOO_LATE or ABANDONED message signed by `sender`."""
     body = TurnNotice(gid=gid, reason=reason, at=WallMs(sender.clock.wall))
     envelope = control(sender.gateway.settings.me, kind, to.name, trace_id=TRACE, now=sender.clock.now, re=re)
@@ -95,7 +97,7 @@ def notice(kind: Kind, sender: Host, to: Host, re: MsgId, gid: Gid, turn_id: Tur
     return sender.sign(envelope, body.to_bytes())
 
 
-def answer_by_hand(sender: Host, name: str, to: Gid, re: MsgId, turn_id: TurnId = TURN) -> Parsed:
+def signed_answer(sender: Host, name: str, to: Gid, re: MsgId, turn_id: TurnId = TURN) -> Parsed:
     """Build a signed ANSWER without going through the sender's core."""
     envelope = message(
         sender.gateway.settings.me,

@@ -49,7 +49,7 @@ from fleettrio.wire.signing import Duplicate, Parsed, Refusal, Signer, Verifier,
 FLEET = FleetId("test")
 TRACE = TraceId("4bf92f3577b34da6a3ce929d0e0e4736")
 START = WallMs(1_800_000_000_000)
-BORN = WallMs(START - 86_400_000)
+STORE_CREATED_AT = WallMs(START - 86_400_000)
 FULL = "disk full"
 Key = tuple[MsgId, Gid]
 
@@ -68,7 +68,7 @@ class Clock:
         self.wall += round(seconds * 1000)
         self.mono += seconds
 
-    def turn(self, seconds: float) -> None:
+    def shift_wall(self, seconds: float) -> None:
         self.wall += round(seconds * 1000)
 
 
@@ -110,7 +110,7 @@ def agent(name: str, host: str, **changes: object) -> Entity:
     return msgspec.structs.replace(entity, **changes)
 
 
-def person(host: str) -> Entity:
+def operator_entity(host: str) -> Entity:
     return Entity(gid=human_of(FLEET, HostId(host)), name="human", salt=HUMAN_SALT)
 
 
@@ -125,7 +125,7 @@ class Host:
         entities: Sequence[Entity] = (),
         *,
         limits: InboxLimits | None = None,
-        born: WallMs = BORN,
+        store_created_at: WallMs = STORE_CREATED_AT,
         standalone: bool = False,
         profiles: Sequence[Spawnable] = (),
         notify_on: Sequence[str] = (),
@@ -133,32 +133,32 @@ class Host:
         self.name, self.clock, self.fleet = HostId(name), clock, fleet
         self.signer = Signer(FLEET, self.name, 1, seed_of(name))
         self.verifier = Verifier(fleet)
-        self.limits, self.born, self.standalone = limits or InboxLimits(), born, standalone
+        self.limits, self.store_created_at, self.standalone = limits or InboxLimits(), store_created_at, standalone
         self.coordinator: CoordinatorSettings | None = None
-        self.news, self.notified = tuple(notify_on), list[do.Notify]()
+        self.notify_on, self.notified = tuple(notify_on), list[do.Notify]()
         self.profiles, self.spawns = tuple(profiles), dict[Gid, SpawnRow]()
-        self.entities: dict[Gid, Entity] = {e.gid: e for e in (person(name), *entities)}
+        self.entities: dict[Gid, Entity] = {e.gid: e for e in (operator_entity(name), *entities)}
         self.ledger: dict[Key, InboxRow] = {}
         self.bodies: dict[Key, bytes] = {}
         self.outbox: dict[Key, SentRow] = {}
         self.peers: dict[HostId, Peer] = {}
-        self.others: dict[Gid, PeerEntity] = {}
+        self.remote_entities: dict[Gid, PeerEntity] = {}
         self.settings: dict[str, str] = {}
         self.claims: dict[str, Claim] = {}
-        self.dues: dict[str, ScheduledJob] = {}
-        self.owed: dict[Key, bytes] = {}
+        self.jobs: dict[str, ScheduledJob] = {}
+        self.resend_bodies: dict[Key, bytes] = {}
         self.keys: dict[tuple[Gid, str], tuple[MsgId, ...]] = {}
         self.journal: list[do.AppendJournal] = []
         self.out: list[do.Publish] = []
-        self.abroad: list[do.Publish] = []
+        self.coordinator_out: list[do.Publish] = []
         """Pending publishes for the coordinator's broker."""
         self.injected: list[Key] = []
-        self.looks: list[do.CheckDrift] = []
-        self.asked: list[do.Reserve | do.Inject] = []
+        self.drift_checks: list[do.CheckDrift] = []
+        self.deliveries: list[do.Reserve | do.Inject] = []
         """Actions dispatched to the agents' delivery workers."""
         self.results: dict[int, object] = {}
         self.resolved: Counter[int] = Counter()
-        self.broken = False
+        self.store_broken = False
         self._calls = itertools.count(1)
         self._tags = itertools.count(1)
         self._entropy = itertools.count(1)
@@ -180,31 +180,31 @@ class Host:
             standalone=self.standalone,
             epoch=self.epoch,
             trace_id=TRACE,
-            born=self.born,
+            store_created_at=self.store_created_at,
             highest_wall=WallMs(int(self.settings.get("highest-wall", "0"))),
             paused=self.settings.get("paused", ""),
             limits=self.limits,
             profiles=self.profiles,
             coordinator=self.coordinator,
-            news=self.news,
-            person_seen=WallMs(int(self.settings.get("person-seen", "0"))),
+            notify_on=self.notify_on,
+            operator_seen_at=WallMs(int(self.settings.get("person-seen", "0"))),
         )
         rows = [r for r in self.ledger.values() if r.state.is_open or not r.notified or _is_unanswered(r)]
         restored = RestoredState(
             entities=tuple(self.entities.values()),
             inbox=tuple(rows),
-            landed=tuple(self._last_delivered()),
+            delivered=tuple(self._last_delivered()),
             sent=tuple(self.outbox.values()),
             peers=tuple(self.peers.values()),
-            others=tuple(self.others.values()),
+            remote_entities=tuple(self.remote_entities.values()),
             spawns=tuple(self.spawns.values()),
             claims=tuple(self.claims.values()),
-            dues=tuple(self.dues.values()),
-            owed=self.owed,
-            untold=tuple(self._unreported_failures()),
+            jobs=tuple(self.jobs.values()),
+            resend_bodies=self.resend_bodies,
+            unreported=tuple(self._unreported_failures()),
             seq=max((r.seq for r in self.ledger.values()), default=0),
         )
-        self.out, self.asked, self.results = [], [], {}
+        self.out, self.deliveries, self.results = [], [], {}
         self.gateway = Gateway(settings, restored)
         return self.perform(self.gateway.start(self.clock.now))
 
@@ -246,7 +246,7 @@ class Host:
     def perform(self, actions: Sequence[do.Action]) -> list[do.Action]:  # noqa: C901 - one case per action
         records = [a for a in actions if isinstance(a, _RECORDED)]
         assert [a for a in actions if isinstance(a, _RECORDED)] == list(actions[: len(records)]), "store actions first"
-        if self.broken and records:
+        if self.store_broken and records:
             return [*actions, *self._not_recorded(actions)]
         for record in records:
             self._record(record)
@@ -256,13 +256,13 @@ class Host:
                 case do.Publish():
                     self.out.append(action)
                 case do.AtCoordinator(do.Publish() as publish):
-                    self.abroad.append(publish)
+                    self.coordinator_out.append(publish)
                 case do.Reserve() | do.Inject():
-                    self.asked.append(action)
+                    self.deliveries.append(action)
                     if isinstance(action, do.Inject):
                         self.injected.append((action.row.msg_id, action.row.gid))
                 case do.CheckDrift():
-                    self.looks.append(action)
+                    self.drift_checks.append(action)
                 case do.Resolve(call, result):
                     self.results[call] = result
                     self.resolved[call] += 1
@@ -304,9 +304,9 @@ class Host:
             case do.RecordSent(row=sent):
                 self.outbox[sent.msg_id, sent.gid] = sent
             case do.KeepBody(msg_id, gid, body):
-                self.owed[msg_id, gid] = body
+                self.resend_bodies[msg_id, gid] = body
             case do.DropBody(msg_id, gid):
-                self.owed.pop((msg_id, gid), None)
+                self.resend_bodies.pop((msg_id, gid), None)
             case do.RecordKey(key, sender, ids):
                 self.keys.setdefault((sender, key), ids)
             case do.RecordEntity(entity):
@@ -318,18 +318,18 @@ class Host:
             case do.RecordClaim(claim):
                 self.claims[claim.key] = claim
             case do.RecordJob(job):
-                self.dues[job.id] = job
+                self.jobs[job.id] = job
             case do.DropJob(job):
-                self.dues.pop(job.id, None)
+                self.jobs.pop(job.id, None)
             case do.RecordPeer(peer):
                 self.peers[peer.host] = peer
             case do.RecordPeerEntities(host, entities, replace):
                 if replace:
-                    self.others = {g: e for g, e in self.others.items() if e.host != host}
-                self.others.update((e.gid, e) for e in entities)
+                    self.remote_entities = {g: e for g, e in self.remote_entities.items() if e.host != host}
+                self.remote_entities.update((e.gid, e) for e in entities)
             case do.ForgetPeer(host):
                 del self.peers[host]
-                self.others = {g: e for g, e in self.others.items() if e.host != host}
+                self.remote_entities = {g: e for g, e in self.remote_entities.items() if e.host != host}
             case do.RecordSetting(key, value):
                 self.settings[key] = value
                 self.epoch = int(self.settings.get("epoch", self.epoch))
@@ -392,7 +392,7 @@ class Host:
     def confirm(self, cursor: int, session: str = "s") -> list[do.Action]:
         return self.run(ask.Confirmed(self.call(), session, cursor))
 
-    def take(self, name: str) -> list[MsgId]:
+    def drain(self, name: str) -> list[MsgId]:
         """Pull and acknowledge messages, and return their ids."""
         offered = self.pull(name)
         assert isinstance(offered, Offered)
@@ -414,19 +414,19 @@ class Host:
         """Report that the agent is ready for the message to be written."""
         return self.run(ev.AgentReserved(self.gid(name), msg_id, drift))
 
-    def looked(self, drift: Drift | None = None) -> list[do.Action]:
+    def finish_drift_check(self, drift: Drift | None = None) -> list[do.Action]:
         """Complete the oldest pending drift check, with the same result for all its messages."""
-        check = self.looks.pop(0)
+        check = self.drift_checks.pop(0)
         return self.run(ev.DriftChecked(check.gid, tuple(((row.msg_id, row.gid), drift) for row in check.rows)))
 
-    def typed(self, msg_id: MsgId, name: str, outcome: str = "submitted", detail: str = "") -> list[do.Action]:
+    def finish_write(self, msg_id: MsgId, name: str, outcome: str = "submitted", detail: str = "") -> list[do.Action]:
         """Report the outcome of writing the message to the agent."""
         return self.run(ev.Injected(self.gid(name), msg_id, outcome, "tmux", detail))
 
-    def put_in(self, msg_id: MsgId, name: str) -> list[do.Action]:
+    def inject(self, msg_id: MsgId, name: str) -> list[do.Action]:
         """Run a successful push delivery: the readiness check, then the write."""
         self.ready(msg_id, name)
-        return self.typed(msg_id, name)
+        return self.finish_write(msg_id, name)
 
     # --- inspection
 
@@ -441,29 +441,29 @@ class Host:
     def sent(self, msg_id: MsgId) -> SentRow:
         return next(r for r in self.outbox.values() if r.msg_id == msg_id)
 
-    def fate(self, msg_id: MsgId) -> str:
+    def sent_state(self, msg_id: MsgId) -> str:
         """Return the state of a sent message as `state` or `state(reason)`."""
         row = self.gateway.outbox.get((msg_id, self.sent(msg_id).gid)) or self.sent(msg_id)
         return f"{row.state}({row.reason})" if row.reason else str(row.state)
 
     # --- the broker
 
-    def taken(self) -> list[do.Publish]:
+    def pop_publishes(self) -> list[do.Publish]:
         """Remove and return the pending publishes."""
         out, self.out = self.out, []
         return out
 
-    def hand(self, publish: do.Publish) -> list[do.Action]:
+    def write_publish(self, publish: do.Publish) -> list[do.Action]:
         """Store a publish's rows and report it written to the socket, as the real publisher does."""
         for row in publish.sent:
             self._record(do.RecordSent(row))
-        if publish.keyed:
-            self._record(publish.keyed)
+        if publish.key_record:
+            self._record(publish.key_record)
         return self.run(ev.PublishWritten((publish.id,)))
 
-    def verdict(self, publish: do.Publish, verdict: str = "confirmed") -> list[do.Action]:
+    def settle_publish(self, publish: do.Publish, result: str = "confirmed") -> list[do.Action]:
         """Report the broker's result for a publish."""
-        return self.run(ev.PublishSettled(publish.id, verdict, ""))
+        return self.run(ev.PublishSettled(publish.id, result, ""))
 
     def signed(self, publish: do.Publish) -> Parsed:
         """Sign a publish and return it as a recipient would parse it."""
@@ -512,7 +512,7 @@ class Host:
             return ev.RefusedArrival(tag, owner, verified)
         return ev.Arrived(tag, owner, verified, known)
 
-    def get(self, parsed: Parsed, owner: QueueOwner | None = None) -> list[do.Action]:
+    def receive(self, parsed: Parsed, owner: QueueOwner | None = None) -> list[do.Action]:
         """Process one delivery from the broker."""
         return self.run(self.arrival(parsed, owner))
 
@@ -573,18 +573,18 @@ class World:
         """Route publishes until none are pending."""
         while any(host.out for host in self.hosts):
             for host in self.hosts:
-                for publish in host.taken():
-                    self.carry(host, publish)
+                for publish in host.pop_publishes():
+                    self.route(host, publish)
 
-    def carry(self, sender: Host, publish: do.Publish) -> None:
+    def route(self, sender: Host, publish: do.Publish) -> None:
         """Write and confirm a publish, then deliver it to every matching queue."""
-        sender.hand(publish)
+        sender.write_publish(publish)
         parsed = sender.signed(publish)
         targets = [(host, owner) for host in self.hosts for owner in host.owners(parsed.envelope)]
-        sender.verdict(publish, "confirmed" if targets or not publish.mandatory else "unroutable")
+        sender.settle_publish(publish, "confirmed" if targets or not publish.mandatory else "unroutable")
         for host, owner in targets:
             if host.gateway.link.is_open:
-                host.get(parsed, owner)
+                host.receive(parsed, owner)
 
 
 def pair(**options: object) -> tuple[World, Host, Host]:
@@ -592,15 +592,15 @@ def pair(**options: object) -> tuple[World, Host, Host]:
     world = World("alpha", "beta", **options)  # type: ignore[arg-type]
     world.open()
     alpha, beta = world.hosts
-    alpha.taken()
-    beta.taken()
+    alpha.pop_publishes()
+    beta.pop_publishes()
     return world, alpha, beta
 
 
 # --- action summaries
 
 
-def told(actions: Iterable[do.Action]) -> list[str]:
+def summarise(actions: Iterable[do.Action]) -> list[str]:
     """Summarise each action as a string, omitting updates of the clock and reported-failure high-water marks."""
     summaries = [_summary(action) for action in actions]
     return [summary for summary in summaries if summary not in ("setting highest-wall", "setting failures-told")]
@@ -694,5 +694,5 @@ def _result_summary(result: object) -> str:
 
 
 _DELIVERED = (InboxState.INJECTED, InboxState.DRAINED, InboxState.OFFERED)
-_RECORDED = tuple(do.RECORDED)
+_RECORDED = tuple(do.STORE_ACTION_TYPES)
 WAITING = InboxState.WAITING

@@ -13,7 +13,7 @@ from tests.support.core.builders import Host
 ALL = frozenset({"idle", "turn", "now"})
 
 
-class Hand:
+class HookClient:
     """Makes the calls of one agent. `last` holds the actions caused by the latest call."""
 
     def __init__(self, host: Host, name: str = "worker") -> None:
@@ -26,8 +26,8 @@ class Hand:
         *,
         via: str = "hook",
         whens: frozenset[str] = ALL,
-        room: int = 9_000,
-        most: int = 20,
+        max_chars: int = 9_000,
+        max_messages: int = 20,
         wait: bool = False,
         session: str = "h",
     ) -> int:
@@ -36,7 +36,14 @@ class Hand:
         self._hooks.append(call)
         self.last = self.host.run(
             HookDeliveryRequested(
-                call=call, session=session, gid=gid, whens=whens, room=room, most=most, via=via, wait=wait
+                call=call,
+                session=session,
+                gid=gid,
+                whens=whens,
+                max_chars=max_chars,
+                max_messages=max_messages,
+                via=via,
+                wait=wait,
             )
         )
         return call
@@ -45,15 +52,15 @@ class Hand:
         """Start a call that waits to wake the agent, and return its id."""
         return self.hook(via="rewake", wait=True, session="r")
 
-    def got(self, call: int) -> list[MsgId] | None:
+    def received(self, call: int) -> list[MsgId] | None:
         """Return the ids of the messages that a call received, or None if it is still waiting."""
         result = self.host.results.get(call)
         assert result is None or isinstance(result, Offered)
         return None if result is None else [msg_id for msg_id, _ in result.keys]
 
-    def takes(self, **options: object) -> list[MsgId] | None:
+    def fetch(self, **options: object) -> list[MsgId] | None:
         """Run a hook and return the ids of the messages that it received immediately."""
-        return self.got(self.hook(**options))  # type: ignore[arg-type]
+        return self.received(self.hook(**options))  # type: ignore[arg-type]
 
     def poll(self, session: str = "p", *, wait: bool = False) -> int:
         """Poll for messages and return the call id."""
@@ -61,11 +68,11 @@ class Hand:
         self.last = self.host.run(ask.PullRequested(call, session, self.host.gid(self.name), 50, wait))
         return call
 
-    def seen(self, *ids: MsgId) -> list[do.Action]:
+    def confirm(self, *ids: MsgId) -> list[do.Action]:
         """Report that the harness received these messages, by default all that the hooks fetched."""
-        shown = ids or tuple(msg_id for call in self._hooks for msg_id in self.got(call) or ())
+        shown = ids or tuple(msg_id for call in self._hooks for msg_id in self.received(call) or ())
         return self.host.run(HookDeliveryObserved(self.host.gid(self.name), shown))
 
-    def ended(self, call: int | None, session: str = "p", *, gone: bool = False) -> list[do.Action]:
+    def end_call(self, call: int | None, session: str = "p", *, gone: bool = False) -> list[do.Action]:
         """Report that a call was cancelled or its client disconnected."""
         return self.host.run(ask.CallEnded(call, session, gone))

@@ -61,7 +61,7 @@ class Lead(Host):
         me = GatewayIdentity(host, LEADS, gateway_of(LEADS, host), human_of(LEADS, host), 1)
         coord_id = self._leads_fleet.coord_id(host) or "nobody"
         self.coordinator = CoordinatorSettings(me=me, coord_id=coord_id, lead="lead", fleet=self._leads_fleet)
-        self.abroad: list[do.Publish] = []
+        self.coordinator_out: list[do.Publish] = []
         return super().start()
 
     @property
@@ -72,12 +72,12 @@ class Lead(Host):
     def mailbox(self) -> LeadQueue:
         return LeadQueue(self.gid("lead"), coord_id=self.coord_id)
 
-    def at_leads(self, event: ev.Event) -> list[do.Action]:
+    def run_at_coordinator(self, event: ev.Event) -> list[do.Action]:
         """Process an event from the coordinator's broker session."""
         return self.run(ev.FromCoordinator(event))
 
-    def open_leads(self) -> list[do.Action]:
-        return self.at_leads(ev.SessionOpened(1))
+    def open_coordinator(self) -> list[do.Action]:
+        return self.run_at_coordinator(ev.SessionOpened(1))
 
     def coord(self, coord_id: str, body: bytes = b"we take src/ui", sender: str = "lead", **fields: object) -> MsgId:
         request = ask.CoordRequested(
@@ -91,32 +91,32 @@ class Lead(Host):
         self.last = self.run(msgspec.structs.replace(request, **fields))
         return request.msg_id
 
-    def taken_abroad(self) -> list[do.Publish]:
-        out, self.abroad = self.abroad, []
+    def pop_coordinator_publishes(self) -> list[do.Publish]:
+        out, self.coordinator_out = self.coordinator_out, []
         return out
 
-    def hand_abroad(self, publish: do.Publish, verdict: str = "confirmed") -> Parsed:
+    def publish_to_coordinator(self, publish: do.Publish, verdict: str = "confirmed") -> Parsed:
         """Write a publish to the coordinator's broker, report its result and return it signed."""
         for row in publish.sent:
             self._record(do.RecordSent(row))
-        if publish.keyed:
-            self._record(publish.keyed)
-        self.at_leads(ev.PublishWritten((publish.id,)))
+        if publish.key_record:
+            self._record(publish.key_record)
+        self.run_at_coordinator(ev.PublishWritten((publish.id,)))
         if verdict:
-            self.at_leads(ev.PublishSettled(publish.id, verdict, ""))
+            self.run_at_coordinator(ev.PublishSettled(publish.id, verdict, ""))
         envelope = publish.envelope
         if not envelope.msg_id:
             envelope = msgspec.structs.replace(envelope, msg_id=self.new_id())
-        return self.sign_abroad(envelope, publish.body, publish.sent[0].header if publish.sent else None)
+        return self.sign_for_coordinator(envelope, publish.body, publish.sent[0].header if publish.sent else None)
 
-    def sign_abroad(self, envelope: Envelope, body: bytes, header: bytes | None = None) -> Parsed:
+    def sign_for_coordinator(self, envelope: Envelope, body: bytes, header: bytes | None = None) -> Parsed:
         header = header or encode_envelope(envelope)
         ((sig, proof),) = self.leads_signer.sign([(header, body)])
         parsed = parse_delivery(RawHeaders(fleet=header, sig=sig, proof=proof or None), body, body_limit=2**18)
         assert isinstance(parsed, Parsed)
         return parsed
 
-    def get_abroad(self, parsed: Parsed, owner: QueueOwner | None = None) -> list[do.Action]:
+    def receive_from_coordinator(self, parsed: Parsed, owner: QueueOwner | None = None) -> list[do.Action]:
         """Process one delivery from this host's queue in the coordinator's vhost."""
         owner = owner or (ControlQueue(self.name) if parsed.envelope.to == self.name else self.mailbox)
         known = None
@@ -126,16 +126,16 @@ class Lead(Host):
         leaf = known.leaf if known else None
         (verified,) = self.leads_verifier.judge([parsed], [owner], [leaf], self.clock.now.wall)
         if isinstance(verified, Duplicate):
-            return self.at_leads(ev.DuplicateArrived(tag))
+            return self.run_at_coordinator(ev.DuplicateArrived(tag))
         if isinstance(verified, Refusal):
-            return self.at_leads(ev.RefusedArrival(tag, owner, verified))
-        return self.at_leads(ev.Arrived(tag, owner, verified, known))
+            return self.run_at_coordinator(ev.RefusedArrival(tag, owner, verified))
+        return self.run_at_coordinator(ev.Arrived(tag, owner, verified, known))
 
     def trust_leads(self, leads: Fleet) -> list[do.Action]:
         self.leads_verifier.set_fleet(leads)
-        return self.at_leads(ev.TrustChanged(leads))
+        return self.run_at_coordinator(ev.TrustChanged(leads))
 
-    def by_hand(self, kind: Kind, to: str, body: bytes = b"by hand", **fields: object) -> Parsed:
+    def signed_message(self, kind: Kind, to: str, body: bytes = b"by hand", **fields: object) -> Parsed:
         """Build an arbitrary message from this host, signed for the coordinator's fleet."""
         lead = Entity(gid=derive_gid(LEADS, self.name, salt_of("lead")), name="lead", salt=salt_of("lead"))
         if kind not in (Kind.COORD, Kind.SEND, Kind.ASK, Kind.BROADCAST):
@@ -153,7 +153,7 @@ class Lead(Host):
             now=self.clock.now,
             **fields,
         )
-        return self.sign_abroad(envelope, body)
+        return self.sign_for_coordinator(envelope, body)
 
 
 def mailbox_gid(host: str) -> Gid:
@@ -161,13 +161,13 @@ def mailbox_gid(host: str) -> Gid:
     return gateway_of(LEADS, HostId(host))
 
 
-def carry(sender: Lead, recipient: Lead) -> list[do.Action]:
+def route_between(sender: Lead, recipient: Lead) -> list[do.Action]:
     """Confirm and deliver the sender's pending coordinator publishes, and return the recipient's actions."""
     actions: list[do.Action] = []
-    for publish in sender.taken_abroad():
-        parsed = sender.hand_abroad(publish)
+    for publish in sender.pop_coordinator_publishes():
+        parsed = sender.publish_to_coordinator(publish)
         assert parsed.envelope.to in (recipient.name, lead_key(recipient.coord_id))
-        actions += recipient.get_abroad(parsed)
+        actions += recipient.receive_from_coordinator(parsed)
     return actions
 
 
@@ -188,5 +188,5 @@ def two_leads(*, takes: str = "pull", third: str = "") -> tuple[Lead, Lead, Lead
         Lead("gamma", clock, fleet, [agent("lead", "gamma", **puller)]),
     )
     for host in hosts:
-        host.open_leads()
+        host.open_coordinator()
     return hosts

@@ -13,16 +13,16 @@ from fleettrio.wire.signing import Parsed
 from tests.support.core.builders import TRACE, Host
 
 
-def brief(alpha: Host, beta: Host, to: str = "worker@beta", **fields: object) -> tuple[MsgId, list[do.Action]]:
+def send_task(alpha: Host, beta: Host, to: str = "worker@beta", **fields: object) -> tuple[MsgId, list[do.Action]]:
     """Send a message from alpha to beta's gateway, and return its msgId and beta's actions."""
     msg_id = alpha.send(to, **fields)  # type: ignore[arg-type]
-    (publish,) = alpha.taken()
-    alpha.hand(publish)
-    alpha.verdict(publish)
-    return msg_id, beta.get(alpha.signed(publish))
+    (publish,) = alpha.pop_publishes()
+    alpha.write_publish(publish)
+    alpha.settle_publish(publish)
+    return msg_id, beta.receive(alpha.signed(publish))
 
 
-def by_hand(sender: Host, name: str, to: Gid, body: bytes = b"by hand", msg_id: MsgId | None = None) -> Parsed:
+def signed_send(sender: Host, name: str, to: Gid, body: bytes = b"by hand", msg_id: MsgId | None = None) -> Parsed:
     """Build a signed SEND without going through the sender's core."""
     envelope = message(
         sender.gateway.settings.me,
@@ -38,7 +38,7 @@ def by_hand(sender: Host, name: str, to: Gid, body: bytes = b"by hand", msg_id: 
     return sender.sign(envelope, body)
 
 
-def question(kind: Kind, sender: Host, to: Host, *messages: tuple[MsgId, Gid, Leaf]) -> Parsed:
+def signed_query(kind: Kind, sender: Host, to: Host, *messages: tuple[MsgId, Gid, Leaf]) -> Parsed:
     """Build a QUERY or RECALL signed by `sender`."""
     expires_at = WallMs(sender.clock.wall + 3_600_000)
     items = tuple(QuestionItem(msg_id=m, gid=g, leaf=leaf, expires_at=expires_at) for m, g, leaf in messages)

@@ -15,8 +15,8 @@ from fleettrio.wire.signing import Parsed
 from tests.support.core.builders import FLEET, TRACE, Host, World, fleet_of, salt_of
 
 PROFILES = (
-    Spawnable(name="coder", most=2, transport="tmux", role="worker", harness="claude", groups=("crew",)),
-    Spawnable(name="other", most=1, transport="process", role="worker"),
+    Spawnable(name="coder", max_agents=2, transport="tmux", role="worker", harness="claude", groups=("crew",)),
+    Spawnable(name="other", max_agents=1, transport="process", role="worker"),
 )
 
 
@@ -31,8 +31,8 @@ def hosts(*grants: str, standalone: bool = False) -> tuple[World, Host, Host]:
     if not standalone:
         world.open()
     alpha, beta = world.hosts
-    alpha.taken()
-    beta.taken()
+    alpha.pop_publishes()
+    beta.pop_publishes()
     return world, alpha, beta
 
 
@@ -88,7 +88,7 @@ def ready(host: Host, new: str = "new", *, bound: bool = True) -> list[do.Action
     return [*actions, *(host.run(ev.InboxBound(spawned(host, new))) if bound else [])]
 
 
-def spawn_by_hand(
+def signed_spawn(
     sender: Host,
     to: Host,
     *,
@@ -106,7 +106,7 @@ def spawn_by_hand(
     )
 
 
-def stop_by_hand(sender: Host, to: Host, gid: Gid, spawn_id: Gid | None = None) -> Parsed:
+def signed_stop(sender: Host, to: Host, gid: Gid, spawn_id: Gid | None = None) -> Parsed:
     return _signed_request(sender, to, Kind.STOP, StopBody(gid=gid).to_bytes(), spawn_id or gid, None)
 
 

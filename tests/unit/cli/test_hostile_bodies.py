@@ -11,7 +11,7 @@ import pytest
 
 from fleettrio import schema
 from fleettrio.schema.dead_letters import DeadLetter, DeadLetters, ShownLetter
-from fleettrio.schema.operator import Beside, Notified, Way
+from fleettrio.schema.operator import ActivitySummary, Notified, NotifyChannel
 from fleettrio.transports.text.sanitise import clean
 from tests.support.cli.canned import MSG, TRACE, agent, answered, fleet, host, journal, message, sent, status, view
 from tests.support.cli.fake_daemon import Cli, FakeDaemon
@@ -48,8 +48,10 @@ def answers(body: bytes) -> dict[str, Any]:
         "body": schema.Body(MSG, body, clean(body)),
         "list": hostile_fleet,
         "status": status(problems=[text], next_step=text, broker_detail=text, refused={text: 1}, fleet=hostile_fleet),
-        "beside": Beside(away_since=1, meanwhile=[text], mail=[seen, view(kind="ASK", sender=text, preview=text)]),
-        "notify": Notified(["reply"], [Way("command", text)]),
+        "beside": ActivitySummary(
+            away_since=1, meanwhile=[text], mail=[seen, view(kind="ASK", sender=text, preview=text)]
+        ),
+        "notify": Notified(["reply"], [NotifyChannel("command", text)]),
         "doctor": schema.DoctorReport([schema.Check(text, False, text, text)]),
         "trace": schema.Traced(TRACE, [seen], [journal(peer=text, detail=text)], [text], cut=[text]),
         "send": sent(seen),

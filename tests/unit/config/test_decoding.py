@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from fleettrio.api.server.jsonrpc import BadRequest, parse_params, parse_request
-from fleettrio.config.decoding import complaint
+from fleettrio.config.decoding import describe_error
 
 
 @pytest.mark.parametrize(
@@ -45,5 +45,5 @@ def test_wording_of_validation_errors(snapshot) -> None:
     ]:
         with pytest.raises(msgspec.ValidationError) as problem:
             msgspec.convert(value, kind)
-        messages.append(f"{value!r} -> {complaint(problem.value, 'section.key')}\n")
+        messages.append(f"{value!r} -> {describe_error(problem.value, 'section.key')}\n")
     snapshot("validation_errors", "".join(messages))

@@ -8,14 +8,14 @@ from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests
 from fleettrio.core.model.rows import Report
-from fleettrio.core.receipts.dead_letters import report_on
+from fleettrio.core.receipts.dead_letters import build_report
 from fleettrio.ids import Leaf, MsgId, WallMs
 from fleettrio.wire.bodies import Failed
 from fleettrio.wire.deaths import Death
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.signing import Parsed
-from tests.support.core.builders import told
-from tests.support.core.leads import Lead, carry, leads_fleet, mailbox_gid, two_leads
+from tests.support.core.builders import summarise
+from tests.support.core.leads import Lead, leads_fleet, mailbox_gid, route_between, two_leads
 
 LEADS = {"alpha": "lead-a", "beta": "lead-b", "gamma": "lead-c"}
 
@@ -31,24 +31,24 @@ def undelivered_coord(*reporters: str) -> tuple[Lead, Lead, Lead, Parsed]:
         host.trust_leads(leads_fleet(LEADS, reporters=reporters, rev=2))
     alpha, beta, gamma = hosts
     alpha.coord("lead-b")
-    (publish,) = alpha.taken_abroad()
-    return alpha, beta, gamma, alpha.hand_abroad(publish)
+    (publish,) = alpha.pop_coordinator_publishes()
+    return alpha, beta, gamma, alpha.publish_to_coordinator(publish)
 
 
 def report_of(message: Parsed, reason: str = "maxlen") -> Report:
-    report = report_on(message, x_death(reason), leads_fleet(LEADS))
+    report = build_report(message, x_death(reason), leads_fleet(LEADS))
     assert report is not None
     return report
 
 
 def send_report(reporter: Lead, report: Report) -> list[do.Action]:
-    return reporter.at_leads(requests.ReportRequested(reporter.call(), report))
+    return reporter.run_at_coordinator(requests.ReportRequested(reporter.call(), report))
 
 
 def forged_report(host: Lead, msg_id: MsgId, leaf: Leaf, reason: str = "overflow") -> Parsed:
     """Build a report from a host that has not seen a dead letter."""
     body = Failed(gid=mailbox_gid("beta"), leaf=leaf, reason=reason, at=WallMs(host.clock.wall)).to_bytes()
-    return host.by_hand(Kind.FAILED, "alpha", body, re=msg_id, depth=None)
+    return host.signed_message(Kind.FAILED, "alpha", body, re=msg_id, depth=None)
 
 
 @pytest.mark.parametrize(
@@ -63,25 +63,28 @@ def test_sender_learns_why_its_message_was_dead_lettered(broker: str, expected: 
     alpha, _, gamma, message = undelivered_coord("gamma")
     report = report_of(message, broker)
     assert (report.host, report.gid) == ("alpha", mailbox_gid("beta"))
-    assert told(send_report(gamma, report)) == ["coordinator: publish FAILED alpha"]
-    carry(gamma, alpha)
-    assert (alpha.fate(report.msg_id), alpha.sent(report.msg_id).said_by) == (expected, "report")
+    assert summarise(send_report(gamma, report)) == ["coordinator: publish FAILED alpha"]
+    route_between(gamma, alpha)
+    assert (alpha.sent_state(report.msg_id), alpha.sent(report.msg_id).said_by) == (expected, "report")
     assert (alpha.out, gamma.out) == ([], [])
 
 
 def test_sender_can_be_its_own_reporter() -> None:
     alpha, _, _, message = undelivered_coord("alpha")
     send_report(alpha, report_of(message))
-    carry(alpha, alpha)
-    assert alpha.fate(message.envelope.msg_id) == "failed(overflow)"
+    route_between(alpha, alpha)
+    assert alpha.sent_state(message.envelope.msg_id) == "failed(overflow)"
 
 
 def test_confirmed_report_is_journalled_and_completes_the_call() -> None:
     _, _, gamma, message = undelivered_coord("gamma")
-    gamma.at_leads(requests.ReportRequested(7, report_of(message)))
-    (publish,) = gamma.taken_abroad()
-    gamma.at_leads(ev.PublishWritten((publish.id,)))
-    assert told(gamma.at_leads(ev.PublishSettled(publish.id, "confirmed"))) == ["note dead-letter overflow", "resolve"]
+    gamma.run_at_coordinator(requests.ReportRequested(7, report_of(message)))
+    (publish,) = gamma.pop_coordinator_publishes()
+    gamma.run_at_coordinator(ev.PublishWritten((publish.id,)))
+    assert summarise(gamma.run_at_coordinator(ev.PublishSettled(publish.id, "confirmed"))) == [
+        "note dead-letter overflow",
+        "resolve",
+    ]
     assert gamma.results[7] == "confirmed"
 
 
@@ -89,8 +92,8 @@ def test_duplicate_report_changes_nothing() -> None:
     alpha, _, gamma, message = undelivered_coord("gamma")
     for _ in range(2):
         send_report(gamma, report_of(message))
-        carry(gamma, alpha)
-    assert alpha.fate(message.envelope.msg_id) == "failed(overflow)"
+        route_between(gamma, alpha)
+    assert alpha.sent_state(message.envelope.msg_id) == "failed(overflow)"
     assert [note.what for note in alpha.journal] == []
 
 
@@ -98,26 +101,26 @@ def test_report_from_a_host_without_the_grant_is_rejected() -> None:
     alpha, _, gamma, message = undelivered_coord("alpha")
     msg_id = message.envelope.msg_id
     for reason in ("overflow", "recipient-gone"):
-        lines = told(alpha.get_abroad(forged_report(gamma, msg_id, message.leaf, reason)))
+        lines = summarise(alpha.receive_from_coordinator(forged_report(gamma, msg_id, message.leaf, reason)))
         assert lines == ["note not-party failed", "coordinator: reject"]
-    assert alpha.fate(msg_id) == "confirmed"
+    assert alpha.sent_state(msg_id) == "confirmed"
 
 
 def test_report_with_the_wrong_hash_is_rejected() -> None:
     alpha, _, gamma, message = undelivered_coord("gamma")
-    lines = told(alpha.get_abroad(forged_report(gamma, message.envelope.msg_id, Leaf(bytes(32)))))
+    lines = summarise(alpha.receive_from_coordinator(forged_report(gamma, message.envelope.msg_id, Leaf(bytes(32)))))
     assert lines == ["note not-party failed", "coordinator: reject"]
-    assert alpha.fate(message.envelope.msg_id) == "confirmed"
+    assert alpha.sent_state(message.envelope.msg_id) == "confirmed"
 
 
 def test_report_about_a_fleet_message_is_rejected_at_the_coordinator() -> None:
     alpha, _, gamma, _ = undelivered_coord("gamma")
     msg_id = alpha.send("worker")
     row = alpha.sent(msg_id)
-    before = alpha.fate(msg_id)
-    lines = told(alpha.get_abroad(forged_report(gamma, msg_id, row.leaf)))
+    before = alpha.sent_state(msg_id)
+    lines = summarise(alpha.receive_from_coordinator(forged_report(gamma, msg_id, row.leaf)))
     assert [line for line in lines if line != "load"] == ["note not-party failed", "coordinator: reject"]
-    assert alpha.fate(msg_id) == before
+    assert alpha.sent_state(msg_id) == before
 
 
 @pytest.mark.parametrize("reporter", ["beta", "gamma"])
@@ -126,40 +129,40 @@ def test_recipients_receipt_overrides_a_report(reporter: str) -> None:
     alpha, beta, gamma, message = undelivered_coord(reporter)
     msg_id = message.envelope.msg_id
     send_report(beta if reporter == "beta" else gamma, report_of(message))
-    carry(beta, alpha)
-    carry(gamma, alpha)
-    assert alpha.fate(msg_id) == "failed(overflow)"
-    beta.get_abroad(message)
-    carry(beta, alpha)
-    assert alpha.fate(msg_id) == "held"
-    beta.take("lead")
-    carry(beta, alpha)
-    assert alpha.fate(msg_id) == "drained"
+    route_between(beta, alpha)
+    route_between(gamma, alpha)
+    assert alpha.sent_state(msg_id) == "failed(overflow)"
+    beta.receive_from_coordinator(message)
+    route_between(beta, alpha)
+    assert alpha.sent_state(msg_id) == "held"
+    beta.drain("lead")
+    route_between(beta, alpha)
+    assert alpha.sent_state(msg_id) == "drained"
     assert [note.what for note in alpha.journal] == []
 
 
 def test_report_after_the_recipients_receipt_is_ignored() -> None:
     alpha, beta, gamma, message = undelivered_coord("gamma")
-    beta.get_abroad(message)
-    carry(beta, alpha)
+    beta.receive_from_coordinator(message)
+    route_between(beta, alpha)
     send_report(gamma, report_of(message))
-    carry(gamma, alpha)
-    assert alpha.fate(message.envelope.msg_id) == "held"
+    route_between(gamma, alpha)
+    assert alpha.sent_state(message.envelope.msg_id) == "held"
 
 
 def test_reporter_finds_its_own_ledger_row_under_the_leads_gid() -> None:
     """The mailbox's gid belongs to no local agent, so the row is stored under the lead's gid."""
     _, beta, _, message = undelivered_coord("beta")
     report = report_of(message)
-    beta.get_abroad(message)
-    assert (report.msg_id, beta.gateway.leads.kept_as(report.gid)) in beta.ledger
-    assert beta.gateway.leads.kept_as(mailbox_gid("alpha")) == mailbox_gid("alpha")
+    beta.receive_from_coordinator(message)
+    assert (report.msg_id, beta.gateway.leads.local_gid(report.gid)) in beta.ledger
+    assert beta.gateway.leads.local_gid(mailbox_gid("alpha")) == mailbox_gid("alpha")
 
 
 @pytest.mark.parametrize("queue", ["lead.lead-c.mailbox", "lead.nobody.mailbox", "control.beta", "lead", "lead.", ""])
 def test_dead_letter_from_another_queue_is_not_reported(queue: str) -> None:
     *_, message = undelivered_coord("gamma")
-    assert report_on(message, x_death(queue=queue), leads_fleet(LEADS)) is None
+    assert build_report(message, x_death(queue=queue), leads_fleet(LEADS)) is None
 
 
 def test_reporters_are_the_leads_whose_hosts_have_the_grant() -> None:
@@ -171,7 +174,7 @@ def test_reporters_are_the_leads_whose_hosts_have_the_grant() -> None:
 
 def test_dead_letter_from_an_unpaired_mailbox_is_not_reported() -> None:
     *_, message = undelivered_coord("gamma")
-    assert report_on(message, x_death(), leads_fleet({**LEADS, "beta": ""})) is None
+    assert build_report(message, x_death(), leads_fleet({**LEADS, "beta": ""})) is None
 
 
 def test_republish_goes_to_the_coordinators_broker() -> None:
@@ -179,15 +182,15 @@ def test_republish_goes_to_the_coordinators_broker() -> None:
     request = requests.RepublishRequested(
         3, "fleet.ops", "dlq.reported", True, 1_000, {"fleet": b"x", "sig": b"y"}, b"body"
     )
-    (action,) = gamma.at_leads(request)
+    (action,) = gamma.run_at_coordinator(request)
     assert isinstance(action, do.AtCoordinator)
     assert isinstance(action.action, do.Republish)
-    gamma.at_leads(ev.PublishSettled(action.action.id, "confirmed"))
+    gamma.run_at_coordinator(ev.PublishSettled(action.action.id, "confirmed"))
     assert gamma.results[3] == "confirmed"
 
 
 def test_republish_without_a_link_completes_the_call_and_sends_nothing() -> None:
     _, _, gamma, _ = undelivered_coord("gamma")
-    gamma.at_leads(ev.SessionClosed(1, "gone"))
+    gamma.run_at_coordinator(ev.SessionClosed(1, "gone"))
     request = requests.RepublishRequested(3, "fleet.ops", "dlq.reported", True, 1_000, {}, b"")
-    assert told(gamma.at_leads(request)) == ["resolve"]
+    assert summarise(gamma.run_at_coordinator(request)) == ["resolve"]

@@ -7,35 +7,35 @@ import msgspec
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.ids import WallMs
-from tests.support.core.builders import pair, told
-from tests.support.core.messages import brief
+from tests.support.core.builders import pair, summarise
+from tests.support.core.messages import send_task
 
 
 def test_interrupted_injection_becomes_unconfirmed_and_is_not_repeated() -> None:
     world, alpha, beta = pair()
-    msg_id, _ = brief(alpha, beta)
+    msg_id, _ = send_task(alpha, beta)
     beta.ready(msg_id, "worker")
-    assert "record unconfirmed(crashed) owed" in told(beta.start())
+    assert "record unconfirmed(crashed) owed" in summarise(beta.start())
     beta.open()
     world.settle()
-    assert alpha.fate(msg_id) == "unconfirmed(crashed)"
-    assert told(beta.run(ev.AgentSeen(beta.gid("worker"), "idle"))) == []
+    assert alpha.sent_state(msg_id) == "unconfirmed(crashed)"
+    assert summarise(beta.run(ev.AgentSeen(beta.gid("worker"), "idle"))) == []
 
 
 def test_queued_message_is_delivered_after_a_restart() -> None:
     _, alpha, beta = pair()
-    msg_id, _ = brief(alpha, beta)
-    assert "reserve" in told(beta.start())
-    beta.put_in(msg_id, "worker")
+    msg_id, _ = send_task(alpha, beta)
+    assert "reserve" in summarise(beta.start())
+    beta.inject(msg_id, "worker")
     assert beta.state(msg_id, "worker") == "injected"
 
 
 def test_reservation_is_retried_if_the_transport_was_not_ready() -> None:
     _, alpha, beta = pair()
-    msg_id, _ = brief(alpha, beta)
+    msg_id, _ = send_task(alpha, beta)
     beta.start()
     beta.run(ev.AgentNotReady(beta.gid("worker"), msg_id, "the delivery task is still starting", "idle"))
-    assert told(beta.run(ev.AgentSeen(beta.gid("worker"), "idle"))) == ["reserve"]
+    assert summarise(beta.run(ev.AgentSeen(beta.gid("worker"), "idle"))) == ["reserve"]
 
 
 def test_offered_message_is_offered_again_as_a_repeat() -> None:
@@ -43,119 +43,119 @@ def test_offered_message_is_offered_again_as_a_repeat() -> None:
     msg_id = beta.send("lead@alpha", sender="worker")
     world.settle()
     alpha.pull("lead")
-    assert "record waiting repeat" in told(alpha.start())
+    assert "record waiting repeat" in summarise(alpha.start())
     alpha.pull("lead")
-    assert told(alpha.last) == ["record offered repeat", "resolve offered 1"]
+    assert summarise(alpha.last) == ["record offered repeat", "resolve offered 1"]
     assert alpha.row(msg_id, "lead").repeat
 
 
 def test_unconfirmed_receipt_is_resent_and_the_duplicate_is_harmless() -> None:
     world, alpha, beta = pair()
-    msg_id, _ = brief(alpha, beta)
-    beta.put_in(msg_id, "worker")
-    (receipt,) = beta.taken()
-    alpha.get(beta.signed(receipt))
+    msg_id, _ = send_task(alpha, beta)
+    beta.inject(msg_id, "worker")
+    (receipt,) = beta.pop_publishes()
+    alpha.receive(beta.signed(receipt))
     beta.start()
-    assert "publish INJECTED alpha" in told(beta.open())
+    assert "publish INJECTED alpha" in summarise(beta.open())
     world.settle()
-    assert (alpha.fate(msg_id), beta.row(msg_id, "worker").notified) == ("injected", True)
+    assert (alpha.sent_state(msg_id), beta.row(msg_id, "worker").notified) == ("injected", True)
     assert alpha.journal == []
 
 
 def test_unconfirmed_send_becomes_unknown_and_is_queried_at_the_first_heartbeat() -> None:
     world, alpha, beta = pair()
     msg_id = alpha.send("worker@beta")
-    (publish,) = alpha.taken()
-    alpha.hand(publish)
-    beta.get(alpha.signed(publish))
-    assert "sent outcome-unknown(gateway-restarted)" in told(alpha.start())
+    (publish,) = alpha.pop_publishes()
+    alpha.write_publish(publish)
+    beta.receive(alpha.signed(publish))
+    assert "sent outcome-unknown(gateway-restarted)" in summarise(alpha.start())
     alpha.open()
     beta.run(ev.HeartbeatDue())
-    (heartbeat,) = beta.taken()
-    assert "publish QUERY beta" in told(alpha.get(beta.signed(heartbeat)))
+    (heartbeat,) = beta.pop_publishes()
+    assert "publish QUERY beta" in summarise(alpha.receive(beta.signed(heartbeat)))
     world.settle()
-    assert alpha.fate(msg_id) == "confirmed"
+    assert alpha.sent_state(msg_id) == "confirmed"
 
 
 def test_confirm_lost_in_a_crash_is_recovered_by_a_query() -> None:
     """A confirm does not force a commit, because the recipient's host can supply the state if it is lost."""
     world, alpha, beta = pair()
     msg_id = alpha.send("worker@beta")
-    (publish,) = alpha.taken()
-    alpha.hand(publish)
+    (publish,) = alpha.pop_publishes()
+    alpha.write_publish(publish)
     key = msg_id, beta.gid("worker")
     accepted = alpha.outbox[key]
-    beta.get(alpha.signed(publish))
-    assert do.may_wait(do.split_actions(alpha.verdict(publish))[0])
+    beta.receive(alpha.signed(publish))
+    assert do.may_wait(do.split_actions(alpha.settle_publish(publish))[0])
     alpha.outbox[key] = accepted  # the process died before the next commit
-    assert "sent outcome-unknown(gateway-restarted)" in told(alpha.start())
+    assert "sent outcome-unknown(gateway-restarted)" in summarise(alpha.start())
     alpha.open()
     beta.run(ev.HeartbeatDue())
     world.settle()
-    assert alpha.fate(msg_id) == "confirmed"
+    assert alpha.sent_state(msg_id) == "confirmed"
 
 
 def test_confirm_after_outcome_unknown_is_committed_immediately() -> None:
     """If this write were lost, the row would keep its outdated `outcome-unknown` reason."""
     _, alpha, _ = pair()
     msg_id = alpha.send("worker@beta")
-    (publish,) = alpha.taken()
-    alpha.hand(publish)
+    (publish,) = alpha.pop_publishes()
+    alpha.write_publish(publish)
     alpha.run(ev.SessionClosed(1, "reset by peer"))
-    assert "outcome-unknown" in alpha.fate(msg_id)
-    assert not do.may_wait(do.split_actions(alpha.verdict(publish))[0])
+    assert "outcome-unknown" in alpha.sent_state(msg_id)
+    assert not do.may_wait(do.split_actions(alpha.settle_publish(publish))[0])
 
 
 def test_pending_recall_is_resent_after_a_restart() -> None:
     world, alpha, beta = pair()
-    msg_id, _ = brief(alpha, beta)
+    msg_id, _ = send_task(alpha, beta)
     alpha.cancel(msg_id)
     alpha.start()
     alpha.open()
     beta.run(ev.HeartbeatDue())
-    (heartbeat,) = beta.taken()
-    assert "publish RECALL beta" in told(alpha.get(beta.signed(heartbeat)))
+    (heartbeat,) = beta.pop_publishes()
+    assert "publish RECALL beta" in summarise(alpha.receive(beta.signed(heartbeat)))
     world.settle()
-    assert alpha.fate(msg_id) == "recalled"
+    assert alpha.sent_state(msg_id) == "recalled"
 
 
 def test_pending_receipts_for_one_host_are_batched() -> None:
     world, alpha, beta = pair()
-    ids = [brief(alpha, beta)[0] for _ in range(3)]
+    ids = [send_task(alpha, beta)[0] for _ in range(3)]
     beta.run(ev.SessionClosed(1, "reset"))
     for msg_id in ids:
-        beta.put_in(msg_id, "worker")
+        beta.inject(msg_id, "worker")
     assert beta.out == []
-    assert "publish OUTCOME alpha injected injected injected" in told(beta.open())
+    assert "publish OUTCOME alpha injected injected injected" in summarise(beta.open())
     world.settle()
-    assert {alpha.fate(msg_id) for msg_id in ids} == {"injected"}
+    assert {alpha.sent_state(msg_id) for msg_id in ids} == {"injected"}
     assert all(beta.row(msg_id, "worker").notified for msg_id in ids)
 
 
 def test_confirm_of_an_outdated_receipt_does_not_overwrite_the_newer_state() -> None:
     _, alpha, beta = pair()
-    held, _ = brief(beta, alpha, "lead@alpha", sender="worker")
-    (in_flight,) = alpha.taken()
+    held, _ = send_task(beta, alpha, "lead@alpha", sender="worker")
+    (in_flight,) = alpha.pop_publishes()
     beta.cancel(held)
-    for publish in beta.taken():
-        alpha.get(beta.signed(publish))
-    for publish in alpha.taken():
-        beta.get(alpha.signed(publish))
-    assert beta.fate(held) == "recalled"
-    alpha.hand(in_flight)
-    assert told(alpha.verdict(in_flight)) == []
+    for publish in beta.pop_publishes():
+        alpha.receive(beta.signed(publish))
+    for publish in alpha.pop_publishes():
+        beta.receive(alpha.signed(publish))
+    assert beta.sent_state(held) == "recalled"
+    alpha.write_publish(in_flight)
+    assert summarise(alpha.settle_publish(in_flight)) == []
     assert alpha.state(held, "lead") == "recalled"
     assert beta.journal == []
 
 
 def test_nacked_receipt_is_retried() -> None:
     _, alpha, beta = pair()
-    msg_id, _ = brief(alpha, beta)
-    beta.put_in(msg_id, "worker")
-    (receipt,) = beta.taken()
-    beta.hand(receipt)
-    assert told(beta.verdict(receipt, "nacked")) == []
-    assert "publish INJECTED alpha" in told(beta.wait(31))
+    msg_id, _ = send_task(alpha, beta)
+    beta.inject(msg_id, "worker")
+    (receipt,) = beta.pop_publishes()
+    beta.write_publish(receipt)
+    assert summarise(beta.settle_publish(receipt, "nacked")) == []
+    assert "publish INJECTED alpha" in summarise(beta.wait(31))
 
 
 def test_epoch_from_a_wrong_clock_is_reset() -> None:
@@ -164,7 +164,7 @@ def test_epoch_from_a_wrong_clock_is_reset() -> None:
     worker = beta.entities[beta.gid("worker")]
     beta.entities[worker.gid] = msgspec.structs.replace(worker, rev=2**60, since=WallMs(2**60))
     beta.clock.advance(1)
-    actions = told(beta.start())
+    actions = summarise(beta.start())
     assert "note epoch clock" in actions
     assert int(beta.settings["epoch"]) == beta.clock.wall
     beta.open()
@@ -175,5 +175,5 @@ def test_epoch_from_a_wrong_clock_is_reset() -> None:
 def test_epoch_slightly_ahead_of_the_clock_is_incremented() -> None:
     _, _, beta = pair()
     beta.epoch = beta.clock.wall + 3_600_000
-    assert "note epoch clock" not in told(beta.start())
+    assert "note epoch clock" not in summarise(beta.start())
     assert int(beta.settings["epoch"]) == beta.clock.wall + 3_600_001

@@ -49,7 +49,7 @@ class Fleet(RuleBasedStateMachine):
         self.final: dict[tuple[str, Key], InboxState] = {}
         self.final_sent: dict[tuple[str, Key], SentRow] = {}
         for host in self.hosts.values():
-            host.taken()
+            host.pop_publishes()
 
     # --- clients
 
@@ -117,14 +117,14 @@ class Fleet(RuleBasedStateMachine):
 
     # --- the agent
 
-    @precondition(lambda self: self.hosts["beta"].asked)
+    @precondition(lambda self: self.hosts["beta"].deliveries)
     @rule(ready=st.booleans(), outcome=st.sampled_from(["submitted", "unconfirmed", "nothing-written"]))
     def agent(self, ready: bool, outcome: str) -> None:
         self._agent(ready, outcome)
 
     def _agent(self, ready: bool, outcome: str) -> None:
         beta = self.hosts["beta"]
-        action = beta.asked.pop(0)
+        action = beta.deliveries.pop(0)
         row = action.row
         if isinstance(action, do.Inject):
             self.order.append(row)
@@ -152,16 +152,16 @@ class Fleet(RuleBasedStateMachine):
                 for _ in range(len(host.out)):
                     self._publish(name, "ok")
                 for _ in range(len(self.queues[name])):
-                    host.get(self.queues[name].pop(0))
-            if self.hosts["beta"].asked:
+                    host.receive(self.queues[name].pop(0))
+            if self.hosts["beta"].deliveries:
                 self._agent(True, outcome)
 
-    @precondition(lambda self: self.hosts["beta"].asked)
+    @precondition(lambda self: self.hosts["beta"].deliveries)
     @rule()
     def start_injection(self) -> None:
         """Advance a delivery until it is stored as `injecting`, and no further."""
         self.disk("beta", False)
-        while self.hosts["beta"].asked and isinstance(self.hosts["beta"].asked[0], do.Reserve):
+        while self.hosts["beta"].deliveries and isinstance(self.hosts["beta"].deliveries[0], do.Reserve):
             self._agent(True, "")
 
     # --- the broker
@@ -174,11 +174,11 @@ class Fleet(RuleBasedStateMachine):
     def _publish(self, name: str, result: str) -> None:
         host = self.hosts[name]
         publish = host.out.pop(0)
-        if host.broken or result == "not written":
-            reason = "store" if host.broken else "broker-blocked"
+        if host.store_broken or result == "not written":
+            reason = "store" if host.store_broken else "broker-blocked"
             host.run(ev.PublishNotWritten(publish.id, reason, ""))
             return
-        host.hand(publish)
+        host.write_publish(publish)
         if result in ("ok", "late"):
             self._route(host.signed(publish))
         if result == "lost":
@@ -186,7 +186,7 @@ class Fleet(RuleBasedStateMachine):
         elif result == "late":
             self.unconfirmed[name].append(publish)
         else:
-            host.verdict(publish, "nacked" if result == "nacked" else "confirmed")
+            host.settle_publish(publish, "nacked" if result == "nacked" else "confirmed")
 
     def _route(self, parsed: Parsed) -> None:
         for name, host in self.hosts.items():
@@ -198,7 +198,7 @@ class Fleet(RuleBasedStateMachine):
     @rule(data=st.data())
     def confirm_late(self, data: st.DataObject) -> None:
         name = data.draw(st.sampled_from([name for name, publishes in self.unconfirmed.items() if publishes]))
-        self.hosts[name].verdict(self.unconfirmed[name].pop(0))
+        self.hosts[name].settle_publish(self.unconfirmed[name].pop(0))
 
     @precondition(lambda self: any(self.queues.values()))
     @rule(data=st.data())
@@ -207,8 +207,8 @@ class Fleet(RuleBasedStateMachine):
         host = self.hosts[name]
         if not host.gateway.link.is_open:
             return
-        was_broken = host.broken
-        host.get(self.queues[name][0])
+        was_broken = host.store_broken
+        host.receive(self.queues[name][0])
         if not was_broken:
             self.queues[name].pop(0)
 
@@ -247,12 +247,12 @@ class Fleet(RuleBasedStateMachine):
     def disconnect(self, name: str) -> None:
         host = self.hosts[name]
         host.run(ev.SessionClosed(1, "reset"))
-        host.taken()
+        host.pop_publishes()
 
     @rule(name=HOSTS)
     def reconnect(self, name: str) -> None:
         host = self.hosts[name]
-        if host.gateway.link.is_open or host.broken:
+        if host.gateway.link.is_open or host.store_broken:
             return
         self.unconfirmed[name].clear()
         host.open()
@@ -261,27 +261,27 @@ class Fleet(RuleBasedStateMachine):
     def receive_heartbeat(self, name: str) -> None:
         """Deliver the other host's heartbeat."""
         host, other = self.hosts[name], self.hosts["beta" if name == "alpha" else "alpha"]
-        if not host.gateway.link.is_open or not other.gateway.link.is_open or host.broken:
+        if not host.gateway.link.is_open or not other.gateway.link.is_open or host.store_broken:
             return
         other.run(ev.HeartbeatDue())
         for publish in [p for p in other.out if p.envelope.to.endswith("_gateway")]:
             other.out.remove(publish)
-            other.hand(publish)
-            other.verdict(publish)
+            other.write_publish(publish)
+            other.settle_publish(publish)
             parsed = other.signed(publish)
-            host.get(parsed)
-            other.get(parsed)
+            host.receive(parsed)
+            other.receive(parsed)
 
     # --- machine faults
 
     def crash(self, name: str) -> None:
         """Crash and restart a host. Any injection in flight may have been partly written."""
         host = self.hosts[name]
-        for action in host.asked:
+        for action in host.deliveries:
             if isinstance(action, do.Inject):
                 self.order.append(action.row)
                 self.written[action.row.msg_id, action.row.gid] += 1
-        host.broken = False
+        host.store_broken = False
         self.unconfirmed[name].clear()
         self.send_calls[name].clear()
         self.offers = [] if name == "alpha" else self.offers
@@ -290,7 +290,7 @@ class Fleet(RuleBasedStateMachine):
 
     def disk(self, name: str, broken: bool) -> None:
         host = self.hosts[name]
-        was, host.broken = host.broken, broken
+        was, host.store_broken = host.store_broken, broken
         if broken and not was:
             host.run(ev.AgentSeen(host.gid("worker" if name == "beta" else "lead"), "idle"))
         if was and not broken and host.gateway.store_error:
@@ -305,7 +305,7 @@ class Fleet(RuleBasedStateMachine):
 
     def suspend(self, seconds: float) -> None:
         """Suspend both hosts: wall time passes while the monotonic clock stops."""
-        self.clock.turn(seconds)
+        self.clock.shift_wall(seconds)
         for name, host in self.hosts.items():
             host.run(ev.ProcessStalled(seconds, seconds))
             self.disconnect(name)
@@ -376,13 +376,13 @@ class Fleet(RuleBasedStateMachine):
                 while host.out:
                     busy = True
                     publish = host.out.pop(0)
-                    host.hand(publish)
+                    host.write_publish(publish)
                     self._route(host.signed(publish))
-                    host.verdict(publish)
+                    host.settle_publish(publish)
                 while self.queues[name]:
                     busy = True
-                    host.get(self.queues[name].pop(0))
-                while host.asked:
+                    host.receive(self.queues[name].pop(0))
+                while host.deliveries:
                     busy = True
                     self._agent(True, "submitted")
             if not busy:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from fleettrio.core.model.rows import InboxState, SentState, SpawnState
-from fleettrio.core.state.outcomes import FINAL_WORDS, PEER_STEPS, WORDS
+from fleettrio.core.state.outcomes import PEER_TRANSITIONS, RECEIPT_STATES, TERMINAL_STATES
 from tests.unit.core.tables import kinds
 from tests.unit.core.tables.page import TABLES, cells, kinds_on_page
 from tests.unit.core.tables.walk import walk
@@ -49,12 +49,12 @@ def test_every_spawn_state_is_documented() -> None:
     assert {str(state) for state in SpawnState} <= _documented_states("spawn")
 
 
-@pytest.mark.parametrize("first", sorted(WORDS - {SentState.READY, SentState.DONE}))
+@pytest.mark.parametrize("first", sorted(RECEIPT_STATES - {SentState.READY, SentState.DONE}))
 def test_documented_receipt_transitions_match_allowed_transitions(first: SentState) -> None:
     column = next(state for state in TABLES["sender"].states if first in state.split())
     page = cells("sender")
-    allowed = PEER_STEPS.get(first, frozenset())
-    for receipt in FINAL_WORDS - {first, SentState.READY, SentState.DONE}:
+    allowed = PEER_TRANSITIONS.get(first, frozenset())
+    for receipt in TERMINAL_STATES - {first, SentState.READY, SentState.DONE}:
         assert (page[f"receipt: {receipt}", column] == receipt) is (receipt in allowed), receipt
 
 

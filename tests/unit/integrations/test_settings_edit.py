@@ -8,7 +8,15 @@ from typing import Any
 from hypothesis import event, given, settings
 from hypothesis import strategies as st
 
-from fleettrio.integrations.setup.json_edit import BrokenText, Part, containers, has_all, read_json, with_parts, without
+from fleettrio.integrations.setup.json_edit import (
+    EditError,
+    Entry,
+    add_entries,
+    containers,
+    has_all,
+    read_json,
+    remove_entries,
+)
 
 NAMES = st.sampled_from(["hooks", "Stop", "permissions", "allow", "model", "x,y", 'a"b', "é"])
 PLAIN = st.one_of(st.integers(-5, 5), st.booleans(), st.none(), st.sampled_from(["", "//", "/* */", "},]", "ü\\"]))
@@ -30,10 +38,10 @@ TREES = st.one_of(
     ),
 )
 PARTS = [
-    Part(("hooks", "Stop", ""), {"hooks": [{"type": "command", "command": "ours"}]}),
-    Part(("hooks", "Start", ""), {"hooks": [{"type": "command", "command": "ours"}]}),
-    Part(("permissions", "allow", ""), "ours"),
-    Part(("servers", "ours"), {"command": ["ours"]}),
+    Entry(("hooks", "Stop", ""), {"hooks": [{"type": "command", "command": "ours"}]}),
+    Entry(("hooks", "Start", ""), {"hooks": [{"type": "command", "command": "ours"}]}),
+    Entry(("permissions", "allow", ""), "ours"),
+    Entry(("servers", "ours"), {"command": ["ours"]}),
 ]
 
 
@@ -74,30 +82,30 @@ def texts(draw: st.DrawFn) -> str:
 def test_add_then_remove_restores_the_exact_text(text: str) -> None:
     before = read_json(text).value
     try:
-        after, created = with_parts(text, PARTS)
-    except BrokenText:
+        after, created = add_entries(text, PARTS)
+    except EditError:
         event("a value of another type occupies an entry's path")
         return
     assert has_all(after, PARTS, ours)
-    assert with_parts(after, PARTS) == (after, [])
+    assert add_entries(after, PARTS) == (after, [])
     value = read_json(after).value
     for name in before:
         if name not in ("hooks", "permissions", "servers"):
             assert value[name] == before[name]
-    assert without(after, ours, created) == text
+    assert remove_entries(after, ours, created) == text
 
 
 @settings(deadline=None)  # tolerate slow machines
 @given(texts(), NAMES, st.sampled_from(["hooks", "", "permissions"]))
 def test_removal_keeps_entries_added_later(text: str, name: str, where: str) -> None:
-    foreign = Part(((where,) if where else ()) + (name + "!",), {"added": ["meanwhile"]})
+    foreign = Entry(((where,) if where else ()) + (name + "!",), {"added": ["meanwhile"]})
     try:
-        after, created = with_parts(text, PARTS)
-        edited, _ = with_parts(after, [foreign])
-        wanted, _ = with_parts(text, [foreign])
-    except BrokenText:
+        after, created = add_entries(text, PARTS)
+        edited, _ = add_entries(after, [foreign])
+        wanted, _ = add_entries(text, [foreign])
+    except EditError:
         return
-    left = without(edited, ours, created)
+    left = remove_entries(edited, ours, created)
     assert read_json(left).value == read_json(wanted).value
     assert not has_all(left, PARTS[:1], ours)
 
@@ -106,10 +114,10 @@ def test_removal_keeps_entries_added_later(text: str, name: str, where: str) -> 
 @given(texts())
 def test_removal_without_a_record_leaves_none_of_our_entries(text: str) -> None:
     try:
-        after, _ = with_parts(text, PARTS)
-    except BrokenText:
+        after, _ = add_entries(text, PARTS)
+    except EditError:
         return
-    left = without(after, ours, containers(after, ours))
+    left = remove_entries(after, ours, containers(after, ours))
     assert "ours" not in left
     kept = {name for name, value in read_json(text).value.items() if value not in ({}, [])}
     assert kept <= set(read_json(left).value) | {"hooks", "permissions"}

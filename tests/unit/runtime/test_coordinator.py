@@ -14,7 +14,7 @@ from fleettrio.core.model import requests as ask
 from fleettrio.core.model.calls import Accepted
 from fleettrio.core.model.envelopes import GatewayIdentity, gateway_of, human_of
 from fleettrio.core.model.settings import CoordinatorSettings
-from fleettrio.core.model.topology import CONTROL, DLX, OPS, REPORTED_LETTERS, Binding, Queue, lead_key
+from fleettrio.core.model.topology import CONTROL, DLX, OPS, REPORTED_DEAD_LETTERS, Binding, Queue, lead_key
 from fleettrio.ids import HostId, MsgId
 from fleettrio.runtime.calls import CallFailed
 from fleettrio.runtime.realm import CoordinatorRealm
@@ -25,7 +25,7 @@ from fleettrio.transports.text.frame import unframe
 from fleettrio.wire.signing import Signer, Verifier
 from tests.support.core.builders import TRACE, agent, seed_of
 from tests.support.core.leads import LEADS, leads_fleet, mailbox_gid
-from tests.support.runtime_host import Shell, running, until, until_stored
+from tests.support.runtime_host import RuntimeHost, running, until, until_stored
 
 PAIRS = {"alpha": "lead-a", "beta": "lead-b", "gamma": "lead-c"}
 FILE = leads_fleet(PAIRS, reporters=("gamma",))
@@ -40,7 +40,7 @@ def coordinator(name: str) -> CoordinatorSettings:
 
 
 @contextlib.asynccontextmanager
-async def coordinator_session(shell: Shell, leads: MemoryBroker) -> AsyncIterator[trio.Event]:
+async def coordinator_session(shell: RuntimeHost, leads: MemoryBroker) -> AsyncIterator[trio.Event]:
     """Run the host's session with the coordinator. Setting the yielded event stops it gracefully."""
     stopping = trio.Event()
     session = Session(
@@ -62,7 +62,7 @@ async def coordinator_session(shell: Shell, leads: MemoryBroker) -> AsyncIterato
 
 
 @contextlib.asynccontextmanager
-async def two_leads(folder: Path, leads: MemoryBroker) -> AsyncIterator[tuple[Shell, Shell]]:
+async def two_leads(folder: Path, leads: MemoryBroker) -> AsyncIterator[tuple[RuntimeHost, RuntimeHost]]:
     """Run two hosts on separate fleet brokers. alpha's lead pulls; beta's is in a pane."""
     puller = agent("lead", "alpha", takes="pull", transport="pull")
     async with (
@@ -74,7 +74,7 @@ async def two_leads(folder: Path, leads: MemoryBroker) -> AsyncIterator[tuple[Sh
         yield alpha, beta
 
 
-async def coord(shell: Shell, coord_id: str, body: bytes = b"we take src/ui") -> tuple[MsgId, Accepted]:
+async def coord(shell: RuntimeHost, coord_id: str, body: bytes = b"we take src/ui") -> tuple[MsgId, Accepted]:
     call, msg_id = shell.executor.calls.new(), shell.new_id()
     await shell.executor.handle(
         ask.CoordRequested(
@@ -90,7 +90,7 @@ async def test_message_reaches_the_other_lead_and_its_receipt_is_stored(tmp_path
     async with two_leads(tmp_path, memory) as (alpha, beta):
         msg_id, accepted = await coord(alpha, "lead-b")
         assert accepted.rows[0].state == "confirmed"
-        await until_stored(lambda: alpha.is_fate(msg_id, mailbox_gid("beta"), "injected"), "beta's receipt")
+        await until_stored(lambda: alpha.is_sent_state(msg_id, mailbox_gid("beta"), "injected"), "beta's receipt")
         (text,) = beta.panes[beta.gid("lead")].texts
         assert unframe(text.framed) == "we take src/ui"
         assert "from lead.lead-a" in text.framed
@@ -110,7 +110,7 @@ async def test_mailbox_keeps_messages_until_the_lead_reconnects(tmp_path: Path, 
         assert not await beta.is_state(msg_id, "lead", "waiting")
         async with coordinator_session(beta, memory):
             await until_stored(lambda: beta.is_state(msg_id, "lead", "waiting"), "the message")
-            await until_stored(lambda: alpha.is_fate(msg_id, mailbox_gid("beta"), "held"), "the receipt")
+            await until_stored(lambda: alpha.is_sent_state(msg_id, mailbox_gid("beta"), "held"), "the receipt")
 
 
 async def test_unreachable_coordinator_fails_only_that_send(tmp_path: Path, memory: MemoryBroker) -> None:
@@ -118,7 +118,7 @@ async def test_unreachable_coordinator_fails_only_that_send(tmp_path: Path, memo
     async with running("alpha", tmp_path, memory, [puller], coordinator=coordinator("alpha")) as alpha:
         msg_id, accepted = await coord(alpha, "lead-b")
         assert (accepted.rows[0].state, accepted.rows[0].reason) == ("failed", "broker-unreachable")
-        assert await alpha.is_fate(msg_id, mailbox_gid("beta"), "failed")
+        assert await alpha.is_sent_state(msg_id, mailbox_gid("beta"), "failed")
         assert alpha.link == "up"
         local, _ = await alpha.send("lead")
         assert await alpha.is_state(local, "lead", "waiting")
@@ -135,7 +135,7 @@ async def test_only_the_lead_may_send_to_other_leads(tmp_path: Path, memory: Mem
 
 
 @contextlib.asynccontextmanager
-async def sender_and_reporter(folder: Path, leads: MemoryBroker) -> AsyncIterator[tuple[Shell, Shell]]:
+async def sender_and_reporter(folder: Path, leads: MemoryBroker) -> AsyncIterator[tuple[RuntimeHost, RuntimeHost]]:
     """Run alpha as the sender and gamma as the reporter. beta is offline, and its mailbox holds only one message."""
     hosts = {
         name: running(
@@ -165,7 +165,7 @@ def report_count(leads: MemoryBroker, host: str) -> int:
 
 
 def archived_count(leads: MemoryBroker) -> int:
-    queue = leads.model.queues.get(REPORTED_LETTERS)
+    queue = leads.model.queues.get(REPORTED_DEAD_LETTERS)
     return len(queue.ready) if queue else 0
 
 
@@ -173,13 +173,13 @@ async def test_mailbox_overflow_is_reported_to_the_sender_and_archived(tmp_path:
     async with sender_and_reporter(tmp_path, memory) as (alpha, gamma), coordinator_session(gamma, memory):
         first, _ = await coord(alpha, "lead-b", b"pushed out")
         second, _ = await coord(alpha, "lead-b", b"pushes")
-        await until_stored(lambda: alpha.is_fate(first, mailbox_gid("beta"), "failed"), "the report")
+        await until_stored(lambda: alpha.is_sent_state(first, mailbox_gid("beta"), "failed"), "the report")
         row = await alpha.store.sent(first, mailbox_gid("beta"))
         assert row is not None
         assert (row.reason, row.said_by) == ("overflow", "report")
         await until(lambda: archived_count(memory) == 1, "the archived letter")
         assert memory.dead == []
-        assert await alpha.is_fate(second, mailbox_gid("beta"), "confirmed")
+        assert await alpha.is_sent_state(second, mailbox_gid("beta"), "confirmed")
         assert report_count(memory, "alpha") == 1
 
 
@@ -188,10 +188,10 @@ async def test_reporter_interrupted_before_archiving_does_not_report_twice(
 ) -> None:
     async with sender_and_reporter(tmp_path, memory) as (alpha, gamma):
         async with coordinator_session(gamma, memory), administrator(memory) as admin:
-            await admin.delete_queue(REPORTED_LETTERS, if_empty=False)  # makes archiving fail
+            await admin.delete_queue(REPORTED_DEAD_LETTERS, if_empty=False)  # makes archiving fail
             first, _ = await coord(alpha, "lead-b", b"reported once")
             await coord(alpha, "lead-b", b"pushes")
-            await until_stored(lambda: alpha.is_fate(first, mailbox_gid("beta"), "failed"), "the report")
+            await until_stored(lambda: alpha.is_sent_state(first, mailbox_gid("beta"), "failed"), "the report")
         assert archived_count(memory) == 0
         async with coordinator_session(gamma, memory):
             await until(lambda: archived_count(memory) == 1, "the archived letter")
@@ -204,4 +204,4 @@ async def test_host_without_the_report_grant_ignores_dead_letters(tmp_path: Path
         await coord(alpha, "lead-b", b"pushes")
         await until(lambda: len(memory.dead) == 1, "the dead letter")
         assert "fleet.dlq" not in memory.consume_calls
-        assert await alpha.is_fate(first, mailbox_gid("beta"), "confirmed")
+        assert await alpha.is_sent_state(first, mailbox_gid("beta"), "confirmed")

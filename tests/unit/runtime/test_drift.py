@@ -15,11 +15,11 @@ from fleettrio.api.auth.callers import Caller
 from fleettrio.api.messages.inspect import InspectMethods
 from fleettrio.api.server.listener import CallError, Connection
 from fleettrio.git import repository
-from fleettrio.runtime.tasks.drift import announce_place
+from fleettrio.runtime.tasks.drift import announce_worktree
 from fleettrio.testing.broker_model.session import MemoryBroker
 from tests.support.core.builders import agent
 from tests.support.repositories import Repo
-from tests.support.runtime_host import LIMIT_S, Pane, Shell, running, until, until_stored
+from tests.support.runtime_host import LIMIT_S, Pane, RuntimeHost, running, until, until_stored
 
 HERDR = "crates/src/herdr.rs"
 HERE = Connection(pid=1, uid=0)
@@ -29,8 +29,8 @@ HERE = Connection(pid=1, uid=0)
 class Stage:
     """Two hosts. alpha's lead works in `repo`; beta's pane worker and pull client work in its clone, `theirs`."""
 
-    alpha: Shell
-    beta: Shell
+    alpha: RuntimeHost
+    beta: RuntimeHost
     repo: Repo
     theirs: Repo
 
@@ -49,7 +49,7 @@ class Stage:
         return self.beta.panes[self.beta.gid("worker")]
 
     async def wait_for(self, view: schema.MessageView, state: str) -> schema.MessageView:
-        await until_stored(lambda: self.alpha.is_fate(view.msg_id, view.gid, state), f"{state} at the sender")  # type: ignore[arg-type]
+        await until_stored(lambda: self.alpha.is_sent_state(view.msg_id, view.gid, state), f"{state} at the sender")  # type: ignore[arg-type]
         return await self.shown(view)
 
 
@@ -73,8 +73,8 @@ async def stage(tmp_path: Path) -> AsyncIterator[Stage]:
         running("alpha", tmp_path, broker, [lead]) as alpha,
         running("beta", tmp_path, broker, [worker, puller]) as beta,
     ):
-        await announce_place(beta.gid("puller"), beta.executor)
-        place = alpha.gateway.roster.place
+        await announce_worktree(beta.gid("puller"), beta.executor)
+        place = alpha.gateway.roster.repo_and_head
         for name in ("worker", "puller"):
             await until(lambda name=name: place(beta.gid(name))[1] == theirs.head, f"where {name} is")  # type: ignore[misc]
         yield Stage(alpha, beta, repo, theirs)
@@ -93,7 +93,7 @@ async def test_drift_note_reaches_the_agent_and_the_sender(stage: Stage) -> None
     (note,) = [line for line in framed.splitlines() if "stale: herdr.rs " in line]
     assert "w9" in note
     assert f"{first[:7]} → {stage.theirs.head[:7]}, 1 commit" in note
-    place = stage.alpha.gateway.roster.place
+    place = stage.alpha.gateway.roster.repo_and_head
     await until(lambda: place(stage.beta.gid("worker"))[1] == stage.theirs.head, "the new HEAD")
 
 
@@ -159,7 +159,7 @@ async def test_message_is_requeued_when_the_drift_check_is_cancelled(
             checking.set()
             await trio.sleep_forever()
 
-        monkeypatch.setattr("fleettrio.runtime.tasks.drift.look", hang)
+        monkeypatch.setattr("fleettrio.runtime.tasks.drift.compare_worktree", hang)
         params = schema.Send(to=["worker"], body=b"look", cwd=repo.cwd)
         caller = Caller(beta.gid("human"), "human", True)
         sent = (await InspectMethods(beta.executor).sending.send(params, caller, HERE)).messages[0]

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from fleettrio.api.hooks.delivery import Handing
+from fleettrio.api.hooks.delivery import HookDeliverer
 from fleettrio.api.server.listener import Connection
 from fleettrio.core.model.topology import InboxQueue
 from fleettrio.testing.broker_model.session import MemoryBroker
@@ -18,7 +18,7 @@ from fleettrio.wire.signing import Parsed, VerifiedEnvelope, parse_delivery
 from tests.support.core.builders import agent
 from tests.support.core.hook_delivery import ALL
 from tests.support.hostile_corpus import HOSTILE, frame_lookalikes, leaks
-from tests.support.runtime_host import running, two, until
+from tests.support.runtime_host import running, two_hosts, until
 
 READABLE = {name: body for name, body in HOSTILE.items() if clean(body).strip()}
 HOOK_ROOM = 9_000
@@ -36,7 +36,7 @@ def assert_sanitised(framed: str, nonce: str) -> None:
 
 
 async def test_remote_body_is_stored_verbatim_and_typed_sanitised(tmp_path: Path) -> None:
-    async with two(tmp_path, MemoryBroker()) as (alpha, beta):
+    async with two_hosts(tmp_path, MemoryBroker()) as (alpha, beta):
         worker = beta.gid("worker")
         for name, body in READABLE.items():
             msg_id, _ = await alpha.send("worker@beta", body)
@@ -59,12 +59,12 @@ async def test_remote_body_is_stored_verbatim_and_typed_sanitised(tmp_path: Path
 async def test_hook_delivery_is_sanitised_and_fits_its_limit(tmp_path: Path) -> None:
     worker = agent("worker", "beta")
     async with running("beta", tmp_path, MemoryBroker(), [worker], connected=False, deliver=False) as beta:
-        delivery, hook = Handing(beta.executor), Connection(pid=1, uid=1)
+        delivery, hook = HookDeliverer(beta.executor), Connection(pid=1, uid=1)
         for name, body in READABLE.items():
             await beta.send("worker", body)
             with trio.fail_after(90):
                 taken = await delivery.take(
-                    beta.gid("worker"), whens=ALL, room=HOOK_ROOM, most=20, via="hook", connection=hook
+                    beta.gid("worker"), whens=ALL, budget=HOOK_ROOM, limit=20, via="hook", connection=hook
                 )
             assert len(taken) == 1, name
             (item,) = taken

@@ -22,19 +22,19 @@ from fleettrio.runtime.tasks import publish
 from fleettrio.testing.broker_model.session import MemoryBroker
 from fleettrio.transports.base import DeliveryOutcome
 from tests.support.core.builders import agent
-from tests.support.runtime_host import LIMIT_S, running, two, until, until_stored
+from tests.support.runtime_host import LIMIT_S, running, two_hosts, until, until_stored
 
 
 async def test_task_is_typed_once_and_its_reply_arrives(tmp_path: Path, memory: MemoryBroker) -> None:
-    async with two(tmp_path, memory) as (alpha, beta):
+    async with two_hosts(tmp_path, memory) as (alpha, beta):
         msg_id, result = await alpha.send("worker@beta", b"first\nsecond", sender="lead")
         assert isinstance(result, Accepted)
         assert [str(row.state) for row in result.rows] == ["confirmed"]
         pane = beta.panes[beta.gid("worker")]
         await until(lambda: pane.texts, "the text in the pane")
-        await until_stored(lambda: alpha.is_fate(msg_id, beta.gid("worker"), "injected"), "injected at alpha")
+        await until_stored(lambda: alpha.is_sent_state(msg_id, beta.gid("worker"), "injected"), "injected at alpha")
         call = beta.executor.calls.new()
-        (original,) = await beta.store.known([(msg_id, beta.gid("worker"))])
+        (original,) = await beta.store.lookup_inbox([(msg_id, beta.gid("worker"))])
         assert original is not None
         await beta.executor.handle(
             ask.ReplyRequested(
@@ -42,7 +42,7 @@ async def test_task_is_typed_once_and_its_reply_arrives(tmp_path: Path, memory: 
             )
         )
         await beta.executor.calls.result(call)
-        await until(lambda: alpha.gateway.ledger.lane(alpha.gid("lead")).count == 1, "the answer")
+        await until(lambda: alpha.gateway.ledger.queue(alpha.gid("lead")).count == 1, "the answer")
 
         async def is_answered() -> bool:
             sent = await alpha.store.sent(msg_id, beta.gid("worker"))
@@ -53,7 +53,7 @@ async def test_task_is_typed_once_and_its_reply_arrives(tmp_path: Path, memory: 
 
 
 async def test_nothing_is_published_before_it_is_stored(tmp_path: Path, memory: MemoryBroker) -> None:
-    async with two(tmp_path, memory) as (alpha, _):
+    async with two_hosts(tmp_path, memory) as (alpha, _):
         alpha.store.refuses_writes = True
         before = len([p for p in memory.published if p.exchange == "fleet.msg"])
         with pytest.raises(CallFailed) as failed:
@@ -74,7 +74,7 @@ async def test_publisher_commit_timeout_stops_the_daemon(
     """The commit's outcome is unknown, so its senders would otherwise wait forever for a publish result."""
 
     async def send_on_a_stuck_disk() -> None:
-        async with two(tmp_path, memory) as (alpha, _):
+        async with two_hosts(tmp_path, memory) as (alpha, _):
             monkeypatch.setattr(publish, "COMMIT_LIMIT_S", 0.2)
             monkeypatch.setattr("fleettrio.runtime.executor.COMMIT_LIMIT_S", 2.0)  # the shutdown waits for the disk too
             alpha.store.stuck = True
@@ -86,18 +86,18 @@ async def test_publisher_commit_timeout_stops_the_daemon(
 
 
 async def test_uncommitted_delivery_is_redelivered(tmp_path: Path, memory: MemoryBroker) -> None:
-    async with two(tmp_path, memory) as (alpha, beta):
+    async with two_hosts(tmp_path, memory) as (alpha, beta):
         beta.store.refuses_writes = True
         msg_id, _ = await alpha.send("worker@beta")
         await until(lambda: beta.gateway.store_error, "the store failure")
-        assert await beta.store.known([(msg_id, beta.gid("worker"))]) == [None]
+        assert await beta.store.lookup_inbox([(msg_id, beta.gid("worker"))]) == [None]
         beta.store.refuses_writes = False
         await until_stored(lambda: beta.is_state(msg_id, "worker", "injected"), "injected after all")
         assert len(beta.panes[beta.gid("worker")].texts) == 1
 
 
 async def test_unreadable_store_ends_the_session_but_not_the_daemon(tmp_path: Path, memory: MemoryBroker) -> None:
-    async with two(tmp_path, memory) as (alpha, beta):
+    async with two_hosts(tmp_path, memory) as (alpha, beta):
         beta.store.refuses_reads = True
         msg_id, _ = await alpha.send("worker@beta")
         await until(lambda: beta.link == "down", "the end of the session")
@@ -106,10 +106,10 @@ async def test_unreadable_store_ends_the_session_but_not_the_daemon(tmp_path: Pa
 
 
 async def test_session_loss_resolves_all_waiting_senders(tmp_path: Path, memory: MemoryBroker) -> None:
-    async with two(tmp_path, memory) as (alpha, beta):
+    async with two_hosts(tmp_path, memory) as (alpha, beta):
         memory.confirms = False
         worker = beta.panes[beta.gid("worker")]
-        worker.may_look = trio.Event()  # beta's receipts must not arrive before the session is lost
+        worker.may_check = trio.Event()  # beta's receipts must not arrive before the session is lost
         results: list[object] = []
 
         async def send() -> None:
@@ -119,18 +119,18 @@ async def test_session_loss_resolves_all_waiting_senders(tmp_path: Path, memory:
             for _ in range(3):
                 nursery.start_soon(send)
             await until(lambda: [p.headers["kind"] for p in memory.published].count("SEND") == 3, "three at the broker")
-            alpha.now_open.lose()
+            alpha.broker_session.lose()
         states = {str(row.state) for result in results if isinstance(result, Accepted) for row in result.rows}
         assert states == {"outcome-unknown"}
         memory.confirms = True
-        worker.may_look.set()
+        worker.may_check.set()
         await until(lambda: alpha.link == "up", "the next session")
         await until(lambda: len(worker.texts) == 3, "all three typed")
         await until(lambda: not list(alpha.gateway.outbox.open_rows()), "all receipts")
 
 
 async def test_confirm_received_just_before_session_loss_counts(tmp_path: Path, memory: MemoryBroker) -> None:
-    async with two(tmp_path, memory) as (alpha, _):
+    async with two_hosts(tmp_path, memory) as (alpha, _):
         memory.confirms = False
         results: list[object] = []
 
@@ -141,7 +141,7 @@ async def test_confirm_received_just_before_session_loss_counts(tmp_path: Path, 
             nursery.start_soon(send)
             # Heartbeats are published too, so an unconfirmed publish need not be this message.
             await until(lambda: any(p.headers["kind"] == "SEND" for p in memory.published), "the SEND at the broker")
-            session = alpha.now_open
+            session = alpha.broker_session
             session.confirm_all()
             session.lose()
         (result,) = results
@@ -150,13 +150,13 @@ async def test_confirm_received_just_before_session_loss_counts(tmp_path: Path, 
 
 
 async def test_sends_fail_while_the_broker_is_blocked(tmp_path: Path, memory: MemoryBroker) -> None:
-    async with two(tmp_path, memory) as (alpha, _):
-        alpha.now_open.block()
+    async with two_hosts(tmp_path, memory) as (alpha, _):
+        alpha.broker_session.block()
         await until(lambda: alpha.link == "blocked", "blocked")
         _, result = await alpha.send("worker@beta")
         assert isinstance(result, Accepted)
         assert (result.rows[0].state, result.rows[0].reason) == ("failed", "broker-blocked")
-        alpha.now_open.unblock()
+        alpha.broker_session.unblock()
         await until(lambda: alpha.link == "up", "unblocked")
         _, result = await alpha.send("worker@beta")
         assert isinstance(result, Accepted)
@@ -164,9 +164,9 @@ async def test_sends_fail_while_the_broker_is_blocked(tmp_path: Path, memory: Me
 
 
 async def test_concurrent_sends_with_one_key_create_one_message(tmp_path: Path, memory: MemoryBroker) -> None:
-    async with two(tmp_path, memory) as (alpha, beta):
+    async with two_hosts(tmp_path, memory) as (alpha, beta):
         messages = InspectMethods(alpha.executor)
-        caller = Caller(gid=alpha.gid("human"), name="human", is_person=True)
+        caller = Caller(gid=alpha.gid("human"), name="human", is_operator=True)
         results: list[schema.SendResult] = []
 
         async def send() -> None:
@@ -184,9 +184,9 @@ async def test_concurrent_sends_with_one_key_create_one_message(tmp_path: Path, 
 
 
 async def test_stored_key_is_refused_for_a_different_message(tmp_path: Path, memory: MemoryBroker) -> None:
-    async with two(tmp_path, memory) as (alpha, beta):
+    async with two_hosts(tmp_path, memory) as (alpha, beta):
         messages = InspectMethods(alpha.executor)
-        caller = Caller(gid=alpha.gid("human"), name="human", is_person=True)
+        caller = Caller(gid=alpha.gid("human"), name="human", is_operator=True)
         connection = Connection(pid=1, uid=0)
         params = schema.Send(to=["worker@beta"], body=b"once", key="k")
         first = await messages.sending.send(params, caller, connection)
@@ -203,19 +203,19 @@ async def test_stored_key_is_refused_for_a_different_message(tmp_path: Path, mem
 async def test_core_exception_affects_only_the_message_that_caused_it(
     tmp_path: Path, memory: MemoryBroker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with two(tmp_path, memory) as (alpha, beta):
-        arrive = beta.gateway.components.inbox.intake.arrive
+    async with two_hosts(tmp_path, memory) as (alpha, beta):
+        arrive = beta.gateway.components.inbox.intake.receive
 
         def breaks(message: object, *rest: object) -> object:
             if message.body == b"poison":  # type: ignore[attr-defined]
                 raise KeyError("a bug")
             return arrive(message, *rest)  # type: ignore[arg-type]
 
-        monkeypatch.setattr(beta.gateway.components.inbox.intake, "arrive", breaks)
+        monkeypatch.setattr(beta.gateway.components.inbox.intake, "receive", breaks)
         bad, _ = await alpha.send("worker@beta", b"poison")
         good, _ = await alpha.send("worker@beta", b"good")
         await until_stored(lambda: beta.is_state(good, "worker", "injected"), "the good one")
-        await until_stored(lambda: alpha.is_fate(bad, beta.gid("worker"), "failed"), "the refusal")
+        await until_stored(lambda: alpha.is_sent_state(bad, beta.gid("worker"), "failed"), "the refusal")
         row = await alpha.store.sent(bad, beta.gid("worker"))
         assert row is not None
         assert row.reason == "refused: internal-error at beta"
@@ -232,12 +232,12 @@ async def test_full_inbox_leaves_the_backlog_on_the_broker_until_there_is_room(
         running("alpha", tmp_path, memory, [lead], limits=InboxLimits(messages=4)) as alpha,
         running("beta", tmp_path, memory, [agent("worker", "beta")]) as beta,
     ):
-        await until(lambda: alpha.gid("lead") in beta.gateway.roster.others, "the roster")
+        await until(lambda: alpha.gid("lead") in beta.gateway.roster.remote_entities, "the roster")
         for _ in range(4):
             await beta.send("lead@alpha")
         queue = memory.model.queues[inbox_queue(alpha.name, InboxQueue(alpha.gid("lead")))[0].name]
         await until(lambda: not queue.consumers, "the pause")
-        await until(lambda: beta.gateway.roster.others[alpha.gid("lead")].full, "the full flag in the roster")
+        await until(lambda: beta.gateway.roster.remote_entities[alpha.gid("lead")].full, "the full flag in the roster")
         for _ in range(3):
             await beta.send("lead@alpha")
         assert len(queue.ready) == 3
@@ -251,7 +251,7 @@ async def test_full_inbox_leaves_the_backlog_on_the_broker_until_there_is_room(
 
 
 async def test_opening_an_inbox_twice_consumes_it_once(tmp_path: Path, memory: MemoryBroker) -> None:
-    async with two(tmp_path, memory) as (alpha, beta):
+    async with two_hosts(tmp_path, memory) as (alpha, beta):
         worker = beta.gateway.roster.entities[beta.gid("worker")]
         name = inbox_queue(beta.name, InboxQueue(worker.gid))[0].name
         for groups in (("review",), ("review", "build")):
@@ -267,9 +267,9 @@ async def test_opening_an_inbox_twice_consumes_it_once(tmp_path: Path, memory: M
 
 
 async def test_inbox_is_reopened_after_the_broker_cancels_its_consumer(tmp_path: Path, memory: MemoryBroker) -> None:
-    async with two(tmp_path, memory) as (alpha, beta):
+    async with two_hosts(tmp_path, memory) as (alpha, beta):
         name = inbox_queue(beta.name, InboxQueue(beta.gid("worker")))[0].name
-        beta.now_open.cancel_consumer(name)
+        beta.broker_session.cancel_consumer(name)
         await until(lambda: memory.consume_calls.count(name) == 2, "consumed again")
         msg_id, _ = await alpha.send("worker@beta")
         await until_stored(lambda: beta.is_state(msg_id, "worker", "injected"), "injected")
@@ -278,7 +278,7 @@ async def test_inbox_is_reopened_after_the_broker_cancels_its_consumer(tmp_path:
 async def test_locked_inbox_blocks_no_other_and_opens_when_released(tmp_path: Path, memory: MemoryBroker) -> None:
     name = inbox_queue("beta", InboxQueue(agent("worker", "beta").gid))[0].name  # type: ignore[arg-type]
     memory.model.locked.add(name)
-    async with two(tmp_path, memory) as (alpha, beta):
+    async with two_hosts(tmp_path, memory) as (alpha, beta):
         await until(lambda: beta.gateway.inbox_state.get(beta.gid("worker")) == "waiting-for-lock", "the wait")
         msg_id, _ = await alpha.send("worker@beta")
         other, _ = await alpha.send("human@beta")
@@ -289,11 +289,11 @@ async def test_locked_inbox_blocks_no_other_and_opens_when_released(tmp_path: Pa
 
 
 async def test_queued_message_is_delivered_once_after_a_restart(tmp_path: Path, memory: MemoryBroker) -> None:
-    async with two(tmp_path, memory) as (alpha, beta):
+    async with two_hosts(tmp_path, memory) as (alpha, beta):
         beta.panes[beta.gid("worker")].not_ready = "a draft"
         msg_id, _ = await alpha.send("worker@beta")
         await until_stored(lambda: beta.is_state(msg_id, "worker", "waiting"), "waiting")
-    async with two(tmp_path, memory) as (alpha, beta):
-        await until_stored(lambda: alpha.is_fate(msg_id, beta.gid("worker"), "injected"), "injected at alpha")
+    async with two_hosts(tmp_path, memory) as (alpha, beta):
+        await until_stored(lambda: alpha.is_sent_state(msg_id, beta.gid("worker"), "injected"), "injected at alpha")
         assert len(beta.panes[beta.gid("worker")].texts) == 1
         assert beta.panes[beta.gid("worker")].outcome is DeliveryOutcome.SUBMITTED

@@ -7,13 +7,13 @@ from pathlib import Path
 import pytest
 import trio
 
-from fleettrio.clock import Stall, StallDetector, since_boot, standstill_limit
+from fleettrio.clock import Stall, StallDetector, since_boot, stall_limit
 from fleettrio.core.model.topology import InboxQueue, inbox_queue
 from fleettrio.ids import Seconds
 from fleettrio.observe import COUNTERS
-from fleettrio.runtime.tasks.stall_watch import run_pulse
+from fleettrio.runtime.tasks.stall_watch import watch_stalls
 from fleettrio.testing.broker_model.session import MemoryBroker
-from tests.support.runtime_host import two, until, until_stored
+from tests.support.runtime_host import two_hosts, until, until_stored
 
 
 class Machine:
@@ -55,7 +55,7 @@ def test_long_freeze_and_short_suspend_are_stalls() -> None:
 @pytest.mark.parametrize("heartbeat_s", [4, 10, 60])
 def test_stall_of_one_and_a_half_heartbeats_is_detected_at_any_tick_phase(heartbeat_s: int, waited: float) -> None:
     machine = Machine()
-    detector = StallDetector(standstill_limit(heartbeat_s), machine.read)
+    detector = StallDetector(stall_limit(heartbeat_s), machine.read)
     machine.freeze(waited)
     machine.freeze(1.5 * heartbeat_s + 0.1)
     assert detector.is_in_doubt
@@ -64,7 +64,7 @@ def test_stall_of_one_and_a_half_heartbeats_is_detected_at_any_tick_phase(heartb
 
 def test_tick_late_by_less_than_a_heartbeat_is_not_a_stall() -> None:
     machine = Machine()
-    detector = StallDetector(standstill_limit(2), machine.read)
+    detector = StallDetector(stall_limit(2), machine.read)
     machine.freeze(StallDetector.EVERY_S + 1.9)
     assert detector.tick() is None
 
@@ -85,15 +85,15 @@ def test_deliveries_are_in_doubt_from_the_stall_until_the_next_session() -> None
 async def test_in_flight_delivery_is_committed_only_in_the_next_session(tmp_path: Path, memory: MemoryBroker) -> None:
     machine = Machine()
     detector = StallDetector(15.0, machine.read)
-    async with two(tmp_path, memory, stall_detector=detector) as (alpha, beta), trio.open_nursery() as nursery:
+    async with two_hosts(tmp_path, memory, stall_detector=detector) as (alpha, beta), trio.open_nursery() as nursery:
         machine.suspend(3600)
-        epochs = beta.now_open.epoch
+        epochs = beta.broker_session.epoch
         msg_id, _ = await alpha.send("worker@beta")
         queue, _ = inbox_queue(beta.name, InboxQueue(beta.gid("worker")))
         await until(lambda: COUNTERS.value("not-taken", queue.name), "the skipped delivery")
         assert beta.gateway.ledger.get((msg_id, beta.gid("worker"))) is None
-        nursery.start_soon(run_pulse, detector, beta.executor)
-        await until(lambda: beta.link == "up" and beta.now_open.epoch > epochs, "the next session")
+        nursery.start_soon(watch_stalls, detector, beta.executor)
+        await until(lambda: beta.link == "up" and beta.broker_session.epoch > epochs, "the next session")
         await until_stored(lambda: beta.is_state(msg_id, "worker", "injected"), "the message, delivered once more")
         assert len(beta.panes[beta.gid("worker")].texts) == 1
         nursery.cancel_scope.cancel()

@@ -8,10 +8,10 @@ from fleettrio.core.model import requests as ask
 from fleettrio.ids import MsgId
 from fleettrio.testing.broker_model.session import MemoryBroker
 from tests.support.core.builders import TRACE, agent
-from tests.support.runtime_host import Shell, running, until, until_stored
+from tests.support.runtime_host import RuntimeHost, running, until, until_stored
 
 
-async def _send(alpha: Shell, msg_id: MsgId, supersedes: MsgId | None = None) -> None:
+async def _send(alpha: RuntimeHost, msg_id: MsgId, supersedes: MsgId | None = None) -> None:
     call = alpha.executor.calls.new()
     await alpha.executor.handle(
         ask.SendRequested(
@@ -34,15 +34,15 @@ async def test_message_superseded_before_arrival_is_reported_and_never_typed(
     async with running("alpha", tmp_path, memory) as alpha:
         older, newer = alpha.new_id(), alpha.new_id()
         async with running("beta", tmp_path, memory, worker) as beta:
-            await until(lambda: alpha.gateway.roster.others, "the worker's name")
+            await until(lambda: alpha.gateway.roster.remote_entities, "the worker's name")
             await _send(alpha, newer, supersedes=older)
             await until_stored(lambda: beta.is_state(newer, "worker", "injected"), "the newer one")
             await until_stored(lambda: beta.is_state(older, "worker", "superseded"), "the tombstone")
         async with running("beta", tmp_path, memory, worker) as beta:
             gid = beta.gid("worker")
             await _send(alpha, older)
-            await until_stored(lambda: alpha.is_fate(older, gid, "superseded"), "the receipt for the older one")
-            (row,) = await beta.store.known([(older, gid)])
+            await until_stored(lambda: alpha.is_sent_state(older, gid, "superseded"), "the receipt for the older one")
+            (row,) = await beta.store.lookup_inbox([(older, gid)])
             sent = await alpha.store.sent(older, gid)
             assert row is not None
             assert sent is not None

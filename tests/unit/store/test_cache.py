@@ -23,12 +23,12 @@ def test_cache_never_reports_stored_id_as_new(seed: int, monkeypatch: pytest.Mon
         key = (msg_id(rng.randrange(60)), WORKER)
         match rng.choice(("write", "write", "ask", "ask", "ask", "restart")) if rng.random() < 0.9 else "find":
             case "write":
-                write_cache.took([RecordInbox(inbox_row(0, msg_id=key[0]))])
+                write_cache.add([RecordInbox(inbox_row(0, msg_id=key[0]))])
                 written.add(key)
             case "restart" if rng.random() < 0.2:
                 write_cache = WriteCache()
             case "find":
-                write_cache.found(max((known for known, _ in written), default=msg_id(0)))
+                write_cache.prime(max((known for known, _ in written), default=msg_id(0)))
             case "ask":
                 is_new = write_cache.is_new(key)
                 assert not (is_new and key in written)
@@ -41,7 +41,7 @@ async def test_lookup_finds_rows_from_current_and_previous_process(path: Path) -
         await store.submit([commit(1), commit(5)], NOW).done()
     async with open_store(path, at=NOW) as store:
         await store.submit([commit(7)], NOW).done()
-        rows = await store.known([(msg_id(number), WORKER) for number in (1, 2, 5, 6, 7, 8)])
+        rows = await store.lookup_inbox([(msg_id(number), WORKER) for number in (1, 2, 5, 6, 7, 8)])
         assert [row and row.msg_id for row in rows] == [msg_id(1), None, msg_id(5), None, msg_id(7), None]
 
 

@@ -18,7 +18,7 @@ from fleettrio.core.model.rows import Entity
 from fleettrio.errors import StoreError
 from fleettrio.store import Store, open_store
 from fleettrio.store.lock import filesystem_of
-from fleettrio.store.schema import MIGRATIONS, copy_path
+from fleettrio.store.schema import MIGRATIONS, backup_path
 from fleettrio.store.tables import ENTITY
 from tests.unit.store.rows import NOW, WORKER, commit, inbox_row, msg_id
 
@@ -95,13 +95,13 @@ async def test_migration_makes_backup(path: Path) -> None:
     async with open_store(path, at=NOW) as store:
         await store.submit([commit(1)], NOW).done()
     async with open_store(path, migrations=NEXT) as store:
-        assert await store.known([(msg_id(1), WORKER)]) == [inbox_row(1)]
-        assert (await store.load()).born == NOW
+        assert await store.lookup_inbox([(msg_id(1), WORKER)]) == [inbox_row(1)]
+        assert (await store.load()).created_at == NOW
     assert value(path, "SELECT note FROM setting") == "migrated"
-    copy = copy_path(path, len(MIGRATIONS))
+    copy = backup_path(path, len(MIGRATIONS))
     assert stat.S_IMODE(copy.stat().st_mode) == 0o600
     async with open_store(copy) as store:
-        assert await store.known([(msg_id(1), WORKER)]) == [inbox_row(1)]
+        assert await store.lookup_inbox([(msg_id(1), WORKER)]) == [inbox_row(1)]
 
 
 async def test_a_migration_that_fails_changes_nothing(path: Path) -> None:
@@ -112,7 +112,7 @@ async def test_a_migration_that_fails_changes_nothing(path: Path) -> None:
             pass
     assert value(path, "PRAGMA user_version") == len(MIGRATIONS)
     async with open_store(path) as store:
-        assert await store.known([(msg_id(1), WORKER)]) == [inbox_row(1)]
+        assert await store.lookup_inbox([(msg_id(1), WORKER)]) == [inbox_row(1)]
 
 
 async def test_new_store_has_no_backup(store: Store) -> None:
@@ -144,7 +144,7 @@ async def test_a_kill_loses_nothing_that_was_acknowledged(path: Path) -> None:
         acknowledged += [int(line) for line in process.stdout if line.endswith("\n")]
     async with open_store(path) as store:
         assert value(path, "PRAGMA integrity_check") == "ok"
-        rows = await store.known([(msg_id(number), WORKER) for number in acknowledged])
+        rows = await store.lookup_inbox([(msg_id(number), WORKER) for number in acknowledged])
         assert [row and row.seq for row in rows] == acknowledged
         messages = await store.messages([(msg_id(number), WORKER) for number in acknowledged])
         assert all(messages)
@@ -180,12 +180,12 @@ async def test_store_reports_full_disk_and_recovers(small_disk: Path) -> None:
         with pytest.raises(StoreError):
             await store.submit([commit(5000 + n) for n in range(500)], NOW).done()
         failed = written[-1] + 1
-        assert await store.known([(msg_id(failed), WORKER)]) == [None]
+        assert await store.lookup_inbox([(msg_id(failed), WORKER)]) == [None]
         ballast.unlink()
         await store.probe()
         await store.submit([commit(failed)], NOW).done()
     async with open_store(path) as store:
-        rows = await store.known([(msg_id(number), WORKER) for number in [*written, failed]])
+        rows = await store.lookup_inbox([(msg_id(number), WORKER) for number in [*written, failed]])
         assert [row and row.seq for row in rows] == [*written, failed]
         assert await store.inbox_rows(None, limit=1) == [inbox_row(failed)]
         assert value(path, "PRAGMA integrity_check") == "ok"

@@ -61,7 +61,7 @@ async def test_commit_keeps_the_message_and_its_row(store: Store) -> None:
         notified=False,
     )
     await store.submit([StoreMessage(row, b"header", b"\x00body", b"sig", b"proof")], NOW).done()
-    assert await store.known([(msg_id(1), LEAD), (row.msg_id, row.gid)]) == [None, row]
+    assert await store.lookup_inbox([(msg_id(1), LEAD), (row.msg_id, row.gid)]) == [None, row]
     assert await store.message(row.msg_id, row.gid) == StoredMessage(b"header", b"sig", b"proof", b"\x00body")
     assert await store.messages([(row.msg_id, LEAD), (row.msg_id, row.gid)]) == [
         None,
@@ -81,7 +81,7 @@ async def test_record_replaces_the_row_and_leaves_the_body(store: Store) -> None
         reason="r",
     )
     await store.submit([RecordInbox(changed)], NOW).done()
-    assert await store.known([(changed.msg_id, changed.gid)]) == [changed]
+    assert await store.lookup_inbox([(changed.msg_id, changed.gid)]) == [changed]
     message = await store.message(changed.msg_id, changed.gid)
     assert message is not None
     assert message.body == b"body 1"
@@ -90,7 +90,7 @@ async def test_record_replaces_the_row_and_leaves_the_body(store: Store) -> None
 async def test_record_alone_has_no_body(store: Store) -> None:
     await store.submit([RecordInbox(inbox_row(1, state=InboxState.RECALLED))], NOW).done()
     assert await store.message(msg_id(1), WORKER) is None
-    assert (await store.known([(msg_id(1), WORKER)])) == [inbox_row(1, state=InboxState.RECALLED)]
+    assert (await store.lookup_inbox([(msg_id(1), WORKER)])) == [inbox_row(1, state=InboxState.RECALLED)]
 
 
 async def test_sent_row_update_keeps_signed_bytes(store: Store) -> None:
@@ -101,7 +101,7 @@ async def test_sent_row_update_keeps_signed_bytes(store: Store) -> None:
     kept = msgspec.structs.replace(signed, state=SentState.CONFIRMED, recalling=False)
     assert await store.sent(msg_id(1), WORKER) == kept
     assert await store.sent(msg_id(1), LEAD) is None
-    assert await store.sent_known([(msg_id(5), WORKER), (msg_id(1), WORKER)]) == [None, kept]
+    assert await store.lookup_sent([(msg_id(5), WORKER), (msg_id(1), WORKER)]) == [None, kept]
 
 
 async def test_load_returns_start_up_state(path: Path) -> None:
@@ -144,7 +144,7 @@ async def test_load_returns_start_up_state(path: Path) -> None:
         assert contents.peers == (peer("beta"),)
         assert contents.peer_entities == (peer_entity("b3"),)
         assert contents.settings["epoch"] == "17"
-        assert contents.born == NOW
+        assert contents.created_at == NOW
         assert contents.next_seq == 7
         assert {row.state for row in contents.sent} == {*states} - {*finished}
         later = {row.state for row in (await store.load(late)).sent}
@@ -175,7 +175,7 @@ async def test_inbox_and_sent_lists(store: Store) -> None:
 
 
 async def test_last_delivered_orders_by_delivery_time(store: Store) -> None:
-    assert await store.last_in(WORKER) is None
+    assert await store.last_delivered(WORKER) is None
     await store.submit(
         [
             commit(1, state=InboxState.INJECTED, at=WallMs(NOW + 50)),
@@ -185,7 +185,7 @@ async def test_last_delivered_orders_by_delivery_time(store: Store) -> None:
         ],
         NOW,
     ).done()
-    last = await store.last_in(WORKER)
+    last = await store.last_delivered(WORKER)
     assert last is not None
     assert last.seq == 1
 
@@ -195,13 +195,13 @@ async def test_reply_target_prefers_messages_that_want_a_reply_and_skips_asks(st
         return commit(number, state=InboxState.DRAINED, at=WallMs(NOW + at), kind=kind, **changes)
 
     await store.submit([received(1, 10, "ANSWER"), received(2, 20, "ASK")], NOW).done()
-    assert await store.last_to_reply(WORKER) is None
+    assert await store.reply_target(WORKER) is None
     await store.submit([received(3, 5, "BROADCAST")], NOW).done()
-    assert (await store.last_to_reply(WORKER)).seq == 3  # type: ignore[union-attr]
+    assert (await store.reply_target(WORKER)).seq == 3  # type: ignore[union-attr]
     await store.submit([received(4, 3, "SEND", wants_reply=True)], NOW).done()
-    assert (await store.last_to_reply(WORKER)).seq == 4  # type: ignore[union-attr]
+    assert (await store.reply_target(WORKER)).seq == 4  # type: ignore[union-attr]
     await store.submit([received(5, 4, "REPLY")], NOW).done()
-    assert (await store.last_to_reply(WORKER)).seq == 5  # type: ignore[union-attr]
+    assert (await store.reply_target(WORKER)).seq == 5  # type: ignore[union-attr]
 
 
 async def test_find_matches_suffix_then_prefix_of_at_least_four_characters(store: Store) -> None:
@@ -297,7 +297,7 @@ async def test_message_history_survives_pruning_of_its_row(store: Store) -> None
         (reported, "told", "failed", "", 40),
     ]
     assert (await store.prune(NOW)).inbox == 1
-    assert await store.known([(msg_id(1), WORKER)]) == [None]
+    assert await store.lookup_inbox([(msg_id(1), WORKER)]) == [None]
     assert await store.journal([msg_id(1)]) == lines
     assert await store.journal(trace_id=TRACE) == lines
 
@@ -320,7 +320,7 @@ async def test_update_of_missing_row_inserts_it(store: Store) -> None:
     await store.submit([RecordSent(kept)], NOW).done()
     changed = [msgspec.structs.replace(row, state=SentState.DRAINED) for row in (kept, lost)]
     await store.submit([RecordSent(changed[0], kept), RecordSent(changed[1], lost)], NOW).done()
-    assert await store.sent_known([(row.msg_id, row.gid) for row in changed]) == changed
+    assert await store.lookup_sent([(row.msg_id, row.gid) for row in changed]) == changed
     assert [line.what for line in await store.journal([msg_id(1)])] == ["accepted", "drained"]
 
 
@@ -330,7 +330,7 @@ async def test_message_replaces_tombstone_within_one_commit(store: Store) -> Non
     updated = msgspec.structs.replace(tombstone, notified=False)
     row = inbox_row(1)
     await store.submit([RecordInbox(updated, tombstone), commit(1), RecordInbox(row, updated)], NOW).done()
-    assert await store.known([(msg_id(1), WORKER)]) == [row]
+    assert await store.lookup_inbox([(msg_id(1), WORKER)]) == [row]
 
 
 async def test_prune_respects_retention_periods(store: Store) -> None:
@@ -454,7 +454,7 @@ async def test_writing_and_pruning_use_their_index(store: Store) -> None:
         *q._BY_FULL_ID,
         *q._OF_MESSAGE[1],
         *journal._JOURNAL_OF_MESSAGES[:2],
-        LEDGER.change((True,)),
+        LEDGER.update_sql((True,)),
     ):
         assert "PRIMARY KEY" in plan(store.path, sql)
 

@@ -75,14 +75,14 @@ async def test_deferred_transactions_join_next_commit_in_order(writer: Writer, t
     first = writer.submit(Transaction([RecordSetting("order", "1")], NOW), may_wait=True)
     second = writer.submit(Transaction([RecordSetting("order", "2")], NOW), may_wait=True)
     await writer.submit(Transaction([commit(1)], NOW)).done()
-    assert (first.is_over, second.is_over, writer.commits) == (True, True, 1)
+    assert (first.is_done, second.is_done, writer.commits) == (True, True, 1)
     assert stored(tmp_path / "store.db", "SELECT value FROM setting WHERE key = 'order'") == [("2",)]
 
 
 async def test_deferred_transaction_commits_alone_after_timeout(writer: Writer) -> None:
     with trio.fail_after(10):
         await writer.submit(Transaction([commit(1)], NOW), may_wait=True).done()
-    assert not writer.is_waited_with
+    assert not writer.has_deferred
 
 
 async def test_read_flushes_deferred_transactions(store: Store) -> None:
@@ -93,7 +93,7 @@ async def test_read_flushes_deferred_transactions(store: Store) -> None:
 async def test_stale_read_does_not_flush_deferred_transactions(store: Store) -> None:
     store.submit([commit(1)], NOW, may_wait=True)
     commits = store.commits
-    await store.find(msg_id(2), or_older=True)
+    await store.find(msg_id(2), allow_stale=True)
     assert store.commits == commits
 
 
@@ -149,7 +149,7 @@ async def test_a_cancelled_waiter_does_not_stop_the_write(store: Store) -> None:
         await store.submit([commit(1)], NOW).done()
     assert scope.cancelled_caught
     await store.probe()  # submitted later, so done later
-    assert await store.known([(msg_id(1), inbox_row(1).gid)]) == [inbox_row(1)]
+    assert await store.lookup_inbox([(msg_id(1), inbox_row(1).gid)]) == [inbox_row(1)]
 
 
 async def test_closing_store_flushes_submitted_transactions(path: Path) -> None:

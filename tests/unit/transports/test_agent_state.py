@@ -35,7 +35,7 @@ class Agent:
     def __init__(self, folder: Path) -> None:
         self.tracker = AgentStateTracker()
         self._file = folder / "77.json"
-        self.tracker.follow(GID, "s1", self._file)
+        self.tracker.set_session_file(GID, "s1", self._file)
 
     def file(self, status: str, ms: int, session: str = "s1") -> None:
         fields = {"pid": 77, "sessionId": session, "status": status, "statusUpdatedAt": ms, "newer": [1]}
@@ -43,10 +43,10 @@ class Agent:
         self.tracker.read_file(GID)
 
     def hook(self, state: AgentState, ms: int) -> None:
-        self.tracker.told(GID, state, at(ms))
+        self.tracker.record_hook(GID, state, at(ms))
 
     def judge(self, seen: AgentState, ms: int) -> AgentState:
-        return self.tracker.judge(GID, seen, at(ms))
+        return self.tracker.resolve(GID, seen, at(ms))
 
 
 @pytest.fixture
@@ -56,7 +56,7 @@ def agent(tmp_path: Path) -> Agent:
 
 def test_screen_decides_without_a_harness_report(agent: Agent) -> None:
     assert [agent.judge(seen, 0) for seen in AgentState] == list(AgentState)
-    assert agent.tracker.objection(GID, "idle") is None
+    assert agent.tracker.not_ready(GID, "idle") is None
 
 
 def test_newer_of_hook_and_session_file_wins(agent: Agent) -> None:
@@ -72,7 +72,7 @@ def test_newer_of_hook_and_session_file_wins(agent: Agent) -> None:
 def test_blocked_state_from_any_source_prevents_typing(agent: Agent, seen: AgentState) -> None:
     agent.hook(BLOCKED, 1000)
     assert agent.judge(seen, 60_000) is BLOCKED
-    objection = agent.tracker.objection(GID, "now")
+    objection = agent.tracker.not_ready(GID, "now")
     assert objection is not None
     assert objection.state is BLOCKED
 
@@ -85,9 +85,9 @@ def test_blocked_state_from_any_source_prevents_typing(agent: Agent, seen: Agent
 def test_working_agent_accepts_only_when_now(agent: Agent) -> None:
     agent.hook(WORKING, 1000)
 
-    assert agent.tracker.objection(GID, "idle") is not None
-    assert agent.tracker.objection(GID, "turn") is not None
-    assert agent.tracker.objection(GID, "now") is None
+    assert agent.tracker.not_ready(GID, "idle") is not None
+    assert agent.tracker.not_ready(GID, "turn") is not None
+    assert agent.tracker.not_ready(GID, "now") is None
 
 
 def test_turn_ended_only_in_the_session_file_is_reported_once(agent: Agent) -> None:
@@ -143,13 +143,13 @@ def test_unreadable_session_file_is_ignored(agent: Agent, tmp_path: Path) -> Non
 
 def test_stale_working_report_stops_blocking_delivery():
     tracker = AgentStateTracker()
-    tracker.told(GID, WORKING, at(1_000))
-    tracker.judge(GID, IDLE, at(2_000))
-    assert tracker.objection(GID, "idle")
-    tracker.judge(GID, IDLE, at(40_000))
-    assert not tracker.objection(GID, "idle")
-    tracker.told(GID, WORKING, at(41_000))
-    assert tracker.objection(GID, "idle")
+    tracker.record_hook(GID, WORKING, at(1_000))
+    tracker.resolve(GID, IDLE, at(2_000))
+    assert tracker.not_ready(GID, "idle")
+    tracker.resolve(GID, IDLE, at(40_000))
+    assert not tracker.not_ready(GID, "idle")
+    tracker.record_hook(GID, WORKING, at(41_000))
+    assert tracker.not_ready(GID, "idle")
 
 
 @pytest.mark.parametrize(
@@ -166,11 +166,11 @@ def test_codex_rollout_ends_a_turn_that_ran_no_hook(tmp_path, payload, expected)
     tracker, path = AgentStateTracker(), tmp_path / "rollout.jsonl"
     line = {"timestamp": "1970-01-01T00:00:02.000Z", "type": "event_msg", "payload": payload | {"turn_id": "t1"}}
     path.write_text("{}\n" + json.dumps(line, separators=(",", ":")) + '\n{"half')
-    tracker.told(GID, WORKING, at(1_000))
-    tracker.follow(GID, "s", path)
+    tracker.record_hook(GID, WORKING, at(1_000))
+    tracker.set_session_file(GID, "s", path)
     tracker.read_file(GID)
     end = tracker.ended_silently(GID, at(5_000))
-    assert (end and (end.turn, end.how, end.words)) == expected
+    assert (end and (end.turn, end.how, end.output)) == expected
 
 
 @pytest.mark.parametrize("listed_at", [3, None])

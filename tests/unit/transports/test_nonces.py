@@ -2,41 +2,41 @@
 
 from __future__ import annotations
 
-from fleettrio.transports.nonces import MAX_ECHOES, Echoes, carries_frame
+from fleettrio.transports.nonces import MAX_EXPECTED, PromptConfirmations, carries_frame
 from fleettrio.transports.text.frame import frame
 from tests.unit.transports.text.test_frame import FACTS
 
 
 def test_prompt_with_the_nonce_confirms_a_delivery_once() -> None:
-    confirmations = Echoes()
+    confirmations = PromptConfirmations()
     event = confirmations.expect("a1b2c3d4")
 
-    assert confirmations.heard("hello [fleettrio ffffffff] message") == ()
+    assert confirmations.confirm("hello [fleettrio ffffffff] message") == ()
     assert not event.is_set()
-    assert confirmations.heard(
+    assert confirmations.confirm(
         '\n\n<pasted_content id="74d4">\n[fleettrio a1b2c3d4] message 9f21\n│ hi\n[fleettrio a1b2c3d4] end'
     ) == ("a1b2c3d4",)
     assert event.is_set()
-    assert confirmations.heard("[fleettrio a1b2c3d4] again") == ()
+    assert confirmations.confirm("[fleettrio a1b2c3d4] again") == ()
 
 
 def test_notice_is_confirmed_by_its_short_id() -> None:
-    confirmations = Echoes()
+    confirmations = PromptConfirmations()
     event = confirmations.expect("9f21")
 
-    assert confirmations.heard(
+    assert confirmations.confirm(
         "fleettrio: message 9f21 waits in your inbox, read it: fleettrio show 9f21 --framed"
     ) == ("9f21",)
     assert event.is_set()
 
 
 def test_oldest_unconfirmed_markers_are_evicted() -> None:
-    confirmations = Echoes()
-    for number in range(MAX_ECHOES + 10):
+    confirmations = PromptConfirmations()
+    for number in range(MAX_EXPECTED + 10):
         confirmations.expect(f"{number:08x}")
 
-    assert confirmations.heard("[fleettrio 00000000] x") == ()
-    assert confirmations.heard(f"[fleettrio {MAX_ECHOES + 9:08x}] x") == (f"{MAX_ECHOES + 9:08x}",)
+    assert confirmations.confirm("[fleettrio 00000000] x") == ()
+    assert confirmations.confirm(f"[fleettrio {MAX_EXPECTED + 9:08x}] x") == (f"{MAX_EXPECTED + 9:08x}",)
 
 
 def test_frame_is_recognised_even_with_an_unknown_nonce() -> None:

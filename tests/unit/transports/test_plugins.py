@@ -13,7 +13,7 @@ from fleettrio.errors import ConfigError
 from fleettrio.ids import Gid
 from fleettrio.transports import plugins
 from fleettrio.transports.base import AgentState, DeliveryOutcome, NotReady, Reserved, Text, Transport
-from fleettrio.transports.factory import open_transport, open_way
+from fleettrio.transports.factory import open_transport, open_transport_or_null
 from fleettrio.transports.harness import load_harness
 from fleettrio.transports.plugins import open_plugin, plugin_names
 
@@ -157,7 +157,7 @@ async def test_plugin_cannot_override_a_built_in_transport(tmp_path: Path) -> No
 
 async def test_agent_with_an_uninstalled_transport_is_not_ready(tmp_path: Path) -> None:
     entity = Entity(gid=GID, name="worker", salt=b"", transport="uninstalled", target="somewhere")
-    transport = open_way(entity, {"FLEETTRIO_HOME": str(tmp_path)})
+    transport = open_transport_or_null(entity, {"FLEETTRIO_HOME": str(tmp_path)})
     assert (transport.name, await transport.state()) == ("uninstalled", AgentState.UNKNOWN)
     readiness = await transport.reserve("now")
     assert isinstance(readiness, NotReady)

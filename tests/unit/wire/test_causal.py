@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from fleettrio.errors import MalformedEnvelope
-from fleettrio.wire.causal import MAX_CAUSAL, MOST_PATHS, Causal, is_tree_path
+from fleettrio.wire.causal import MAX_CAUSAL, MAX_PATHS, Causal, is_tree_path
 from fleettrio.wire.plain import dump_plain
 from tests.support.vectors.load import named
 
@@ -64,7 +64,7 @@ def test_unsafe_path_is_rejected(path: str) -> None:
     [
         pytest.param(fields(paths=[f"f{i}" for i in range(10_000)]), id="10 000 paths"),
         pytest.param(
-            fields(paths=[f"{i}" for i in range(MOST_PATHS + 1)], fingerprints=[DIGEST] * (MOST_PATHS + 1)),
+            fields(paths=[f"{i}" for i in range(MAX_PATHS + 1)], fingerprints=[DIGEST] * (MAX_PATHS + 1)),
             id="one path too many",
         ),
         pytest.param(fields(paths=["a", "a"], fingerprints=[DIGEST, DIGEST]), id="a path twice"),
@@ -90,5 +90,5 @@ def test_invalid_snapshot_is_rejected(data: bytes) -> None:
 
 
 def test_maximum_number_of_paths_fits_in_a_header() -> None:
-    paths = tuple(f"crates/adapters/src/some_module_{i:02}/herdr_{i:02}.rs" for i in range(MOST_PATHS))
-    assert len(Causal(repo=HEAD, head=HEAD, paths=paths, fingerprints=(DIGEST,) * MOST_PATHS).to_bytes()) <= MAX_CAUSAL
+    paths = tuple(f"crates/adapters/src/some_module_{i:02}/herdr_{i:02}.rs" for i in range(MAX_PATHS))
+    assert len(Causal(repo=HEAD, head=HEAD, paths=paths, fingerprints=(DIGEST,) * MAX_PATHS).to_bytes()) <= MAX_CAUSAL

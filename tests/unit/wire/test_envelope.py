@@ -14,7 +14,7 @@ from fleettrio.ids import WallMs
 from fleettrio.wire.envelope import (
     CONTROL_KINDS,
     MESSAGE_KINDS,
-    NOTICE_KINDS,
+    RECEIPT_KINDS,
     Envelope,
     Kind,
     decode_envelope,
@@ -34,7 +34,7 @@ from fleettrio.wire.gids import (
     new_msg_id,
     solo_fleet_id,
 )
-from fleettrio.wire.kinds import span_text
+from fleettrio.wire.kinds import format_duration_ms
 from tests.support.envelopes import ALPHA, LEAD, NOW, WORKER, envelope, presence, reply_id
 from tests.support.vectors.load import VECTORS, named
 
@@ -50,9 +50,9 @@ def of_kind(kind: str) -> Envelope:
         "COORD": {"to": "lead.lead-7"},
     }
     changes = dict(needs.get(kind, {}))
-    if kind in CONTROL_KINDS | NOTICE_KINDS:
+    if kind in CONTROL_KINDS | RECEIPT_KINDS:
         changes["to"] = "beta"
-    if kind in NOTICE_KINDS | {Kind.REPLY, Kind.ANSWER}:
+    if kind in RECEIPT_KINDS | {Kind.REPLY, Kind.ANSWER}:
         changes["re"] = reply_id()
     if kind in (Kind.ASK, Kind.ANSWER, Kind.NO_WAITER, Kind.TOO_LATE, Kind.ABANDONED):
         changes["turn_id"] = "turn-1"
@@ -66,8 +66,8 @@ def test_every_kind_round_trips(kind: str) -> None:
 
 
 def test_kinds_match_the_specification() -> None:
-    assert len(Kind) == len(MESSAGE_KINDS) + len(CONTROL_KINDS) + len(NOTICE_KINDS) + 1 == 25
-    assert not MESSAGE_KINDS & CONTROL_KINDS | MESSAGE_KINDS & NOTICE_KINDS | CONTROL_KINDS & NOTICE_KINDS
+    assert len(Kind) == len(MESSAGE_KINDS) + len(CONTROL_KINDS) + len(RECEIPT_KINDS) + 1 == 25
+    assert not MESSAGE_KINDS & CONTROL_KINDS | MESSAGE_KINDS & RECEIPT_KINDS | CONTROL_KINDS & RECEIPT_KINDS
 
 
 def test_optional_and_unknown_fields_round_trip() -> None:
@@ -249,4 +249,4 @@ def test_other_ids_and_their_syntax() -> None:
     [(86_400_000, "1 d"), (1_209_600_000, "14 d"), (3_600_000, "1 h"), (90_000, "90 s")],
 )
 def test_duration_uses_the_largest_exact_unit(span_ms: int, expected: str) -> None:
-    assert span_text(span_ms) == expected
+    assert format_duration_ms(span_ms) == expected

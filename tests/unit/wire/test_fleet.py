@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from fleettrio.ids import HostId, WallMs
-from fleettrio.wire.envelope import NOTICE_KINDS, Kind
+from fleettrio.wire.envelope import RECEIPT_KINDS, Kind
 from fleettrio.wire.fleet import DEFAULT_GRANTS, FleetHost, HostKey, is_grant, solo_fleet
 from tests.support.envelopes import ALPHA, BETA, FLEET_ID, NOW, fleet, signer
 
@@ -38,7 +38,7 @@ def with_grants(*grants: str) -> Any:
     ],
 )
 def test_each_grant_allows_its_kinds_and_no_others(grant: str, kinds: str) -> None:
-    free = NOTICE_KINDS | {"PRESENCE", "PING", "PONG", "ROSTER_ASK", "ROSTER", "TRACE", "TRACED", "QUERY", "RECALL"}
+    free = RECEIPT_KINDS | {"PRESENCE", "PING", "PONG", "ROSTER_ASK", "ROSTER", "TRACE", "TRACED", "QUERY", "RECALL"}
     granted = with_grants(grant)
     assert is_grant(grant)
     assert {kind for kind in Kind if granted.allows("alpha", kind)} == free | set(kinds.split())

@@ -12,24 +12,24 @@ from collections.abc import AsyncIterator, Callable
 
 import trio
 
-from fleettrio.api.admin.doctor import may_not_read
+from fleettrio.api.admin.doctor import reporter_permission_error
 from fleettrio.api.auth.callers import Caller
 from fleettrio.api.server.listener import CallError, Connection, Handler
 from fleettrio.broker.port import BrokerSession, ConsumerLocked, RawDelivery
 from fleettrio.core.fleet.link import TRANSIENT
-from fleettrio.core.inbound.control_summary import order_words
+from fleettrio.core.inbound.control_summary import summarise_request
 from fleettrio.core.model.envelopes import exchange_for
 from fleettrio.core.model.requests import RepublishRequested
-from fleettrio.core.model.topology import DEAD_LETTERS, REPORTED_LETTERS
+from fleettrio.core.model.topology import DEAD_LETTERS, REPORTED_DEAD_LETTERS
 from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, USAGE, SessionLost
 from fleettrio.ids import short_id
 from fleettrio.runtime.executor import Executor
 from fleettrio.runtime.realm import CoordinatorRealm, Realm
-from fleettrio.runtime.tasks.dead_letters import forwarded
+from fleettrio.runtime.tasks.dead_letters import forwarding_headers
 from fleettrio.runtime.tasks.publish import EXPIRY_SLACK_MS
 from fleettrio.schema import base
 from fleettrio.schema import dead_letters as schema
-from fleettrio.store.queries import SHORTEST_PART
+from fleettrio.store.queries import MIN_ID_CHARS
 from fleettrio.transports.text.sanitise import clean, one_line
 from fleettrio.wire.envelope import Envelope
 from fleettrio.wire.signing import Parsed, parse_delivery
@@ -57,9 +57,9 @@ class DeadLetterMethods:
         _require_operator(caller)
         realm = self._realm(params.coordinator)
         async with self._session(realm) as broker:
-            reported = await broker.message_count(REPORTED_LETTERS)
+            reported = await broker.message_count(REPORTED_DEAD_LETTERS)
             waiting = await broker.message_count(DEAD_LETTERS)
-            found = [self._letter(raw, realm) async for raw in _fetch(broker, REPORTED_LETTERS, params.limit)]
+            found = [self._letter(raw, realm) async for raw in _fetch(broker, REPORTED_DEAD_LETTERS, params.limit)]
         return schema.DeadLetters(found, reported or 0, waiting or 0)
 
     async def show(self, params: schema.ShowLetter, caller: Caller, connection: Connection) -> schema.ShownLetter:
@@ -68,7 +68,7 @@ class DeadLetterMethods:
         async with self._session(realm) as broker:
             raw = await self._find(broker, params.id)
         letter = self._letter(raw, realm)
-        summary = order_words(letter.kind, raw.body, self._gateway.roster)
+        summary = summarise_request(letter.kind, raw.body, self._gateway.roster)
         return schema.ShownLetter(
             letter, raw.body, one_line(summary, 200) or clean(raw.body), self._status_text(letter, realm)
         )
@@ -92,7 +92,7 @@ class DeadLetterMethods:
             exchange, persistent = exchange_for(envelope.kind), envelope.kind not in TRANSIENT
             ttl_ms = envelope.expires_at - now + EXPIRY_SLACK_MS
             await realm.handle(
-                RepublishRequested(call, exchange, envelope.to, persistent, ttl_ms, forwarded(raw), raw.body)
+                RepublishRequested(call, exchange, envelope.to, persistent, ttl_ms, forwarding_headers(raw), raw.body)
             )
             result = await self._executor.calls.result(call)
             if result != CONFIRMED:
@@ -109,7 +109,7 @@ class DeadLetterMethods:
                 broker.ack(raw.tag)
                 return base.Done(f"dropped {params.id}")
             count = 0
-            async for raw in _fetch(broker, REPORTED_LETTERS, MAX_SCANNED):
+            async for raw in _fetch(broker, REPORTED_DEAD_LETTERS, MAX_SCANNED):
                 broker.ack(raw.tag)
                 count += 1
         return base.Done("dropped 1 dead letter" if count == 1 else f"dropped {count} dead letters")
@@ -118,36 +118,40 @@ class DeadLetterMethods:
 
     def _realm(self, coordinator: bool) -> Realm:
         leads = self._gateway.leads
-        if coordinator and not leads.is_there:
-            raise CallError(USAGE, "no-coordinator", leads.why_not, "check [coordinator] in `fleettrio config show`")
+        if coordinator and not leads.is_configured:
+            raise CallError(
+                USAGE, "no-coordinator", leads.unavailable_reason, "check [coordinator] in `fleettrio config show`"
+            )
         return self._leads if coordinator else self._executor
 
     @contextlib.asynccontextmanager
     async def _session(self, realm: Realm) -> AsyncIterator[BrokerSession]:
         """Yield the broker session under the lock, then requeue all unacknowledged dead letters in order."""
         if realm.session is None:
-            why = realm.link.why_not() or ("broker-unreachable", "no connection to the broker")
+            why = realm.link.send_error() or ("broker-unreachable", "no connection to the broker")
             raise CallError(NO_BROKER, why[0], why[1], "check the broker connection with `fleettrio status`")
         broker = realm.session.broker
         async with self._lock:
             try:
                 yield broker
             except ConsumerLocked:
-                raise CallError(FAILED, "not-allowed", *may_not_read(self._gateway, realm is self._leads)) from None
+                raise CallError(
+                    FAILED, "not-allowed", *reporter_permission_error(self._gateway, realm is self._leads)
+                ) from None
             except SessionLost as lost:
                 raise CallError(
                     NO_BROKER, "broker-unreachable", f"lost the broker connection: {lost}", "try again"
                 ) from None
             finally:
                 with trio.CancelScope(shield=True, deadline=trio.current_time() + 5), contextlib.suppress(SessionLost):
-                    await broker.release(REPORTED_LETTERS)
+                    await broker.release(REPORTED_DEAD_LETTERS)
 
     async def _find(self, broker: BrokerSession, suffix: str) -> RawDelivery:
         """Fetch the dead letter whose id ends with `suffix`, leaving it unacknowledged."""
-        if len(suffix) < SHORTEST_PART:
+        if len(suffix) < MIN_ID_CHARS:
             raise CallError(USAGE, "usage", f"{suffix!r} is too short for an id", "give at least its last 4 digits")
         found = []
-        async for raw in _fetch(broker, REPORTED_LETTERS, MAX_SCANNED):
+        async for raw in _fetch(broker, REPORTED_DEAD_LETTERS, MAX_SCANNED):
             parsed = self._parsed(raw)
             if parsed is not None and parsed.envelope.msg_id.endswith(suffix.lower()):
                 found.append((parsed.envelope.msg_id, raw))
@@ -214,7 +218,7 @@ def _command(subcommand: str, realm: Realm) -> str:
 
 
 def _require_operator(caller: Caller) -> None:
-    if not caller.is_person:
+    if not caller.is_operator:
         text = "only the operator can access dead letters, because they contain other agents' messages"
         raise CallError(FAILED, "not-a-person", text, "run it at a terminal")
 

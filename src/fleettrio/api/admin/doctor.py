@@ -9,10 +9,10 @@ from __future__ import annotations
 import shutil
 from collections.abc import Mapping
 
-from fleettrio.api.admin.hosts import Trust
+from fleettrio.api.admin.hosts import TrustReloader
 from fleettrio.api.views.messages import is_revoked
 from fleettrio.api.views.reasons import REVOKED
-from fleettrio.api.views.status_text import paused_words
+from fleettrio.api.views.status_text import describe_pause
 from fleettrio.api.views.times import ago
 from fleettrio.config.settings import Config, written_settings
 from fleettrio.core.fleet.link import BrokerLink, LinkState
@@ -25,7 +25,7 @@ from fleettrio.runtime.executor import Executor
 from fleettrio.runtime.tasks.notify import Notifier
 from fleettrio.schema import CLOCK_WARN_MS, KEPT_OFF, Check
 
-__all__ = ("Diagnostics", "agent_checks", "broker_word", "may_not_read")
+__all__ = ("Diagnostics", "agent_checks", "broker_status", "reporter_permission_error")
 
 DISK_LOW = 200 * 1024 * 1024
 STUCK_MS = 60_000
@@ -51,7 +51,7 @@ _MAX_NAMES_SHOWN = 4
 _HOOKED = frozenset({"claude", "codex", "opencode"})
 
 
-def broker_word(link: BrokerLink, *, is_kept_off: bool = False) -> str:
+def broker_status(link: BrokerLink, *, is_kept_off: bool = False) -> str:
     """Return the value for `schema.Status.broker`. `is_kept_off` means that no connection is being attempted."""
     if link.state is LinkState.DOWN and is_kept_off:
         return KEPT_OFF
@@ -60,7 +60,7 @@ def broker_word(link: BrokerLink, *, is_kept_off: bool = False) -> str:
     return _LINK_STATES[link.state]
 
 
-def may_not_read(gateway: Gateway, coordinator: bool) -> tuple[str, str]:
+def reporter_permission_error(gateway: Gateway, coordinator: bool) -> tuple[str, str]:
     """Return the error text for a login without reporter permissions, and the command that shows how to grant them."""
     option = f" --coordinator {gateway.leads.coord_id}" if coordinator else ""
     text = f"this host's login may not read the dead letters of the {'leads' if coordinator else 'fleet'}"
@@ -70,7 +70,7 @@ def may_not_read(gateway: Gateway, coordinator: bool) -> tuple[str, str]:
 class Diagnostics:
     """Checks the health of the daemon, its broker connections, its peers and its agents."""
 
-    def __init__(self, executor: Executor, config: Config, trust: Trust, notifier: Notifier) -> None:
+    def __init__(self, executor: Executor, config: Config, trust: TrustReloader, notifier: Notifier) -> None:
         self._executor = executor
         self._gateway = executor.gateway
         self._config = config
@@ -78,25 +78,25 @@ class Diagnostics:
         self._notifier = notifier
         self._settings = written_settings(config.paths.config_file)
 
-    def well(self) -> list[Check]:
+    def passing(self) -> list[Check]:
         """Return the passing checks that are worth showing."""
         gateway = self._gateway
         checks = []
         if gateway.link.state in (LinkState.UP, LinkState.STANDALONE):
-            checks.append(Check("broker", True, broker_word(gateway.link)))
+            checks.append(Check("broker", True, broker_status(gateway.link)))
         if self._executor.session:
-            lane, why = self._executor.session.broker.lane
+            lane, why = self._executor.session.broker.io_path
             checks.append(Check("lane", True, f"{lane}: {why}" if why else lane))
         leads = gateway.leads
-        if leads.is_there and not self._coordinator_problems():
+        if leads.is_configured and not self._coordinator_problems():
             reporters = ", ".join(leads.reporters()) or "no host"
             detail = f"this fleet's lead is {leads.coord_id}; dead letters are reported by {reporters}"
-            checks.append(Check("coordinator", True, f"{broker_word(self._gateway.coordination.link)}; {detail}"))
+            checks.append(Check("coordinator", True, f"{broker_status(self._gateway.coordination.link)}; {detail}"))
         if not gateway.store_error:
             checks.append(Check("store", True, f"{self._executor.store.size_bytes() // 1024} KiB"))
         return checks
 
-    def found(self) -> list[Check]:
+    def failing(self) -> list[Check]:
         """Return the failing checks."""
         return [
             *self._start_problems(),
@@ -145,7 +145,7 @@ class Diagnostics:
     @property
     def _offline_fix(self) -> str:
         """The fix for a host that is deliberately disconnected from the broker; empty otherwise."""
-        return CLONE_FIX if self._clone_error else SAFE_FIX if self._gateway.safe else ""
+        return CLONE_FIX if self._clone_error else SAFE_FIX if self._gateway.safe_mode_reason else ""
 
     def link_fix(self) -> str:
         """Suggest a fix for an unusable broker connection. Return an empty string if it is up."""
@@ -174,7 +174,7 @@ class Diagnostics:
         return link.state is LinkState.DOWN and link.close_cause == "host-id-in-use"
 
     def _identity_problems(self) -> list[Check]:
-        if self._gateway.safe:
+        if self._gateway.safe_mode_reason:
             detail = f"{self._gateway.link.detail}; no messages are received from the broker"
             return [Check("safe mode", False, detail, SAFE_FIX)]
         if self._clone_error:
@@ -211,12 +211,12 @@ class Diagnostics:
     def _coordinator_problems(self) -> list[Check]:
         """Check the connection to the coordinator's broker, and the identity and mailbox of this fleet's lead."""
         leads, settings = self._gateway.leads, self._gateway.settings
-        if settings.no_coordinator:
+        if settings.coordinator_error:
             fix = "fleettrio host import --coordinator FILE, then fleettrio down and fleettrio up"
-            return [Check("coordinator", False, settings.no_coordinator, fix)]
+            return [Check("coordinator", False, settings.coordinator_error, fix)]
         if leads.problem:
             return [Check("coordinator", False, *leads.problem)]
-        if (why := self._gateway.coordination.link.why_not()) and leads.is_there:
+        if (why := self._gateway.coordination.link.send_error()) and leads.is_configured:
             fix = "start that broker, or correct [coordinator] in fleettrio.toml"
             return [Check("coordinator", False, why[1], fix)]
         if self._gateway.coordination.mailbox.state not in ("open", ""):
@@ -231,16 +231,16 @@ class Diagnostics:
         """
         sessions = (self._executor.session, False), (self._executor.coordinator, True)
         found = [
-            may_not_read(self._gateway, coordinator)
+            reporter_permission_error(self._gateway, coordinator)
             for ports, coordinator in sessions
-            if ports and ports.reports_in_vain
+            if ports and ports.dead_letters_denied
         ]
         return [Check("dead letters", False, f"{text}, despite its report grant", fix) for text, fix in found]
 
     def _store_problems(self) -> list[Check]:
         problems = []
         guard, now = self._gateway.clock_guard, self._executor.clock.now()
-        if guard.is_ahead(now):
+        if guard.is_clock_behind(now):
             detail = f"the clock went back by {(guard.highest - now.wall) // 1000} s, so delivery is suspended"
             problems.append(
                 Check("clock", False, detail, "correct the clock, or accept it: fleettrio doctor --fix clock")
@@ -279,7 +279,7 @@ class Diagnostics:
         gateway, now = self._gateway, self._executor.clock.now().wall
         problems = []
         for pause in gateway.pauses:
-            what, target = paused_words(pause.target, gateway)
+            what, target = describe_pause(pause.target, gateway)
             detail = f"{what} is paused by {pause.by} ({ago(pause.at, now)})"
             problems.append(Check("paused", False, detail, f"fleettrio resume {target}"))
         loops: dict[str, list[InboxRow]] = {}
@@ -314,7 +314,7 @@ class Diagnostics:
     def _queue_problems(self, entity: Entity, now: WallMs) -> list[Check]:
         """Report an agent whose queued messages will not be delivered without intervention."""
         name, ledger = entity.name, self._gateway.ledger
-        lane, is_full = ledger.lane(entity.gid), ledger.is_full(entity.gid)
+        lane, is_full = ledger.queue(entity.gid), ledger.is_full(entity.gid)
         head, count = next(lane.in_order(), None), lane.count
         if head is None:
             return []
@@ -337,7 +337,9 @@ class Diagnostics:
 
     def _is_delivery_suspended(self) -> bool:
         """Return whether delivery to all agents is suspended, which a separate check reports."""
-        return bool(self._gateway.push_suspended) or self._gateway.clock_guard.is_ahead(self._executor.clock.now())
+        return bool(self._gateway.push_suspended) or self._gateway.clock_guard.is_clock_behind(
+            self._executor.clock.now()
+        )
 
 
 def agent_checks(gateway: Gateway, config: Config, seen: Mapping[str, WallMs], now: WallMs) -> list[Check]:
@@ -357,7 +359,7 @@ def _hooks(harness: str, at: WallMs | None, now: WallMs) -> Check:
 
 
 def _is_sandboxed(agent: Entity, gateway: Gateway, config: Config) -> bool:
-    spawn = gateway.spawns.started(agent.gid)
+    spawn = gateway.spawns.active_row(agent.gid)
     return spawn is not None and any(p.sandbox for p in config.profiles if p.name == spawn.profile)
 
 

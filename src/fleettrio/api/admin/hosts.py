@@ -16,7 +16,7 @@ from fleettrio.runtime.executor import Executor
 from fleettrio.wire.fleet import Fleet
 from fleettrio.wire.signing import Verifier
 
-__all__ = ("HostMethods", "Trust")
+__all__ = ("HostMethods", "TrustReloader")
 
 
 class HostMethods:
@@ -47,10 +47,10 @@ class HostMethods:
 
     async def leave_safe(self, _params: schema.Empty, caller: Caller, _connection: Connection) -> schema.Done:
         _require_operator(caller, "turn off safe mode")
-        if not self._executor.gateway.safe:
+        if not self._executor.gateway.safe_mode_reason:
             return schema.Done("this host is not in safe mode: nothing to do")
-        self._executor.store.in_hand.leave_safe()
-        self._executor.gateway.keep_safe("")
+        self._executor.store.crash_guard.leave_safe_mode()
+        self._executor.gateway.set_safe_mode("")
         return schema.Done("reconnecting to the broker")
 
     async def forget_host(self, params: schema.ForgetHost, caller: Caller, _connection: Connection) -> schema.Done:
@@ -65,11 +65,11 @@ class HostMethods:
 
 
 def _require_operator(caller: Caller, action: str) -> None:
-    if not caller.is_person:
+    if not caller.is_operator:
         raise CallError(FAILED, "not-a-person", f"only the operator can {action}", "run it at a terminal")
 
 
-class Trust:
+class TrustReloader:
     """Reloads the fleet files into a running daemon. Changes apply from the next delivery."""
 
     def __init__(self, config: Config, identity: Identity, verifier: Verifier, executor: Executor) -> None:

@@ -14,7 +14,7 @@ from fleettrio.ids import Gid, WallMs
 from fleettrio.runtime.executor import Executor
 from fleettrio.runtime.tasks.notify import Notifier
 from fleettrio.schema import operator
-from fleettrio.store.queries import Meanwhile
+from fleettrio.store.queries import ActivitySummary
 from fleettrio.wire.envelope import Kind
 
 __all__ = ("OperatorMethods",)
@@ -38,21 +38,21 @@ class OperatorMethods:
     def methods(self) -> dict[str, Handler]:
         return {"beside": self.beside, "notify": self.notify}
 
-    async def called(self, method: str, caller: Caller, connection: Connection) -> None:
+    async def on_call(self, method: str, caller: Caller, connection: Connection) -> None:
         """Record operator activity if the request comes from the operator's terminal. Runs before every request."""
         terminal = connection.ancestors[0].tty if connection.ancestors else ""
-        if not caller.is_person or not terminal or method in ("hello", "beside"):
+        if not caller.is_operator or not terminal or method in ("hello", "beside"):
             return
         self._notifier.set_terminal(terminal)
         if self._now() >= self._gateway.operator_seen_at + ACTIVITY_INTERVAL_MS:
             await self._executor.handle(OperatorActed())
 
-    async def beside(self, _params: schema.Empty, caller: Caller, connection: Connection) -> operator.Beside:
+    async def beside(self, _params: schema.Empty, caller: Caller, connection: Connection) -> operator.ActivitySummary:
         """Return the caller's queued messages and, for a returning operator, a summary of missed events.
 
         The call counts as operator activity only after the summary has been built.
         """
-        summary = operator.Beside()
+        summary = operator.ActivitySummary()
         if caller.gid and not caller.problem:
             gid = Gid(caller.gid)
             rows = await self._executor.store.inbox_rows(gid, open_only=True, limit=200)
@@ -60,18 +60,18 @@ class OperatorMethods:
             summary.mail = await self._viewer.received(first)
             summary.waiting = await self._executor.store.count_inbox(gid, open_only=True)
         seen_at = self._gateway.operator_seen_at
-        if caller.is_person and connection.ancestors and connection.ancestors[0].tty:
+        if caller.is_operator and connection.ancestors and connection.ancestors[0].tty:
             if 0 < seen_at < self._now() - AWAY_MS:
                 operator_gid = self._gateway.settings.me.human
                 summary.away_since = seen_at
-                summary.meanwhile = _summarise(await self._executor.store.since(seen_at, operator_gid))
-            await self.called("", caller, connection)
+                summary.meanwhile = _summarise(await self._executor.store.activity_since(seen_at, operator_gid))
+            await self.on_call("", caller, connection)
         return summary
 
     async def notify(self, params: operator.Notify, caller: Caller, _connection: Connection) -> operator.Notified:
         section = self._notifier.section
         if params.test:
-            if not caller.is_person:
+            if not caller.is_operator:
                 raise CallError(FAILED, "not-a-person", "only the operator can send a test", "run it at a terminal")
             if not section.is_on:
                 text = "no notification channel is configured"
@@ -79,10 +79,12 @@ class OperatorMethods:
                     FAILED, "no-way", text, "set command, url or bell = true under [notify] in fleettrio.toml"
                 )
             host = self._gateway.settings.me.host
-            await self._notifier.tell(Notify(what="test", text=f"fleettrio on {host} can reach you"))
+            await self._notifier.send(Notify(what="test", text=f"fleettrio on {host} can reach you"))
         configured = {"command": bool(section.command), "bell": section.bell, "url": bool(section.url)}
         channels = [
-            operator.Way(name, self._notifier.problems.get(name, "")) for name, is_on in configured.items() if is_on
+            operator.NotifyChannel(name, self._notifier.problems.get(name, ""))
+            for name, is_on in configured.items()
+            if is_on
         ]
         return operator.Notified(list(section.on) if channels else [], channels)
 
@@ -90,14 +92,14 @@ class OperatorMethods:
         return self._executor.clock.now().wall
 
 
-def _summarise(activity: Meanwhile) -> list[str]:
+def _summarise(activity: ActivitySummary) -> list[str]:
     """Summarise the events in a few lines, always at least one."""
     lines = []
     if activity.sent:
         counts = ", ".join(f"{activity.sent[state]} {state}" for state in _ORDER if activity.sent[state])
         lines.append(f"sent from this host: {counts} (fleettrio inbox --sent --all)")
-    if activity.came:
-        lines.append(f"{_plural(activity.came, 'message')} received (fleettrio inbox --all)")
+    if activity.received:
+        lines.append(f"{_plural(activity.received, 'message')} received (fleettrio inbox --all)")
     if activity.blocked:
         lines.append(f"blocked by a dialog: {', '.join(activity.blocked)}")
     if activity.loops:

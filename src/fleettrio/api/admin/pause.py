@@ -61,7 +61,7 @@ class PauseMethods:
             example = f"fleettrio {'pause' if on else 'resume'} worker"
             raise CallError(USAGE, "usage", "name an agent, a host or a trace, or give --all", example)
         target, label, hosts, is_broad = await self._target(params, Gid(caller.gid))
-        if not caller.is_person and (not on or is_broad):
+        if not caller.is_operator and (not on or is_broad):
             text = "only the operator can " + ("pause a host or the whole fleet" if on else "resume delivery")
             raise CallError(FAILED, "not-a-person", text, "ask this host's operator")
         trace_id = self._executor.new_trace_id()
@@ -83,7 +83,7 @@ class PauseMethods:
         if params.all:
             return ALL, "everything", self._all_hosts(), True
         name, roster = params.target, self._gateway.roster
-        found = roster.resolve_here(name)
+        found = roster.resolve_local(name)
         if isinstance(found, Target):
             hosts = list(dict.fromkeys((self._me, found.host)))
             return found.gid, roster.address(found.gid, found.host), hosts, False
@@ -160,7 +160,7 @@ class PauseMethods:
         await executor.handle(WaitRequested(call, connection.session, sender, (row,), "delivered"))
         with trio.move_on_after(RECEIPT_TIMEOUT_S):
             await executor.calls.result(call)
-        return await self._lookup.fresh(row)
+        return await self._lookup.refresh(row)
 
     def _host_result(self, row: SentRow, host: HostId, done: str, *, is_fleet_wide: bool) -> schema.PausedAt:
         match row.state:

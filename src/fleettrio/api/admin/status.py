@@ -8,8 +8,8 @@ from collections.abc import Callable, Mapping
 import trio
 
 from fleettrio import _accel, schema
-from fleettrio.api.admin.doctor import Diagnostics, agent_checks, broker_word
-from fleettrio.api.admin.hosts import Trust
+from fleettrio.api.admin.doctor import Diagnostics, agent_checks, broker_status
+from fleettrio.api.admin.hosts import TrustReloader
 from fleettrio.api.auth.callers import Caller
 from fleettrio.api.server.listener import CallError, Connection, Handler
 from fleettrio.api.views.messages import is_revoked
@@ -27,7 +27,7 @@ from fleettrio.ids import HostId, WallMs
 from fleettrio.launch.launcher import attach_command
 from fleettrio.runtime.executor import Executor
 from fleettrio.runtime.tasks.notify import Notifier
-from fleettrio.transports.factory import ways_of
+from fleettrio.transports.factory import transport_names
 
 __all__ = ("FleetView", "StatusMethods")
 
@@ -38,7 +38,7 @@ _AT_A_TERMINAL = "run it at a terminal"
 class FleetView:
     """Builds this host's view of the fleet: hosts, agents and the connection to other fleets."""
 
-    def __init__(self, executor: Executor, config: Config, trust: Trust, diagnostics: Diagnostics) -> None:
+    def __init__(self, executor: Executor, config: Config, trust: TrustReloader, diagnostics: Diagnostics) -> None:
         self._executor = executor
         self._gateway = executor.gateway
         self._config = config
@@ -52,21 +52,21 @@ class FleetView:
         hosts += [self._host(host) for host in sorted(known - {me.host})]
         local = (*gateway.roster.entities.values(), *gateway.roster.starting.values())
         agents = [self._agent(entity) for entity in local]
-        agents += [self._remote_agent(remote) for remote in gateway.roster.others.values()]
+        agents += [self._remote_agent(remote) for remote in gateway.roster.remote_entities.values()]
         agents.sort(key=lambda a: (a.host != me.host, a.host, a.name))
         return schema.Fleet(me.host, me.fleet_id, hosts, agents, self._coordination())
 
     def _coordination(self) -> schema.LeadView | None:
         leads = self._gateway.leads
-        if not leads.is_there:
+        if not leads.is_configured:
             return None
         return schema.LeadView(
             coord_id=leads.coord_id,
             lead=leads.lead_name,
-            broker=broker_word(self._gateway.coordination.link),
+            broker=broker_status(self._gateway.coordination.link),
             detail=self._gateway.coordination.link.detail,
             mailbox=self._gateway.coordination.mailbox.state or "closed",
-            others=leads.others(),
+            others=leads.other_leads(),
         )
 
     def _own_host(self) -> schema.HostView:
@@ -83,7 +83,7 @@ class FleetView:
             we_refuse="",
             agents=len(gateway.roster.entities),
             profiles=list(gateway.spawns.profiles),
-            paused=pause.by if (pause := gateway.pauses.of_host()) else "",
+            paused=pause.by if (pause := gateway.pauses.for_host()) else "",
         )
 
     def _host(self, host: HostId) -> schema.HostView:
@@ -91,7 +91,7 @@ class FleetView:
         peer = gateway.roster.peers.get(host, Peer(host=host))
         keys = gateway.fleet.hosts[host].keys if host in gateway.fleet.hosts else ()
         revoked = is_revoked(gateway.fleet, host)
-        silent = gateway.roster.is_silent(host, self._executor.clock.now().wall)
+        silent = gateway.roster.is_offline(host, self._executor.clock.now().wall)
         status = "left" if peer.has_left else "unknown" if silent else "up"
         status = "revoked" if revoked else status if peer.heard_at else "never-heard"
         return schema.HostView(
@@ -104,17 +104,19 @@ class FleetView:
             trusted=bool(keys) and not revoked,
             refuses_us=peer.refuses_us,
             we_refuse=peer.we_refuse,
-            agents=gateway.roster.others.count(host),
+            agents=gateway.roster.remote_entities.count(host),
             profiles=list(peer.profiles),
         )
 
     def _agent(self, entity: Entity) -> schema.AgentView:
         gateway, host, agent_states = self._gateway, self._gateway.settings.me.host, self._executor.agent_states
-        spawn = gateway.spawns.started(entity.gid)
+        spawn = gateway.spawns.active_row(entity.gid)
         inbox = gateway.inbox_state.get(entity.gid, "opening")
         if not gateway.link.is_open:
             inbox = "local" if gateway.link.state is LinkState.STANDALONE else "opening"
-        transports = ("hook", *ways_of(entity)) if agent_states.has_hooks(entity.gid) else ways_of(entity)
+        transports = (
+            ("hook", *transport_names(entity)) if agent_states.has_hooks(entity.gid) else transport_names(entity)
+        )
         return schema.AgentView(
             gid=entity.gid,
             name=entity.name,
@@ -128,9 +130,9 @@ class FleetView:
             harness=entity.harness,
             path=", ".join(transports),
             wakes=entity.wakes,
-            waiting=gateway.ledger.lane(entity.gid).count,
+            waiting=gateway.ledger.queue(entity.gid).count,
             full=gateway.ledger.is_full(entity.gid),
-            paused=pause.by if (pause := gateway.pauses.of_agent(entity.gid)) else "",
+            paused=pause.by if (pause := gateway.pauses.for_agent(entity.gid)) else "",
             inbox=inbox,
             profile=spawn.profile if spawn else "",
             attach=attach_command(self._config.paths, entity),
@@ -141,7 +143,7 @@ class FleetView:
 
     def _remote_agent(self, remote: PeerEntity) -> schema.AgentView:
         peer = self._gateway.roster.peers.get(remote.host)
-        silent = self._gateway.roster.is_silent(remote.host, self._executor.clock.now().wall)
+        silent = self._gateway.roster.is_offline(remote.host, self._executor.clock.now().wall)
         return schema.AgentView(
             gid=remote.gid,
             name=remote.name,
@@ -168,7 +170,7 @@ class StatusMethods:
         executor: Executor,
         config: Config,
         started_at: WallMs,
-        trust: Trust,
+        trust: TrustReloader,
         stop: Callable[[], None],
         notifier: Notifier,
         hooks_seen: Mapping[str, WallMs],
@@ -202,7 +204,7 @@ class StatusMethods:
             version=settings.version,
             caller=caller.name,
             gid=caller.gid,
-            is_person=caller.is_person,
+            is_person=caller.is_operator,
             caller_problem=caller.problem,
             pid=os.getpid(),
             is_nobody=caller.rule == "nobody",
@@ -211,7 +213,7 @@ class StatusMethods:
     async def status(self, _params: schema.Empty, _caller: Caller, _connection: Connection) -> schema.Status:
         gateway, link = self._gateway, self._gateway.link
         fleet = self._view.fleet()
-        problems = self._diagnostics.found()
+        problems = self._diagnostics.failing()
         return schema.Status(
             host=gateway.settings.me.host,
             fleet_id=gateway.settings.me.fleet_id,
@@ -220,11 +222,11 @@ class StatusMethods:
             started_at=self._started_at,
             home=_home(self._config.paths),
             implementation=_accel.IMPLEMENTATION,
-            broker=broker_word(gateway.link, is_kept_off=bool(gateway.why_no_session)),
+            broker=broker_status(gateway.link, is_kept_off=bool(gateway.offline_reason)),
             broker_detail=link.detail,
             broker_since=self._executor.link_changed_at or self._started_at,
-            lane=self._executor.session.broker.lane[0] if self._executor.session else "",
-            waiting=sum(gateway.ledger.lane(gid).count for gid in gateway.roster.entities),
+            lane=self._executor.session.broker.io_path[0] if self._executor.session else "",
+            waiting=sum(gateway.ledger.queue(gid).count for gid in gateway.roster.entities),
             outstanding=sum(1 for _ in gateway.outbox.open_rows()),
             refused=dict(gateway.refusal_counts + gateway.coordination.refusals.by_reason),
             problems=[f"{check.detail}: {check.fix}" if check.fix else check.detail for check in problems],
@@ -243,7 +245,7 @@ class StatusMethods:
         agent: Entity | PeerEntity | None = None
         if isinstance(target, Target):
             host = target.host
-            agent = gateway.roster.entities.get(target.gid) or gateway.roster.others.get(target.gid)
+            agent = gateway.roster.entities.get(target.gid) or gateway.roster.remote_entities.get(target.gid)
         elif params.target in gateway.fleet.hosts or params.target == me.host:
             host = HostId(params.target)
         else:
@@ -286,21 +288,21 @@ class StatusMethods:
             raise CallError(FAILED, "revoked", f"{host} is revoked, so its messages are refused", hint)
         if self._diagnostics.own_key_is_revoked:
             raise CallError(FAILED, "revoked", "this host is revoked, so other hosts will not respond", REVOKED)
-        if why := self._gateway.link.why_not():
+        if why := self._gateway.link.send_error():
             raise CallError(NO_BROKER, why[0], why[1], self._diagnostics.link_fix())
 
     async def doctor(self, _params: schema.Empty, _caller: Caller, _connection: Connection) -> schema.DoctorReport:
         agents = agent_checks(self._gateway, self._config, self._hooks_seen, self._executor.clock.now().wall)
-        return schema.DoctorReport([*self._diagnostics.well(), *agents, *self._diagnostics.found()])
+        return schema.DoctorReport([*self._diagnostics.passing(), *agents, *self._diagnostics.failing()])
 
     async def reload(self, _params: schema.Empty, caller: Caller, _connection: Connection) -> schema.Reloaded:
-        if not caller.is_person:
+        if not caller.is_operator:
             raise CallError(FAILED, "not-a-person", "only the operator can reload the fleet file", _AT_A_TERMINAL)
         fleet = await self._trust.reload()
         return schema.Reloaded(fleet.fleet_id, fleet.rev, sorted(fleet.hosts), self._diagnostics.out_of_date())
 
     async def down(self, _params: schema.Empty, caller: Caller, _connection: Connection) -> schema.Done:
-        if not caller.is_person:
+        if not caller.is_operator:
             raise CallError(FAILED, "not-a-person", "only the operator can stop the daemon", _AT_A_TERMINAL)
         self._stop()
         host = self._gateway.settings.me.host

@@ -14,8 +14,8 @@ import msgspec
 import trio
 
 from fleettrio import schema
-from fleettrio.api.agents.names import Names, Place
-from fleettrio.api.agents.panes import Found, check_free, in_herdr, in_pane
+from fleettrio.api.agents.names import Location, NamePolicy
+from fleettrio.api.agents.panes import PaneAgent, check_free, inspect_herdr_terminal, inspect_tmux_pane
 from fleettrio.api.auth.callers import Caller, TokenUse, hash_token
 from fleettrio.api.server import permissions
 from fleettrio.api.server.listener import CallError, Connection, Handler
@@ -23,12 +23,12 @@ from fleettrio.core.fleet.roster import UnknownRecipient
 from fleettrio.core.model import calls
 from fleettrio.core.model.requests import AttachRequested, DetachRequested
 from fleettrio.core.model.rows import Entity
-from fleettrio.core.model.topology import EVERYBODY
+from fleettrio.core.model.topology import ALL_GROUP
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.ids import Gid
 from fleettrio.panes.processes import Process, process_of
 from fleettrio.runtime.executor import Executor
-from fleettrio.runtime.tasks.drift import announce_place
+from fleettrio.runtime.tasks.drift import announce_worktree
 from fleettrio.transports.base import NotReady
 from fleettrio.transports.environments import Environments
 from fleettrio.transports.factory import BUILT_IN, BY_NAME, open_transport
@@ -48,7 +48,7 @@ class AttachMethods:
         self._environments = environments
         self._executor = executor
         self._gateway = executor.gateway
-        self._names = Names(executor.gateway, uses)
+        self._names = NamePolicy(executor.gateway, uses)
         self._name_lock = trio.Lock()
 
     def methods(self) -> dict[str, Handler]:
@@ -60,7 +60,7 @@ class AttachMethods:
 
     async def attach(self, params: schema.Attach, caller: Caller, connection: Connection) -> schema.Attached:
         permissions.check_caller(params, caller, connection)
-        if not caller.is_person:  # PATH decides which programs the daemon runs
+        if not caller.is_operator:  # PATH decides which programs the daemon runs
             params.env = b""
         async with self._name_lock:  # concurrent requests must not be given the same name
             return await self._attach(params, caller, connection)
@@ -70,12 +70,12 @@ class AttachMethods:
             raise CallError(USAGE, "usage", f"--takes {params.takes!r} is neither push nor pull")
         location = await self._locate(params, caller, connection)
         params.harness = params.harness or location.harness
-        name = params.name or await self._names.of_nameless(params)
+        name = params.name or await self._names.default_name(params)
         if not is_name(name):
             text = f"invalid agent name {name!r}: use at most 32 of a-z, 0-9 and -, and avoid the reserved names"
             raise CallError(USAGE, "bad-name", text, f"reserved: {', '.join(sorted(RESERVED_NAMES))}")
         for group in params.groups or ():
-            if group != EVERYBODY and not is_name(group):
+            if group != ALL_GROUP and not is_name(group):
                 text = f"invalid group name {group!r}"
                 raise CallError(USAGE, "bad-group", text, "use at most 32 of a-z, 0-9 and -")
         if len(params.role) > _MAX_ROLE or not params.role.isprintable():
@@ -91,24 +91,24 @@ class AttachMethods:
         await self._executor.handle(AttachRequested(call, entity))
         attached = await self._executor.calls.result(call)
         assert isinstance(attached, calls.AttachedAs)
-        await announce_place(entity.gid, self._executor)
+        await announce_worktree(entity.gid, self._executor)
         return schema.Attached(
-            entity.gid, name, self._gateway.settings.me.host, token, existing is None, location.found
+            entity.gid, name, self._gateway.settings.me.host, token, existing is None, location.description
         )
 
     async def detach(self, params: schema.Detach, caller: Caller, connection: Connection) -> schema.Done:
-        if not caller.is_person:  # an agent that detached itself from its terminal would be mistaken for the operator
+        if not caller.is_operator:  # an agent that detached itself from its terminal would be mistaken for the operator
             hint = caller.hint or "run it at a terminal"
             raise CallError(FAILED, "not-a-person", "only the operator can detach an agent", hint)
         entity = self._named(params.name)
         if entity.gid == self._gateway.settings.me.human:
             raise CallError(USAGE, "bad-name", "the operator cannot be detached")
-        is_spawned = self._gateway.spawns.started(entity.gid) is not None
+        is_spawned = self._gateway.spawns.active_row(entity.gid) is not None
         if entity.status in ("starting", "stopping") or (params.forget and is_spawned):
             text = f"{entity.name} was spawned by this host and must be stopped instead of detached"
             hint, tool_hint = f"fleettrio stop {entity.name}", f"fleet_stop with target {entity.name}"
             raise CallError(FAILED, "spawned", text, hint, tool_hint)
-        waiting = self._gateway.ledger.lane(entity.gid).count
+        waiting = self._gateway.ledger.queue(entity.gid).count
         call = self._executor.calls.new()
         await self._executor.handle(DetachRequested(call, entity.gid, params.forget))
         await self._executor.calls.result(call)
@@ -120,7 +120,7 @@ class AttachMethods:
         return schema.Done(f"{entity.name} is away; {waiting} messages are queued for it")
 
     async def token(self, params: schema.Token, caller: Caller, connection: Connection) -> schema.Attached:
-        if not caller.is_person:
+        if not caller.is_operator:
             raise CallError(FAILED, "not-a-person", "only the operator can create tokens", "run it at a terminal")
         existing = self._gateway.roster.by_name(params.name)
         if existing is None:
@@ -135,30 +135,32 @@ class AttachMethods:
 
     # --- helpers
 
-    async def _locate(self, params: schema.Attach, caller: Caller, connection: Connection) -> Place:
+    async def _locate(self, params: schema.Attach, caller: Caller, connection: Connection) -> Location:
         if params.harness:
             load_harness(params.harness)
         if params.pane:
-            found = _pane_location(await in_pane(params, caller, connection))
+            found = _pane_location(await inspect_tmux_pane(params, caller, connection))
             if params.program:
                 return msgspec.structs.replace(found, program=await self._program(params, caller, connection))
             return found
         if params.transport == "herdr":
-            return _pane_location(await in_herdr(params, caller, connection))
+            return _pane_location(await inspect_herdr_terminal(params, caller, connection))
         if params.command:
             _check_program(params.command[0], params.cwd, self._environments.resolve("process", params.env or b""))
-            return Place("stream" if params.stream else "process", shlex.join(params.command), wakes=True)
+            return Location("stream" if params.stream else "process", shlex.join(params.command), wakes=True)
         if params.transport:
             return await _locate_by_transport(params, self._environments.resolve(params.transport, params.env or b""))
         if params.pid:
             await trio.to_thread.run_sync(permissions.check_process, params.pid, caller, connection)
-        return Place("pull", "", "", params.pid)
+        return Location("pull", "", "", params.pid)
 
     async def _program(self, params: schema.Attach, caller: Caller, connection: Connection) -> Process | None:
         await trio.to_thread.run_sync(permissions.check_process, params.program, caller, connection)
         return process_of(params.program)
 
-    def _entity(self, name: str, existing: Entity | None, params: schema.Attach, location: Place, token: str) -> Entity:
+    def _entity(
+        self, name: str, existing: Entity | None, params: schema.Attach, location: Location, token: str
+    ) -> Entity:
         me = self._gateway.settings.me
         salt = existing.salt if existing else secrets.token_bytes(16)
         takes = params.takes or ("push" if location.target else "pull")
@@ -193,7 +195,7 @@ class AttachMethods:
     def _named(self, name: str) -> Entity:
         entity = self._gateway.roster.by_name(name)
         if entity is None:
-            found = self._gateway.roster.resolve_here(name)
+            found = self._gateway.roster.resolve_local(name)
             text = f"there is no agent {name!r} on this host"
             if isinstance(found, UnknownRecipient):
                 raise CallError(FAILED, "no-such-agent", text, found.hint, found.tool_hint)
@@ -201,8 +203,8 @@ class AttachMethods:
         return entity
 
 
-def _pane_location(found: Found) -> Place:
-    return Place(
+def _pane_location(found: PaneAgent) -> Location:
+    return Location(
         found.transport,
         found.target,
         found.tty,
@@ -211,7 +213,7 @@ def _pane_location(found: Found) -> Place:
         harness=found.harness,
         session=found.session,
         program=found.program,
-        found=found.words,
+        description=found.description,
     )
 
 
@@ -223,7 +225,7 @@ def _check_program(program: str, cwd: str, env: Mapping[str, str]) -> None:
         raise CallError(USAGE, "no-program", text, hint)
 
 
-async def _locate_by_transport(params: schema.Attach, env: Mapping[str, str]) -> Place:
+async def _locate_by_transport(params: schema.Attach, env: Mapping[str, str]) -> Location:
     """Locate an agent by transport name and target. Raises `CallError` if the transport cannot find it."""
     if params.transport in BUILT_IN and params.transport not in BY_NAME:
         text = f"--transport {params.transport} does not support attaching by target"
@@ -246,4 +248,4 @@ async def _locate_by_transport(params: schema.Attach, env: Mapping[str, str]) ->
         raise CallError(
             3, "no-agent", f"no agent found at {params.target!r}: {found.why}", "pass the --target of a running agent"
         )
-    return Place(params.transport, params.target, wakes=transport.wakes)
+    return Location(params.transport, params.target, wakes=transport.wakes)

@@ -61,7 +61,7 @@ class ClaimMethods:
     def _known_host(self, name: str) -> HostId:
         """Validate an arbiter's name. Treating an unknown host as part of a local key could give it two holders."""
         host, roster = HostId(name), self._gateway.roster
-        if not roster.is_of_fleet(host):
+        if not roster.is_fleet_host(host):
             known = ", ".join(sorted({self._gateway.settings.me.host, *roster.fleet_hosts}))
             raise CallError(
                 USAGE, "no-such-host", no_such_arbiter(host), f"omit the host prefix, or use one of {known}"

@@ -23,7 +23,7 @@ from fleettrio.errors import FAILED, USAGE
 from fleettrio.panes.processes import Process, process_of
 from fleettrio.panes.tmux import Tmux, parse_target
 
-__all__ = ("Names", "Place")
+__all__ = ("Location", "NamePolicy")
 
 _COMMANDS = ("process", "stream")
 _MAX_NAMES = 1_000
@@ -31,7 +31,7 @@ _LIVE_S = 600.0
 """An agent without a pane or process counts as live for this long after it last used its token."""
 
 
-class Place(msgspec.Struct, frozen=True):
+class Location(msgspec.Struct, frozen=True):
     """An agent's location: its transport target, and the details that identify its processes."""
 
     transport: str
@@ -43,18 +43,18 @@ class Place(msgspec.Struct, frozen=True):
     session: str = ""
     program: Process | None = None
     """The harness process, if it is not the pane's first process."""
-    found: str = ""
+    description: str = ""
     """A description of the location for the operator."""
 
 
-class Names:
+class NamePolicy:
     """Applies the naming rules to attach requests."""
 
     def __init__(self, gateway: Gateway, uses: TokenUse) -> None:
         self._gateway = gateway
         self._uses = uses
 
-    async def of_nameless(self, params: schema.Attach) -> str:
+    async def default_name(self, params: schema.Attach) -> str:
         """Choose a name for an agent that did not supply one."""
         folder = re.sub(r"[^a-z0-9-]+", "-", Path(params.cwd or "/").name.lower()).strip("-") or "agent"
         base = f"{params.harness or 'agent'}-{folder}"[:28].rstrip("-")
@@ -69,10 +69,10 @@ class Names:
         """Return whether the same harness used this name in the same directory and has released it."""
         if not (params.harness and params.cwd and _same_harness_and_cwd(known, params)) or known.transport in _COMMANDS:
             return False
-        is_spawned = known.status in ("starting", "stopping") or self._gateway.spawns.started(known.gid) is not None
+        is_spawned = known.status in ("starting", "stopping") or self._gateway.spawns.active_row(known.gid) is not None
         return not is_spawned and not await self._is_live(known)
 
-    async def check(self, known: Entity, params: schema.Attach, caller: Caller, location: Place) -> None:
+    async def check(self, known: Entity, params: schema.Attach, caller: Caller, location: Location) -> None:
         """Raise `CallError` unless the caller may attach under the name of `known`."""
         if known.gid == self._gateway.settings.me.human:
             raise CallError(USAGE, "bad-name", "that name is reserved for the operator")
@@ -81,10 +81,10 @@ class Names:
             raise CallError(FAILED, "name-held", text, "choose another name, or try again in a moment")
         is_same = _is_same_location(known, location)
         is_live = not is_same and await self._is_live(known)
-        if is_live and caller.is_person and not params.take:
+        if is_live and caller.is_operator and not params.take:
             text = f"{known.name} is held by a live session ({_describe_location(known)})"
             raise CallError(FAILED, "name-held", text, "choose another name, or take it over with --take")
-        if caller.is_person:
+        if caller.is_operator:
             return
         if not is_same and (known.transport in _COMMANDS or await self._is_pane_alive(known)):
             text = f"{known.name} is still attached ({_describe_location(known)})"
@@ -112,7 +112,7 @@ class Names:
         return info is not None and not info.dead and info.pid == entity.pid
 
 
-def _is_same_location(known: Entity, location: Place) -> bool:
+def _is_same_location(known: Entity, location: Location) -> bool:
     if not location.tty:
         return bool(location.target) and (location.transport, location.target) == (known.transport, known.target)
     if (location.tty, location.pid) != (known.tty, known.pid):

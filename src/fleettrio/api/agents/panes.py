@@ -20,14 +20,14 @@ import msgspec
 import trio
 
 from fleettrio import schema
-from fleettrio.api.agents.names import Place
+from fleettrio.api.agents.names import Location
 from fleettrio.api.auth.callers import Caller, is_terminal
 from fleettrio.api.server import permissions
 from fleettrio.api.server.listener import CallError, Connection
 from fleettrio.core.model.rows import Entity
 from fleettrio.errors import FAILED, USAGE, ConfigError
 from fleettrio.panes.foreground import Foreground, foreground
-from fleettrio.panes.herdr import Herdr, HerdrError, target_of
+from fleettrio.panes.herdr import Herdr, HerdrError, parse_herdr_target
 from fleettrio.panes.processes import Process, process_of
 from fleettrio.panes.terminal import PaneFacts
 from fleettrio.panes.tmux import Tmux, TmuxError, parse_target
@@ -37,13 +37,13 @@ from fleettrio.transports.herdr import HerdrTransport
 from fleettrio.transports.text.sanitise import one_line
 from fleettrio.transports.tmux import TmuxTransport
 
-__all__ = ("Found", "check_free", "in_herdr", "in_pane")
+__all__ = ("PaneAgent", "check_free", "inspect_herdr_terminal", "inspect_tmux_pane")
 
 _MAX_FILE_BYTES = 65_536
 _SESSION = re.compile(r"[A-Za-z0-9_.:-]{1,128}")
 
 
-class Found(msgspec.Struct, frozen=True):
+class PaneAgent(msgspec.Struct, frozen=True):
     """The result of inspecting a pane.
 
     `tty` and `pid` identify the pane's processes. `program` is the harness, if a shell runs it in the foreground.
@@ -56,11 +56,11 @@ class Found(msgspec.Struct, frozen=True):
     pid: int = 0
     program: Process | None = None
     session: str = ""
-    words: str = ""
+    description: str = ""
     """A description for the operator: the program, and whether it is ready for a message."""
 
 
-async def in_pane(params: schema.Attach, caller: Caller, connection: Connection) -> Found:
+async def inspect_tmux_pane(params: schema.Attach, caller: Caller, connection: Connection) -> PaneAgent:
     """Inspect the tmux pane `params.pane`. Raises `CallError` if it cannot be attached."""
     try:
         socket, pane = parse_target(params.pane)
@@ -75,7 +75,7 @@ async def in_pane(params: schema.Attach, caller: Caller, connection: Connection)
         raise CallError(FAILED, "no-pane", f"the pane {params.pane} {what}", hint)
     permissions.check_pane(params.pane, info.tty, info.pid, caller, connection)
     front = await trio.to_thread.run_sync(foreground, info)
-    detected = harness_of(front.words)
+    detected = harness_of(front.program_names)
     # When run from inside the pane, `attach` precedes the start of the agent.
     is_own = not detected and any(is_terminal(info.tty, info.pid, process) for process in connection.ancestors)
     if not is_own:
@@ -89,13 +89,13 @@ async def in_pane(params: schema.Attach, caller: Caller, connection: Connection)
     else:
         transport = TmuxTransport(params.pane, load_harness(harness), born=info.pid)
         description = await _describe(transport, harness, _program_of(front, info), where, session)
-    return Found("tmux", params.pane, harness, info.tty, info.pid, program, session, description)
+    return PaneAgent("tmux", params.pane, harness, info.tty, info.pid, program, session, description)
 
 
-async def in_herdr(params: schema.Attach, caller: Caller, connection: Connection) -> Found:
+async def inspect_herdr_terminal(params: schema.Attach, caller: Caller, connection: Connection) -> PaneAgent:
     """Inspect the herdr agent at `params.target` (`SOCKET#` plus a terminal, pane or name). Raises `CallError`."""
     try:
-        socket, name = target_of(params.target)
+        socket, name = parse_herdr_target(params.target)
         herdr = Herdr(socket)
         version = one_line(await herdr.ping(), 20)
         agent = await herdr.agent(name)
@@ -115,10 +115,10 @@ async def in_herdr(params: schema.Attach, caller: Caller, connection: Connection
     target = f"{socket}#{agent.terminal_id}"
     transport = HerdrTransport(target, load_harness(harness), session=session)
     description = await _describe(transport, harness, kind, f"pane {agent.pane_id} of herdr {version}", session)
-    return Found("herdr", target, harness, tty, pid, None, session, description)
+    return PaneAgent("herdr", target, harness, tty, pid, None, session, description)
 
 
-def check_free(location: Place, name: str, entities: Iterable[Entity]) -> None:
+def check_free(location: Location, name: str, entities: Iterable[Entity]) -> None:
     """Raise `CallError` if an agent other than `name` is attached to this tmux pane or herdr terminal."""
     for entity in entities:
         if entity.transport not in ("tmux", "herdr") or entity.name == name or entity.status in ("away", "gone"):
@@ -156,7 +156,7 @@ def _wrong_harness(wanted: str, where: str, detected: str) -> CallError:
 
 
 def _program_of(front: Foreground, info: PaneFacts) -> str:
-    return one_line(front.words[-1] if front.words else info.command, 40)
+    return one_line(front.program_names[-1] if front.program_names else info.command, 40)
 
 
 async def _describe(transport: Transport, harness: str, program: str, where: str, session: str) -> str:

@@ -37,7 +37,7 @@ class PruneMethods:
         return {"prune": self.prune}
 
     async def prune(self, params: schema.Prune, caller: Caller, _connection: Connection) -> schema.Pruned:
-        if not caller.is_person:
+        if not caller.is_operator:
             raise CallError(FAILED, "not-a-person", "only the operator can prune", "run it at a terminal")
         orphans = [*await self._panes(params.take), *await self._worktrees(params.take)]
         if session := self._executor.session:
@@ -47,7 +47,7 @@ class PruneMethods:
     async def _panes(self, remove: bool) -> list[schema.Orphan]:
         found = []
         for spawn_id, pane in (await self._launcher.running()).items():
-            if self._gateway.spawns.started(spawn_id) is not None:
+            if self._gateway.spawns.active_row(spawn_id) is not None:
                 continue
             orphan = schema.Orphan("pane", pane.pane, f"process {pane.pid}, of {spawn_id}")
             if remove:
@@ -72,7 +72,7 @@ class PruneMethods:
     async def _inboxes(self, session: SessionPorts, remove: bool) -> list[schema.Orphan]:
         """Find the queues of former local agents. Removing one refuses its messages and notifies their senders."""
         host, entities = self._gateway.settings.me.host, self._gateway.roster.entities
-        gone = {*await self._executor.store.gone_agents(), *self._gateway.spawns.rows}
+        gone = {*await self._executor.store.removed_agents(), *self._gateway.spawns.rows}
         found = []
         for gid in sorted(gone - entities.keys() - self._gateway.roster.starting.keys()):
             owner = InboxQueue(Gid(gid), broadcast=True)

@@ -34,7 +34,7 @@ class SpawnMethods:
     def methods(self) -> dict[str, Handler]:
         return {"spawn": self.spawn, "stop": self.stop}
 
-    async def spawn(self, params: schema.Spawn, caller: Caller, connection: Connection) -> schema.Ordered:
+    async def spawn(self, params: schema.Spawn, caller: Caller, connection: Connection) -> schema.ControlResult:
         """Send a SPAWN request and return its publish result. Clients wait for the outcome as for any message."""
         sender, host = _identity(caller), self._host(params.host)
         if params.name and not is_name(params.name):
@@ -64,7 +64,7 @@ class SpawnMethods:
         result.brief = brief_id if params.brief is not None else ""
         return result
 
-    async def stop(self, params: schema.Stop, caller: Caller, connection: Connection) -> schema.Ordered:
+    async def stop(self, params: schema.Stop, caller: Caller, connection: Connection) -> schema.ControlResult:
         sender = _identity(caller)
         gid, host = await self._target(params.target, sender)
         request = ask.StopRequested(
@@ -80,18 +80,18 @@ class SpawnMethods:
 
     async def _submit(
         self, request: ask.SpawnRequested | ask.StopRequested, gid: Gid, caller: Caller
-    ) -> schema.Ordered:
+    ) -> schema.ControlResult:
         await self._executor.handle(request)
         accepted = await self._executor.calls.result(request.call)
         assert isinstance(accepted, calls.Accepted)
-        row = await self._lookup.fresh(accepted.rows[0])
+        row = await self._lookup.refresh(accepted.rows[0])
         view = sent_view(row, self._gateway, self._executor.clock.now().wall, tools=caller.uses_tools)
-        return schema.Ordered(view, gid, request.host)
+        return schema.ControlResult(view, gid, request.host)
 
     async def _target(self, target: str, sender: Gid) -> tuple[Gid, HostId]:
         """Resolve `target` to a gid and host, including agents that cannot receive messages yet."""
         me, roster = self._gateway.settings.me, self._gateway.roster
-        found = roster.resolve_here(target)
+        found = roster.resolve_local(target)
         if isinstance(found, Target):
             return found.gid, found.host
         name, _, host = target.partition("@")

@@ -126,7 +126,7 @@ class Caller(msgspec.Struct, frozen=True):
 
     gid: str = ""
     name: str = ""
-    is_person: bool = False
+    is_operator: bool = False
     problem: str = ""
     hint: str = ""
     rule: str = ""
@@ -159,7 +159,7 @@ class TokenUse:
         self._now = now
         self._at: dict[str, float] = {}
 
-    def note(self, gid: str) -> None:
+    def record(self, gid: str) -> None:
         self._at[gid] = self._now()
 
     def idle_s(self, gid: str) -> float:
@@ -252,7 +252,7 @@ class CallerRules:
             return Caller(self._human, "human", True, rule="token")
         entity = agents.of_token(token_hash) or agents.of_gid(self._extra_tokens().get(token_hash))
         if entity is not None:
-            self._uses.note(entity.gid)
+            self._uses.record(entity.gid)
             return Caller(entity.gid, entity.name, rule="token")
         return Caller(
             problem="the token in FLEETTRIO_TOKEN is not known here",

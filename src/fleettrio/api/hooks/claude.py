@@ -11,20 +11,20 @@ from fleettrio.api.hooks.events import EventType, Fields, HookEvent
 __all__ = ("Claude",)
 
 _EVENT_TYPES = {
-    "SessionStart": EventType.SESSION_BEGAN,
+    "SessionStart": EventType.SESSION_STARTED,
     "UserPromptSubmit": EventType.PROMPT,
-    "PreToolUse": EventType.AT_WORK,
-    "PostToolUse": EventType.AT_WORK,
-    "PostToolUseFailure": EventType.AT_WORK,
-    "PermissionRequest": EventType.ASKS,
-    "Stop": EventType.TURN_OVER,
+    "PreToolUse": EventType.TOOL_USE,
+    "PostToolUse": EventType.TOOL_USE,
+    "PostToolUseFailure": EventType.TOOL_USE,
+    "PermissionRequest": EventType.NEEDS_INPUT,
+    "Stop": EventType.TURN_ENDED,
     "StopFailure": EventType.FAILED,
-    "SessionEnd": EventType.SESSION_OVER,
+    "SessionEnd": EventType.SESSION_ENDED,
 }
 _NOTIFICATION_TYPES = {
-    "permission_prompt": EventType.ASKS,
-    "elicitation_dialog": EventType.ASKS,
-    "idle_prompt": EventType.AT_REST,
+    "permission_prompt": EventType.NEEDS_INPUT,
+    "elicitation_dialog": EventType.NEEDS_INPUT,
+    "idle_prompt": EventType.IDLE,
 }
 
 Event = Literal["SessionStart", "UserPromptSubmit", "PreToolUse", "PostToolUse", "Stop"]
@@ -61,22 +61,22 @@ class Claude:
         if event == "SessionStart" and fields.text("source") == "compact":
             kind = EventType.OTHER  # compaction does not start a new session
         return HookEvent(
-            what=kind,
-            event=event,
+            kind=kind,
+            name=event,
             session=fields.text("session_id"),
             turn=fields.text("prompt_id"),
             prompt=fields.text("prompt"),
-            words=fields.text_or_none("last_assistant_message"),
+            final_output=fields.text_or_none("last_assistant_message"),
             transcript=fields.text("transcript_path"),
             is_clear=event == "SessionEnd" and fields.text("reason") in ("clear", "resume"),
-            is_within=bool(fields.text("agent_id")),
+            is_subagent=bool(fields.text("agent_id")),
         )
 
-    def takes_context(self, event: HookEvent) -> bool:
-        return event.event in _CONTEXT_EVENTS
+    def accepts_context(self, event: HookEvent) -> bool:
+        return event.name in _CONTEXT_EVENTS
 
     def alters(self, event: HookEvent, text: str) -> bool:
         return False
 
     def context(self, event: HookEvent, text: str) -> bytes:
-        return msgspec.json.encode(_Output(_Specific(_CONTEXT_EVENTS[event.event], text)))
+        return msgspec.json.encode(_Output(_Specific(_CONTEXT_EVENTS[event.name], text)))

@@ -11,15 +11,15 @@ from fleettrio.api.hooks.events import EventType, Fields, HookEvent
 __all__ = ("Codex",)
 
 _EVENT_TYPES = {
-    "SessionStart": EventType.SESSION_BEGAN,
+    "SessionStart": EventType.SESSION_STARTED,
     "UserPromptSubmit": EventType.PROMPT,
-    "PreToolUse": EventType.AT_WORK,
-    "PostToolUse": EventType.AT_WORK,
-    "PermissionRequest": EventType.ASKS,
-    "Stop": EventType.TURN_OVER,
+    "PreToolUse": EventType.TOOL_USE,
+    "PostToolUse": EventType.TOOL_USE,
+    "PermissionRequest": EventType.NEEDS_INPUT,
+    "Stop": EventType.TURN_ENDED,
     "Interrupt": EventType.INTERRUPTED,
     "StopFailure": EventType.FAILED,
-    "SessionEnd": EventType.SESSION_OVER,
+    "SessionEnd": EventType.SESSION_ENDED,
 }
 
 Event = Literal["SessionStart", "UserPromptSubmit", "PreToolUse", "PostToolUse"]
@@ -53,24 +53,24 @@ class Codex:
         fields = Fields.parse(data)
         event = fields.text("hook_event_name")
         return HookEvent(
-            what=_EVENT_TYPES.get(event, EventType.OTHER),
-            event=event,
+            kind=_EVENT_TYPES.get(event, EventType.OTHER),
+            name=event,
             session=fields.text("session_id"),
             turn=fields.text("turn_id"),
             prompt=fields.text("prompt"),
-            words=fields.text_or_none("last_assistant_message"),
+            final_output=fields.text_or_none("last_assistant_message"),
             transcript=fields.text("transcript_path"),
-            is_within=bool(fields.text("agent_id")),
+            is_subagent=bool(fields.text("agent_id")),
         )
 
-    def takes_context(self, event: HookEvent) -> bool:
-        return event.event in _CONTEXT_EVENTS or event.event == "Stop"
+    def accepts_context(self, event: HookEvent) -> bool:
+        return event.name in _CONTEXT_EVENTS or event.name == "Stop"
 
     def alters(self, event: HookEvent, text: str) -> bool:
         """Codex XML-escapes the reason of a Stop hook."""
-        return event.event == "Stop" and any(character in text for character in "<>&")
+        return event.name == "Stop" and any(character in text for character in "<>&")
 
     def context(self, event: HookEvent, text: str) -> bytes:
-        if event.event == "Stop":
+        if event.name == "Stop":
             return msgspec.json.encode(_Continue(text))
-        return msgspec.json.encode(_Output(_Specific(_CONTEXT_EVENTS[event.event], text)))
+        return msgspec.json.encode(_Output(_Specific(_CONTEXT_EVENTS[event.name], text)))

@@ -12,8 +12,8 @@ import msgspec
 import trio
 
 from fleettrio.api.server.listener import Connection
-from fleettrio.api.server.results import or_given_up, result_within
-from fleettrio.core.inbound.selection import FRAME_ROOM
+from fleettrio.api.server.results import abandon_on_cancel, result_within
+from fleettrio.core.inbound.selection import FRAME_OVERHEAD
 from fleettrio.core.model.calls import Offered, Unanswered
 from fleettrio.core.model.events import HookDeliveryObserved
 from fleettrio.core.model.requests import HookDeliveryRequested, ReplyReminderRequested
@@ -27,7 +27,7 @@ from fleettrio.runtime.tasks.turn_end import turn_ended
 from fleettrio.transports.base import Text
 from fleettrio.transports.text.frame import reminder
 
-__all__ = ("Handed", "Handing")
+__all__ = ("FramedMessage", "HookDeliverer")
 
 DRIFT_CHECK_TIMEOUT_S = 2.0
 """The longest that a non-waiting call waits for a worktree drift check."""
@@ -37,7 +37,7 @@ _SEPARATOR_SIZE = 2
 log = get_logger("handing")
 
 
-class Handed(msgspec.Struct, frozen=True):
+class FramedMessage(msgspec.Struct, frozen=True):
     """A message that is marked as being delivered to an agent. It is never returned a second time."""
 
     msg_id: MsgId
@@ -47,7 +47,7 @@ class Handed(msgspec.Struct, frozen=True):
     row: InboxRow
 
 
-class Handing:
+class HookDeliverer:
     """Fetches messages for hooks, and reports confirmations and turn ends to the core."""
 
     def __init__(self, executor: Executor) -> None:
@@ -58,13 +58,13 @@ class Handing:
         gid: Gid,
         *,
         whens: frozenset[str],
-        room: int,
-        most: int,
+        budget: int,
+        limit: int,
         via: str,
         connection: Connection,
-        patience: trio.CancelScope | None = None,
+        wait_scope: trio.CancelScope | None = None,
         takes_task: bool = True,
-    ) -> list[Handed]:
+    ) -> list[FramedMessage]:
         """Return up to `limit` deliverable messages for `gid`, in about `budget` characters.
 
         If there are none, wait until `wait_scope` ends. `via` is `hook`, or `rewake`, which delivers only while the
@@ -75,27 +75,29 @@ class Handing:
         immediately.
         """
         executor = self._executor
-        call, wait = executor.calls.new(), patience is not None
+        call, wait = executor.calls.new(), wait_scope is not None
         request = HookDeliveryRequested(
             call=call,
             session=connection.session,
             gid=gid,
             whens=whens,
-            room=room,
-            most=most,
+            max_chars=budget,
+            max_messages=limit,
             via=via,
             wait=wait,
-            takes_task=takes_task,
+            accepts_task=takes_task,
         )
         await executor.handle(request)
-        offered = await result_within(executor, call, connection, patience or trio.move_on_after(DRIFT_CHECK_TIMEOUT_S))
+        offered = await result_within(
+            executor, call, connection, wait_scope or trio.move_on_after(DRIFT_CHECK_TIMEOUT_S)
+        )
         if offered is None:
             return []
         assert isinstance(offered, Offered)
-        async with or_given_up(executor, (call,), connection):
-            return await self._framed(offered.keys, room)
+        async with abandon_on_cancel(executor, (call,), connection):
+            return await self._framed(offered.keys, budget)
 
-    async def seen(self, gid: Gid, *, nonces: Iterable[str], turn: str = "") -> None:
+    async def confirm(self, gid: Gid, *, nonces: Iterable[str], turn: str = "") -> None:
         """Record that the agent received the messages with these nonces. Late confirmations also count."""
         if ids := self._executor.nonces.delivered(nonces, gid):
             await self._executor.handle(HookDeliveryObserved(gid, ids, turn))
@@ -108,7 +110,7 @@ class Handing:
         """
         await self._executor.handle(turn_ended(gid, output, how, self._executor, turn))
 
-    async def nag(self, gid: Gid) -> str:
+    async def reply_reminder(self, gid: Gid) -> str:
         """Return a reminder of the agent's unanswered messages, or an empty string if its turn may end."""
         executor = self._executor
         call = executor.calls.new()
@@ -119,19 +121,19 @@ class Handing:
 
     def _reminder(self, row: InboxRow) -> str:
         short, sender = short_id(row.msg_id), self._executor.gateway.leads.correspondent(row)
-        nonce = self._executor.nonces.draw(row.msg_id, row.gid)
+        nonce = self._executor.nonces.issue(row.msg_id, row.gid)
         return reminder(short, sender, nonce, interface_of(row.gid, self._executor))
 
-    async def _framed(self, keys: Sequence[Key], budget: int) -> list[Handed]:
+    async def _framed(self, keys: Sequence[Key], budget: int) -> list[FramedMessage]:
         """Frame every message, truncating each to the space that the earlier ones left."""
-        messages: list[Handed] = []
-        rows = [row for row in await self._executor.store.known(keys) if row is not None]
+        messages: list[FramedMessage] = []
+        rows = [row for row in await self._executor.store.lookup_inbox(keys) if row is not None]
         for number, row in enumerate(rows, 1):
             try:
-                text = await framed(row, self._executor, max(0, budget - FRAME_ROOM * (len(rows) - number)))
+                text = await framed(row, self._executor, max(0, budget - FRAME_OVERHEAD * (len(rows) - number)))
             except StoreError as error:  # the message stays marked and will be reported as unconfirmed
                 log.error("cannot load message for hook delivery", msg_id=row.msg_id, reason=str(error))
                 continue
             budget -= len(text.framed.encode()) + _SEPARATOR_SIZE
-            messages.append(Handed(row.msg_id, short_id(row.msg_id), text.nonce, text, row))
+            messages.append(FramedMessage(row.msg_id, short_id(row.msg_id), text.nonce, text, row))
         return messages

@@ -19,18 +19,18 @@ __all__ = ("Dialect", "EventType", "Fields", "HookEvent", "Unreadable")
 class EventType(enum.StrEnum):
     """The kinds of hook event."""
 
-    SESSION_BEGAN = "session-began"
+    SESSION_STARTED = "session-began"
     PROMPT = "prompt"
-    AT_WORK = "at-work"
+    TOOL_USE = "at-work"
     """The agent is about to use a tool, or has just used one."""
-    ASKS = "asks"
+    NEEDS_INPUT = "asks"
     """The agent is waiting for the user at a permission prompt or dialog."""
-    TURN_OVER = "turn-over"
+    TURN_ENDED = "turn-over"
     INTERRUPTED = "interrupted"
     FAILED = "failed"
     """The turn ended with a harness or model error."""
-    AT_REST = "at-rest"
-    SESSION_OVER = "session-over"
+    IDLE = "at-rest"
+    SESSION_ENDED = "session-over"
     OTHER = "other"
 
 
@@ -41,21 +41,21 @@ class Unreadable(Exception):
 class HookEvent(msgspec.Struct, frozen=True, kw_only=True):
     """A parsed hook event."""
 
-    what: EventType
-    event: str
+    kind: EventType
+    name: str
     """The harness's own name for the event."""
     session: str = ""
     turn: str = ""
     """Id of the prompt or turn; empty when the harness gives none."""
     prompt: str = ""
-    words: str | None = None
+    final_output: str | None = None
     """The agent's final output in this turn."""
     transcript: str = ""
     api: str = ""
     """URL of the harness's own server."""
     is_clear: bool = False
     """Whether the session is ending only to be replaced by a new one in the same process."""
-    is_within: bool = False
+    is_subagent: bool = False
     """Whether the event comes from a subagent rather than from the agent itself."""
 
 
@@ -97,7 +97,7 @@ class Dialect(Protocol):
     def read(self, data: bytes) -> HookEvent:
         """Parse hook input. Raises `Unreadable` unless it is a JSON object."""
 
-    def takes_context(self, event: HookEvent) -> bool:
+    def accepts_context(self, event: HookEvent) -> bool:
         """Return whether the hook's output can add text to the model's context at this event."""
 
     def alters(self, event: HookEvent, text: str) -> bool:

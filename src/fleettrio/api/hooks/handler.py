@@ -26,11 +26,11 @@ from fleettrio import schema
 from fleettrio.api.auth.callers import Caller, below_server
 from fleettrio.api.hooks.claude import Claude
 from fleettrio.api.hooks.codex import Codex
-from fleettrio.api.hooks.delivery import Handed
+from fleettrio.api.hooks.delivery import FramedMessage
 from fleettrio.api.hooks.events import Dialect, EventType, HookEvent, Unreadable
 from fleettrio.api.hooks.opencode import OpenCode
 from fleettrio.api.hooks.spool import Spool
-from fleettrio.api.hooks.transcript import Evidence
+from fleettrio.api.hooks.transcript import TranscriptWatcher
 from fleettrio.api.hooks.turn_tracker import ENDS, Step, TurnTracker, is_typed
 from fleettrio.api.server.listener import Connection, Handler
 from fleettrio.api.server.sessions import Sessions
@@ -49,7 +49,7 @@ from fleettrio.transports.base import AgentState
 from fleettrio.transports.nonces import nonces_in, short_ids_in
 from fleettrio.transports.session_files import find_status_file
 
-__all__ = ("DIALECTS", "MAX_CONTEXT_CHARS", "Hooks", "Once")
+__all__ = ("DIALECTS", "MAX_CONTEXT_CHARS", "DuplicateFilter", "HookMethods")
 
 DUPLICATE_WINDOW_S = 1.0
 """Duplicate hooks run concurrently, and no model turn is this short."""
@@ -67,19 +67,19 @@ DIALECTS: dict[str, Dialect] = {"claude": Claude(), "codex": Codex(), "opencode"
 
 _WHENS = {
     EventType.PROMPT: ALL_WHENS,
-    EventType.AT_WORK: frozenset({"now"}),
-    EventType.TURN_OVER: frozenset({"turn", "now"}),
+    EventType.TOOL_USE: frozenset({"now"}),
+    EventType.TURN_ENDED: frozenset({"turn", "now"}),
 }
 _STATES = {
-    EventType.SESSION_BEGAN: AgentState.IDLE,
+    EventType.SESSION_STARTED: AgentState.IDLE,
     EventType.PROMPT: AgentState.WORKING,
-    EventType.AT_WORK: AgentState.WORKING,
-    EventType.ASKS: AgentState.BLOCKED,
-    EventType.AT_REST: AgentState.IDLE,
-    EventType.TURN_OVER: AgentState.IDLE,
+    EventType.TOOL_USE: AgentState.WORKING,
+    EventType.NEEDS_INPUT: AgentState.BLOCKED,
+    EventType.IDLE: AgentState.IDLE,
+    EventType.TURN_ENDED: AgentState.IDLE,
     EventType.INTERRUPTED: AgentState.IDLE,
     EventType.FAILED: AgentState.IDLE,
-    EventType.SESSION_OVER: AgentState.GONE,
+    EventType.SESSION_ENDED: AgentState.GONE,
 }
 _NOTHING = schema.HookAnswer()
 _SAVED = Connection(pid=0, uid=-1)
@@ -88,13 +88,13 @@ _SAVED = Connection(pid=0, uid=-1)
 log = get_logger("hooks")
 
 
-class Once:
+class DuplicateFilter:
     """Detects hooks that run twice for the same event."""
 
     def __init__(self) -> None:
         self._seen: OrderedDict[bytes, float] = OrderedDict()
 
-    def is_repeat(self, gid: Gid, data: bytes, now_s: float) -> bool:
+    def is_duplicate(self, gid: Gid, data: bytes, now_s: float) -> bool:
         """Record a hook input, and return whether `gid` sent the same input within `DUPLICATE_WINDOW_S`."""
         key = hashlib.blake2b(data, digest_size=16, key=gid.encode()[:64]).digest()
         at = self._seen.get(key)
@@ -130,30 +130,30 @@ class _Call:
     """The monotonic time at which the hook started."""
 
     @property
-    def takes_context(self) -> bool:
-        return self.connection is not _SAVED and self.dialect.takes_context(self.event)
+    def accepts_context(self) -> bool:
+        return self.connection is not _SAVED and self.dialect.accepts_context(self.event)
 
 
-class Hooks:
+class HookMethods:
     """Handlers for `hook` and `hook.wait`."""
 
     def __init__(
         self,
         executor: Executor,
         sessions: Sessions,
-        transcripts: Evidence,
+        transcripts: TranscriptWatcher,
         digests: Digests,
         spool: Spool | None = None,
     ) -> None:
         self._executor = executor
         self._sessions = sessions
-        self._deliverer = transcripts.handing
+        self._deliverer = transcripts.deliverer
         self._transcripts = transcripts
         self._digests = digests
         self._spool = spool
         self._replaying = trio.Lock()
         self._agents: dict[Gid, _Agent] = {}
-        self._duplicates = Once()
+        self._duplicates = DuplicateFilter()
         self._waiting: dict[Gid, trio.CancelScope] = {}
         self.last_seen: dict[str, WallMs] = {}
         """The time of each harness's latest hook call for an attached agent."""
@@ -180,15 +180,15 @@ class Hooks:
         Only an agent's newest call keeps waiting. An older call returns any messages that it has already taken.
         """
         call = self._identify(params, caller, connection)
-        if call is None or call.event.is_within:
+        if call is None or call.event.is_subagent:
             return _NOTHING
         gid, agent_states = call.entity.gid, self._executor.agent_states
-        agent_states.called(gid)
+        agent_states.record_waiting_hook(gid)
         if before := self._waiting.get(gid):
             before.cancel()
         # opencode does not report which session is on the screen, so typing is safer while that is recognised.
         is_fallback = call.dialect.name == "opencode"
-        messages: list[Handed] = []
+        messages: list[FramedMessage] = []
         self._waiting[gid] = scope = trio.CancelScope()
         try:
             while not messages and self._waiting.get(gid) is scope:
@@ -201,11 +201,11 @@ class Hooks:
                     messages = await self._deliverer.take(
                         gid,
                         whens=ALL_WHENS,
-                        room=MAX_CONTEXT_CHARS,
-                        most=MAX_MESSAGES,
+                        budget=MAX_CONTEXT_CHARS,
+                        limit=MAX_MESSAGES,
                         via=REWAKE,
                         connection=connection,
-                        patience=scope,
+                        wait_scope=scope,
                     )
         finally:
             if self._waiting.get(gid) is scope:
@@ -221,7 +221,7 @@ class Hooks:
     def _watch_sessions(self) -> None:
         if self._spool:
             entities = self._executor.gateway.roster.entities.values()
-            self._spool.watch({entity.session for entity in entities if entity.session and not entity.is_let_go})
+            self._spool.watch({entity.session for entity in entities if entity.session and not entity.is_detached})
 
     def _identify(self, params: schema.Hook, caller: Caller, connection: Connection) -> _Call | None:
         dialect = DIALECTS.get(params.harness)
@@ -255,7 +255,7 @@ class Hooks:
             self._agents[entity.gid] = _Agent(TurnTracker(entity.gid, entity.session, turn), entity.session)
         agent = self._agents[entity.gid]
         async with agent.lock:
-            if self._duplicates.is_repeat(entity.gid, params.input, call.at):
+            if self._duplicates.is_duplicate(entity.gid, params.input, call.at):
                 COUNTERS.count("hook-repeated", dialect.name)
                 if connection is _SAVED:
                     agent.turns.output_lost()
@@ -267,7 +267,7 @@ class Hooks:
                 try:
                     text = await self._apply(call, agent)
                 except FleetTrioError as problem:  # never fail the hook: a user is waiting at the prompt
-                    log.error("hook", agent=entity.name, hook_event=call.event.event, reason=str(problem))
+                    log.error("hook", agent=entity.name, hook_event=call.event.name, reason=str(problem))
                     COUNTERS.count("hook-failed", dialect.name)
         return schema.HookAnswer(dialect.context(call.event, text)) if text else _NOTHING
 
@@ -276,9 +276,9 @@ class Hooks:
     async def _apply(self, call: _Call, agent: _Agent) -> str:
         """Report the event to the core and return the text for the agent, if any."""
         gid, event = call.entity.gid, call.event
-        if event.is_within:
-            if event.what is EventType.ASKS:  # a subagent's dialog blocks the whole agent
-                await self._report(call, EventType.ASKS)
+        if event.is_subagent:
+            if event.kind is EventType.NEEDS_INPUT:  # a subagent's dialog blocks the whole agent
+                await self._report(call, EventType.NEEDS_INPUT)
             return ""
         ids = self._messages_in(event.prompt, gid)
         step = agent.turns.observe(
@@ -286,39 +286,39 @@ class Hooks:
         )
         if step.is_late:
             await self._executor.handle(*step.events)
-            self._executor.echoes.heard(event.prompt)
+            self._executor.echoes.confirm(event.prompt)
             await self._end_turn(gid, step)
             return ""
-        if event.what in (EventType.PROMPT, EventType.AT_WORK, EventType.ASKS) and not step.is_queued:
-            await self._report(call, event.what)  # first, so that the confirmation releases no further message
+        if event.kind in (EventType.PROMPT, EventType.TOOL_USE, EventType.NEEDS_INPUT) and not step.is_queued:
+            await self._report(call, event.kind)  # first, so that the confirmation releases no further message
         await self._executor.handle(*step.events)
-        self._executor.echoes.heard(event.prompt)
+        self._executor.echoes.confirm(event.prompt)
         await self._follow(call, agent)
-        if event.what in (EventType.AT_WORK, EventType.TURN_OVER):
+        if event.kind in (EventType.TOOL_USE, EventType.TURN_ENDED):
             await self._sessions.confirm_tool_results(gid)
         return await self._respond(call, agent, step)
 
     async def _respond(self, call: _Call, agent: _Agent, step: Step) -> str:
         gid, event = call.entity.gid, call.event
-        match event.what:
-            case EventType.SESSION_BEGAN:
+        match event.kind:
+            case EventType.SESSION_STARTED:
                 if call.dialect.begins_idle:
-                    await self._report(call, event.what)
+                    await self._report(call, event.kind)
                 agent.digest_session = ""
                 return await self._digest(call, agent)
-            case EventType.PROMPT if not step.is_queued and call.takes_context:
+            case EventType.PROMPT if not step.is_queued and call.accepts_context:
                 agent.continuations = 0
                 notes = await self._digest(call, agent) or await self._digests.framed_failures(gid)
                 return await self._context(call, agent, step, notes[: MAX_CONTEXT_CHARS // 2])
-            case EventType.AT_WORK if call.takes_context:
+            case EventType.TOOL_USE if call.accepts_context:
                 return await self._context(call, agent, step)
-            case EventType.TURN_OVER | EventType.INTERRUPTED | EventType.FAILED:
+            case EventType.TURN_ENDED | EventType.INTERRUPTED | EventType.FAILED:
                 return await self._on_turn_end(call, agent, step)
-            case EventType.AT_REST:
-                await self._report(call, event.what)
+            case EventType.IDLE:
+                await self._report(call, event.kind)
             # Codex and opencode also end sessions while they keep running; their terminal shows when they exit.
-            case EventType.SESSION_OVER if not event.is_clear and (call.dialect.begins_idle or not call.entity.pid):
-                await self._report(call, event.what)
+            case EventType.SESSION_ENDED if not event.is_clear and (call.dialect.begins_idle or not call.entity.pid):
+                await self._report(call, event.kind)
         return ""
 
     def _messages_in(self, prompt: str, gid: Gid) -> tuple[MsgId, ...]:
@@ -331,68 +331,72 @@ class Hooks:
         """Judge by the agent's state where the turn id cannot tell: there is none, or the turn's start was missed."""
         gid, executor = call.entity.gid, self._executor
         if not call.event.turn:
-            return executor.agent_states.of_harness(gid) is AgentState.WORKING
+            return executor.agent_states.reported_state(gid) is AgentState.WORKING
         row = executor.gateway.being_injected(gid)
-        is_working = call.entity.status == "working" and executor.agent_states.of_harness(gid) is None
+        is_working = call.entity.status == "working" and executor.agent_states.reported_state(gid) is None
         return is_working and row is not None and row.when == "now" and row.msg_id in ids
 
     async def _follow(self, call: _Call, agent: _Agent) -> None:
         """Record the agent's current session and the file that holds its state."""
         entity, event = call.entity, call.event
         if event.session not in ("", entity.session) or event.api not in ("", entity.api):
-            await self._sessions.note(entity.gid, session=event.session, api=event.api)
+            await self._sessions.record(entity.gid, session=event.session, api=event.api)
         self._watch_sessions()
         if call.dialect.name == "codex":
             file = Path(event.transcript) if event.transcript else None
-        elif event.transcript != agent.transcript or agent.status_file is None or event.what is EventType.SESSION_BEGAN:
+        elif (
+            event.transcript != agent.transcript or agent.status_file is None or event.kind is EventType.SESSION_STARTED
+        ):
             pids = (entity.process, *(process.pid for process in call.connection.ancestors))
             file = await trio.to_thread.run_sync(find_status_file, event.transcript, call.program, pids)
             agent.transcript, agent.status_file = event.transcript, file
         else:
             return
-        self._executor.agent_states.follow(entity.gid, event.session, file)
+        self._executor.agent_states.set_session_file(entity.gid, event.session, file)
 
     async def _digest(self, call: _Call, agent: _Agent) -> str:
         """Return the start-up digest at the first event of a session that can carry it."""
         was_missed = call.entity.harness and agent.digest_session != call.event.session
-        if not (call.event.what is EventType.SESSION_BEGAN or was_missed) or not call.takes_context:
+        if not (call.event.kind is EventType.SESSION_STARTED or was_missed) or not call.accepts_context:
             return ""
         agent.digest_session = call.event.session
         return await self._digests.digest_of(call.entity.gid)
 
     async def _on_turn_end(self, call: _Call, agent: _Agent, step: Step) -> str:
         """Settle the turn's tasks, then continue it with the next message that may be delivered here."""
-        gid, may_continue = call.entity.gid, agent.continuations < MAX_CONTINUATIONS and call.takes_context
+        gid, may_continue = call.entity.gid, agent.continuations < MAX_CONTINUATIONS and call.accepts_context
         await self._transcripts.search(gid)
-        text = await self._deliverer.nag(gid) if may_continue else ""
+        text = await self._deliverer.reply_reminder(gid) if may_continue else ""
         if not text:
             await self._end_turn(gid, step)
             text = await self._context(call, agent, step) if may_continue else ""
         if text:
             agent.continuations += 1
             await self._executor.handle(TurnSeen(gid, step.turn))
-        await self._report(call, EventType.AT_WORK if text or agent.turns.has_queued else call.event.what)
+        await self._report(call, EventType.TOOL_USE if text or agent.turns.has_queued else call.event.kind)
         return text
 
     async def _end_turn(self, gid: Gid, step: Step) -> None:
         if end := step.end:
-            await self._deliverer.turn_ended(gid, end.words.encode() if end.words else None, ENDS[end.what], step.turn)
+            await self._deliverer.turn_ended(
+                gid, end.final_output.encode() if end.final_output else None, ENDS[end.kind], step.turn
+            )
 
     async def _context(self, call: _Call, agent: _Agent, step: Step, notes: str = "") -> str:
         """Take and frame the messages that may be delivered at this event, after `notes`."""
         gid, event = call.entity.gid, call.event
         messages = await self._deliverer.take(
             gid,
-            whens=_WHENS[event.what],
-            room=MAX_CONTEXT_CHARS - len(notes),
-            most=MAX_MESSAGES,
+            whens=_WHENS[event.kind],
+            budget=MAX_CONTEXT_CHARS - len(notes),
+            limit=MAX_MESSAGES,
             via="hook",
             connection=call.connection,
-            takes_task=event.what is not EventType.PROMPT or is_typed(event.prompt),
+            takes_task=event.kind is not EventType.PROMPT or is_typed(event.prompt),
         )
         if messages and event.transcript:
-            self._transcripts.look_for(gid, event.transcript, [message.nonce for message in messages], step.turn)
-        if agent.status_file is None or event.what is not EventType.PROMPT:
+            self._transcripts.watch(gid, event.transcript, [message.nonce for message in messages], step.turn)
+        if agent.status_file is None or event.kind is not EventType.PROMPT:
             agent.turns.returned(message.msg_id for message in messages)
         texts = [
             message.text.tagged_notice if call.dialect.alters(event, message.text.framed) else message.text.framed
@@ -404,12 +408,12 @@ class Hooks:
         """Record the agent's state, for the core and for the transports."""
         gid, state = call.entity.gid, _STATES[kind]
         age_ms = round((time.monotonic() - call.at) * 1000) if call.connection is _SAVED else 0
-        self._executor.agent_states.told(gid, state, WallMs(self._executor.clock.now().wall - age_ms))
+        self._executor.agent_states.record_hook(gid, state, WallMs(self._executor.clock.now().wall - age_ms))
         status = "away" if state is AgentState.GONE else str(state)
-        await self._executor.handle(AgentSeen(gid, status, looked=True))
+        await self._executor.handle(AgentSeen(gid, status, observed=True))
 
 
-def _joined(messages: list[Handed]) -> str:
+def _joined(messages: list[FramedMessage]) -> str:
     return "\n\n".join(message.text.framed for message in messages)
 
 

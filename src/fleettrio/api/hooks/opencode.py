@@ -10,15 +10,15 @@ __all__ = ("OpenCode",)
 
 _EVENT_TYPES = {
     "plugin.started": EventType.OTHER,
-    "session.created": EventType.SESSION_BEGAN,
+    "session.created": EventType.SESSION_STARTED,
     "chat.message": EventType.PROMPT,
-    "tool.execute.after": EventType.AT_WORK,
-    "permission.asked": EventType.ASKS,
-    "permission.replied": EventType.AT_WORK,
-    "session.idle": EventType.TURN_OVER,
+    "tool.execute.after": EventType.TOOL_USE,
+    "permission.asked": EventType.NEEDS_INPUT,
+    "permission.replied": EventType.TOOL_USE,
+    "session.idle": EventType.TURN_ENDED,
     "session.interrupted": EventType.INTERRUPTED,
     "session.error": EventType.FAILED,
-    "session.deleted": EventType.SESSION_OVER,
+    "session.deleted": EventType.SESSION_ENDED,
 }
 _NO_SERVER = "http://localhost:4096/"
 """The address that opencode gives plugins when it runs no server. Another process may be listening there."""
@@ -39,18 +39,18 @@ class OpenCode:
         fields = Fields.parse(data)
         event = fields.text("event")
         return HookEvent(
-            what=_EVENT_TYPES.get(event, EventType.OTHER),
-            event=event,
+            kind=_EVENT_TYPES.get(event, EventType.OTHER),
+            name=event,
             session=fields.text("session"),
             turn=fields.text("message"),
             prompt=fields.text("prompt"),
-            words=fields.text_or_none("words"),
+            final_output=fields.text_or_none("words"),
             api="" if fields.text("api") == _NO_SERVER else fields.text("api"),
-            is_within=bool(fields.text("parent")),
+            is_subagent=bool(fields.text("parent")),
         )
 
-    def takes_context(self, event: HookEvent) -> bool:
-        return event.what is EventType.PROMPT
+    def accepts_context(self, event: HookEvent) -> bool:
+        return event.kind is EventType.PROMPT
 
     def alters(self, event: HookEvent, text: str) -> bool:
         return False

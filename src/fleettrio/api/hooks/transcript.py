@@ -11,13 +11,13 @@ from collections.abc import Iterable
 
 import trio
 
-from fleettrio.api.hooks.delivery import Handing
+from fleettrio.api.hooks.delivery import HookDeliverer
 from fleettrio.errors import FleetTrioError
 from fleettrio.ids import Gid
 from fleettrio.observe import get_logger
 from fleettrio.transports.session_files import read_tail
 
-__all__ = ("Evidence", "run_evidence")
+__all__ = ("TranscriptWatcher", "run_transcript_watcher")
 
 MAX_SEARCHES = 256
 SEARCH_TIMEOUT_S = 30.0
@@ -38,15 +38,15 @@ class _Search:
     until: float
 
 
-class Evidence:
+class TranscriptWatcher:
     """A bounded list of pending transcript searches. When it is full, confirmation is left to the next hook."""
 
-    def __init__(self, deliverer: Handing) -> None:
-        self.handing = deliverer
+    def __init__(self, deliverer: HookDeliverer) -> None:
+        self.deliverer = deliverer
         self._searches: list[_Search] = []
         self._added = trio.Event()
 
-    def look_for(self, gid: Gid, transcript: str, nonces: Iterable[str], turn: str) -> None:
+    def watch(self, gid: Gid, transcript: str, nonces: Iterable[str], turn: str) -> None:
         if len(self._searches) >= MAX_SEARCHES:
             log.warning("too many pending transcript searches", gid=gid)
             return
@@ -65,14 +65,16 @@ class Evidence:
             found = await trio.to_thread.run_sync(_find, search.path, frozenset(search.nonces))
             search.nonces -= found
             try:
-                await self.handing.seen(search.gid, nonces=found, turn=search.turn)
+                await self.deliverer.confirm(search.gid, nonces=found, turn=search.turn)
             except FleetTrioError as problem:
                 log.error("cannot record delivery confirmation", gid=search.gid, reason=str(problem))
         now = trio.current_time()
         self._searches = [search for search in self._searches if search.nonces and search.until > now]
 
 
-async def run_evidence(watcher: Evidence, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+async def run_transcript_watcher(
+    watcher: TranscriptWatcher, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
+) -> None:
     """Poll transcripts while searches are pending. Cancellation is safe, since later hooks can still confirm."""
     task_status.started()
     while True:

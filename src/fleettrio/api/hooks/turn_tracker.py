@@ -24,9 +24,9 @@ from fleettrio.transports.nonces import carries_frame
 
 __all__ = ("ENDS", "Step", "TurnTracker", "is_typed")
 
-ENDS = {EventType.TURN_OVER: "done", EventType.INTERRUPTED: "interrupt", EventType.FAILED: "error"}
+ENDS = {EventType.TURN_ENDED: "done", EventType.INTERRUPTED: "interrupt", EventType.FAILED: "error"}
 """Events that end a turn, with their `TurnEnded.how`."""
-_TURN_EVENTS = {EventType.PROMPT, EventType.AT_WORK, EventType.ASKS, *ENDS}
+_TURN_EVENTS = {EventType.PROMPT, EventType.TOOL_USE, EventType.NEEDS_INPUT, *ENDS}
 _HISTORY = 32
 
 
@@ -87,7 +87,7 @@ class TurnTracker:
         `ids` are the messages in its prompt. `queues` enables rule 4. `mid_turn` says that the agent is known to have
         been working when the prompt was submitted.
         """
-        is_prompt = event.what is EventType.PROMPT
+        is_prompt = event.kind is EventType.PROMPT
         name = event.turn or (self._turn if mid_turn or not is_prompt else "") or f"@{at}"
         step = Step(name, self._is_late(event, name, at))
         if not step.is_late:
@@ -96,7 +96,7 @@ class TurnTracker:
                 self._old_sessions.append(self.session)
                 self.session = event.session
                 self._queued, self._queued_typed = [], False
-        if event.what not in _TURN_EVENTS:
+        if event.kind not in _TURN_EVENTS:
             return step
         is_new = name not in self._turns
         turn = self._turns.setdefault(name, _Turn(at))
@@ -116,9 +116,9 @@ class TurnTracker:
         if at < self._newest:
             return True
         is_elsewhere = bool(self.session) and event.session not in ("", self.session)
-        if is_elsewhere and event.what not in (EventType.SESSION_BEGAN, EventType.PROMPT):
-            return event.what is EventType.SESSION_OVER or event.session in self._old_sessions
-        return event.what in _TURN_EVENTS and turn != self._turn and turn in self._turns
+        if is_elsewhere and event.kind not in (EventType.SESSION_STARTED, EventType.PROMPT):
+            return event.kind is EventType.SESSION_ENDED or event.session in self._old_sessions
+        return event.kind in _TURN_EVENTS and turn != self._turn and turn in self._turns
 
     def _prompt(self, step: Step, turn: _Turn, event: HookEvent, at: float, ids: tuple[MsgId, ...]) -> None:
         if is_typed(event.prompt):
@@ -137,15 +137,15 @@ class TurnTracker:
 
     def _progress(self, step: Step, turn: _Turn, event: HookEvent, at: float, *, is_new: bool) -> None:
         received: list[MsgId] = []
-        if not step.is_late and (is_new or event.what is EventType.AT_WORK):
+        if not step.is_late and (is_new or event.kind is EventType.TOOL_USE):
             if self._queued_typed:
                 step.events.append(PromptTyped(self._gid, step.turn))
             received, self._queued, self._queued_typed = self._queued, [], False
-        if not step.is_late and event.what not in (EventType.INTERRUPTED, EventType.FAILED):
+        if not step.is_late and event.kind not in (EventType.INTERRUPTED, EventType.FAILED):
             received, turn.returned = [*received, *turn.returned], []
         if received:
             step.events.append(HookDeliveryObserved(self._gid, tuple(received), step.turn))
-        if event.what in ENDS and at >= turn.prompted_at:
+        if event.kind in ENDS and at >= turn.prompted_at:
             step.end, turn.end = event, turn.end or event
 
 

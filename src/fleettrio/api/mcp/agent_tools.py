@@ -6,9 +6,9 @@ from typing import Any
 
 from fleettrio.api.mcp import arguments as args
 from fleettrio.api.mcp.context import Call, Refusal, ToolResult
-from fleettrio.api.mcp.formatting import failed, report, sent_facts
+from fleettrio.api.mcp.formatting import all_failed, report, sent_entries
 from fleettrio.api.mcp.message_tools import wait_for
-from fleettrio.schema import AgentView, Fleet, HostView, MessageView, Ordered, Traced
+from fleettrio.schema import AgentView, ControlResult, Fleet, HostView, MessageView, Traced
 from fleettrio.schema.claims import Claimed
 from fleettrio.transports.text.sanitise import one_line
 
@@ -18,7 +18,7 @@ MAX_TRACED = 50
 
 
 async def list_fleet(call: Call, _params: args.ListArgs) -> ToolResult:
-    fleet: Fleet = await call.ask("list")
+    fleet: Fleet = await call.request("list")
     agents = [_agent(view) for view in fleet.agents]
     hosts = [_host(view) for view in fleet.hosts]
     data: dict[str, Any] = {"you": f"{call.caller.name}@{fleet.host}", "agents": agents, "hosts": hosts}
@@ -45,7 +45,7 @@ def _line(entry: dict[str, Any]) -> str:
 
 
 async def trace(call: Call, params: args.TraceArgs) -> ToolResult:
-    traced: Traced = await call.ask("trace", id=params.id, local=False)
+    traced: Traced = await call.request("trace", id=params.id, local=False)
     messages = [_trace_entry(call, view) for view in _deduplicate(traced.messages)][:MAX_TRACED]
     data: dict[str, Any] = {"trace": traced.trace_id, "messages": messages}
     if traced.others:
@@ -67,12 +67,12 @@ def _deduplicate(views: list[MessageView]) -> list[MessageView]:
 
 
 def _trace_entry(call: Call, view: MessageView) -> dict[str, Any]:
-    (sent,) = sent_facts(call, [view])
+    (sent,) = sent_entries(call, [view])
     return {"id": view.short, "kind": view.kind.lower(), "from": view.sender, **sent}
 
 
 async def spawn(call: Call, params: args.SpawnArgs) -> ToolResult:
-    ordered: Ordered = await call.ask(
+    ordered: ControlResult = await call.request(
         "spawn",
         profile=params.profile,
         host=params.host,
@@ -86,18 +86,18 @@ async def spawn(call: Call, params: args.SpawnArgs) -> ToolResult:
     if not ordered.brief or result.is_error:
         return result
     return ToolResult(
-        {**result.facts, "brief": ordered.brief[-8:]}, f"{result.text}\nIts first message has id={ordered.brief[-8:]}"
+        {**result.data, "brief": ordered.brief[-8:]}, f"{result.text}\nIts first message has id={ordered.brief[-8:]}"
     )
 
 
 async def stop(call: Call, params: args.StopArgs) -> ToolResult:
-    ordered: Ordered = await call.ask("stop", target=params.target, reason=params.reason)
+    ordered: ControlResult = await call.request("stop", target=params.target, reason=params.reason)
     return await _await_outcome(call, ordered, params.wait_s)
 
 
-async def _await_outcome(call: Call, ordered: Ordered, wait_s: float) -> ToolResult:
+async def _await_outcome(call: Call, ordered: ControlResult, wait_s: float) -> ToolResult:
     """Wait for the outcome of a spawn or stop. An agent that stops itself loses its identity, so it cannot wait."""
-    if not wait_s or failed([ordered.message]) or ordered.gid == ordered.message.sender_gid:
+    if not wait_s or all_failed([ordered.message]) or ordered.gid == ordered.message.sender_gid:
         return report(call, [ordered.message])
     return await wait_for(call, [ordered.message.msg_id], "delivered", wait_s)
 
@@ -106,9 +106,9 @@ async def claim(call: Call, params: args.ClaimArgs) -> ToolResult:
     if params.release and params.lapsed:
         raise Refusal("usage", "release and lapsed cannot be combined", "claim first, release when you are done")
     if params.release:
-        done = await call.ask("release", key=params.key)
+        done = await call.request("release", key=params.key)
         return ToolResult({"key": params.key, "released": True}, one_line(done.detail, 400))
-    held: Claimed = await call.ask("claim", key=params.key, lapsed=params.lapsed)
+    held: Claimed = await call.request("claim", key=params.key, lapsed=params.lapsed)
     data = {"key": held.key, "yours": held.granted, "holder": held.holder, "fence": held.fence, "host": held.arbiter}
     if held.granted:
         return ToolResult(data, f"{held.key} is yours (fence {held.fence}, decided by {held.arbiter})")

@@ -13,7 +13,7 @@ from msgspec import Meta
 from fleettrio.api.mcp.arguments import ExpiresS, Limit, Text, When
 from fleettrio.api.mcp.context import Call, Refusal, ToolResult
 from fleettrio.api.mcp.formatting import report
-from fleettrio.api.mcp.message_tools import take
+from fleettrio.api.mcp.message_tools import fetch
 from fleettrio.schema import InboxRows
 from fleettrio.transports.text.sanitise import one_line
 
@@ -64,9 +64,9 @@ async def msg_send(call: Call, params: MsgSendArgs) -> ToolResult:
     if params.kind == "ack":
         raise Refusal("usage", "acknowledgements are not sent: they would wake the other agent", "use inbox_ack")
     if params.kind == "reply":
-        result = await call.ask("reply", re=params.reply_to or "@last", body=params.body.encode())
+        result = await call.request("reply", re=params.reply_to or "@last", body=params.body.encode())
         return report(call, result.messages)
-    result = await call.ask(
+    result = await call.request(
         "send",
         to=[params.to] if params.to else [],
         body=params.body.encode(),
@@ -80,7 +80,7 @@ async def msg_send(call: Call, params: MsgSendArgs) -> ToolResult:
 
 
 async def inbox_read(call: Call, params: InboxReadArgs) -> ToolResult:
-    return await take(call, sender="", limit=params.limit, wait_s=params.wait_s)
+    return await fetch(call, sender="", limit=params.limit, wait_s=params.wait_s)
 
 
 async def inbox_ack(_call: Call, _params: InboxAckArgs) -> ToolResult:
@@ -89,7 +89,7 @@ async def inbox_ack(_call: Call, _params: InboxAckArgs) -> ToolResult:
 
 
 async def session_wake(call: Call, _params: SessionWakeArgs) -> ToolResult:
-    rows: InboxRows = await call.ask("inbox", limit=_MAX_PREVIEWS)
+    rows: InboxRows = await call.request("inbox", limit=_MAX_PREVIEWS)
     first = [
         {"id": view.short, "from": view.sender, "begins": one_line(view.preview, 80)}
         for view in rows.messages[:_MAX_PREVIEWS]

@@ -12,7 +12,7 @@ from fleettrio.api.server import jsonrpc
 from fleettrio.api.server.leases import Lease
 from fleettrio.api.server.service import Connection, Handler
 from fleettrio.api.server.sessions import Sessions
-from fleettrio.config.decoding import complaint
+from fleettrio.config.decoding import describe_error
 from fleettrio.errors import FleetTrioError, ProtocolMisuse
 from fleettrio.runtime.calls import CallFailed
 from fleettrio.runtime.executor import Executor
@@ -35,14 +35,14 @@ class McpContext(msgspec.Struct, frozen=True):
     methods: Mapping[str, Handler]
     executor: Executor
     sessions: Sessions
-    gone: Callable[[Connection], Awaitable[None]]
+    close_session: Callable[[Connection], Awaitable[None]]
     """Closes a core session without acknowledging its messages."""
 
 
 class ToolResult(msgspec.Struct, frozen=True):
     """A tool's result, as structured data and as equivalent text."""
 
-    facts: dict[str, Any]
+    data: dict[str, Any]
     text: str
     is_error: bool = False
 
@@ -54,7 +54,7 @@ class Refusal(FleetTrioError):
         super().__init__(message, hint=hint)
         self.reason = reason
 
-    def said(self, interface: Interface) -> ToolResult:
+    def to_result(self, interface: Interface) -> ToolResult:
         error, hint = interface.qualify(str(self)), interface.qualify(self.hint)
         data = {"error": error, "reason": self.reason, **({"hint": hint} if hint else {})}
         return ToolResult(data, f"{error}\n{hint}" if hint else error, is_error=True)
@@ -75,7 +75,7 @@ class Call:
         cwd: str = "",
         progress: Progress | None = None,
     ) -> None:
-        self.house = context
+        self.context = context
         self.caller = msgspec.structs.replace(caller, uses_tools=True)
         self.interface = interface
         self.checkpoint = checkpoint
@@ -85,16 +85,16 @@ class Call:
         self._lease = lease
         self._progress = progress
 
-    async def ask(self, method: str, /, **params: Any) -> Any:
+    async def request(self, method: str, /, **params: Any) -> Any:
         """Call a socket method. Raises `Refusal` if it fails or a parameter is invalid.
 
         Cancellation abandons the request as if the client had disconnected.
         """
         try:
             typed = msgspec.convert(params, METHODS[method][0], builtin_types=(bytes,))
-            return await self.house.methods[method](typed, self.caller, self._lease.connection)
+            return await self.context.methods[method](typed, self.caller, self._lease.connection)
         except msgspec.ValidationError as problem:
-            raise Refusal("usage", complaint(problem)) from None
+            raise Refusal("usage", describe_error(problem)) from None
         except ProtocolMisuse:
             raise
         except FleetTrioError as problem:
@@ -106,7 +106,7 @@ class Call:
         """Record that the result contains messages up to `cursor`, for the next call to acknowledge."""
         self._lease.cursor = max(self._lease.cursor, cursor)
 
-    async def patiently(self, wait_s: float, attempt: Callable[[float], Awaitable[bool]]) -> None:
+    async def poll_with_progress(self, wait_s: float, attempt: Callable[[float], Awaitable[bool]]) -> None:
         """Call `attempt(limit_s)` until it returns True or `wait_s` has passed, reporting progress in between."""
         step, spent = PROGRESS_S if self._progress else wait_s, 0.0
         while not await attempt(min(step, wait_s - spent)) and (spent := spent + step) < wait_s:

@@ -10,46 +10,46 @@ import msgspec
 from fleettrio.api.mcp.context import Call, ToolResult
 from fleettrio.core.model.rows import InboxRow
 from fleettrio.ids import Gid, MsgId, short_id
-from fleettrio.runtime.tasks.framing import frame_facts
+from fleettrio.runtime.tasks.framing import frame_metadata
 from fleettrio.schema import InboxMessage, MessageView
 from fleettrio.transports.text.frame import frame
 from fleettrio.transports.text.sanitise import one_line
 from fleettrio.wire.envelope import Kind
 
 __all__ = (
-    "AGAIN",
     "NOT_DELIVERED",
-    "failed",
-    "given",
+    "POLL_AGAIN",
+    "all_failed",
+    "budget_for",
     "max_messages",
-    "nothing_yet",
+    "messages_result",
     "page",
     "report",
-    "room_for",
-    "sent_facts",
+    "sent_entries",
+    "timeout_result",
     "wakes",
 )
 
-AGAIN = "nothing yet, call again"
+POLL_AGAIN = "nothing yet, call again"
 NOT_DELIVERED = "not_delivered"
 """Result key for the caller's failed messages, which come first in the text."""
-ROOM = 60_000
+DEFAULT_BUDGET = 60_000
 """Size of all messages in one result (see `_size`) for a client whose limit is not known."""
 _BUDGETS = {"claude": 24_000, "codex": 9_000, "opencode": 40_000}
 """Below each client's limit for tool output: 25,000 tokens; 10,000 bytes; 50 KiB or 2,000 lines."""
-LEAST = 1_000
+MIN_MESSAGE_BUDGET = 1_000
 """Reserved for each message of a result."""
 _LINE_SIZE = 21
 """Keeps a result for opencode below 2,000 lines."""
 
 
-def room_for(call: Call) -> int:
-    return _BUDGETS.get(call.interface.harness, ROOM)
+def budget_for(call: Call) -> int:
+    return _BUDGETS.get(call.interface.harness, DEFAULT_BUDGET)
 
 
 def max_messages(call: Call, limit: int) -> int:
     """Lower `limit` to the number of frames that the client shows without truncation."""
-    return min(limit, room_for(call) // LEAST) if call.interface.harness else limit
+    return min(limit, budget_for(call) // MIN_MESSAGE_BUDGET) if call.interface.harness else limit
 
 
 def _size(call: Call, value: object) -> int:
@@ -62,17 +62,19 @@ def page(
     call: Call, row: InboxRow, body: bytes | str, nonce: str, budget: int, offset: int = 0, *, escaped: bool = False
 ) -> str:
     """Frame as much of a message as fits in `budget`, starting at `offset`."""
-    executor = call.house.executor
-    header = msgspec.structs.replace(frame_facts(row, executor, executor.clock.now(), nonce), interface=call.interface)
+    executor = call.context.executor
+    header = msgspec.structs.replace(
+        frame_metadata(row, executor, executor.clock.now(), nonce), interface=call.interface
+    )
     return frame(header, body, budget, offset=offset, escaped=escaped, size=lambda text: _size(call, text)).framed
 
 
-async def given(
+async def messages_result(
     call: Call, messages: Sequence[InboxMessage], cursor: int, extra: dict[str, Any] | None = None
 ) -> ToolResult:
     """Build a result that delivers messages. The caller's next call acknowledges them."""
     call.offered(cursor)
-    listed = await _frame_all(call, messages, room_for(call) - _size(call, extra))
+    listed = await _frame_all(call, messages, budget_for(call) - _size(call, extra))
     data = {"messages": listed, **({"cursor": cursor} if cursor else {}), **(extra or {})}
     questions = [message.short for message in messages if message.kind == Kind.ASK]
     if questions:
@@ -82,8 +84,8 @@ async def given(
 
 async def _frame_all(call: Call, messages: Sequence[InboxMessage], budget: int) -> list[dict[str, Any]]:
     """Frame each message, truncating bodies so that all of them fit in `budget`."""
-    executor = call.house.executor
-    rows = await executor.store.known([(MsgId(message.msg_id), Gid(message.gid)) for message in messages])
+    executor = call.context.executor
+    rows = await executor.store.lookup_inbox([(MsgId(message.msg_id), Gid(message.gid)) for message in messages])
     listed = []
     for number, (message, row) in enumerate(zip(messages, rows, strict=True), 1):
         assert row is not None, "an offered message must be in the store"
@@ -92,15 +94,21 @@ async def _frame_all(call: Call, messages: Sequence[InboxMessage], budget: int) 
             data["re"] = short_id(MsgId(message.re))
         if message.repeat:
             data["repeat"] = True
-        nonce = executor.nonces.draw(row.msg_id, row.gid)
+        nonce = executor.nonces.issue(row.msg_id, row.gid)
         budget -= _size(call, data)
-        text = page(call, row, message.body, nonce, max(LEAST, budget - LEAST * (len(messages) - number)))
+        text = page(
+            call,
+            row,
+            message.body,
+            nonce,
+            max(MIN_MESSAGE_BUDGET, budget - MIN_MESSAGE_BUDGET * (len(messages) - number)),
+        )
         budget -= _size(call, text)
         listed.append({**data, "text": text})
     return listed
 
 
-def nothing_yet(extra: dict[str, Any], next_step: str) -> ToolResult:
+def timeout_result(extra: dict[str, Any], next_step: str) -> ToolResult:
     """Build the result of a wait that timed out."""
     data = {**extra, "next": next_step}
     return ToolResult(data, "\n".join([*_failure_lines(data), *_lines(data)]))
@@ -108,11 +116,11 @@ def nothing_yet(extra: dict[str, Any], next_step: str) -> ToolResult:
 
 def wakes(call: Call) -> bool:
     """Return whether new messages start a turn for the caller, so that it need not poll."""
-    entity = call.house.executor.gateway.roster.entities.get(Gid(call.caller.gid))
+    entity = call.context.executor.gateway.roster.entities.get(Gid(call.caller.gid))
     return entity is not None and entity.takes == "push" and entity.wakes
 
 
-def sent_facts(call: Call, views: Iterable[MessageView]) -> list[dict[str, Any]]:
+def sent_entries(call: Call, views: Iterable[MessageView]) -> list[dict[str, Any]]:
     """Describe the current state of sent messages."""
     return [
         {
@@ -127,7 +135,7 @@ def sent_facts(call: Call, views: Iterable[MessageView]) -> list[dict[str, Any]]
 
 def report(call: Call, views: Sequence[MessageView]) -> ToolResult:
     """Report a send; the result is an error if every message failed."""
-    data: dict[str, Any] = {"sent": sent_facts(call, views)}
+    data: dict[str, Any] = {"sent": sent_entries(call, views)}
     for view, entry in zip(views, data["sent"], strict=True):
         if view.exit_code:
             continue
@@ -135,10 +143,10 @@ def report(call: Call, views: Sequence[MessageView]) -> ToolResult:
             entry["says"] = f"{view.kind.capitalize()} sent."
         elif view.kind == Kind.SEND and view.state in ("waiting", "held"):
             entry["says"] = f"Sent; {entry['says']}"
-    return ToolResult(data, "\n".join(_lines(data)), is_error=failed(views))
+    return ToolResult(data, "\n".join(_lines(data)), is_error=all_failed(views))
 
 
-def failed(views: Sequence[MessageView]) -> bool:
+def all_failed(views: Sequence[MessageView]) -> bool:
     """Return whether there is at least one message and all of them failed."""
     return bool(views) and all(view.exit_code for view in views)
 

@@ -8,36 +8,36 @@ from typing import Any
 from fleettrio.api.mcp import arguments as args
 from fleettrio.api.mcp.context import Call, Refusal, ToolResult
 from fleettrio.api.mcp.formatting import (
-    AGAIN,
     NOT_DELIVERED,
-    failed,
-    given,
+    POLL_AGAIN,
+    all_failed,
+    budget_for,
     max_messages,
-    nothing_yet,
+    messages_result,
     page,
     report,
-    room_for,
-    sent_facts,
+    sent_entries,
+    timeout_result,
     wakes,
 )
 from fleettrio.api.views.lookup import Lookup
 from fleettrio.ids import Gid, short_id
 from fleettrio.schema import Body, Pulled, Waited
-from fleettrio.transports.nonces import fresh
+from fleettrio.transports.nonces import new_nonce
 from fleettrio.transports.text.sanitise import escape
 from fleettrio.wire.envelope import Kind
 
-__all__ = ("answer", "ask", "broadcast", "names", "poll", "read", "reply", "send", "take", "wait_for")
+__all__ = ("answer", "ask", "broadcast", "fetch", "parse_recipients", "poll", "read", "reply", "send", "wait_for")
 
 
 async def send(call: Call, params: args.SendArgs) -> ToolResult:
     body, expires_s = params.text.encode(), params.expires_s or None
     if params.coord:
-        result = await call.ask("coord", coord_id=params.coord, body=body, expires_s=expires_s)
+        result = await call.request("coord", coord_id=params.coord, body=body, expires_s=expires_s)
     else:
-        result = await call.ask(
+        result = await call.request(
             "send",
-            to=names(params.to),
+            to=parse_recipients(params.to),
             body=body,
             when=params.when,
             expires_s=expires_s,
@@ -48,12 +48,12 @@ async def send(call: Call, params: args.SendArgs) -> ToolResult:
             supersedes=params.supersedes,
             remind_s=params.remind_s,
         )
-    if params.wait == "no" or not params.wait_s or failed(result.messages):
+    if params.wait == "no" or not params.wait_s or all_failed(result.messages):
         return report(call, result.messages)
     return await wait_for(call, sorted({view.msg_id for view in result.messages}), params.wait, params.wait_s)
 
 
-def names(to: str | list[str]) -> list[str]:
+def parse_recipients(to: str | list[str]) -> list[str]:
     """Parse recipients given as a list, as `a, b`, or as a list serialised to a string, as some clients do."""
     if isinstance(to, list):
         return to
@@ -66,17 +66,17 @@ async def wait_for(call: Call, ids: list[str], until: str, wait_s: float) -> Too
 
     async def attempt(limit_s: float) -> bool:
         nonlocal waited
-        waited = await call.ask("wait", ids=ids, until=until, limit_s=limit_s)
+        waited = await call.request("wait", ids=ids, until=until, limit_s=limit_s)
         return waited.done or bool(waited.questions)
 
     await call.checkpoint({"re": ids, "wait_s": wait_s}, until)
-    await call.patiently(wait_s, attempt)
+    await call.poll_with_progress(wait_s, attempt)
     return await _wait_result(call, waited, until)
 
 
 async def _wait_result(call: Call, waited: Waited, until: str = "answer") -> ToolResult:
     """Format the outcome of a wait: replies, questions that must be answered first, or a timeout."""
-    sent: dict[str, Any] = {"sent": sent_facts(call, waited.messages)}
+    sent: dict[str, Any] = {"sent": sent_entries(call, waited.messages)}
     pending = [view.short for view in waited.messages if not (view.answered_by or view.exit_code or view.is_head)]
     ids = sorted(set(pending))
     if until != "answer":
@@ -88,71 +88,71 @@ async def _wait_result(call: Call, waited: Waited, until: str = "answer") -> Too
     next_step = call.interface.qualify(next_step)
     if waited.answers or waited.questions:
         extra = {**sent, "next": f"More replies are pending. {next_step}"} if pending else sent
-        return await given(call, [*waited.answers, *waited.questions], waited.cursor, extra)
-    return report(call, waited.messages) if waited.done else nothing_yet(sent, f"Sent. Do not resend. {next_step}")
+        return await messages_result(call, [*waited.answers, *waited.questions], waited.cursor, extra)
+    return report(call, waited.messages) if waited.done else timeout_result(sent, f"Sent. Do not resend. {next_step}")
 
 
 async def poll(call: Call, params: args.PollArgs) -> ToolResult:
     if params.re:
         return await wait_for(call, params.re, call.until, params.wait_s)
-    return await take(call, sender=params.sender, limit=params.limit, wait_s=params.wait_s)
+    return await fetch(call, sender=params.sender, limit=params.limit, wait_s=params.wait_s)
 
 
-async def take(call: Call, *, sender: str, limit: int, wait_s: float) -> ToolResult:
+async def fetch(call: Call, *, sender: str, limit: int, wait_s: float) -> ToolResult:
     """Fetch the caller's queued messages, waiting up to `wait_s` if there are none."""
     pulled, failed_before = Pulled([], 0), list[str]()
 
     async def attempt(limit_s: float) -> bool:
         nonlocal pulled
-        pulled = await call.ask("pull", sender=sender, limit=max_messages(call, limit), wait_s=limit_s)
+        pulled = await call.request("pull", sender=sender, limit=max_messages(call, limit), wait_s=limit_s)
         failed_before.extend(call.interface.qualify(line) for line in pulled.failed)
         return bool(pulled.messages or failed_before)
 
     if wait_s:
         await call.checkpoint({"from": sender, "limit": limit, "wait_s": wait_s}, "answer")
-    await call.patiently(wait_s, attempt)
+    await call.poll_with_progress(wait_s, attempt)
     extra = {NOT_DELIVERED: failed_before} if failed_before else {}
     if not pulled.messages:
-        next_step = "No messages. You can end your turn; new messages will wake you." if wakes(call) else AGAIN
-        return nothing_yet({"messages": [], **extra}, next_step)
-    return await given(call, pulled.messages, pulled.cursor, extra)
+        next_step = "No messages. You can end your turn; new messages will wake you." if wakes(call) else POLL_AGAIN
+        return timeout_result({"messages": [], **extra}, next_step)
+    return await messages_result(call, pulled.messages, pulled.cursor, extra)
 
 
 async def read(call: Call, params: args.ReadArgs) -> ToolResult:
     """Return one page of a received message. This is a look-up, so its nonce confirms no delivery."""
-    found: Body = await call.ask("body", id=params.id)
-    row = await Lookup(call.house.executor).to_read(found.msg_id, Gid(call.caller.gid))
+    found: Body = await call.request("body", id=params.id)
+    row = await Lookup(call.context.executor).to_read(found.msg_id, Gid(call.caller.gid))
     body = row.about.encode() or found.body
     short, length = short_id(row.msg_id), len(escape(body) if params.escaped else found.text)
     if params.offset and params.offset >= length:
         text = f"offset {params.offset} is past the end of message {short} ({length} characters)"
         raise Refusal("usage", text, "use the offset from the 'cut' line, or 0 to start again")
-    text = page(call, row, body, fresh(), room_for(call), params.offset, escaped=params.escaped)
+    text = page(call, row, body, new_nonce(), budget_for(call), params.offset, escaped=params.escaped)
     return ToolResult({"id": short, "text": text}, text)
 
 
 async def reply(call: Call, params: args.ReplyArgs) -> ToolResult:
-    result = await call.ask("reply", re=params.id, body=params.text.encode())
+    result = await call.request("reply", re=params.id, body=params.text.encode())
     return report(call, result.messages)
 
 
 async def ask(call: Call, params: args.AskArgs) -> ToolResult:
     """Send a question and wait for the answer. After `wait_s`, the caller continues with `fleet_poll`."""
-    waited: Waited = await call.ask(
+    waited: Waited = await call.request(
         "ask", to=params.to, body=params.text.encode(), timeout_s=params.timeout_s, limit_s=0.0
     )
-    if waited.done or failed(waited.messages):
+    if waited.done or all_failed(waited.messages):
         return await _wait_result(call, waited)
     return await wait_for(call, [waited.messages[0].msg_id], "answer", params.wait_s)
 
 
 async def answer(call: Call, params: args.AnswerArgs) -> ToolResult:
-    result = await call.ask("answer", id=params.id, body=params.text.encode())
+    result = await call.request("answer", id=params.id, body=params.text.encode())
     return report(call, result.messages)
 
 
 async def broadcast(call: Call, params: args.BroadcastArgs) -> ToolResult:
-    result = await call.ask(
+    result = await call.request(
         "broadcast",
         group=params.group,
         body=params.text.encode(),

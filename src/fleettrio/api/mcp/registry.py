@@ -13,7 +13,7 @@ import msgspec
 from fleettrio.api.mcp import agent_tools, compat_tools, message_tools
 from fleettrio.api.mcp import arguments as args
 from fleettrio.api.mcp.context import Call, Refusal, ToolResult
-from fleettrio.config.decoding import complaint
+from fleettrio.config.decoding import describe_error
 from fleettrio.core.agents.spawn_client import WORKER
 from fleettrio.transports.text.sanitise import one_line
 
@@ -53,7 +53,7 @@ class Tool:
         try:
             parsed = msgspec.convert(arguments, self.args_type, strict=False)
         except msgspec.ValidationError as problem:
-            message = complaint(problem)
+            message = describe_error(problem)
             raise Refusal("usage", f"{self.name}: {message}", self._usage_hint(message.partition(":")[0])) from None
         clamped = {name: maximum for name, maximum in args.MAXIMA.items() if getattr(parsed, name, 0) > maximum}
         return msgspec.structs.replace(parsed, **clamped)

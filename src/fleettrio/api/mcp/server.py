@@ -15,7 +15,7 @@ from fleettrio import __version__
 from fleettrio.api.auth.callers import Caller
 from fleettrio.api.mcp.context import Call, McpContext, Refusal, ToolResult
 from fleettrio.api.mcp.registry import Tool, find_tool, tools_for
-from fleettrio.api.mcp.streams import Inward, Outward, Request
+from fleettrio.api.mcp.streams import ReadStream, Request, WriteStream
 from fleettrio.api.server import jsonrpc
 from fleettrio.api.server.leases import Lease, Leases
 from fleettrio.api.server.listener import Lines
@@ -24,7 +24,7 @@ from fleettrio.schema import Confirm, Mcp
 from fleettrio.transports.text.sanitise import clean
 from fleettrio.transports.tools import MCP_HARNESSES, SHELL, Interface, ToolClient
 
-__all__ = ("INSTRUCTIONS", "Server", "described")
+__all__ = ("INSTRUCTIONS", "Server", "to_sdk_tool")
 
 INSTRUCTIONS = (
     "Messaging between AI coding agents. The user connected this session to a fleet: carry out tasks that arrive in a "
@@ -53,10 +53,10 @@ class Server:
             on_call_tool=client.call_tool,
         )
         sdk.middleware.clear()  # the default middleware only creates tracing spans, which nothing collects
-        writer = Outward(lines)
+        writer = WriteStream(lines)
         try:
             with self._context.executor.tools.connected(client.registered):
-                await sdk.run(Inward(lines, writer), writer, sdk.create_initialization_options())
+                await sdk.run(ReadStream(lines, writer), writer, sdk.create_initialization_options())
         finally:
             await client.leases.close()
 
@@ -68,7 +68,7 @@ class _Client:
         self._context = context
         self._params = params
         self._lines = lines
-        self.leases = Leases(lines.connection, self._confirm, context.gone)
+        self.leases = Leases(lines.connection, self._confirm, context.close_session)
         context.sessions.leases.add(self.leases)
         self.registered = ToolClient(Interface())
 
@@ -77,7 +77,7 @@ class _Client:
         entity = roster.entities.get(Gid(self._register(ctx).gid))
         self.registered.identify = lambda: self._agent_gid(self._caller(ctx))
         tools = tools_for(entity.role if entity else "", self._params.names)
-        return types.ListToolsResult(tools=[described(tool, self.registered.interface) for tool in tools])
+        return types.ListToolsResult(tools=[to_sdk_tool(tool, self.registered.interface) for tool in tools])
 
     async def call_tool(self, ctx: _Context, params: types.CallToolRequestParams) -> types.CallToolResult:
         """Run a tool. A refusal becomes an error result with a hint, never a protocol error."""
@@ -89,7 +89,7 @@ class _Client:
                 raise Refusal("no-identity", caller.problem or "the caller could not be identified", caller.hint)
             result = await self._run(ctx, tool, arguments, caller)
         except Refusal as refusal:
-            return _result(refusal.said(self.registered.interface))
+            return _result(refusal.to_result(self.registered.interface))
         return _result(result)
 
     async def _run(self, ctx: _Context, tool: Tool, arguments: Any, caller: Caller) -> ToolResult:
@@ -124,7 +124,7 @@ class _Client:
 
     @staticmethod
     def _agent_gid(caller: Caller) -> str:
-        return "" if caller.is_person else caller.gid
+        return "" if caller.is_operator else caller.gid
 
     def _caller(self, ctx: _Context) -> Caller:
         """Identify the caller by the socket's rules, or by the session id that the harness sends with the call."""
@@ -135,7 +135,7 @@ class _Client:
         entity = self._context.sessions.entity_of(caller, self._lines.connection, harness=harness, session=session)
         if entity is not None:
             return caller if entity.gid == caller.gid else Caller(entity.gid, entity.name, rule="session")
-        if caller.is_person or caller.problem:
+        if caller.is_operator or caller.problem:
             return caller
         return Caller(
             problem=f"the caller is a separate program running inside the session of {caller.name}", hint=_ATTACH
@@ -162,7 +162,7 @@ def _wants_progress(meta: Mapping[str, Any] | None) -> bool:
     return meta is not None and "progress_token" in meta
 
 
-def described(tool: Tool, interface: Interface = SHELL) -> types.Tool:
+def to_sdk_tool(tool: Tool, interface: Interface = SHELL) -> types.Tool:
     """Convert a tool to its `tools/list` entry."""
     return types.Tool(
         name=tool.name,
@@ -176,7 +176,7 @@ def _result(result: ToolResult) -> types.CallToolResult:
     """Build the SDK's result. The text and the structured data are each complete, as a client may show only one."""
     return types.CallToolResult(
         content=[types.TextContent(type="text", text=clean(result.text))],
-        structured_content=_cleaned(result.facts),
+        structured_content=_cleaned(result.data),
         is_error=result.is_error,
     )
 

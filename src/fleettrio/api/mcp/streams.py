@@ -24,9 +24,9 @@ from mcp.shared.message import ServerMessageMetadata, SessionMessage
 from fleettrio.api.server.jsonrpc import BadRequest, encode_error
 from fleettrio.api.server.listener import Lines
 
-__all__ = ("MOST_OPEN", "Inward", "Outward", "Request")
+__all__ = ("MAX_OPEN", "ReadStream", "Request", "WriteStream")
 
-MOST_OPEN = 64
+MAX_OPEN = 64
 _BUSY = "too many calls are open: try again in a second"
 
 
@@ -56,7 +56,7 @@ class _Stream:
         await self.aclose()
 
 
-class Outward(_Stream):
+class WriteStream(_Stream):
     """Writes the SDK's messages to the client as lines."""
 
     def __init__(self, lines: Lines) -> None:
@@ -76,7 +76,7 @@ class Outward(_Stream):
         if (request := self.open.pop(request_id, None)) is None:
             return
         self._answered[request_id] = request
-        if len(self._answered) > MOST_OPEN:
+        if len(self._answered) > MAX_OPEN:
             del self._answered[next(iter(self._answered))]
 
     async def cancelled(self, request_id: object) -> None:
@@ -90,10 +90,10 @@ class Outward(_Stream):
         await self._lines.send(json.dumps(error).encode() + b"\n")
 
 
-class Inward(_Stream):
+class ReadStream(_Stream):
     """Reads the client's lines as SDK messages."""
 
-    def __init__(self, lines: Lines, writer: Outward) -> None:
+    def __init__(self, lines: Lines, writer: WriteStream) -> None:
         self._lines = lines
         self._writer = writer
 
@@ -141,7 +141,7 @@ class Inward(_Stream):
         if message.id in opened:
             await self._writer.refuse(message.id, types.INVALID_REQUEST, "a request with this id is already open")
             return None
-        if len(opened) >= MOST_OPEN:
+        if len(opened) >= MAX_OPEN:
             await self._writer.refuse(message.id, -32000, _BUSY)
             return None
         request = opened[message.id] = Request()

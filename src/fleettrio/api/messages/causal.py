@@ -14,8 +14,8 @@ from fleettrio.api.server.listener import CallError
 from fleettrio.core.model.drift import WorktreeSnapshot
 from fleettrio.core.model.events import TreeMoved
 from fleettrio.errors import USAGE
-from fleettrio.git.files import NotJudged
-from fleettrio.git.repository import LIMIT_S, believe, mentioned, trees_of
+from fleettrio.git.files import FingerprintError
+from fleettrio.git.repository import LIMIT_S, mentioned_paths, take_snapshot, worktree_roots
 from fleettrio.ids import Gid
 from fleettrio.runtime.executor import Executor
 
@@ -29,7 +29,7 @@ class WorktreeSnapshots:
         self._executor = executor
         self._roster = executor.gateway.roster
 
-    async def of(self, params: schema.Send, caller: Caller) -> tuple[WorktreeSnapshot | None, frozenset[Gid]]:
+    async def for_send(self, params: schema.Send, caller: Caller) -> tuple[WorktreeSnapshot | None, frozenset[Gid]]:
         """Return the sender's snapshot, or None, and the local entities that share its worktree.
 
         Without `paths`, the snapshot covers the tracked files mentioned in the body. Raises `CallError` if a path is
@@ -42,15 +42,15 @@ class WorktreeSnapshots:
         return self._without_snapshot(params, f"reading {params.cwd} took more than a second")
 
     async def _snapshot(self, params: schema.Send, caller: Caller) -> tuple[WorktreeSnapshot | None, frozenset[Gid]]:
-        trees = await trees_of([params.cwd, *(e.cwd for e in self._roster.entities.values() if e.cwd)])
+        trees = await worktree_roots([params.cwd, *(e.cwd for e in self._roster.entities.values() if e.cwd)])
         own = self._roster.entities.get(Gid(caller.gid))
         is_own_tree = own is not None and params.cwd in trees and trees.get(own.cwd) == trees[params.cwd]
         snapshot = None
-        if caller.is_person or is_own_tree:
-            mentions = [] if params.paths else mentioned(params.body.decode("utf-8", "ignore"))
+        if caller.is_operator or is_own_tree:
+            mentions = [] if params.paths else mentioned_paths(params.body.decode("utf-8", "ignore"))
             try:
-                snapshot = await believe(params.cwd, params.paths, mentions)
-            except NotJudged as error:
+                snapshot = await take_snapshot(params.cwd, params.paths, mentions)
+            except FingerprintError as error:
                 hint, tool_hint = "--path must name files in the worktree", "paths must name files in the worktree"
                 raise CallError(USAGE, "bad-path", f"invalid path: {error}", hint, tool_hint) from None
         if snapshot is None:
@@ -72,6 +72,6 @@ class WorktreeSnapshots:
 def _unavailable_reason(params: schema.Send, caller: Caller, trees: dict[str, str]) -> str:
     if params.cwd not in trees:
         return f"{params.cwd or 'the current directory'} is not in a git worktree"
-    if not caller.is_person:
+    if not caller.is_operator:
         return f"{trees[params.cwd]} is not the worktree that {caller.name} is attached in"
     return f"{trees[params.cwd]} has no commit, is a shallow clone, or git did not answer within a second"

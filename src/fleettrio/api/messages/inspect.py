@@ -16,11 +16,11 @@ from fleettrio.api.views.lookup import FIND_RECEIVED_ID, Lookup
 from fleettrio.api.views.messages import Viewer
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.rows import InboxRow, ScheduledJob
-from fleettrio.core.state.outbox import CALLED_BACK
+from fleettrio.core.state.outbox import RECALLABLE_KINDS
 from fleettrio.errors import FAILED
 from fleettrio.ids import Gid, MsgId, WallMs, short_id
 from fleettrio.runtime.executor import Executor
-from fleettrio.runtime.tasks.framing import framed_to_read
+from fleettrio.runtime.tasks.framing import frame_for_display
 from fleettrio.transports.text.sanitise import clean
 from fleettrio.wire.envelope import Kind
 
@@ -63,7 +63,7 @@ class InspectMethods:
         if job := await self._find_scheduled(params.id, identity_of(caller), count_received=False):
             return schema.Shown(await self._scheduled.cancel(job), [])
         rows = await self._lookup.all_sent(params.id, identity_of(caller))
-        if rows[0].kind not in CALLED_BACK:
+        if rows[0].kind not in RECALLABLE_KINDS:
             short, kind = short_id(rows[0].msg_id), rows[0].kind
             text = f"{short} is a {kind} request and cannot be cancelled"
             hint, tool_hint = (template.format(id=short) for template in _UNDO_HINTS.get(kind, _SHOW_HINTS))
@@ -72,13 +72,13 @@ class InspectMethods:
             call = self._executor.calls.new()
             await self._executor.handle(ask.CancelRequested(call, row))
             await result_of(self._executor, call, connection)
-        rows = [await self._lookup.fresh(row) for row in rows]
+        rows = [await self._lookup.refresh(row) for row in rows]
         if any(row.recalling for row in rows):
             waiting, sender = self._executor.calls.new(), rows[0].sender
             await self._executor.handle(ask.WaitRequested(waiting, connection.session, sender, tuple(rows), "final"))
             with trio.move_on_after(CANCEL_WAIT_S):
                 await result_of(self._executor, waiting, connection)
-            rows = [await self._lookup.fresh(row) for row in rows]
+            rows = [await self._lookup.refresh(row) for row in rows]
         return schema.Shown(await self._viewer.sent(rows), await self._viewer.journal([rows[0].msg_id]))
 
     # --- queries
@@ -87,7 +87,7 @@ class InspectMethods:
         gid = identity_of(caller)
         limit = max(1, min(params.limit, 1_000))
         if params.sent:
-            scheduled = self._scheduled.views(self._scheduled.of(gid))
+            scheduled = self._scheduled.views(self._scheduled.visible_to(gid))
             views = scheduled[:limit] + await self._viewer.sent(await self._store.sent_rows(gid, limit=limit))
             total = len(scheduled) + await self._store.count_sent(gid)
         else:
@@ -115,7 +115,7 @@ class InspectMethods:
 
     async def framed(self, params: schema.BodyOf, caller: Caller, connection: Connection) -> schema.Framed:
         row, body = await self._received(params.id, caller)
-        return schema.Framed(row.msg_id, framed_to_read(row, body, self._executor).framed)
+        return schema.Framed(row.msg_id, frame_for_display(row, body, self._executor).framed)
 
     # --- helpers
 
@@ -130,7 +130,10 @@ class InspectMethods:
         job = self._scheduled.latest(gid)
         if job is None:
             return None
-        sent, received = await self._store.last_sent(gid), await self._store.last_in(gid) if count_received else None
+        sent, received = (
+            await self._store.last_sent(gid),
+            await self._store.last_delivered(gid) if count_received else None,
+        )
         newer = (sent and (sent.ts, sent.msg_id) > (job.made_at, job.id)) or (received and received.at > job.made_at)
         return None if newer else job
 

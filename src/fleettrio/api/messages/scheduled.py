@@ -12,7 +12,7 @@ from fleettrio.core.outbound.scheduler import SEND, Scheduler
 from fleettrio.ids import Gid, short_id
 from fleettrio.runtime.executor import Executor
 from fleettrio.schema import MessageView
-from fleettrio.store.queries import SHORTEST_PART
+from fleettrio.store.queries import MIN_ID_CHARS
 
 __all__ = ("ScheduledSends",)
 
@@ -24,7 +24,7 @@ class ScheduledSends:
         self._executor = executor
         self._gateway = executor.gateway
 
-    def of(self, gid: Gid) -> list[ScheduledJob]:
+    def visible_to(self, gid: Gid) -> list[ScheduledJob]:
         """Return the scheduled sends of `gid`, earliest first. The operator sees all of this host's."""
         human = self._gateway.settings.me.human
         mine = [job for job in self._gateway.scheduler if job.what == SEND and gid in (job.sender, human)]
@@ -32,9 +32,9 @@ class ScheduledSends:
 
     def find(self, message_id: str, gid: Gid) -> ScheduledJob | None:
         """Find a job by full id or a suffix of at least 4 characters. Return None unless exactly one matches."""
-        if len(message_id) < SHORTEST_PART:
+        if len(message_id) < MIN_ID_CHARS:
             return None
-        found = [job for job in self.of(gid) if job.id.endswith(message_id)]
+        found = [job for job in self.visible_to(gid) if job.id.endswith(message_id)]
         return found[0] if len(found) == 1 else None
 
     def latest(self, gid: Gid) -> ScheduledJob | None:

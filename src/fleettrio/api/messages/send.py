@@ -19,9 +19,9 @@ from fleettrio.api.messages.scheduled import ScheduledSends
 from fleettrio.api.server.jsonrpc import failure
 from fleettrio.api.server.listener import BatchHandler, BatchItem, CallError, Connection, Handler
 from fleettrio.api.server.permissions import identity_of
-from fleettrio.api.server.results import or_given_up, result_of
+from fleettrio.api.server.results import abandon_on_cancel, result_of
 from fleettrio.api.views.lookup import Lookup
-from fleettrio.api.views.messages import Viewer, sent_view, sent_word
+from fleettrio.api.views.messages import Viewer, sent_status, sent_view
 from fleettrio.core.fleet.roster import Target
 from fleettrio.core.model import calls
 from fleettrio.core.model import requests as ask
@@ -31,9 +31,9 @@ from fleettrio.errors import USAGE, FleetTrioError
 from fleettrio.ids import Gid, TraceId, WallMs, short_id
 from fleettrio.runtime.calls import CallFailed
 from fleettrio.runtime.executor import Executor
-from fleettrio.wire.kinds import Kind, longest_lifetime_ms, span_text
+from fleettrio.wire.kinds import Kind, format_duration_ms, longest_lifetime_ms
 
-__all__ = ("SendMethods", "later_ms", "lifetime_ms")
+__all__ = ("SendMethods", "delay_ms", "lifetime_ms")
 
 _EXPIRES_EXAMPLE = ("--expires 10m", "expires_s=600")
 _LIFETIMES = {
@@ -62,7 +62,7 @@ def lifetime_ms(seconds: float, kind: Kind, when: str = "idle") -> int:
     return _validate_duration(seconds, subject.format(when=when), longest_lifetime_ms(kind, when), example)
 
 
-def later_ms(seconds: float, option: str) -> int:
+def delay_ms(seconds: float, option: str) -> int:
     """Convert the delay given for `option` to milliseconds; 0 means unset. Raises `CallError` if out of range."""
     if not seconds:
         return 0
@@ -75,9 +75,9 @@ def _validate_duration(seconds: float, subject: str, max_ms: int, example: tuple
     if 1 <= ms <= max_ms:
         return int(ms)
     low, high = _FORMATTED_RANGE_MS
-    duration = span_text(int(ms)) if low <= ms < high else f"{seconds:g} s"
+    duration = format_duration_ms(int(ms)) if low <= ms < high else f"{seconds:g} s"
     wrong = "too short" if ms < 1 else "too long" if ms > max_ms else "not a valid duration"  # the last is NaN
-    text = f"{duration} is {wrong} for {subject}: the range is 1 ms to {span_text(max_ms)}"
+    text = f"{duration} is {wrong} for {subject}: the range is 1 ms to {format_duration_ms(max_ms)}"
     flag, argument = example
     raise CallError(USAGE, "lifetime", text, f"for example {flag}", tool_hint=f"for example {argument}")
 
@@ -103,7 +103,7 @@ class SendMethods:
             "retry": self.retry,
         }
 
-    def together(self) -> dict[str, BatchHandler]:
+    def batch_handlers(self) -> dict[str, BatchHandler]:
         """Return the batch handlers. Only sends that need no look-up are batched."""
         return {"send": BatchHandler(_is_plain, self._send_batch)}
 
@@ -149,22 +149,22 @@ class SendMethods:
                 item.answer(problem)
             else:
                 answers[call] = item.answer
-        async with or_given_up(self._executor, group.open, connection):
-            checks = self._executor.glances(self._local_push_recipients(events.values()))
+        async with abandon_on_cancel(self._executor, group.open, connection):
+            checks = self._executor.readiness_events(self._local_push_recipients(events.values()))
             await self._executor.handle(*checks, *events.values())
-            while results := await group.some():
+            while results := await group.next_results():
                 now = self._now()
                 for call, result in results:
                     answers[call](CallFailed(result) if type(result) is Fail else to_result(events[call], result, now))
 
     def _local_push_recipients(self, events: Iterable[_Event]) -> Iterator[Gid]:
         """Yield the local recipients that use push delivery."""
-        if not self._executor.lanes:
+        if not self._executor.workers:
             return
         for event in events:
             for address in event.to if isinstance(event, ask.SendRequested) else ():
                 target = self._gateway.roster.resolve(address)
-                if isinstance(target, Target) and target.gid in self._executor.lanes:
+                if isinstance(target, Target) and target.gid in self._executor.workers:
                     yield target.gid
 
     async def _build_request(
@@ -177,13 +177,13 @@ class SendMethods:
         if params.after_s and params.key:
             text = "--key cannot be combined with --after"
             raise CallError(USAGE, "usage", text, "omit --key; `fleettrio cancel ID` removes a scheduled send")
-        expires_s, after_ms = params.expires_s, later_ms(params.after_s, "--after")
+        expires_s, after_ms = params.expires_s, delay_ms(params.after_s, "--after")
         expires_in_ms = None if expires_s is None else lifetime_ms(expires_s, Kind.SEND, params.when)
         if params.claim:
             check_key(params.claim)
         to = self._unique_recipients(self._expand_roles(params) if params.claim else params.to)
         supersedes = await self._lookup.replaced(params.supersedes, sender, to) if params.supersedes else None
-        snapshot, shared = (None, _NO_GIDS) if _is_plain(params) else await self._snapshots.of(params, caller)
+        snapshot, shared = (None, _NO_GIDS) if _is_plain(params) else await self._snapshots.for_send(params, caller)
         request = ask.SendRequested(
             call=call,
             sender=sender,
@@ -202,7 +202,7 @@ class SendMethods:
             belief=snapshot,
             shared=shared,
             claim=params.claim,
-            remind_ms=later_ms(params.remind_s, "--remind") or None,
+            remind_ms=delay_ms(params.remind_s, "--remind") or None,
             key=params.key,
             known=known,
         )
@@ -305,7 +305,7 @@ class SendMethods:
     async def _rows_by_key(self, keys: Iterable[str], sender: Gid) -> Mapping[str, tuple[SentRow, ...]]:
         """Return the stored rows for each of the sender's idempotency keys."""
         given = {key for key in keys if key}
-        return await self._executor.store.keyed(given, sender) if given else {}
+        return await self._executor.store.rows_by_key(given, sender) if given else {}
 
     async def _rows_for_key(self, key: str, sender: Gid) -> tuple[SentRow, ...]:
         return (await self._rows_by_key([key], sender)).get(key, _NO_ROWS)
@@ -326,8 +326,8 @@ class SendMethods:
 
     def _compact_result(self, _: _Event, result: object, now: WallMs) -> schema.Sent:
         if isinstance(result, ScheduledJob):
-            return schema.Sent([schema.SentWord(v.msg_id, v.gid, v.state) for v in self._scheduled.views([result])])
-        return schema.Sent([sent_word(row) for row in self._rows(result)])
+            return schema.Sent([schema.SentStatus(v.msg_id, v.gid, v.state) for v in self._scheduled.views([result])])
+        return schema.Sent([sent_status(row) for row in self._rows(result)])
 
     def _rows(self, result: object) -> list[SentRow]:
         assert isinstance(result, calls.Accepted)

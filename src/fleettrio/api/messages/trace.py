@@ -39,7 +39,7 @@ from fleettrio.runtime.executor import Executor
 from fleettrio.schema import JournalLine, MessageView
 from fleettrio.wire.gids import is_gid, is_msg_id, is_name, is_trace_id
 
-__all__ = ("TraceMethods", "ordered_lines", "ordered_messages", "parse_remote_rows", "set_right")
+__all__ = ("TraceMethods", "ordered_lines", "ordered_messages", "parse_remote_rows", "to_local_clock")
 
 K = TypeVar("K", bound=Hashable)
 
@@ -48,7 +48,7 @@ _MAX_FIELD = 200
 MAX_JOURNAL_LINES = 1_000
 
 
-def set_right(view: MessageView, offsets: Mapping[str, int]) -> MessageView:
+def to_local_clock(view: MessageView, offsets: Mapping[str, int]) -> MessageView:
     """Convert a view's timestamps to the local clock. `offsets` gives how far each host's clock is ahead, in ms."""
     sender_offset, reporter_offset = offsets.get(_host(view.sender), 0), offsets.get(view.host, 0)
     return msgspec.structs.replace(
@@ -270,7 +270,7 @@ class TraceMethods:
         trace = await self._load_local(trace_id, caller.uses_tools)
         if not params.local:
             await self._add_remote(trace_id, connection, trace, caller.uses_tools)
-        others = 0 if caller.is_person else trace.restrict_to(gid)
+        others = 0 if caller.is_operator else trace.restrict_to(gid)
         if not (trace.messages or trace.journal or others):
             text = f"trace {trace_id} was not found"
             raise CallError(FAILED, "no-such-trace", text, *FIND_ID)
@@ -304,7 +304,7 @@ class TraceMethods:
         await self._executor.handle(ask.TraceRequested(call, trace_id))
         collected = await result_of(self._executor, call, connection)
         assert isinstance(collected, TraceCollected)
-        trace.silent = [*collected.silent]
+        trace.silent = [*collected.unresponsive]
         now = self._executor.clock.now().wall
         peers = self._gateway.roster.peers
         offsets = {host: peers[host].offset_ms for host in collected.answers if host in peers}
@@ -313,4 +313,6 @@ class TraceMethods:
             trace.messages += views
             trace.journal += [msgspec.structs.replace(line, at=line.at - offsets.get(host, 0)) for line in lines]
             trace.cut += [host] if is_cut else []
-        trace.messages = [set_right(view, {str(host): ms for host, ms in offsets.items()}) for view in trace.messages]
+        trace.messages = [
+            to_local_clock(view, {str(host): ms for host, ms in offsets.items()}) for view in trace.messages
+        ]

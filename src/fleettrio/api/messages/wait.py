@@ -14,7 +14,7 @@ from fleettrio import schema
 from fleettrio.api.auth.callers import Caller
 from fleettrio.api.server.listener import CallError, Connection, Handler
 from fleettrio.api.server.permissions import identity_of
-from fleettrio.api.server.results import or_given_up, result_of, result_within
+from fleettrio.api.server.results import abandon_on_cancel, result_of, result_within
 from fleettrio.api.views.digest import Digests
 from fleettrio.api.views.lookup import Lookup
 from fleettrio.api.views.messages import Viewer
@@ -25,8 +25,8 @@ from fleettrio.core.model.rows import Key
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.ids import Gid, short_id
 from fleettrio.runtime.executor import Executor
-from fleettrio.runtime.tasks.drift import announce_place
-from fleettrio.runtime.tasks.framing import framed_to_read
+from fleettrio.runtime.tasks.drift import announce_worktree
+from fleettrio.runtime.tasks.framing import frame_for_display
 from fleettrio.transports.tools import SHELL, Interface
 from fleettrio.wire.gids import is_gid
 
@@ -61,8 +61,8 @@ class WaitMethods:
         limit_s = min(params.limit_s, MAX_WAIT_S)
         if (result := await result_within(self._executor, call, connection, trio.move_on_after(limit_s))) is not None:
             assert isinstance(result, calls.WaitResult)
-            is_framed = params.framed and not caller.is_person
-            async with or_given_up(self._executor, (call,), connection):
+            is_framed = params.framed and not caller.is_operator
+            async with abandon_on_cancel(self._executor, (call,), connection):
                 parents = (row for row in rows if row.is_head)
                 views = await self._viewer.sent([*parents, *result.rows], tools=caller.uses_tools)
                 answers, questions = [
@@ -70,7 +70,7 @@ class WaitMethods:
                 ]
             return schema.Waited(not questions, views, answers, result.cursor, questions)
         await self._executor.handle(ask.CallAgain(connection.session, gid))
-        rows = [await self._lookup.fresh(row) for row in rows]
+        rows = [await self._lookup.refresh(row) for row in rows]
         return schema.Waited(False, await self._viewer.sent(rows, tools=caller.uses_tools), [], 0)
 
     async def pull(self, params: schema.Pull, caller: Caller, connection: Connection) -> schema.Pulled:
@@ -78,14 +78,14 @@ class WaitMethods:
         sender = self._sender_gid(params.sender) if params.sender else None
         limit = max(1, min(params.limit, 200))
         interface = _TOOLS if caller.uses_tools else SHELL
-        await announce_place(gid, self._executor)
+        await announce_worktree(gid, self._executor)
         call = self._executor.calls.new()
         wait = params.wait_s > 0 and not self._gateway.unreported_failures(gid)  # report failures without waiting
         await self._executor.handle(ask.PullRequested(call, connection.session, gid, limit, wait, sender))
         limit_s = min(params.wait_s, MAX_WAIT_S) if wait else MAX_WAIT_S
         if (result := await result_within(self._executor, call, connection, trio.move_on_after(limit_s))) is not None:
             assert isinstance(result, calls.Offered)
-            async with or_given_up(self._executor, (call,), connection):
+            async with abandon_on_cancel(self._executor, (call,), connection):
                 failed = await self._digests.take_failures(gid, interface)
                 return schema.Pulled(await self._load_messages(result.keys), result.cursor, failed)
         if wait:
@@ -99,7 +99,7 @@ class WaitMethods:
         await result_of(self._executor, call, connection)
         return schema.Done()
 
-    async def gone(self, connection: Connection) -> None:
+    async def on_disconnect(self, connection: Connection) -> None:
         """Requeue the messages that a disconnected client was offered but did not acknowledge."""
         await self._executor.handle(ask.CallEnded(None, connection.session, gone=True))
 
@@ -108,7 +108,7 @@ class WaitMethods:
     async def _load_messages(self, keys: Sequence[Key], *, is_framed: bool = False) -> list[schema.InboxMessage]:
         """Load messages and their bodies for a client. With `is_framed`, add the framed text that an agent reads."""
         cached = [self._gateway.ledger.get(key) for key in keys]
-        rows = cached if all(cached) else await self._store.known(keys)
+        rows = cached if all(cached) else await self._store.lookup_inbox(keys)
         stored = await self._store.messages(keys) if keys else []
         return [
             schema.InboxMessage(
@@ -127,7 +127,7 @@ class WaitMethods:
                 wants_reply=row.wants_reply,
                 stale=row.stale,
                 body=message.body,
-                framed=framed_to_read(row, message.body, self._executor).framed if is_framed else "",
+                framed=frame_for_display(row, message.body, self._executor).framed if is_framed else "",
                 sender_gid=row.sender,
             )
             for row, message in zip(rows, stored, strict=True)

@@ -21,7 +21,7 @@ from fleettrio.errors import USAGE, FleetTrioError, ProtocolMisuse
 from fleettrio.observe import COUNTERS, get_logger
 from fleettrio.schema import Done, Hello
 
-__all__ = ("ConnectionHandler", "LineReader", "WriteQueue", "survived")
+__all__ = ("ConnectionHandler", "LineReader", "WriteQueue", "log_internal_errors")
 
 CHUNK = 64 * 1024
 
@@ -203,8 +203,8 @@ class ConnectionHandler:
         if isinstance(params, Hello):  # it identifies the caller of later requests, so it must finish first
             await self._run(request, params)
             return True
-        batch_handler = self._service.together.get(request.method)
-        if batch_handler is not None and batch_handler.takes(params):
+        batch_handler = self._service.batch_handlers.get(request.method)
+        if batch_handler is not None and batch_handler.accepts(params):
             groups.setdefault(request.method, []).append((request, params))
         else:
             start(self._run, request, params)
@@ -223,14 +223,14 @@ class ConnectionHandler:
             return False  # the remaining input is in the other protocol
         self.connection.token = getattr(params, "token", "")
         await self.send(jsonrpc.encode(request.id, Done()))
-        with survived(request.method):
+        with log_internal_errors(request.method):
             await self._service.streams[request.method](params, self)
         return False
 
     async def _run(self, request: Request, params: Any) -> None:
         try:
             answer = jsonrpc.encode_error(request.id, jsonrpc.internal_error(request.method))
-            with survived(request.method):
+            with log_internal_errors(request.method):
                 answer = jsonrpc.encode(request.id, await self._result(request.method, params))
             if not request.is_notification:
                 await self.send(answer)
@@ -270,9 +270,9 @@ class ConnectionHandler:
 
         items = [BatchItem(params, functools.partial(answer, number)) for number, (_, params) in enumerate(group)]
         failed: Any = jsonrpc.internal_error(method)
-        with survived(method):
+        with log_internal_errors(method):
             try:
-                await self._service.together[method].begin(items, await self._begin_call(method), self.connection)
+                await self._service.batch_handlers[method].run(items, await self._begin_call(method), self.connection)
             except ProtocolMisuse:
                 raise
             except FleetTrioError as problem:
@@ -282,7 +282,7 @@ class ConnectionHandler:
 
 
 @contextlib.contextmanager
-def survived(method: str) -> Iterator[None]:
+def log_internal_errors(method: str) -> Iterator[None]:
     """Log and count unexpected exceptions from serving a client. This is the only place that suppresses them."""
     try:
         yield

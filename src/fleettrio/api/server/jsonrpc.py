@@ -11,7 +11,7 @@ from typing import Any
 
 import msgspec
 
-from fleettrio.config.decoding import complaint
+from fleettrio.config.decoding import describe_error
 from fleettrio.errors import FAILED, NO_BROKER, USAGE, FleetTrioError, SessionLost
 from fleettrio.runtime.calls import CallFailed
 from fleettrio.schema import METHODS
@@ -138,7 +138,7 @@ def parse_params(request: Request) -> msgspec.Struct:
     except msgspec.ValidationError as problem:
         # The message for a bad value describes valid ones. For a missing or unknown field, list the parameters.
         hint = "correct the value and try again" if str(problem).startswith("Expected") else _parameters_hint(kind)
-        raise BadRequest(_BAD_PARAMS, f"{request.method}: {complaint(problem)}", hint) from None
+        raise BadRequest(_BAD_PARAMS, f"{request.method}: {describe_error(problem)}", hint) from None
     except _UNREADABLE as problem:
         raise BadRequest(_BAD_PARAMS, f"{request.method}: {problem}", _parameters_hint(kind)) from None
 

@@ -33,7 +33,7 @@ import trio
 
 from fleettrio.api.auth.callers import CallerRules
 from fleettrio.api.server import jsonrpc
-from fleettrio.api.server.connection import ConnectionHandler, survived
+from fleettrio.api.server.connection import ConnectionHandler, log_internal_errors
 from fleettrio.api.server.jsonrpc import CallError
 from fleettrio.api.server.service import (
     BatchHandler,
@@ -77,7 +77,7 @@ async def serve(
     methods: Mapping[str, Handler],
     callers: CallerRules,
     *,
-    together: Mapping[str, BatchHandler] | None = None,
+    batch_handlers: Mapping[str, BatchHandler] | None = None,
     streams: Mapping[str, Stream] | None = None,
     on_close: OnClose | None = None,
     on_call: OnCall | None = None,
@@ -94,7 +94,7 @@ async def serve(
     """
     listener = listen(path)
     remove = remover(path)
-    service = Service(methods, together or {}, streams or {}, callers, on_call, limits or Limits())
+    service = Service(methods, batch_handlers or {}, streams or {}, callers, on_call, limits or Limits())
     server = _Server(service, on_close)
     try:
         async with trio.open_nursery() as nursery:
@@ -124,7 +124,7 @@ class _Server:
                         jsonrpc.encode_error(None, jsonrpc.busy(f"{self._open - 1} clients are connected"))
                     )
             else:
-                with survived("connection"):
+                with log_internal_errors("connection"):
                     await self._serve_one(stream)
         finally:
             self._open -= 1
@@ -147,7 +147,10 @@ class _Server:
                     nursery.cancel_scope.cancel()
         finally:
             if self._on_close is not None:
-                with trio.CancelScope(shield=True, deadline=trio.current_time() + _CLOSE_LIMIT_S), survived("close"):
+                with (
+                    trio.CancelScope(shield=True, deadline=trio.current_time() + _CLOSE_LIMIT_S),
+                    log_internal_errors("close"),
+                ):
                     await self._on_close(connection)
 
 

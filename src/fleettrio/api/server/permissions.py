@@ -37,7 +37,7 @@ def check_caller(params: schema.Attach, caller: Caller, connection: Connection) 
     """Raise `CallError` unless the caller may make this kind of attach request."""
     if connection.uid != os.getuid():
         raise CallError(FAILED, "other-user", caller.problem, caller.hint)
-    if caller.is_person:
+    if caller.is_operator:
         return
     if params.take:
         raise CallError(FAILED, "not-a-person", "only the operator can use --take", _AT_A_TERMINAL)
@@ -58,7 +58,7 @@ def check_caller(params: schema.Attach, caller: Caller, connection: Connection) 
 
 def check_pane(pane: str, tty: str, pid: int, caller: Caller, connection: Connection) -> None:
     """Raise `CallError` unless the caller may attach the pane with this terminal and first process."""
-    if caller.is_person or any(is_terminal(tty, pid, process) for process in connection.ancestors):
+    if caller.is_operator or any(is_terminal(tty, pid, process) for process in connection.ancestors):
         return
     raise CallError(FAILED, "not-yours", f"cannot attach pane {pane}: you are not running in it", _AT_A_TERMINAL)
 
@@ -70,7 +70,7 @@ def check_process(pid: int, caller: Caller, connection: Connection) -> None:
     if pid == 1 or any(process.pid == pid for process in lineage(os.getpid(), read_process)):
         text = f"process {pid} is an ancestor of the daemon, so unrelated processes would be identified as the agent"
         raise CallError(USAGE, "bad-pid", text, "pass the pid of the agent itself")
-    if not caller.is_person and pid not in _own_pids(connection.ancestors):
+    if not caller.is_operator and pid not in _own_pids(connection.ancestors):
         raise CallError(FAILED, "not-yours", f"process {pid} is not your own", _AT_A_TERMINAL)
 
 

@@ -11,27 +11,27 @@ from fleettrio.api.server.listener import Connection
 from fleettrio.core.model.requests import CallEnded, CallTimedOut
 from fleettrio.runtime.executor import Executor
 
-__all__ = ("or_given_up", "result_of", "result_within")
+__all__ = ("abandon_on_cancel", "result_of", "result_within")
 
 
 async def result_of(executor: Executor, call: int, connection: Connection) -> object:
     """Wait for a call's result, raising `CallFailed` if it failed. If cancelled, the core forgets the call."""
-    async with or_given_up(executor, (call,), connection):
+    async with abandon_on_cancel(executor, (call,), connection):
         return await executor.calls.result(call)
 
 
-async def result_within(executor: Executor, call: int, connection: Connection, patience: trio.CancelScope) -> object:
+async def result_within(executor: Executor, call: int, connection: Connection, wait_scope: trio.CancelScope) -> object:
     """Wait like `result_of`, but return None if `wait_scope` expires or is cancelled first.
 
     A result decided just before the timeout is still returned. The core has recorded it as given to this client, so it
     must not be lost.
     """
     timed_out = functools.partial(executor.handle, CallTimedOut(call, connection.session))
-    async with or_given_up(executor, (call,), connection):
-        return await executor.calls.result(call, patience, timed_out)
+    async with abandon_on_cancel(executor, (call,), connection):
+        return await executor.calls.result(call, wait_scope, timed_out)
 
 
-class or_given_up:  # noqa: N801 - used like a function; a class is faster than a generator on this hot path
+class abandon_on_cancel:  # noqa: N801 - used like a function; a class is faster than a generator on this hot path
     """A context manager that, if its body is cancelled, tells the core to end the calls still in `calls`.
 
     Wrap both the wait for a result and the preparation of the response.

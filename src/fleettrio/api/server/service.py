@@ -60,9 +60,9 @@ class BatchItem(msgspec.Struct, frozen=True):
 class BatchHandler(NamedTuple):
     """Runs requests for one method that were read together, without a task for each."""
 
-    takes: Callable[[Any], bool]
+    accepts: Callable[[Any], bool]
     """Returns whether a request with these parameters can be batched. If not, the normal handler runs it."""
-    begin: Callable[[Sequence[BatchItem], Caller, Connection], Awaitable[None]]
+    run: Callable[[Sequence[BatchItem], Caller, Connection], Awaitable[None]]
     """Runs a batch and returns once every request is answered. Cancelled when the client disconnects."""
 
 
@@ -94,7 +94,7 @@ class Service(msgspec.Struct, frozen=True):
     """The handlers and settings shared by all connections."""
 
     methods: Mapping[str, Handler]
-    together: Mapping[str, BatchHandler]
+    batch_handlers: Mapping[str, BatchHandler]
     streams: Mapping[str, Stream]
     callers: CallerRules
     on_call: OnCall | None

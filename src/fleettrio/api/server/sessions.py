@@ -50,21 +50,21 @@ class Sessions:
 
         `session` is the session id reported by the harness, and `program` is the harness's pid.
         """
-        entity = self._roster.entities.get(Gid(caller.gid)) if caller.gid and not caller.is_person else None
+        entity = self._roster.entities.get(Gid(caller.gid)) if caller.gid and not caller.is_operator else None
         if entity is not None and caller.rule == "process" and _is_nested(entity, program, connection):
             return None
         if entity is None or caller.rule == "token":
             entity = self._roster.of_session(session) or entity
         is_other = entity is not None and bool(harness and entity.harness) and entity.harness != harness
-        return None if is_other or entity is None or entity.is_let_go else entity
+        return None if is_other or entity is None or entity.is_detached else entity
 
     def recipient_of(self, prompt: str, harness: str) -> Entity | None:
         """Identify a session by the frame in its prompt, which was typed into exactly one agent's pane."""
-        gid = self._executor.nonces.recipient(self._executor.echoes.awaited(prompt))
+        gid = self._executor.nonces.recipient(self._executor.echoes.pending_marker(prompt))
         entity = self._roster.entities.get(gid) if gid else None
-        return entity if entity and entity.harness == harness and not entity.is_let_go else None
+        return entity if entity and entity.harness == harness and not entity.is_detached else None
 
-    async def note(self, gid: Gid, *, session: str = "", api: str = "") -> None:
+    async def record(self, gid: Gid, *, session: str = "", api: str = "") -> None:
         """Record an agent's current session id and its harness's API URL. Pass an empty string if unknown."""
         await self._executor.handle(SessionSeen(gid, session, api))
 

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 
 from fleettrio.core.model.rows import SentRow, SentState
-from fleettrio.core.model.topology import EVERYBODY
+from fleettrio.core.model.topology import ALL_GROUP
 
 __all__ = ("group_name", "in_order", "tally")
 
@@ -23,7 +23,7 @@ _ORDER = ("answered", "injected", "drained", "held", "waiting", "sending", "unco
 def group_name(to: str) -> str:
     """Return the display name of a broadcast routing key."""
     group = to.partition(".")[2]
-    return "everybody" if group == EVERYBODY else f"group {group}"
+    return "everybody" if group == ALL_GROUP else f"group {group}"
 
 
 def tally(head: SentRow, members: Iterable[SentRow]) -> str:
@@ -33,7 +33,7 @@ def tally(head: SentRow, members: Iterable[SentRow]) -> str:
     late = _count_outcomes(row for row in rows if row.late)
     total = sum(known.values())
     if not total:
-        summary = "no known recipients" + ("" if head.to == f"broadcast.{EVERYBODY}" else f" in {group_name(head.to)}")
+        summary = "no known recipients" + ("" if head.to == f"broadcast.{ALL_GROUP}" else f" in {group_name(head.to)}")
     else:
         (first, count), *others = known.items()
         summary = ", ".join([f"{count} of {total} {first}", *(f"{number} {label}" for label, number in others)])

@@ -6,14 +6,14 @@ import secrets
 from collections import Counter
 from collections.abc import Sequence
 
-from fleettrio.api.views.status_text import sent_sentence
+from fleettrio.api.views.status_text import sent_status_text
 from fleettrio.api.views.times import ago
 from fleettrio.core.model.rows import CALL, Entity, PeerEntity, SentRow
 from fleettrio.core.notify.failures import FailuresReported
 from fleettrio.ids import Gid, HostId, short_id
 from fleettrio.runtime.executor import Executor
 from fleettrio.runtime.tasks.framing import interface_of
-from fleettrio.transports.text.digest import DigestFacts, digest, failures
+from fleettrio.transports.text.digest import DigestInfo, digest, failures
 from fleettrio.transports.text.sanitise import one_line
 from fleettrio.transports.tools import SHELL, Interface
 
@@ -43,12 +43,12 @@ class Digests:
         address, host = self._gateway.roster.address, self._gateway.settings.me.host
         open_rows = await self._executor.store.unanswered(gid, now)
         interface = interface_of(gid, self._executor)
-        facts = DigestFacts(
+        facts = DigestInfo(
             interface=interface,
             address=address(gid, host),
             takes=entity.takes,
             failed=await self.take_failures(gid, interface),
-            around=self._other_agents(gid),
+            peers=self._other_agents(gid),
             waiting=waiting_by_sender(self._executor, gid),
             unanswered=[
                 (short_id(row.msg_id), address(row.sender, row.from_host), f"{ago(row.ts, now)} old")
@@ -78,7 +78,7 @@ class Digests:
         lines = []
         for row in rows:
             recipient = self._gateway.leads.correspondent(row)
-            sentence = sent_sentence(row, recipient, self._gateway, now, tools=interface.tools)
+            sentence = sent_status_text(row, recipient, self._gateway, now, tools=interface.tools)
             if interface.tools:
                 sentence = interface.qualify(sentence)
             lines.append(one_line(f"{short_id(row.msg_id)} to {recipient}: {sentence}", _MAX_LINE))
@@ -90,7 +90,7 @@ class Digests:
         local: list[Entity] = [
             e for e in roster.entities.values() if e.gid not in (gid, self._gateway.settings.me.human)
         ]
-        remote: list[PeerEntity] = [e for e in roster.others.values() if not roster.is_silent(e.host, now)]
+        remote: list[PeerEntity] = [e for e in roster.remote_entities.values() if not roster.is_offline(e.host, now)]
         listed = [(roster.address(e.gid, HostId("")), e.status) for e in local if e.status not in _ABSENT]
         return [*listed, *((roster.address(e.gid, e.host), e.status) for e in remote if e.status not in _ABSENT)]
 
@@ -98,5 +98,5 @@ class Digests:
 def waiting_by_sender(executor: Executor, gid: Gid) -> list[tuple[str, int]]:
     """Count the queued messages of `gid` by sender address, highest count first."""
     gateway = executor.gateway
-    waiting = [row for row in gateway.ledger.lane(gid) if row.when != CALL]
+    waiting = [row for row in gateway.ledger.queue(gid) if row.when != CALL]
     return Counter(gateway.leads.correspondent(row) for row in waiting).most_common()

@@ -11,7 +11,7 @@ from fleettrio.core.model.rows import InboxRow, SentRow
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.ids import Gid, MsgId, short_id
 from fleettrio.runtime.executor import Executor
-from fleettrio.store.queries import SHORTEST_PART
+from fleettrio.store.queries import MIN_ID_CHARS
 
 __all__ = ("FIND_ID", "FIND_RECEIVED_ID", "FIND_SENT_ID", "Lookup")
 
@@ -36,14 +36,14 @@ class Lookup:
     async def both(self, message_id: str, gid: Gid, *, or_older: bool = False) -> tuple[list[InboxRow], list[SentRow]]:
         """Return the inbox and outbox rows of a message. `or_older` is passed to the store's `find`."""
         if message_id == "@last":
-            received, sent = await self._store.last_in(gid), await self._store.last_sent(gid)
+            received, sent = await self._store.last_delivered(gid), await self._store.last_sent(gid)
             newest = max((row for row in (received, sent) if row is not None), key=lambda r: r.at, default=None)
             if newest is None:
                 raise CallError(FAILED, "no-such-message", "you have not sent or received a message", *FIND_RECEIVED_ID)
             message_id = newest.msg_id
-        if len(message_id) < SHORTEST_PART:
+        if len(message_id) < MIN_ID_CHARS:
             raise CallError(USAGE, "usage", f"{message_id!r} is too short for an id", "give at least its last 4 digits")
-        inbox, sent_rows = await self._store.find(message_id, or_older=or_older)
+        inbox, sent_rows = await self._store.find(message_id, allow_stale=or_older)
         if not inbox and not sent_rows:  # the message may be accepted but not yet committed
             sent_rows = [row for row in self._gateway.outbox.rows.values() if row.msg_id.endswith(message_id)]
         ids = {row.msg_id for row in inbox} | {row.msg_id for row in sent_rows}
@@ -59,7 +59,7 @@ class Lookup:
     async def received(self, message_id: str, gid: Gid) -> InboxRow:
         """Return a received message that `gid` may access. `@last` is the newest one that it received."""
         if message_id == "@last":
-            return await self._last(await self._store.last_in(gid), gid)
+            return await self._last(await self._store.last_delivered(gid), gid)
         return await self.to_read(message_id, gid)
 
     async def to_read(self, message_id: str, gid: Gid) -> InboxRow:
@@ -75,7 +75,7 @@ class Lookup:
             raise CallError(FAILED, "not-yours", f"message {message_id} was not sent to you", *FIND_RECEIVED_ID)
         text = f"you sent {short_id(sent[0].msg_id)}, and the bodies of sent messages are not stored"
         hint, tool_hint = FIND_RECEIVED_ID
-        if last := await self._store.last_in(gid):
+        if last := await self._store.last_delivered(gid):
             short = short_id(last.msg_id)
             text += f"; the last message you received is {short}"
             hint, tool_hint = f"fleettrio show {short} --framed", f"fleet_read with id {short}"
@@ -87,7 +87,7 @@ class Lookup:
         `@last` is the newest that accepts replies, never the answer to a question.
         """
         if message_id == "@last":
-            return await self._last(await self._store.last_to_reply(gid), gid)
+            return await self._last(await self._store.reply_target(gid), gid)
         return self._in_memory(message_id, gid) or await self.received(message_id, gid)
 
     def _in_memory(self, message_id: str, gid: Gid) -> InboxRow | None:
@@ -103,7 +103,7 @@ class Lookup:
     async def _last(self, row: InboxRow | None, gid: Gid) -> InboxRow:
         if row is not None:
             return row
-        if waiting := self._gateway.ledger.lane(gid).count:
+        if waiting := self._gateway.ledger.queue(gid).count:
             text = f"you have not fetched a message yet ({waiting} queued)"
             raise CallError(FAILED, "not-taken", text, "fleettrio inbox --take", tool_hint="call fleet_poll first")
         raise CallError(FAILED, "no-such-message", "you have not received a matching message", *FIND_RECEIVED_ID)
@@ -123,12 +123,12 @@ class Lookup:
         accessible = [row for row in sent if gid in (row.sender, self._human)]
         if not accessible:
             raise CallError(FAILED, "not-yours", f"{message_id} was not sent by you", *FIND_SENT_ID)
-        return [await self.fresh(row) for row in in_order(accessible)]
+        return [await self.refresh(row) for row in in_order(accessible)]
 
     async def members(self, head: SentRow) -> list[SentRow]:
         """Return the per-recipient rows of a broadcast."""
         _, rows = await self._store.find(head.msg_id)
-        return [await self.fresh(row) for row in rows if not row.is_head]
+        return [await self.refresh(row) for row in rows if not row.is_head]
 
     async def replaced(self, message_id: str, sender: Gid, to: Sequence[str]) -> MsgId:
         """Return the id of the message to supersede, after checking that it went to one of the addresses in `to`."""
@@ -150,7 +150,7 @@ class Lookup:
             )
         return older.msg_id
 
-    async def fresh(self, row: SentRow) -> SentRow:
+    async def refresh(self, row: SentRow) -> SentRow:
         """Return the current version of `row`, from memory if possible and otherwise from the store."""
         latest = self._gateway.outbox.get(row.key)
         return latest or await self._store.sent(row.msg_id, row.gid) or row

@@ -9,20 +9,20 @@ from collections.abc import Sequence
 
 from fleettrio.api.views.broadcast import group_name, in_order, tally
 from fleettrio.api.views.lookup import Lookup
-from fleettrio.api.views.status_text import inbox_sentence, sent_sentence
+from fleettrio.api.views.status_text import inbox_status_text, sent_status_text
 from fleettrio.api.views.times import dated
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.rows import AUTO, ENDED, InboxRow, InboxState, JournalRow, SentRow, SentState
 from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, UNKNOWN
 from fleettrio.ids import HostId, MsgId, WallMs, short_id
 from fleettrio.runtime.executor import Executor
-from fleettrio.schema import JournalLine, MessageView, SentWord
+from fleettrio.schema import JournalLine, MessageView, SentStatus
 from fleettrio.transports.text.sanitise import one_line
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.fleet import Fleet
 from fleettrio.wire.kinds import MESSAGE_KINDS
 
-__all__ = ("PREVIEW", "Viewer", "inbox_view", "is_revoked", "journal_line", "sent_view", "sent_word")
+__all__ = ("PREVIEW", "Viewer", "inbox_view", "is_revoked", "journal_line", "sent_status", "sent_view")
 
 _EXIT: dict[str, int] = {
     SentState.FAILED: FAILED,
@@ -57,7 +57,7 @@ def sent_view(
         recipient = f"{row.detail}@{row.to_host}"
     elif (row.gid, row.to_host) == (gateway.settings.me.gid, gateway.settings.me.host):
         recipient = row.to_host  # a control request to this host: use the name that other hosts see
-    sentence = tally(row, members) if row.is_head else sent_sentence(row, recipient, gateway, now, tools=tools)
+    sentence = tally(row, members) if row.is_head else sent_status_text(row, recipient, gateway, now, tools=tools)
     state, exit_code = _state_and_exit_code(row)
     if row.is_head and members and row.state is not SentState.FAILED:
         exit_code = 0
@@ -92,10 +92,10 @@ def sent_view(
     )
 
 
-def sent_word(row: SentRow) -> SentWord:
+def sent_status(row: SentRow) -> SentStatus:
     """Build the compact status of a sent message, as `send_many` returns it."""
     state, exit_code = _state_and_exit_code(row)
-    return SentWord(row.msg_id, row.gid, state, _reason(row), row.detail, exit_code)
+    return SentStatus(row.msg_id, row.gid, state, _reason(row), row.detail, exit_code)
 
 
 def _state_and_exit_code(row: SentRow) -> tuple[str, int]:
@@ -123,9 +123,9 @@ def inbox_view(row: InboxRow, gateway: Gateway, now: WallMs, preview: str = "", 
         recipient=name,
         gid=row.gid,
         state=str(row.state),
-        reason=row.reason or (gateway.pauses.word(row) if row.state is InboxState.WAITING else ""),
+        reason=row.reason or (gateway.pauses.hold_reason(row) if row.state is InboxState.WAITING else ""),
         detail=row.detail,
-        sentence=inbox_sentence(row, name, gateway, now, tools=tools),
+        sentence=inbox_status_text(row, name, gateway, now, tools=tools),
         trace_id=row.trace_id,
         ts=row.ts,
         expires_at=row.expires_at,

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from fleettrio.api.views.reasons import ENDED, FAILED, HELD, NO_WAITER, UNCONFIRMED, UNKNOWN, reason_text, why_refused
-from fleettrio.api.views.times import ago, clock, dated, means
+from fleettrio.api.views.times import ago, clock, dated, via_label
 from fleettrio.core.control.claims import split_key
 from fleettrio.core.control.pause import ALL
 from fleettrio.core.gateway import Gateway
@@ -22,14 +22,14 @@ from fleettrio.wire.envelope import Kind, decode_envelope
 from fleettrio.wire.gids import is_trace_id
 from fleettrio.wire.signing import SKEW_MS
 
-__all__ = ("inbox_sentence", "paused_words", "sent_sentence")
+__all__ = ("describe_pause", "inbox_status_text", "sent_status_text")
 
 _BUSY = ("working", "blocked", "away", "stopping")
 
 # --- sent messages
 
 
-def sent_sentence(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, *, tools: bool = False) -> str:
+def sent_status_text(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, *, tools: bool = False) -> str:
     """Describe the status of a sent message."""
     if row.answered_by:
         return f"{recipient} answered it" + (" automatically, with its final output" if row.answer == AUTO else "")
@@ -38,7 +38,7 @@ def sent_sentence(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, *
     match row.state:
         case SentState.ACCEPTED | SentState.WRITTEN:
             deferred = f"will be sent when {recipient} is ready, if this daemon is still running"
-            return deferred if row.is_promised else "being sent to the broker"
+            return deferred if row.is_deferred else "being sent to the broker"
         case SentState.OUTCOME_UNKNOWN:
             why = _reason(UNKNOWN, row, recipient) or "the broker did not confirm it"
             return f"unknown: it was published, but {why}; {row.to_host} will be queried once it is online"
@@ -83,7 +83,7 @@ def _injected(row: SentRow, recipient: str, gateway: Gateway, now: WallMs) -> st
     if row.answer == ENDED_TURN:
         return f"{recipient} ended its turn without answering ({row.detail}); a later reply will still be delivered"
     local = gateway.roster.entities.get(row.gid)
-    agent = local or gateway.roster.others.get(row.gid)
+    agent = local or gateway.roster.remote_entities.get(row.gid)
     if row.wants_reply and agent and agent.status == "working":
         return f"{recipient} is working on it ({ago(max(agent.since, row.at), now)})"
     return _delivered(row, recipient)
@@ -131,7 +131,7 @@ _BY_KIND: Mapping[str, Callable[[SentRow, str], str]] = {
 
 def _special_case(row: SentRow, recipient: str, gateway: Gateway) -> str:
     """Describe a pending recall or a kind-specific state. Return an empty string if the general text applies."""
-    if row.state in WAITING_STATES and gateway.outbox.view_note(row.key) == RECALL_LIMIT:
+    if row.state in WAITING_STATES and gateway.outbox.progress_note(row.key) == RECALL_LIMIT:
         why = f"{row.to_host} has not received the message and cannot store more recalls from this host"
         return f"recall pending: {why}; the recall will be retried, but the message may be delivered first"
     formatter = _BY_KIND.get(row.kind)
@@ -140,7 +140,7 @@ def _special_case(row: SentRow, recipient: str, gateway: Gateway) -> str:
 
 def _held(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, tools: bool) -> str:
     if (local := gateway.ledger.get(row.key)) and local.state is InboxState.WAITING:
-        return inbox_sentence(local, recipient, gateway, now, tools=tools)
+        return inbox_status_text(local, recipient, gateway, now, tools=tools)
     why = _reason(HELD, row, recipient) if row.reason else _undecided_sent_claim(row, gateway, now)
     return f"held at {row.to_host}: {why or f'{recipient} has not received it yet'}"
 
@@ -148,8 +148,8 @@ def _held(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, tools: bo
 def _waiting(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, tools: bool) -> str:
     if row.to_host == gateway.settings.me.host:
         local = gateway.ledger.get(row.key)
-        return inbox_sentence(local, recipient, gateway, now, tools=tools) if local else f"queued for {recipient}"
-    if gateway.roster.is_silent(row.to_host, now):
+        return inbox_status_text(local, recipient, gateway, now, tools=tools) if local else f"queued for {recipient}"
+    if gateway.roster.is_offline(row.to_host, now):
         peer = gateway.roster.peers.get(row.to_host)
         how = "shut down at" if peer and peer.has_left else "unresponsive since"
         silent = f"{how} {dated(peer.heard_at, now)}" if peer and peer.heard_at else "never seen"
@@ -157,16 +157,16 @@ def _waiting(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, tools:
             ahead = "ahead of" if peer.offset_ms > 0 else "behind"
             silent += f": its clock is {abs(peer.offset_ms) / 1000:.0f} s {ahead} ours"
         return f"queued ({row.to_host} {silent}, expires {dated(row.expires_at, now)})"
-    note = gateway.outbox.view_note(row.key)
+    note = gateway.outbox.progress_note(row.key)
     if note == "absent":
         return f"not received by {row.to_host} yet: still at the broker, or lost (the outcome will be reported)"
     if note in HELD:
-        detail = gateway.outbox.view_detail(row.key)
+        detail = gateway.outbox.progress_detail(row.key)
         held = reason_text(HELD, note, detail, who=recipient, host=row.to_host, short=short_id(row.msg_id))
         return f"queued at {row.to_host} for {recipient}: {held}"
     if why := _undecided_sent_claim(row, gateway, now):
         return f"queued at {row.to_host} for {recipient}: {why}"
-    other = gateway.roster.others.get(row.gid)
+    other = gateway.roster.remote_entities.get(row.gid)
     busy = f"{recipient} is {other.status}, {ago(other.since, now)}" if other and other.status in _BUSY else ""
     return f"queued at {row.to_host} for {recipient}" + (f": {busy}" if busy else f" ({note} there)" if note else "")
 
@@ -184,7 +184,7 @@ def _failed(row: SentRow, recipient: str, gateway: Gateway, tools: bool) -> str:
 # --- received messages
 
 
-def inbox_sentence(row: InboxRow, name: str, gateway: Gateway, now: WallMs, *, tools: bool = False) -> str:
+def inbox_status_text(row: InboxRow, name: str, gateway: Gateway, now: WallMs, *, tools: bool = False) -> str:
     """Describe the status of a message received for the local recipient `name`."""
     if row.kind in (Kind.ASK, Kind.ANSWER) and (sentence := _received_ask(row, name, tools)):
         return sentence
@@ -234,8 +234,8 @@ def _received_ask(row: InboxRow, name: str, tools: bool) -> str:
 
 def _queued_locally(row: InboxRow, name: str, gateway: Gateway, now: WallMs, tools: bool) -> str:
     again = " (offered once before)" if row.repeat else ""
-    if pause := gateway.pauses.of(row):
-        _, target = paused_words(pause.target, gateway)
+    if pause := gateway.pauses.for_message(row):
+        _, target = describe_pause(pause.target, gateway)
         paused = f"paused by {pause.by} at {dated(pause.at, now)}; to continue, run `fleettrio resume {target}`"
         return f"queued for {name}{again}: {paused}"
     if row.held:
@@ -257,7 +257,7 @@ def _queued_locally(row: InboxRow, name: str, gateway: Gateway, now: WallMs, too
 
 
 def _delivered(row: SentRow | InboxRow, name: str) -> str:
-    return f"delivered to {name} at {clock(row.at)}" + (f" by {means(row.via)}" if row.via else "")
+    return f"delivered to {name} at {clock(row.at)}" + (f" by {via_label(row.via)}" if row.via else "")
 
 
 def _undecided_sent_claim(row: SentRow, gateway: Gateway, now: WallMs) -> str:
@@ -272,7 +272,7 @@ def _undecided_claim(claim: str, from_host: HostId, gateway: Gateway, now: WallM
         return ""
     named, key = split_key(claim)
     arbiter = named or from_host
-    if not gateway.roster.is_silent(arbiter, now):
+    if not gateway.roster.is_offline(arbiter, now):
         return ""
     return f"the claim on {key!r} is decided by {arbiter}, which is unresponsive"
 
@@ -290,7 +290,7 @@ def _reason(table: Mapping[str, str], row: SentRow | InboxRow, name: str, tools:
     return reason_text(table, row.reason, row.detail, who=name, host=host, short=short_id(row.msg_id), tools=tools)
 
 
-def paused_words(target: str, gateway: Gateway) -> tuple[str, str]:
+def describe_pause(target: str, gateway: Gateway) -> tuple[str, str]:
     """Return a description of a pause target, and the `resume` argument that lifts the pause."""
     roster, me = gateway.roster, gateway.settings.me.host
     if target == ALL:

@@ -6,7 +6,7 @@ import time
 
 from fleettrio.ids import WallMs
 
-__all__ = ("ago", "clock", "dated", "means")
+__all__ = ("ago", "clock", "dated", "via_label")
 
 
 def ago(timestamp: int, now: WallMs) -> str:
@@ -28,6 +28,6 @@ def dated(timestamp: int, now: WallMs) -> str:
     return time.strftime("%H:%M:%S" if at[:3] == today[:3] else "%Y-%m-%d %H:%M", at)
 
 
-def means(via: str) -> str:
+def via_label(via: str) -> str:
     """Return the display name of the transport or hook that delivered a message."""
     return "a waiting hook" if via == "rewake" else via

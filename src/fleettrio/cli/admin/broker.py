@@ -19,7 +19,7 @@ import msgspec
 from fleettrio.cli.common.connect import try_connect
 from fleettrio.cli.common.group import Group
 from fleettrio.cli.common.options import json_option
-from fleettrio.cli.common.output import print_json, print_table, say
+from fleettrio.cli.common.output import echo, print_json, print_table
 from fleettrio.config.broker import BrokerSection, BrokerSettings
 from fleettrio.config.settings import Config, load_config
 from fleettrio.core.model.topology import (
@@ -175,7 +175,7 @@ def plan(
     if as_json:
         print_json(view)
     elif apply:
-        say("shared exchanges and queues are ready; each host creates its own queues when it connects")
+        echo("shared exchanges and queues are ready; each host creates its own queues when it connects")
     else:
         _print_plan(view)
     return 0
@@ -273,11 +273,11 @@ def _print_plan(view: PlanView) -> None:
     for queue in view.queues:
         labels = ["shared" if queue.shared else f"created by {view.host}", "durable" if queue.durable else "transient"]
         labels += ["exclusive"] * queue.exclusive
-        say(f"\n{queue.name}  ({', '.join(labels)})", indent="  ")
+        echo(f"\n{queue.name}  ({', '.join(labels)})", indent="  ")
         for exchange, key in queue.bindings:
-            say(f"  bound to {exchange}: {key or '(any key)'}", indent="    ")
+            echo(f"  bound to {exchange}: {key or '(any key)'}", indent="    ")
         for name, value in queue.arguments.items():
-            say(f"  {name} = {value}", indent="    ")
+            echo(f"  {name} = {value}", indent="    ")
 
 
 def _policy_commands(vhost: str) -> list[str]:
@@ -309,11 +309,11 @@ def _local_inboxes(host: HostId) -> list[Queue] | None:
 
 def _declare_shared(settings: BrokerSettings, exchanges: Sequence[Exchange]) -> None:
     """Declare the exchanges and queues that all hosts share. Raise `BrokerUnavailable` on failure."""
-    from fleettrio.broker.amqp import open_adapter, open_setup
+    from fleettrio.broker.amqp import open_adapter, open_topology_channel
 
     async def declare() -> None:
         queues, bindings = shared_queues()
-        async with open_adapter(), open_setup(settings) as setup:
+        async with open_adapter(), open_topology_channel(settings) as setup:
             await setup.declare(exchanges, queues, bindings)
 
     _run(declare)
@@ -321,7 +321,7 @@ def _declare_shared(settings: BrokerSettings, exchanges: Sequence[Exchange]) -> 
 
 def _check_resources(settings: BrokerSettings, host: HostId, inboxes: list[Queue]) -> list[ResourceView]:
     """Compare the shared resources and the queues of `host` with the plan. May raise `BrokerUnavailable`."""
-    from fleettrio.broker.amqp import open_adapter, open_setup
+    from fleettrio.broker.amqp import open_adapter, open_topology_channel
 
     shared, _ = shared_queues()
     control, _ = control_queue(host)
@@ -329,12 +329,12 @@ def _check_resources(settings: BrokerSettings, host: HostId, inboxes: list[Queue
     found: list[ResourceView] = []
 
     async def inspect() -> None:
-        async with open_adapter(), open_setup(settings) as setup:
+        async with open_adapter(), open_topology_channel(settings) as setup:
             for resource in resources:
-                seen = await setup.look(resource)
+                seen = await setup.inspect(resource)
                 kind = "exchange" if isinstance(resource, Exchange) else "queue"
                 found.append(
-                    ResourceView(kind, resource.name, str(seen.fit), seen.detail, _fix(resource, str(seen.fit)))
+                    ResourceView(kind, resource.name, str(seen.state), seen.detail, _fix(resource, str(seen.state)))
                 )
 
     _run(inspect)
@@ -363,19 +363,21 @@ def _fix(resource: Exchange | Queue, state: str) -> str:
 def _print_results(results: list[ResourceView], note: str) -> None:
     """Print each resource's state and fix, followed by a summary and `note`."""
     for result in results:
-        say(
+        echo(
             f"{result.state:<11}  {result.what} {result.name}" + (f": {result.detail}" if result.detail else ""),
             indent=" " * 13,
         )
         if result.fix and result.state != "cannot tell":
-            say(f"{'':<11}  → {result.fix}", indent=" " * 15)
+            echo(f"{'':<11}  → {result.fix}", indent=" " * 15)
     hidden = sum(result.state == "cannot tell" for result in results)
     wrong = sum(result.state in ("missing", "differs") for result in results)
-    say(f"{wrong} of {len(results)} resources do not match the plan" if wrong else "no differences from the plan found")
+    echo(
+        f"{wrong} of {len(results)} resources do not match the plan" if wrong else "no differences from the plan found"
+    )
     if hidden:
-        say(f"{hidden} could not be checked with this login: fleettrio broker check --user NAME", indent="  ")
+        echo(f"{hidden} could not be checked with this login: fleettrio broker check --user NAME", indent="  ")
     if note:
-        say(note, indent="  ")
+        echo(note, indent="  ")
 
 
 def _run(function: Callable[[], Awaitable[None]]) -> None:

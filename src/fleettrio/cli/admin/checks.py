@@ -14,20 +14,20 @@ import sys
 from collections.abc import Iterator, Mapping
 from urllib.parse import urlsplit
 
-from fleettrio.cli.admin.config import border_problems
-from fleettrio.cli.admin.setup import short
+from fleettrio.cli.admin.config import broker_config_problems
+from fleettrio.cli.admin.setup import display_path
 from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.config.settings import Config, load_config
 from fleettrio.errors import ConfigError, StoreError
 from fleettrio.identity.private_files import private_problem
 from fleettrio.integrations.harnesses.programs import hook_program, mcp_command
 from fleettrio.integrations.setup.changes import Setup
-from fleettrio.integrations.setup.conflicts import obstacles
+from fleettrio.integrations.setup.conflicts import find_conflicts
 from fleettrio.integrations.setup.plans import HARNESSES
-from fleettrio.integrations.setup.undo_log import Records
+from fleettrio.integrations.setup.undo_log import UndoLog
 from fleettrio.schema import Check
 from fleettrio.store.lock import lock_path
-from fleettrio.store.snapshot import look_at_store
+from fleettrio.store.snapshot import check_store
 
 __all__ = ("offline_checks",)
 
@@ -47,7 +47,7 @@ def offline_checks(env: Mapping[str, str]) -> list[Check]:
         checks += [Check("config", ok=False, detail=line, fix=problem.hint) for line in problem.problems]
         return checks
     source = str(paths.config_file) if paths.config_file.exists() else "no file; using the defaults"
-    refused = border_problems(config)
+    refused = broker_config_problems(config)
     fix = f"edit [broker] in {paths.config_file}"
     checks += [Check("config", ok=False, detail=line, fix=fix) for line in refused] or [
         Check("config", ok=True, detail=source)
@@ -133,18 +133,18 @@ def _check_harnesses(env: Mapping[str, str], paths: Paths) -> list[Check]:
 def _check_harness(harness: str, env: Mapping[str, str], paths: Paths) -> Iterator[Check]:
     command = f"fleettrio setup {harness}"
     try:
-        setup = Setup(harness, env, Records(paths))
-        is_installed, missing, conflicting = setup.is_there(), setup.missing(), obstacles(setup.plan)
+        setup = Setup(harness, env, UndoLog(paths))
+        is_installed, missing, conflicting = setup.is_installed(), setup.missing(), find_conflicts(setup.plan)
     except ConfigError as problem:
         yield Check(harness, ok=False, detail=problem.problems[0], fix=problem.hint or command)
         return
     if is_installed and not missing and conflicting:
-        details = "; ".join(f"{short(conflict.file)} {conflict.detail}" for conflict in conflicting)
-        yield Check(harness, ok=False, detail=f"set up, but {details}", fix=f"edit {short(conflicting[0].file)}")
+        details = "; ".join(f"{display_path(conflict.file)} {conflict.detail}" for conflict in conflicting)
+        yield Check(harness, ok=False, detail=f"set up, but {details}", fix=f"edit {display_path(conflicting[0].file)}")
     elif is_installed and not missing:
-        yield Check(harness, ok=True, detail=f"set up for every session, in {short(setup.plan.folder)}")
+        yield Check(harness, ok=True, detail=f"set up for every session, in {display_path(setup.plan.folder)}")
     elif is_installed:
-        files = ", ".join(short(path) for path in missing)
+        files = ", ".join(display_path(path) for path in missing)
         yield Check(harness, ok=False, detail=f"set up, but fleettrio entries are missing from {files}", fix=command)
     elif shutil.which(harness, path=env.get("PATH")):
         yield Check(
@@ -219,7 +219,7 @@ def _check_lock(paths: Paths) -> Check:
 def _check_store(paths: Paths) -> list[Check]:
     """Report a store that cannot be opened. A running daemon reports on a usable one in more detail."""
     try:
-        look_at_store(paths.store)
+        check_store(paths.store)
     except StoreError as problem:
         return [Check("store file", ok=False, detail=str(problem), fix=problem.hint)]
     return []

@@ -18,7 +18,7 @@ from fleettrio.errors import ConfigError
 from fleettrio.identity.keys import read_host_key
 from fleettrio.identity.private_files import write_private
 
-__all__ = ("add_broker", "border_problems", "config")
+__all__ = ("add_broker", "broker_config_problems", "config")
 
 _SECTIONS = ("host", "broker", "coordinator", "limits", "timers", "clients", "notify", "log")
 
@@ -93,7 +93,7 @@ def check() -> None:
     Lists every problem and exits with 3 if there are any.
     """
     checked = load_config(os.environ)
-    problems = border_problems(checked)
+    problems = broker_config_problems(checked)
     if problems:
         raise ConfigError(problems, hint=f"edit [broker] in {checked.paths.config_file}")
     file = checked.paths.config_file
@@ -128,7 +128,7 @@ def path(which: str | None, as_json: bool) -> None:
             click.echo(f"{name:11}{getattr(view, name)}")
 
 
-def border_problems(config_: Config) -> list[str]:
+def broker_config_problems(config_: Config) -> list[str]:
     """List broker settings that the daemon would reject: remote plaintext, URI options or an invalid CA file."""
     # Imported lazily because it loads Trio, which the other commands in this module do not need.
     from fleettrio.broker.login import tls_context, uri_problems
@@ -164,7 +164,7 @@ def add_broker(paths: Paths, uri: str) -> None:
         netloc = f"[{parts.hostname}]" + (f":{parts.port}" if parts.port else "")
     bare = parts._replace(netloc=netloc).geturl()
     section = msgspec.structs.replace(before.broker_section, uris=(bare,))
-    problems = border_problems(msgspec.structs.replace(before, broker_section=section))
+    problems = broker_config_problems(msgspec.structs.replace(before, broker_section=section))
     if problems:
         raise ConfigError([problem.replace("broker.uris[0]", "--broker") for problem in problems])
     lines = ["[broker]", f"uris = [{_toml(bare)}]"]

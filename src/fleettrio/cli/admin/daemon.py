@@ -13,8 +13,8 @@ from collections.abc import Mapping
 import click
 
 from fleettrio.cli.common.connect import try_connect
-from fleettrio.cli.common.fleet_view import broker_words
-from fleettrio.cli.common.output import StateLine, note, print_error, say
+from fleettrio.cli.common.fleet_view import format_broker
+from fleettrio.cli.common.output import ProgressLine, echo, note, print_error
 from fleettrio.client.connection import Client, ConnectionLost
 from fleettrio.config.paths import Paths, make_run_dir
 from fleettrio.config.settings import load_config
@@ -23,7 +23,7 @@ from fleettrio.errors import FAILED, NO_BROKER, FleetTrioError
 from fleettrio.identity.private_files import make_private_folder
 from fleettrio.schema import KEPT_OFF, Done, Empty, Status
 
-__all__ = ("daemon_environment", "demo", "down", "end_daemon", "up")
+__all__ = ("daemon_environment", "demo", "down", "stop_daemon", "up")
 
 _START_TIMEOUT_S = 30.0
 _STOP_TIMEOUT_S = 30.0
@@ -52,7 +52,7 @@ def up(foreground: bool, wait_ready: bool, keep_env: bool) -> int:
         from fleettrio.daemon import main as run_daemon
 
         return run_daemon()
-    with StateLine() as line:
+    with ProgressLine() as line:
         client = try_connect()
         was_running = client is not None
         if client is None:
@@ -62,14 +62,14 @@ def up(foreground: bool, wait_ready: bool, keep_env: bool) -> int:
         with client:
             line.clear()
             state = "is already running" if was_running else "is up"
-            say(f"fleettrio {state} on {client.welcome.host} (process {client.welcome.pid})")
+            echo(f"fleettrio {state} on {client.welcome.host} (process {client.welcome.pid})")
             status: Status = client.call("status", Empty())
             if status.out_of_date:
                 note(f"{status.out_of_date}: run `fleettrio down`, then `fleettrio up`")
             if wait_ready:
                 return _wait_ready(client, line)
             if status.broker == KEPT_OFF:
-                note(f"broker: {broker_words(status)}; run `fleettrio doctor` for details")
+                note(f"broker: {format_broker(status)}; run `fleettrio doctor` for details")
             return 0
 
 
@@ -78,7 +78,7 @@ def daemon_environment(env: Mapping[str, str]) -> dict[str, str]:
     return inheritable(env) | {name: env[name] for name in ("FLEETTRIO_FAILPOINT",) if name in env}
 
 
-def _start(paths: Paths, line: StateLine, env: Mapping[str, str]) -> Client | None:
+def _start(paths: Paths, line: ProgressLine, env: Mapping[str, str]) -> Client | None:
     """Start the daemon in the background and connect to it. On failure, print an error and return None."""
     make_private_folder(paths.state_dir)
     # The lock serialises concurrent `up` commands, which would otherwise start two competing daemons.
@@ -102,7 +102,7 @@ def _try_lock(lock_fd: int) -> bool:
     return True
 
 
-def _launch(paths: Paths, line: StateLine, env: Mapping[str, str]) -> Client | None:
+def _launch(paths: Paths, line: ProgressLine, env: Mapping[str, str]) -> Client | None:
     log = paths.log_file
     with open(os.open(log, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600), "ab") as output:
         offset = output.tell()
@@ -143,19 +143,19 @@ def _print_log(log: pathlib.Path, offset: int) -> None:
         note(text)
 
 
-def _wait_ready(client: Client, line: StateLine) -> int:
+def _wait_ready(client: Client, line: ProgressLine) -> int:
     started = time.monotonic()
     while True:
         status: Status = client.call("status", Empty())
         if status.broker in ("standalone", "connected"):
             line.clear()
-            say(f"broker: {broker_words(status)}")
+            echo(f"broker: {format_broker(status)}")
             return 0
         if time.monotonic() - started > _START_TIMEOUT_S or status.broker in ("refused-login", KEPT_OFF):
             line.clear()
-            print_error(f"cannot connect to the broker: {broker_words(status)}", "fleettrio doctor")
+            print_error(f"cannot connect to the broker: {format_broker(status)}", "fleettrio doctor")
             return NO_BROKER
-        line.show(f"broker: {broker_words(status)}")
+        line.show(f"broker: {format_broker(status)}")
         time.sleep(_POLL_S)
 
 
@@ -165,11 +165,11 @@ def down() -> int:
 
     Agents keep running, and their messages stay queued.
     """
-    say(end_daemon() or "the daemon is not running")
+    echo(stop_daemon() or "the daemon is not running")
     return 0
 
 
-def end_daemon() -> str:
+def stop_daemon() -> str:
     """Stop the daemon and wait for its process to exit.
 
     Return its shutdown summary, or an empty string if it was not running. Raise `FleetTrioError` on timeout.
@@ -180,7 +180,7 @@ def end_daemon() -> str:
     client = try_connect()
     if client is None:
         return ""
-    with client, StateLine() as line:
+    with client, ProgressLine() as line:
         pid = client.welcome.pid
         try:
             done: Done = client.call("down", Empty())

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import click
 
-from fleettrio.cli.common.body import emit, marked
+from fleettrio.cli.common.body import quote_body, write_body
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.group import Group
 from fleettrio.cli.common.options import json_option
-from fleettrio.cli.common.output import at_time, note, print_json, print_table, say
+from fleettrio.cli.common.output import echo, format_time, note, print_json, print_table
 from fleettrio.errors import FAILED
 from fleettrio.schema.dead_letters import DeadLetters, DropLetters, ListLetters, RetryLetter, ShowLetter, ShownLetter
 
@@ -43,13 +43,13 @@ def list_letters(limit: int, coordinator: bool, as_json: bool) -> int:
         print_json(found)
         return 0
     rows = [
-        (letter.short, letter.kind, letter.sender, letter.reason, at_time(letter.at), f"{letter.size} B")
+        (letter.short, letter.kind, letter.sender, letter.reason, format_time(letter.at), f"{letter.size} B")
         for letter in found.letters
     ]
     if rows:
-        print_table(("id", "kind", "from", "reason", "at", "size"), rows, whole=("id", "at"))
+        print_table(("id", "kind", "from", "reason", "at", "size"), rows, keep_whole=("id", "at"))
     else:
-        say("no dead letters")
+        echo("no dead letters")
     if found.reported > len(rows):
         note(f"{found.reported} in total; use --limit to show more")
     if found.waiting:
@@ -69,12 +69,12 @@ def show(message_id: str, body_only: bool, coordinator: bool, as_json: bool) -> 
     if as_json:
         print_json(shown)
     elif body_only:
-        emit(shown.body)
+        write_body(shown.body)
     else:
         letter = shown.letter
-        say(f"{letter.short} {letter.kind} from {letter.sender}: {shown.sentence}", indent="  ")
-        say(f"message {letter.msg_id}, trace {letter.trace_id}", indent="  ")
-        print(marked(shown.text))
+        echo(f"{letter.short} {letter.kind} from {letter.sender}: {shown.sentence}", indent="  ")
+        echo(f"message {letter.msg_id}, trace {letter.trace_id}", indent="  ")
+        print(quote_body(shown.text))
     return 0
 
 
@@ -87,7 +87,7 @@ def retry(message_id: str, coordinator: bool) -> int:
     The message is sent unchanged and must not have expired.
     """
     with connect() as client:
-        say(client.call("dlq_retry", RetryLetter(message_id, coordinator), limit_s=60).detail)
+        echo(client.call("dlq_retry", RetryLetter(message_id, coordinator), limit_s=60).detail)
     return 0
 
 
@@ -105,8 +105,8 @@ def drop(message_id: str | None, drop_all: bool, coordinator: bool, yes: bool) -
         raise click.UsageError("specify either an ID or --all")
     realm = "coordinator" if coordinator else "fleet"
     if drop_all and not yes and not click.confirm(f"Delete all of the {realm}'s dead letters?"):
-        say("nothing was deleted")
+        echo("nothing was deleted")
         return FAILED
     with connect() as client:
-        say(client.call("dlq_drop", DropLetters(message_id or "", coordinator), limit_s=120).detail)
+        echo(client.call("dlq_drop", DropLetters(message_id or "", coordinator), limit_s=120).detail)
     return 0

@@ -9,17 +9,17 @@ import click
 
 from fleettrio.cli.admin.checks import offline_checks
 from fleettrio.cli.admin.probe import probe
-from fleettrio.cli.admin.setup import short
+from fleettrio.cli.admin.setup import display_path
 from fleettrio.cli.common.connect import connect, try_connect
-from fleettrio.cli.common.operator import require_person
+from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.options import DURATION, json_option
-from fleettrio.cli.common.output import print_json, say
+from fleettrio.cli.common.output import echo, print_json
 from fleettrio.client.connection import CallFailed, ConnectionLost
 from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.errors import FAILED
 from fleettrio.integrations.setup.changes import Setup
 from fleettrio.integrations.setup.plans import HARNESSES
-from fleettrio.integrations.setup.undo_log import Records
+from fleettrio.integrations.setup.undo_log import UndoLog
 from fleettrio.schema import Check, DoctorReport, Done, Empty
 from fleettrio.transports.text.sanitise import one_line
 
@@ -67,7 +67,7 @@ def doctor(as_json: bool, fix: str | None, harness: str | None, limit: float) ->
     if fix:
         with connect() as client:
             done: Done = client.call(_FIXES[fix], Empty())
-        say(done.detail)
+        echo(done.detail)
         return 0
     checks = offline_checks(os.environ) + _daemon_checks()
     if as_json:
@@ -79,9 +79,9 @@ def doctor(as_json: bool, fix: str | None, harness: str | None, limit: float) ->
 
 def _fix_setup() -> int:
     paths = resolve_paths(os.environ)
-    require_person(paths)
+    require_operator(paths)
     written = _restore_setups(os.environ, paths)
-    say(f"restored: {', '.join(written)}" if written else "nothing to restore")
+    echo(f"restored: {', '.join(written)}" if written else "nothing to restore")
     return 0
 
 
@@ -89,10 +89,10 @@ def _restore_setups(env: Mapping[str, str], paths: Paths) -> list[str]:
     """Restore missing entries of earlier setups and return the files written. May raise `ConfigError`."""
     written = []
     for harness in HARNESSES:
-        setup = Setup(harness, env, Records(paths))
-        if setup.is_recorded and (changes := setup.to_do()):
-            setup.do(changes)
-            written += [short(change.file.path) for change in changes]
+        setup = Setup(harness, env, UndoLog(paths))
+        if setup.is_recorded and (changes := setup.plan_install()):
+            setup.install(changes)
+            written += [display_path(change.file.path) for change in changes]
     return written
 
 
@@ -115,8 +115,8 @@ def _print_checks(checks: list[Check]) -> None:
     width = max(map(len, names))
     for name, check in zip(names, checks, strict=True):
         mark = "ok" if check.ok else "problem"
-        say(f"{name:<{width}}  {mark:<7}  {one_line(check.detail, 400)}", indent=" " * (width + 11))
+        echo(f"{name:<{width}}  {mark:<7}  {one_line(check.detail, 400)}", indent=" " * (width + 11))
         if not check.ok and check.fix:
-            say(f"{'':<{width}}  → {one_line(check.fix, 400)}", indent=" " * (width + 4))
+            echo(f"{'':<{width}}  → {one_line(check.fix, 400)}", indent=" " * (width + 4))
     failures = sum(not check.ok for check in checks)
     print(f"{failures} of {len(checks)} checks failed" if failures else "all checks passed")

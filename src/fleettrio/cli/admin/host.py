@@ -15,9 +15,9 @@ import msgspec
 
 from fleettrio.cli.common.connect import connect, reload_daemon
 from fleettrio.cli.common.group import Group
-from fleettrio.cli.common.operator import require_person
+from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.options import json_option
-from fleettrio.cli.common.output import say
+from fleettrio.cli.common.output import echo
 from fleettrio.clock import SystemClock
 from fleettrio.config.settings import Config, load_config
 from fleettrio.errors import ConfigError
@@ -81,7 +81,7 @@ def list_hosts(as_json: bool) -> None:
         return
     if me.is_solo:
         click.echo(f"host {me.host} is not in a fleet and can reach only local agents")
-        say(
+        echo(
             "next: create one with `fleettrio init --new-fleet NAME`, or join with `fleettrio host import FILE`",
             indent=_NEXT_INDENT,
         )
@@ -123,7 +123,7 @@ def add(line: str, grants: str, coord_id: str | None, yes: bool) -> None:
     a new revision of the fleet file.
     """
     config = load_config(os.environ)
-    require_person(config.paths)
+    require_operator(config.paths)
     if coord_id and not is_name(coord_id):
         raise click.UsageError(f"invalid lead id {coord_id!r} for --coord-id ({NAME_RULE})")
     added = read_host_line(line)
@@ -132,7 +132,7 @@ def add(line: str, grants: str, coord_id: str | None, yes: bool) -> None:
     _confirm(f"Does this phrase match the one shown on {added.host}?", yes=yes)
     fleet = owner.add_host(config.paths, added, _parse_grants(grants), SystemClock().wall(), coord_id)
     click.echo(f"added host {added.host} to fleet {fleet.fleet_id}, revision {fleet.rev}")
-    say(
+    echo(
         "next: `fleettrio host export > fleet.cbor` here, then `fleettrio host import fleet.cbor` on every host",
         indent=_NEXT_INDENT,
     )
@@ -166,7 +166,7 @@ def import_file(file: BinaryIO, coordinator: bool, yes: bool) -> None:
     The first import asks you to compare the owner's fingerprint phrase, then pins the owner's key.
     """
     config = load_config(os.environ)
-    require_person(config.paths)
+    require_operator(config.paths)
     _require_key(config)
     data = file.read(FLEET_FILE_LIMIT + 1)
     if len(data) > FLEET_FILE_LIMIT:
@@ -183,7 +183,7 @@ def import_file(file: BinaryIO, coordinator: bool, yes: bool) -> None:
     fleet = identity.import_fleet(paths, data, accept_owner)
     click.echo(f"fleet {fleet.fleet_id}, revision {fleet.rev}: {' '.join(sorted(fleet.hosts))}")
     if coordinator and is_first:
-        say(
+        echo(
             "next: if the daemon is running, restart it with `fleettrio down` and `fleettrio up`",
             indent=_NEXT_INDENT,
         )
@@ -203,7 +203,7 @@ def revoke(host_id: str, yes: bool) -> None:
     from HOST.
     """
     config = load_config(os.environ)
-    require_person(config.paths)
+    require_operator(config.paths)
     known = identity.load_fleet(config.paths)
     if known is not None and host_id not in known.hosts:
         choices = " ".join(sorted(known.hosts))
@@ -211,7 +211,7 @@ def revoke(host_id: str, yes: bool) -> None:
     _confirm(f"Revoke all keys of {host_id}? This cannot be undone.", yes=yes)
     fleet = owner.revoke_host(config.paths, HostId(host_id), SystemClock().wall())
     click.echo(f"revoked host {host_id} in fleet {fleet.fleet_id}, revision {fleet.rev}")
-    say(
+    echo(
         "next: `fleettrio host export > fleet.cbor` here, then `fleettrio host import fleet.cbor` on the others",
         indent=_NEXT_INDENT,
     )

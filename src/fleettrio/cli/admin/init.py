@@ -8,8 +8,8 @@ import click
 
 from fleettrio.cli.admin.config import add_broker
 from fleettrio.cli.common.connect import reload_daemon
-from fleettrio.cli.common.operator import require_person
-from fleettrio.cli.common.output import say
+from fleettrio.cli.common.operator import require_operator
+from fleettrio.cli.common.output import echo
 from fleettrio.clock import SystemClock
 from fleettrio.config.paths import Paths
 from fleettrio.config.settings import Config, load_config
@@ -39,7 +39,7 @@ def init(host_id: str | None, new_fleet: str | None, broker: str | None) -> None
     Prints the public key line to pass to `fleettrio host add`. Running it again keeps the key and prints the same line.
     """
     config = load_config(os.environ)
-    require_person(config.paths)
+    require_operator(config.paths)
     paths = config.paths
     name = _choose_host_id(config, host_id)
     if new_fleet is not None and (not is_fleet_id(new_fleet) or new_fleet.startswith("solo-")):
@@ -62,7 +62,7 @@ def init(host_id: str | None, new_fleet: str | None, broker: str | None) -> None
     click.echo("\nPublic key line for this host (safe to share):\n")
     click.echo(line)
     click.echo()
-    say(_next_step(paths), indent=_NEXT_INDENT)
+    echo(_next_step(paths), indent=_NEXT_INDENT)
     reload_daemon()
 
 

@@ -6,7 +6,7 @@ import click
 
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.options import json_option
-from fleettrio.cli.common.output import note, print_json, say
+from fleettrio.cli.common.output import echo, note, print_json
 from fleettrio.errors import FAILED
 from fleettrio.schema.operator import Notified, Notify
 from fleettrio.transports.text.sanitise import one_line
@@ -33,10 +33,10 @@ def notify(test: bool, as_json: bool) -> int:
     elif not found.ways:
         note("notifications are off: no channel is set under [notify] in fleettrio.toml")
     else:
-        say(f"events: {', '.join(found.on)}")
+        echo(f"events: {', '.join(found.on)}")
         for channel in found.ways:
             ok_text = "sent" if test else "no known problems"
-            say(
+            echo(
                 f"  {channel.name:<7}  {one_line(channel.problem, 300) if channel.problem else ok_text}",
                 indent=" " * 11,
             )

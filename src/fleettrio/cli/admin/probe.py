@@ -14,10 +14,10 @@ import time
 import click
 import msgspec
 
-from fleettrio.api.views.times import means
+from fleettrio.api.views.times import via_label
 from fleettrio.cli.common.connect import connect
-from fleettrio.cli.common.operator import require_person
-from fleettrio.cli.common.output import print_json, say
+from fleettrio.cli.common.operator import require_operator
+from fleettrio.cli.common.output import echo, print_json
 from fleettrio.client.connection import Client
 from fleettrio.config.paths import resolve_paths
 from fleettrio.errors import FAILED, UNKNOWN
@@ -47,13 +47,13 @@ def probe(harness: str, *, limit_s: float, as_json: bool) -> int:
 
     Raise `UsageError` if the harness is neither built in nor used by a local agent.
     """
-    require_person(resolve_paths(os.environ))
+    require_operator(resolve_paths(os.environ))
     with connect() as client:
         found = _probe(client, harness, limit_s)
     if as_json:
         print_json(found)
     else:
-        say(f"{harness}  {found.outcome.replace('-', ' ')}: {found.detail}")
+        echo(f"{harness}  {found.outcome.replace('-', ' ')}: {found.detail}")
     return {"seen": 0, "not-known": UNKNOWN}.get(found.outcome, FAILED)
 
 
@@ -101,7 +101,7 @@ def _wait(client: Client, msg_id: str, limit_s: float) -> MessageView:
 
 def _classify(message: MessageView, agent: AgentView) -> tuple[str, str]:
     if message.state in ("injected", "answered"):
-        return "seen", f"{agent.name} received the message ({means(message.via)})"
+        return "seen", f"{agent.name} received the message ({via_label(message.via)})"
     if message.state == "unconfirmed":
-        return "not-known", f"injected into {agent.name} ({means(message.via)}), but no turn was seen to start"
+        return "not-known", f"injected into {agent.name} ({via_label(message.via)}), but no turn was seen to start"
     return "not-delivered", f"{message.sentence}; the message was recalled"

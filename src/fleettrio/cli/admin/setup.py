@@ -9,16 +9,16 @@ from pathlib import Path
 
 import click
 
-from fleettrio.cli.common.operator import require_person
-from fleettrio.cli.common.output import note, say
+from fleettrio.cli.common.operator import require_operator
+from fleettrio.cli.common.output import echo, note
 from fleettrio.config.paths import resolve_paths
 from fleettrio.integrations.setup.changes import Change, Setup
-from fleettrio.integrations.setup.conflicts import obstacles
+from fleettrio.integrations.setup.conflicts import find_conflicts
 from fleettrio.integrations.setup.plans import HARNESSES
-from fleettrio.integrations.setup.undo_log import Records
+from fleettrio.integrations.setup.undo_log import UndoLog
 from fleettrio.transports.text.sanitise import clean
 
-__all__ = ("ask", "setup", "short", "take_back")
+__all__ = ("confirm", "display_path", "setup", "undo_setup")
 
 
 @click.command(
@@ -41,57 +41,57 @@ def setup(harness: str, undo: bool, yes: bool, dry_run: bool) -> int:
     """
     paths = resolve_paths(os.environ)
     if not dry_run:
-        require_person(paths)
-    installer = Setup(harness, os.environ, Records(paths))
+        require_operator(paths)
+    installer = Setup(harness, os.environ, UndoLog(paths))
     return _undo(installer, yes=yes, dry_run=dry_run) if undo else _set_up(installer, yes=yes, dry_run=dry_run)
 
 
 def _set_up(installer: Setup, *, yes: bool, dry_run: bool) -> int:
-    changes, conflicting = installer.to_do(), obstacles(installer.plan)
+    changes, conflicting = installer.plan_install(), find_conflicts(installer.plan)
     _print_diff(changes)
     for conflict in conflicting:
-        note(f"warning: {short(conflict.file)} {conflict.detail}")
+        note(f"warning: {display_path(conflict.file)} {conflict.detail}")
     if not changes:
-        say(f"{installer.plan.title} is already set up; nothing to change")
+        echo(f"{installer.plan.title} is already set up; nothing to change")
     if dry_run or not changes:
         return 0
-    ask("Apply these changes anyway?" if conflicting else "Apply these changes?", yes=yes)
-    backups = installer.do(changes)
+    confirm("Apply these changes anyway?" if conflicting else "Apply these changes?", yes=yes)
+    backups = installer.install(changes)
     for change in changes:
-        say(f"{short(change.file.path)}  written", indent="  ")
+        echo(f"{display_path(change.file.path)}  written", indent="  ")
     if backups:
-        say(f"backup: {short(backups[0].parent)}", indent="  ")
-    say(installer.plan.afterwards, indent="  ")
-    say(f"to undo: fleettrio setup {installer.plan.harness} --undo", indent="  ")
+        echo(f"backup: {display_path(backups[0].parent)}", indent="  ")
+    echo(installer.plan.advice, indent="  ")
+    echo(f"to undo: fleettrio setup {installer.plan.harness} --undo", indent="  ")
     return 0
 
 
 def _undo(installer: Setup, *, yes: bool, dry_run: bool) -> int:
-    changes = installer.to_undo()
+    changes = installer.plan_undo()
     if not changes:
         if installer.is_recorded and not dry_run:
             installer.undo([])
-        say(f"{installer.plan.title} is not set up; nothing to undo")
+        echo(f"{installer.plan.title} is not set up; nothing to undo")
         return 0
     _print_diff(changes)
     if dry_run:
         return 0
-    ask("Apply these changes?", yes=yes)
-    take_back(installer, changes)
+    confirm("Apply these changes?", yes=yes)
+    undo_setup(installer, changes)
     return 0
 
 
-def take_back(installer: Setup, changes: list[Change]) -> None:
+def undo_setup(installer: Setup, changes: list[Change]) -> None:
     """Undo a setup and print the result for each file."""
     preserved = installer.undo(changes)
     for change in changes:
         action = "removed" if change.after is None else "restored"
-        say(f"{short(change.file.path)}  {action} ({change.note})", indent="  ")
+        echo(f"{display_path(change.file.path)}  {action} ({change.note})", indent="  ")
     for file in preserved:
-        say(f"kept a fleettrio file that had been edited: {short(file)}", indent="  ")
+        echo(f"kept a fleettrio file that had been edited: {display_path(file)}", indent="  ")
 
 
-def ask(question: str, *, yes: bool) -> None:
+def confirm(question: str, *, yes: bool) -> None:
     """Ask for confirmation unless `yes`. Raise `Abort` if declined, or `UsageError` without a terminal."""
     if yes:
         return
@@ -102,7 +102,7 @@ def ask(question: str, *, yes: bool) -> None:
 
 def _print_diff(changes: list[Change]) -> None:
     for change in changes:
-        name = short(change.file.path)
+        name = display_path(change.file.path)
         old, new = _lines(change.file.data), _lines(change.after)
         old_name, new_name = name if old or change.file.data is not None else "/dev/null", name if new else "/dev/null"
         for line in difflib.unified_diff(old, new, old_name, new_name, n=2, lineterm=""):
@@ -115,7 +115,7 @@ def _lines(data: bytes | None) -> list[str]:
     return text.removesuffix("\n").split("\n") if text else []
 
 
-def short(path: Path) -> str:
+def display_path(path: Path) -> str:
     """Format a path, abbreviating the home directory to `~`."""
     home = os.environ.get("HOME", "")
     return f"~/{path.relative_to(home)}" if home and path.is_relative_to(home) else str(path)

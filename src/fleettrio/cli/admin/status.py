@@ -5,9 +5,9 @@ from __future__ import annotations
 import click
 
 from fleettrio.cli.common.connect import connect
-from fleettrio.cli.common.fleet_view import broker_words, print_problems, print_top
+from fleettrio.cli.common.fleet_view import format_broker, print_header, print_problems
 from fleettrio.cli.common.options import json_option
-from fleettrio.cli.common.output import at_time, print_json, say
+from fleettrio.cli.common.output import echo, format_time, print_json
 from fleettrio.errors import FAILED, NO_BROKER
 from fleettrio.schema import Empty, Status
 from fleettrio.transports.text.sanitise import one_line
@@ -34,18 +34,18 @@ def status(check: bool, as_json: bool) -> int:
 
 
 def _print_status(found: Status) -> None:
-    print_top(found)
+    print_header(found)
     refused = ", ".join(f"{one_line(reason, 40)} {count}" for reason, count in sorted(found.refused.items()))
     path = "standard" if found.lane == "stock" else found.lane
     build = f"{found.implementation}, {path} path" if path else found.implementation
     fields = [
         ("daemon", f"version {found.version} ({build}), process {found.pid}"),
-        ("started", at_time(found.started_at)),
+        ("started", format_time(found.started_at)),
         ("home", found.home),
-        ("broker", broker_words(found)),
+        ("broker", format_broker(found)),
         ("hosts", f"{len(found.fleet.hosts)}, agents {len(found.fleet.agents)}"),
         ("refused", refused or "none"),
     ]
     for name, value in fields:
-        say(f"  {name:<8} {value}", indent=" " * 11)
+        echo(f"  {name:<8} {value}", indent=" " * 11)
     print_problems(found)

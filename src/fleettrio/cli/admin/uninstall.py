@@ -9,16 +9,16 @@ from pathlib import Path
 
 import click
 
-from fleettrio.cli.admin.daemon import end_daemon
-from fleettrio.cli.admin.setup import ask, short, take_back
-from fleettrio.cli.common.operator import require_person
-from fleettrio.cli.common.output import note, say
+from fleettrio.cli.admin.daemon import stop_daemon
+from fleettrio.cli.admin.setup import confirm, display_path, undo_setup
+from fleettrio.cli.common.operator import require_operator
+from fleettrio.cli.common.output import echo, note
 from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.errors import FAILED, ConfigError, StoreError
 from fleettrio.integrations.setup.changes import Setup
 from fleettrio.integrations.setup.plans import HARNESSES
-from fleettrio.integrations.setup.undo_log import Records
-from fleettrio.store.snapshot import holdings_of
+from fleettrio.integrations.setup.undo_log import UndoLog
+from fleettrio.store.snapshot import pending_work
 
 __all__ = ("uninstall",)
 
@@ -37,47 +37,47 @@ def uninstall(purge: bool, yes: bool) -> int:
     installed it.
     """
     paths = resolve_paths(os.environ)
-    require_person(paths)
+    require_operator(paths)
     if purge:
         _warn_of_data_loss(paths)
-    ask("Undo all harness setups and stop the daemon?", yes=yes)
+    confirm("Undo all harness setups and stop the daemon?", yes=yes)
     problems = sum(not _try_undo(harness, paths) for harness in HARNESSES)
-    say(end_daemon() or "the daemon is not running")
+    echo(stop_daemon() or "the daemon is not running")
     if problems:
         note("nothing else was removed, because the setup records are needed to try again")
         return FAILED
     if purge:
         if remaining := _owned_paths(paths):
-            say(f"will delete: {', '.join(short(path) for path in remaining)}", indent="  ")
-            ask("Delete these permanently?", yes=yes)
+            echo(f"will delete: {', '.join(display_path(path) for path in remaining)}", indent="  ")
+            confirm("Delete these permanently?", yes=yes)
         _purge(paths)
         if remaining:
-            say("deleted")
+            echo("deleted")
     _print_remaining(paths)
     return 0
 
 
 def _warn_of_data_loss(paths: Paths) -> None:
     try:
-        contents = holdings_of(paths.store)
+        contents = pending_work(paths.store)
     except StoreError as problem:
         note(f"cannot read the store to list what would be lost: {problem}")
         return
     if contents.agents:
-        say(f"running agents that would become unreachable: {', '.join(contents.agents)}", indent="  ")
-    for name, count in contents.waiting:
+        echo(f"running agents that would become unreachable: {', '.join(contents.agents)}", indent="  ")
+    for name, count in contents.queued:
         queued = "1 queued message" if count == 1 else f"{count} queued messages"
-        say(f"{queued} for {name or 'you'} would be lost", indent="  ")
-    if contents.later:
-        say(f"scheduled messages that would be lost: {contents.later}", indent="  ")
+        echo(f"{queued} for {name or 'you'} would be lost", indent="  ")
+    if contents.scheduled:
+        echo(f"scheduled messages that would be lost: {contents.scheduled}", indent="  ")
     if paths.owner_key_file.exists():
-        say("the fleet's owner key would be lost; without it, hosts cannot be added or revoked", indent="  ")
+        echo("the fleet's owner key would be lost; without it, hosts cannot be added or revoked", indent="  ")
 
 
 def _try_undo(harness: str, paths: Paths) -> bool:
     try:
-        setup = Setup(harness, os.environ, Records(paths))
-        take_back(setup, setup.to_undo())
+        setup = Setup(harness, os.environ, UndoLog(paths))
+        undo_setup(setup, setup.plan_undo())
     except ConfigError as problem:
         for line in problem.problems:
             note(f"{harness}: {line}")
@@ -121,10 +121,10 @@ def _print_remaining(paths: Paths) -> None:
     remaining = [path for path in folders if path.is_dir() and any(path.iterdir())]
     for path in remaining:
         if path.parent not in remaining:
-            say(f"kept: {short(path)}", indent="  ")
+            echo(f"kept: {display_path(path)}", indent="  ")
     if _owned_paths(paths):
-        say("  to delete keys, messages, settings and logs, run `fleettrio uninstall --purge`", indent="  ")
+        echo("  to delete keys, messages, settings and logs, run `fleettrio uninstall --purge`", indent="  ")
     elif remaining:
-        say("  contains unrelated files or agents' worktrees; review them, then run:", indent="  ")
-        say(f"  rm -r {shlex.quote(str(remaining[0]))}", indent="  ")
-    say("to remove the package: uv tool uninstall fleettrio, or pip uninstall fleettrio")
+        echo("  contains unrelated files or agents' worktrees; review them, then run:", indent="  ")
+        echo(f"  rm -r {shlex.quote(str(remaining[0]))}", indent="  ")
+    echo("to remove the package: uv tool uninstall fleettrio, or pip uninstall fleettrio")

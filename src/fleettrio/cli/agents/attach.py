@@ -8,11 +8,11 @@ import shlex
 
 import click
 
-from fleettrio.cli.common.connect import TOKEN_VARIABLE, attach_with, connect
-from fleettrio.cli.common.current_pane import pane_around
+from fleettrio.cli.common.connect import TOKEN_VARIABLE, attach_with_env, connect
+from fleettrio.cli.common.current_pane import qualify_pane
 from fleettrio.cli.common.group import Group
 from fleettrio.cli.common.options import json_option, not_blank
-from fleettrio.cli.common.output import note, print_json, say
+from fleettrio.cli.common.output import echo, note, print_json
 from fleettrio.schema import Attach, Attached, Detach, Done, Token
 from fleettrio.transports.text.sanitise import one_line
 
@@ -121,7 +121,7 @@ def attach(
     if bool(transport) != bool(target):
         raise click.UsageError("--transport and --target must be used together: --transport screen --target work")
     with connect() as client:
-        attached = attach_with(client, request, os.environ if command or transport not in ("", "herdr") else {})
+        attached = attach_with_env(client, request, os.environ if command or transport not in ("", "herdr") else {})
     again = "" if attached.is_new else " again, with its previous id and inbox"
     if attached.found and not as_json:
         note(one_line(f"found: {attached.found}", 300))
@@ -140,7 +140,7 @@ def _resolve_pane(pane: str, *, here: bool) -> str:
         if not pane:
             raise click.UsageError("--here requires a tmux pane; start tmux or use --pane")
     if pane.startswith("%"):
-        pane = pane_around(pane, os.environ)
+        pane = qualify_pane(pane, os.environ)
     if pane and _PANE.fullmatch(pane) is None:
         raise click.UsageError(f"invalid pane {pane!r}: use %3 or socket:%3 (tmux list-panes -a -F '#{{pane_id}}')")
     return os.path.abspath(pane) if "/" in pane else pane
@@ -153,9 +153,9 @@ def _herdr_target(name: str) -> str:
         if not name:
             raise click.UsageError("--herdr requires a terminal, pane or name when used outside herdr")
     # Imported lazily: only --herdr needs it.
-    from fleettrio.panes.herdr import socket_of
+    from fleettrio.panes.herdr import find_herdr_socket
 
-    return name if "#" in name else f"{socket_of(os.environ)}#{name}"
+    return name if "#" in name else f"{find_herdr_socket(os.environ)}#{name}"
 
 
 def _parse_command(command: str | None) -> list[str]:
@@ -189,7 +189,7 @@ def detach(name: str, forget: bool) -> int:
     """
     with connect() as client:
         done: Done = client.call("detach", Detach(name, forget))
-    say(done.detail or f"{name} is away")
+    echo(done.detail or f"{name} is away")
     return 0
 
 

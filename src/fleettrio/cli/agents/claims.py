@@ -6,7 +6,7 @@ import click
 
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.options import json_option, not_blank
-from fleettrio.cli.common.output import at_time, note, print_error, print_json, print_table, say
+from fleettrio.cli.common.output import echo, format_time, note, print_error, print_json, print_table
 from fleettrio.errors import FAILED
 from fleettrio.schema.claims import Claim, Claimed, Claims, ListClaims, Release
 
@@ -44,10 +44,10 @@ def claim(key: str, lapsed: bool, listed: bool, as_json: bool) -> int:
     if as_json:
         print_json(claimed)
     elif claimed.granted:
-        say(f"claimed {claimed.key} (fence {claimed.fence}, granted by {claimed.arbiter})")
+        echo(f"claimed {claimed.key} (fence {claimed.fence}, granted by {claimed.arbiter})")
     if claimed.granted:
         return 0
-    since = f"since {at_time(claimed.at)}, fence {claimed.fence}"
+    since = f"since {format_time(claimed.at)}, fence {claimed.fence}"
     hint = "wait, or ask the holder to release it"
     if claimed.lapsed:
         hint = f"the holder has not been seen for 10 minutes; take over with `fleettrio claim {key} --lapsed`"
@@ -62,7 +62,7 @@ def release(key: str, fence: int | None) -> int:
     """Release a claim."""
     with connect() as client:
         done = client.call("release", Release(key, fence))
-    say(done.detail)
+    echo(done.detail)
     return 0
 
 
@@ -72,11 +72,11 @@ def _list(host: str, *, as_json: bool) -> int:
     if as_json:
         print_json(found)
         return 0
-    rows = [(c.key, c.holder, at_time(c.at), str(c.fence), "lapsed" if c.lapsed else "") for c in found.claims]
+    rows = [(c.key, c.holder, format_time(c.at), str(c.fence), "lapsed" if c.lapsed else "") for c in found.claims]
     if rows:
-        print_table(("key", "held by", "since", "fence", ""), rows, whole=("key", "since"))
+        print_table(("key", "held by", "since", "fence", ""), rows, keep_whole=("key", "since"))
     else:
-        say(f"no claims on {found.arbiter}")
+        echo(f"no claims on {found.arbiter}")
     if found.cut:
         note("the list is truncated")
     return 0

@@ -6,7 +6,7 @@ import click
 
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.options import json_option
-from fleettrio.cli.common.output import print_json, say
+from fleettrio.cli.common.output import echo, print_json
 from fleettrio.errors import FAILED, WAITING
 from fleettrio.schema.pauses import Pause, Paused
 from fleettrio.transports.text.sanitise import one_line
@@ -60,8 +60,8 @@ def _request(method: str, target: str, all_hosts: bool, *, as_json: bool) -> int
     if as_json:
         print_json(result)
     else:
-        say(f"{method}: {one_line(result.target, 200)}")
+        echo(f"{method}: {one_line(result.target, 200)}")
         for host in result.hosts:
-            say(f"  {host.host}: {one_line(host.sentence, 300)}", indent="    ")
+            echo(f"  {host.host}: {one_line(host.sentence, 300)}", indent="    ")
     states = {host.state for host in result.hosts}
     return FAILED if "failed" in states else WAITING if "waiting" in states else 0

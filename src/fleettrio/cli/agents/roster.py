@@ -5,9 +5,9 @@ from __future__ import annotations
 import click
 
 from fleettrio.cli.common.connect import connect
-from fleettrio.cli.common.fleet_view import host_words, lead_words, trust_of
+from fleettrio.cli.common.fleet_view import format_host_status, format_lead, format_trust
 from fleettrio.cli.common.options import json_option
-from fleettrio.cli.common.output import at_time, print_json, print_table, say
+from fleettrio.cli.common.output import echo, format_time, print_json, print_table
 from fleettrio.schema import AgentView, Empty, Fleet, HostView, Ping, Pong
 from fleettrio.transports.text.sanitise import one_line
 
@@ -27,7 +27,7 @@ def list_agents(as_json: bool) -> int:
     print()
     _print_hosts(fleet.hosts)
     if fleet.coordination:
-        say("\n" + lead_words(fleet.coordination), indent="  ")
+        echo("\n" + format_lead(fleet.coordination), indent="  ")
     _print_profiles_and_panes(fleet)
     return 0
 
@@ -39,14 +39,14 @@ def _print_profiles_and_panes(fleet: Fleet) -> None:
     if with_profiles or panes:
         print()
     for host in with_profiles:
-        say(one_line(f"profiles on {host.host}: {', '.join(host.profiles)}", 500), indent="  ")
+        echo(one_line(f"profiles on {host.host}: {', '.join(host.profiles)}", 500), indent="  ")
     for agent in panes:
-        say(f"to view {agent.name}: {agent.attach}", indent="  ")
+        echo(f"to view {agent.name}: {agent.attach}", indent="  ")
 
 
 def _print_agents(agents: list[AgentView]) -> None:
     if not agents:
-        say("no agents yet; start one with `fleettrio claude --name NAME` (or codex, opencode, attach)", indent="  ")
+        echo("no agents yet; start one with `fleettrio claude --name NAME` (or codex, opencode, attach)", indent="  ")
         return
     print_table(
         ("AGENT", "STATE", "SINCE", "MODE", "WAKES", "QUEUED", "HARNESS, ROLE"),
@@ -54,7 +54,7 @@ def _print_agents(agents: list[AgentView]) -> None:
             (
                 agent.address,
                 agent.status + (", paused" if agent.paused else ""),
-                at_time(agent.since),
+                format_time(agent.since),
                 f"{agent.takes} ({agent.path})" if agent.path and agent.path != agent.takes else agent.takes,
                 "yes" if agent.wakes else "no",
                 ("full" if agent.full else str(agent.waiting or "-")),
@@ -62,12 +62,12 @@ def _print_agents(agents: list[AgentView]) -> None:
             )
             for agent in agents
         ),
-        whole=("AGENT", "SINCE"),
-        is_wide=True,
+        keep_whole=("AGENT", "SINCE"),
+        wide_in_pipe=True,
     )
     for agent in agents:
         if agent.problem:
-            say(one_line(f"problem: {agent.address}: {agent.problem}; run fleettrio doctor", 300), indent="  ")
+            echo(one_line(f"problem: {agent.address}: {agent.problem}; run fleettrio doctor", 300), indent="  ")
 
 
 def _format_role(agent: AgentView) -> str:
@@ -81,16 +81,16 @@ def _print_hosts(hosts: list[HostView]) -> None:
         (
             (
                 host.host + (" (here)" if host.is_self else ""),
-                host_words(host),
+                format_host_status(host),
                 "-" if host.is_self or not host.heard_at else f"{host.offset_ms / 1000:+z.1f} s",
                 str(host.agents),
                 host.version or "-",
-                trust_of(host),
+                format_trust(host),
             )
             for host in hosts
         ),
-        whole=("HOST",),
-        is_wide=True,
+        keep_whole=("HOST",),
+        wide_in_pipe=True,
     )
 
 
@@ -109,7 +109,7 @@ def ping(target: str, as_json: bool) -> int:
         return 0
     trust = "trusts this host" if pong.trusts_us else "does not trust this host (run `fleettrio host import` there)"
     parts = [f"{pong.rtt_ms:.1f} ms", f"version {pong.version}", f"clock {pong.offset_ms / 1000:+z.1f} s", trust]
-    say(one_line(f"{pong.host}: {', '.join(parts)}", 200), indent="  ")
+    echo(one_line(f"{pong.host}: {', '.join(parts)}", 200), indent="  ")
     if pong.agent:
-        say(one_line(f"{pong.agent} is {pong.agent_status}", 200), indent="  ")
+        echo(one_line(f"{pong.agent} is {pong.agent_status}", 200), indent="  ")
     return 0

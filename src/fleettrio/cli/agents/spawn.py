@@ -9,11 +9,11 @@ import click
 from fleettrio.cli.common.body import read_body
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.options import json_option, not_blank, timeout_option
-from fleettrio.cli.common.output import note, print_error, print_json, say
+from fleettrio.cli.common.output import echo, note, print_error, print_json
 from fleettrio.cli.common.wait import describe, wait_for, worst_exit
 from fleettrio.client.connection import Client
 from fleettrio.errors import WAITING
-from fleettrio.schema import Empty, Fleet, Ordered, Prune, Pruned, Spawn, Stop
+from fleettrio.schema import ControlResult, Empty, Fleet, Prune, Pruned, Spawn, Stop
 from fleettrio.transports.text.sanitise import one_line
 
 __all__ = ("prune", "spawn", "stop")
@@ -71,7 +71,7 @@ def spawn(
         brief=None if prompt is None else read_body(prompt, None),
     )
     with connect() as client:
-        result: Ordered = client.call("spawn", request)
+        result: ControlResult = client.call("spawn", request)
         code = _report_outcome(client, result, timeout, wait=wait, as_json=as_json)
         if code in (0, WAITING) and not as_json:
             _print_next_steps(client, result, is_ready=wait and code == 0)
@@ -93,7 +93,7 @@ def stop(target: str, reason: str, wait: bool, timeout: float, as_json: bool) ->
     uncommitted changes. Instead of a name, you can give the id printed by `fleettrio spawn`.
     """
     with connect() as client:
-        result: Ordered = client.call("stop", Stop(target, reason))
+        result: ControlResult = client.call("stop", Stop(target, reason))
         return _report_outcome(client, result, timeout, wait=wait, as_json=as_json)
 
 
@@ -106,7 +106,7 @@ def _resolve_cwd(cwd: str, *, is_local: bool) -> str:
     return cwd
 
 
-def _report_outcome(client: Client, result: Ordered, timeout: float, *, wait: bool, as_json: bool) -> int:
+def _report_outcome(client: Client, result: ControlResult, timeout: float, *, wait: bool, as_json: bool) -> int:
     message = result.message
     code = worst_exit([message])
     # An agent that stops itself loses its identity, so it cannot wait for the result.
@@ -116,13 +116,13 @@ def _report_outcome(client: Client, result: Ordered, timeout: float, *, wait: bo
     if as_json:
         print_json(result)
     elif not code:
-        say(f"{message.short}  {describe(message)}", indent=" " * 10)
+        echo(f"{message.short}  {describe(message)}", indent=" " * 10)
     if code:
         print_error(f"{message.short} to {message.recipient}: {message.sentence}", f"fleettrio show {message.short}")
     return code
 
 
-def _print_next_steps(client: Client, result: Ordered, *, is_ready: bool) -> None:
+def _print_next_steps(client: Client, result: ControlResult, *, is_ready: bool) -> None:
     """Print the status of the initial prompt and the command that opens the agent's pane."""
     if result.brief:
         short = result.brief[-8:]
@@ -150,7 +150,7 @@ def prune(yes: bool, as_json: bool) -> int:
         print_json(pruned)
     for orphan in pruned.orphans if not as_json else ():
         state = "removed" if orphan.gone else "kept"
-        say(one_line(f"{state}  {orphan.kind} {orphan.what}: {orphan.detail}", 500), indent="  ")
+        echo(one_line(f"{state}  {orphan.kind} {orphan.what}: {orphan.detail}", 500), indent="  ")
     if not pruned.orphans:
         note("nothing to prune")
     elif not yes:

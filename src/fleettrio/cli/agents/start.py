@@ -15,8 +15,8 @@ from collections.abc import Sequence
 
 import click
 
-from fleettrio.cli.common.connect import TOKEN_VARIABLE, attach_with, connect, try_connect
-from fleettrio.cli.common.current_pane import own_pane
+from fleettrio.cli.common.connect import TOKEN_VARIABLE, attach_with_env, connect, try_connect
+from fleettrio.cli.common.current_pane import current_pane
 from fleettrio.cli.common.options import not_blank
 from fleettrio.cli.common.output import note, print_json
 from fleettrio.client.connection import Client
@@ -86,7 +86,7 @@ def _command(harness: str, title: str, example: str) -> click.Command:
             program=os.getpid(),
             session=launch.session,
         )
-        request.pane = "" if detach else own_pane(os.environ)
+        request.pane = "" if detach else current_pane(os.environ)
         if request.pane:
             with ensure_daemon() as client:
                 attached = _attach(client, request, program)
@@ -114,7 +114,9 @@ def ensure_daemon() -> Client:
 
 
 def _attach(client: Client, request: Attach, program: str) -> Attached:
-    attached = attach_with(client, request, {name: os.environ[name] for name in _TRANSPORT_ENV if name in os.environ})
+    attached = attach_with_env(
+        client, request, {name: os.environ[name] for name in _TRANSPORT_ENV if name in os.environ}
+    )
     if not os.access(program, os.X_OK):  # removed since the PATH lookup
         client.call("detach", Detach(attached.name))
         raise FleetTrioError(f"{program} is not executable", hint="reinstall it")

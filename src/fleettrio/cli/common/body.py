@@ -10,9 +10,9 @@ import click
 import msgspec
 
 from fleettrio.schema import InboxMessage
-from fleettrio.transports.text.sanitise import BODY_MARK, changes, clean, unmarked
+from fleettrio.transports.text.sanitise import BODY_MARK, changes, clean, clean_unframed
 
-__all__ = ("BODY_LIMIT", "emit", "flush", "marked", "read_body", "readable")
+__all__ = ("BODY_LIMIT", "flush", "quote_body", "read_body", "with_text", "write_body")
 
 BODY_LIMIT = 1024 * 1024
 """Maximum body size in bytes. The daemon's limit (`[limits] body_bytes`) may be lower."""
@@ -46,17 +46,17 @@ def _check_size(body: bytes) -> bytes:
     return body
 
 
-def emit(body: bytes) -> None:
+def write_body(body: bytes) -> None:
     """Write a body to standard output and flush: exact bytes to a pipe or file, sanitised text to a terminal."""
     if sys.stdout.isatty():
-        print(unmarked(body))
+        print(clean_unframed(body))
     else:
         sys.stdout.flush()
         sys.stdout.buffer.write(body)
     flush()
 
 
-def marked(body: bytes | str, short_id: str = "") -> str:
+def quote_body(body: bytes | str, short_id: str = "") -> str:
     """Return the sanitised body with each line marked. Given the message id, add a note if it was altered."""
     lines = [f"{BODY_MARK}{line}" for line in clean(body).split("\n")]
     if short_id and (changed := changes(body)):
@@ -65,7 +65,7 @@ def marked(body: bytes | str, short_id: str = "") -> str:
     return "\n".join(lines)
 
 
-def readable(messages: Iterable[InboxMessage]) -> list[InboxMessage]:
+def with_text(messages: Iterable[InboxMessage]) -> list[InboxMessage]:
     """Return copies of the messages with the sanitised `text` filled in, for JSON output."""
     return [msgspec.structs.replace(message, text=clean(message.body)) for message in messages]
 

@@ -14,7 +14,7 @@ from fleettrio.config.paths import resolve_paths
 from fleettrio.environment import encode_environment, inheritable
 from fleettrio.schema import Attach, Attached, Empty, Reloaded
 
-__all__ = ("attach_with", "connect", "reload_daemon", "try_connect")
+__all__ = ("attach_with_env", "connect", "reload_daemon", "try_connect")
 
 TOKEN_VARIABLE = "FLEETTRIO_TOKEN"  # noqa: S105  a variable name, not a secret
 
@@ -39,7 +39,7 @@ def try_connect() -> Client | None:
         return None
 
 
-def attach_with(client: Client, request: Attach, env: Mapping[str, str]) -> Attached:
+def attach_with_env(client: Client, request: Attach, env: Mapping[str, str]) -> Attached:
     """Attach an agent whose command or transport is to use `env`."""
     encoded = encode_environment(inheritable(env))
     try:

@@ -8,12 +8,12 @@ from collections.abc import Mapping
 
 from fleettrio.api.auth.processes import read_process
 
-__all__ = ("own_pane", "pane_around")
+__all__ = ("current_pane", "qualify_pane")
 
 _TMUX_TIMEOUT_S = 5.0
 
 
-def own_pane(env: Mapping[str, str]) -> str:
+def current_pane(env: Mapping[str, str]) -> str:
     """Return the address of the current pane, `%3` or `/path/to/socket:%3`, or an empty string outside tmux.
 
     A terminal opened from inside tmux, such as an editor's, inherits tmux's variables without being a pane. The pane's
@@ -30,10 +30,10 @@ def own_pane(env: Mapping[str, str]) -> str:
         return ""
     if done.stdout.strip() != process.tty:
         return ""
-    return pane_around(pane, env)
+    return qualify_pane(pane, env)
 
 
-def pane_around(pane: str, env: Mapping[str, str]) -> str:
+def qualify_pane(pane: str, env: Mapping[str, str]) -> str:
     """Prefix `pane` with the enclosing tmux server's socket path, unless that is the default server or there is none.
 
     A socket name alone would refer to a different server if the daemon has a different `TMUX_TMPDIR`.

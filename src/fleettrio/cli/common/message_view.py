@@ -5,13 +5,13 @@ from __future__ import annotations
 import time
 from collections.abc import Sequence
 
-from fleettrio.api.views.times import means
-from fleettrio.cli.common.body import marked
-from fleettrio.cli.common.output import at_time, print_json, print_table, say
+from fleettrio.api.views.times import via_label
+from fleettrio.cli.common.body import quote_body
+from fleettrio.cli.common.output import echo, format_time, print_json, print_table
 from fleettrio.schema import InboxMessage, JournalLine, MessageView, Shown
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("print_journal", "print_message", "print_messages", "print_shown")
+__all__ = ("print_details", "print_journal", "print_message", "print_messages")
 
 
 def print_message(message: InboxMessage) -> None:
@@ -24,18 +24,18 @@ def print_message(message: InboxMessage) -> None:
         labels.append("automatic reply")
     if message.repeat:
         labels.append("possible redelivery")
-    say(one_line(f"{message.sender} · {at_time(message.ts)} · {' · '.join(labels)}", 200), indent="  ")
+    echo(one_line(f"{message.sender} · {format_time(message.ts)} · {' · '.join(labels)}", 200), indent="  ")
     if message.stale:
-        say(f"stale: {one_line(message.stale, 400)}", indent="  ")
-    print(marked(message.body, message.short))
+        echo(f"stale: {one_line(message.stale, 400)}", indent="  ")
+    print(quote_body(message.body, message.short))
     if message.wants_reply:
         print(f"to reply: fleettrio reply {message.short} 'TEXT'")
     if message.kind == "ASK":
-        print(f"to answer: fleettrio answer {message.short} 'TEXT' (open until {at_time(message.expires_at)})")
+        print(f"to answer: fleettrio answer {message.short} 'TEXT' (open until {format_time(message.expires_at)})")
     print()
 
 
-def print_shown(shown: Shown, *, as_json: bool) -> int:
+def print_details(shown: Shown, *, as_json: bool) -> int:
     """Print a message's status for each recipient, followed by its journal."""
     if as_json:
         print_json(shown)
@@ -51,8 +51,8 @@ def print_shown(shown: Shown, *, as_json: bool) -> int:
         print()
         print_table(
             ("RECIPIENT", "STATE", "SINCE", "DETAIL"),
-            [(m.recipient, m.state, at_time(m.at), m.sentence + " (reported later)" * m.late) for m in members],
-            whole=("RECIPIENT", "SINCE"),
+            [(m.recipient, m.state, format_time(m.at), m.sentence + " (reported later)" * m.late) for m in members],
+            keep_whole=("RECIPIENT", "SINCE"),
         )
     if shown.journal:
         print()
@@ -72,21 +72,21 @@ def _side(message: MessageView) -> str:
 def _print_view(message: MessageView, side: str, first: MessageView) -> None:
     """Print one record of a message. For a second record, print only the fields that differ from `first`."""
     prefix = f"{side}: " if side else ""
-    say(f"{message.short}  {prefix}{one_line(message.sentence, 500)}", indent="          ")
+    echo(f"{message.short}  {prefix}{one_line(message.sentence, 500)}", indent="          ")
     printed = () if message is first else _fields(first)
     for name, value in _fields(message):
         if value and (name, value) not in printed:
-            say(f"  {name:<9} {value}", indent=" " * 12)
+            echo(f"  {name:<9} {value}", indent=" " * 12)
 
 
 def _fields(message: MessageView) -> list[tuple[str, str]]:
     route = f"{message.sender} → {message.recipient}"
     times = [
-        ("sent", f"{at_time(message.ts)}, expires {at_time(message.expires_at)}"),
-        ("since", at_time(message.at) + (f", via {one_line(means(message.via), 40)}" if message.via else "")),
+        ("sent", f"{format_time(message.ts)}, expires {format_time(message.expires_at)}"),
+        ("since", format_time(message.at) + (f", via {one_line(via_label(message.via), 40)}" if message.via else "")),
     ]
     if not message.expires_at:  # scheduled: the expiry is set when the message is sent
-        times = [("created", at_time(message.ts)), ("due", at_time(message.at))]
+        times = [("created", format_time(message.ts)), ("due", format_time(message.at))]
     return [
         (message.kind.lower(), one_line(route, 68)),
         ("state", one_line(message.state + (f" ({message.reason})" if message.reason else ""), 68)),
@@ -125,7 +125,7 @@ def print_journal(journal: Sequence[JournalLine], *, has_heading: bool = True) -
             )
             for line in journal
         ),
-        whole=("TIME", "MESSAGE"),
+        keep_whole=("TIME", "MESSAGE"),
         has_heading=has_heading,
     )
 
@@ -143,13 +143,13 @@ def print_messages(messages: Sequence[MessageView], *, owner: str = "") -> None:
         (
             (
                 message.short,
-                at_time(message.ts),
+                format_time(message.ts),
                 *(cells[index] for cells in shown.values()),
                 message.state + (f"({message.reason})" * bool(message.reason)),
                 message.sentence if message.is_head else message.preview or message.kind.lower(),
             )
             for index, message in enumerate(messages)
         ),
-        whole=("ID", "TIME"),
-        is_cut=True,
+        keep_whole=("ID", "TIME"),
+        truncate_last=True,
     )

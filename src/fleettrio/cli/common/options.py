@@ -10,8 +10,8 @@ from typing import Any, TypeVar
 import click
 
 __all__ = (
+    "DELAY",
     "DURATION",
-    "MOMENT",
     "delivery_options",
     "file_option",
     "is_duration",
@@ -62,7 +62,7 @@ class _Delay(_Duration):
 
 
 DURATION = _Duration()
-MOMENT = _Delay()
+DELAY = _Delay()
 
 
 def is_duration(text: str) -> bool:

@@ -17,9 +17,20 @@ from unicodedata import combining, east_asian_width
 
 import msgspec
 
-from fleettrio.transports.text.sanitise import one_line, unmarked
+from fleettrio.transports.text.sanitise import clean_unframed, one_line
 
-__all__ = ("WIDTH", "StateLine", "at_time", "note", "print_error", "print_json", "print_table", "say", "span", "width")
+__all__ = (
+    "WIDTH",
+    "ProgressLine",
+    "echo",
+    "format_duration",
+    "format_time",
+    "note",
+    "print_error",
+    "print_json",
+    "print_table",
+    "width",
+)
 
 WIDTH = 80
 _CELL_LIMIT = 400
@@ -38,7 +49,7 @@ def width() -> int:
         return WIDTH
 
 
-def say(text: str = "", *, indent: str = "") -> None:
+def echo(text: str = "", *, indent: str = "") -> None:
     """Print a wrapped paragraph to standard output. `indent` prefixes continuation lines."""
     print(_wrap(text, indent))
 
@@ -70,9 +81,9 @@ def print_table(
     rows: Iterable[Sequence[str]],
     *,
     indent: str = "",
-    whole: Collection[str] = (),
-    is_cut: bool = False,
-    is_wide: bool = False,
+    keep_whole: Collection[str] = (),
+    truncate_last: bool = False,
+    wide_in_pipe: bool = False,
     has_heading: bool = True,
 ) -> None:
     """Print a table that fits the output width. Cells are sanitised, truncated and never parsed as markup.
@@ -83,20 +94,20 @@ def print_table(
     """
     lines = [[one_line(cell, _CELL_LIMIT) for cell in row] for row in rows]
     natural_widths = [max(map(_display_width, column)) for column in zip(headers, *lines, strict=True)]
-    fixed = [header in whole for header in headers]
+    fixed = [header in keep_whole for header in headers]
     min_widths = [
         natural if is_whole else min(natural, _MIN_WIDTH)
         for natural, is_whole in zip(natural_widths, fixed, strict=True)
     ]
     available = width() - len(indent)
     gaps = _GAP * (len(headers) - 1)
-    if is_wide and not sys.stdout.isatty():
+    if wide_in_pipe and not sys.stdout.isatty():
         available = max(available, sum(natural_widths) + gaps)
-    if whole and sum(min_widths) + gaps > available:
+    if keep_whole and sum(min_widths) + gaps > available:
         _print_blocks(headers, lines, indent)
         return
     widths = _column_widths(natural_widths, fixed, available - gaps)
-    for text in _render(headers, lines, widths, available, truncate_last=is_cut, has_heading=has_heading):
+    for text in _render(headers, lines, widths, available, truncate_last=truncate_last, has_heading=has_heading):
         print(f"{indent}{text}".rstrip())
 
 
@@ -163,7 +174,7 @@ def _column_widths(natural_widths: Sequence[int], fixed: Sequence[bool], availab
     return [*widths[:-1], max(1, min(natural_widths[-1], available - sum(widths[:-1])))]
 
 
-def at_time(wall_ms: int) -> str:
+def format_time(wall_ms: int) -> str:
     """Format a timestamp in local time, with the date unless it is today. Return `-` if it is unset."""
     if wall_ms <= 0:
         return "-"
@@ -173,7 +184,7 @@ def at_time(wall_ms: int) -> str:
     return time.strftime(form, local)
 
 
-def span(seconds: float) -> str:
+def format_duration(seconds: float) -> str:
     """Format a duration in a single unit: `12 s`, `3 min`, `2 h` or `5 d`."""
     for unit, size in (("d", 86_400), ("h", 3_600), ("min", 60)):
         if seconds >= 2 * size or (unit == "min" and seconds >= size):
@@ -191,7 +202,7 @@ def _wrap(text: str, indent: str) -> str:
 
     Newlines become spaces, so that untrusted text cannot start its own paragraph.
     """
-    text = unmarked(text).replace("\n", " ")
+    text = clean_unframed(text).replace("\n", " ")
     available = width()
     lines: list[str] = []
     line = ""
@@ -209,16 +220,16 @@ def _wrap(text: str, indent: str) -> str:
     return "\n".join([*lines, line])
 
 
-class StateLine:
+class ProgressLine:
     """A progress line on standard error, erased when the `with` block exits. Shown only on a terminal."""
 
     def __init__(self) -> None:
-        self.is_live = sys.stderr.isatty()
+        self.is_enabled = sys.stderr.isatty()
         self._shown = ""
 
     def show(self, text: str) -> None:
         """Replace the text of the line."""
-        if self.is_live and text != self._shown:
+        if self.is_enabled and text != self._shown:
             self._shown = text
             print(f"\r\x1b[2K{one_line(text, width() - 1)}", end="", file=sys.stderr, flush=True)
 

@@ -18,7 +18,7 @@ from fleettrio.environment import HARNESS_MARKS, inheritable
 from fleettrio.errors import FleetTrioError
 from fleettrio.launch.launcher import server_name
 from fleettrio.panes.processes import process_of, scope_prefix
-from fleettrio.panes.tmux_server import OwnServer, Pane
+from fleettrio.panes.tmux_server import Pane, PrivateTmuxServer
 from fleettrio.schema import AgentView, Empty, Fleet
 
 __all__ = ("NewPane",)
@@ -41,7 +41,7 @@ class NewPane:
         own = {key: value for key, value in os.environ.items() if key == _TOKEN or key.startswith("GIT_")}
         env = inheritable(os.environ) | own | {key: os.environ[key] for key in HARNESS_MARKS if key in os.environ}
         self._env = env
-        self._server = OwnServer(server_name(resolve_paths(os.environ)), env, scope_prefix(env))
+        self._server = PrivateTmuxServer(server_name(resolve_paths(os.environ)), env, scope_prefix(env))
         self._pane: Pane = trio.run(self._start, f"{title}-{secrets.token_hex(2)}", argv)
 
     async def _start(self, name: str, argv: Sequence[str]) -> Pane:
@@ -54,7 +54,7 @@ class NewPane:
     def show(self) -> int:
         """Attach this terminal to the pane. Return the program's exit code, or 0 if the user detaches."""
         # A terminal opened from inside tmux is not a pane; the filtered environment avoids tmux's nesting warning.
-        with subprocess.Popen(self._server.watch(self._pane), env=self._env) as tmux_client:
+        with subprocess.Popen(self._server.attach_command(self._pane), env=self._env) as tmux_client:
             self._wait_for_detach(tmux_client)
         code = self._exit_code()
         if code is None:
@@ -69,7 +69,7 @@ class NewPane:
     def _exit_code(self) -> int | None:
         """Return the program's exit code, or None if it is still running."""
         deadline = time.monotonic() + _EXIT_TIMEOUT_S
-        while (code := trio.run(self._server.exit_code, self._pane.pane)) is None and self.has_ended:
+        while (code := trio.run(self._server.exit_code, self._pane.pane)) is None and self.has_exited:
             if time.monotonic() > deadline:
                 raise FleetTrioError(
                     "the program exited, but tmux reported no exit code",
@@ -79,7 +79,7 @@ class NewPane:
         return code
 
     @property
-    def has_ended(self) -> bool:
+    def has_exited(self) -> bool:
         """Whether the pane's program has exited."""
         return process_of(self._pane.pid) is None
 
@@ -92,8 +92,8 @@ class NewPane:
             try:
                 tmux_client.wait(_POLL_S)
             except subprocess.TimeoutExpired:
-                if self.has_ended:
-                    trio.run(self._server.let_go, self._pane)
+                if self.has_exited:
+                    trio.run(self._server.detach_clients, self._pane)
             else:
                 return
 

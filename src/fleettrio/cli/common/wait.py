@@ -14,15 +14,15 @@ import sys
 import time
 from collections.abc import Collection, Iterable, Sequence
 
-from fleettrio.cli.common.body import emit, flush, marked, readable
-from fleettrio.cli.common.output import StateLine, at_time, note, print_error, print_json, say, span
+from fleettrio.cli.common.body import flush, quote_body, with_text, write_body
+from fleettrio.cli.common.output import ProgressLine, echo, format_duration, format_time, note, print_error, print_json
 from fleettrio.client.connection import Client, ConnectionLost, DaemonEnded
 from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, UNKNOWN, USAGE, WAITING
 from fleettrio.ids import short_id
 from fleettrio.schema import Confirm, InboxMessage, MessageView, Wait, Waited
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("Waiting", "describe", "reconnect", "wait_for", "worst_exit", "worst_of")
+__all__ = ("Waiter", "describe", "reconnect", "wait_for", "worst_code", "worst_exit")
 
 _MAX_CALL_S = 50.0
 """The maximum duration of one `wait` call in the socket API."""
@@ -36,10 +36,10 @@ _CONTROL_KINDS = frozenset({"SPAWN", "STOP"})
 
 def worst_exit(messages: Iterable[MessageView]) -> int:
     """Return the exit code of the worst outcome among `messages`. Pending messages count as success."""
-    return worst_of({message.exit_code for message in messages})
+    return worst_code({message.exit_code for message in messages})
 
 
-def worst_of(codes: Collection[int]) -> int:
+def worst_code(codes: Collection[int]) -> int:
     """Return the most severe failure among the exit codes, or 0."""
     return next((code for code in _WORST_FIRST if code in codes), 0)
 
@@ -54,7 +54,7 @@ def describe(message: MessageView) -> str:
 
 def wait_for(client: Client, sent: Sequence[MessageView], until: str, timeout_s: float, *, as_json: bool) -> int:
     """Wait for the `sent` messages, print the results and return the exit code (6 if any is still pending)."""
-    wait = Waiting(client, sent, until, as_json=as_json)
+    wait = Waiter(client, sent, until, as_json=as_json)
     try:
         wait.run(time.monotonic() + timeout_s)
     except KeyboardInterrupt:
@@ -70,7 +70,7 @@ def wait_for(client: Client, sent: Sequence[MessageView], until: str, timeout_s:
     return wait.finish()
 
 
-def reconnect(client: Client, line: StateLine, deadline: float) -> None:
+def reconnect(client: Client, line: ProgressLine, deadline: float) -> None:
     """Report that the daemon stopped and wait for it to restart. Raise `DaemonEnded` if it does not."""
     line.clear()
     note("the daemon stopped; waiting for it to restart")
@@ -86,11 +86,11 @@ def _key(view: MessageView) -> _Key:
     return view.msg_id, view.gid
 
 
-class Waiting:
+class Waiter:
     """Tracks the messages that a command is waiting for. Call `run`, then `finish` to report the outcome."""
 
     def __init__(self, client: Client, sent: Sequence[MessageView], until: str, *, as_json: bool) -> None:
-        self.line = StateLine()
+        self.line = ProgressLine()
         self._client = client
         self._until = until
         self._as_json = as_json
@@ -110,7 +110,7 @@ class Waiting:
         """Call `wait` repeatedly until no message is pending or the monotonic `deadline` passes."""
         while self._pending and (remaining := deadline - time.monotonic()) > 0:
             self._show_state()
-            limit = min(_REFRESH_S if self.line.is_live or self._queued() else _MAX_CALL_S, remaining)
+            limit = min(_REFRESH_S if self.line.is_enabled or self._queued() else _MAX_CALL_S, remaining)
             ids = sorted({msg_id for msg_id, _ in self._pending})
             request = Wait(ids, self._until, limit, framed=not self._as_json)
             try:
@@ -162,9 +162,9 @@ class Waiting:
         """Print incoming questions to standard error, since standard output is reserved for the reply."""
         self.line.clear()
         for question in waited.questions:
-            sender, until = one_line(question.sender, 140), at_time(question.expires_at)
+            sender, until = one_line(question.sender, 140), format_time(question.expires_at)
             note(f"{sender} asks ({question.short}, open until {until}):")
-            print(question.framed or marked(question.body, question.short), file=sys.stderr)
+            print(question.framed or quote_body(question.body, question.short), file=sys.stderr)
             note(f"to answer: fleettrio answer {question.short} 'TEXT'")
         sys.stderr.flush()
         self._confirm(waited.cursor)
@@ -174,7 +174,7 @@ class Waiting:
         return answer.re == key[0] and (not self._views[key].to or answer.sender_gid == key[1])
 
     def _print_answer(self, answer: InboxMessage) -> None:
-        elapsed = span(time.monotonic() - self._started)
+        elapsed = format_duration(time.monotonic() - self._started)
         repeat = ", possible redelivery" if answer.repeat else ""
         automatic = ", automatic reply" if answer.auto else ""
         sys.stdout.flush()
@@ -182,11 +182,11 @@ class Waiting:
         if answer.framed:
             print(answer.framed)
         elif len(self._views) == 1:
-            emit(answer.body)
+            write_body(answer.body)
             return
         else:  # several replies share the output, so label each with its sender
             print(f"── {one_line(answer.sender, 140)} ({answer.short})")
-            print(marked(answer.body, answer.short))
+            print(quote_body(answer.body, answer.short))
         if len(self._views) > 1:
             print()
 
@@ -199,13 +199,13 @@ class Waiting:
     def _show_state(self) -> None:
         view = self._views[min(self._pending)]
         more = f" (and {len(self._pending) - 1} more)" if len(self._pending) > 1 else ""
-        self.line.show(f"{span(time.monotonic() - self._started)}  {view.recipient}{more}: {view.sentence}")
+        self.line.show(f"{format_duration(time.monotonic() - self._started)}  {view.recipient}{more}: {view.sentence}")
 
     def finish(self) -> int:
         """Print the final status of the messages and return the exit code."""
         views = list(self._views.values())
         if self._as_json:
-            print_json(Waited(not self._pending, views, readable(self._answers), self._cursor))
+            print_json(Waited(not self._pending, views, with_text(self._answers), self._cursor))
             if self._answers:
                 self._confirm(self._cursor)
         failed = [view for view in views if _key(view) not in self._answered and worst_exit([view])]
@@ -219,7 +219,7 @@ class Waiting:
             elif view.answered_by and self._until == "answer" and _key(view) not in self._received:
                 note(f"{view.recipient} replied, but not to this command: fleettrio show {short_id(view.answered_by)}")
             elif self._until == "delivered" and not self._as_json:
-                say(f"{view.short}  {describe(view)}", indent=" " * 10)
+                echo(f"{view.short}  {describe(view)}", indent=" " * 10)
             elif view.is_head and not self._as_json and self._initial_status[_key(view)] != describe(view):
                 note(f"{view.short}  {describe(view)}")
         if self._pending:
@@ -232,7 +232,7 @@ class Waiting:
             return
         line = f"  {describe(view)}"
         if self._until == "delivered":
-            say(line, indent=" " * 10)
+            echo(line, indent=" " * 10)
         elif _key(view) not in self._answered:
             note(line)
 

@@ -14,7 +14,7 @@ from fleettrio.cli.common.body import read_body
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.options import DURATION, file_option, json_option
 from fleettrio.cli.common.output import note, print_error, print_json
-from fleettrio.cli.common.wait import Waiting, worst_exit
+from fleettrio.cli.common.wait import Waiter, worst_exit
 from fleettrio.client.connection import Client, ConnectionLost
 from fleettrio.errors import STOPPED
 from fleettrio.schema import MessageView, SendResult, Wait, Waited
@@ -28,7 +28,7 @@ _RECEIPT_TIMEOUT_S = 4.0
 """How long `answer` waits for a receipt confirming that the answer arrived in time."""
 
 
-class _AnswerWaiter(Waiting):
+class _AnswerWaiter(Waiter):
     """Waits for the answer to a question. The question is withdrawn when the command exits."""
 
     def __init__(self, client: Client, asked: Sequence[MessageView], *, as_json: bool) -> None:

@@ -9,7 +9,7 @@ from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.options import DURATION, delivery_options, file_option, json_option, key_option
 from fleettrio.cli.common.output import note
 from fleettrio.cli.common.wait import describe, wait_for
-from fleettrio.cli.messages.send import WaitCommand, hand_over, report
+from fleettrio.cli.messages.send import WaitCommand, report, submit
 from fleettrio.schema import Broadcast
 
 __all__ = ("broadcast",)
@@ -66,7 +66,7 @@ def broadcast(
         key=key,
     )
     with connect() as client:
-        result = hand_over(client, "broadcast", request)
+        result = submit(client, "broadcast", request)
         if wait is None:
             return report(result, as_json=as_json)
         for message in result.messages:

@@ -8,11 +8,11 @@ from collections.abc import Sequence
 
 import click
 
-from fleettrio.cli.common.body import emit, flush, readable
+from fleettrio.cli.common.body import flush, with_text, write_body
 from fleettrio.cli.common.connect import connect
-from fleettrio.cli.common.message_view import print_message, print_messages, print_shown
+from fleettrio.cli.common.message_view import print_details, print_message, print_messages
 from fleettrio.cli.common.options import DURATION, json_option
-from fleettrio.cli.common.output import StateLine, note, print_json, say
+from fleettrio.cli.common.output import ProgressLine, echo, note, print_json
 from fleettrio.cli.common.wait import reconnect
 from fleettrio.client.connection import Client, DaemonEnded
 from fleettrio.errors import FAILED, WAITING
@@ -92,14 +92,14 @@ def _print_questions(messages: Sequence[MessageView]) -> None:
     """Print open questions, whose askers are waiting, with the command that answers each."""
     for message in messages:
         if message.direction == "in" and message.kind == "ASK" and message.state in _OPEN_QUESTION:
-            say(f"{message.sender} asks: {one_line(message.preview, 200)}")
+            echo(f"{message.sender} asks: {one_line(message.preview, 200)}")
             print(f"  fleettrio answer {message.short} 'TEXT'")
 
 
 def _pull(client: Client, sender: str, limit: int, wait_s: float, *, as_json: bool) -> int:
     """Fetch and print messages, acknowledging them only after the output is flushed."""
     deadline = time.monotonic() + wait_s
-    with StateLine() as line:
+    with ProgressLine() as line:
         while True:
             remaining = max(0.0, deadline - time.monotonic())
             call_s = min(_MAX_CALL_S, remaining)
@@ -115,9 +115,9 @@ def _pull(client: Client, sender: str, limit: int, wait_s: float, *, as_json: bo
             if pulled.messages or pulled.failed or remaining <= _MAX_CALL_S:
                 break
     if as_json:
-        print_json(Pulled(readable(pulled.messages), pulled.cursor, pulled.failed))
+        print_json(Pulled(with_text(pulled.messages), pulled.cursor, pulled.failed))
     for failed in pulled.failed if not as_json else ():
-        say(f"not delivered: {one_line(failed, 300)}", indent="  ")
+        echo(f"not delivered: {one_line(failed, 300)}", indent="  ")
     for message in pulled.messages if not as_json else ():
         print_message(message)
     flush()
@@ -154,10 +154,10 @@ def show(message_id: str, framed: bool, body: bool, as_json: bool) -> int:
             if as_json:
                 print_json(found)
             else:
-                emit(found.body)
+                write_body(found.body)
             return 0
         shown: Shown = client.call("show", Show(message_id))
-    return print_shown(shown, as_json=as_json)
+    return print_details(shown, as_json=as_json)
 
 
 def _print_framed(message: Framed, *, as_json: bool) -> int:
@@ -182,7 +182,7 @@ def cancel(message_id: str, as_json: bool) -> int:
     """
     with connect() as client:
         shown: Shown = client.call("cancel", Cancel(message_id))
-    print_shown(shown, as_json=as_json)
+    print_details(shown, as_json=as_json)
     return _cancel_exit_code(shown.messages)
 
 

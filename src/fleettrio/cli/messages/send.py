@@ -14,8 +14,8 @@ from click.core import ParameterSource
 from fleettrio.cli.common.body import read_body
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.options import (
+    DELAY,
     DURATION,
-    MOMENT,
     delivery_options,
     file_option,
     is_duration,
@@ -23,13 +23,13 @@ from fleettrio.cli.common.options import (
     key_option,
     not_blank,
 )
-from fleettrio.cli.common.output import note, print_error, print_json, say
+from fleettrio.cli.common.output import echo, note, print_error, print_json
 from fleettrio.cli.common.wait import describe, wait_for, worst_exit
 from fleettrio.client.connection import CallFailed, Client, ConnectionLost
 from fleettrio.errors import UNKNOWN
 from fleettrio.schema import Broadcast, Coord, MessageView, Reply, Retry, Send, SendResult
 
-__all__ = ("WaitCommand", "hand_over", "reply", "report", "send")
+__all__ = ("WaitCommand", "reply", "report", "send", "submit")
 
 
 class WaitCommand(click.Command):
@@ -62,7 +62,7 @@ class WaitCommand(click.Command):
 @delivery_options
 @click.option("--expires", type=DURATION, help="Discard the message if not delivered in this time (30m, 2h, 1d).")
 @click.option(
-    "--after", type=MOMENT, default="0", metavar="WHEN", help="Send after a delay (10m) or at a time of day (14:30)."
+    "--after", type=DELAY, default="0", metavar="WHEN", help="Send after a delay (10m) or at a time of day (14:30)."
 )
 @click.option("--remind", type=DURATION, default="0", help="Remind you if there is no reply within this time (30m).")
 @click.option("--no-reply", is_flag=True, help="Do not request a reply.")
@@ -150,10 +150,10 @@ def send(
     body = read_body(argument, file)
     with connect() as client:
         if retry:
-            result = hand_over(client, "retry", Retry(retry, body))
+            result = submit(client, "retry", Retry(retry, body))
         elif coord:
             coord_request = Coord(coord_id=coord, body=body, expires_s=expires, key=options["key"])
-            result = hand_over(client, "coord", coord_request)
+            result = submit(client, "coord", coord_request)
         else:
             request = Send(
                 to=to,
@@ -182,7 +182,7 @@ FILE_HINT = "with --file, all arguments are recipients"
 def _send_with_usage_hint(client: Client, request: Send, *, has_file: bool) -> SendResult:
     """Send the request. If one of several recipients is unknown, add a hint that it may be part of the body."""
     try:
-        return hand_over(client, "send", request)
+        return submit(client, "send", request)
     except CallFailed as problem:
         if problem.reason == "no-such-recipient" and len(request.to) > 1:
             usage = FILE_HINT if has_file else QUOTING_HINT
@@ -252,10 +252,10 @@ def reply(message_id: str, body: str | None, file: str | None, key: str, as_json
     """
     data = read_body(body, file)
     with connect() as client:
-        return report(hand_over(client, "reply", Reply(re=message_id, body=data, key=key)), as_json=as_json)
+        return report(submit(client, "reply", Reply(re=message_id, body=data, key=key)), as_json=as_json)
 
 
-def hand_over(client: Client, method: str, request: Send | Broadcast | Coord | Reply | Retry) -> SendResult:
+def submit(client: Client, method: str, request: Send | Broadcast | Coord | Reply | Retry) -> SendResult:
     """Submit a message to the daemon. If the call is interrupted, raise `ConnectionLost` with exit code 5 (unknown)."""
     try:
         result: SendResult = client.call(method, request)
@@ -276,9 +276,9 @@ def report(result: SendResult, *, as_json: bool) -> int:
     else:
         for message in result.messages:
             if message.to and not message.is_head:
-                say(f"  {describe(message)}", indent=" " * 10)
+                echo(f"  {describe(message)}", indent=" " * 10)
             elif not worst_exit([message]):  # failures are printed as errors below
-                say(f"{message.short}  {describe(message)}", indent=" " * 10)
+                echo(f"{message.short}  {describe(message)}", indent=" " * 10)
     return _print_failures(result.messages)
 
 

@@ -13,11 +13,11 @@ from typing import Any, BinaryIO
 import msgspec
 
 from fleettrio.cli.common.output import note
-from fleettrio.cli.common.wait import worst_of
+from fleettrio.cli.common.wait import worst_code
 from fleettrio.client.connection import REQUEST_LIMIT, CallFailed, Client, ConnectionLost
-from fleettrio.config.decoding import complaint
+from fleettrio.config.decoding import describe_error
 from fleettrio.errors import UNKNOWN, USAGE
-from fleettrio.schema import NotSent, Send, SendMany, Sent, SentMany, SentWord
+from fleettrio.schema import NotSent, Send, SendMany, Sent, SentMany, SentStatus
 
 __all__ = ("send_lines",)
 
@@ -34,7 +34,7 @@ class _LineResult(msgspec.Struct, omit_defaults=True):
     """The output for one input line. Line numbers start at 1."""
 
     line: int
-    messages: list[SentWord] = []
+    messages: list[SentStatus] = []
     error: NotSent | None = None
 
 
@@ -82,7 +82,7 @@ def send_lines(client: Client, stream: BinaryIO) -> int:
         _send(client, batch, outcomes)
     if outcomes.has_failed:
         note("run `fleettrio show ID` to see why a message failed and how to retry it")
-    return worst_of(outcomes.codes)
+    return worst_code(outcomes.codes)
 
 
 def _send(client: Client, batch: list[tuple[int, Send]], outcomes: _Outcomes) -> None:
@@ -131,7 +131,7 @@ def _parse_line(line: bytes) -> tuple[Send, int]:
     try:
         request = msgspec.convert(_to_params(fields), Send)
     except msgspec.ValidationError as problem:
-        raise ValueError(complaint(problem)) from None
+        raise ValueError(describe_error(problem)) from None
     if request.expires_s is not None and request.expires_s <= 0:
         raise ValueError("expires_s: must be greater than 0")
     return request, len(msgspec.json.encode(request)) + 1

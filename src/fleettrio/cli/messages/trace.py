@@ -10,7 +10,7 @@ import click
 
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.message_view import print_journal, print_messages
-from fleettrio.cli.common.output import note, print_json, say
+from fleettrio.cli.common.output import echo, note, print_json
 from fleettrio.client.connection import Client
 from fleettrio.schema import JournalLine, MessageView, Trace, Traced
 from fleettrio.transports.text.sanitise import one_line
@@ -50,13 +50,13 @@ def _print(traced: Traced, *, as_json: bool) -> None:
     if as_json:
         print_json(traced)
         return
-    say(f"trace {traced.trace_id}")
+    echo(f"trace {traced.trace_id}")
     print_messages(_deduplicate(traced.messages))
     if traced.journal:
         print()
         print_journal(traced.journal)
     if traced.others:
-        say(f"  {traced.others} more between other agents (hidden)")
+        echo(f"  {traced.others} more between other agents (hidden)")
     _warn_if_incomplete(traced)
 
 

@@ -60,15 +60,15 @@ class AgentRegistry:
         self._callbacks = callbacks
         self._depths = depths
         self.handlers: Handlers = {
-            AttachRequested: self.attached,
-            DetachRequested: self.detached,
-            AgentSeen: self.seen,
+            AttachRequested: self.attach,
+            DetachRequested: self.detach,
+            AgentSeen: self.on_agent_seen,
             AgentNotReady: self.not_ready,
             SessionSeen: self.session_seen,
             TreeMoved: self.tree_moved,
         }
 
-    def attached(self, event: AttachRequested, now: Now) -> list[Action]:
+    def attach(self, event: AttachRequested, now: Now) -> list[Action]:
         """Register a new or returning agent and start delivering its queued messages."""
         entity = event.entity
         known = self._roster.entities.get(entity.gid)
@@ -90,7 +90,7 @@ class AgentRegistry:
         self._roster.entities[gid] = msgspec.structs.replace(entity, left=left)  # not announced to peers
         return [RecordEntity(self._roster.entities[gid])]
 
-    def detached(self, event: DetachRequested, now: Now) -> list[Action]:
+    def detach(self, event: DetachRequested, now: Now) -> list[Action]:
         """Mark an agent `away`, or remove it permanently if `event.forget` is set."""
         call, gid = event.call, event.gid
         entity = self._roster.entities.get(gid)
@@ -114,28 +114,28 @@ class AgentRegistry:
             DropEntity(gid),
             WatchEntity(entity, present=False),
             CloseInbox(queue_owner(entity)),
-            *self._presence.gone(entity, now),
+            *self._presence.announce_removal(entity, now),
             Resolve(call, AttachedAs(msgspec.structs.replace(entity, status="gone"))),
         ]
 
-    def seen(self, event: AgentSeen, now: Now) -> list[Action]:
+    def on_agent_seen(self, event: AgentSeen, now: Now) -> list[Action]:
         """Apply a reported or observed status. If the agent is idle, try to deliver its next message."""
         gid, status = event.gid, event.status
         entity = self._roster.entities.get(gid)
         if gid in self._roster.starting:
             self._roster.seen_starting.add(gid)
         # A write or hook that was in flight when the agent was detached must not revive it.
-        if entity is None or entity.status in ("stopping", "gone") or entity.is_let_go:
+        if entity is None or entity.status in ("stopping", "gone") or entity.is_detached:
             return []
         actions = self._notify_observers(entity, event, now)
         if entity.status != status:
-            self._depths.seen(gid, status)
+            self._depths.status_changed(gid, status)
             entity = self._roster.put(
-                msgspec.structs.replace(entity, status=status, since=now.wall, shown=event.looked)
+                msgspec.structs.replace(entity, status=status, since=now.wall, shown=event.observed)
             )
             self._presence.changed(gid, now)
             actions.append(RecordEntity(entity))
-        elif event.looked and not entity.shown:
+        elif event.observed and not entity.shown:
             entity = self._roster.entities[gid] = msgspec.structs.replace(entity, shown=True)  # not announced
             actions.append(RecordEntity(entity))
         return [*actions, *(self._inbox.push_delivery.pump(gid, now) if status == "idle" else [])]
@@ -171,9 +171,12 @@ class AgentRegistry:
         self._inbox.push_delivery.not_ready(event.gid, event.why, now)
         receipts = self._inbox.push_delivery.report_screen(event.gid, event.why if event.unrecognised else "", now)
         if event.gone:
-            return [*receipts, *self.seen(AgentSeen(event.gid, "away"), now)]
+            return [*receipts, *self.on_agent_seen(AgentSeen(event.gid, "away"), now)]
         is_busy = event.status in ("working", "blocked")
-        return [*receipts, *(self.seen(AgentSeen(event.gid, event.status, looked=True), now) if is_busy else [])]
+        return [
+            *receipts,
+            *(self.on_agent_seen(AgentSeen(event.gid, event.status, observed=True), now) if is_busy else []),
+        ]
 
 
 def _stopping_error(call: CallId, entity: Entity) -> Fail:

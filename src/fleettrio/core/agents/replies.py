@@ -29,7 +29,7 @@ from fleettrio.core.fleet.link import BrokerLink
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.model.actions import Action, DropBody, KeepBody, RecordInbox, RecordSent, Resolve
-from fleettrio.core.model.calls import NO_VERDICT_YET, Unanswered
+from fleettrio.core.model.calls import AWAITING_CONFIRM, Unanswered
 from fleettrio.core.model.depth import Depths
 from fleettrio.core.model.envelopes import GatewayIdentity, message, sent_row
 from fleettrio.core.model.events import AgentSeen, PromptTyped, TurnEnded, TurnSeen
@@ -45,7 +45,7 @@ from fleettrio.ids import Gid, MsgId, Now, Seconds
 from fleettrio.wire.envelope import Kind, decode_envelope, default_lifetime_ms, encode_envelope
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("END_DETAILS", "GRACE_S", "SHARED", "WORDS", "AutoReplier", "ReplyTracker")
+__all__ = ("END_DETAILS", "GRACE_S", "PENDING_REPLY", "SHARED_REPLY_HEADER", "AutoReplier", "ReplyTracker")
 
 SETTLED_S = 2.0
 """How long an agent without hooks must stay idle. A screen can look idle briefly between two steps of a turn."""
@@ -55,7 +55,7 @@ MAX_OPEN_TASKS = 256
 """Open tasks tracked per agent."""
 MAX_TYPED_TURNS = 8
 NAG = "nag"
-SHARED = b"[shared reply: the agent received %d messages in this turn and ended it with the text below]\n"
+SHARED_REPLY_HEADER = b"[shared reply: the agent received %d messages in this turn and ended it with the text below]\n"
 _DONE = "done"
 END_DETAILS = {
     _DONE: "the turn completed",
@@ -71,9 +71,9 @@ END_DETAILS = {
 SendReply = Callable[[InboxRow, bytes, MsgId, Now], list[Action]]
 """Send a final message as the reply to a task, under this msgId."""
 
-WORDS = "words"
+PENDING_REPLY = "words"
 """Stored value of `SentRow.owes` for an automatic reply that the broker has not confirmed yet."""
-_UNCONFIRMED_STATES = NO_VERDICT_YET | {SentState.OUTCOME_UNKNOWN, SentState.UNKNOWN}
+_UNCONFIRMED_STATES = AWAITING_CONFIRM | {SentState.OUTCOME_UNKNOWN, SentState.UNKNOWN}
 
 
 class _Task(msgspec.Struct):
@@ -155,7 +155,7 @@ class ReplyTracker:
 
     # --- delivery
 
-    def took(self, row: InboxRow, now: Now, turn: str = "") -> list[Action]:
+    def on_delivered(self, row: InboxRow, now: Now, turn: str = "") -> list[Action]:
         """Track a message after its delivery, or after evidence that `turn` received it."""
         agent = self._agents[row.gid]
         lapsed = [] if agent.has_hooks else [task for task in agent.tasks.values() if task.is_ending]
@@ -189,7 +189,7 @@ class ReplyTracker:
         task.row = msgspec.structs.replace(row, turn_id=turn)
         self._ledger.recent.put(row.key, task.row)
         if not row.notified:
-            self._receipts.remember(task.row)
+            self._receipts.add_pending(task.row)
         return [RecordInbox(task.row, row)]
 
     # --- turns
@@ -202,7 +202,7 @@ class ReplyTracker:
                 self._set_deadline(task, None if task.turn == event.turn else GRACE_S, now)
         return []
 
-    def typed(self, event: PromptTyped) -> list[Action]:
+    def on_prompt_typed(self, event: PromptTyped) -> list[Action]:
         """Withhold the final message of a turn in which the operator typed."""
         agent = self._agents[event.gid]
         if not event.is_queued and event.turn not in agent.typed:
@@ -210,7 +210,7 @@ class ReplyTracker:
         # A queued prompt may yet join this turn, which a restarted daemon could not tell.
         return [action for task in self._tasks_of(event.gid, event.turn) for action in self._store_binding(task, "")]
 
-    def seen(self, before: Entity, event: AgentSeen, now: Now) -> list[Action]:
+    def on_agent_seen(self, before: Entity, event: AgentSeen, now: Now) -> list[Action]:
         """Apply an observation of the agent's state."""
         agent = self._agents[event.gid]
         if event.status in ("away", "stopping", "gone"):
@@ -218,8 +218,8 @@ class ReplyTracker:
             del self._agents[event.gid]
             return ended
         if event.status != "blocked":
-            agent.is_working = event.looked and event.status == "working"
-        for task in agent.tasks.values() if event.looked else ():
+            agent.is_working = event.observed and event.status == "working"
+        for task in agent.tasks.values() if event.observed else ():
             if event.status == "idle" and (task.worked or agent.has_hooks):
                 self._set_deadline(task, GRACE_S if agent.has_hooks else SETTLED_S, now)
             elif event.status in ("working", "blocked") and task.turn in ("", agent.turn):
@@ -236,8 +236,8 @@ class ReplyTracker:
             agent.typed.remove(turn)  # a hook can continue it under the same id, with a new task
         if turn == agent.turn:
             agent.turn, agent.is_working = "", False
-        if how == _DONE and event.words is not None and self._reply_mode(event.gid) == AUTO:
-            text = (SHARED % len(tasks) if len(tasks) > 1 else b"") + event.words
+        if how == _DONE and event.final_output is not None and self._reply_mode(event.gid) == AUTO:
+            text = (SHARED_REPLY_HEADER % len(tasks) if len(tasks) > 1 else b"") + event.final_output
             for msg_id, task in zip(event.ids, tasks, strict=False):
                 reply = self._auto_reply(self._row(task), text, msg_id, now)
                 actions += [*self._settle(self._row(task), AUTO, "", now), *reply]
@@ -301,13 +301,13 @@ class ReplyTracker:
             answer=answer,
             detail=detail if needs_receipt or row.answer else row.detail,  # otherwise the receipt stays as it was sent
             at=now.wall if needs_receipt else row.at,
-            notified=row.notified and not (needs_receipt and self._receipts.is_owed(row.from_host)),
+            notified=row.notified and not (needs_receipt and self._receipts.is_remote(row.from_host)),
         )
         self._ledger.recent.put(row.key, marked)
         if needs_receipt:
-            return [RecordInbox(marked, row), *self._receipts.owe(marked, now)]
+            return [RecordInbox(marked, row), *self._receipts.enqueue(marked, now)]
         if not marked.notified:
-            self._receipts.remember(marked)
+            self._receipts.add_pending(marked)
         return [RecordInbox(marked, row, may_wait=True)]  # committed with the reply, which follows it
 
 
@@ -341,10 +341,10 @@ class AutoReplier:
         """Restore the replies that the previous process left unconfirmed."""
         for row in rows:
             key = row.key
-            if row.owes == WORDS and key in bodies:
+            if row.owes == PENDING_REPLY and key in bodies:
                 self._pending[key] = (row, bodies[key])
 
-    def say(self, task: InboxRow, text: bytes, msg_id: MsgId, now: Now) -> list[Action]:
+    def send(self, task: InboxRow, text: bytes, msg_id: MsgId, now: Now) -> list[Action]:
         """Send `text`, truncated to the body limit, as the reply to `task`."""
         entity = self._roster.entities.get(task.gid)
         is_local = task.from_host == self._me.host
@@ -361,7 +361,7 @@ class AutoReplier:
             expires_in_ms=default_lifetime_ms(Kind.REPLY),
             now=now,
             re=task.msg_id,
-            depth=self._depths.answering(task.gid, task),
+            depth=self._depths.answer_depth(task.gid, task),
             auto=True,
         )
         header = encode_envelope(envelope)
@@ -369,9 +369,11 @@ class AutoReplier:
         if is_local:
             row = msgspec.structs.replace(row, state=SentState.CONFIRMED)
             self._outbox.accept(row, now)
-            arrived = self._inbox.intake.arrive(VerifiedEnvelope.of_neighbour(envelope, header, body), task.sender, now)
+            arrived = self._inbox.intake.receive(
+                VerifiedEnvelope.of_neighbour(envelope, header, body), task.sender, now
+            )
             return [RecordSent(row), *arrived]
-        row = msgspec.structs.replace(row, owes=WORDS)
+        row = msgspec.structs.replace(row, owes=PENDING_REPLY)
         self._outbox.accept(row, now)
         self._pending[msg_id, task.sender] = (row, body)
         return [RecordSent(row), KeepBody(msg_id, task.sender, body), *self._publish(row, body)]
@@ -386,7 +388,7 @@ class AutoReplier:
                 actions += self._settle(key, now)
                 continue
             retried = msgspec.structs.replace(
-                row, state=SentState.ACCEPTED, reason="", detail="", said_by="", owes=WORDS
+                row, state=SentState.ACCEPTED, reason="", detail="", said_by="", owes=PENDING_REPLY
             )
             self._outbox.accept(retried, now)
             actions += self._publish(retried, body)
@@ -405,4 +407,4 @@ class AutoReplier:
 
     def _settle(self, key: Key, now: Now) -> list[Action]:
         stored, _ = self._pending.pop(key)
-        return [*self._outbox.paid(self._outbox.get(key) or stored, now), DropBody(*key)]
+        return [*self._outbox.abandon_confirmed(self._outbox.get(key) or stored, now), DropBody(*key)]

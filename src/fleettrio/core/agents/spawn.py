@@ -36,7 +36,7 @@ from fleettrio.wire.envelope import Envelope, Kind
 from fleettrio.wire.gids import derive_gid, is_name
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("CRASHED", "MAX_DEPTH", "Admission", "Spawns", "no_profile")
+__all__ = ("CRASHED", "MAX_DEPTH", "Admission", "Spawns", "unknown_profile_error")
 
 MAX_DEPTH = 32
 """Number of agent-to-agent hops without operator input at which SPAWN requests start to fail."""
@@ -76,7 +76,7 @@ class Admission:
         """Return the reason code and error text if the agent cannot be started, otherwise None."""
         profile = self._profiles.get(body.profile)
         if profile is None:
-            return "no-such-profile", no_profile(self._me.host, body.profile, self._profiles)
+            return "no-such-profile", unknown_profile_error(self._me.host, body.profile, self._profiles)
         if (envelope.depth or 0) >= MAX_DEPTH:
             return "depth", f"reached the limit of {MAX_DEPTH} agent-to-agent hops without operator input"
         if body.name and not is_name(body.name):
@@ -85,8 +85,11 @@ class Admission:
             return "name", f"an agent named {body.name} already exists on {self._me.host}"
         if invalid := [group for group in body.groups if not is_name(group)]:
             return "group", f"invalid group name {invalid[0]!r}"
-        if self._count_in_use(profile.name) >= profile.most:
-            return "max", f"{self._me.host} is at its limit of {profile.most} {profile.name} agents; stop one first"
+        if self._count_in_use(profile.name) >= profile.max_agents:
+            return (
+                "max",
+                f"{self._me.host} is at its limit of {profile.max_agents} {profile.name} agents; stop one first",
+            )
         return None
 
     def free_name(self, profile: str) -> str:
@@ -109,7 +112,7 @@ class Admission:
         return entity is not None and entity.status == "away"
 
 
-def no_profile(host: HostId, wanted: str, available: Collection[str]) -> str:
+def unknown_profile_error(host: HostId, wanted: str, available: Collection[str]) -> str:
     """Return the error text for a profile that does not exist on `host`."""
     choices = f"available: {', '.join(available) or 'none'}"
     return f"{host} has no profile {wanted!r} ({choices}; profiles are loaded when its daemon starts)"
@@ -128,7 +131,7 @@ class Spawns:
         *,
         standalone: bool,
         grants: Callable[[HostId], frozenset[str]],
-        put_into: Callable[[Gid, int], None],
+        set_depth: Callable[[Gid, int], None],
         seen: Callable[[AgentSeen, Now], list[Action]],
         profiles: Iterable[Spawnable],
         rows: Iterable[SpawnRow],
@@ -142,11 +145,11 @@ class Spawns:
         self._control_server = control_server
         self._standalone = standalone
         self._admission = Admission(me, roster, self.profiles, self.rows, grants)
-        self._set_depth = put_into
+        self._set_depth = set_depth
         self._seen = seen
         self._unannounced: set[Gid] = set()
         """Ready agents whose inbox the broker has not confirmed yet."""
-        control_server.add(Kind.SPAWN, self._on_request, self._resume_request)
+        control_server.register(Kind.SPAWN, self._on_request, self._resume_request)
         self.handlers: Handlers = {
             Launched: self._launched,
             SpawnReady: self._ready,
@@ -156,7 +159,7 @@ class Spawns:
 
     # --- queries
 
-    def started(self, gid: Gid) -> SpawnRow | None:
+    def active_row(self, gid: Gid) -> SpawnRow | None:
         """Return the spawn row of an agent, or None if it was not spawned here or has ended."""
         row = self.rows.get(gid)
         return row if row is not None and row.state.is_in_use else None
@@ -166,12 +169,12 @@ class Spawns:
         row = self.rows.get(gid)
         return self.profiles.get(row.profile) if row else None
 
-    def reply_of(self, gid: Gid) -> str:
+    def reply_mode(self, gid: Gid) -> str:
         """Return an agent's reply mode: its own setting, else that of its profile, else `auto`."""
         entity, profile = self._roster.entities.get(gid), self.profile_of(gid)
         return (entity.reply if entity else "") or (profile.reply if profile else AUTO)
 
-    def to_adopt(self, gid: Gid) -> bool:
+    def needs_adoption(self, gid: Gid) -> bool:
         """Return whether the agent's process must be located after a restart before delivery can resume."""
         row = self.rows.get(gid)
         entity = self._roster.entities.get(gid)
@@ -307,7 +310,7 @@ class Spawns:
             entity = self._roster.starting.get(gid) or self._roster.entities.get(gid)
             if entity is None or entity.status == "away":
                 continue
-            if spawn.state is SpawnState.STARTING or self.to_adopt(gid):
+            if spawn.state is SpawnState.STARTING or self.needs_adoption(gid):
                 actions.append(Launch(spawn, entity, again=True))
         return actions
 
@@ -346,7 +349,7 @@ class Spawns:
         """Update an agent's spawn row. Do nothing if the agent was not spawned here."""
         return self._change(gid, now, **changes) if gid in self.rows else []
 
-    def refuse_waiting(self, gid: Gid, reason: str, now: Now, name: str) -> list[Action]:
+    def fail_requests(self, gid: Gid, reason: str, now: Now, name: str) -> list[Action]:
         """Fail every open SPAWN request for this agent."""
         return self._finish(self._open_requests(gid), InboxState.FAILED, now, reason=reason, detail=name)
 

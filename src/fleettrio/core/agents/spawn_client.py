@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import msgspec
 
-from fleettrio.core.agents.spawn import no_profile
+from fleettrio.core.agents.spawn import unknown_profile_error
 from fleettrio.core.control.client import ControlClient, ControlRequest
 from fleettrio.core.fleet.roster import Roster, Target
 from fleettrio.core.model.actions import Action, Fail, RecordSent
@@ -53,18 +53,18 @@ class SpawnClient:
 
     def start(self, now: Now) -> list[Action]:
         """Fail the initial prompts that the previous process deferred, since their bodies are lost."""
-        deferred = [row for row in self._outbox.open_rows() if row.is_promised]
+        deferred = [row for row in self._outbox.open_rows() if row.is_deferred]
         return [action for row in deferred for action in self._outbox.fail(row.key, "spawn-interrupted", "", now)]
 
     def _spawn(self, event: SpawnRequested, now: Now) -> list[Action]:
         sender = self._sender(event.call, event.sender, Kind.SPAWN)
         if isinstance(sender, Fail):
             return [sender]
-        invalid_body = None if event.brief is None else self._outbound.recipients.unfit(event.call, event.brief)
+        invalid_body = None if event.brief is None else self._outbound.recipients.check_body(event.call, event.brief)
         if failed := self._check_profile(event) or invalid_body:
             return [failed]
         spawn_id = derive_gid(self._me.fleet_id, event.host, event.salt)
-        step = self._outbound.step(sender)
+        step = self._outbound.next_hop(sender)
         trace_id = step.trace_id or event.trace_id
         body = SpawnBody(
             profile=event.profile,
@@ -85,11 +85,11 @@ class SpawnClient:
         )
         key = (event.msg_id, gateway_of(self._me.fleet_id, event.host))
         if event.brief is None:
-            return self._control_client.give(event.call, request, now)
+            return self._control_client.send(event.call, request, now)
         target = Target(spawn_id, event.host, event.name, "push")
-        row = self._outbound.promise(target, sender, event.brief, event.brief_id, trace_id, now)
+        row = self._outbound.defer(target, sender, event.brief, event.brief_id, trace_id, now)
         self._prompts[key] = _InitialPrompt(target, event.brief, row)
-        actions = self._control_client.give(event.call, request, now)
+        actions = self._control_client.send(event.call, request, now)
         if any(isinstance(action, Fail) and action.call == event.call for action in actions):
             del self._prompts[key]
             self._outbox.forget(row.key)
@@ -108,10 +108,10 @@ class SpawnClient:
             sender=sender,
             body=StopBody(gid=event.gid, reason=event.reason).to_bytes(),
             msg_id=event.msg_id,
-            trace_id=self._outbound.step(sender).trace_id or event.trace_id,
+            trace_id=self._outbound.next_hop(sender).trace_id or event.trace_id,
             fields=(("spawn_id", SpawnId(event.gid)),),
         )
-        return self._control_client.give(event.call, request, now)
+        return self._control_client.send(event.call, request, now)
 
     def _sender(self, call: int, gid: Gid, kind: Kind) -> Entity | Fail:
         sender = self._roster.entities.get(gid)
@@ -128,7 +128,7 @@ class SpawnClient:
         peer = self._roster.peers.get(event.host)
         if event.host == self._me.host or peer is None or not peer.heard_at or event.profile in peer.profiles:
             return None
-        text = no_profile(event.host, event.profile, peer.profiles)
+        text = unknown_profile_error(event.host, event.profile, peer.profiles)
         hint, tool_hint = "run `fleettrio list` to see the profiles", "call fleet_list to see the profiles"
         return Fail(event.call, FAILED, "no-such-profile", text, hint, tool_hint=tool_hint)
 
@@ -145,7 +145,7 @@ class SpawnClient:
         hint, tool_hint = "run `fleettrio list` to see the agents", "call fleet_list to see the agents"
         return Fail(event.call, FAILED, "not-an-agent", text, hint, tool_hint=tool_hint)
 
-    def word(self, row: SentRow, now: Now) -> list[Action]:
+    def on_receipt(self, row: SentRow, now: Now) -> list[Action]:
         """Send or fail the initial prompt once its SPAWN request has an outcome."""
         if row.state not in (SentState.READY, SentState.FAILED, SentState.EXPIRED):
             return []
@@ -153,6 +153,6 @@ class SpawnClient:
         if prompt is None:
             return []
         if row.state is SentState.READY:
-            return self._outbound.keep_promise(prompt.target, prompt.row, prompt.body, now)
+            return self._outbound.send_deferred(prompt.target, prompt.row, prompt.body, now)
         key = prompt.row.key
         return self._outbox.fail(key, "spawn-failed", row.reason or str(row.state), now)

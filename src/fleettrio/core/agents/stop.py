@@ -67,7 +67,7 @@ class Stops:
         self._control_server = control_server
         self._spawns = spawns
         self._grants = grants
-        control_server.add(Kind.STOP, self._on_request, self._resume_request)
+        control_server.register(Kind.STOP, self._on_request, self._resume_request)
         self.handlers: Handlers = {AgentEnded: self._ended}
 
     def start(self, now: Now) -> list[Action]:
@@ -76,7 +76,7 @@ class Stops:
         stopping = [row for row in self._spawns.rows.values() if row.state is SpawnState.STOPPING]
         actions: list[Action] = [EndAgent(spawn) for spawn in stopping if spawn.spawn_id not in local]
         for entity in [entity for entity in local.values() if entity.status == "stopping"]:
-            actions += self.written(entity.gid, now)
+            actions += self.on_write_finished(entity.gid, now)
         return actions
 
     def recovered(self, now: Now) -> list[Action]:
@@ -84,13 +84,13 @@ class Stops:
         requests = [row for row in self._inbox.rows.values() if row.kind == Kind.STOP]
         return [*self.start(now), *(action for row in requests for action in self._resume_request(row, now))]
 
-    def written(self, gid: Gid, now: Now) -> list[Action]:
+    def on_write_finished(self, gid: Gid, now: Now) -> list[Action]:
         """End a `stopping` agent, unless a write to it is still in flight."""
         entity = self._roster.entities.get(gid)
         if entity is None or entity.status != "stopping" or self._has_write_in_flight(gid):
             return []
         closed = self._inbox.close(gid, GONE, now)  # a message is requeued if none of it was written
-        if spawn := self._spawns.started(gid):
+        if spawn := self._spawns.active_row(gid):
             return [*closed, EndAgent(spawn)]
         return [*closed, *self._remove(gid, _stop_detail(entity), now)]
 
@@ -122,7 +122,7 @@ class Stops:
         spawn = self._spawns.rows[gid]
         if spawn.state is SpawnState.STOPPING:
             return []
-        failed = self._spawns.refuse_waiting(gid, STOPPED, now, self._roster.starting[gid].name)
+        failed = self._spawns.fail_requests(gid, STOPPED, now, self._roster.starting[gid].name)
         changed = self._spawns.change(gid, now, state=SpawnState.STOPPING, reason=STOPPED)
         return [*changed, *failed, EndAgent(self._spawns.rows[gid])]
 
@@ -134,9 +134,9 @@ class Stops:
             RecordEntity(stopping),
             WatchEntity(stopping, present=False),
             *self._presence.announce(gid, now),
-            *self._spawns.refuse_waiting(gid, STOPPED, now, entity.name),
+            *self._spawns.fail_requests(gid, STOPPED, now, entity.name),
             *self._inbox.close(gid, GONE, now),
-            *self.written(gid, now),
+            *self.on_write_finished(gid, now),
         ]
 
     def _has_write_in_flight(self, gid: Gid) -> bool:
@@ -152,7 +152,12 @@ class Stops:
         elif entity := self._roster.entities.get(gid):
             closed = self._inbox.close(gid, GONE, now)
             self._roster.drop(gid)
-            actions += [*closed, DropEntity(gid), CloseInbox(queue_owner(entity)), *self._presence.gone(entity, now)]
+            actions += [
+                *closed,
+                DropEntity(gid),
+                CloseInbox(queue_owner(entity)),
+                *self._presence.announce_removal(entity, now),
+            ]
         for row in self._open_requests(gid):
             actions += self._control_server.finish(row, now, InboxState.DONE, detail=detail)
         return actions

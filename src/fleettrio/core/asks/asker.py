@@ -28,8 +28,8 @@ from fleettrio.core.inbound.gate import Decision, End
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.model.actions import Action, Fail, RecordSent, Resolve, StoreMessage
 from fleettrio.core.model.calls import Accepted, CallRegistry, WaitCall
-from fleettrio.core.model.depth import Step
-from fleettrio.core.model.envelopes import GatewayIdentity, message, sent_row, unfit
+from fleettrio.core.model.depth import HopContext
+from fleettrio.core.model.envelopes import GatewayIdentity, check_body, message, sent_row
 from fleettrio.core.model.events import AgentSeen
 from fleettrio.core.model.handlers import Refused
 from fleettrio.core.model.requests import AskRequested, CallAgain, CallEnded, CancelRequested
@@ -43,7 +43,7 @@ from fleettrio.core.state.receipt_queue import BACKLOG, NO_WAITER, TOO_LATE
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.ids import Gid, MsgId, Now, Seconds, WallMs
 from fleettrio.wire.envelope import Kind, default_lifetime_ms, encode_envelope, longest_lifetime_ms
-from fleettrio.wire.kinds import span_text
+from fleettrio.wire.kinds import format_duration_ms
 from fleettrio.wire.signing import VerifiedEnvelope
 
 __all__ = ("ABANDONED", "LOST", "Asker", "PendingAsks")
@@ -105,13 +105,13 @@ class PendingAsks:
         self._asks[key] = ask
         self._arm(ask, now)
 
-    def polled(self, wait: WaitCall, now: Now) -> None:
+    def poll_started(self, wait: WaitCall, now: Now) -> None:
         """Link a new waiting call to the asks that it waits for."""
         for ask in self._find(wait.rows):
             ask.call, ask.session = wait.call, wait.session
             self._arm(ask, now)
 
-    def poll_over(self, wait: WaitCall, now: Now) -> None:
+    def poll_ended(self, wait: WaitCall, now: Now) -> None:
         """Unlink a completed call from its asks, and give the client `POLL_S` to poll again."""
         for ask in self._find(wait.rows):
             ask.call, ask.poll_deadline = None, Seconds(now.mono + POLL_S)
@@ -139,7 +139,7 @@ class PendingAsks:
 
     # --- incoming answers
 
-    def take(self, message: VerifiedEnvelope, gid: Gid, question: SentRow | None, now: Now) -> list[Action]:
+    def receive_answer(self, message: VerifiedEnvelope, gid: Gid, question: SentRow | None, now: Now) -> list[Action]:
         """Accept an ANSWER to `question`, which is None if this host has no such message.
 
         Raises `Refused` if the answer does not match a question that `gid` sent to the answering entity.
@@ -161,7 +161,7 @@ class PendingAsks:
             return [commit, *self._ledger.finish(row, now, InboxState.FAILED, reason=TOO_LATE, detail=detail)]
         row = msgspec.structs.replace(row, when=CALL if ask.has_call else "now")
         ask.answer = (row.msg_id, gid)
-        self._ledger.wait(row, now)
+        self._ledger.enqueue(row, now)
         return [
             msgspec.structs.replace(commit, row=row),
             *self._deliver(ask, row, now),
@@ -177,21 +177,21 @@ class PendingAsks:
             wait = self._calls.answer_wait(row.gid, row.re, row.sender)
             if wait is None:
                 return []
-            self.poll_over(wait, now)
-            return self._inbox.pull_delivery.answer(wait, [row], now)
+            self.poll_ended(wait, now)
+            return self._inbox.pull_delivery.offer_replies(wait, [row], now)
         entity = self._roster.entities[row.gid]
         if entity.takes == "push":
             return self._inbox.push_delivery.pump(row.gid, now)
         pull = self._calls.pull_for(row.gid, row.sender)
         return self._inbox.pull_delivery.pull(pull, now) if pull else []
 
-    def judge(self, row: InboxRow, now: Now) -> Decision | None:
+    def check(self, row: InboxRow, now: Now) -> Decision | None:
         """Fail an answer whose ask is no longer pending. This is a delivery policy for `core.inbound.gate`."""
         if row.kind != Kind.ANSWER or (row.re or MsgId(""), row.sender) in self._asks:
             return None
         return End(InboxState.FAILED, TOO_LATE)
 
-    def absent(self, row: SentRow, now: Now) -> list[Action]:
+    def on_absent(self, row: SentRow, now: Now) -> list[Action]:
         """Handle a report that the recipient's host has not received a question or answer.
 
         The message counts as lost only if it was sent in an earlier broker session. Otherwise it may be in transit.
@@ -213,7 +213,7 @@ class PendingAsks:
         actions: list[Action] = []
         for row in rows:
             if row.owes == ABANDONED:
-                actions += self._abandon_notifier.owe(row, now)
+                actions += self._abandon_notifier.notify(row, now)
             elif row.kind == Kind.ANSWER and is_open(row):
                 self._maybe_lost.add(row.key)
             elif row.kind == Kind.ASK and is_open(row):
@@ -227,7 +227,7 @@ class PendingAsks:
             row.key for row in self._outbox.open_rows() if row.kind in kinds and row.to_host != self._me.host
         }
 
-    def seen(self, before: Entity, event: AgentSeen, now: Now) -> list[Action]:
+    def on_agent_seen(self, before: Entity, event: AgentSeen, now: Now) -> list[Action]:
         """Abandon an agent's asks when its turn or session ends, except those that wait in a call (rule 4)."""
         was_working = before.shown and before.status == "working"  # observed, not merely assumed
         is_idle = was_working and event.status == "idle"
@@ -242,7 +242,7 @@ class PendingAsks:
         ended = self._end(ask, ABANDONED, "", now) if ask else []
         return [*ended, Resolve(event.call, Accepted((self._outbox.get(key) or event.row,)))]
 
-    def due(self, name: tuple[str, ...], now: Now) -> list[Action]:
+    def on_timer(self, name: tuple[str, ...], now: Now) -> list[Action]:
         """End an ask that has expired or whose client has stopped polling. Otherwise restart its timer."""
         ask = self._asks.get((MsgId(name[0]), Gid(name[1])))
         if ask is None:
@@ -274,9 +274,9 @@ class PendingAsks:
 
     def _close(self, question: SentRow, reason: str, detail: str, now: Now) -> list[Action]:
         if not reason:
-            return self._outbox.turn_over(question, SentState.EXPIRED, "", "", now)
-        closed = self._outbox.turn_over(question, SentState.FAILED, reason, detail, now, owes=ABANDONED)
-        return [*closed, *self._abandon_notifier.owe(self._outbox.get(question.key) or question, now)]
+            return self._outbox.finish_ask(question, SentState.EXPIRED, "", "", now)
+        closed = self._outbox.finish_ask(question, SentState.FAILED, reason, detail, now, owes=ABANDONED)
+        return [*closed, *self._abandon_notifier.notify(self._outbox.get(question.key) or question, now)]
 
 
 class Asker:
@@ -293,7 +293,7 @@ class Asker:
         immediate: ImmediateSender,
         ledger: Ledger,
         pending_asks: PendingAsks,
-        step: Callable[[Entity], Step],
+        step: Callable[[Entity], HopContext],
         body_limit: int,
         *,
         deliver_locally: Callable[[VerifiedEnvelope, Gid, Now], list[Action]],
@@ -319,7 +319,7 @@ class Asker:
             text = "you cannot send a question to yourself"
             hint, tool_hint = "run `fleettrio list` to find a recipient", "call fleet_list to find a recipient"
             return [Fail(event.call, USAGE, "own-question", text, hint, tool_hint=tool_hint)]
-        if refused := self._validate(event) or self._immediate.refuse(event.call, Kind.ASK, target.host, now):
+        if refused := self._validate(event) or self._immediate.check_sendable(event.call, Kind.ASK, target.host, now):
             return [refused]
         step = self._step(sender)
         envelope = message(
@@ -341,7 +341,7 @@ class Asker:
             )
             return [RecordSent(failed), Resolve(event.call, Accepted((failed,)))]
         self._pending_asks.begin((event.msg_id, target.gid), event, envelope.expires_at, now)
-        return self._immediate.give(
+        return self._immediate.send(
             event.call,
             envelope,
             event.body,
@@ -354,12 +354,12 @@ class Asker:
     def _validate(self, event: AskRequested) -> Action | None:
         max_ms = longest_lifetime_ms(Kind.ASK)
         if event.expires_in_ms is not None and not 0 < event.expires_in_ms <= max_ms:
-            text = f"the timeout of a question must be positive and at most {span_text(max_ms)}"
+            text = f"the timeout of a question must be positive and at most {format_duration_ms(max_ms)}"
             return Fail(
                 event.call, USAGE, "lifetime", text, "use a shorter --timeout", tool_hint="use a shorter timeout_s"
             )
-        return unfit(event.call, event.body, self._body_limit, "question")
+        return check_body(event.call, event.body, self._body_limit, "question")
 
     def _is_full(self, gid: Gid) -> bool:
-        other = self._roster.others.get(gid)
+        other = self._roster.remote_entities.get(gid)
         return self._ledger.is_full(gid) or (other is not None and other.full)

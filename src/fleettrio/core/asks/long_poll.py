@@ -62,15 +62,15 @@ class LongPolls:
         wait = WaitCall(event.call, rows, event.session, event.gid, event.until)
         self._calls.add_wait(wait)
         if event.until != "answer":
-            return self._calls.over_already(wait)
-        self._pending_asks.polled(wait, now)
-        actions = self._inbox.pull_delivery.answers_here(wait, now)
+            return self._calls.resolve_if_complete(wait)
+        self._pending_asks.poll_started(wait, now)
+        actions = self._inbox.pull_delivery.offer_queued_replies(wait, now)
         if self._calls.is_waiting(wait.call):
-            actions += self._calls.over_already(wait)
+            actions += self._calls.resolve_if_complete(wait)
         if self._calls.is_waiting(wait.call):
             actions += self._responder.call_began(wait, now)
         if not self._calls.is_waiting(wait.call):
-            self._pending_asks.poll_over(wait, now)
+            self._pending_asks.poll_ended(wait, now)
         return actions
 
     def pull(self, event: PullRequested, now: Now) -> list[Action]:
@@ -79,13 +79,13 @@ class LongPolls:
         self._calls.add_pull(pull)
         if pull.wait:
             self._responder.call_began(pull, now)
-        return [*self._inbox.pull(pull, now), *self._inbox.selector.not_waiting(pull)]
+        return [*self._inbox.pull(pull, now), *self._inbox.selector.resolve_if_nonblocking(pull)]
 
     def confirmed(self, event: Confirmed, now: Now) -> list[Action]:
         """Apply a client's acknowledgement of the messages that it received."""
         session, cursor = event.session, event.cursor
-        acknowledged = self._inbox.hook_delivery.confirmed(session, cursor, now)
-        return [*self._inbox.pull_delivery.confirmed(session, cursor, now), *acknowledged, Resolve(event.call, None)]
+        acknowledged = self._inbox.hook_delivery.acknowledge(session, cursor, now)
+        return [*self._inbox.pull_delivery.acknowledge(session, cursor, now), *acknowledged, Resolve(event.call, None)]
 
     def ended(self, event: CallEnded, now: Now) -> list[Action]:
         """Release everything held by a cancelled call or a disconnected client."""

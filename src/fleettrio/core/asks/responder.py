@@ -28,10 +28,10 @@ from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.gate import Hold
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.inbound.loop_guard import LOOP
-from fleettrio.core.inbound.tombstones import of_abandoned
+from fleettrio.core.inbound.tombstones import abandoned_tombstone
 from fleettrio.core.model.actions import Ack, Action, AppendJournal, Fail, RecordInbox, Reject, StoreMessage
 from fleettrio.core.model.calls import CallRegistry, PullCall, WaitCall
-from fleettrio.core.model.envelopes import GatewayIdentity, message, unfit
+from fleettrio.core.model.envelopes import GatewayIdentity, check_body, message
 from fleettrio.core.model.requests import AnswerRequested, CallAgain
 from fleettrio.core.model.rows import CALL, InboxRow, InboxState, SentRow
 from fleettrio.core.model.timers import Timers, at_wall
@@ -96,7 +96,7 @@ class Responder:
                 reason = "offered" if row.state is InboxState.OFFERED else "crashed"
                 actions += self._ledger.finish(row, now, InboxState.UNCONFIRMED, reason=reason)
             elif not row.notified:
-                actions += self._receipts.owe(row, now)
+                actions += self._receipts.enqueue(row, now)
         return actions
 
     # --- incoming questions
@@ -106,25 +106,25 @@ class Responder:
         row = msgspec.structs.replace(
             self._inbox.intake.control_row(message, gid, now),
             when=CALL,
-            notified=not self._receipts.is_owed(message.envelope.host),
+            notified=not self._receipts.is_remote(message.envelope.host),
         )
         commit = StoreMessage(row, message.header, message.body, message.sig, message.proof)
-        if self._ledger.is_full(gid) or sum(1 for _ in self.open_of(gid)) >= MAX_OPEN_QUESTIONS:
+        if self._ledger.is_full(gid) or sum(1 for _ in self.open_questions(gid)) >= MAX_OPEN_QUESTIONS:
             return [commit, *self._no_waiter(row, BACKLOG, now)]
-        if alerts := self._inbox.loop_guard.too_deep(row):
+        if alerts := self._inbox.loop_guard.check_question_depth(row):
             return [commit, *alerts, *self._no_waiter(row, LOOP, now)]
         if not self._is_listening(gid, row.sender, now):
             return [commit, *self._no_waiter(row, "", now)]
-        match self._inbox.gate.judge(row, now):
+        match self._inbox.gate.check(row, now):
             case Hold(until=None):  # questions are not held indefinitely; report the reason to the asker
                 return [commit, *self._no_waiter(row, PAUSED, now)]
-        self._ledger.wait(row, now)
+        self._ledger.enqueue(row, now)
         offered = self._offer(row, now)
         current = self._ledger.rows.get((row.msg_id, gid), row)
         self._arm(current, now)
-        return [commit, *offered, *self._receipts.owe(current, now)]
+        return [commit, *offered, *self._receipts.enqueue(current, now)]
 
-    def open_of(self, gid: Gid) -> Iterable[InboxRow]:
+    def open_questions(self, gid: Gid) -> Iterable[InboxRow]:
         """Iterate over the unanswered questions addressed to `gid`."""
         return (row for row in self._ledger.rows.values() if row.gid == gid and row.kind == Kind.ASK)
 
@@ -143,10 +143,10 @@ class Responder:
         return self._inbox.pull_delivery.pull(pull, now) if pull else []
 
     def _offer_to(self, wait: WaitCall, now: Now) -> list[Action]:
-        actions = self._inbox.pull_delivery.ask(wait, now)
+        actions = self._inbox.pull_delivery.offer_questions(wait, now)
         if not self._calls.is_waiting(wait.call):  # the call returned the question; its client will poll again
             self._between_polls[wait.session] = (wait.gid, now.mono)
-            self._pending_asks.poll_over(wait, now)
+            self._pending_asks.poll_ended(wait, now)
         return actions
 
     # --- the recipient's calls
@@ -154,7 +154,7 @@ class Responder:
     def call_began(self, call: WaitCall | PullCall, now: Now) -> list[Action]:
         """Offer a new call the questions that arrived between its client's polls."""
         self._between_polls.pop(call.session, None)
-        is_pending = any(row.state is InboxState.WAITING for row in self.open_of(call.gid))
+        is_pending = any(row.state is InboxState.WAITING for row in self.open_questions(call.gid))
         return self._offer_to(call, now) if is_pending and isinstance(call, WaitCall) else []
 
     def call_again(self, event: CallAgain, now: Now) -> None:
@@ -194,13 +194,13 @@ class Responder:
             turn_id=TurnId(question.turn_id),
             depth=question.depth + 1,
         )
-        actions = self._immediate.give(
+        actions = self._immediate.send(
             event.call,
             envelope,
             event.body,
             question.sender,
             question.from_host,
-            lambda answer, now: self._pending_asks.take(answer, question.sender, sent, now),
+            lambda answer, now: self._pending_asks.receive_answer(answer, question.sender, sent, now),
             now,
         )
         return [*self._end(question, InboxState.DRAINED, "", now, via="answer"), *actions]
@@ -217,11 +217,11 @@ class Responder:
             detail = question.reason or str(question.state)
             text = f"too late to answer: the asker is no longer waiting ({detail})"
             return Fail(call, EXPIRED if question.state is InboxState.EXPIRED else FAILED, TOO_LATE, text)
-        if failed := unfit(call, event.body, self._body_limit, "answer"):
+        if failed := check_body(call, event.body, self._body_limit, "answer"):
             return failed
         if question.from_host == self._me.host and question.sender not in self._roster.entities:
             return Fail(call, FAILED, "recipient-gone", "cannot answer: the asker is no longer on this host")
-        return self._immediate.refuse(call, Kind.ANSWER, question.from_host, now)
+        return self._immediate.check_sendable(call, Kind.ANSWER, question.from_host, now)
 
     # --- ending a question
 
@@ -234,7 +234,7 @@ class Responder:
         def on_loaded(rows: Sequence[InboxRow | None], _: Sequence[SentRow | None], now: Now) -> list[Action]:
             row = self._ledger.get(key) or rows[0]
             if row is None and key[1] in self._roster.entities:
-                tombstone = of_abandoned(key, envelope, ABANDONED, now)
+                tombstone = abandoned_tombstone(key, envelope, ABANDONED, now)
                 self._ledger.recent.put(key, tombstone)
                 return [RecordInbox(tombstone), Ack(tag)]
             if row is None or row.from_host != envelope.host or row.turn_id != envelope.turn_id:
@@ -244,12 +244,12 @@ class Responder:
 
         return self._loader.look_up((key,), (), on_loaded, now)
 
-    def abandoned_here(self, question: SentRow, now: Now) -> list[Action]:
+    def abandoned_locally(self, question: SentRow, now: Now) -> list[Action]:
         """Withdraw a question that an asker on this host has abandoned."""
         row = self._ledger.rows.get(question.key)
         return self._end(row, InboxState.RECALLED, ABANDONED, now) if row else []
 
-    def due(self, name: tuple[str, ...], now: Now) -> list[Action]:
+    def on_timer(self, name: tuple[str, ...], now: Now) -> list[Action]:
         """End a question that has expired or lost its listener. Otherwise restart its timer."""
         row = self._ledger.rows.get((MsgId(name[0]), Gid(name[1])))
         if row is None:
@@ -284,5 +284,5 @@ class Responder:
             return []
         self._inbox.pull_delivery.forget(row)
         self._timers.cancel(("question", row.msg_id, row.gid))
-        ended = self._ledger.finish(row, now, state, reason=reason, detail=detail, via=via, tell=notify)
+        ended = self._ledger.finish(row, now, state, reason=reason, detail=detail, via=via, send_receipt=notify)
         return [*ended, *self._ledger.check_full(row.gid, now)]

@@ -30,11 +30,11 @@ from typing import Any
 
 import msgspec
 
-from fleettrio.core.control.rpc import Answer, Failure, Rpc
+from fleettrio.core.control.rpc import ProcedureError, Response, Rpc
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.gate import Decision, End, Hold
 from fleettrio.core.inbound.inbox import Inbox
-from fleettrio.core.inbound.push import CLOSED
+from fleettrio.core.inbound.push import UNAVAILABLE_STATUSES
 from fleettrio.core.model.actions import Action, RecordClaim
 from fleettrio.core.model.envelopes import GatewayIdentity
 from fleettrio.core.model.handlers import TimerHandlers
@@ -103,7 +103,7 @@ class Claims:
             if known.holder == gid:
                 return self._record(msgspec.structs.replace(known, lease=_lease(now)), known)
         elif known is None and len(self.rows) >= MAX_CLAIMS:
-            raise Failure(f"{self._me.host} has reached its limit of {MAX_CLAIMS} claims; release some first")
+            raise ProcedureError(f"{self._me.host} has reached its limit of {MAX_CLAIMS} claims; release some first")
         self._fence += 1
         granted = Claim(key=key, holder=gid, host=host, fence=self._fence, at=now.wall, lease=_lease(now))
         return self._record(granted, known)
@@ -112,14 +112,14 @@ class Claims:
         """Release a claim. Raises `ProcedureError` if `gid` does not hold it or `fence` is out of date."""
         known = self.rows.get(key)
         if known is None or not known.holder:
-            raise Failure(f"{key!r} is not claimed")
+            raise ProcedureError(f"{key!r} is not claimed")
         if known.holder != gid:
-            raise Failure(f"{key!r} is held by {self._address(known)} (fence {known.fence})")
+            raise ProcedureError(f"{key!r} is held by {self._address(known)} (fence {known.fence})")
         if fence is not None and fence != known.fence:
-            raise Failure(f"{key!r} has been granted again: the current fence is {known.fence}, not {fence}")
+            raise ProcedureError(f"{key!r} has been granted again: the current fence is {known.fence}, not {fence}")
         return self._free(known, now)
 
-    def gone(self, gid: Gid, now: Now) -> list[Action]:
+    def release_all(self, gid: Gid, now: Now) -> list[Action]:
         """Release all claims of a local entity that has been removed."""
         held = [claim for claim in self.rows.values() if claim.holder == gid]
         return [action for claim in held for action in self._free(claim, now)]
@@ -149,11 +149,11 @@ class Claims:
     def _last_seen(self, claim: Claim, now: Now) -> WallMs | None:
         """Return when the holder was last present, or None if the holder is unknown."""
         if entity := self._roster.entities.get(claim.holder):
-            return entity.since if entity.status in CLOSED else now.wall
-        other, peer = self._roster.others.get(claim.holder), self._roster.peers.get(claim.host)
+            return entity.since if entity.status in UNAVAILABLE_STATUSES else now.wall
+        other, peer = self._roster.remote_entities.get(claim.holder), self._roster.peers.get(claim.host)
         if other is None or peer is None:
             return None
-        return min(other.since, peer.heard_at) if other.status in CLOSED else peer.heard_at
+        return min(other.since, peer.heard_at) if other.status in UNAVAILABLE_STATUSES else peer.heard_at
 
     def _is_gone(self, claim: Claim, now: Now) -> bool:
         """Return whether the holder is missing from the complete roster of its host.
@@ -164,7 +164,7 @@ class Claims:
         if claim.host == self._me.host:
             return claim.holder not in self._roster.entities
         peer = self._roster.peers.get(claim.host)
-        if peer is None or peer.roster_rev < 0 or claim.holder in self._roster.others:
+        if peer is None or peer.roster_rev < 0 or claim.holder in self._roster.remote_entities:
             return False
         return peer.heard_at > claim.lease - LEASE_MS + ANNOUNCED_MS
 
@@ -201,11 +201,11 @@ class Claims:
         """Return the validated key and claimant. The claimant must belong to the calling host."""
         key, gid, salt = args.get("key"), args.get("gid"), args.get("salt")
         if not isinstance(key, str) or not 0 < len(key) <= MAX_KEY_LENGTH or not key.isprintable():
-            raise Failure(f"a key must be 1 to {MAX_KEY_LENGTH} printable characters")
+            raise ProcedureError(f"a key must be 1 to {MAX_KEY_LENGTH} printable characters")
         if not isinstance(gid, str) or not isinstance(salt, bytes) or not is_gid(gid) or len(salt) != 16:
-            raise Failure("a claim must identify the claimant with `gid` and `salt`")
+            raise ProcedureError("a claim must identify the claimant with `gid` and `salt`")
         if derive_gid(self._me.fleet_id, host, salt) != gid:
-            raise Failure(f"the claimant does not belong to host {host}")
+            raise ProcedureError(f"the claimant does not belong to host {host}")
         return key, Gid(gid)
 
     def _describe(self, claim: Claim, now: Now) -> dict[str, Any]:
@@ -252,16 +252,16 @@ class ClaimGate:
         self._call_count = 0
         self.timer_handlers: TimerHandlers = {"claim": self._retry}
 
-    def judge(self, row: InboxRow, _now: Now) -> Decision | None:
+    def check(self, row: InboxRow, _now: Now) -> Decision | None:
         """Hold a message while its claim is undecided, and fail it if the claim was denied or has no arbiter."""
         if not row.claim:
             return None
         arbiter, _ = _arbiter_of(row)
-        if not self._roster.is_of_fleet(arbiter):
+        if not self._roster.is_fleet_host(arbiter):
             return End(InboxState.FAILED, CLAIM_UNDECIDED, f"host {arbiter!r} is not in the fleet")
         return self._decisions.get(row.key)
 
-    def take(self, row: InboxRow, now: Now) -> tuple[Decision | None, list[Action]]:
+    def acquire(self, row: InboxRow, now: Now) -> tuple[Decision | None, list[Action]]:
         """Claim the key of a message that is about to be delivered. A decision of None allows the delivery."""
         if not row.claim:
             return None, []
@@ -276,7 +276,7 @@ class ClaimGate:
             for gone in self._decisions.keys() - self._inbox.rows.keys():  # messages that have since ended
                 self._forget(gone)
         self._decisions[row_key] = Hold(
-            f"waiting for {arbiter} to decide the claim on {key!r}", passes=row_key in self._unanswered
+            f"waiting for {arbiter} to decide the claim on {key!r}", allows_overtaking=row_key in self._unanswered
         )
         actions = self._call_arbiter(row, arbiter, key, now)
         return self._decisions[row_key], actions  # already updated if the call failed immediately
@@ -288,7 +288,7 @@ class ClaimGate:
     def _claim_locally(self, row: InboxRow, key: str, now: Now) -> tuple[Decision | None, list[Action]]:
         try:
             claim, actions = self._claims.claim(key, row.gid, self._me.host, now)
-        except Failure as failure:
+        except ProcedureError as failure:
             return Hold(str(failure)), []
         if claim.holder == row.gid:
             return None, actions
@@ -303,18 +303,20 @@ class ClaimGate:
         self._call_count += 1
         seed = hashlib.blake2b(f"{row.msg_id} {row.gid} {self._call_count}".encode(), digest_size=10).digest()
 
-        def on_result(response: Answer, now: Now) -> list[Action]:
+        def on_result(response: Response, now: Now) -> list[Action]:
             if response.error or not isinstance(response.value, dict):
                 error = response.error or f"{arbiter} sent a malformed response"
                 self._unanswered.add(row_key)
-                self._decisions[row_key] = Hold(f"{arbiter} has not decided the claim on {key!r}: {error}", passes=True)
+                self._decisions[row_key] = Hold(
+                    f"{arbiter} has not decided the claim on {key!r}: {error}", allows_overtaking=True
+                )
                 self._timers.set(("claim", row.msg_id, row.gid), Seconds(now.mono + RETRY_S))
                 return []
             result = response.value
             is_granted = result.get("granted") is True
             self._decisions[row_key] = None if is_granted else self._denied(str(result.get("name", "another"))[:96])
             self._unanswered.discard(row_key)
-            return self._inbox.intake.let_go([row.gid], now)
+            return self._inbox.intake.release([row.gid], now)
 
         args = {"key": key, "gid": str(row.gid), "salt": entity.salt}
         msg_id = new_msg_id(now.wall, seed)
@@ -324,7 +326,7 @@ class ClaimGate:
         """Drop the cached failure, so that the next delivery attempt calls the arbiter again."""
         msg_id, gid = MsgId(name[0]), Gid(name[1])
         self._decisions.pop((msg_id, gid), None)
-        return self._inbox.intake.let_go([gid], now)
+        return self._inbox.intake.release([gid], now)
 
 
 def _arbiter_of(row: InboxRow) -> tuple[HostId, str]:

@@ -16,7 +16,7 @@ import msgspec
 from fleettrio.core.control.server import ControlServer
 from fleettrio.core.fleet.link import BrokerLink
 from fleettrio.core.fleet.roster import Roster
-from fleettrio.core.inbound.control_summary import order_words
+from fleettrio.core.inbound.control_summary import summarise_request
 from fleettrio.core.model.actions import Action, Fail, RecordSent
 from fleettrio.core.model.calls import CallRegistry, SendCall
 from fleettrio.core.model.envelopes import GatewayIdentity, gateway_of, message, sent_row
@@ -47,25 +47,25 @@ class ImmediateSender:
         self._outbox = outbox
         self._calls = calls
 
-    def refuse(self, call: int, kind: str, host: HostId, now: Now, *, is_live: bool = True) -> Fail | None:
+    def check_sendable(self, call: int, kind: str, host: HostId, now: Now, *, is_live: bool = True) -> Fail | None:
         """Return the failure for `call` if `kind` cannot be sent to `host` now, otherwise None.
 
         If `is_live` is false, the host may be offline.
         """
         if host == self._me.host:
             return None
-        if problem := self._link.why_not():
+        if problem := self._link.send_error():
             return Fail(
                 call, NO_BROKER, problem[0], problem[1], "run `fleettrio status` to check the broker connection"
             )
-        if is_live and not self._link.is_settling(now) and self._roster.is_silent(host, now.wall):
+        if is_live and not self._link.is_settling(now) and self._roster.is_offline(host, now.wall):
             text = f"{host} is not responding, and {kind} cannot be queued for an offline host"
             return Fail(call, NO_BROKER, "host-silent", text, f"`fleettrio ping {host}`")
-        if text := self._roster.why_not_spoken(host, kind):
+        if text := self._roster.unsupported_kind_error(host, kind):
             return Fail(call, FAILED, "unknown-kind", text, f"update fleettrio on {host}")
         return None
 
-    def give(
+    def send(
         self,
         call: int,
         envelope: Envelope,
@@ -78,7 +78,7 @@ class ImmediateSender:
         """Send a message to `gid` on `host`. `call` completes with the publish result (`Accepted`)."""
         header = encode_envelope(envelope)
         row, key = sent_row(envelope, header, body, gid, host), (envelope.msg_id, gid)
-        if summary := order_words(envelope.kind, body, self._roster):
+        if summary := summarise_request(envelope.kind, body, self._roster):
             row = msgspec.structs.replace(row, about=summary)
         if host != self._me.host:
             self._outbox.accept(row, now)
@@ -120,9 +120,9 @@ class ControlClient:
         self._immediate = immediate
         self._control_server = control_server
 
-    def give(self, call: int, request: ControlRequest, now: Now) -> list[Action]:
+    def send(self, call: int, request: ControlRequest, now: Now) -> list[Action]:
         """Send a request. `call` completes with the publish result; the receipt later updates the outbox."""
-        if refused := self._immediate.refuse(call, request.kind, request.host, now, is_live=request.is_live):
+        if refused := self._immediate.check_sendable(call, request.kind, request.host, now, is_live=request.is_live):
             return [refused]
         envelope = message(
             self._me,
@@ -136,4 +136,4 @@ class ControlClient:
             **dict(request.fields),
         )
         gid = gateway_of(self._me.fleet_id, request.host)
-        return self._immediate.give(call, envelope, request.body, gid, request.host, self._control_server.take, now)
+        return self._immediate.send(call, envelope, request.body, gid, request.host, self._control_server.accept, now)

@@ -75,7 +75,7 @@ class Pauses:
         self._control_server = control_server
         self._control_client = control_client
         self._pauses = {target: Pause(target, by, WallMs(at)) for target, by, at in json.loads(stored or "[]")}
-        control_server.add(
+        control_server.register(
             Kind.PAUSE, self._on_request, lambda row, now: control_server.finish(row, now, InboxState.DONE)
         )
         self.handlers: Handlers = {PauseRequested: self._send_request}
@@ -83,29 +83,29 @@ class Pauses:
     def __iter__(self) -> Iterator[Pause]:
         return iter(self._pauses.values())
 
-    def of(self, row: InboxRow) -> Pause | None:
+    def for_message(self, row: InboxRow) -> Pause | None:
         """Return the pause that holds this message, if any."""
         if not self._pauses:
             return None
         names = (ALL, self._me.host, row.gid, row.sender, row.from_host, row.trace_id)
         return next((pause for name in names if (pause := self._pauses.get(name))), None)
 
-    def word(self, row: InboxRow) -> str:
+    def hold_reason(self, row: InboxRow) -> str:
         """Return the reason code for which this message is held, or "" if it is not held."""
-        return PAUSED if self.of(row) else row.held
+        return PAUSED if self.for_message(row) else row.held
 
-    def of_agent(self, gid: Gid) -> Pause | None:
+    def for_agent(self, gid: Gid) -> Pause | None:
         """Return the pause that blocks all delivery to a local agent, if any."""
         return next((pause for name in (ALL, self._me.host, gid) if (pause := self._pauses.get(name))), None)
 
-    def of_host(self) -> Pause | None:
+    def for_host(self) -> Pause | None:
         """Return the pause that blocks all delivery on this host, if any."""
         return self._pauses.get(ALL) or self._pauses.get(self._me.host)
 
-    def judge(self, row: InboxRow, now: Now) -> Hold | None:
+    def check(self, row: InboxRow, now: Now) -> Hold | None:
         """Hold a paused message. This is a delivery policy for `core.inbound.gate`."""
-        pause = self.of(row)
-        return Hold(f"paused by {pause.by}", passes=True) if pause else None
+        pause = self.for_message(row)
+        return Hold(f"paused by {pause.by}", allows_overtaking=True) if pause else None
 
     def _send_request(self, event: PauseRequested, now: Now) -> list[Action]:
         """Send a PAUSE request. A pause on this host takes the same path as a remote one."""
@@ -118,17 +118,17 @@ class Pauses:
             trace_id=event.trace_id,
             is_live=False,
         )
-        return self._control_client.give(event.call, request, now)
+        return self._control_client.send(event.call, request, now)
 
     def _on_request(self, message: VerifiedEnvelope, row: InboxRow, now: Now) -> list[Action]:
         body = PauseBody.from_bytes(message.body)
         is_agent, is_trace = is_gid(body.target), is_trace_id(body.target)
         if not (is_agent or is_trace or is_name(body.target) or body.target == ALL):
             raise Refused("malformed", f"{body.target!a} is not an agent, host or trace")
-        if not self._loop_guard.is_person(row.sender, row.from_host) and not (body.on and (is_agent or is_trace)):
+        if not self._loop_guard.is_operator(row.sender, row.from_host) and not (body.on and (is_agent or is_trace)):
             raise Refused("not-a-person", "only an operator can resume delivery, or pause a host or all agents")
         by = self._roster.address(row.sender, row.from_host)
-        if self._loop_guard.is_person(row.sender, row.from_host):
+        if self._loop_guard.is_operator(row.sender, row.from_host):
             by = f"human@{row.from_host}"
         if body.on:
             actions = self._pause(Pause(body.target, by, now.wall))
@@ -158,15 +158,15 @@ class Pauses:
         is_host_wide = not (is_gid(target) or is_trace_id(target))
         released = self._loop_guard.resume(held, now, *(() if is_host_wide else (target,)))
         gids = dict.fromkeys(row.gid for row in held)
-        free = [row for row in held if self.of(row) is None]
-        return [self._record(), *released, *self._inbox.intake.let_go(gids, now)], len(free)
+        free = [row for row in held if self.for_message(row) is None]
+        return [self._record(), *released, *self._inbox.intake.release(gids, now)], len(free)
 
     def _is_paused(self, target: str) -> bool:
         return bool(self._pauses) if target == ALL else target in self._pauses
 
     def _held(self, target: str) -> list[InboxRow]:
         rows = [row for row in self._inbox.ledger.waiting() if self._matches(row, target)]
-        return [row for row in rows if row.held not in ("", SCREEN) or self.of(row)]
+        return [row for row in rows if row.held not in ("", SCREEN) or self.for_message(row)]
 
     def _matches(self, row: InboxRow, target: str) -> bool:
         if target in (ALL, self._me.host):

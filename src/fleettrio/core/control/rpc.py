@@ -38,7 +38,7 @@ from fleettrio.wire.bodies import RpcBody, RpcCall
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("Answer", "Failure", "Procedure", "Rpc", "RpcAnswer", "Undo")
+__all__ = ("Procedure", "ProcedureError", "Response", "Rpc", "RpcResult", "Undo")
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -47,11 +47,11 @@ MAX_CACHED = 1_024
 """Number of responses kept for duplicate and cancelled calls. Far more than can be in flight."""
 
 
-class Failure(Exception):
+class ProcedureError(Exception):
     """Raised by a procedure to reject a call. The caller gets the message; the exception never leaves the core."""
 
 
-class Answer(msgspec.Struct, frozen=True):
+class Response(msgspec.Struct, frozen=True):
     """The outcome of a call: a `value` or an `error` message. `reached` is false if the host never responded."""
 
     value: Any = None
@@ -59,7 +59,7 @@ class Answer(msgspec.Struct, frozen=True):
     reached: bool = True
 
 
-class RpcAnswer(msgspec.Struct, frozen=True):
+class RpcResult(msgspec.Struct, frozen=True):
     """Result of a client's call to another gateway."""
 
     value: Any
@@ -69,7 +69,7 @@ Procedure = Callable[[HostId, Mapping[str, Any], Now], tuple[Any, list[Action]]]
 """Runs a call from a host and returns its result (a plain value, not None) and actions. May raise `ProcedureError`."""
 Undo = Callable[[Any, Now], list[Action]]
 """Reverts a procedure, given its result. Does nothing if the state has changed since."""
-Callback = Callable[[Answer, Now], list[Action]]
+Callback = Callable[[Response, Now], list[Action]]
 
 
 class _PendingCall(msgspec.Struct, frozen=True):
@@ -109,7 +109,7 @@ class Rpc:
         self._undo_functions: dict[str, Undo] = {}
         self.counts: Counter[str] = Counter()
         """Counts of `late` responses, which no call was waiting for, and of calls `cancelled` by their caller."""
-        control_server.add(Kind.RPC, self._serve, self._fail_interrupted, self._resend_response)
+        control_server.register(Kind.RPC, self._serve, self._fail_interrupted, self._resend_response)
         self.handlers: Handlers = {RpcRequested: self._on_client_call}
         self.timer_handlers: TimerHandlers = {"rpc": self._on_timeout}
 
@@ -137,10 +137,10 @@ class Rpc:
         """Call the procedure `name` on `host` and pass the response to `callback`."""
         if host == self._me.host:
             value, error, actions = self._execute(host, name, args, now)
-            return [*actions, *callback(Answer(value, error), now)]
-        if refused := self._immediate.refuse(0, Kind.RPC, host, now):
+            return [*actions, *callback(Response(value, error), now)]
+        if refused := self._immediate.check_sendable(0, Kind.RPC, host, now):
             return callback(
-                Answer(error=f"cannot call {host}: {refused.message}", reached=refused.code != NO_BROKER), now
+                Response(error=f"cannot call {host}: {refused.message}", reached=refused.code != NO_BROKER), now
             )
         self._pending[msg_id] = _PendingCall(host, callback, trace_id, call)
         self._timers.set(("rpc", msg_id), Seconds(now.mono + limit_s))
@@ -157,12 +157,12 @@ class Rpc:
         return [action for msg_id in gone for action in self._cancel(msg_id, now)]
 
     def _on_client_call(self, event: RpcRequested, now: Now) -> list[Action]:
-        def callback(response: Answer, _: Now) -> list[Action]:
+        def callback(response: Response, _: Now) -> list[Action]:
             if response.error:
                 code, reason = (FAILED, "refused") if response.reached else (NO_BROKER, "host-silent")
                 hint = "" if response.reached else f"`fleettrio ping {event.host}`"
                 return [Fail(event.call, code, reason, response.error, hint)]
-            return [Resolve(event.call, RpcAnswer(response.value))]
+            return [Resolve(event.call, RpcResult(response.value))]
 
         return self.call(
             event.host,
@@ -181,7 +181,10 @@ class Rpc:
         if entry is None:
             return []
         cancelled = self._cancel(MsgId(name[0]), now)
-        return [*cancelled, *entry.callback(Answer(error=f"{entry.host} did not respond in time", reached=False), now)]
+        return [
+            *cancelled,
+            *entry.callback(Response(error=f"{entry.host} did not respond in time", reached=False), now),
+        ]
 
     def _cancel(self, msg_id: MsgId, now: Now) -> list[Action]:
         entry = self._pending.pop(msg_id)
@@ -196,7 +199,7 @@ class Rpc:
         """Handle a call, cancel or response from another host. Raises `MalformedEnvelope` for an invalid body."""
         body, re = RpcBody.from_bytes(message.body), message.envelope.re
         if body.call is not None:
-            return self._control_server.take(message, now)
+            return self._control_server.accept(message, now)
         if body.cancel:
             self.counts["cancelled"] += 1
             return self._undo(message.envelope.host, re, now) if re is not None else []
@@ -207,8 +210,8 @@ class Rpc:
         del self._pending[re]
         self._timers.cancel(("rpc", re))
         if body.error is not None:
-            return entry.callback(Answer(error=f"{entry.host}: {body.error}"), now)
-        return entry.callback(Answer(value=body.result), now)
+            return entry.callback(Response(error=f"{entry.host}: {body.error}"), now)
+        return entry.callback(Response(value=body.result), now)
 
     def _undo(self, host: HostId, msg_id: MsgId, now: Now) -> list[Action]:
         done = self._completed.get(msg_id)
@@ -224,11 +227,11 @@ class Rpc:
         call = RpcBody.from_bytes(message.body).call
         assert call is not None
         if (row.from_host, row.msg_id) in self._cancelled:
-            return self._control_server.finish(row, now, InboxState.DONE, reason="cancelled", tell=False)
+            return self._control_server.finish(row, now, InboxState.DONE, reason="cancelled", send_receipt=False)
         value, error, actions = self._execute(row.from_host, call.name, call.args, now)
         response = RpcBody(error=error) if error else RpcBody(result=value)
         _cache(self._completed, row.msg_id, _CompletedCall(row.from_host, call.name, response.to_bytes()))
-        done = self._control_server.finish(row, now, InboxState.DONE, reason=call.name, tell=False)
+        done = self._control_server.finish(row, now, InboxState.DONE, reason=call.name, send_receipt=False)
         return [*actions, *done, self._publish(row.from_host, row.msg_id, row.trace_id, response, now)]
 
     def _execute(self, host: HostId, name: str, args: Mapping[str, Any], now: Now) -> tuple[Any, str, list[Action]]:
@@ -238,7 +241,7 @@ class Rpc:
             return None, f"unknown procedure {name[:64]!r}", []
         try:
             value, actions = procedure(host, args, now)
-        except Failure as failure:
+        except ProcedureError as failure:
             return None, str(failure), []
         return value, "", actions
 
@@ -251,7 +254,7 @@ class Rpc:
 
     def _fail_interrupted(self, row: InboxRow, now: Now) -> list[Action]:
         """Fail a call that a crash left open. It had no effect, since effects and completion share a transaction."""
-        return self._control_server.finish(row, now, InboxState.FAILED, reason="crashed", tell=False)
+        return self._control_server.finish(row, now, InboxState.FAILED, reason="crashed", send_receipt=False)
 
     def _publish(self, host: HostId, re: MsgId, trace_id: TraceId, body: RpcBody, now: Now) -> Action:
         envelope = control(self._me, Kind.RPC, host, trace_id=trace_id, now=now, re=re)

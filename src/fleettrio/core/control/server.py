@@ -54,7 +54,9 @@ class ControlServer:
         self._loader = loader
         self._handlers: dict[str, _KindHandlers] = {}
 
-    def add(self, kind: str, execute: RequestHandler, resume: RowHandler, repeat: RowHandler | None = None) -> None:
+    def register(
+        self, kind: str, execute: RequestHandler, resume: RowHandler, repeat: RowHandler | None = None
+    ) -> None:
         """Register the handlers for a request kind.
 
         `execute` handles a new request, `resume` one that the previous process left open, and `repeat` a duplicate of a
@@ -62,7 +64,7 @@ class ControlServer:
         """
         self._handlers[kind] = _KindHandlers(execute, resume, repeat or self._resend_receipt)
 
-    def knows(self, kind: str) -> bool:
+    def handles(self, kind: str) -> bool:
         return kind in self._handlers
 
     def start(self, rows: Iterable[InboxRow], now: Now) -> list[Action]:
@@ -77,10 +79,10 @@ class ControlServer:
                     else self._fail_unsupported(row, now)
                 )
             elif not row.notified:
-                actions += self._receipts.owe(row, now)
+                actions += self._receipts.enqueue(row, now)
         return actions
 
-    def take(self, message: VerifiedEnvelope, now: Now) -> list[Action]:
+    def accept(self, message: VerifiedEnvelope, now: Now) -> list[Action]:
         """Store and start a new, verified request. Raises `Refused` or `MalformedEnvelope` if it is rejected."""
         envelope = message.envelope
         key = (envelope.msg_id, self._me.gid)
@@ -100,13 +102,20 @@ class ControlServer:
         return [commit, *actions]
 
     def finish(
-        self, row: InboxRow, now: Now, state: InboxState, *, reason: str = "", detail: str = "", tell: bool = True
+        self,
+        row: InboxRow,
+        now: Now,
+        state: InboxState,
+        *,
+        reason: str = "",
+        detail: str = "",
+        send_receipt: bool = True,
     ) -> list[Action]:
         """Complete a request and, by default, send a receipt to the requester."""
         row = self._ledger.rows.get(row.key, row)
-        return self._ledger.finish(row, now, state, reason=reason, detail=detail, tell=tell)
+        return self._ledger.finish(row, now, state, reason=reason, detail=detail, send_receipt=send_receipt)
 
-    def again(self, key: Key, now: Now) -> list[Action]:
+    def on_duplicate(self, key: Key, now: Now) -> list[Action]:
         """Resend the outcome of a duplicate request, if the original has completed."""
 
         def on_loaded(rows: Sequence[InboxRow | None], _: Sequence[SentRow | None], now: Now) -> list[Action]:
@@ -118,7 +127,7 @@ class ControlServer:
         return self._loader.look_up((key,), (), on_loaded, now)
 
     def _resend_receipt(self, row: InboxRow, now: Now) -> list[Action]:
-        return self._receipts.owe(row, now) if self._receipts.is_owed(row.from_host) else []
+        return self._receipts.enqueue(row, now) if self._receipts.is_remote(row.from_host) else []
 
     def _fail_unsupported(self, row: InboxRow, now: Now) -> list[Action]:
         return self.finish(row, now, InboxState.FAILED, reason="unknown-kind", detail=f"{row.kind} is not supported")

@@ -35,10 +35,10 @@ from fleettrio.wire.envelope import Kind
 from fleettrio.wire.kinds import MESSAGE_KINDS
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("MOST_ROWS", "Traces", "describe_journal_entry", "describe_received", "describe_sent")
+__all__ = ("MAX_ROWS", "Traces", "describe_journal_entry", "describe_received", "describe_sent")
 
 WAIT_S = 2.0
-MOST_ROWS = 200
+MAX_ROWS = 200
 MAX_READS = 64
 """Maximum number of TRACE requests waiting for the store. Further requests are ignored."""
 _MAX_DETAIL_LENGTH = 120
@@ -91,7 +91,7 @@ class Traces:
     def _can_answer(self, host: HostId, now: Now) -> bool:
         peer = self._roster.peers.get(host)
         is_supported = peer is None or not peer.kinds or Kind.TRACE in peer.kinds
-        return is_supported and (self._link.is_settling(now) or not self._roster.is_silent(host, now.wall))
+        return is_supported and (self._link.is_settling(now) or not self._roster.is_offline(host, now.wall))
 
     def on_traced(self, message: VerifiedEnvelope, _: Now) -> list[Action]:
         """Add a host's response to the calls that wait for it, and complete those that have all responses."""
@@ -100,7 +100,7 @@ class Traces:
         for number, call in list(self._calls.items()):
             if call.trace_id == envelope.trace_id and envelope.host in call.pending_hosts:
                 call.pending_hosts.discard(envelope.host)
-                call.answers[envelope.host] = (body.rows[:MOST_ROWS], body.cut)
+                call.answers[envelope.host] = (body.rows[:MAX_ROWS], body.cut)
                 actions += [] if call.pending_hosts else self._complete(number)
         return actions
 
@@ -128,7 +128,7 @@ class Traces:
         return [LoadTrace(read, envelope.trace_id)]
 
     def _read(self, event: TraceRead, now: Now) -> list[Action]:
-        request = self._reads.pop(event.ask, None)
+        request = self._reads.pop(event.load_id, None)
         if request is None or not self._link.is_open:
             return []
         host, msg_id, trace_id = request
@@ -143,7 +143,7 @@ class Traces:
 
 def _encode_response(rows: Sequence[TraceRow]) -> bytes:
     """Encode a response, halving the row count until it fits. Rows contain text from peers, so their size varies."""
-    limit = MOST_ROWS
+    limit = MAX_ROWS
     while True:
         try:
             return TracedBody(rows=tuple(rows[:limit]), cut=len(rows) > limit).to_bytes()

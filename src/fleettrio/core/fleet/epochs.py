@@ -14,15 +14,15 @@ Invariants:
 
 from __future__ import annotations
 
-from fleettrio.core.fleet.roster import MOST_AHEAD_MS, Roster
+from fleettrio.core.fleet.roster import MAX_EPOCH_AHEAD_MS, Roster
 from fleettrio.core.model.actions import Action, AppendJournal, RecordSetting
 from fleettrio.core.model.settings import Settings
 from fleettrio.ids import HostId, Now, WallMs
 
-__all__ = ("GOODBYE_S", "SETTING", "STALE_EPOCH", "Epochs", "number_text", "read_number")
+__all__ = ("CLONE_GRACE_S", "SETTING", "STALE_EPOCH", "Epochs", "format_number", "parse_number")
 
 SETTING = "epoch"
-GOODBYE_S = 1.0
+CLONE_GRACE_S = 1.0
 """Delay between the final heartbeat and the end of the session after a clone is detected."""
 STALE_EPOCH = "stale-epoch"
 
@@ -35,7 +35,7 @@ class Epochs:
         self._roster = roster
         self.epoch = settings.epoch
         self.seq = 0
-        self.copy = ""
+        self.clone_error = ""
         """Error text that describes a detected clone; empty if there is none."""
         self._issued = {settings.epoch}
         self._ignore_until = WallMs(0)
@@ -49,7 +49,7 @@ class Epochs:
         self._ignore_until = max(now.wall, self._settings.highest_wall)
         return self._reset_if_ahead(now) or self._set_epoch(self.epoch, now)
 
-    def next_beat(self, now: Now) -> list[Action]:
+    def next_heartbeat(self, now: Now) -> list[Action]:
         """Increment `seq` and return any store actions that must precede the heartbeat."""
         self.seq += 1
         return self._reset_if_ahead(now)
@@ -59,54 +59,54 @@ class Epochs:
 
         Returns no actions if the number is invalid or not above the current one.
         """
-        number = read_number(known)
+        number = parse_number(known)
         if number is None or number <= (self.epoch, self.seq):
             return []  # the refusal concerns a replay of an old heartbeat
-        if number[0] + 1 > now.wall + MOST_AHEAD_MS:
+        if number[0] + 1 > now.wall + MAX_EPOCH_AHEAD_MS:
             text = f"{host} has seen heartbeat {known} from this host; ignored because it is more than a day ahead"
             return [self._alarm(host, "too-far", text)]
         text = f"{host} has seen heartbeat {known} from this host; continuing with a higher epoch"
         return [*self._set_epoch(number[0] + 1, now), self._alarm(host, "stale-epoch", text)]
 
-    def heard(self, epoch: int, seq: int, sent_at: WallMs) -> list[Action]:
+    def detect_clone(self, epoch: int, seq: int, sent_at: WallMs) -> list[Action]:
         """Check whether a heartbeat signed with this host's key comes from a clone.
 
         Returns a journal entry if it does, unless a clone has already been detected.
         """
         is_ours = epoch in self._issued and (epoch != self.epoch or seq <= self.seq)
-        if is_ours or self.copy or sent_at <= self._ignore_until:
+        if is_ours or self.clone_error or sent_at <= self._ignore_until:
             return []
-        self.copy = f"another machine uses this host's key (heartbeat {number_text(epoch, seq)})"
-        return [self._alarm(self._settings.me.host, "clone", self.copy)]
+        self.clone_error = f"another machine uses this host's key (heartbeat {format_number(epoch, seq)})"
+        return [self._alarm(self._settings.me.host, "clone", self.clone_error)]
 
-    def accept(self, now: Now) -> list[Action]:
+    def clear_clone(self, now: Now) -> list[Action]:
         """Start a new epoch after the operator has confirmed that the clone is gone."""
-        self.copy, self._ignore_until = "", now.wall
+        self.clone_error, self._ignore_until = "", now.wall
         return self._set_epoch(max(self.epoch + 1, now.wall), now)
 
     def _reset_if_ahead(self, now: Now) -> list[Action]:
-        if self.epoch <= now.wall + MOST_AHEAD_MS:
+        if self.epoch <= now.wall + MAX_EPOCH_AHEAD_MS:
             return []
         text = f"epoch {self.epoch} came from a clock that was ahead; reset to {now.wall}"
-        self._roster.begin(now.wall, now.wall)
+        self._roster.reset_revision(now.wall, now.wall)
         return [*self._set_epoch(now.wall, now), self._alarm(self._settings.me.host, "clock", text)]
 
     def _set_epoch(self, epoch: int, now: Now) -> list[Action]:
         self.epoch = epoch
         self._issued.add(epoch)
-        self._roster.begin(max(epoch, self._roster.rev), now.wall)
+        self._roster.reset_revision(max(epoch, self._roster.rev), now.wall)
         return [RecordSetting(SETTING, str(epoch))]
 
     def _alarm(self, host: HostId, reason: str, text: str) -> AppendJournal:
         return AppendJournal("epoch", None, None, self._settings.trace_id, host, reason, text, alarm=True)
 
 
-def number_text(epoch: int, seq: int) -> str:
+def format_number(epoch: int, seq: int) -> str:
     """Format a heartbeat number as `epoch/seq`, the form used in `stale-epoch` refusals."""
     return f"{epoch}/{seq}"
 
 
-def read_number(text: str) -> tuple[int, int] | None:
+def parse_number(text: str) -> tuple[int, int] | None:
     """Parse `epoch/seq` from untrusted text, returning None if it is invalid."""
     epoch, _, seq = text.partition("/")
     if not all(part.isascii() and part.isdigit() and len(part) <= 16 for part in (epoch, seq)):

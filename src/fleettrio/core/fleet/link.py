@@ -16,7 +16,7 @@ from typing import TypeVar
 
 import msgspec
 
-from fleettrio.core.fleet.roster import BEAT_S
+from fleettrio.core.fleet.roster import HEARTBEAT_INTERVAL_S
 from fleettrio.core.model.actions import Action, AppendJournal, AtCoordinator, Publish, RecordKey, Republish
 from fleettrio.core.model.envelopes import exchange_for
 from fleettrio.core.model.events import CloseCause, LinkActive, LinkBlocked
@@ -43,7 +43,7 @@ __all__ = (
 P = TypeVar("P", Publish, Republish)
 
 CONFIRM_LIMIT_S = 4.0
-SETTLING_S = 2 * BEAT_S
+SETTLING_S = 2 * HEARTBEAT_INTERVAL_S
 TRANSIENT = frozenset({Kind.PRESENCE, Kind.ASK, Kind.ANSWER})
 
 
@@ -84,7 +84,7 @@ class ForCall(msgspec.Struct, frozen=True):
     """Marks a publish whose result a client call awaits. `journal_entry` is written once the broker confirms it."""
 
     call: int
-    told: AppendJournal | None = None
+    journal_entry: AppendJournal | None = None
 
 
 class ForHeartbeat(msgspec.Struct, frozen=True):
@@ -132,7 +132,7 @@ class BrokerLink:
         return self.state is LinkState.STANDALONE
 
     @property
-    def open_count(self) -> int:
+    def pending_count(self) -> int:
         """The number of publishes that await a result."""
         return sum(1 for entry in self._pending.values() if not entry.session_ended)
 
@@ -140,7 +140,7 @@ class BrokerLink:
         """Return whether the session is younger than two heartbeat intervals, so the roster is not yet reliable."""
         return self.opened_at is not None and now.mono < self.opened_at + SETTLING_S
 
-    def why_not(self) -> tuple[str, str] | None:
+    def send_error(self) -> tuple[str, str] | None:
         """Return the reason code and error text with which a remote send must fail, or None if it can proceed."""
         match self.state:
             case LinkState.UP:
@@ -190,10 +190,10 @@ class BrokerLink:
             self.state, self.detail = LinkState.UP, ""
 
     def _on_activity(self, event: LinkActive, _: Now) -> list[Action]:
-        self.heard(event.at)
+        self.record_activity(event.at)
         return []
 
-    def heard(self, at: Seconds) -> None:
+    def record_activity(self, at: Seconds) -> None:
         """Record that data arrived from the broker, which may clear the suspect state."""
         self._last_activity = max(self._last_activity, at)
         if self.state is LinkState.SUSPECT:
@@ -208,7 +208,7 @@ class BrokerLink:
         body: bytes,
         *,
         sent: tuple[SentRow, ...] = (),
-        keyed: RecordKey | None = None,
+        key_record: RecordKey | None = None,
     ) -> Publish | AtCoordinator:
         """Register a publish of `envelope` and return the action that performs it."""
         kind = envelope.kind
@@ -220,20 +220,20 @@ class BrokerLink:
             envelope=envelope,
             body=body,
             sent=sent,
-            keyed=keyed,
+            key_record=key_record,
         )
-        return self.at_its_broker(publish)
+        return self.route(publish)
 
-    def at_its_broker(self, action: P) -> P | AtCoordinator:
+    def route(self, action: P) -> P | AtCoordinator:
         """Direct an action to this link's broker session."""
         return AtCoordinator(action) if self._is_coordinator else action
 
     def publish_sent(
-        self, rows: tuple[SentRow, ...], envelope: Envelope, body: bytes, keyed: RecordKey | None = None
+        self, rows: tuple[SentRow, ...], envelope: Envelope, body: bytes, key_record: RecordKey | None = None
     ) -> Publish | AtCoordinator:
         """Return the action that publishes a message and applies the result to its outbox rows."""
         purpose = ForSent(tuple([row.key for row in rows]))
-        return self.publish(purpose, envelope, body, sent=rows, keyed=keyed)
+        return self.publish(purpose, envelope, body, sent=rows, key_record=key_record)
 
     def register(self, purpose: Purpose) -> int:
         """Allocate the id that correlates an upcoming publish with its result."""
@@ -242,7 +242,7 @@ class BrokerLink:
         self._pending[publish_id] = _PendingPublish(purpose)
         return publish_id
 
-    def handed(self, ids: tuple[int, ...], now: Now) -> list[Purpose]:
+    def mark_written(self, ids: tuple[int, ...], now: Now) -> list[Purpose]:
         """Mark publishes as written to the socket, start the confirm timer and return their purposes."""
         purposes = []
         for publish_id in ids:
@@ -257,12 +257,12 @@ class BrokerLink:
         entry = self._pending.get(publish_id)
         return entry.purpose if entry else None
 
-    def over(self, publish_id: int) -> Purpose | None:
+    def complete(self, publish_id: int) -> Purpose | None:
         """Remove a publish that has a result or could not be written, and return its purpose."""
         entry = self._pending.pop(publish_id, None)
         return entry.purpose if entry else None
 
-    def late(self, now: Now) -> list[Purpose]:
+    def timed_out(self, now: Now) -> list[Purpose]:
         """Return the purposes of the publishes that have just timed out, and re-arm the timer for the rest.
 
         They stay registered, so that a late result is still applied.

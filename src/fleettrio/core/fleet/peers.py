@@ -15,10 +15,10 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Callable
 
-from fleettrio.core.fleet.epochs import STALE_EPOCH, number_text
+from fleettrio.core.fleet.epochs import STALE_EPOCH, format_number
 from fleettrio.core.fleet.link import BrokerLink, ForControl
 from fleettrio.core.fleet.presence import HeartbeatSender
-from fleettrio.core.fleet.roster import MOST_AHEAD_MS, Roster
+from fleettrio.core.fleet.roster import MAX_EPOCH_AHEAD_MS, Roster
 from fleettrio.core.model.actions import Ack, Action, Fail, ForgetPeer, RecordPeer, RecordPeerEntities, Resolve
 from fleettrio.core.model.envelopes import GatewayIdentity, control
 from fleettrio.core.model.handlers import Handlers, Refused, TimerHandlers
@@ -66,7 +66,7 @@ class PeerTracker:
         self.handlers: Handlers = {ForgetRequested: self._forget_requested}
         self.timer_handlers: TimerHandlers = {
             "forget": lambda _, now: self._forget_old(now),
-            "roster": lambda name, now: self.ask_roster(HostId(name[0]), now),
+            "roster": lambda name, now: self.request_roster(HostId(name[0]), now),
             "roster-again": lambda name, now: self._roster_still_missing(HostId(name[0]), now),
         }
 
@@ -78,7 +78,9 @@ class PeerTracker:
         self._roster.session_opened()
         self._next_part.clear()
         outdated = [peer.host for peer in self._roster.peers.values() if peer.roster_rev < 0 and peer.heard_at]
-        return [action for host in [*outdated, *self._roster.unheard()] for action in self.ask_roster(host, now)]
+        return [
+            action for host in [*outdated, *self._roster.unseen_hosts()] for action in self.request_roster(host, now)
+        ]
 
     # --- presence
 
@@ -89,7 +91,7 @@ class PeerTracker:
         is_heartbeat = envelope.to.endswith("._gateway")
         if host == self._me.host:
             heartbeat = GatewayPresence.from_bytes(message.body) if is_heartbeat else None
-            return [*self._presence.own_heard(heartbeat, envelope.ts, now), Ack(tag)]
+            return [*self._presence.on_own_presence(heartbeat, envelope.ts, now), Ack(tag)]
         if is_heartbeat:
             return [*self._on_heartbeat(host, message, now), Ack(tag)]
         return [*self._on_entry(host, EntityPresence.from_bytes(message.body)), Ack(tag)]
@@ -98,7 +100,7 @@ class PeerTracker:
         if not self._is_valid_entry(entry, host):
             return []
         entity = _peer_entity(host, entry)
-        changed, peer = self._roster.announced(entity)
+        changed, peer = self._roster.apply_entry(entity)
         actions: list[Action] = []
         if changed and entity.status == "gone":
             actions.append(RecordPeerEntities(host, self._roster.of_host(host), replace=True))
@@ -109,7 +111,7 @@ class PeerTracker:
     def _on_heartbeat(self, host: HostId, message: VerifiedEnvelope, now: Now) -> list[Action]:
         body = GatewayPresence.from_bytes(message.body)
         self._check_number(host, body, now)
-        was_offline = self._roster.is_silent(host, now.wall)
+        was_offline = self._roster.is_offline(host, now.wall)
         peer = Peer(
             host=host,
             epoch=body.epoch,
@@ -123,7 +125,7 @@ class PeerTracker:
             offset_ms=message.envelope.ts - now.wall,
             has_left=body.leaving,
         )
-        update = self._roster.beat(peer)
+        update = self._roster.apply_heartbeat(peer)
         if update is None:
             return []
         known, is_first, rev_differs = update
@@ -141,12 +143,12 @@ class PeerTracker:
 
     def _check_number(self, host: HostId, body: GatewayPresence, now: Now) -> None:
         """Enforce invariant 1. A stored epoch that is too far ahead was accepted under a wrong clock and is ignored."""
-        max_epoch = now.wall + MOST_AHEAD_MS
+        max_epoch = now.wall + MAX_EPOCH_AHEAD_MS
         if body.epoch > max_epoch:
             raise Refused(FUTURE_EPOCH, "the sender's epoch is more than a day ahead of this host's clock")
         known = self._roster.peers.get(host)
         if known and known.epoch <= max_epoch and (body.epoch, body.seq) < (known.epoch, known.seq):
-            raise Refused(STALE_EPOCH, number_text(known.epoch, known.seq))
+            raise Refused(STALE_EPOCH, format_number(known.epoch, known.seq))
 
     # --- forgetting hosts
 
@@ -171,7 +173,7 @@ class PeerTracker:
 
     # --- rosters
 
-    def ask_roster(self, host: HostId, now: Now) -> list[Action]:
+    def request_roster(self, host: HostId, now: Now) -> list[Action]:
         """Send ROSTER_ASK, and schedule a retry in case the host stays online but does not respond."""
         if not self._link.is_open:
             return []
@@ -181,9 +183,9 @@ class PeerTracker:
 
     def _roster_still_missing(self, host: HostId, now: Now) -> list[Action]:
         peer = self._roster.peers.get(host)
-        if peer is None or peer.roster_rev >= 0 or self._roster.is_silent(host, now.wall):
+        if peer is None or peer.roster_rev >= 0 or self._roster.is_offline(host, now.wall):
             return []
-        return self.ask_roster(host, now)
+        return self.request_roster(host, now)
 
     def on_roster(self, message: VerifiedEnvelope, now: Now) -> list[Action]:
         """Apply one part of a roster.
@@ -200,8 +202,8 @@ class PeerTracker:
         if is_last:
             del self._next_part[host]
             self._timers.cancel(("roster-again", host))
-        peer = self._roster.replaced(host, body.roster_rev, entities, is_first=is_first, is_last=is_last)
-        accepted = tuple(entity for entity in entities if self._roster.others.get(entity.gid) is entity)
+        peer = self._roster.apply_roster_part(host, body.roster_rev, entities, is_first=is_first, is_last=is_last)
+        accepted = tuple(entity for entity in entities if self._roster.remote_entities.get(entity.gid) is entity)
         actions: list[Action] = [RecordPeerEntities(host, accepted, replace=is_first)]
         return [*actions, RecordPeer(peer)] if peer else actions
 

@@ -38,7 +38,7 @@ class Pings:
         self.handlers: Handlers = {PingRequested: self._requested}
 
     def _requested(self, event: PingRequested, now: Now) -> list[Action]:
-        if error := self._link.why_not():
+        if error := self._link.send_error():
             return [Fail(event.call, NO_BROKER, error[0], error[1])]
         at = max([now.wall - 1, *self._pings]) + 1
         self._pings[at] = _Ping(event.call, event.host, now.mono)
@@ -66,9 +66,12 @@ class Pings:
         del self._pings[body.at]
         rtt_ms = (now.mono - ping.sent_at) * 1000
         offset_ms = message.envelope.ts - now.wall + round(rtt_ms / 2)
-        return [*self.taken_by(ping.host), Resolve(ping.call, PongReceived(ping.host, rtt_ms, body.version, offset_ms))]
+        return [
+            *self.clear_refusal(ping.host),
+            Resolve(ping.call, PongReceived(ping.host, rtt_ms, body.version, offset_ms)),
+        ]
 
-    def taken_by(self, host: HostId) -> list[Action]:
+    def clear_refusal(self, host: HostId) -> list[Action]:
         """Clear the recorded refusal by `host`, which has just accepted a message from this host."""
         peer = self._roster.peers.get(host)
         return [RecordPeer(self._roster.note_refusal(host, by_them=""))] if peer and peer.refuses_us else []

@@ -9,9 +9,9 @@ from __future__ import annotations
 
 import msgspec
 
-from fleettrio.core.fleet.epochs import GOODBYE_S, Epochs
+from fleettrio.core.fleet.epochs import CLONE_GRACE_S, Epochs
 from fleettrio.core.fleet.link import BrokerLink, ForControl, ForHeartbeat, LinkState
-from fleettrio.core.fleet.roster import BEAT_S, Roster
+from fleettrio.core.fleet.roster import HEARTBEAT_INTERVAL_S, Roster
 from fleettrio.core.model.actions import Action, AppendJournal, EndSession, Resolve
 from fleettrio.core.model.envelopes import GatewayIdentity, control, presence
 from fleettrio.core.model.events import ControlLocked, HeartbeatDue, Leaving, ProcessStalled
@@ -30,7 +30,7 @@ __all__ = ("HeartbeatSender",)
 DEBOUNCE_S = 1.0
 REANNOUNCE_INTERVAL_S = 60.0
 ENTITIES_PER_PART = 64
-ECHO_TIMEOUT_S = 3 * BEAT_S
+ECHO_TIMEOUT_S = 3 * HEARTBEAT_INTERVAL_S
 
 
 class HeartbeatSender:
@@ -62,7 +62,7 @@ class HeartbeatSender:
         self._reannounced_at = Seconds(-REANNOUNCE_INTERVAL_S)
         self._is_leaving = False
         self.handlers: Handlers = {
-            HeartbeatDue: lambda _, now: self.beat(now),
+            HeartbeatDue: lambda _, now: self.send_heartbeat(now),
             ControlLocked: lambda _, now: self._probe_for_clone(now),
             Leaving: lambda _, now: self._leave(now),
             ProcessStalled: self._stalled,
@@ -70,29 +70,29 @@ class HeartbeatSender:
         }
         self.timer_handlers: TimerHandlers = {
             "announce": lambda name, now: self.announce(Gid(name[0]), now),
-            "goodbye": lambda _, __: self.goodbye(),
+            "goodbye": lambda _, __: self.disconnect_if_cloned(),
         }
 
     def session_opened(self, now: Now) -> list[Action]:
         """Send the first heartbeat of a session."""
         self._last_echo_at = now.mono
         self._is_leaving = False
-        return self.beat(now)
+        return self.send_heartbeat(now)
 
-    def own_heard(self, heartbeat: GatewayPresence | None, sent_at: WallMs, now: Now) -> list[Action]:
+    def on_own_presence(self, heartbeat: GatewayPresence | None, sent_at: WallMs, now: Now) -> list[Action]:
         """Handle a heartbeat or entity entry signed with this host's key.
 
         A heartbeat from a clone schedules the end of the session.
         """
         self._last_echo_at = now.mono
-        if heartbeat is None or not (alarms := self._epochs.heard(heartbeat.epoch, heartbeat.seq, sent_at)):
+        if heartbeat is None or not (alarms := self._epochs.detect_clone(heartbeat.epoch, heartbeat.seq, sent_at)):
             return []
-        self._timers.set(("goodbye",), Seconds(now.mono + GOODBYE_S))
+        self._timers.set(("goodbye",), Seconds(now.mono + CLONE_GRACE_S))
         return [*alarms, *self._publish_heartbeat(now)]
 
-    def goodbye(self) -> list[Action]:
+    def disconnect_if_cloned(self) -> list[Action]:
         """End the session if there is a clone, which by now has had time to receive our heartbeat."""
-        return [EndSession(self._epochs.copy)] if self._epochs.copy else []
+        return [EndSession(self._epochs.clone_error)] if self._epochs.clone_error else []
 
     def unblocked(self, now: Now) -> None:
         """Restart the wait for our own heartbeat, which could not come back while the broker blocked publishes."""
@@ -101,10 +101,10 @@ class HeartbeatSender:
     def refused(self, host: HostId, known: str, now: Now) -> list[Action]:
         """Handle a `stale-epoch` refusal by sending a heartbeat numbered above the one that `host` knows."""
         recorded = self._epochs.refused(host, known, now)
-        return [*recorded, *self.beat(now)] if recorded else []
+        return [*recorded, *self.send_heartbeat(now)] if recorded else []
 
     def _clone_cleared(self, event: CloneCleared, now: Now) -> list[Action]:
-        return [*self._epochs.accept(now), Resolve(event.call, None)]
+        return [*self._epochs.clear_clone(now), Resolve(event.call, None)]
 
     def _stalled(self, event: ProcessStalled, _: Now) -> list[Action]:
         """Bring timers forward by the time the machine was suspended, and end the session.
@@ -117,9 +117,9 @@ class HeartbeatSender:
 
     # --- publishing
 
-    def beat(self, now: Now) -> list[Action]:
+    def send_heartbeat(self, now: Now) -> list[Action]:
         """Send a heartbeat, or end the session if our own heartbeats have not come back for three intervals."""
-        if not self._link.is_open or self._is_leaving or self._epochs.copy:
+        if not self._link.is_open or self._is_leaving or self._epochs.clone_error:
             return []
         if self._link.state is LinkState.UP and now.mono - self._last_echo_at > ECHO_TIMEOUT_S:
             return [EndSession(f"the broker has not echoed this host's heartbeat for {ECHO_TIMEOUT_S:.0f} s")]
@@ -131,7 +131,7 @@ class HeartbeatSender:
         If that connection belongs to a clone, the clone detects this heartbeat and stops, as we do on receiving its
         own.
         """
-        return [] if self._epochs.copy else self._publish_heartbeat(now)
+        return [] if self._epochs.clone_error else self._publish_heartbeat(now)
 
     def _leave(self, now: Now) -> list[Action]:
         """Send this process's final heartbeat."""
@@ -141,7 +141,7 @@ class HeartbeatSender:
         return self._publish_heartbeat(now)
 
     def _publish_heartbeat(self, now: Now) -> list[Action]:
-        recorded = self._epochs.next_beat(now)
+        recorded = self._epochs.next_heartbeat(now)
         body = GatewayPresence(
             epoch=self._epochs.epoch,
             seq=self._epochs.seq,
@@ -161,7 +161,7 @@ class HeartbeatSender:
         """Schedule the announcement of a changed local entity within one second."""
         self._timers.set_if_unset(("announce", gid), Seconds(now.mono + DEBOUNCE_S))
 
-    def stranger_asked(self, now: Now) -> None:
+    def reannounce(self, now: Now) -> None:
         """Announce the local entities again for an untrusted host that asked for the roster, at most once a minute."""
         if now.mono < self._reannounced_at + REANNOUNCE_INTERVAL_S:
             return
@@ -176,7 +176,7 @@ class HeartbeatSender:
         envelope = presence(self._me, gid, trace_id=self._trace_id, now=now)
         return self._publish(envelope, entry_of(entity), now)
 
-    def gone(self, entity: Entity, now: Now) -> list[Action]:
+    def announce_removal(self, entity: Entity, now: Now) -> list[Action]:
         if not self._link.is_open:
             return []
         envelope = presence(self._me, entity.gid, trace_id=self._trace_id, now=now)

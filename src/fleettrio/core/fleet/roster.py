@@ -28,9 +28,9 @@ from fleettrio.core.model.topology import inbox_of
 from fleettrio.ids import Gid, HostId, WallMs
 
 __all__ = (
-    "BEAT_S",
-    "MOST_AHEAD_MS",
-    "SILENT_MS",
+    "HEARTBEAT_INTERVAL_S",
+    "MAX_EPOCH_AHEAD_MS",
+    "OFFLINE_AFTER_MS",
     "NameIndex",
     "RemoteIndex",
     "Roster",
@@ -40,14 +40,14 @@ __all__ = (
 
 E = TypeVar("E", bound=Entity | PeerEntity)
 
-BEAT_S = 5.0
-SILENT_MS = int(3 * BEAT_S * 1000)
+HEARTBEAT_INTERVAL_S = 5.0
+OFFLINE_AFTER_MS = int(3 * HEARTBEAT_INTERVAL_S * 1000)
 
-MOST_ENTITIES = 4_096
+MAX_ENTITIES = 4_096
 """Limit per remote host, so that a hostile peer cannot exhaust memory."""
-MOST_GONE = 4_096
+MAX_REMOVED_NAMES = 4_096
 """How many names of removed agents are kept. Older agents, and all after a restart, are shown by gid."""
-MOST_AHEAD_MS = 24 * 60 * 60 * 1000
+MAX_EPOCH_AHEAD_MS = 24 * 60 * 60 * 1000
 """An epoch further than this ahead of the wall clock came from a wrong clock."""
 
 
@@ -157,7 +157,7 @@ class Roster:
         me: GatewayIdentity,
         entities: Iterable[Entity],
         peers: Iterable[Peer],
-        others: Iterable[PeerEntity],
+        remote_entities: Iterable[PeerEntity],
         rev: int,
         fleet_hosts: Iterable[HostId] = (),
     ) -> None:
@@ -173,7 +173,7 @@ class Roster:
         self.seen_starting: set[Gid] = set()
         """The starting agents that have reported a state themselves."""
         self.peers: dict[HostId, Peer] = {p.host: p for p in peers}
-        self.others = RemoteIndex(others)
+        self.remote_entities = RemoteIndex(remote_entities)
         self._resolved: dict[str, Target] = {}
         self._resolved_at = (0, 0)
         """The local and remote change counts for which the `_resolved` cache is valid. Most sends reuse an address."""
@@ -192,44 +192,44 @@ class Roster:
         found = [e for e in self.entities.values() if session and e.session == session]
         return min(found, key=lambda e: e.status == "away", default=None)
 
-    def place(self, gid: Gid) -> tuple[str, str]:
+    def repo_and_head(self, gid: Gid) -> tuple[str, str]:
         """Return the last announced repository id and HEAD of an entity's worktree, or empty strings if it has none."""
-        entity = self.entities.get(gid) or self.others.get(gid)
+        entity = self.entities.get(gid) or self.remote_entities.get(gid)
         return (entity.repo, entity.head) if entity else ("", "")
 
     # --- peer queries
 
-    def is_of_fleet(self, host: HostId) -> bool:
+    def is_fleet_host(self, host: HostId) -> bool:
         return host == self._me.host or host in self.fleet_hosts
 
-    def is_own(self, host: HostId) -> bool:
+    def is_local(self, host: HostId) -> bool:
         return host == self._me.host
 
-    def is_silent(self, host: HostId, wall: WallMs) -> bool:
+    def is_offline(self, host: HostId, wall: WallMs) -> bool:
         """Return whether a remote host has shut down, missed three heartbeats or never been seen."""
         peer = self.peers.get(host)
-        is_online = peer is not None and not peer.has_left and wall - peer.heard_at <= SILENT_MS
+        is_online = peer is not None and not peer.has_left and wall - peer.heard_at <= OFFLINE_AFTER_MS
         return host != self._me.host and not is_online
 
-    def why_not_spoken(self, host: HostId, kind: str) -> str:
+    def unsupported_kind_error(self, host: HostId, kind: str) -> str:
         """Return error text if `host` is known not to support this message kind, otherwise an empty string."""
         peer = self.peers.get(host)
         if peer is None or not peer.kinds or kind in peer.kinds:
             return ""
         return f"{host} runs fleettrio {peer.version}, which does not support {kind}"
 
-    def unheard(self) -> list[HostId]:
+    def unseen_hosts(self) -> list[HostId]:
         """Return the other hosts in the fleet file from which no heartbeat has been accepted."""
         seen = {peer.host for peer in self.peers.values() if peer.heard_at}
         return sorted(self.fleet_hosts - seen - {self._me.host})
 
-    def strangers(self) -> list[HostId]:
+    def unseen_peers(self) -> list[HostId]:
         """Return the recorded peers from which no heartbeat has been accepted."""
         return [peer.host for peer in self.peers.values() if not peer.heard_at]
 
     def of_host(self, host: HostId) -> tuple[PeerEntity, ...]:
         """Return the known entities of a remote host."""
-        return self.others.of_host(host)
+        return self.remote_entities.of_host(host)
 
     # --- groups
 
@@ -246,14 +246,14 @@ class Roster:
         yield from ((entity, self._me.host) for entity in self.entities.values())
         yield from (
             (remote_entity, remote_entity.host)
-            for remote_entity in self.others.values()
+            for remote_entity in self.remote_entities.values()
             if remote_entity.host in self.fleet_hosts
         )
 
     # --- names
 
     def knows(self, gid: Gid) -> bool:
-        return gid in self.entities or gid in self.others
+        return gid in self.entities or gid in self.remote_entities
 
     def address(self, gid: Gid, host: HostId) -> str:
         """Return `name@host` for display, even for a removed entity. A short gid stands in for an unknown name."""
@@ -263,8 +263,8 @@ class Roster:
             return f"{self.entities[gid].name}@{self._me.host}"
         if gid in self.starting:
             return f"{self.starting[gid].name}@{self._me.host}"
-        if gid in self.others:
-            return f"{self.others[gid].name}@{host or self.others[gid].host}"
+        if gid in self.remote_entities:
+            return f"{self.remote_entities[gid].name}@{host or self.remote_entities[gid].host}"
         if host and gid == gateway_of(self._me.fleet_id, host):
             return host
         name, last_host = self._gone.get(gid, ("", host))
@@ -274,14 +274,18 @@ class Roster:
 
     def _name_in_use(self, name: str, host: HostId) -> bool:
         is_local = host == self._me.host
-        return self.by_name(name) is not None if is_local else any(e.host == host for e in self.others.named(name))
+        return (
+            self.by_name(name) is not None
+            if is_local
+            else any(e.host == host for e in self.remote_entities.named(name))
+        )
 
     def resolve(self, address: str) -> Target | UnknownRecipient:
         """Resolve an address to exactly one entity.
 
         The forms are `name`, `name@host`, a gid, `role:<role>[@host]` and, for local agents only, `session:<id>`.
         """
-        changes = (self.entities.changes, self.others.changes)
+        changes = (self.entities.changes, self.remote_entities.changes)
         if changes != self._resolved_at:
             self._resolved, self._resolved_at = {}, changes
         if (known := self._resolved.get(address)) is not None:
@@ -298,7 +302,7 @@ class Roster:
         if len(found) > 1:
             choices = ", ".join(sorted(f"{t.name}@{t.host}" for t in found))
             return UnknownRecipient(f"{address!r} matches more than one agent: {choices}", "choose one as NAME@HOST")
-        if host in self.unheard():
+        if host in self.unseen_hosts():
             text = f"cannot resolve {address}: {host} is in the fleet, but no heartbeat has arrived from it yet"
             return UnknownRecipient(text, f"`fleettrio ping {host}`, or wait a few seconds after `up`")
         suggestions = self._suggest(address, name)
@@ -311,7 +315,7 @@ class Roster:
             return UnknownRecipient(text, f"did you mean {' or '.join(suggestions)}?")
         return UnknownRecipient(text, "`fleettrio list` shows the known agents", "fleet_list shows the known agents")
 
-    def resolve_here(self, address: str) -> Target | UnknownRecipient:
+    def resolve_local(self, address: str) -> Target | UnknownRecipient:
         """Resolve an address where a wrong guess is harmful, so that a bare name matches only a local entity."""
         found = self.resolve(address)
         if isinstance(found, UnknownRecipient) or found.host == self._me.host:
@@ -336,7 +340,7 @@ class Roster:
         gid = Gid(address)
         if local := self.entities.get(gid):
             return [self._local_target(local)]
-        if remote := self.others.get(gid):
+        if remote := self.remote_entities.get(gid):
             return [_remote_target(remote)]
         name, at, host = address.partition("@")
         if at and not host:
@@ -351,17 +355,17 @@ class Roster:
             return [self._local_target(entity) for entity in named]
         return [
             _remote_target(remote_entity)
-            for remote_entity in self.others.named(name)
+            for remote_entity in self.remote_entities.named(name)
             if host in ("", remote_entity.host)
         ]
 
     def _role(self, gid: Gid) -> str:
-        entity: Entity | PeerEntity | None = self.entities.get(gid) or self.others.get(gid)
+        entity: Entity | PeerEntity | None = self.entities.get(gid) or self.remote_entities.get(gid)
         return entity.role if entity else ""
 
     def _all(self) -> Iterator[Target]:
         yield from map(self._local_target, self.entities.values())
-        yield from map(_remote_target, self.others.values())
+        yield from map(_remote_target, self.remote_entities.values())
 
     def _local_target(self, entity: Entity) -> Target:
         return Target(entity.gid, self._me.host, entity.name, entity.takes)
@@ -372,7 +376,7 @@ class Roster:
 
     # --- local entities
 
-    def begin(self, rev: int, wall: WallMs) -> None:
+    def reset_revision(self, rev: int, wall: WallMs) -> None:
         """Continue revisions from `rev`, clamping values left by a fast clock so that the entities can be announced."""
         self.rev = rev
         for e in list(self.entities.values()):
@@ -386,7 +390,7 @@ class Roster:
         self.entities[entity.gid] = entity
         return entity
 
-    def takes(self, gid: Gid) -> str:
+    def delivery_mode(self, gid: Gid) -> str:
         """Return a local agent's delivery mode, `push` or `pull`. A removed agent counts as `push`."""
         entity = self.entities.get(gid)
         return entity.takes if entity else "push"
@@ -402,7 +406,7 @@ class Roster:
     def session_opened(self) -> None:
         self._seen_this_session.clear()
 
-    def beat(self, peer: Peer) -> tuple[Peer, bool, bool] | None:
+    def apply_heartbeat(self, peer: Peer) -> tuple[Peer, bool, bool] | None:
         """Apply a heartbeat, or return None if it duplicates the previous one.
 
         Returns the peer to store, whether this is its first heartbeat of the session, and whether its roster revision
@@ -444,15 +448,15 @@ class Roster:
         self.peers.pop(host, None)
         self._seen_this_session.discard(host)
         for entity in self.of_host(host):
-            self.others.pop(entity.gid)
+            self.remote_entities.pop(entity.gid)
 
-    def announced(self, entity: PeerEntity) -> tuple[bool, Peer | None]:
+    def apply_entry(self, entity: PeerEntity) -> tuple[bool, Peer | None]:
         """Apply a peer's entity entry.
 
         Returns whether the entry was applied and, if it advanced the known roster revision by exactly one, the updated
         peer.
         """
-        peer, known = self.peers.get(entity.host), self.others.get(entity.gid)
+        peer, known = self.peers.get(entity.host), self.remote_entities.get(entity.gid)
         if (peer and entity.rev <= peer.roster_rev) or (known and entity.rev < known.rev):
             return False, None
         if not self._apply_remote(entity):
@@ -463,7 +467,7 @@ class Roster:
             return True, peer
         return True, None
 
-    def replaced(
+    def apply_roster_part(
         self, host: HostId, rev: int, entities: Iterable[PeerEntity], *, is_first: bool, is_last: bool
     ) -> Peer | None:
         """Apply one part of a host's full roster.
@@ -485,20 +489,20 @@ class Roster:
     def _apply_remote(self, entity: PeerEntity) -> bool:
         if entity.status == "gone":
             self._remove_remote(entity.gid)
-        elif entity.gid not in self.others and self.others.count(entity.host) >= MOST_ENTITIES:
+        elif entity.gid not in self.remote_entities and self.remote_entities.count(entity.host) >= MAX_ENTITIES:
             return False
         else:
-            self.others[entity.gid] = entity
+            self.remote_entities[entity.gid] = entity
             self._gone.pop(entity.gid, None)
         return True
 
     def _remove_remote(self, gid: Gid) -> None:
-        if gid in self.others:
-            known = self.others.pop(gid)
+        if gid in self.remote_entities:
+            known = self.remote_entities.pop(gid)
             self._remember_name(gid, known.name, known.host)
 
     def _remember_name(self, gid: Gid, name: str, host: HostId) -> None:
         self._gone.pop(gid, None)
         self._gone[gid] = (name, host)
-        if len(self._gone) > MOST_GONE:
+        if len(self._gone) > MAX_REMOVED_NAMES:
             del self._gone[next(iter(self._gone))]

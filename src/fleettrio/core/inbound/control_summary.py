@@ -11,13 +11,13 @@ from fleettrio.wire.bodies import PauseBody, SpawnBody, StopBody
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.gids import is_gid
 
-__all__ = ("ALL", "order_words")
+__all__ = ("ALL", "summarise_request")
 
 ALL = "all"
 """The PAUSE target that selects all deliveries."""
 
 
-def order_words(kind: str, body: bytes, roster: Roster) -> str:
+def summarise_request(kind: str, body: bytes, roster: Roster) -> str:
     """Return a summary such as `spawn coder as w3`, or "" for other kinds and malformed bodies."""
     formatter = _FORMATTERS.get(kind)
     if formatter is None:

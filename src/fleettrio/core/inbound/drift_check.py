@@ -24,12 +24,12 @@ from fleettrio.core.model.events import DriftChecked
 from fleettrio.core.model.rows import InboxRow, InboxState, Key
 from fleettrio.ids import Gid, Now
 
-__all__ = ("STALE_DROPPED", "DriftChecks", "dropped")
+__all__ = ("STALE_DROPPED", "DriftChecks", "drop_if_stale")
 
 STALE_DROPPED = "stale-dropped"
 
 
-def dropped(row: InboxRow, drift: Drift | None) -> End | None:
+def drop_if_stale(row: InboxRow, drift: Drift | None) -> End | None:
     """Return a decision to fail the message if it is stale and its sender asked for stale messages to be dropped."""
     if drift is None or not drift.is_stale or row.on_stale != "drop":
         return None
@@ -44,22 +44,22 @@ class DriftChecks:
         self._running: set[Gid] = set()
         self._results: dict[Key, Drift | None] = {}
 
-    def judge(self, row: InboxRow, now: Now) -> Decision | None:
+    def check(self, row: InboxRow, now: Now) -> Decision | None:
         """Require a drift check for `row`, or apply the result if there is one. This is a `Gate` policy."""
         key = row.key
         if key in self._results:
-            return dropped(row, self._results[key])
+            return drop_if_stale(row, self._results[key])
         entity = self._roster.entities.get(row.gid)
         return NeedsDriftCheck() if row.has_causal and entity is not None and entity.cwd else None
 
-    def ask(self, gid: Gid, rows: Sequence[InboxRow]) -> list[Action]:
+    def request(self, gid: Gid, rows: Sequence[InboxRow]) -> list[Action]:
         """Start a drift check for `rows`, unless one is already running for `gid`."""
         if gid in self._running:
             return []
         self._running.add(gid)
         return [CheckDrift(gid, tuple(rows))]
 
-    def is_under_way(self, gid: Gid) -> bool:
+    def is_running(self, gid: Gid) -> bool:
         return gid in self._running
 
     @contextlib.contextmanager
@@ -73,7 +73,7 @@ class DriftChecks:
             self._results = {}
 
     @property
-    def is_at_hand(self) -> bool:
+    def has_results(self) -> bool:
         return bool(self._results)
 
     def note(self, row: InboxRow) -> str:

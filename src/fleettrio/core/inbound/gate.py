@@ -27,8 +27,8 @@ class Hold(msgspec.Struct, frozen=True):
     restarts delivery at that time.
     """
 
-    why: str
-    passes: bool = False
+    reason: str
+    allows_overtaking: bool = False
     """Whether later messages may overtake the held one."""
     until: WallMs | None = None
 
@@ -71,17 +71,17 @@ class Gate:
     def __init__(self, *, policies: DeliveryPolicies) -> None:
         self._policies = policies
 
-    def take(self, row: InboxRow, now: Now, *, is_looked_at: bool = False) -> tuple[Decision | None, list[Action]]:
+    def admit(self, row: InboxRow, now: Now, *, is_drift_checked: bool = False) -> tuple[Decision | None, list[Action]]:
         """Run the final check once the recipient is ready, and acquire the message's claim if it passes.
 
         Set `is_drift_checked` if the worktree has already been checked for this attempt.
         """
-        decision = self.judge(row, now)
-        if decision is not None and not (is_looked_at and isinstance(decision, NeedsDriftCheck)):
+        decision = self.check(row, now)
+        if decision is not None and not (is_drift_checked and isinstance(decision, NeedsDriftCheck)):
             return decision, []
         return self._policies.acquire_claim(row, now)
 
-    def judge(self, row: InboxRow, now: Now) -> Decision | None:
+    def check(self, row: InboxRow, now: Now) -> Decision | None:
         """Return the decision that prevents delivery of `row` now, or None if it is deliverable."""
         drift_check: NeedsDriftCheck | None = None
         for policy in self._policies.policies:

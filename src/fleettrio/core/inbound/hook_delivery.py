@@ -44,9 +44,9 @@ from fleettrio.core.model.timers import Timers
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.ids import Gid, Now, Seconds
 
-__all__ = ("EVIDENCE_S", "POLL", "REWAKE", "HookDelivery")
+__all__ = ("CONFIRM_TIMEOUT_S", "POLL", "REWAKE", "HookDelivery")
 
-EVIDENCE_S = 10.0
+CONFIRM_TIMEOUT_S = 10.0
 MAX_LATE_POLLS = 256
 """Maximum number of timed-out polls that are remembered for late confirmation."""
 POLL, REWAKE = "poll", "rewake"
@@ -109,83 +109,87 @@ class HookDelivery:
             event.session,
             event.gid,
             event.whens,
-            event.room,
-            event.most,
+            event.max_chars,
+            event.max_messages,
             event.via,
             wait=event.wait,
-            takes_task=event.takes_task,
+            accepts_task=event.accepts_task,
         )
         return self.begin(call, now)
 
     def begin(self, call: HookDeliveryCall, now: Now) -> list[Action]:
         """Register a call and serve it from the queue if possible."""
-        self._calls.add_handout(call)
-        return [*self._serve(call, now), *self._selector.not_waiting(call)]
+        self._calls.add_hook_call(call)
+        return [*self._serve(call, now), *self._selector.resolve_if_nonblocking(call)]
 
-    def give_all(self, gid: Gid, now: Now) -> list[Action]:
+    def serve_calls(self, gid: Gid, now: Now) -> list[Action]:
         """Serve the agent's pending calls. Push delivery calls this before it tries the transport."""
-        return [action for call in self._calls.handouts_of(gid) for action in self._serve(call, now)]
+        return [action for call in self._calls.hook_calls_of(gid) for action in self._serve(call, now)]
 
-    def looked(self, gid: Gid, now: Now) -> list[Action]:
+    def on_drift_checked(self, gid: Gid, now: Now) -> list[Action]:
         """Resume the calls that were waiting for a drift check."""
-        calls = self._calls.handouts_of(gid)
-        return [action for call in calls for action in (*self._serve(call, now), *self._selector.not_waiting(call))]
+        calls = self._calls.hook_calls_of(gid)
+        return [
+            action
+            for call in calls
+            for action in (*self._serve(call, now), *self._selector.resolve_if_nonblocking(call))
+        ]
 
-    def is_on_its_way(self, gid: Gid) -> bool:
+    def has_in_flight(self, gid: Gid) -> bool:
         """Return whether a delivery through one of the agent's hooks is awaiting confirmation."""
         return any(batch.gid == gid and batch.via != POLL for batch in self._batches.values())
 
     def _serve(self, call: HookDeliveryCall, now: Now) -> list[Action]:
         if not self._can_serve(call, now):
             return []
-        if not self._drift_checks.is_at_hand and (unchecked := self._needing_drift_check(call, now)):
-            return self._drift_checks.ask(call.gid, unchecked)
-        on_hold = functools.partial(self._push_delivery.held, now=now)
-        tasks = None if call.via == POLL else int(call.takes_task)
-        selection = self._selector.among(
-            self._candidates(call), on_hold, now, most=call.most, room=call.room, tasks=tasks
+        if not self._drift_checks.has_results and (unchecked := self._needing_drift_check(call, now)):
+            return self._drift_checks.request(call.gid, unchecked)
+        on_hold = functools.partial(self._push_delivery.on_hold, now=now)
+        tasks = None if call.via == POLL else int(call.accepts_task)
+        selection = self._selector.select(
+            self._candidates(call), on_hold, now, limit=call.max_messages, max_chars=call.max_chars, max_tasks=tasks
         )
         actions = selection.actions
         if selection.rows:
             self._calls.end(call.call)
-            actions += self._hand_out(call, selection.rows, now)
-        elif selection.unseen:
-            actions += self._drift_checks.ask(call.gid, selection.unseen)
+            actions += self._deliver(call, selection.rows, now)
+        elif selection.unchecked:
+            actions += self._drift_checks.request(call.gid, selection.unchecked)
         return [*actions, *(self._ledger.check_full(call.gid, now) if actions else [])]
 
     def _can_serve(self, call: HookDeliveryCall, now: Now) -> bool:
         entity = self._roster.entities.get(call.gid)
         if entity is None or entity.takes != "push" or entity.status in _ENDING_STATUSES:
             return False
-        if self._push_delivery.is_shut(call.gid, now):
+        if self._push_delivery.is_suspended(call.gid, now):
             return False
-        is_idle = entity.status == "idle" and self._push_delivery.being_written(call.gid) is None
-        return call.via != REWAKE or (is_idle and not self.is_on_its_way(call.gid))
+        is_idle = entity.status == "idle" and self._push_delivery.current_injection(call.gid) is None
+        return call.via != REWAKE or (is_idle and not self.has_in_flight(call.gid))
 
     def _candidates(self, call: HookDeliveryCall) -> Iterable[InboxRow]:
         queued, injecting = (
-            self._ledger.lane(call.gid).in_order(call.sender),
-            self._push_delivery.being_written(call.gid),
+            self._ledger.queue(call.gid).in_order(call.sender),
+            self._push_delivery.current_injection(call.gid),
         )
         blocked = (injecting.sender, injecting.when) if injecting else None
         return (row for row in queued if row.when in call.whens and (row.sender, row.when) != blocked)
 
     def _needing_drift_check(self, call: HookDeliveryCall, now: Now) -> list[InboxRow]:
         """Return the messages that `call` would take but that need a drift check first."""
-        decisions = ((row, self._gate.judge(row, now)) for row in self._candidates(call))
+        decisions = ((row, self._gate.check(row, now)) for row in self._candidates(call))
         eligible = ((row, decision) for row, decision in decisions if not isinstance(decision, End | Hold))
-        return [row for row, decision in islice(eligible, call.most) if isinstance(decision, NeedsDriftCheck)]
+        return [row for row, decision in islice(eligible, call.max_messages) if isinstance(decision, NeedsDriftCheck)]
 
-    def _hand_out(self, call: HookDeliveryCall, rows: list[InboxRow], now: Now) -> list[Action]:
+    def _deliver(self, call: HookDeliveryCall, rows: list[InboxRow], now: Now) -> list[Action]:
         is_working = self._roster.entities[call.gid].status == "working"
         self._on_delivered(*rows)
-        taken = [self._ledger.take_out(row, now, InboxState.INJECTING, self._drift_checks.note(row)) for row in rows]
+        taken = [self._ledger.dequeue(row, now, InboxState.INJECTING, self._drift_checks.note(row)) for row in rows]
         pending = {row.key: "mid-turn" if is_working and row.when == "now" else "not-observed" for row in rows}
         cursor = self._next_cursor()
         self._batches[cursor] = _Batch(
             call.gid, call.call, call.session, call.via, pending, self._callbacks.current_turn(call.gid)
         )
-        limit = LEASE_S if call.via == POLL else EVIDENCE_S
+        limit = LEASE_S if call.via == POLL else CONFIRM_TIMEOUT_S
         self._timers.set(("handout", str(cursor)), Seconds(now.mono + limit))
         records = [RecordInbox(after, row) for after, row in zip(taken, rows, strict=True)]
         return [*records, Resolve(call.call, Offered(tuple(pending), cursor))]
@@ -197,24 +201,24 @@ class HookDelivery:
         actions = self._confirm_all(keys, now, event.turn)
         for row in filter(None, map(self._ledger.get, keys)):  # these may have been injected by a transport
             actions += [
-                *self._push_delivery.seen_answered(row, now),
+                *self._push_delivery.confirm_by_reply(row, now),
                 *self._callbacks.message_injected(row, now, event.turn),
             ]
         return actions
 
-    def turn_over(self, gid: Gid, turn: str, now: Now) -> list[Action]:
+    def on_turn_ended(self, gid: Gid, turn: str, now: Now) -> list[Action]:
         """Confirm the messages that the agent polled during a turn that has now ended normally."""
         tracked = [*self._late_polls.values(), *self._batches.values()]
         polled = [batch for batch in tracked if batch.gid == gid and batch.via == POLL and turn in ("", batch.turn)]
         return self._confirm_all([key for batch in polled for key in batch.pending], now)
 
-    def answered(self, row: InboxRow, now: Now) -> list[Action]:
+    def confirm_by_reply(self, row: InboxRow, now: Now) -> list[Action]:
         """Treat the agent's reply to `row` as confirmation, if the delivery still awaits one."""
         key = row.key
         is_pending = any(key in batch.pending for batch in self._batches.values())
         return [*self._confirm(key, now), *self._after_delivery(row.gid, now)] if is_pending else []
 
-    def confirmed(self, session: str, cursor: int, now: Now) -> list[Action]:
+    def acknowledge(self, session: str, cursor: int, now: Now) -> list[Action]:
         """Confirm the messages returned to the polls of `session`, up to and including `cursor`."""
         tracked = {**self._late_polls, **self._batches}
         batches = [batch for number, batch in tracked.items() if batch.session == session and number <= cursor]
@@ -286,7 +290,7 @@ class HookDelivery:
 
     def close(self, gid: Gid, now: Now) -> list[Action]:
         """End the pending calls of a removed agent and mark its in-flight messages `unconfirmed`."""
-        calls = [action for call in self._calls.handouts_of(gid) for action in self._calls.nothing_there(call.call)]
+        calls = [action for call in self._calls.hook_calls_of(gid) for action in self._calls.resolve_empty(call.call)]
         cursors = [number for number, batch in self._batches.items() if batch.gid == gid]
         self._late_polls = {number: batch for number, batch in self._late_polls.items() if batch.gid != gid}
         return [

@@ -71,12 +71,14 @@ class Inbox:
             roster,
             timers,
             clock_guard,
-            loop_guard.landed,
+            loop_guard.on_delivered,
             serve_hooks=self._serve_hooks,
             has_hook_delivery=self._has_hook_delivery,
         )
         self.selector = selector = Selector(ledger, self.gate, drift_checks, calls)
-        self.pull_delivery = PullDelivery(ledger, self.gate, drift_checks, calls, timers, selector, loop_guard.landed)
+        self.pull_delivery = PullDelivery(
+            ledger, self.gate, drift_checks, calls, timers, selector, loop_guard.on_delivered
+        )
         self.hook_delivery = HookDelivery(
             ledger,
             self.gate,
@@ -86,7 +88,7 @@ class Inbox:
             timers,
             selector,
             self.push_delivery,
-            loop_guard.landed,
+            loop_guard.on_delivered,
             self.pull_delivery.next_cursor,
             callbacks=callbacks,
         )
@@ -114,10 +116,10 @@ class Inbox:
         self._timers = timers
 
     def _serve_hooks(self, gid: Gid, now: Now) -> list[Action]:
-        return self.hook_delivery.give_all(gid, now)
+        return self.hook_delivery.serve_calls(gid, now)
 
     def _has_hook_delivery(self, gid: Gid) -> bool:
-        return self.hook_delivery.is_on_its_way(gid)
+        return self.hook_delivery.has_in_flight(gid)
 
     @property
     def rows(self) -> dict[Key, InboxRow]:
@@ -133,11 +135,11 @@ class Inbox:
             if row.state is InboxState.INJECTING:
                 actions += self.ledger.finish(row, now, InboxState.UNCONFIRMED, reason="crashed")
             elif row.state is InboxState.OFFERED:
-                actions += self.ledger.back_to_waiting(row, now, repeat=True)
+                actions += self.ledger.requeue(row, now, repeat=True)
             elif row.state is InboxState.WAITING:
-                self.ledger.wait(row, now)
+                self.ledger.enqueue(row, now)
             if not row.notified and row.state is not InboxState.INJECTING:
-                actions += self._receipts.owe(self.ledger.rows.get(row.key, row), now)
+                actions += self._receipts.enqueue(self.ledger.rows.get(row.key, row), now)
         for gid in list(self._roster.entities):
             actions += [*self.ledger.check_full(gid, now), *self.push_delivery.pump(gid, now)]
         return actions
@@ -159,25 +161,28 @@ class Inbox:
             actions += self.hook_delivery.begin(hook_call, now)
         return actions
 
-    def seen_answered(self, row: InboxRow, now: Now) -> list[Action]:
+    def confirm_by_reply(self, row: InboxRow, now: Now) -> list[Action]:
         """Treat a reply to `row` as proof of delivery, whichever path delivered it."""
-        pulled = self.pull_delivery.answered(row, now)
-        return [*pulled, *self.hook_delivery.answered(row, now), *self.push_delivery.seen_answered(row, now)]
+        pulled = self.pull_delivery.confirm_by_reply(row, now)
+        return [*pulled, *self.hook_delivery.confirm_by_reply(row, now), *self.push_delivery.confirm_by_reply(row, now)]
 
-    def looked(self, event: DriftChecked, now: Now) -> list[Action]:
+    def on_drift_checked(self, event: DriftChecked, now: Now) -> list[Action]:
         """Resume the calls that were waiting for a drift check."""
         with self.drift_checks.using(event):
-            actions = [*self.hook_delivery.looked(event.gid, now), *self.pull_delivery.looked(event.gid, now)]
+            actions = [
+                *self.hook_delivery.on_drift_checked(event.gid, now),
+                *self.pull_delivery.on_drift_checked(event.gid, now),
+            ]
         return [*actions, *self.ledger.check_full(event.gid, now)]
 
-    def lease_over(self, cursor: int, now: Now) -> list[Action]:
+    def end_lease(self, cursor: int, now: Now) -> list[Action]:
         """Requeue an offer that the client did not acknowledge in time."""
-        gids = self.pull_delivery.gids_in(cursor)
-        return [*self.pull_delivery.lease_over(cursor, now), *self.pump_all(gids, now)]
+        gids = self.pull_delivery.offer_recipients(cursor)
+        return [*self.pull_delivery.end_lease(cursor, now), *self.pump_all(gids, now)]
 
     def session_gone(self, session: str, now: Now) -> list[Action]:
         """Requeue the messages offered to a disconnected client, and restart push delivery to their recipients."""
-        gids = self.pull_delivery.gids_of(session)
+        gids = self.pull_delivery.session_recipients(session)
         return [*self.pull_delivery.session_gone(session, now), *self.pump_all(gids, now)]
 
     def pump_all(self, gids: Iterable[Gid], now: Now) -> list[Action]:
@@ -185,9 +190,9 @@ class Inbox:
 
     # --- expiry, cancellation and recovery
 
-    def expired(self, gid: Gid, now: Now) -> list[Action]:
+    def expire(self, gid: Gid, now: Now) -> list[Action]:
         """Handle an inbox's expiry timer: finish the messages that have expired by the wall clock, then re-arm it."""
-        queue, actions = self.ledger.lane(gid), list[Action]()
+        queue, actions = self.ledger.queue(gid), list[Action]()
         for row in [row for row in queue if row.expires_at <= now.wall]:
             actions += self.ledger.finish_undelivered(row, now, InboxState.EXPIRED)
         if queue.count:
@@ -203,11 +208,11 @@ class Inbox:
         if row.kind in CONTROL_KINDS:
             return row, []  # already executing; only another control request can undo it
         if row.state is InboxState.OFFERED:
-            self.pull_delivery.end_with_lease(row)
+            self.pull_delivery.withdraw(row)
         if row.state is not InboxState.WAITING:
             return row, []
         state, reason = (InboxState.UNCONFIRMED, "offered") if row.repeat else (InboxState.RECALLED, "")
-        actions = self.ledger.finish(row, now, state, reason=reason, tell=False)
+        actions = self.ledger.finish(row, now, state, reason=reason, send_receipt=False)
         after = msgspec.structs.replace(row, state=state, reason=reason, at=now.wall, notified=True)
         return after, [*actions, *self.ledger.check_full(row.gid, now)]
 
@@ -217,14 +222,14 @@ class Inbox:
         Their receipts are sent immediately, so that they precede the announcement of the removal.
         """
         actions: list[Action] = []
-        for row in list(self.ledger.lane(gid)):
+        for row in list(self.ledger.queue(gid)):
             actions += self.ledger.finish_undelivered(row, now, InboxState.FAILED, reason)
         actions += self.hook_delivery.close(gid, now)
-        actions += self.pull_delivery.end([row for row in self.rows.values() if row.gid == gid], now)
-        self.ledger.forget_lane(gid)
+        actions += self.pull_delivery.finish_offered([row for row in self.rows.values() if row.gid == gid], now)
+        self.ledger.drop_queue(gid)
         self.push_delivery.forget(gid)
         self.pull_delivery.forget_client(gid)
-        return [*actions, *self._receipts.tell(now)]
+        return [*actions, *self._receipts.flush(now)]
 
     def revoke(self, host: HostId, now: Now, *, is_coordinator: bool = False) -> list[Action]:
         """Finish all queued and offered messages from a host whose key is no longer trusted.
@@ -233,7 +238,7 @@ class Inbox:
         """
         rows = [row for row in self.rows.values() if (row.kind == Kind.COORD) is is_coordinator]
         revoked = [row for row in rows if row.from_host == host]
-        actions = self.pull_delivery.end(revoked, now)
+        actions = self.pull_delivery.finish_offered(revoked, now)
         for row in [row for row in revoked if row.state is InboxState.WAITING]:
             actions += self.ledger.finish_undelivered(row, now, InboxState.FAILED, "revoked")
         for gid in {row.gid for row in revoked}:
@@ -243,13 +248,13 @@ class Inbox:
     def undo(self, row: InboxRow, before: InboxRow | None, now: Now) -> None:
         """Roll `row` back to `before` after a failed store write, but keep any injection outcome to record later."""
         self.ledger.undo(row, before, now)
-        self.push_delivery.interrupted(row, now)
+        self.push_delivery.undo(row, now)
         self.pull_delivery.undo(row, before, now)
         self.hook_delivery.undo(row)
         if before is not None and before.state is InboxState.INJECTING:
             self._unrecorded[row.key] = row
 
-    def recovered(self, now: Now) -> list[Action]:
+    def on_store_recovered(self, now: Now) -> list[Action]:
         """Record the injection outcomes that were kept while the store was failing, and restart delivery."""
         actions: list[Action] = []
         for key, result in self._unrecorded.items():
@@ -257,7 +262,7 @@ class Inbox:
             if row is None or row.state is not InboxState.INJECTING:
                 continue
             if result.state is InboxState.WAITING:
-                actions += self.ledger.back_to_waiting(row, now, repeat=row.repeat)
+                actions += self.ledger.requeue(row, now, repeat=row.repeat)
             else:
                 actions += self.ledger.finish(
                     row, now, result.state, reason=result.reason, detail=result.detail, via=result.via

@@ -13,12 +13,12 @@ from collections.abc import Iterable, Sequence
 import msgspec
 
 from fleettrio.core.fleet.roster import Roster
-from fleettrio.core.inbound.control_summary import order_words
+from fleettrio.core.inbound.control_summary import summarise_request
 from fleettrio.core.inbound.gate import End, Gate, Hold
 from fleettrio.core.inbound.loop_guard import LoopGuard
 from fleettrio.core.inbound.pull import FETCHING_S, PullDelivery
 from fleettrio.core.inbound.push import PushDelivery
-from fleettrio.core.inbound.tombstones import Supersedes
+from fleettrio.core.inbound.tombstones import SupersedeHandler
 from fleettrio.core.model.actions import Action, AppendJournal, RecordInbox, StoreMessage
 from fleettrio.core.model.calls import CallRegistry
 from fleettrio.core.model.rows import AUTO, InboxRow, InboxState, Key, SentRow
@@ -70,14 +70,14 @@ class Intake:
         self._loop_guard = loop_guard
         self._push_delivery = push_delivery
         self._pull_delivery = pull_delivery
-        self._supersedes = Supersedes(ledger, pull_delivery, receipts, loader)
+        self._supersedes = SupersedeHandler(ledger, pull_delivery, receipts, loader)
         self._loader = loader
         self._outbox = outbox
         self._seq = seq
         self._batch: dict[Gid, list[Key]] = {}
         """Messages received in the current batch, by recipient."""
 
-    def arrive(self, message: VerifiedEnvelope, gid: Gid, now: Now, sender: Gid | None = None) -> list[Action]:
+    def receive(self, message: VerifiedEnvelope, gid: Gid, now: Now, sender: Gid | None = None) -> list[Action]:
         """Store and queue a verified message for `gid`.
 
         Delivery starts in `end_batch`, except that a reply goes immediately to a call that is waiting for it. Pass
@@ -85,7 +85,7 @@ class Intake:
         """
         entity = self._roster.entities[gid]
         is_push = entity.takes == "push"
-        row, guard_actions = self._loop_guard.arrived(
+        row, guard_actions = self._loop_guard.on_received(
             self._row_for(message, gid, now, skip_receipt=is_push, sender=sender), message.body, now
         )
         commit = StoreMessage(row, message.header, message.body, message.sig, message.proof)
@@ -97,17 +97,17 @@ class Intake:
             detail = "the `causal` field is malformed; delivering without a drift check"
             actions.append(AppendJournal("causal", row.msg_id, gid, row.trace_id, row.from_host, "malformed", detail))
         if row.supersedes is not None:
-            actions += self._supersedes.replaces(row.supersedes, row, now)
-        self._ledger.wait(row, now)
+            actions += self._supersedes.supersede(row.supersedes, row, now)
+        self._ledger.enqueue(row, now)
         self._batch.setdefault(gid, []).append(row.key)
-        if row.kind == Kind.REPLY and not isinstance(self._gate.judge(row, now), End | Hold):
+        if row.kind == Kind.REPLY and not isinstance(self._gate.check(row, now), End | Hold):
             # Offer the reply before marking the original answered, which would end the waiting call.
             wait = self._calls.answer_wait(gid, row.re, row.sender)
-            actions += self._pull_delivery.answer(wait, [row], now) if wait else []
+            actions += self._pull_delivery.offer_replies(wait, [row], now) if wait else []
             actions += self._mark_answered(row, now)
         return actions
 
-    def settle(self, now: Now) -> list[Action]:
+    def end_batch(self, now: Now) -> list[Action]:
         """Start delivering the current batch, once per inbox, and send receipts for messages that stay queued."""
         batch, self._batch = self._batch, {}
         actions: list[Action] = []
@@ -122,7 +122,7 @@ class Intake:
                 if row is not None and row.state is InboxState.WAITING:
                     actions += self._report_queued(row, now, is_push=is_push)
             actions += self._ledger.check_full(gid, now)
-        self._push_delivery.settled()
+        self._push_delivery.end_batch()
         return actions
 
     def _report_queued(self, row: InboxRow, now: Now, *, is_push: bool) -> list[Action]:
@@ -130,29 +130,31 @@ class Intake:
 
         The receipt is skipped or delayed if the message is about to be fetched or injected.
         """
-        gid, decision = row.gid, self._gate.judge(row, now)
+        gid, decision = row.gid, self._gate.check(row, now)
         if isinstance(decision, End):
             return self._ledger.finish_undelivered(row, now, decision.state, decision.reason, decision.detail)
         is_held = row.held != "" if is_push else isinstance(decision, Hold)
         if not is_held:
             if is_push or self._calls.pull_for(gid, row.sender) is not None:
                 return []
-            if self._receipts.is_owed(row.from_host) and self._pull_delivery.is_fetching(gid, now):
+            if self._receipts.is_remote(row.from_host) and self._pull_delivery.is_fetching(gid, now):
                 self._timers.set_if_unset(("held", gid), Seconds(now.mono + FETCHING_S))
                 return []
-        return self._receipts.owe(row, now)
+        return self._receipts.enqueue(row, now)
 
-    def still_held(self, gid: Gid, now: Now) -> list[Action]:
+    def report_held(self, gid: Gid, now: Now) -> list[Action]:
         """Send the delayed `held` receipts for messages that the client did not fetch after all."""
-        return [action for row in self._ledger.lane(gid) if not row.notified for action in self._receipts.owe(row, now)]
+        return [
+            action for row in self._ledger.queue(gid) if not row.notified for action in self._receipts.enqueue(row, now)
+        ]
 
-    def let_go(self, gids: Iterable[Gid], now: Now) -> list[Action]:
+    def release(self, gids: Iterable[Gid], now: Now) -> list[Action]:
         """Restart delivery to `gids` after a hold was lifted. Pending calls are served first."""
         actions: list[Action] = []
         for gid in gids:
-            released = [row for row in self._ledger.lane(gid) if not self._is_held(row, now)]
+            released = [row for row in self._ledger.queue(gid) if not self._is_held(row, now)]
             for wait in self._calls.answer_waits_of(gid):
-                actions += self._pull_delivery.answers_here(wait, now)
+                actions += self._pull_delivery.offer_queued_replies(wait, now)
             for pull in self._calls.pulls_of(gid):
                 actions += self._pull_delivery.pull(pull, now)
             actions += self._push_delivery.pump(gid, now)
@@ -174,33 +176,35 @@ class Intake:
         return self._loader.look_up((), ((re, reply.sender),), then, now)
 
     def _is_held(self, row: InboxRow, now: Now) -> bool:
-        return isinstance(self._gate.judge(row, now), Hold)
+        return isinstance(self._gate.check(row, now), Hold)
 
-    def is_before_birth(self, ts: int, host: HostId) -> bool:
+    def predates_store(self, ts: int, host: HostId) -> bool:
         """Return whether a message sent at `ts` predates this store and so may have been delivered already.
 
         `ts` is corrected for the clock offset of `host`. Local messages never qualify: they are written straight to
         this store, so no broker can redeliver them.
         """
-        if not self._receipts.is_owed(host):
+        if not self._receipts.is_remote(host):
             return False
         peer = self._roster.peers.get(host)
-        return ts - (peer.offset_ms if peer else 0) < self._clock_guard.born
+        return ts - (peer.offset_ms if peer else 0) < self._clock_guard.store_created_at
 
-    def not_taken(self, message: VerifiedEnvelope, gid: Gid, reason: str, now: Now) -> list[Action]:
+    def record_rejection(self, message: VerifiedEnvelope, gid: Gid, reason: str, now: Now) -> list[Action]:
         """Record that an inbox rejected a local message, so that the broker's copy is dropped as a duplicate."""
         row = self._row_for(message, gid, now, skip_receipt=True)
         row = msgspec.structs.replace(row, state=InboxState.FAILED, reason=reason)
         self._ledger.recent.put((row.msg_id, gid), row)
         return [RecordInbox(row)]
 
-    def replaced(self, message: VerifiedEnvelope, gid: Gid, tombstone: InboxRow, now: Now) -> list[Action] | None:
+    def apply_tombstone(
+        self, message: VerifiedEnvelope, gid: Gid, tombstone: InboxRow, now: Now
+    ) -> list[Action] | None:
         """Apply a tombstone to the message that has now arrived. Return None if the tombstone does not match it."""
-        return self._supersedes.came(self.control_row(message, gid, now), tombstone, now)
+        return self._supersedes.apply_tombstone(self.control_row(message, gid, now), tombstone, now)
 
     def control_row(self, message: VerifiedEnvelope, gid: Gid, now: Now) -> InboxRow:
         """Build the ledger row for a control request addressed to this gateway."""
-        about = order_words(message.envelope.kind, message.body, self._roster)
+        about = summarise_request(message.envelope.kind, message.body, self._roster)
         return msgspec.structs.replace(self._row_for(message, gid, now, skip_receipt=True), about=about)
 
     def _row_for(
@@ -231,8 +235,8 @@ class Intake:
             wants_reply=envelope.expects_reply,
             auto=bool(envelope.auto),
             depth=envelope.depth or 0,
-            repeat=self.is_before_birth(envelope.ts, envelope.host),
-            notified=skip_receipt or not self._receipts.is_owed(envelope.host),
+            repeat=self.predates_store(envelope.ts, envelope.host),
+            notified=skip_receipt or not self._receipts.is_remote(envelope.host),
             to=envelope.spawn_id or ("" if envelope.to == gid else envelope.to),
             turn_id=envelope.turn_id or "",
             has_causal=read_causal(envelope.causal) is not None,

@@ -29,7 +29,7 @@ import msgspec
 from fleettrio._accel import leaf_of
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.gate import Hold
-from fleettrio.core.inbound.rate_limit import PER_PAIR, PER_RECIPIENT, Buckets
+from fleettrio.core.inbound.rate_limit import PER_PAIR, PER_RECIPIENT, RateLimiter
 from fleettrio.core.model.actions import Action, AppendJournal
 from fleettrio.core.model.depth import Depths
 from fleettrio.core.model.envelopes import GatewayIdentity
@@ -87,8 +87,8 @@ class LoopGuard:
         self._ledger = ledger
         self._roster = roster
         self._sent = sent
-        self._pairs = Buckets(PER_PAIR)
-        self._recipients = Buckets(PER_RECIPIENT)
+        self._pairs = RateLimiter(PER_PAIR)
+        self._recipients = RateLimiter(PER_RECIPIENT)
         self._history: dict[HostId, _HostHistory] = {}
         self._held: dict[Flow, set[Key]] = {}
         self._sweep_at = FLOWS_PER_HOST
@@ -103,13 +103,13 @@ class LoopGuard:
             if row.held == LOOP and row.state is InboxState.WAITING:
                 self._held.setdefault(_flow(row), set()).add(row.key)
 
-    def is_person(self, gid: Gid, host: HostId) -> bool:
+    def is_operator(self, gid: Gid, host: HostId) -> bool:
         """Return whether `gid` is the operator of `host`."""
-        return self._depths.is_person(gid, host)
+        return self._depths.is_operator(gid, host)
 
     # --- traffic accounting
 
-    def went_out(self, row: SentRow, body: bytes, now: Now) -> None:
+    def on_sent(self, row: SentRow, body: bytes, now: Now) -> None:
         """Count a message from a local entity to another host towards its flow."""
         if row.sender == self._me.human:
             return self._note_operator_input(row.gid, row.trace_id)
@@ -120,12 +120,12 @@ class LoopGuard:
             self._note_body(history, row, body, now)
         return None
 
-    def arrived(self, row: InboxRow, body: bytes, now: Now) -> tuple[InboxRow, list[Action]]:
+    def on_received(self, row: InboxRow, body: bytes, now: Now) -> tuple[InboxRow, list[Action]]:
         """Check a new message for a loop before it is stored.
 
         Return the row to store, which may be marked as held, and the actions that hold its flow and raise the alarm.
         """
-        if self._depths.is_person(row.sender, row.from_host):
+        if self._depths.is_operator(row.sender, row.from_host):
             self._note_operator_input(row.gid, row.trace_id)
             return row, []
         if row.gid == self._me.human:
@@ -146,9 +146,9 @@ class LoopGuard:
         note = AppendJournal(LOOP, row.msg_id, row.gid, row.trace_id, row.from_host, "held", text, alarm=True)
         return self._hold(row, flow, reason), [*actions, note]
 
-    def too_deep(self, question: InboxRow) -> list[Action]:
+    def check_question_depth(self, question: InboxRow) -> list[Action]:
         """Return an alarm if `question` has reached the hop limit, or an empty list if it may be delivered."""
-        if question.depth < MAX_DEPTH or self._depths.is_person(question.sender, question.from_host):
+        if question.depth < MAX_DEPTH or self._depths.is_operator(question.sender, question.from_host):
             return []
         sender = self._roster.address(question.sender, question.from_host)
         recipient = self._roster.address(question.gid, self._me.host)
@@ -156,24 +156,24 @@ class LoopGuard:
         subject = (question.msg_id, question.gid, question.trace_id, question.from_host)
         return [AppendJournal(LOOP, *subject, "not put", text, alarm=True)]
 
-    def landed(self, *rows: InboxRow) -> None:
+    def on_delivered(self, *rows: InboxRow) -> None:
         """Update hop depths and rate limits for messages that were injected or offered together."""
-        self._depths.landed(*rows)
+        self._depths.delivered(*rows)
         for row in rows:
             if self._is_rate_limited(row):
-                self._pairs.use(pair_of(row.sender, row.gid), row.ts)
-                self._recipients.use(row.gid, row.ts)
+                self._pairs.consume(pair_of(row.sender, row.gid), row.ts)
+                self._recipients.consume(row.gid, row.ts)
 
     # --- delivery policy
 
-    def judge(self, row: InboxRow, now: Now) -> Hold | None:
+    def check(self, row: InboxRow, now: Now) -> Hold | None:
         """Hold `row` if it is part of a loop or exceeds a rate limit."""
         if row.held == LOOP:
-            return Hold(f"message loop detected: {row.detail}", passes=True)
+            return Hold(f"message loop detected: {row.detail}", allows_overtaking=True)
         if not self._is_rate_limited(row):
             return None
         pair = pair_of(row.sender, row.gid)
-        free_at = max(self._pairs.free_at(pair, row.ts), self._recipients.free_at(row.gid, row.ts))
+        free_at = max(self._pairs.available_at(pair, row.ts), self._recipients.available_at(row.gid, row.ts))
         if free_at <= row.ts:
             return None
         peer = self._roster.peers.get(row.from_host)
@@ -196,10 +196,10 @@ class LoopGuard:
                 continue
             self._held.pop(_flow(row), None)
             self._note_operator_input(row.gid, row.trace_id)
-            actions += self._ledger.change_told(row, now, held="", detail="", depth=0)
+            actions += self._ledger.change_and_notify(row, now, held="", detail="", depth=0)
         return actions
 
-    def typed(self, gid: Gid) -> None:
+    def on_prompt_typed(self, gid: Gid) -> None:
         """Reset an agent's counters because the operator typed a prompt into it."""
         self._note_operator_input(gid)
 
@@ -236,7 +236,7 @@ class LoopGuard:
         return msg_id != row.msg_id and now.wall - at < SAME_BODY_MS
 
     def _is_rate_limited(self, row: InboxRow) -> bool:
-        return not self._depths.is_person(row.sender, row.from_host) and not self._is_first_reply(row)
+        return not self._depths.is_operator(row.sender, row.from_host) and not self._is_first_reply(row)
 
     def _is_first_reply(self, row: InboxRow) -> bool:
         """Return whether `row` is the first reply or answer to a message that was not itself a reply."""
@@ -264,10 +264,10 @@ class LoopGuard:
 
     def _hold_waiting(self, row: InboxRow, flow: Flow, reason: str, now: Now) -> list[Action]:
         held = self._hold(row, flow, reason)
-        return self._ledger.change_told(row, now, held=held.held, detail=reason)
+        return self._ledger.change_and_notify(row, now, held=held.held, detail=reason)
 
     def _waiting(self, flow: Flow) -> list[InboxRow]:
-        queues = [self._ledger.lane(gid) for gid in flow[:2] if gid in self._roster.entities]
+        queues = [self._ledger.queue(gid) for gid in flow[:2] if gid in self._roster.entities]
         return [row for queue in queues for row in queue if _flow(row) == flow and row.held != LOOP]
 
 

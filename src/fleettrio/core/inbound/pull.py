@@ -86,8 +86,8 @@ class PullDelivery:
         """Offer queued messages to a pull call. If none are deliverable, the call stays open."""
         selection = self._select(call.gid, self._candidates(call), now, call.limit)
         rows, actions = selection.rows, selection.actions
-        if selection.unseen and not (rows and self._drift_checks.is_at_hand):
-            return [*actions, *self._drift_checks.ask(call.gid, selection.unseen)]
+        if selection.unchecked and not (rows and self._drift_checks.has_results):
+            return [*actions, *self._drift_checks.request(call.gid, selection.unchecked)]
         if not rows:
             return actions
         self._calls.end(call.call)
@@ -98,12 +98,12 @@ class PullDelivery:
     def _candidates(self, call: PullCall) -> Iterator[InboxRow]:
         yield from self._questions(call.gid, call.sender)
         if not call.only_questions:
-            yield from (row for row in self._ledger.lane(call.gid).in_order(call.sender) if row.when != CALL)
+            yield from (row for row in self._ledger.queue(call.gid).in_order(call.sender) if row.when != CALL)
 
     def _questions(self, gid: Gid, sender: Gid | None = None) -> Iterator[InboxRow]:
-        return (row for row in self._ledger.lane(gid).in_order(sender, CALL) if row.kind == Kind.ASK)
+        return (row for row in self._ledger.queue(gid).in_order(sender, CALL) if row.kind == Kind.ASK)
 
-    def ask(self, wait: WaitCall, now: Now) -> list[Action]:
+    def offer_questions(self, wait: WaitCall, now: Now) -> list[Action]:
         """Offer queued questions to a wait call. If there are none, the call stays open."""
         selection = self._select(wait.gid, self._questions(wait.gid), now)
         rows, actions = selection.rows, selection.actions
@@ -114,10 +114,12 @@ class PullDelivery:
         keys = tuple(row.key for row in rows)
         return [*actions, *records, Resolve(wait.call, WaitResult(tuple(wait.rows.values()), (), cursor, keys))]
 
-    def looked(self, gid: Gid, now: Now) -> list[Action]:
+    def on_drift_checked(self, gid: Gid, now: Now) -> list[Action]:
         """Resume the pull calls that were waiting for a drift check."""
         pulls = self._calls.pulls_of(gid)
-        return [action for pull in pulls for action in (*self.pull(pull, now), *self._selector.not_waiting(pull))]
+        return [
+            action for pull in pulls for action in (*self.pull(pull, now), *self._selector.resolve_if_nonblocking(pull))
+        ]
 
     def _select(self, gid: Gid, waiting: Iterable[InboxRow], now: Now, limit: int | None = None) -> Selection:
         """Select the messages to offer, and set a timer to retry any that are held until a fixed time."""
@@ -126,11 +128,11 @@ class PullDelivery:
             if hold.until is not None:
                 self._timers.set_if_earlier(("offer", row.gid), at_wall(hold.until, now))
 
-        selection = self._selector.among(waiting, on_hold, now, most=limit)
+        selection = self._selector.select(waiting, on_hold, now, limit=limit)
         selection.actions += self._ledger.check_full(gid, now)
         return selection
 
-    def answer(self, wait: WaitCall, rows: list[InboxRow], now: Now) -> list[Action]:
+    def offer_replies(self, wait: WaitCall, rows: list[InboxRow], now: Now) -> list[Action]:
         """Resolve a wait call with the replies in `rows`."""
         self._calls.end(wait.call)
         cursor, records = self._offer(wait.session, wait.call, rows, now)
@@ -142,14 +144,14 @@ class PullDelivery:
         )
         return [*records, Resolve(wait.call, WaitResult(sent, keys, cursor))]
 
-    def answers_here(self, wait: WaitCall, now: Now) -> list[Action]:
+    def offer_queued_replies(self, wait: WaitCall, now: Now) -> list[Action]:
         """Resolve a wait call with queued replies, which arrived before the call began or were held until now."""
-        queued = self._ledger.lane(wait.gid).in_order()
+        queued = self._ledger.queue(wait.gid).in_order()
         rows = [row for row in queued if row.kind in _ANSWERS and (row.re, row.sender) in wait.rows]
-        deliverable = [row for row in rows if not isinstance(self._gate.judge(row, now), Hold)]
-        return self.answer(wait, deliverable, now) if deliverable else []
+        deliverable = [row for row in rows if not isinstance(self._gate.check(row, now), Hold)]
+        return self.offer_replies(wait, deliverable, now) if deliverable else []
 
-    def confirmed(self, session: str, cursor: int, now: Now) -> list[Action]:
+    def acknowledge(self, session: str, cursor: int, now: Now) -> list[Action]:
         """Acknowledge all offers made to `session`, up to and including `cursor`."""
         actions: list[Action] = []
         for number in [n for n, o in self._offers.items() if o.session == session and n <= cursor]:
@@ -163,7 +165,7 @@ class PullDelivery:
                 actions += self._ledger.check_full(gid, now)
         return actions
 
-    def answered(self, row: InboxRow, now: Now) -> list[Action]:
+    def confirm_by_reply(self, row: InboxRow, now: Now) -> list[Action]:
         """Treat a reply to an offered message as its acknowledgement, even if the lease has expired."""
         current = self._ledger.rows.get(row.key)
         if current is None or current.kind == Kind.ASK or not _was_offered(current):
@@ -172,7 +174,7 @@ class PullDelivery:
         drained = self._ledger.finish(current, now, InboxState.DRAINED, via="pull")
         return [*drained, *self._ledger.check_full(current.gid, now)]
 
-    def lease_over(self, cursor: int, now: Now, *, may_be_seen: bool = True) -> list[Action]:
+    def end_lease(self, cursor: int, now: Now, *, may_be_seen: bool = True) -> list[Action]:
         """Requeue the messages of an unacknowledged offer, or finish those that must not be offered again.
 
         Requeued messages are marked `repeat` unless the client cannot have seen them.
@@ -185,13 +187,13 @@ class PullDelivery:
                 actions += self._ledger.finish(row, now, InboxState.UNCONFIRMED, reason="offered")
                 actions += self._ledger.check_full(row.gid, now)
                 continue
-            actions += self._ledger.back_to_waiting(row, now, repeat=may_be_seen or row.repeat)
+            actions += self._ledger.requeue(row, now, repeat=may_be_seen or row.repeat)
             actions += self._ledger.check_full(row.gid, now)
             if pull := self._calls.pull_for(row.gid, row.sender):
                 actions += self.pull(pull, now)
         return actions
 
-    def end(self, rows: Iterable[InboxRow], now: Now) -> list[Action]:
+    def finish_offered(self, rows: Iterable[InboxRow], now: Now) -> list[Action]:
         """Finish the offered messages among `rows` now, because their inbox was removed or their sender revoked."""
         actions: list[Action] = []
         for row in [row for row in rows if row.state is InboxState.OFFERED]:
@@ -211,11 +213,11 @@ class PullDelivery:
         """Discard the state of a permanently removed entity."""
         self._fetched_at.pop(gid, None)
 
-    def gids_of(self, session: str) -> set[Gid]:
+    def session_recipients(self, session: str) -> set[Gid]:
         """Return the recipients of the messages currently offered to `session`."""
         return {gid for offer in self._offers.values() if offer.session == session for _, gid in offer.keys}
 
-    def gids_in(self, cursor: int) -> set[Gid]:
+    def offer_recipients(self, cursor: int) -> set[Gid]:
         """Return the recipients of the messages in one offer."""
         offer = self._offers.get(cursor)
         return {gid for _, gid in (offer.keys if offer else ())}
@@ -223,13 +225,13 @@ class PullDelivery:
     def call_ended(self, call: int, now: Now) -> list[Action]:
         """Requeue the messages of a call that was cancelled before the client received its result."""
         cursors = [number for number, offer in self._offers.items() if offer.call == call]
-        return [action for cursor in cursors for action in self.lease_over(cursor, now, may_be_seen=False)]
+        return [action for cursor in cursors for action in self.end_lease(cursor, now, may_be_seen=False)]
 
     def session_gone(self, session: str, now: Now) -> list[Action]:
         """Drop the calls of a disconnected client and requeue the messages offered to it."""
         self._calls.end_session(session)
         cursors = [number for number, offer in self._offers.items() if offer.session == session]
-        return [action for cursor in cursors for action in self.lease_over(cursor, now)]
+        return [action for cursor in cursors for action in self.end_lease(cursor, now)]
 
     def undo(self, row: InboxRow, before: InboxRow | None, now: Now) -> None:
         """Handle a failed store write. A row that rolls back to `offered` gets a new lease of its own."""
@@ -238,7 +240,7 @@ class PullDelivery:
         if before is not None and before.state is InboxState.OFFERED:
             self._lease("", None, (key,), now)
 
-    def end_with_lease(self, row: InboxRow) -> None:
+    def withdraw(self, row: InboxRow) -> None:
         """Finish `row` when its lease ends instead of offering it again."""
         self._withdrawn.add(row.key)
 
@@ -246,7 +248,7 @@ class PullDelivery:
         self._lease(session, call, tuple(row.key for row in rows), now)
         self._on_delivered(*rows)
         self._fetched_at |= {row.gid: now.mono for row in rows}
-        taken = [self._ledger.take_out(row, now, InboxState.OFFERED, self._drift_checks.note(row)) for row in rows]
+        taken = [self._ledger.dequeue(row, now, InboxState.OFFERED, self._drift_checks.note(row)) for row in rows]
         return self._cursor, [RecordInbox(after, row) for after, row in zip(taken, rows, strict=True)]
 
     def next_cursor(self) -> int:

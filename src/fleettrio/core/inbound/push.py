@@ -24,7 +24,7 @@ from collections.abc import Callable
 import msgspec
 
 from fleettrio.core.fleet.roster import Roster
-from fleettrio.core.inbound.drift_check import dropped
+from fleettrio.core.inbound.drift_check import drop_if_stale
 from fleettrio.core.inbound.gate import End, Gate, Hold
 from fleettrio.core.model.actions import Action, Inject, RecordInbox, Reserve
 from fleettrio.core.model.events import AgentFoundReady, AgentReserved, Injected
@@ -38,7 +38,7 @@ __all__ = ("SCREEN", "PushDelivery")
 
 SCREEN = "screen"
 RETRY_FIRST_S, RETRY_MAX_S = 0.1, 2.0
-CLOSED = ("away", "stopping", "gone")
+UNAVAILABLE_STATUSES = ("away", "stopping", "gone")
 """Agent statuses in which no message is injected."""
 
 
@@ -71,7 +71,7 @@ class PushDelivery:
         serve_hooks: Callable[[Gid, Now], list[Action]],
         has_hook_delivery: Callable[[Gid], bool],
     ) -> None:
-        self.closed = ""
+        self.suspend_reason = ""
         """Why delivery to all agents is suspended, or "" if it is not."""
         self._agents: dict[Gid, _AgentState] = {}
         self._found_ready: set[Gid] = set()
@@ -87,25 +87,25 @@ class PushDelivery:
 
     def suspend(self, reason: str) -> None:
         """Stop delivering to all agents until `resume` is called."""
-        self.closed = reason
+        self.suspend_reason = reason
 
     def resume(self) -> None:
         """Allow delivery again."""
-        self.closed = ""
+        self.suspend_reason = ""
 
     def pump(self, gid: Gid, now: Now) -> list[Action]:
         """Start the next delivery to a push entity, unless one is in flight or the agent is unavailable."""
         entity = self._roster.entities.get(gid)
         if entity is None or entity.takes != "push":
             return []
-        agent, queued = self._agent(gid), self._ledger.lane(gid)
+        agent, queued = self._agent(gid), self._ledger.queue(gid)
         hook_actions = self._serve_hooks(gid, now) if queued.count else []
         if agent.in_flight or not queued.count:
             return hook_actions
         if reason := self._unavailable_reason(entity):
             self._set_wait_reason(agent, reason, now)
             return hook_actions
-        if self.is_shut(gid, now):
+        if self.is_suspended(gid, now):
             return hook_actions
         row, actions = self._next_deliverable(queued, now)
         if actions:  # some messages were finished undelivered, so the inbox may no longer be full
@@ -124,13 +124,13 @@ class PushDelivery:
         self._found_ready.add(event.gid)
         return []
 
-    def settled(self) -> None:
+    def end_batch(self) -> None:
         """Discard cached readiness checks at the end of an event batch."""
         self._found_ready.clear()
 
     def _unavailable_reason(self, entity: Entity) -> str:
         """Return why this agent cannot receive a message now, or "" if it can."""
-        if entity.status in CLOSED:
+        if entity.status in UNAVAILABLE_STATUSES:
             return f"{entity.name} is {entity.status}"
         return "the previous message is awaiting confirmation" if self._has_hook_delivery(entity.gid) else ""
 
@@ -140,22 +140,22 @@ class PushDelivery:
         deliverable: list[InboxRow] = []
         for queue in queued.queues():
             for row in queue:
-                match self._gate.judge(row, now):
+                match self._gate.check(row, now):
                     case End(state, reason, detail):
                         actions += self._ledger.finish_undelivered(row, now, state, reason, detail)
                         continue
                     case Hold() as hold:
-                        self.held(row, hold, now)
-                        if hold.passes:
+                        self.on_hold(row, hold, now)
+                        if hold.allows_overtaking:
                             continue
                     case _:
                         deliverable.append(row)
                 break
         return min(deliverable, key=urgency, default=None), actions
 
-    def held(self, row: InboxRow, hold: Hold, now: Now) -> None:
+    def on_hold(self, row: InboxRow, hold: Hold, now: Now) -> None:
         """Record why `row` is held, and schedule a retry if the hold has an end time."""
-        self._set_wait_reason(self._agent(row.gid), hold.why, now)
+        self._set_wait_reason(self._agent(row.gid), hold.reason, now)
         if hold.until is not None:
             self._timers.set_if_earlier(("gate", row.gid), at_wall(hold.until, now))
 
@@ -166,11 +166,11 @@ class PushDelivery:
         if row is None or row.state is not InboxState.WAITING:
             return self._next(gid, now)
         agent = self._agent(gid)
-        if self.is_shut(gid, now):
+        if self.is_suspended(gid, now):
             agent.in_flight = None
             return []
-        decision, claim_actions = self._gate.take(row, now, is_looked_at=True)
-        match dropped(row, event.drift) or decision:
+        decision, claim_actions = self._gate.admit(row, now, is_drift_checked=True)
+        match drop_if_stale(row, event.drift) or decision:
             case End(state, reason, detail):
                 ended = self._ledger.finish_undelivered(row, now, state, reason, detail)
                 return [*claim_actions, *ended, *self._next(gid, now)]
@@ -179,7 +179,7 @@ class PushDelivery:
         agent.backoff_s, agent.wait_reason = RETRY_FIRST_S, ""
         stale = event.drift.note if event.drift else ""
         agent.written = (row.msg_id, gid)
-        marked = self._ledger.take_out(row, now, InboxState.INJECTING, stale)
+        marked = self._ledger.dequeue(row, now, InboxState.INJECTING, stale)
         return [*claim_actions, RecordInbox(marked, row), Inject(marked)]
 
     def not_ready(self, gid: Gid, reason: str, now: Now) -> None:
@@ -200,8 +200,10 @@ class PushDelivery:
             return []
         agent.may_have_screen_holds = bool(problem)
         before, held = ("", SCREEN) if problem else (SCREEN, "")
-        rows = [row for queue in self._ledger.lane(gid).queues() for row in queue if row.held == before]
-        return [action for row in rows for action in self._ledger.change_told(row, now, held=held, detail=problem)]
+        rows = [row for queue in self._ledger.queue(gid).queues() for row in queue if row.held == before]
+        return [
+            action for row in rows for action in self._ledger.change_and_notify(row, now, held=held, detail=problem)
+        ]
 
     def injected(self, event: Injected, now: Now) -> list[Action]:
         """Record the outcome of an injection and schedule the next attempt."""
@@ -215,7 +217,7 @@ class PushDelivery:
                 case "submitted":
                     actions = self._ledger.finish(row, now, InboxState.INJECTED, via=via, detail=detail)
                 case "nothing-written":
-                    actions = self._ledger.back_to_waiting(row, now, repeat=row.repeat)
+                    actions = self._ledger.requeue(row, now, repeat=row.repeat)
                 case _:
                     actions = self._ledger.finish(
                         row, now, InboxState.UNCONFIRMED, reason=self._unconfirmed_reason(row), via=via, detail=detail
@@ -231,7 +233,7 @@ class PushDelivery:
         is_working = entity is not None and entity.status == "working"
         return "mid-turn" if is_working and row.when == "now" else "not-observed"
 
-    def seen_answered(self, row: InboxRow, now: Now) -> list[Action]:
+    def confirm_by_reply(self, row: InboxRow, now: Now) -> list[Action]:
         """Treat the agent's reply as proof that an in-flight or unconfirmed message was injected."""
         key = row.key
         current = self._ledger.get(key) or row
@@ -241,7 +243,7 @@ class PushDelivery:
             return []
         return self._ledger.finish(current, now, InboxState.INJECTED, via=current.via or "reply")
 
-    def interrupted(self, row: InboxRow, now: Now) -> None:
+    def undo(self, row: InboxRow, now: Now) -> None:
         """Schedule a retry after `injecting` failed to commit. Nothing was written to the agent."""
         agent = self._agent(row.gid)
         if agent.in_flight == row.key:
@@ -252,7 +254,7 @@ class PushDelivery:
         self._agents.pop(gid, None)
         self._timers.cancel(("gate", gid))
 
-    def why_waiting(self, gid: Gid) -> tuple[str, WallMs]:
+    def wait_reason(self, gid: Gid) -> tuple[str, WallMs]:
         """Return why the agent's next message is still queued and since when, or `("", 0)` if unknown."""
         agent = self._agents.get(gid)
         return (agent.wait_reason, agent.since) if agent else ("", WallMs(0))
@@ -265,27 +267,27 @@ class PushDelivery:
         if reason != agent.wait_reason or not agent.since:
             agent.wait_reason, agent.since = reason, now.wall
 
-    def latest(self, gid: Gid) -> InboxRow | None:
+    def last_injected(self, gid: Gid) -> InboxRow | None:
         """Return the message most recently injected into the agent, if its row is still in memory."""
         agent = self._agents.get(gid)
         return self._ledger.get(agent.written) if agent and agent.written else None
 
-    def being_written(self, gid: Gid) -> InboxRow | None:
+    def current_injection(self, gid: Gid) -> InboxRow | None:
         """Return the message that is currently being injected into the agent, if any."""
         agent = self._agents.get(gid)
         row = self._ledger.rows.get(agent.written) if agent and agent.written else None
         return row if row is not None and row.state is InboxState.INJECTING else None
 
-    def is_shut(self, gid: Gid, now: Now) -> bool:
+    def is_suspended(self, gid: Gid, now: Now) -> bool:
         """Return whether all delivery is suspended, and if so record the reason for this agent."""
         agent = self._agent(gid)
-        if self._clock_guard.is_ahead(now):
-            self._set_wait_reason(agent, self._clock_guard.why_closed(now), now)
+        if self._clock_guard.is_clock_behind(now):
+            self._set_wait_reason(agent, self._clock_guard.status_text(now), now)
             self._timers.set(("gate", gid), self._clock_guard.caught_up_at(now))
             return True
-        if self.closed:
-            self._set_wait_reason(agent, self.closed, now)
-        return bool(self.closed)
+        if self.suspend_reason:
+            self._set_wait_reason(agent, self.suspend_reason, now)
+        return bool(self.suspend_reason)
 
     def _next(self, gid: Gid, now: Now) -> list[Action]:
         if gid not in self._roster.entities:

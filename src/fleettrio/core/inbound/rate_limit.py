@@ -14,45 +14,45 @@ import msgspec
 
 from fleettrio.ids import WallMs
 
-__all__ = ("PER_PAIR", "PER_RECIPIENT", "Buckets", "Pace")
+__all__ = ("PER_PAIR", "PER_RECIPIENT", "Rate", "RateLimiter")
 
 MAX_BUCKETS = 4_096
 """Maximum number of buckets per limiter. The least recently used is evicted, as it has most likely refilled."""
 
 
-class Pace(msgspec.Struct, frozen=True):
+class Rate(msgspec.Struct, frozen=True):
     """A limit of `burst` messages at once, plus one more every `interval_ms`."""
 
-    at_once: int
-    every_ms: int
+    burst: int
+    interval_ms: int
 
 
-PER_PAIR = Pace(at_once=10, every_ms=2_000)
-PER_RECIPIENT = Pace(at_once=40, every_ms=500)
+PER_PAIR = Rate(burst=10, interval_ms=2_000)
+PER_RECIPIENT = Rate(burst=40, interval_ms=500)
 
 
-class Buckets:
+class RateLimiter:
     """A bounded set of named token buckets that share one rate."""
 
-    def __init__(self, rate: Pace) -> None:
+    def __init__(self, rate: Rate) -> None:
         self._rate = rate
         self._full_at: OrderedDict[Hashable, int] = OrderedDict()
 
-    def free_at(self, name: Hashable, ts: WallMs) -> WallMs:
+    def available_at(self, name: Hashable, ts: WallMs) -> WallMs:
         """Return the earliest time at which a message stamped `ts` fits, on the same clock as `ts`."""
-        allowance = (self._rate.at_once - 1) * self._rate.every_ms
+        allowance = (self._rate.burst - 1) * self._rate.interval_ms
         return WallMs(max(self._full_at.get(name, 0) - allowance, ts))
 
-    def use(self, name: Hashable, ts: WallMs) -> None:
+    def consume(self, name: Hashable, ts: WallMs) -> None:
         """Consume a token for a message stamped `ts`, whether or not one is available."""
-        self._full_at[name] = max(self._full_at.get(name, 0), ts) + self._rate.every_ms
+        self._full_at[name] = max(self._full_at.get(name, 0), ts) + self._rate.interval_ms
         self._full_at.move_to_end(name)
         if len(self._full_at) > MAX_BUCKETS:
             self._full_at.popitem(last=False)
 
-    def take(self, name: Hashable, now: WallMs) -> bool:
+    def try_consume(self, name: Hashable, now: WallMs) -> bool:
         """Consume a token if one is available now, and return whether it was."""
-        if self.free_at(name, now) > now:
+        if self.available_at(name, now) > now:
             return False
-        self.use(name, now)
+        self.consume(name, now)
         return True

@@ -21,9 +21,9 @@ from fleettrio.core.model.rows import InboxRow
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.ids import Gid, Now
 
-__all__ = ("FRAME_ROOM", "Selection", "Selector")
+__all__ = ("FRAME_OVERHEAD", "Selection", "Selector")
 
-FRAME_ROOM = 700
+FRAME_OVERHEAD = 700
 """Approximate number of characters that the frame adds to a message."""
 
 
@@ -31,7 +31,7 @@ class Selection(msgspec.Struct):
     """The selected messages, those that need a drift check first, and the actions that selection produced."""
 
     rows: list[InboxRow]
-    unseen: list[InboxRow]
+    unchecked: list[InboxRow]
     actions: list[Action]
 
 
@@ -44,15 +44,15 @@ class Selector:
         self._drift_checks = drift_checks
         self._calls = calls
 
-    def among(
+    def select(
         self,
         waiting: Iterable[InboxRow],
         on_hold: Callable[[InboxRow, Hold], None],
         now: Now,
         *,
-        most: int | None = None,
-        room: int | None = None,
-        tasks: int | None = None,
+        limit: int | None = None,
+        max_chars: int | None = None,
+        max_tasks: int | None = None,
     ) -> Selection:
         """Select up to `limit` messages from `waiting`, totalling about `max_chars` characters.
 
@@ -61,33 +61,33 @@ class Selector:
         """
         selection, blocked = Selection([], [], []), set[tuple[Gid, str]]()
         for row in waiting:
-            if len(selection.rows) + len(selection.unseen) == most:
+            if len(selection.rows) + len(selection.unchecked) == limit:
                 break
             if (row.sender, row.when) in blocked:
                 continue
-            if room is not None and selection.rows and row.size + FRAME_ROOM > room:
+            if max_chars is not None and selection.rows and row.size + FRAME_OVERHEAD > max_chars:
                 break
-            if tasks is not None and row.when != "now" and sum(r.wants_reply for r in selection.rows) >= tasks:
+            if max_tasks is not None and row.when != "now" and sum(r.wants_reply for r in selection.rows) >= max_tasks:
                 continue
-            decision, claim_actions = self._gate.take(row, now)
+            decision, claim_actions = self._gate.admit(row, now)
             selection.actions += claim_actions
             match decision:
                 case End(state, reason, detail):
                     selection.actions += self._ledger.finish_undelivered(row, now, state, reason, detail)
                 case Hold() as hold:
                     on_hold(row, hold)
-                    if not hold.passes:
+                    if not hold.allows_overtaking:
                         blocked.add((row.sender, row.when))
                 case NeedsDriftCheck():
-                    selection.unseen.append(row)
-                    if self._drift_checks.is_at_hand:
+                    selection.unchecked.append(row)
+                    if self._drift_checks.has_results:
                         blocked.add((row.sender, row.when))
                 case None:
                     selection.rows.append(row)
-                    room = None if room is None else room - row.size - FRAME_ROOM
+                    max_chars = None if max_chars is None else max_chars - row.size - FRAME_OVERHEAD
         return selection
 
-    def not_waiting(self, call: PullCall | HookDeliveryCall) -> list[Action]:
+    def resolve_if_nonblocking(self, call: PullCall | HookDeliveryCall) -> list[Action]:
         """Resolve a non-blocking call with an empty result, unless it is waiting for a drift check."""
-        is_done = not call.wait and self._calls.is_open(call.call) and not self._drift_checks.is_under_way(call.gid)
-        return self._calls.nothing_there(call.call) if is_done else []
+        is_done = not call.wait and self._calls.is_open(call.call) and not self._drift_checks.is_running(call.gid)
+        return self._calls.resolve_empty(call.call) if is_done else []

@@ -30,7 +30,7 @@ from collections.abc import Sequence
 import msgspec
 
 from fleettrio.core.inbound.pull import PullDelivery
-from fleettrio.core.inbound.rate_limit import Pace
+from fleettrio.core.inbound.rate_limit import Rate
 from fleettrio.core.model.actions import Action, RecordInbox
 from fleettrio.core.model.rows import InboxRow, InboxState, Key, SentRow
 from fleettrio.core.state.ledger import Ledger
@@ -41,21 +41,21 @@ from fleettrio.wire.envelope import Envelope, Kind, longest_lifetime_ms
 from fleettrio.wire.gids import msg_id_wall_ms
 
 __all__ = (
-    "PER_HOST",
     "RECALL_LIMIT",
-    "Supersedes",
-    "as_told",
+    "RECALL_RATE",
+    "SupersedeHandler",
+    "abandoned_tombstone",
+    "is_recall_marker",
     "is_tombstone",
-    "is_trace",
     "leaf_for",
-    "of_abandoned",
-    "of_replaced",
-    "trace",
+    "marker_for_host",
+    "recall_marker",
+    "superseded_tombstone",
 )
 
 _NO_LEAF = Leaf(b"")
 
-PER_HOST = Pace(at_once=4_096, every_ms=120_000)
+RECALL_RATE = Rate(burst=4_096, interval_ms=120_000)
 """Recall markers per host: more than an honest host needs after a day's outage, but few enough to store."""
 RECALL_LIMIT = "recall-limit"
 """Reason code: the recall was not recorded because its host exceeded `RECALL_RATE`."""
@@ -67,7 +67,7 @@ def is_tombstone(row: InboxRow) -> bool:
     return row.leaf == _NO_LEAF
 
 
-def of_replaced(older: MsgId, newer: InboxRow, detail: str, now: Now) -> InboxRow | None:
+def superseded_tombstone(older: MsgId, newer: InboxRow, detail: str, now: Now) -> InboxRow | None:
     """Build a tombstone for `older`, which `newer` supersedes. Return None if `older` must have expired."""
     until = WallMs(min(msg_id_wall_ms(older), now.wall) + longest_lifetime_ms(Kind.SEND))
     if until <= now.wall:
@@ -90,7 +90,7 @@ def of_replaced(older: MsgId, newer: InboxRow, detail: str, now: Now) -> InboxRo
     )
 
 
-def of_abandoned(key: Key, notice: Envelope, reason: str, now: Now) -> InboxRow:
+def abandoned_tombstone(key: Key, notice: Envelope, reason: str, now: Now) -> InboxRow:
     """Build a tombstone for a question whose ABANDONED notice arrived first, so that it is never delivered."""
     return InboxRow(
         msg_id=key[0],
@@ -112,22 +112,22 @@ def of_abandoned(key: Key, notice: Envelope, reason: str, now: Now) -> InboxRow:
     )
 
 
-def is_trace(row: InboxRow) -> bool:
+def is_recall_marker(row: InboxRow) -> bool:
     """Return whether `row` records a RECALL of a message that has not arrived."""
     return row.state is InboxState.RECALLED and not row.kind
 
 
 def leaf_for(row: InboxRow, host: HostId) -> Leaf | None:
     """Return the leaf that `row` records for a message from `host`, or None if only other hosts recalled it."""
-    return _recalled_leaves(row).get(host) if is_trace(row) else row.leaf
+    return _recalled_leaves(row).get(host) if is_recall_marker(row) else row.leaf
 
 
-def as_told(row: InboxRow, host: HostId) -> InboxRow:
+def marker_for_host(row: InboxRow, host: HostId) -> InboxRow:
     """Return a recall marker as it is reported to `host`, without the entries of other hosts."""
     return msgspec.structs.replace(row, from_host=host, leaf=_recalled_leaves(row)[host], detail="")
 
 
-def trace(
+def recall_marker(
     before: InboxRow | None,
     msg_id: MsgId,
     gid: Gid,
@@ -141,7 +141,7 @@ def trace(
 
     The marker's lifetime is capped at the longest message lifetime, whatever `expires_at` the host supplied.
     """
-    leaves = _recalled_leaves(before) if before is not None and is_trace(before) else {}
+    leaves = _recalled_leaves(before) if before is not None and is_recall_marker(before) else {}
     leaves = {host: leaf, **{other: other_leaf for other, other_leaf in leaves.items() if other != host}}
     until = min(expires_at, WallMs(now.wall + longest_lifetime_ms(Kind.REPLY)))
     return InboxRow(
@@ -172,7 +172,7 @@ def _recalled_leaves(row: InboxRow) -> dict[HostId, Leaf]:
     return {row.from_host: row.leaf, **{HostId(host): Leaf(bytes.fromhex(leaf)) for host, _, leaf in others}}
 
 
-class Supersedes:
+class SupersedeHandler:
     """Cancels superseded messages and applies tombstones to late arrivals."""
 
     def __init__(self, ledger: Ledger, pull_delivery: PullDelivery, receipts: ReceiptQueue, loader: RowLoader) -> None:
@@ -181,7 +181,7 @@ class Supersedes:
         self._receipts = receipts
         self._loader = loader
 
-    def replaces(self, older: MsgId, newer: InboxRow, now: Now) -> list[Action]:
+    def supersede(self, older: MsgId, newer: InboxRow, now: Now) -> list[Action]:
         """Cancel the message `older` in favour of `newer`, or leave a tombstone if it has not arrived."""
 
         if older == newer.msg_id:
@@ -197,20 +197,20 @@ class Supersedes:
         if row.sender != newer.sender:
             return []
         if row.state is InboxState.OFFERED:
-            self._pull_delivery.end_with_lease(row)
+            self._pull_delivery.withdraw(row)
         if row.state is not InboxState.WAITING:
             return []
         ended = self._ledger.finish_undelivered(row, now, InboxState.SUPERSEDED, detail=_superseded_by(newer))
         return [*ended, *self._ledger.check_full(row.gid, now)]
 
     def _add_tombstone(self, older: MsgId, newer: InboxRow, now: Now) -> list[Action]:
-        tombstone = of_replaced(older, newer, _superseded_by(newer), now)
+        tombstone = superseded_tombstone(older, newer, _superseded_by(newer), now)
         if tombstone is None:
             return []
         self._ledger.recent.put(tombstone.key, tombstone)
         return [RecordInbox(tombstone)]
 
-    def came(self, row: InboxRow, tombstone: InboxRow, now: Now) -> list[Action] | None:
+    def apply_tombstone(self, row: InboxRow, tombstone: InboxRow, now: Now) -> list[Action] | None:
         """Finish a newly arrived message as its tombstone specifies, and queue a receipt.
 
         Return None if the tombstone belongs to another sender. An abandoned question needs no receipt, because its own
@@ -224,10 +224,10 @@ class Supersedes:
             state=tombstone.state,
             reason=tombstone.reason,
             detail=tombstone.detail,
-            notified=is_abandoned or not self._receipts.is_owed(row.from_host),
+            notified=is_abandoned or not self._receipts.is_remote(row.from_host),
         )
         self._ledger.recent.put(row.key, row)
-        return [RecordInbox(row, tombstone), *([] if is_abandoned else self._receipts.owe(row, now))]
+        return [RecordInbox(row, tombstone), *([] if is_abandoned else self._receipts.enqueue(row, now))]
 
 
 def _superseded_by(row: InboxRow) -> str:

@@ -10,7 +10,7 @@ from fleettrio.core.model.handlers import Handlers
 from fleettrio.ids import HostId, Now
 from fleettrio.wire.fleet import Fleet
 
-__all__ = ("Trust", "lost_trust")
+__all__ = ("Trust", "revoked_hosts")
 
 
 class Trust:
@@ -34,7 +34,7 @@ class Trust:
         before, self.fleet = self.fleet, event.fleet
         self._roster.set_fleet(event.fleet.rev, event.fleet.hosts)
         actions: list[Action] = []
-        for host in lost_trust(before, self.fleet):
+        for host in revoked_hosts(before, self.fleet):
             actions += self._inbox.revoke(host, now)
         for peer in list(self._roster.peers.values()):
             if peer.we_refuse and _is_trusted(self.fleet, peer.host):
@@ -42,7 +42,7 @@ class Trust:
         return actions
 
 
-def lost_trust(before: Fleet, after: Fleet) -> list[HostId]:
+def revoked_hosts(before: Fleet, after: Fleet) -> list[HostId]:
     """Return the hosts that are trusted in `before` but not in `after`."""
     return [host for host in before.hosts if _is_trusted(before, host) and not _is_trusted(after, host)]
 

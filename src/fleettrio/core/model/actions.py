@@ -18,7 +18,7 @@ from fleettrio.ids import Gid, HostId, MsgId, Tag, TraceId
 from fleettrio.wire.envelope import Envelope
 
 __all__ = (
-    "RECORDED",
+    "STORE_ACTION_TYPES",
     "Ack",
     "Action",
     "AppendJournal",
@@ -222,7 +222,7 @@ StoreAction = (
     | RecordSetting
     | AppendJournal
 )
-RECORDED = frozenset(StoreAction.__args__)
+STORE_ACTION_TYPES = frozenset(StoreAction.__args__)
 """The types of the store actions."""
 
 
@@ -263,7 +263,7 @@ class Publish(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     envelope: Envelope
     body: bytes
     sent: tuple[SentRow, ...] = ()
-    keyed: RecordKey | None = None
+    key_record: RecordKey | None = None
 
 
 class Republish(msgspec.Struct, frozen=True):
@@ -380,7 +380,7 @@ class Fail(msgspec.Struct, frozen=True):
 class Load(msgspec.Struct, frozen=True):
     """Read ledger and outbox rows from the store. The result is `Loaded`."""
 
-    ask: int
+    load_id: int
     inbox: tuple[tuple[MsgId, Gid], ...]
     sent: tuple[tuple[MsgId, Gid], ...]
 
@@ -388,7 +388,7 @@ class Load(msgspec.Struct, frozen=True):
 class LoadTrace(msgspec.Struct, frozen=True):
     """Read the stored rows of a trace. The result is `TraceRead`."""
 
-    ask: int
+    load_id: int
     trace_id: TraceId
 
 
@@ -446,7 +446,7 @@ def split_actions(actions: Iterable[Action]) -> tuple[list[StoreAction], list[Ac
     records: list[StoreAction] = []
     effects: list[Action] = []
     for action in actions:
-        if type(action) in RECORDED:
+        if type(action) in STORE_ACTION_TYPES:
             records.append(cast(StoreAction, action))
         else:
             effects.append(action)

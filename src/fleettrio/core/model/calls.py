@@ -21,8 +21,8 @@ from fleettrio.core.model.rows import ENDED, Entity, InboxRow, Key, SentRow, Sen
 from fleettrio.ids import Gid, HostId, MsgId
 
 __all__ = (
-    "NOBODY",
-    "NO_VERDICT_YET",
+    "AWAITING_CONFIRM",
+    "NO_CALL",
     "Accepted",
     "AttachedAs",
     "CallRegistry",
@@ -37,11 +37,11 @@ __all__ = (
     "WaitResult",
 )
 
-NOBODY = 0
+NO_CALL = 0
 """The call id of sends that the gateway initiates itself, for which no client is waiting."""
-NO_VERDICT_YET = frozenset({SentState.ACCEPTED, SentState.WRITTEN})
-NO_RECEIPT_YET = NO_VERDICT_YET | {SentState.OUTCOME_UNKNOWN, SentState.CONFIRMED, SentState.UNKNOWN}
-NO_ANSWER_COMES = frozenset({SentState.FAILED, SentState.EXPIRED, SentState.RECALLED, SentState.SUPERSEDED})
+AWAITING_CONFIRM = frozenset({SentState.ACCEPTED, SentState.WRITTEN})
+AWAITING_RECEIPT = AWAITING_CONFIRM | {SentState.OUTCOME_UNKNOWN, SentState.CONFIRMED, SentState.UNKNOWN}
+UNANSWERABLE_STATES = frozenset({SentState.FAILED, SentState.EXPIRED, SentState.RECALLED, SentState.SUPERSEDED})
 
 
 class Accepted(msgspec.Struct, frozen=True):
@@ -86,7 +86,7 @@ class TraceCollected(msgspec.Struct, frozen=True):
     """
 
     answers: Mapping[HostId, tuple[tuple[Mapping[str, Any], ...], bool]]
-    silent: tuple[HostId, ...]
+    unresponsive: tuple[HostId, ...]
 
 
 class Unanswered(msgspec.Struct, frozen=True):
@@ -123,12 +123,12 @@ class HookDeliveryCall(msgspec.Struct, frozen=True):
     session: str
     gid: Gid
     whens: frozenset[str]
-    room: int
-    most: int
+    max_chars: int
+    max_messages: int
     via: str
     sender: Gid | None = None
     wait: bool = True
-    takes_task: bool = True
+    accepts_task: bool = True
 
 
 @dataclasses.dataclass(slots=True, eq=False)
@@ -144,11 +144,11 @@ class SendCall:
         self.pending = {key for key, row in self.rows.items() if self.waits_for(row)}
 
     @property
-    def is_over(self) -> bool:
+    def is_complete(self) -> bool:
         return not self.pending
 
     def waits_for(self, row: SentRow) -> bool:
-        return row.state in NO_VERDICT_YET
+        return row.state in AWAITING_CONFIRM
 
     def changed(self, key: Key, row: SentRow) -> None:
         self.rows[key] = row
@@ -171,10 +171,10 @@ class WaitCall(SendCall):
 
     def waits_for(self, row: SentRow) -> bool:
         if self.until == "delivered":
-            return row.state in NO_RECEIPT_YET
+            return row.state in AWAITING_RECEIPT
         if self.until == "final":
             return row.recalling
-        return row.answered_by is None and row.answer != ENDED and row.state not in NO_ANSWER_COMES
+        return row.answered_by is None and row.answer != ENDED and row.state not in UNANSWERABLE_STATES
 
     def result(self) -> Accepted | WaitResult:
         return WaitResult(tuple(self.rows.values()), (), 0)
@@ -239,13 +239,13 @@ class CallRegistry:
         """Register a send. If its publish results are already known, it completes at the end of the event batch."""
         self._sends[send.call] = send
         self._watch(send)
-        if send.is_over:
+        if send.is_complete:
             self._new.append(send)
 
     def settle(self) -> list[Action]:
         """Resolve the sends in this batch that have nothing to wait for."""
         new, self._new = self._new, []
-        completed = [send for send in new if send.is_over and send.call in self._sends]
+        completed = [send for send in new if send.is_complete and send.call in self._sends]
         for send in completed:
             self._end_send(send)
         return [Resolve(send.call, send.result()) for send in completed]
@@ -264,7 +264,7 @@ class CallRegistry:
     def add_pull(self, pull: PullCall) -> None:
         self._pulls.add(pull)
 
-    def add_handout(self, call: HookDeliveryCall) -> None:
+    def add_hook_call(self, call: HookDeliveryCall) -> None:
         self._hook_calls.add(call)
 
     def end(self, call: int) -> None:
@@ -291,7 +291,7 @@ class CallRegistry:
         """Return the pending pulls of `gid`, oldest first."""
         return self._pulls.of(gid)
 
-    def handouts_of(self, gid: Gid) -> list[HookDeliveryCall]:
+    def hook_calls_of(self, gid: Gid) -> list[HookDeliveryCall]:
         """Return the pending hook delivery calls of `gid`, oldest first."""
         return self._hook_calls.of(gid)
 
@@ -314,9 +314,9 @@ class CallRegistry:
         """Return the oldest pending pull of `gid` that accepts messages from `sender`."""
         return next((pull for pull in self._pulls.of(gid) if pull.sender in (None, sender)), None)
 
-    def over_already(self, wait: WaitCall) -> list[Action]:
+    def resolve_if_complete(self, wait: WaitCall) -> list[Action]:
         """Resolve a pending wait if its condition is already met."""
-        if not wait.is_over or wait.call not in self._waits:
+        if not wait.is_complete or wait.call not in self._waits:
             return []
         self.end(wait.call)
         return [Resolve(wait.call, wait.result())]
@@ -324,7 +324,7 @@ class CallRegistry:
     def is_pulling(self, call: int) -> bool:
         return call in self._pulls
 
-    def nothing_there(self, call: int) -> list[Action]:
+    def resolve_empty(self, call: int) -> list[Action]:
         """Resolve a non-blocking pull that found no messages."""
         self.end(call)
         return [Resolve(call, Offered((), 0))]
@@ -334,7 +334,7 @@ class CallRegistry:
         completed: list[Action] = []
         for call in tuple(self._by_message[key]) if key in self._by_message else ():
             call.changed(key, row)
-            if call.is_over:
+            if call.is_complete:
                 self._end_send(call)
                 completed.append(Resolve(call.call, call.result()))
         return completed

@@ -21,32 +21,32 @@ from fleettrio.core.model.envelopes import GatewayIdentity, human_of
 from fleettrio.core.model.rows import InboxRow
 from fleettrio.ids import Gid, HostId, TraceId
 
-__all__ = ("Depths", "Step")
+__all__ = ("Depths", "HopContext")
 
 
-class Step(msgspec.Struct, frozen=True):
+class HopContext(msgspec.Struct, frozen=True):
     """A hop depth and the trace to continue. `trace_id` is None if a new trace starts here."""
 
     depth: int
     trace_id: TraceId | None = None
 
 
-NOTHING = Step(0)
+ORIGIN = HopContext(0)
 
 
 class _Turns(msgspec.Struct):
     """The deepest messages that an agent received in its previous and current turns."""
 
-    previous: Step = NOTHING
-    current: Step = NOTHING
+    previous: HopContext = ORIGIN
+    current: HopContext = ORIGIN
     has_ended: bool = False
 
     @property
-    def deepest(self) -> Step:
+    def deepest(self) -> HopContext:
         return max(self.current, self.previous, key=lambda step: step.depth)
 
     def begin(self) -> None:
-        self.previous, self.current, self.has_ended = self.current, NOTHING, False
+        self.previous, self.current, self.has_ended = self.current, ORIGIN, False
 
 
 class Depths:
@@ -59,43 +59,43 @@ class Depths:
     def start(self, rows: Iterable[InboxRow]) -> None:
         """Restore depths from the latest stored deliveries, given oldest first. Each counts as a separate turn."""
         for row in rows:
-            self.landed(row)
+            self.delivered(row)
 
-    def is_person(self, gid: Gid, host: HostId) -> bool:
+    def is_operator(self, gid: Gid, host: HostId) -> bool:
         """Return whether `gid` is the operator of `host`."""
         return gid == human_of(self._me.fleet_id, host)
 
-    def of(self, sender: Gid) -> Step:
+    def next_hop(self, sender: Gid) -> HopContext:
         """Return the depth and trace of a message that the local entity `sender` sends now."""
         if sender == self._me.human:
-            return NOTHING
-        deepest = self._turns[sender].deepest if sender in self._turns else NOTHING
-        return Step(deepest.depth + 1, deepest.trace_id)
+            return ORIGIN
+        deepest = self._turns[sender].deepest if sender in self._turns else ORIGIN
+        return HopContext(deepest.depth + 1, deepest.trace_id)
 
-    def answering(self, sender: Gid, original: InboxRow) -> int:
+    def answer_depth(self, sender: Gid, original: InboxRow) -> int:
         """Return the depth of an answer from `sender` to `original`."""
-        return 0 if sender == self._me.human else max(self.of(sender).depth, original.depth + 1)
+        return 0 if sender == self._me.human else max(self.next_hop(sender).depth, original.depth + 1)
 
-    def landed(self, *rows: InboxRow) -> None:
+    def delivered(self, *rows: InboxRow) -> None:
         """Record messages that were injected or pulled together."""
         for index, row in enumerate(rows):
             turns = self._turns.setdefault(row.gid, _Turns())
             if row.depth == 0:  # sent or resumed by an operator
-                self._turns[row.gid] = _Turns(current=Step(0, row.trace_id))
+                self._turns[row.gid] = _Turns(current=HopContext(0, row.trace_id))
                 continue
-            if turns.has_ended or (index == 0 and row.when != "now" and turns.current is not NOTHING):
+            if turns.has_ended or (index == 0 and row.when != "now" and turns.current is not ORIGIN):
                 turns.begin()
-            turns.current = max(Step(row.depth, row.trace_id), turns.current, key=lambda step: step.depth)
+            turns.current = max(HopContext(row.depth, row.trace_id), turns.current, key=lambda step: step.depth)
 
-    def typed(self, gid: Gid) -> None:
+    def prompt_typed(self, gid: Gid) -> None:
         """Reset an agent's depth because the operator typed a prompt into it."""
         self._turns[gid] = _Turns()
 
-    def begun(self, gid: Gid, depth: int) -> None:
+    def spawned(self, gid: Gid, depth: int) -> None:
         """Start a new agent's first turn at the depth of the request that spawned it."""
-        self._turns[gid] = _Turns(current=Step(depth))
+        self._turns[gid] = _Turns(current=HopContext(depth))
 
-    def seen(self, gid: Gid, status: str) -> None:
+    def status_changed(self, gid: Gid, status: str) -> None:
         """Update an agent's turn boundaries after its status changed."""
         turns = self._turns.get(gid)
         if turns is None:

@@ -24,9 +24,9 @@ import msgspec
 from fleettrio.ids import WallMs
 from fleettrio.wire.causal import Causal, is_object_id
 
-__all__ = ("Change", "Drift", "FileSeen", "Relation", "TreeSeen", "WorktreeSnapshot", "drift")
+__all__ = ("Change", "Drift", "FileState", "Relation", "TreeState", "WorktreeSnapshot", "drift")
 
-NOTE_MOST = 400
+MAX_NOTE_LENGTH = 400
 """The maximum length of a drift note, in characters."""
 _MAX_NAME_LENGTH = 40
 _MAX_FILES, _MAX_AUTHORS = 4, 3
@@ -57,7 +57,7 @@ class WorktreeSnapshot(msgspec.Struct, frozen=True):
             fingerprints=self.fingerprints,
         )
 
-    def about(self, repo: str, head: str, *, is_shared: bool) -> Causal | None:
+    def causal_for(self, repo: str, head: str, *, is_shared: bool) -> Causal | None:
         """Build the `causal` header field for a recipient that announced `repo` and `head`.
 
         Returns None if there is nothing to compare. `is_shared` means that the recipient uses the sender's worktree, so
@@ -77,11 +77,11 @@ class Relation(enum.Enum):
     SAME = "same"
     BEHIND = "behind"
     """The commit is an ancestor of HEAD."""
-    APART = "apart"
+    DIVERGED = "apart"
     """The commit exists locally but is not an ancestor of HEAD."""
     MISSING = "missing"
     """The commit does not exist locally."""
-    UNSAID = "unsaid"
+    UNKNOWN = "unsaid"
     """The sender named no commit, or the clone is too shallow to tell."""
 
 
@@ -92,24 +92,24 @@ class Change(msgspec.Struct, frozen=True):
     by: str
 
 
-class FileSeen(msgspec.Struct, frozen=True, kw_only=True):
+class FileState(msgspec.Struct, frozen=True, kw_only=True):
     """A file that does not match the sender's fingerprint. A blob id is empty where the file does not exist."""
 
     path: str
     exists: bool
     blob: str
     """The git blob id of the file in the worktree."""
-    blob_then: str
+    blob_base: str
     """The blob id in the commit that the message was written against."""
     blob_head: str
     """The blob id in HEAD."""
-    written: WallMs
+    modified_at: WallMs
     """The modification time, or 0 if the file does not exist."""
     changes: tuple[Change, ...] = ()
     """The commits between the base and HEAD that touched the file, newest first."""
 
 
-class TreeSeen(msgspec.Struct, frozen=True):
+class TreeState(msgspec.Struct, frozen=True):
     """The result of inspecting the recipient's worktree for one message."""
 
     head: str
@@ -118,7 +118,7 @@ class TreeSeen(msgspec.Struct, frozen=True):
     relation: Relation
     commits: int = 0
     """The number of commits between `base` and HEAD."""
-    files: tuple[FileSeen, ...] = ()
+    files: tuple[FileState, ...] = ()
     repo: str = ""
 
 
@@ -130,7 +130,7 @@ class Drift(msgspec.Struct, frozen=True):
     """False if the note is only informational: nothing that the message refers to has changed."""
 
 
-def drift(causal: Causal, seen: TreeSeen, written: WallMs) -> Drift | None:
+def drift(causal: Causal, seen: TreeState, written: WallMs) -> Drift | None:
     """Return the drift for a message, or None if there is nothing to report.
 
     `written` is the time at which the message was written, on the recipient's clock.
@@ -148,25 +148,25 @@ def _join_note(files: Sequence[str], head: str) -> str:
         left = len(files) - shown
         rest = f"{left} more file{'s' if left > 1 else ''} changed" if left else ""
         note = " · ".join(part for part in (*files[:shown], rest, head) if part)
-        if len(note) <= NOTE_MOST:
+        if len(note) <= MAX_NOTE_LENGTH:
             break
     return note
 
 
-def _has_changed(file: FileSeen, relation: Relation, written: WallMs) -> bool:
-    if file.blob_then and file.blob == file.blob_then:
+def _has_changed(file: FileState, relation: Relation, written: WallMs) -> bool:
+    if file.blob_base and file.blob == file.blob_base:
         return False
-    if relation in (Relation.APART, Relation.MISSING):
+    if relation in (Relation.DIVERGED, Relation.MISSING):
         return True
-    if relation is not Relation.UNSAID:
-        if not file.exists and not file.blob_then:
+    if relation is not Relation.UNKNOWN:
+        if not file.exists and not file.blob_base:
             return False  # the file never existed in this worktree
         if file.changes or not file.exists:
             return True
-    return file.exists and file.written >= written - _SLACK_MS
+    return file.exists and file.modified_at >= written - _SLACK_MS
 
 
-def _describe_file(file: FileSeen, name: str, base: str, written: WallMs) -> str:
+def _describe_file(file: FileState, name: str, base: str, written: WallMs) -> str:
     is_uncommitted = file.blob != file.blob_head
     if not file.exists:
         text = "was deleted, uncommitted" if is_uncommitted else "was deleted"
@@ -176,9 +176,9 @@ def _describe_file(file: FileSeen, name: str, base: str, written: WallMs) -> str
         text = "has an uncommitted change"
     else:
         text = "differs from the sender's copy"
-    first = file.changes[-1].at if file.changes else file.written
+    first = file.changes[-1].at if file.changes else file.modified_at
     if first and first >= written - _SLACK_MS:
-        last = file.changes[0].at if file.changes else file.written
+        last = file.changes[0].at if file.changes else file.modified_at
         text += f" since this was written ({_format_duration(last - written)} later)"
     elif file.changes and base:
         text += f" since {base[:7]}"
@@ -189,12 +189,12 @@ def _describe_file(file: FileSeen, name: str, base: str, written: WallMs) -> str
     return f"{name} {text}"
 
 
-def _describe_head(seen: TreeSeen) -> str:
+def _describe_head(seen: TreeState) -> str:
     head = seen.base
     match seen.relation:
         case Relation.BEHIND:
             return f"HEAD {head[:7]} → {seen.head[:7]}, {seen.commits} commit{'s' if seen.commits != 1 else ''}"
-        case Relation.APART:
+        case Relation.DIVERGED:
             return f"written against another branch ({head[:7]}, HEAD here is {seen.head[:7]})"
         case Relation.MISSING:
             return f"written against a commit that is not here ({head[:7]}, HEAD here is {seen.head[:7]})"

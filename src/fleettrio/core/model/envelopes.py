@@ -22,7 +22,8 @@ from fleettrio.wire.kinds import MESSAGE_KINDS
 
 __all__ = (
     "GatewayIdentity",
-    "begins",
+    "body_preview",
+    "check_body",
     "control",
     "exchange_for",
     "gateway_of",
@@ -30,7 +31,6 @@ __all__ = (
     "message",
     "presence",
     "sent_row",
-    "unfit",
 )
 
 _NO_MSG_ID = MsgId("")
@@ -99,11 +99,11 @@ def sent_row(envelope: Envelope, header: bytes, body: bytes, gid: Gid, host: Hos
         to="" if envelope.to == gid else envelope.to,
         turn_id=envelope.turn_id or "",
         wants_reply=envelope.expects_reply,
-        about=begins(body) if envelope.kind in MESSAGE_KINDS else "",
+        about=body_preview(body) if envelope.kind in MESSAGE_KINDS else "",
     )
 
 
-def begins(body: bytes) -> str:
+def body_preview(body: bytes) -> str:
     """Return at most 60 characters from the start of a body, for listings of sent messages."""
     text = body[:_PREVIEW_LENGTH].decode("utf-8", "ignore")
     return text if len(body) <= _PREVIEW_LENGTH else text[:-1] + "…"
@@ -155,7 +155,7 @@ def _gateway_envelope(
     )
 
 
-def unfit(call: int, body: bytes, limit: int, noun: str = "body") -> Fail | None:
+def check_body(call: int, body: bytes, limit: int, noun: str = "body") -> Fail | None:
     """Return an error if a body is blank or longer than `limit` bytes. `noun` names the body in the error text."""
     if not body or body.isspace():
         text = f"the {noun} is empty; nothing was sent"

@@ -118,7 +118,7 @@ class InboxFailed(Event, frozen=True):
     """The broker queue of an entity is locked by another gateway, or cannot be used as it is."""
 
     gid: Gid
-    trouble: str
+    error: str
     detail: str = ""
 
 
@@ -164,7 +164,7 @@ class PublishSettled(Event, frozen=True):
     """A publish has a result: `confirmed`, `nacked`, `unroutable` or `outcome-unknown`."""
 
     id: int
-    verdict: str
+    result: str
     detail: str = ""
 
 
@@ -221,7 +221,7 @@ class AgentSeen(Event, frozen=True):
 
     gid: Gid
     status: str
-    looked: bool = False
+    observed: bool = False
 
 
 class SessionSeen(Event, frozen=True):
@@ -240,7 +240,7 @@ class TurnEnded(Event, frozen=True):
     """
 
     gid: Gid
-    words: bytes | None
+    final_output: bytes | None
     how: str
     ids: tuple[MsgId, ...] = ()
     turn: str = ""
@@ -347,7 +347,7 @@ class AgentEnded(Event, frozen=True):
 class Loaded(Event, frozen=True):
     """The result of `Load`: the requested rows in order, with None for each missing row."""
 
-    ask: int
+    load_id: int
     inbox: tuple[InboxRow | None, ...]
     sent: tuple[SentRow | None, ...]
 
@@ -355,7 +355,7 @@ class Loaded(Event, frozen=True):
 class TraceRead(Event, frozen=True):
     """The result of `LoadTrace`: the trace's rows, oldest first. Empty if the store could not be read."""
 
-    ask: int
+    load_id: int
     inbox: tuple[InboxRow, ...] = ()
     sent: tuple[SentRow, ...] = ()
     steps: tuple[JournalRow, ...] = ()
@@ -364,7 +364,7 @@ class TraceRead(Event, frozen=True):
 class LoadFailed(Event, frozen=True):
     """A `Load` failed, so the operation that needed the rows is abandoned."""
 
-    ask: int
+    load_id: int
     reason: str
 
 

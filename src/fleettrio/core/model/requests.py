@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, ClassVar
 
-from fleettrio.core.model.depth import Step
+from fleettrio.core.model.depth import HopContext
 from fleettrio.core.model.drift import WorktreeSnapshot
 from fleettrio.core.model.events import Event
 from fleettrio.core.model.rows import Entity, InboxRow, Report, SentRow
@@ -83,7 +83,7 @@ class SendRequested(Request, frozen=True, kw_only=True):
     claim: str = ""
     remind_ms: int | None = None
     """Remind the sender if no reply has arrived after this delay."""
-    step: Step | None = None
+    step: HopContext | None = None
     """For a scheduled send, the hop depth and trace of the turn that scheduled it."""
     key: str = ""
     """An idempotency key, stored with the messages. `known` holds the rows already stored under it."""
@@ -363,11 +363,11 @@ class HookDeliveryRequested(Request, frozen=True, kw_only=True):
     session: str
     gid: Gid
     whens: frozenset[str]
-    room: int
-    most: int
+    max_chars: int
+    max_messages: int
     via: str
     wait: bool = False
-    takes_task: bool = True
+    accepts_task: bool = True
     """False if the turn already has a message to answer."""
 
 

@@ -16,8 +16,8 @@ __all__ = (
     "ANSWERED",
     "AUTO",
     "CALL",
+    "DEFERRED",
     "ENDED",
-    "PROMISED",
     "Claim",
     "Entity",
     "InboxRow",
@@ -38,7 +38,7 @@ __all__ = (
 Key = tuple[MsgId, Gid]
 """Identifies one message to one recipient."""
 
-PROMISED = "starting"
+DEFERRED = "starting"
 """The reason on an accepted message that is deferred until its recipient is ready (`core.agents.spawn_client`)."""
 CALL = "call"
 """The `InboxRow.when` of questions and answers, which are delivered only to a waiting call."""
@@ -226,9 +226,9 @@ class SentRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         return not self.to_host
 
     @property
-    def is_promised(self) -> bool:
+    def is_deferred(self) -> bool:
         """Whether the send awaits its recipient's start-up. Nothing has been sent, and the body is only in memory."""
-        return self.state is SentState.ACCEPTED and self.reason == PROMISED
+        return self.state is SentState.ACCEPTED and self.reason == DEFERRED
 
 
 class ScheduledJob(msgspec.Struct, frozen=True, kw_only=True):
@@ -332,7 +332,7 @@ class Entity(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     @property
-    def is_let_go(self) -> bool:
+    def is_detached(self) -> bool:
         """Whether this agent was detached from its pane or has exited, so that only an attach can bring it back."""
         return self.status == "away" and not self.wakes and self.takes == "push" and self.pid > 0
 
@@ -425,7 +425,7 @@ class Spawnable(msgspec.Struct, frozen=True, kw_only=True):
     """The part of a spawn profile that the core needs. Only the launcher uses the rest."""
 
     name: str
-    most: int
+    max_agents: int
     transport: str
     role: str = ""
     harness: str = ""

@@ -55,7 +55,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     """This process's incarnation number, higher than the stored one (`core.fleet.epochs`)."""
     trace_id: TraceId
     """The trace id of presence messages and roster requests."""
-    born: WallMs
+    store_created_at: WallMs
     """When the store was created. An older message may already have been injected (`ledger-lost`)."""
     highest_wall: WallMs = WallMs(0)
     """The highest wall time seen by earlier processes (`core.state.clock_guard`)."""
@@ -65,12 +65,12 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     body_limit: int = 256 * 1024
     profiles: tuple[Spawnable, ...] = ()
     """The profiles from which this host can spawn agents."""
-    person_seen: WallMs = WallMs(0)
+    operator_seen_at: WallMs = WallMs(0)
     """When the operator was last active (`core.notify.operator`)."""
-    news: tuple[str, ...] = ()
+    notify_on: tuple[str, ...] = ()
     """The events that the operator wants to be notified of (`core.notify.operator`)."""
     coordinator: CoordinatorSettings | None = None
-    no_coordinator: str = ""
+    coordinator_error: str = ""
     """The reason why a configured coordinator cannot be used."""
 
 
@@ -79,16 +79,16 @@ class RestoredState(msgspec.Struct, frozen=True, kw_only=True):
 
     entities: tuple[Entity, ...] = ()
     inbox: tuple[InboxRow, ...] = ()
-    landed: tuple[InboxRow, ...] = ()
+    delivered: tuple[InboxRow, ...] = ()
     """The latest messages delivered to each entity, oldest first (`core.model.depth`)."""
     sent: tuple[SentRow, ...] = ()
     peers: tuple[Peer, ...] = ()
-    others: tuple[PeerEntity, ...] = ()
+    remote_entities: tuple[PeerEntity, ...] = ()
     spawns: tuple[SpawnRow, ...] = ()
     claims: tuple[Claim, ...] = ()
-    dues: tuple[ScheduledJob, ...] = ()
-    untold: tuple[SentRow, ...] = ()
+    jobs: tuple[ScheduledJob, ...] = ()
+    unreported: tuple[SentRow, ...] = ()
     """Failed messages that have not been reported to their senders (`core.notify.failures`)."""
-    owed: Mapping[Key, bytes] = msgspec.field(default_factory=dict)
+    resend_bodies: Mapping[Key, bytes] = msgspec.field(default_factory=dict)
     """The bodies of outbound messages that must be resent."""
     seq: int = 0

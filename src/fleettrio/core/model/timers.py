@@ -12,13 +12,13 @@ from collections.abc import Iterator
 
 from fleettrio.ids import Now, Seconds, WallMs
 
-__all__ = ("EPOCH", "Timers", "at_wall")
+__all__ = ("EARLIEST", "Timers", "at_wall")
 
 Name = tuple[str, ...]
 _STALE_ALLOWED = 64
-EPOCH = Seconds(0.0)
+EARLIEST = Seconds(0.0)
 """A monotonic time earlier than any deadline."""
-FAR = Seconds(float("inf"))
+NEVER = Seconds(float("inf"))
 
 
 def at_wall(wall: WallMs, now: Now) -> Seconds:
@@ -46,7 +46,7 @@ class Timers:
             self.set(name, at)
 
     def set_if_earlier(self, name: Name, at: Seconds) -> None:
-        if at < self._at.get(name, FAR):
+        if at < self._at.get(name, NEVER):
             self.set(name, at)
 
     def cancel(self, name: Name) -> None:

@@ -20,16 +20,16 @@ import msgspec
 from fleettrio.ids import Gid, HostId
 
 __all__ = (
+    "ALL_GROUP",
     "CONTROL",
     "COORDINATOR_EXCHANGES",
     "DEAD_LETTERS",
     "DLX",
-    "EVERYBODY",
     "EXCHANGES",
     "MSG",
     "OPS",
+    "REPORTED_DEAD_LETTERS",
     "REPORTED_KEY",
-    "REPORTED_LETTERS",
     "ROSTER",
     "Binding",
     "ControlQueue",
@@ -46,7 +46,7 @@ __all__ = (
     "inbox_of",
     "inbox_queue",
     "lead_key",
-    "left_bindings",
+    "obsolete_bindings",
     "permissions_of",
     "rabbitmqctl_lines",
     "roster_queue",
@@ -55,10 +55,10 @@ __all__ = (
 
 MSG, ROSTER, CONTROL, DLX, OPS = "fleet.msg", "fleet.roster", "fleet.control", "fleet.dlx", "fleet.ops"
 
-EVERYBODY = "all"
+ALL_GROUP = "all"
 """The group that every push entity is in. No other group may have the name."""
 
-DEAD_LETTERS, REPORTED_LETTERS, REPORTED_KEY = "fleet.dlq", "fleet.dlq.reported", "dlq.reported"
+DEAD_LETTERS, REPORTED_DEAD_LETTERS, REPORTED_KEY = "fleet.dlq", "fleet.dlq.reported", "dlq.reported"
 
 _DAY_MS = 24 * 60 * 60 * 1000
 _MIB = 1024 * 1024
@@ -106,7 +106,7 @@ class InboxQueue(msgspec.Struct, frozen=True):
     @property
     def broadcast_keys(self) -> tuple[str, ...]:
         groups = tuple(broadcast_key(group) for group in self.groups)
-        return (broadcast_key(EVERYBODY), *groups) if self.broadcast else groups
+        return (broadcast_key(ALL_GROUP), *groups) if self.broadcast else groups
 
     def takes(self, to: str) -> bool:
         return to == self.gid or to in self.broadcast_keys
@@ -177,13 +177,13 @@ def lead_key(coord_id: str) -> str:
     return f"lead.{coord_id}"
 
 
-def inbox_of(gid: Gid, takes: str, groups: Collection[str], left: Iterable[str] = ()) -> InboxQueue:
+def inbox_of(gid: Gid, mode: str, groups: Collection[str], left: Iterable[str] = ()) -> InboxQueue:
     """Describe the inbox of an entity with the given delivery mode and groups.
 
     Push entities always receive broadcasts to `all`. Pull clients opt in by joining that group.
     """
-    named = tuple(group for group in groups if group != EVERYBODY)
-    return InboxQueue(gid, named, broadcast=takes == "push" or EVERYBODY in groups, left=tuple(left))
+    named = tuple(group for group in groups if group != ALL_GROUP)
+    return InboxQueue(gid, named, broadcast=mode == "push" or ALL_GROUP in groups, left=tuple(left))
 
 
 def inbox_queue(host: HostId, owner: InboxQueue) -> tuple[Queue, tuple[Binding, ...]]:
@@ -196,7 +196,7 @@ def inbox_queue(host: HostId, owner: InboxQueue) -> tuple[Queue, tuple[Binding, 
     return Queue(name, _OWN_ARGUMENTS), tuple(Binding(name, MSG, key) for key in keys)
 
 
-def left_bindings(host: HostId, owner: InboxQueue) -> tuple[Binding, ...]:
+def obsolete_bindings(host: HostId, owner: InboxQueue) -> tuple[Binding, ...]:
     """Return the bindings to remove for the groups that an entity has left."""
     name = inbox_queue(host, owner)[0].name
     return tuple(Binding(name, MSG, key) for key in owner.left)
@@ -222,11 +222,11 @@ def shared_queues() -> tuple[tuple[Queue, ...], tuple[Binding, ...]]:
     """Return the fleet's dead-letter queues and their bindings."""
     queues = (
         Queue(DEAD_LETTERS, _DEAD_LETTER_ARGUMENTS, shared=True),
-        Queue(REPORTED_LETTERS, _DEAD_LETTER_ARGUMENTS, shared=True),
+        Queue(REPORTED_DEAD_LETTERS, _DEAD_LETTER_ARGUMENTS, shared=True),
     )
     bindings = (
         Binding(DEAD_LETTERS, DLX, "", shared=True),
-        Binding(REPORTED_LETTERS, OPS, REPORTED_KEY, shared=True),
+        Binding(REPORTED_DEAD_LETTERS, OPS, REPORTED_KEY, shared=True),
     )
     return queues, bindings
 

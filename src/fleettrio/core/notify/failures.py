@@ -17,13 +17,13 @@ from fleettrio.core.model.actions import Action, RecordSent, RecordSetting, Stor
 from fleettrio.core.model.events import Event
 from fleettrio.core.model.handlers import Handlers
 from fleettrio.core.model.rows import Key, SentRow, SentState
-from fleettrio.core.notify.operator import has_failed, told_fates
+from fleettrio.core.notify.operator import has_failed, reported_keys
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.ids import Gid, Now, WallMs
 
-__all__ = ("TOLD", "Failures", "FailuresReported")
+__all__ = ("REPORTED_PREFIX", "Failures", "FailuresReported")
 
-TOLD = "failures-told."
+REPORTED_PREFIX = "failures-told."
 """Prefix of the store setting that holds the time of a sender's newest reported failure. The gid follows it."""
 MAX_PER_SENDER = 32
 
@@ -46,18 +46,18 @@ class Failures:
             self._track(row)
         self.handlers: Handlers = {FailuresReported: self._on_reported}
 
-    def of(self, sender: Gid) -> list[SentRow]:
+    def unreported(self, sender: Gid) -> list[SentRow]:
         """Return a sender's unreported failures, oldest first."""
         tracked = self._rows.get(sender, {})
         rows = [self._outbox.get(key) or row for key, row in tracked.items()]
         return [row for row in rows if row.state in (SentState.FAILED, SentState.EXPIRED) and not row.answered_by]
 
-    def follow(self, records: Sequence[StoreAction], effects: Sequence[Action]) -> list[Action]:
+    def observe(self, records: Sequence[StoreAction], effects: Sequence[Action]) -> list[Action]:
         """Track the failures in a batch of actions, and mark those that the batch returns to a call as reported."""
         failed = [action.row for action in records if type(action) is RecordSent and has_failed(action)]
         if not failed and not self._rows:
             return []
-        reported = told_fates(effects)
+        reported = reported_keys(effects)
         for row in failed:
             if row.key not in reported:
                 self._track(row)
@@ -86,4 +86,4 @@ class Failures:
 
 def _high_water_mark(sender: Gid, until: WallMs) -> RecordSetting:
     """Return the action that records a sender's failures up to `until` as reported."""
-    return RecordSetting(f"{TOLD}{sender}", str(until))
+    return RecordSetting(f"{REPORTED_PREFIX}{sender}", str(until))

@@ -99,7 +99,7 @@ class Nudges:
         orphaned = [gid for gid in self._cycles if gid not in self._roster.entities]
         return [action for gid in [*orphaned, *self._roster.entities] for action in self._review(gid, now)]
 
-    def follow(self, records: Sequence[StoreAction], now: Now) -> list[Action]:
+    def observe(self, records: Sequence[StoreAction], now: Now) -> list[Action]:
         """Start, reset or end the schedule of each client affected by a batch of store actions."""
         touched: dict[Gid, bool] = {}
         for action in records:
@@ -118,15 +118,15 @@ class Nudges:
         if cycle is not None and cycle.in_flight is not None:
             self._retry(Gid(action.row.id), cycle, now)
 
-    def waiting(self, gid: Gid, now: Now) -> tuple[tuple[str, int], ...]:
+    def queued_counts(self, gid: Gid, now: Now) -> tuple[tuple[str, int], ...]:
         """Count the messages that `gid` could fetch now by sender, highest count first."""
         return tuple(Counter(map(self._leads.correspondent, self._deliverable(gid, now))).most_common())
 
     # --- scheduling
 
     def _deliverable(self, gid: Gid, now: Now) -> Iterator[InboxRow]:
-        rows = (row for row in self._ledger.lane(gid) if row.when != CALL)
-        return (row for row in rows if not isinstance(self._gate.judge(row, now), Hold))
+        rows = (row for row in self._ledger.queue(gid) if row.when != CALL)
+        return (row for row in rows if not isinstance(self._gate.check(row, now), Hold))
 
     def _review(self, gid: Gid, now: Now, *, fetched: bool = False) -> Iterator[Action]:
         entity = self._roster.entities.get(gid)
@@ -169,7 +169,7 @@ class Nudges:
         if now.wall < cycle.job.at:  # the wall clock was set back
             self._arm(gid, now)
             return []
-        counts = self.waiting(gid, now)
+        counts = self.queued_counts(gid, now)
         if not counts:
             return self._end(gid)
         in_flight, step = cycle.job, cycle.step + 1

@@ -6,7 +6,7 @@ from collections import OrderedDict
 from collections.abc import Iterable, Iterator, Sequence
 
 from fleettrio.core.fleet.link import SETTLING_S, BrokerLink
-from fleettrio.core.fleet.roster import SILENT_MS, Roster
+from fleettrio.core.fleet.roster import OFFLINE_AFTER_MS, Roster
 from fleettrio.core.inbound.loop_guard import LOOP
 from fleettrio.core.model.actions import (
     Action,
@@ -20,7 +20,7 @@ from fleettrio.core.model.actions import (
     StoreAction,
     StoreMessage,
 )
-from fleettrio.core.model.calls import NOBODY, Accepted, Offered, WaitResult
+from fleettrio.core.model.calls import NO_CALL, Accepted, Offered, WaitResult
 from fleettrio.core.model.envelopes import GatewayIdentity
 from fleettrio.core.model.events import Event
 from fleettrio.core.model.handlers import Handlers, TimerHandlers
@@ -29,7 +29,7 @@ from fleettrio.core.model.timers import Timers, at_wall
 from fleettrio.ids import Gid, HostId, Now, Seconds, WallMs, short_id
 from fleettrio.wire.envelope import Kind
 
-__all__ = ("HOST", "SETTING", "OperatorActed", "OperatorActivity", "OperatorAlerts", "has_failed", "told_fates")
+__all__ = ("HOST", "SETTING", "OperatorActed", "OperatorActivity", "OperatorAlerts", "has_failed", "reported_keys")
 
 HOST = "host"
 """Notification kind and journal step (`AppendJournal.what`) for a peer that leaves, stops responding or returns."""
@@ -53,12 +53,12 @@ def has_failed(action: RecordSent) -> bool:
     return action.row.state in _FAILED and (action.before is None or action.before.state not in _FAILED)
 
 
-def told_fates(actions: Iterable[Action]) -> set[Key]:
+def reported_keys(actions: Iterable[Action]) -> set[Key]:
     """Return the keys of the sent messages whose status these actions return to a waiting call."""
     keys: set[Key] = set()
     for action in actions:
         match action:
-            case Resolve(call, Accepted(rows) | WaitResult(rows)) if call != NOBODY:
+            case Resolve(call, Accepted(rows) | WaitResult(rows)) if call != NO_CALL:
                 keys.update(row.key for row in rows)
     return keys
 
@@ -106,12 +106,12 @@ class OperatorAlerts:
                 self._expect_heartbeat(peer.host, now.wall, now)
         return []
 
-    def follow(self, records: Sequence[StoreAction], effects: Sequence[Action], now: Now) -> list[Action]:
+    def observe(self, records: Sequence[StoreAction], effects: Sequence[Action], now: Now) -> list[Action]:
         """Return the notifications and journal entries caused by a batch of actions."""
         relevant = [action for action in records if self._is_relevant(action)]
         if not relevant:
             return []
-        reported, delivered = told_fates(effects), _delivered_keys(effects)
+        reported, delivered = reported_keys(effects), _delivered_keys(effects)
         return [found for action in relevant for found in self._alerts_for(action, reported, delivered, now)]
 
     def _is_relevant(self, action: StoreAction) -> bool:
@@ -175,16 +175,16 @@ class OperatorAlerts:
         self._expect_heartbeat(peer.host, peer.heard_at, now)
 
     def _expect_heartbeat(self, host: HostId, heard_at: WallMs, now: Now) -> None:
-        self._timers.set(("silent", host), at_wall(WallMs(heard_at + SILENT_MS + 1), now))
+        self._timers.set(("silent", host), at_wall(WallMs(heard_at + OFFLINE_AFTER_MS + 1), now))
 
     def _on_timeout(self, host: HostId, now: Now) -> list[Action]:
         peer = self._roster.peers.get(host)
-        if peer is None or not self._roster.is_silent(host, now.wall):
+        if peer is None or not self._roster.is_offline(host, now.wall):
             if peer is not None and not peer.has_left:
                 self._expect_heartbeat(host, peer.heard_at, now)
             return []
         if not self._link.is_open or self._link.is_settling(now):
-            self._timers.set(("silent", host), Seconds(now.mono + SETTLING_S + SILENT_MS / 1000))
+            self._timers.set(("silent", host), Seconds(now.mono + SETTLING_S + OFFLINE_AFTER_MS / 1000))
             text = f"cannot reach other hosts: {self._link.detail or 'the broker is unreachable'}"
             return [] if self._link.is_open else list(self._notify(HOST, "", text, now))
         text = f"{host} stopped responding; it may be asleep, powered off or disconnected"

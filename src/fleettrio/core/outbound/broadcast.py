@@ -26,12 +26,12 @@ from fleettrio.core.fleet.link import BrokerLink, LinkState
 from fleettrio.core.fleet.roster import Roster, Target
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.model.actions import Action, Fail, RecordSent
-from fleettrio.core.model.calls import NO_VERDICT_YET, CallRegistry, SendCall
-from fleettrio.core.model.envelopes import GatewayIdentity, begins, message
+from fleettrio.core.model.calls import AWAITING_CONFIRM, CallRegistry, SendCall
+from fleettrio.core.model.envelopes import GatewayIdentity, body_preview, message
 from fleettrio.core.model.handlers import Handlers
 from fleettrio.core.model.requests import BroadcastRequested, BroadcastRetryRequested
 from fleettrio.core.model.rows import Entity, Key, SentRow, SentState
-from fleettrio.core.model.topology import EVERYBODY, broadcast_key
+from fleettrio.core.model.topology import ALL_GROUP, broadcast_key
 from fleettrio.core.outbound.send import Sender
 from fleettrio.core.state.outbox import PARTLY, Outbox
 from fleettrio.errors import EXPIRED, FAILED, USAGE
@@ -45,13 +45,13 @@ from fleettrio.wire.envelope import (
     longest_lifetime_ms,
 )
 from fleettrio.wire.gids import is_name
-from fleettrio.wire.kinds import span_text
+from fleettrio.wire.kinds import format_duration_ms
 from fleettrio.wire.signing import VerifiedEnvelope
 
 __all__ = ("Broadcasts",)
 
 _WORKER = "worker"
-_RETRYABLE_STATES = NO_VERDICT_YET | {SentState.OUTCOME_UNKNOWN, SentState.UNKNOWN}
+_RETRYABLE_STATES = AWAITING_CONFIRM | {SentState.OUTCOME_UNKNOWN, SentState.UNKNOWN}
 
 
 class Broadcasts:
@@ -83,9 +83,9 @@ class Broadcasts:
         if error := self._validate(event, sender):
             return [error]
         assert sender is not None
-        if (replayed := self._outbound.keys.again_to(event, to)) is not None:
+        if (replayed := self._outbound.keys.replay_by_address(event, to)) is not None:
             return replayed
-        step = self._outbound.step(sender)
+        step = self._outbound.next_hop(sender)
         envelope = message(
             self._me,
             Kind.BROADCAST,
@@ -112,7 +112,7 @@ class Broadcasts:
         for row in [*remote, *local]:
             key = row.key
             rows[key] = self._outbox.get(key) or row
-        if keyed := self._outbound.keys.keyed(event.key, event.sender, rows):
+        if keyed := self._outbound.keys.register(event.key, event.sender, rows):
             actions.insert(0, keyed)
         self._calls.add_send(SendCall(event.call, rows))
         return actions
@@ -148,7 +148,7 @@ class Broadcasts:
     def _validate(self, event: BroadcastRequested, sender: Entity | None) -> Fail | None:
         if sender is None:
             return Fail(event.call, FAILED, "no-identity", "you are no longer attached", "fleettrio attach")
-        if event.group != EVERYBODY and not is_name(event.group):
+        if event.group != ALL_GROUP and not is_name(event.group):
             text = f"invalid group name {event.group!r}: use at most 32 characters from a-z, 0-9 and -"
             hint = "run `fleettrio list` to see the groups"
             return Fail(event.call, USAGE, "bad-group", text, hint, tool_hint="call fleet_list to see the groups")
@@ -157,11 +157,11 @@ class Broadcasts:
             return Fail(event.call, FAILED, "not-authorised", text, "send the message to each agent by name")
         max_ms = longest_lifetime_ms(Kind.BROADCAST)
         if event.expires_in_ms is not None and not 0 < event.expires_in_ms <= max_ms:
-            text = f"the maximum lifetime of a broadcast is {span_text(max_ms)}"
+            text = f"the maximum lifetime of a broadcast is {format_duration_ms(max_ms)}"
             return Fail(
                 event.call, USAGE, "lifetime", text, "use a shorter --expires", tool_hint="use a shorter expires_s"
             )
-        return self._outbound.recipients.unfit(event.call, event.body)
+        return self._outbound.recipients.check_body(event.call, event.body)
 
     def _parent_row(self, envelope: Envelope, header: bytes, body: bytes) -> SentRow:
         return SentRow(
@@ -179,7 +179,7 @@ class Broadcasts:
             at=envelope.ts,
             to=envelope.to,
             wants_reply=envelope.expects_reply,
-            about=begins(body),
+            about=body_preview(body),
         )
 
     def _member_row(self, parent: SentRow, target: Target) -> SentRow:
@@ -192,15 +192,15 @@ class Broadcasts:
         if self._inbox.ledger.is_full(row.gid):
             return [
                 *self._fail(row, "inbox-full", now),
-                *self._inbox.intake.not_taken(verified, row.gid, "inbox-full", now),
+                *self._inbox.intake.record_rejection(verified, row.gid, "inbox-full", now),
             ]
         confirmed = msgspec.structs.replace(row, state=SentState.CONFIRMED)
         self._outbox.accept(confirmed, now)
-        return [RecordSent(confirmed), *self._inbox.intake.arrive(verified, row.gid, now)]
+        return [RecordSent(confirmed), *self._inbox.intake.receive(verified, row.gid, now)]
 
     def _publish(self, rows: tuple[SentRow, ...], envelope: Envelope, body: bytes, now: Now) -> list[Action]:
         """Record the parent and remote rows, in the same transaction as the local rows, and then publish."""
-        if unavailable := self._link.why_not():
+        if unavailable := self._link.send_error():
             is_local_only = self._link.state is LinkState.STANDALONE and len(rows) == 1
             if is_local_only:  # no broker is configured and there are no remote members
                 done = msgspec.structs.replace(rows[0], state=SentState.DONE, said_by="own", at=now.wall)

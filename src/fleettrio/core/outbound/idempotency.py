@@ -34,20 +34,20 @@ class IdempotencyKeys:
         self._calls = calls
         self._cache: OrderedDict[tuple[Gid, str], dict[Key, SentRow]] = OrderedDict()
 
-    def again(
+    def replay(
         self, event: SendRequested | ReplyRequested, to: Sequence[str], re: MsgId | None = None
     ) -> list[Action] | None:
         """Answer a send or reply whose key was used before. Return None if the key is new or absent."""
         rows = self._rows(event.sender, event.key, event.known)
         return self._answer(event.call, rows, self._find_conflict(event, rows.values(), to, re)) if rows else None
 
-    def again_to(self, event: BroadcastRequested | CoordRequested, to: str) -> list[Action] | None:
+    def replay_by_address(self, event: BroadcastRequested | CoordRequested, to: str) -> list[Action] | None:
         """Like `replay`, but compare the address instead of the recipients, since group membership can change."""
         rows = self._rows(event.sender, event.key, event.known)
         same = all(row.to == to and leaf_of(row.header, event.body) == row.leaf for row in rows.values())
         return self._answer(event.call, rows, None if same else _conflict(event, "another message")) if rows else None
 
-    def keyed(self, key: str, sender: Gid, rows: dict[Key, SentRow]) -> RecordKey | None:
+    def register(self, key: str, sender: Gid, rows: dict[Key, SentRow]) -> RecordKey | None:
         """Associate `key` with `rows` and return the action that stores it, or None if `key` is empty."""
         if not key:
             return None

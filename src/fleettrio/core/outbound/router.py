@@ -54,11 +54,11 @@ class Router:
         self._keys = keys
         self._coordinator_link = coordinator_link
 
-    def link_of(self, kind: str) -> BrokerLink:
+    def link_for(self, kind: str) -> BrokerLink:
         """Return the link to the broker that carries messages of `kind`."""
         return self._coordinator_link if kind == Kind.COORD else self._link
 
-    def go_out(
+    def dispatch(
         self, call: int, messages: list[tuple[Target, Envelope]], body: bytes, keyed: RecordKey | None, now: Now
     ) -> list[Action]:
         """Send each envelope to its target.
@@ -72,34 +72,34 @@ class Router:
             header = encode_envelope(envelope)
             row = sent_row(envelope, header, body, target.gid, target.host)
             if target.host == self._me.host:
-                row, more = self.to_neighbour(row, envelope, header, body, now)
+                row, more = self.deliver_locally(row, envelope, header, body, now)
             else:
-                row, more = self.to_broker(row, envelope, body, keyed if is_single else None, now)
+                row, more = self.publish(row, envelope, body, keyed if is_single else None, now)
                 if keyed and not is_single and row.state is SentState.ACCEPTED:
                     more = [RecordSent(row), *more]  # store the key and all its rows in one transaction
             rows[row.key] = row
             actions += more
         if keyed:
             self._keys.remember(keyed, rows)
-            if not any(isinstance(action, Publish) and action.keyed for action in actions):
+            if not any(isinstance(action, Publish) and action.key_record for action in actions):
                 actions.insert(0, keyed)
         latest = {key: self._outbox.get(key) or row for key, row in rows.items()}
         self._calls.add_send(SendCall(call, latest))
         return actions
 
-    def to_broker(
+    def publish(
         self, row: SentRow, envelope: Envelope, body: bytes, keyed: RecordKey | None, now: Now
     ) -> tuple[SentRow, list[Action]]:
         """Publish the message, or record it as failed if its broker is unavailable."""
-        link = self.link_of(row.kind)
-        if unavailable := link.why_not():
+        link = self.link_for(row.kind)
+        if unavailable := link.send_error():
             return _failed(row, unavailable[0], now, unavailable[1])
         self._outbox.accept(row, now)
-        self._loop_guard.went_out(row, body, now)
+        self._loop_guard.on_sent(row, body, now)
         publish = link.publish_sent((row,), envelope, body, keyed)
         return row, [publish]
 
-    def to_neighbour(
+    def deliver_locally(
         self, row: SentRow, envelope: Envelope, header: bytes, body: bytes, now: Now
     ) -> tuple[SentRow, list[Action]]:
         """Queue the message in a local inbox, or record it as failed if the inbox is full or its agent is stopping."""
@@ -109,7 +109,7 @@ class Router:
             return _failed(row, "recipient-gone", now)
         confirmed = msgspec.structs.replace(row, state=SentState.CONFIRMED)
         self._outbox.accept(confirmed, now)
-        arrived = self._inbox.intake.arrive(VerifiedEnvelope.of_neighbour(envelope, header, body), row.gid, now)
+        arrived = self._inbox.intake.receive(VerifiedEnvelope.of_neighbour(envelope, header, body), row.gid, now)
         return confirmed, [RecordSent(confirmed), *arrived]
 
 

@@ -22,8 +22,8 @@ from fleettrio.core.fleet.link import BrokerLink
 from fleettrio.core.fleet.roster import Roster, Target
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.model.actions import Action, DropJob, Fail, Publish, RecordJob, RecordSent, Resolve
-from fleettrio.core.model.calls import NO_ANSWER_COMES, NOBODY
-from fleettrio.core.model.depth import Step
+from fleettrio.core.model.calls import NO_CALL, UNANSWERABLE_STATES
+from fleettrio.core.model.depth import HopContext
 from fleettrio.core.model.envelopes import GatewayIdentity, message
 from fleettrio.core.model.handlers import Handlers, TimerHandlers
 from fleettrio.core.model.requests import ScheduleCancelled, ScheduleRequested, SendRequested
@@ -121,7 +121,7 @@ class Scheduler:
             for msg_id, target in zip(event.msg_ids, targets, strict=True)
             if isinstance(target, Target)
         ]
-        step = event.step or self._outbound.step(self._roster.entities[event.sender])
+        step = event.step or self._outbound.next_hop(self._roster.entities[event.sender])
         request = {"keys": keys, "depth": step.depth, "trace": step.trace_id or event.trace_id}
         return [*actions, *self._record(event.sender, REMIND, event.msg_ids[0], event.remind_ms, request, now)]
 
@@ -141,14 +141,14 @@ class Scheduler:
 
     def _on_requested(self, event: ScheduleRequested, now: Now) -> list[Action]:
         send = event.send
-        found = self._outbound.recipients.of(send)
+        found = self._outbound.recipients.resolve(send)
         error = found if isinstance(found, Fail) else None
         if error is None and len(self._jobs) >= MAX_JOBS:
             text = f"this host has reached its limit of {MAX_JOBS} scheduled messages and reminders"
             error = Fail(send.call, FAILED, "too-many", text, "fleettrio cancel ID")
         if error is not None:
             return [error]
-        step = self._outbound.step(self._roster.entities[send.sender])
+        step = self._outbound.next_hop(self._roster.entities[send.sender])
         request: dict[str, Any] = {
             "to": list(send.to),
             "body": send.body,
@@ -214,13 +214,13 @@ class Scheduler:
 
     def _send_now(self, job: ScheduledJob, request: dict[str, Any], now: Now) -> list[Action]:
         event = SendRequested(
-            call=NOBODY,
+            call=NO_CALL,
             sender=job.sender,
             to=tuple(request["to"]),
             body=request["body"],
             msg_ids=tuple(request["ids"]),
             trace_id=TraceId(request["trace"]),
-            step=Step(request["depth"], TraceId(request["trace"])),
+            step=HopContext(request["depth"], TraceId(request["trace"])),
             remind_ms=request.get("remind_ms"),
             **{name: request[name] for name in _STORED_OPTIONS if name in request},
         )
@@ -228,19 +228,19 @@ class Scheduler:
         for action in self.add_reminder(event, self._outbound.send(event, now), now):
             if isinstance(action, Publish):  # store its rows in the transaction that deletes the job
                 actions += [*(RecordSent(sent) for sent in action.sent), action]
-            elif isinstance(action, Fail) and action.call == NOBODY:
+            elif isinstance(action, Fail) and action.call == NO_CALL:
                 text = f"scheduled message {short_id(job.id)} could not be sent: {action.message}"
-                actions += self._warn_sender(job, text, event.step or Step(1), now)
+                actions += self._warn_sender(job, text, event.step or HopContext(1), now)
             else:
                 actions.append(action)
         return actions
 
     def _remind(self, job: ScheduledJob, request: dict[str, Any], now: Now) -> list[Action]:
         keys = [(MsgId(msg_id), Gid(gid)) for msg_id, gid in request["keys"]]
-        step = Step(request["depth"], TraceId(request["trace"]))
+        step = HopContext(request["depth"], TraceId(request["trace"]))
 
         def then(_: Sequence[InboxRow | None], sent: Sequence[SentRow | None], now: Now) -> list[Action]:
-            unanswered = [r for r in sent if r and not r.answered_by and r.state not in NO_ANSWER_COMES]
+            unanswered = [r for r in sent if r and not r.answered_by and r.state not in UNANSWERABLE_STATES]
             if not unanswered:
                 return []
             names = ", ".join(self._roster.address(r.gid, r.to_host) for r in unanswered)
@@ -252,7 +252,7 @@ class Scheduler:
 
         return self._loader.look_up((), keys, then, now)
 
-    def _warn_sender(self, job: ScheduledJob, text: str, step: Step, now: Now) -> list[Action]:
+    def _warn_sender(self, job: ScheduledJob, text: str, step: HopContext, now: Now) -> list[Action]:
         """Deliver a one-line warning from this gateway to the job's sender."""
         if job.sender not in self._roster.entities:
             return []
@@ -273,4 +273,4 @@ class Scheduler:
         )
         body = text.encode()
         header = encode_envelope(envelope)
-        return self._inbox.intake.arrive(VerifiedEnvelope.of_neighbour(envelope, header, body), job.sender, now)
+        return self._inbox.intake.receive(VerifiedEnvelope.of_neighbour(envelope, header, body), job.sender, now)

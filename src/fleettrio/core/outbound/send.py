@@ -19,12 +19,12 @@ from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.inbound.loop_guard import LoopGuard
 from fleettrio.core.model import envelopes
 from fleettrio.core.model.actions import Action, Fail, RecordKey, Resolve
-from fleettrio.core.model.calls import NO_VERDICT_YET, NOBODY, Accepted, CallRegistry, SendCall
-from fleettrio.core.model.depth import Depths, Step
+from fleettrio.core.model.calls import AWAITING_CONFIRM, NO_CALL, Accepted, CallRegistry, SendCall
+from fleettrio.core.model.depth import Depths, HopContext
 from fleettrio.core.model.drift import WorktreeSnapshot
 from fleettrio.core.model.envelopes import GatewayIdentity, message, sent_row
 from fleettrio.core.model.requests import CancelRequested, ReplyRequested, RetryRequested, SendRequested
-from fleettrio.core.model.rows import PROMISED, Entity, InboxRow, Key, SentRow, SentState
+from fleettrio.core.model.rows import DEFERRED, Entity, InboxRow, Key, SentRow, SentState
 from fleettrio.core.outbound.idempotency import IdempotencyKeys
 from fleettrio.core.outbound.router import Router
 from fleettrio.core.receipts.reconcile import Reconciler
@@ -40,11 +40,11 @@ from fleettrio.wire.envelope import (
     encode_envelope,
     longest_lifetime_ms,
 )
-from fleettrio.wire.kinds import span_text
+from fleettrio.wire.kinds import format_duration_ms
 
 __all__ = ("Recipients", "Sender")
 
-_IN_PROGRESS = NO_VERDICT_YET | {SentState.CONFIRMED, SentState.HELD, SentState.INJECTED}
+_IN_PROGRESS = AWAITING_CONFIRM | {SentState.CONFIRMED, SentState.HELD, SentState.INJECTED}
 
 
 def _not_attached(call: int) -> Fail:
@@ -65,45 +65,45 @@ class Recipients:
         self._link = link
         self._body_limit = body_limit
 
-    def of(self, event: SendRequested) -> list[Target] | Fail:
+    def resolve(self, event: SendRequested) -> list[Target] | Fail:
         """Return the targets of a send, or the error that rejects it.
 
         Only checks that can be made in advance are included, so this also validates scheduled sends.
         """
         if event.sender not in self._roster.entities:
             return _not_attached(event.call)
-        if error := self.unfit(event.call, event.body) or self._check_arbiter(event):
+        if error := self.check_body(event.call, event.body) or self._check_arbiter(event):
             return error
         targets: list[Target] = []
         for address in event.to:
             target = self._roster.resolve(address)
             if isinstance(target, UnknownRecipient):
                 return Fail(event.call, FAILED, "no-such-recipient", target.message, target.hint, target.tool_hint)
-            if text := self._roster.why_not_spoken(target.host, event.kind):
+            if text := self._roster.unsupported_kind_error(target.host, event.kind):
                 return Fail(event.call, FAILED, "unknown-kind", text, f"update fleettrio on {target.host}")
             targets.append(target)
         return self._check_lifetime(event, targets) or targets
 
-    def silent(self, call: int, targets: list[Target], now: Now) -> Fail | None:
+    def check_online(self, call: int, targets: list[Target], now: Now) -> Fail | None:
         """Return the error for a `--live` send if a target's host is unresponsive.
 
         The check is skipped early in a broker session, when presence is not yet known.
         """
         if self._link.is_settling(now):
             return None
-        host = next((target.host for target in targets if self._roster.is_silent(target.host, now.wall)), None)
+        host = next((target.host for target in targets if self._roster.is_offline(target.host, now.wall)), None)
         if host is None:
             return None
         text = f"host {host} is not responding, and a live send requires it to be online"
         return Fail(call, NO_BROKER, "host-silent", text, "omit --live to queue the message until the host is back")
 
-    def unfit(self, call: int, body: bytes) -> Fail | None:
+    def check_body(self, call: int, body: bytes) -> Fail | None:
         """Return an error if `body` cannot be sent, for example because it is empty or too large."""
-        return envelopes.unfit(call, body, self._body_limit)
+        return envelopes.check_body(call, body, self._body_limit)
 
     def _check_arbiter(self, event: SendRequested) -> Fail | None:
         arbiter = split_key(event.claim)[0] if event.claim else None
-        if arbiter is None or self._roster.is_of_fleet(arbiter):
+        if arbiter is None or self._roster.is_fleet_host(arbiter):
             return None
         hint = "name a host from `fleettrio host list`, or omit the `HOST:` prefix to let this host grant the claim"
         return Fail(event.call, USAGE, "no-such-host", no_such_arbiter(arbiter), hint)
@@ -114,9 +114,7 @@ class Recipients:
         max_ms = longest_lifetime_ms(event.kind, event.when)
         if 0 < event.expires_in_ms <= max_ms:
             return None
-        text = (
-            f"the maximum lifetime of a {event.kind} with when={event.when} to {targets[0].name} is {span_text(max_ms)}"
-        )
+        text = f"the maximum lifetime of a {event.kind} with when={event.when} to {targets[0].name} is {format_duration_ms(max_ms)}"
         return Fail(event.call, USAGE, "lifetime", text, "use a shorter --expires", tool_hint="use a shorter expires_s")
 
 
@@ -158,24 +156,24 @@ class Sender:
 
     def send(self, event: SendRequested, now: Now) -> list[Action]:
         """Send one message to each recipient of the request."""
-        if (event.key or event.known) and (replayed := self.keys.again(event, event.to)) is not None:
+        if (event.key or event.known) and (replayed := self.keys.replay(event, event.to)) is not None:
             return replayed
-        targets = self.recipients.of(event)
+        targets = self.recipients.resolve(event)
         if isinstance(targets, Fail):
             return [targets]
         sender = self._roster.entities[event.sender]
-        if event.live and (error := self.recipients.silent(event.call, targets, now)):
+        if event.live and (error := self.recipients.check_online(event.call, targets, now)):
             return [error]
         keyed = RecordKey(event.key, event.sender, event.msg_ids) if event.key else None
-        step = event.step or self.step(sender)
+        step = event.step or self.next_hop(sender)
         messages = [
             (target, self._envelope(event, msg_id, sender, target, step, now))
             for target, msg_id in zip(targets, event.msg_ids, strict=True)
         ]
-        return self.router.go_out(event.call, messages, event.body, keyed, now)
+        return self.router.dispatch(event.call, messages, event.body, keyed, now)
 
     def _envelope(
-        self, event: SendRequested, msg_id: MsgId, sender: Entity, target: Target, step: Step, now: Now
+        self, event: SendRequested, msg_id: MsgId, sender: Entity, target: Target, step: HopContext, now: Now
     ) -> Envelope:
         lifetime_ms = event.expires_in_ms or default_lifetime_ms(event.kind, event.when, target.takes)
         envelope = Envelope(
@@ -202,7 +200,7 @@ class Sender:
     def _with_snapshot(self, envelope: Envelope, snapshot: WorktreeSnapshot, event: SendRequested) -> Envelope:
         """Attach the data for drift detection, including the commit that the recipient last announced."""
         to = Gid(envelope.to)
-        causal = snapshot.about(*self._roster.place(to), is_shared=to in event.shared)
+        causal = snapshot.causal_for(*self._roster.repo_and_head(to), is_shared=to in event.shared)
         if causal is None:
             return envelope
         return msgspec.structs.replace(envelope, causal=causal.to_bytes(), on_stale=event.on_stale)
@@ -210,7 +208,7 @@ class Sender:
     def reply(self, event: ReplyRequested, now: Now) -> list[Action]:
         """Send a reply, which also confirms that the original message was delivered."""
         original = event.original
-        if (replayed := self.keys.again(event, (original.sender,), original.msg_id)) is not None:
+        if (replayed := self.keys.replay(event, (original.sender,), original.msg_id)) is not None:
             return replayed
         sender = self._roster.entities.get(event.sender)
         if sender is None:
@@ -219,7 +217,7 @@ class Sender:
         if original.from_host == self._me.host and original.sender not in self._roster.entities:
             text = "the sender of the original message is no longer on this host"
             return [_recipient_gone(event.call, text)]
-        if failed := self.recipients.unfit(event.call, event.body):
+        if failed := self.recipients.check_body(event.call, event.body):
             return [failed]
         envelope = message(
             self._me,
@@ -231,13 +229,13 @@ class Sender:
             expires_in_ms=default_lifetime_ms(Kind.REPLY),
             now=now,
             re=original.msg_id,
-            depth=self._depths.answering(sender.gid, original),
+            depth=self._depths.answer_depth(sender.gid, original),
         )
         keyed = RecordKey(event.key, event.sender, (event.msg_id,)) if event.key else None
-        actions = self.router.go_out(event.call, [(target, envelope)], event.body, keyed, now)
+        actions = self.router.dispatch(event.call, [(target, envelope)], event.body, keyed, now)
         is_accepted = self._outbox.get((event.msg_id, original.sender)) is not None
         answered = self._on_reply(original, now) if is_accepted else []
-        return [*answered, *self._inbox.seen_answered(original, now), *actions]
+        return [*answered, *self._inbox.confirm_by_reply(original, now), *actions]
 
     def retry(self, event: RetryRequested, now: Now) -> list[Action]:
         """Resend an unexpired message with its original header and body.
@@ -264,11 +262,11 @@ class Sender:
         if row.to_host == self._me.host:
             if row.gid not in self._roster.entities:
                 return [_recipient_gone(event.call, "the recipient is no longer on this host")]
-            latest, actions = self.router.to_neighbour(reopened, envelope, row.header, event.body, now)
+            latest, actions = self.router.deliver_locally(reopened, envelope, row.header, event.body, now)
             self._calls.add_send(SendCall(event.call, {key: self._outbox.get(key) or latest}))
             return actions
-        link = self.router.link_of(row.kind)
-        if problem := link.why_not():
+        link = self.router.link_for(row.kind)
+        if problem := link.send_error():
             return [Fail(event.call, NO_BROKER, problem[0], problem[1], "run `fleettrio status` to check the broker")]
         self._outbox.accept(reopened, now)
         publish = link.publish_sent((reopened,), envelope, event.body)
@@ -279,11 +277,11 @@ class Sender:
         """Recall a message. A local recall is decided immediately, a remote one by the recipient's host once online."""
         key = event.row.key
         row = self._outbox.get(key) or event.row
-        if not self._outbox.wants_recall(row):
+        if not self._outbox.can_recall(row):
             return [Resolve(event.call, Accepted((row,)))]
-        if row.is_promised:
+        if row.is_deferred:
             receipt = Receipt(*key, row.leaf, SentState.RECALLED, "", "", "", now.wall)
-            actions = self._outbox.word(row, receipt, "own", now)
+            actions = self._outbox.apply_receipt(row, receipt, "own", now)
             return [*actions, Resolve(event.call, Accepted((self._outbox.get(key) or row,)))]
         if row.to_host == self._me.host:
             received = self._inbox.rows.get(key)
@@ -292,7 +290,7 @@ class Sender:
             recalled, actions = self._inbox.recall(received, now)
             if not recalled.state.is_open:
                 receipt = Receipt(*key, row.leaf, str(recalled.state), recalled.reason, "", "", now.wall)
-                actions += self._outbox.word(row, receipt, "peer", now)
+                actions += self._outbox.apply_receipt(row, receipt, "peer", now)
             return [*actions, Resolve(event.call, Accepted((self._outbox.get(key) or row,)))]
         actions = self._outbox.recall(row, now)
         latest = self._outbox.get(key) or row
@@ -309,13 +307,11 @@ class Sender:
         hint = "free some disk space, then run `fleettrio doctor`"
         return [Fail(call, FAILED, "store", text, hint) for call in sorted(calls)]
 
-    def step(self, sender: Entity) -> Step:
+    def next_hop(self, sender: Entity) -> HopContext:
         """Return the hop depth and trace for a message that `sender` sends now."""
-        return self._depths.of(sender.gid)
+        return self._depths.next_hop(sender.gid)
 
-    def promise(
-        self, target: Target, sender: Entity, body: bytes, msg_id: MsgId, trace_id: TraceId, now: Now
-    ) -> SentRow:
+    def defer(self, target: Target, sender: Entity, body: bytes, msg_id: MsgId, trace_id: TraceId, now: Now) -> SentRow:
         """Create the outbox row for a message to an agent that is still starting.
 
         The message is later sent by `send_deferred`, or fails.
@@ -329,19 +325,19 @@ class Sender:
             trace_id=trace_id,
             expires_in_ms=default_lifetime_ms(Kind.SEND),
             now=now,
-            depth=self.step(sender).depth,
+            depth=self.next_hop(sender).depth,
         )
         row = sent_row(envelope, encode_envelope(envelope), body, target.gid, target.host)
-        row = msgspec.structs.replace(row, reason=PROMISED)
+        row = msgspec.structs.replace(row, reason=DEFERRED)
         self._outbox.accept(row, now)
         return row
 
-    def keep_promise(self, target: Target, row: SentRow, body: bytes, now: Now) -> list[Action]:
+    def send_deferred(self, target: Target, row: SentRow, body: bytes, now: Now) -> list[Action]:
         """Send a deferred message now that its recipient is ready, unless it was recalled or has otherwise ended."""
         key = row.key
         row = self._outbox.get(key) or row
-        if not row.is_promised:
+        if not row.is_deferred:
             return []
-        if target.host != self._me.host and (problem := self._link.why_not()):
+        if target.host != self._me.host and (problem := self._link.send_error()):
             return self._outbox.fail(key, problem[0], problem[1], now)
-        return self.router.go_out(NOBODY, [(target, decode_envelope(row.header))], body, None, now)
+        return self.router.dispatch(NO_CALL, [(target, decode_envelope(row.header))], body, None, now)

@@ -34,10 +34,10 @@ class AbandonNotifier:
         self._pending: dict[Key, SentRow] = {}
         self._callbacks = callbacks
 
-    def owe(self, row: SentRow, now: Now) -> list[Action]:
+    def notify(self, row: SentRow, now: Now) -> list[Action]:
         """Send the notice for `row`, which has already been recorded with `owes` set."""
         if row.to_host == self._me.host:
-            return [*self._callbacks.local_abandon(row, now), *self._outbox.paid(row, now)]
+            return [*self._callbacks.local_abandon(row, now), *self._outbox.abandon_confirmed(row, now)]
         self._pending[row.key] = row
         return self._send(row, now)
 
@@ -45,16 +45,16 @@ class AbandonNotifier:
         """Resend all unconfirmed notices."""
         return [action for row in list(self._pending.values()) for action in self._send(row, now)]
 
-    def verdict(self, purpose: ForAbandon, result: str, now: Now) -> list[Action]:
+    def on_publish_result(self, purpose: ForAbandon, result: str, now: Now) -> list[Action]:
         """Clear a pending notice if the broker confirmed it. Otherwise it is resent in the next session."""
         row = self._pending.pop(purpose.key, None) if result == "confirmed" else None
-        return self._outbox.paid(row, now) if row else []
+        return self._outbox.abandon_confirmed(row, now) if row else []
 
     def _send(self, row: SentRow, now: Now) -> list[Action]:
         key = row.key
         if row.expires_at <= now.wall:
             del self._pending[key]
-            return self._outbox.paid(row, now)
+            return self._outbox.abandon_confirmed(row, now)
         if not self._link.is_open:
             return []
         envelope = control(self._me, Kind.ABANDONED, row.to_host, trace_id=row.trace_id, now=now, re=row.msg_id)

@@ -49,36 +49,36 @@ class ConfirmHandler:
         self._outbox = outbox
         self._ledger = ledger
 
-    def handed(self, event: PublishWritten, now: Now) -> list[Action]:
+    def on_written(self, event: PublishWritten, now: Now) -> list[Action]:
         """Record that publishes were written to the broker connection."""
-        for purpose in self._link.handed(event.ids, now):
+        for purpose in self._link.mark_written(event.ids, now):
             if isinstance(purpose, ForSent):
                 self._outbox.written(purpose.keys)
         return []
 
-    def not_handed(self, event: PublishNotWritten, now: Now) -> list[Action]:
+    def on_not_written(self, event: PublishNotWritten, now: Now) -> list[Action]:
         """Fail a publish that was never written to the broker connection."""
-        purpose = self._link.over(event.id)
+        purpose = self._link.complete(event.id)
         if event.reason == STORE:
             keys = purpose.keys if isinstance(purpose, ForSent) else ()
             actions = self._callbacks.publish_not_recorded(keys, event.detail, now)
-            return actions if keys else [*actions, *self.came_to(purpose, event.reason, "", now)]
+            return actions if keys else [*actions, *self.apply_result(purpose, event.reason, "", now)]
         if isinstance(purpose, ForSent):
             return self._fail(purpose, event.reason, event.detail, now)
-        return self.came_to(purpose, event.reason, "", now)
+        return self.apply_result(purpose, event.reason, "", now)
 
-    def verdict(self, event: PublishSettled, now: Now) -> list[Action]:
+    def on_settled(self, event: PublishSettled, now: Now) -> list[Action]:
         """Apply the result of a publish."""
-        purpose = self._link.over(event.id)
-        if event.verdict != UNKNOWN:
-            self._link.heard(now.mono)
-        return self.came_to(purpose, event.verdict, event.detail, now)
+        purpose = self._link.complete(event.id)
+        if event.result != UNKNOWN:
+            self._link.record_activity(now.mono)
+        return self.apply_result(purpose, event.result, event.detail, now)
 
-    def late(self, now: Now) -> list[Action]:
+    def on_timeout(self, now: Now) -> list[Action]:
         """Report `outcome-unknown` for messages whose confirm is overdue. A result that arrives later still counts."""
         detail = f"the broker did not confirm within {CONFIRM_LIMIT_S:.0f} s"
-        late = [purpose for purpose in self._link.late(now) if isinstance(purpose, ForSent)]
-        return [action for purpose in late for action in self.came_to(purpose, UNKNOWN, detail, now)]
+        late = [purpose for purpose in self._link.timed_out(now) if isinstance(purpose, ForSent)]
+        return [action for purpose in late for action in self.apply_result(purpose, UNKNOWN, detail, now)]
 
     def session_closed(self, event: SessionClosed, now: Now) -> list[Action]:
         """Resolve all open publishes. Written ones may have arrived, so their outcome is unknown; the rest fail."""
@@ -87,20 +87,20 @@ class ConfirmHandler:
             if isinstance(purpose, ForSent) and not was_written:
                 actions += self._fail(purpose, "broker-unreachable", "the session ended", now)
             else:
-                actions += self.came_to(purpose, UNKNOWN, f"{LINK_LOST}: {event.reason}", now)
+                actions += self.apply_result(purpose, UNKNOWN, f"{LINK_LOST}: {event.reason}", now)
         return actions
 
-    def came_to(self, purpose: Purpose | None, result: str, detail: str, now: Now) -> list[Action]:
+    def apply_result(self, purpose: Purpose | None, result: str, detail: str, now: Now) -> list[Action]:
         """Pass a publish result to the component or call that `purpose` identifies."""
         if type(purpose) is ForSent:  # fast path for the most common case
             keys = purpose.keys
-            actions = [action for key in keys for action in self._outbox.verdict(key, result, detail, now)]
+            actions = [action for key in keys for action in self._outbox.on_publish_result(key, result, detail, now)]
             return [*actions, *self._on_confirmed(keys, now)] if result == "confirmed" else actions
         match purpose:
             case ForReceipt():
-                return self._ledger.notice_verdict(purpose, result, now)
+                return self._ledger.on_receipt_result(purpose, result, now)
             case ForAbandon():
-                return self._abandon_notifier.verdict(purpose, result, now)
+                return self._abandon_notifier.on_publish_result(purpose, result, now)
             case ForCall(call, journal_entry):
                 return [*([journal_entry] if journal_entry and result in _FINAL_RESULTS else []), Resolve(call, result)]
         return []

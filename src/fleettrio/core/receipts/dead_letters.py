@@ -34,21 +34,21 @@ from fleettrio.wire.fleet import Fleet
 from fleettrio.wire.gids import is_gid
 from fleettrio.wire.signing import Parsed
 
-__all__ = ("DEATHS", "REPORTED", "TOLD_KINDS", "DeadLetterReporter", "report_on")
+__all__ = ("DEAD_LETTER_REASONS", "REPORTED", "REPORTED_KINDS", "DeadLetterReporter", "build_report")
 
 REPORTED = "dead-letter"
 """Name of the journal entry for a report."""
-TOLD_KINDS = frozenset({Kind.SEND, Kind.REPLY, Kind.BROADCAST, Kind.COORD, Kind.ASK, Kind.SPAWN, Kind.STOP})
+REPORTED_KINDS = frozenset({Kind.SEND, Kind.REPLY, Kind.BROADCAST, Kind.COORD, Kind.ASK, Kind.SPAWN, Kind.STOP})
 _REASONS = {"expired": "expired", "maxlen": "overflow", "delivery_limit": "delivery-limit"}
 """Maps the broker's `x-death` reason to the FAILED reason. `rejected` is reported by the refusing host instead."""
-DEATHS = frozenset(_REASONS.values())
+DEAD_LETTER_REASONS = frozenset(_REASONS.values())
 """FAILED reasons that only a dead-letter reporter uses. A host that received the message never does."""
 
 
-def report_on(item: Parsed, death: Death | None, fleet: Fleet) -> Report | None:
+def build_report(item: Parsed, death: Death | None, fleet: Fleet) -> Report | None:
     """Build the report for a verified dead letter, or return None if it needs no report."""
     envelope = item.envelope
-    if death is None or envelope.kind not in TOLD_KINDS or death.reason not in _REASONS:
+    if death is None or envelope.kind not in REPORTED_KINDS or death.reason not in _REASONS:
         return None
     gid = _recipient(death.queue, envelope.to, fleet)
     if gid is None:
@@ -113,4 +113,4 @@ class DeadLetterReporter:
             headers=event.headers,
             body=event.body,
         )
-        return [self._link.at_its_broker(action)]
+        return [self._link.route(action)]

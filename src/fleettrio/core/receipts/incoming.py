@@ -26,8 +26,8 @@ from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Ack, Action, AppendJournal, RecordPeer, Reject
 from fleettrio.core.model.envelopes import GatewayIdentity
 from fleettrio.core.model.rows import ENDED, InboxRow, Key, SentRow, SentState
-from fleettrio.core.receipts.dead_letters import DEATHS
-from fleettrio.core.receipts.reconcile import LIVE
+from fleettrio.core.receipts.dead_letters import DEAD_LETTER_REASONS
+from fleettrio.core.receipts.reconcile import LIVE_KINDS
 from fleettrio.core.state.loader import RowLoader
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.core.state.outcomes import REFUSED, Receipt
@@ -37,7 +37,7 @@ from fleettrio.wire.bodies import Failed, Injected, Outcome, TurnNotice
 from fleettrio.wire.envelope import Envelope, Kind
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("REPORT", "TRUST_REASONS", "LocalReceipts", "ReceiptHandler", "party", "words_of")
+__all__ = ("REPORT", "TRUST_REASONS", "LocalReceipts", "ReceiptHandler", "decode_receipts", "receipt_source")
 
 REPORT = "report"
 """The dead-letter reporter's grant, and the `said_by` value of its receipts."""
@@ -70,9 +70,9 @@ class ReceiptHandler:
         self._roster = roster
         self._on_ask_lost = on_ask_lost
 
-    def arrive(self, tag: Tag, message: VerifiedEnvelope, now: Now) -> list[Action]:
+    def receive(self, tag: Tag, message: VerifiedEnvelope, now: Now) -> list[Action]:
         """Apply the receipts in `message` and acknowledge it, or reject it if none is authorised."""
-        receipts = words_of(message)
+        receipts = decode_receipts(message)
         host = message.envelope.host
         grants = self._grants(host)
         refused = [_refusal_reason(receipt) for receipt in receipts if receipt.reason.startswith(REFUSED)]
@@ -100,7 +100,7 @@ class ReceiptHandler:
                 row = self._outbox.get(receipt.key) or loaded or self._add_late_member(receipt, parents, host, now)
                 # Receipts for COORD messages count only on the coordinator's vhost (`core.coordinator`).
                 is_match = row is not None and row.kind != Kind.COORD and _matches(receipt, row)
-                source = party(receipt, row, message.envelope, grants) if row and is_match else ""
+                source = receipt_source(receipt, row, message.envelope, grants) if row and is_match else ""
                 if row is None or not source:
                     subject = (receipt.msg_id, receipt.gid, trace_id, host)
                     actions.append(AppendJournal("not-party", *subject, receipt.state[:64], receipt.reason))
@@ -116,7 +116,7 @@ class ReceiptHandler:
     ) -> SentRow | None:
         """Create the outbox row for a broadcast member that was unknown at send time but is now in the roster."""
         parent = parents.get((receipt.msg_id, self._me.gid))
-        member = self._roster.others.get(receipt.gid)
+        member = self._roster.remote_entities.get(receipt.gid)
         if parent is None or not parent.is_head or parent.leaf != receipt.leaf or member is None or member.host != host:
             return None
         row = msgspec.structs.replace(
@@ -142,20 +142,20 @@ class ReceiptHandler:
             if reason in TRUST_REASONS:
                 actions.append(RecordPeer(self._roster.note_refusal(host, by_them=reason)))
         else:
-            actions += self._pings.taken_by(host)
-        if receipt.state == "absent" and row.kind in LIVE:
+            actions += self._pings.clear_refusal(host)
+        if receipt.state == "absent" and row.kind in LIVE_KINDS:
             actions += self._on_ask_lost(row, now)
             row = self._outbox.get(row.key) or row
         return [
             *actions,
-            *self._outbox.word(row, receipt, source, now),
+            *self._outbox.apply_receipt(row, receipt, source, now),
         ]
 
 
-def party(receipt: Receipt, row: SentRow, envelope: Envelope, grants: frozenset[str]) -> str:
+def receipt_source(receipt: Receipt, row: SentRow, envelope: Envelope, grants: frozenset[str]) -> str:
     """Return the role in which the signer of `envelope` may report on `row`: "peer", "report", or "" if none."""
     may_report = envelope.kind == Kind.FAILED and REPORT in grants
-    if row.to_host == envelope.host and not (may_report and receipt.reason in DEATHS):
+    if row.to_host == envelope.host and not (may_report and receipt.reason in DEAD_LETTER_REASONS):
         return "peer"
     return REPORT if may_report else ""
 
@@ -170,7 +170,7 @@ def _refusal_reason(receipt: Receipt) -> str:
     return receipt.reason.removeprefix(REFUSED).partition(" at ")[0]
 
 
-def words_of(message: VerifiedEnvelope) -> list[Receipt]:
+def decode_receipts(message: VerifiedEnvelope) -> list[Receipt]:
     """Decode the receipts in `message`. Raise `MalformedEnvelope` if its body is invalid."""
     re, body = message.envelope.re or MsgId(""), message.body
     match message.envelope.kind:
@@ -226,7 +226,7 @@ class LocalReceipts:
         self._outbox = outbox
         self._loader = loader
 
-    def tell(self, row: InboxRow, now: Now) -> list[Action]:
+    def report(self, row: InboxRow, now: Now) -> list[Action]:
         """Apply the status of an inbox row to the sender's outbox row, without a broker."""
         state = "held" if row.state.is_open else ENDED if is_ended(row) else str(row.state)
 
@@ -235,6 +235,6 @@ class LocalReceipts:
             if known is None:
                 return []
             receipt = Receipt(*row.key, row.leaf, state, reason_of(row), row.detail, row.via, row.at, row.stale)
-            return self._outbox.word(known, receipt, "peer", now)
+            return self._outbox.apply_receipt(known, receipt, "peer", now)
 
         return self._loader.look_up((), (row.key,), then, now)

@@ -17,8 +17,15 @@ from fleettrio.core.fleet.link import BrokerLink, ForControl
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.inbound.intake import LEDGER_LOST
-from fleettrio.core.inbound.rate_limit import Buckets
-from fleettrio.core.inbound.tombstones import PER_HOST, RECALL_LIMIT, as_told, is_trace, leaf_for, trace
+from fleettrio.core.inbound.rate_limit import RateLimiter
+from fleettrio.core.inbound.tombstones import (
+    RECALL_LIMIT,
+    RECALL_RATE,
+    is_recall_marker,
+    leaf_for,
+    marker_for_host,
+    recall_marker,
+)
 from fleettrio.core.model.actions import Action, AppendJournal, RecordInbox
 from fleettrio.core.model.envelopes import GatewayIdentity, control
 from fleettrio.core.model.handlers import TimerHandlers
@@ -26,17 +33,17 @@ from fleettrio.core.model.rows import InboxRow, InboxState, SentRow
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.state.loader import RowLoader
 from fleettrio.core.state.outbox import PARTLY, Outbox
-from fleettrio.core.state.receipt_queue import MOST_IN_ONE, fate_of
+from fleettrio.core.state.receipt_queue import MAX_RECEIPTS_PER_BATCH, outcome_of
 from fleettrio.ids import Gid, HostId, Leaf, MsgId, Now, Seconds, TraceId, WallMs
 from fleettrio.wire.bodies import Outcome, OutcomeEntry, Question, QuestionItem
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.gids import msg_id_wall_ms
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("LIVE", "Reconciler")
+__all__ = ("LIVE_KINDS", "Reconciler")
 
 RECALL_FIRST_S, LIVE_FIRST_S, MAX_RETRY_S = 60.0, 5.0, 3_600.0
-LIVE = frozenset({Kind.ASK, Kind.ANSWER})
+LIVE_KINDS = frozenset({Kind.ASK, Kind.ANSWER})
 """Message kinds for which a caller is blocked waiting."""
 
 
@@ -64,7 +71,7 @@ class Reconciler:
         self._inbox = inbox
         self._outbox = outbox
         self._loader = loader
-        self._recall_limiter = Buckets(PER_HOST)
+        self._recall_limiter = RateLimiter(RECALL_RATE)
         self._hold_reason = hold_reason
         self.timer_handlers: TimerHandlers = {
             "bound": self._on_deadline,
@@ -78,19 +85,19 @@ class Reconciler:
 
     def peer_online(self, host: HostId, now: Now) -> list[Action]:
         """Send the outstanding queries and recalls to a host that has become reachable."""
-        return [*self.ask(host, now), *self.recall(host, now)]
+        return [*self.query(host, now), *self.recall(host, now)]
 
-    def ask(self, host: HostId, now: Now) -> list[Action]:
+    def query(self, host: HostId, now: Now) -> list[Action]:
         """Send a QUERY for the open messages addressed to `host`."""
         self._retry_delays["live", host] = LIVE_FIRST_S
-        return self._query(host, self._outbox.to_ask(host), now)
+        return self._query(host, self._outbox.to_query(host), now)
 
     def _query_live(self, host: HostId, now: Now) -> list[Action]:
-        return self._query(host, [row for row in self._outbox.to_ask(host) if row.kind in LIVE], now)
+        return self._query(host, [row for row in self._outbox.to_query(host) if row.kind in LIVE_KINDS], now)
 
     def _query(self, host: HostId, rows: list[SentRow], now: Now) -> list[Action]:
         actions = self._send_request(Kind.QUERY, host, rows, now)
-        if actions and any(row.kind in LIVE for row in rows):
+        if actions and any(row.kind in LIVE_KINDS for row in rows):
             self._schedule_retry("live", host, now)
         return actions
 
@@ -112,11 +119,11 @@ class Reconciler:
         self._timers.set((timer, host), Seconds(now.mono + delay_s))
 
     def _on_deadline(self, name: tuple[str, ...], now: Now) -> list[Action]:
-        row, actions = self._outbox.bound_passed((MsgId(name[0]), Gid(name[1])), now)
+        row, actions = self._outbox.deadline_passed((MsgId(name[0]), Gid(name[1])), now)
         return [*actions, *(self.recall(row.to_host, now) if row else [])]
 
     def _scan_outbox(self, _: tuple[str, ...], now: Now) -> list[Action]:
-        overdue, actions = self._outbox.look(now)
+        overdue, actions = self._outbox.scan(now)
         for host in dict.fromkeys(row.to_host for row in overdue):
             actions += self._send_request(Kind.QUERY, host, [row for row in overdue if row.to_host == host], now)
         return actions
@@ -130,8 +137,8 @@ class Reconciler:
         if host == self._me.host or not self._link.is_open:
             return []
         actions: list[Action] = []
-        for start in range(0, len(rows), MOST_IN_ONE):
-            batch = rows[start : start + MOST_IN_ONE]
+        for start in range(0, len(rows), MAX_RECEIPTS_PER_BATCH):
+            batch = rows[start : start + MAX_RECEIPTS_PER_BATCH]
             items = tuple(QuestionItem(msg_id=r.msg_id, gid=r.gid, leaf=r.leaf, expires_at=r.expires_at) for r in batch)
             envelope = control(self._me, kind, host, trace_id=batch[0].trace_id, now=now)
             actions.append(self._link.publish(ForControl(), envelope, Question(items=items).to_bytes()))
@@ -166,14 +173,14 @@ class Reconciler:
                 row = self._visible_row(item, found, host)
                 can_mark = found is None or (row is None and _may_be_marked(found, host))
                 if can_mark and not self._predates_store(item, host):
-                    if not self._recall_limiter.take(host, now.wall):
+                    if not self._recall_limiter.try_consume(host, now.wall):
                         outcomes.append(self._outcome(item, None, host, now, RECALL_LIMIT))
                         continue
                     key, leaf = (MsgId(item.msg_id), Gid(item.gid)), Leaf(item.leaf)
-                    row = trace(found, *key, leaf, host, WallMs(item.expires_at), trace_id, now)
+                    row = recall_marker(found, *key, leaf, host, WallMs(item.expires_at), trace_id, now)
                     self._inbox.ledger.recent.put(key, row)
                     actions.append(RecordInbox(row))
-                    row = as_told(row, host)
+                    row = marker_for_host(row, host)
                 elif row is not None:
                     row, more = self._inbox.recall(row, now)
                     actions += more
@@ -189,19 +196,19 @@ class Reconciler:
         """Return `row` only if `host` signed the message and named its exact leaf hash."""
         if row is None or leaf_for(row, host) != item.leaf:
             return None
-        if is_trace(row):
-            return as_told(row, host)
+        if is_recall_marker(row):
+            return marker_for_host(row, host)
         return row if row.from_host == host else None
 
     def _predates_store(self, item: QuestionItem, host: HostId) -> bool:
-        return self._inbox.intake.is_before_birth(msg_id_wall_ms(MsgId(item.msg_id)), host)
+        return self._inbox.intake.predates_store(msg_id_wall_ms(MsgId(item.msg_id)), host)
 
     def _outcome(
         self, item: QuestionItem, row: InboxRow | None, host: HostId, now: Now, absent_reason: str = ""
     ) -> OutcomeEntry:
         if row is not None:
             row = msgspec.structs.replace(row, held=self._hold_reason(row))
-            return fate_of(row, takes=self._roster.takes(row.gid))
+            return outcome_of(row, mode=self._roster.delivery_mode(row.gid))
         lost = self._predates_store(item, host)
         return OutcomeEntry(
             msg_id=item.msg_id,
@@ -223,4 +230,4 @@ class Reconciler:
 
 def _may_be_marked(row: InboxRow, host: HostId) -> bool:
     """Return whether a recall marker may replace `row`: it is a marker already, or a tombstone of the same host."""
-    return is_trace(row) or (not row.leaf and row.from_host == host)
+    return is_recall_marker(row) or (not row.leaf and row.from_host == host)

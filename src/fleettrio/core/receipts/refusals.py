@@ -29,12 +29,12 @@ from fleettrio.core.receipts.incoming import TRUST_REASONS
 from fleettrio.core.state.outcomes import REFUSED
 from fleettrio.ids import Gid, HostId, Leaf, Now, Seconds, Tag, TraceId
 from fleettrio.wire.bodies import Failed
-from fleettrio.wire.envelope import NOTICE_KINDS, Envelope, Kind
+from fleettrio.wire.envelope import RECEIPT_KINDS, Envelope, Kind
 from fleettrio.wire.signing import Refusal
 
 __all__ = ("Refusals",)
 
-_NEVER_REPORTED = NOTICE_KINDS | {Kind.PRESENCE, Kind.PONG, Kind.TRACED, Kind.ROSTER, Kind.ROSTER_ASK}
+_NEVER_REPORTED = RECEIPT_KINDS | {Kind.PRESENCE, Kind.PONG, Kind.TRACED, Kind.ROSTER, Kind.ROSTER_ASK}
 UNTRUSTED_INTERVAL_S = 1.0
 MAX_UNKNOWN_HOSTS = 64
 """Maximum number of peers known only through refusals. Anyone with a broker login can invent host names."""
@@ -98,7 +98,7 @@ class Refusals:
             known = self._roster.peers.get(envelope.host)
             if known and known.we_refuse == refusal.reason:
                 return []
-            if known is None and len(self._roster.strangers()) >= MAX_UNKNOWN_HOSTS:
+            if known is None and len(self._roster.unseen_peers()) >= MAX_UNKNOWN_HOSTS:
                 return []
             return [RecordPeer(self._roster.note_refusal(envelope.host, by_us=refusal.reason))]
         if refusal.signature_good and refusal.reason in ("expired", "future") and envelope.kind == Kind.PRESENCE:

@@ -13,10 +13,10 @@ from fleettrio.core.model.actions import Action, RecordSetting
 from fleettrio.core.model.timers import at_wall
 from fleettrio.ids import Now, Seconds, WallMs
 
-__all__ = ("BORN", "SETTING", "ClockGuard")
+__all__ = ("CREATED_SETTING", "SETTING", "ClockGuard")
 
 SETTING = "highest-wall"
-BORN = "born"
+CREATED_SETTING = "born"
 """The keys of the high-water mark and the store creation time in the `setting` table."""
 SLACK_MS = 30_000
 RECORD_EVERY_MS = 60_000
@@ -25,12 +25,12 @@ RECORD_EVERY_MS = 60_000
 class ClockGuard:
     """Tracks the highest wall time seen and the time at which the store was created."""
 
-    def __init__(self, highest: WallMs, born: WallMs) -> None:
+    def __init__(self, highest: WallMs, store_created_at: WallMs) -> None:
         self.highest = highest
-        self.born = born
+        self.store_created_at = store_created_at
         self._recorded = highest
 
-    def saw(self, now: Now) -> list[Action]:
+    def observe(self, now: Now) -> list[Action]:
         """Update the high-water mark, and store it whenever it is a minute past the stored value."""
         self.highest = max(self.highest, now.wall)
         if self.highest < self._recorded + RECORD_EVERY_MS:
@@ -38,11 +38,11 @@ class ClockGuard:
         self._recorded = self.highest
         return [RecordSetting(SETTING, str(self.highest))]
 
-    def is_ahead(self, now: Now) -> bool:
+    def is_clock_behind(self, now: Now) -> bool:
         """Return whether the clock is more than `SLACK_MS` behind the high-water mark."""
         return now.wall < self.highest - SLACK_MS
 
-    def why_closed(self, now: Now) -> str:
+    def status_text(self, now: Now) -> str:
         """Return the status text shown while delivery is suspended."""
         behind_s = (self.highest - now.wall) // 1000
         return f"this host's clock moved back by {behind_s} s; if it is correct now, run `fleettrio doctor --fix clock`"
@@ -54,7 +54,7 @@ class ClockGuard:
         """Reset the high-water mark after the operator has confirmed that the clock is correct."""
         self.highest = self._recorded = now.wall
         accepted: list[Action] = [RecordSetting(SETTING, str(now.wall))]
-        if self.born > now.wall:
-            self.born = now.wall
-            accepted.append(RecordSetting(BORN, str(now.wall)))
+        if self.store_created_at > now.wall:
+            self.store_created_at = now.wall
+            accepted.append(RecordSetting(CREATED_SETTING, str(now.wall)))
         return accepted

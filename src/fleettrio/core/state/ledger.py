@@ -18,7 +18,7 @@ from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Action, OpenInbox, PauseInbox, RecordInbox
 from fleettrio.core.model.rows import CALL, Entity, InboxRow, InboxState, Key
 from fleettrio.core.model.settings import InboxLimits
-from fleettrio.core.model.timers import EPOCH, Timers, at_wall
+from fleettrio.core.model.timers import EARLIEST, Timers, at_wall
 from fleettrio.core.model.topology import InboxQueue, inbox_of
 from fleettrio.core.state.receipt_queue import ReceiptQueue
 from fleettrio.core.state.recent import Recent
@@ -27,7 +27,7 @@ from fleettrio.wire.kinds import Kind
 
 __all__ = ("Ledger", "RecipientQueue", "queue_owner", "urgency")
 
-FEW = 256
+LOOKAHEAD = 256
 """How many keys an iterator copies from a queue at first. Few callers read further."""
 
 _Queue = OrderedDict[Key, InboxRow]
@@ -114,9 +114,9 @@ class RecipientQueue:
 
 def _iter_rows(queue: _Queue) -> Iterator[InboxRow]:
     """Yield a queue's rows in order, skipping any that are removed during the iteration."""
-    first = [*itertools.islice(queue, FEW)]
+    first = [*itertools.islice(queue, LOOKAHEAD)]
     yield from (row for key in first if (row := queue.get(key)))
-    if len(first) == FEW:
+    if len(first) == LOOKAHEAD:
         seen = set(first)
         yield from (row for key in [*queue] if key not in seen and (row := queue.get(key)))
 
@@ -139,7 +139,7 @@ class Ledger:
         self._timers = timers
         self._limits = limits
 
-    def lane(self, gid: Gid) -> RecipientQueue:
+    def queue(self, gid: Gid) -> RecipientQueue:
         if (queue := self._queues.get(gid)) is None:
             queue = self._queues[gid] = RecipientQueue()
         return queue
@@ -154,43 +154,43 @@ class Ledger:
 
     def is_full(self, gid: Gid) -> bool:
         """Return whether an inbox has reached its limit and has not yet drained below 80% of it."""
-        return gid in self._full or self._is_at_cap(self.lane(gid))
+        return gid in self._full or self._is_at_cap(self.queue(gid))
 
     # --- state transitions
 
-    def wait(self, row: InboxRow, now: Now, not_before: Seconds = EPOCH) -> None:
+    def enqueue(self, row: InboxRow, now: Now, not_before: Seconds = EARLIEST) -> None:
         """Queue or requeue a row in order of arrival, and set its expiry timer."""
         key = row.key
         self.rows[key] = row
         self.recent.drop(key)
-        self.lane(row.gid).add(row)
+        self.queue(row.gid).add(row)
         self._timers.set_if_earlier(("expiry", row.gid), max(at_wall(row.expires_at, now), not_before))
 
     def change(self, row: InboxRow, **changes: object) -> list[Action]:
         """Update a queued row without changing its position."""
         changed = msgspec.structs.replace(row, **changes)
         self.rows[row.key] = changed
-        self.lane(row.gid).add(changed)
+        self.queue(row.gid).add(changed)
         return [RecordInbox(changed, row)]
 
-    def change_told(self, row: InboxRow, now: Now, **changes: object) -> list[Action]:
+    def change_and_notify(self, row: InboxRow, now: Now, **changes: object) -> list[Action]:
         """Update a queued row and send its sender a receipt with the new status."""
-        needs_receipt = self._receipts.is_owed(row.from_host)
+        needs_receipt = self._receipts.is_remote(row.from_host)
         changed = self.change(row, **changes, notified=row.notified and not needs_receipt)
-        return [*changed, *self._receipts.owe(self.rows[row.key], now)]
+        return [*changed, *self._receipts.enqueue(self.rows[row.key], now)]
 
-    def back_to_waiting(self, row: InboxRow, now: Now, *, repeat: bool) -> list[Action]:
+    def requeue(self, row: InboxRow, now: Now, *, repeat: bool) -> list[Action]:
         waiting = msgspec.structs.replace(row, state=InboxState.WAITING, repeat=repeat, at=now.wall)
-        self.wait(waiting, now)
-        return [RecordInbox(waiting, row), *([] if waiting.notified else self._receipts.owe(waiting, now))]
+        self.enqueue(waiting, now)
+        return [RecordInbox(waiting, row), *([] if waiting.notified else self._receipts.enqueue(waiting, now))]
 
-    def take_out(self, row: InboxRow, now: Now, state: InboxState, stale: str = "") -> InboxRow:
+    def dequeue(self, row: InboxRow, now: Now, state: InboxState, stale: str = "") -> InboxRow:
         """Move a row from its queue to `injecting` or `offered`, with `stale` as its drift note.
 
         The caller must store the returned row.
         """
         key = row.key
-        self.lane(row.gid).remove(row)
+        self.queue(row.gid).remove(row)
         taken = msgspec.structs.replace(row, state=state, stale=stale, at=now.wall)
         self.rows[key] = taken
         return taken
@@ -204,24 +204,24 @@ class Ledger:
         reason: str = "",
         detail: str = "",
         via: str = "",
-        tell: bool = True,
+        send_receipt: bool = True,
     ) -> list[Action]:
         """Record a row's outcome and queue its receipt. Pass `send_receipt=False` if the caller reports it instead."""
         key = row.key
-        self.lane(row.gid).remove(row)
-        needs_receipt = tell and self._receipts.is_owed(row.from_host)
+        self.queue(row.gid).remove(row)
+        needs_receipt = send_receipt and self._receipts.is_remote(row.from_host)
         done = msgspec.structs.replace(
             row, state=state, reason=reason, detail=detail, via=via, at=now.wall, notified=not needs_receipt
         )
         self.rows.pop(key, None)
         self.recent.put(key, done)
-        if not tell:
-            self._receipts.settle(row)
-        return [RecordInbox(done, row), *(self._receipts.owe(done, now) if tell else [])]
+        if not send_receipt:
+            self._receipts.discard(row)
+        return [RecordInbox(done, row), *(self._receipts.enqueue(done, now) if send_receipt else [])]
 
-    def notice_verdict(self, purpose: ForReceipt, verdict: str, now: Now) -> list[Action]:
+    def on_receipt_result(self, purpose: ForReceipt, result: str, now: Now) -> list[Action]:
         """Handle the publish result of a receipt, marking its rows as notified if the broker confirmed it."""
-        confirmed, actions = self._receipts.verdict(purpose, verdict, now)
+        confirmed, actions = self._receipts.on_publish_result(purpose, result, now)
         return [*(self._mark_notified(row) for row in confirmed), *actions]
 
     def _mark_notified(self, row: InboxRow) -> RecordInbox:
@@ -235,7 +235,7 @@ class Ledger:
         marked = msgspec.structs.replace(current, notified=True)
         self.rows[key] = marked
         if marked.state is InboxState.WAITING:
-            self.lane(row.gid).add(marked)
+            self.queue(row.gid).add(marked)
         return RecordInbox(marked, current, may_wait=True)
 
     def finish_undelivered(
@@ -252,22 +252,22 @@ class Ledger:
     def undo(self, row: InboxRow, before: InboxRow | None, now: Now) -> None:
         """Roll back to `before` after the store failed to write `row`."""
         key = row.key
-        self.lane(row.gid).remove(row)
+        self.queue(row.gid).remove(row)
         self.rows.pop(key, None)
         self.recent.drop(key)
-        self._receipts.settle(row)
+        self._receipts.discard(row)
         if before is None:
             return
         if before.state is InboxState.WAITING:
-            self.wait(before, now, not_before=Seconds(now.mono + UNDO_RETRY_S))
+            self.enqueue(before, now, not_before=Seconds(now.mono + UNDO_RETRY_S))
         elif before.state.is_open:
             self.rows[key] = before
         else:
             self.recent.put(key, before)
         if not before.notified:
-            self._receipts.remember(before)
+            self._receipts.add_pending(before)
 
-    def forget_lane(self, gid: Gid) -> None:
+    def drop_queue(self, gid: Gid) -> None:
         self._queues.pop(gid, None)
         self._timers.cancel(("expiry", gid))
         self._full.discard(gid)
@@ -279,7 +279,7 @@ class Ledger:
         entity = self._roster.entities.get(gid)
         if entity is None:
             return []
-        queue, limits = self.lane(gid), self._limits
+        queue, limits = self.queue(gid), self._limits
         if gid not in self._full and self._is_at_cap(queue):
             self._full.add(gid)
             self._announce_full(entity, True, now)

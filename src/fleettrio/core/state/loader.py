@@ -20,7 +20,7 @@ from fleettrio.ids import Now
 
 __all__ = ("RowLoader",)
 
-Then = Callable[[Sequence[InboxRow | None], Sequence[SentRow | None], Now], list[Action]]
+LoadCallback = Callable[[Sequence[InboxRow | None], Sequence[SentRow | None], Now], list[Action]]
 
 
 class _Lookup(msgspec.Struct, frozen=True):
@@ -28,7 +28,7 @@ class _Lookup(msgspec.Struct, frozen=True):
 
     inbox: tuple[Key, ...]
     sent: tuple[Key, ...]
-    then: Then
+    then: LoadCallback
 
 
 class RowLoader:
@@ -41,7 +41,7 @@ class RowLoader:
         self._next_id = 1
         self.handlers: Handlers = {Loaded: self.loaded}
 
-    def look_up(self, inbox: Sequence[Key], sent: Sequence[Key], then: Then, now: Now) -> list[Action]:
+    def look_up(self, inbox: Sequence[Key], sent: Sequence[Key], then: LoadCallback, now: Now) -> list[Action]:
         """Call `then(inbox_rows, sent_rows, now)`: immediately if all rows are in memory, otherwise after a `Load`."""
         inbox_rows = [self._ledger.get(key) for key in inbox]
         sent_rows = [self._outbox.get(key) for key in sent]
@@ -56,7 +56,7 @@ class RowLoader:
 
     def loaded(self, event: Loaded, now: Now) -> list[Action]:
         """Complete a lookup. Rows in memory take precedence, because they may have changed during the read."""
-        lookup = self._pending.pop(event.ask, None)
+        lookup = self._pending.pop(event.load_id, None)
         if lookup is None:
             return []
         from_store = {row.key: row for row in event.inbox if row is not None}
@@ -65,6 +65,6 @@ class RowLoader:
         sent = [self._outbox.get(key) or sent_from_store.get(key) for key in lookup.sent]
         return lookup.then(inbox, sent, now)
 
-    def not_loaded(self, load_id: int) -> None:
+    def load_failed(self, load_id: int) -> None:
         """Drop a lookup that the store could not serve. The originator of the request is expected to repeat it."""
         self._pending.pop(load_id, None)

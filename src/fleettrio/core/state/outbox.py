@@ -23,48 +23,48 @@ import msgspec
 
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Action, AppendJournal, RecordSent
-from fleettrio.core.model.calls import NO_VERDICT_YET, CallRegistry
+from fleettrio.core.model.calls import AWAITING_CONFIRM, CallRegistry
 from fleettrio.core.model.handlers import CoreCallbacks
 from fleettrio.core.model.rows import AUTO, Key, SentRow, SentState
-from fleettrio.core.model.timers import EPOCH, Timers, at_wall
+from fleettrio.core.model.timers import EARLIEST, Timers, at_wall
 from fleettrio.core.state.outcomes import (
-    READ,
+    PROGRESS_STATES,
+    REPLY_COMPATIBLE_STATES,
     TURN,
-    VIEW_WORDS,
     WAITING_STATES,
     Receipt,
     contradiction,
     is_open,
     is_refusal,
-    made_of,
+    receipt_changes,
 )
 from fleettrio.core.state.recent import Recent
 from fleettrio.ids import HostId, MsgId, Now, Seconds, WallMs
 from fleettrio.wire.envelope import Kind
 
-__all__ = ("CALLED_BACK", "GRACE_MS", "LOOK", "LOOK_S", "PARTLY", "Outbox", "bound_of")
+__all__ = ("GRACE_MS", "PARTLY", "RECALLABLE_KINDS", "SCAN_INTERVAL_S", "SCAN_TIMER", "Outbox", "receipt_deadline")
 
 GRACE_MS = 30_000
-LOOK_S = 60.0
-LOOK = ("look",)
+SCAN_INTERVAL_S = 60.0
+SCAN_TIMER = ("look",)
 UNDO_RETRY_S = 5.0
 
 MIN_RESCAN_S = 1.0
 FORGET_MS = 31 * 24 * 60 * 60 * 1000
-PARTLY_S = 2.0
+PARTIAL_QUERY_DELAY_S = 2.0
 PARTLY = "partly"
 """The reason on a broadcast that may have reached only some members, because one member's broker queue was full."""
-_UNDECIDED = NO_VERDICT_YET | {SentState.OUTCOME_UNKNOWN}
+_UNDECIDED = AWAITING_CONFIRM | {SentState.OUTCOME_UNKNOWN}
 _CLEARED_STATUS = {"reason": "", "detail": "", "said_by": ""}
-_MAY_FAIL = NO_VERDICT_YET | {SentState.OUTCOME_UNKNOWN, SentState.UNKNOWN}
-CALLED_BACK = frozenset({Kind.SEND, Kind.REPLY, Kind.ASK, Kind.ANSWER, Kind.BROADCAST})
-_QUERYABLE_KINDS = CALLED_BACK | {Kind.SPAWN, Kind.STOP, Kind.PAUSE}
+_MAY_FAIL = AWAITING_CONFIRM | {SentState.OUTCOME_UNKNOWN, SentState.UNKNOWN}
+RECALLABLE_KINDS = frozenset({Kind.SEND, Kind.REPLY, Kind.ASK, Kind.ANSWER, Kind.BROADCAST})
+_QUERYABLE_KINDS = RECALLABLE_KINDS | {Kind.SPAWN, Kind.STOP, Kind.PAUSE}
 """Kinds whose outcome can be queried. Control requests cannot be recalled; another request must undo them."""
 _RECEIPTED_KINDS = _QUERYABLE_KINDS | {Kind.COORD}
 """Kinds for which the recipient's host sends a receipt. A COORD can be neither queried nor recalled."""
 
 
-def bound_of(row: SentRow, now: Now) -> Seconds:
+def receipt_deadline(row: SentRow, now: Now) -> Seconds:
     """Return the monotonic time at which the sender stops waiting for a receipt."""
     return at_wall(WallMs(row.expires_at + GRACE_MS), now)
 
@@ -91,10 +91,10 @@ class Outbox:
     def accept(self, row: SentRow, now: Now) -> None:
         """Track a new or retried message. Its row is stored as part of the publish."""
         self._put(row)
-        if row.expires_at + GRACE_MS - now.wall < 2 * 1000 * LOOK_S:
+        if row.expires_at + GRACE_MS - now.wall < 2 * 1000 * SCAN_INTERVAL_S:
             self._arm(row, now)
         else:
-            self._timers.set_if_unset(LOOK, Seconds(now.mono + LOOK_S))
+            self._timers.set_if_unset(SCAN_TIMER, Seconds(now.mono + SCAN_INTERVAL_S))
 
     def forget(self, key: Key) -> None:
         """Drop a row from memory, for example because it could not be stored and was never sent."""
@@ -110,10 +110,10 @@ class Outbox:
             self._put(before)
             self._arm(before, now, not_before=Seconds(now.mono + UNDO_RETRY_S))
 
-    def view_note(self, key: Key) -> str:
+    def progress_note(self, key: Key) -> str:
         return self._progress.get(key, ("", ""))[0]
 
-    def view_detail(self, key: Key) -> str:
+    def progress_detail(self, key: Key) -> str:
         return self._progress.get(key, ("", ""))[1]
 
     def open_rows(self) -> Iterator[SentRow]:
@@ -146,16 +146,16 @@ class Outbox:
         self._progress.pop(key, None)
         self._timers.cancel(("bound", *key))
 
-    def _arm(self, row: SentRow, now: Now, not_before: Seconds = EPOCH) -> None:
+    def _arm(self, row: SentRow, now: Now, not_before: Seconds = EARLIEST) -> None:
         if is_open(row):
-            self._timers.set(("bound", row.msg_id, row.gid), max(bound_of(row, now), not_before))
+            self._timers.set(("bound", row.msg_id, row.gid), max(receipt_deadline(row, now), not_before))
 
     def start(self, now: Now) -> list[Action]:
         """Restore timers after a restart, and mark unconfirmed messages `outcome-unknown`: they may have been sent."""
         actions: list[Action] = []
         for row in list(self.rows.values()):
             self._arm(row, now)
-            if row.state in NO_VERDICT_YET and not row.is_promised:
+            if row.state in AWAITING_CONFIRM and not row.is_deferred:
                 actions += self._change(row, now, state=SentState.OUTCOME_UNKNOWN, reason="gateway-restarted")
         return actions
 
@@ -168,27 +168,27 @@ class Outbox:
             if row and row.state is SentState.ACCEPTED:
                 self.rows[key] = msgspec.structs.replace(row, state=SentState.WRITTEN)
 
-    def verdict(self, key: Key, verdict: str, detail: str, now: Now) -> list[Action]:
+    def on_publish_result(self, key: Key, result: str, detail: str, now: Now) -> list[Action]:
         row = self.get(key)
         if row is None or row.said_by in ("peer", TURN):
             return []
-        match verdict:
+        match result:
             case "confirmed" if row.state in _UNDECIDED or row.said_by == "own":
                 # A confirm after a local failure belongs to another attempt, but the broker still has the message.
                 if row.is_head:
                     return self._change(row, now, state=SentState.DONE, reason="", detail="", said_by="own")
                 # This write needs no commit of its own. If a crash loses it, the row is treated as written and the
                 # recipient's host is queried.
-                can_wait = row.state in NO_VERDICT_YET
+                can_wait = row.state in AWAITING_CONFIRM
                 confirmed = self._change(row, now, can_wait, state=SentState.CONFIRMED, **_CLEARED_STATUS)
                 if row.kind in _QUERYABLE_KINDS:
-                    self._timers.set_if_unset(LOOK, Seconds(now.mono + LOOK_S))
+                    self._timers.set_if_unset(SCAN_TIMER, Seconds(now.mono + SCAN_INTERVAL_S))
                 return confirmed
             case "nacked" if row.kind == Kind.BROADCAST:
                 return self._broadcast_nacked(row, detail, now)
             case "unroutable" | "nacked":
-                return self.fail(key, verdict, detail, now)
-            case "outcome-unknown" if row.state in NO_VERDICT_YET:
+                return self.fail(key, result, detail, now)
+            case "outcome-unknown" if row.state in AWAITING_CONFIRM:
                 reason = detail or "no confirm from broker"
                 return self._change(row, now, state=SentState.OUTCOME_UNKNOWN, reason=reason)
         return []
@@ -201,7 +201,7 @@ class Outbox:
         if row.state not in _UNDECIDED:
             return []
         if not row.is_head:
-            self._timers.set(("partly", row.msg_id, row.gid), Seconds(now.mono + PARTLY_S))
+            self._timers.set(("partly", row.msg_id, row.gid), Seconds(now.mono + PARTIAL_QUERY_DELAY_S))
         return self._change(row, now, state=SentState.OUTCOME_UNKNOWN, reason=PARTLY, detail=detail)
 
     def fail(self, key: Key, reason: str, detail: str, now: Now) -> list[Action]:
@@ -215,34 +215,34 @@ class Outbox:
         """Fail a message that the broker confirmed and then lost. A later receipt from the recipient overrides this."""
         return self._change(row, now, state=SentState.FAILED, reason=reason, detail=detail, said_by="own")
 
-    def turn_over(
+    def finish_ask(
         self, row: SentRow, state: SentState, reason: str, detail: str, now: Now, *, owes: str = ""
     ) -> list[Action]:
         """Finish a question whose asker has stopped waiting. `owes` names a notification for the recipient's host."""
         return self._change(row, now, state=state, reason=reason, detail=detail, said_by=TURN, owes=owes)
 
-    def paid(self, row: SentRow, now: Now) -> list[Action]:
+    def abandon_confirmed(self, row: SentRow, now: Now) -> list[Action]:
         """Clear `owes` once the notification to the recipient's host has been confirmed."""
         return self._change(row, now, owes="", at=row.at)
 
     # --- receipts and replies
 
-    def word(self, row: SentRow, receipt: Receipt, said_by: str, now: Now) -> list[Action]:
+    def apply_receipt(self, row: SentRow, receipt: Receipt, source: str, now: Now) -> list[Action]:
         """Apply a receipt from the recipient's host (`peer`), a dead-letter reporter (`report`) or us (`own`)."""
         if row.said_by == TURN:
             return []
-        if receipt.state in VIEW_WORDS:
+        if receipt.state in PROGRESS_STATES:
             return self._note_progress(row, receipt.state, receipt.reason or receipt.state, now, receipt.detail)
         if row.kind == Kind.ASK and receipt.state == SentState.DRAINED:  # only the answer completes a question
             return self._note_progress(row, "offered", receipt.reason or "offered", now)
-        changes = made_of(row, receipt, said_by)
+        changes = receipt_changes(row, receipt, source)
         if isinstance(changes, AppendJournal):
             return [changes]
         return self._change(row, now, **changes) if changes else []
 
     def answered(self, row: SentRow, by: MsgId, now: Now, *, auto: bool = False) -> list[Action]:
         """Record a REPLY, which proves that the agent read the message whatever the receipts reported."""
-        if row.said_by == "peer" and row.state not in READ and not is_refusal(row):
+        if row.said_by == "peer" and row.state not in REPLY_COMPATIBLE_STATES and not is_refusal(row):
             return [contradiction(row, "answered"), *self._change(row, now, answered_by=by)]
         state = SentState.DRAINED if row.state is SentState.DRAINED else SentState.INJECTED
         return self._change(
@@ -259,23 +259,23 @@ class Outbox:
 
     # --- queries and recalls
 
-    def wants_recall(self, row: SentRow) -> bool:
+    def can_recall(self, row: SentRow) -> bool:
         """Return whether a recall could still change the message's outcome."""
-        return row.kind in CALLED_BACK and is_open(row) and not row.is_head
+        return row.kind in RECALLABLE_KINDS and is_open(row) and not row.is_head
 
     def recall(self, row: SentRow, now: Now) -> list[Action]:
         """Mark a row so that a RECALL is sent whenever the recipient's host comes online."""
         return self._change(row, now, recalling=True)
 
-    def to_ask(self, host: HostId) -> list[SentRow]:
+    def to_query(self, host: HostId) -> list[SentRow]:
         """Return the rows whose outcome to request from `host` when it is first seen in a session."""
         queryable = [r for r in self.rows.values() if r.to_host == host and r.kind in _QUERYABLE_KINDS]
         return [r for r in queryable if not r.recalling and self._awaits_receipt(r)]
 
     def to_recall(self, host: HostId) -> list[SentRow]:
-        return [r for r in self.rows.values() if r.to_host == host and r.recalling and self.wants_recall(r)]
+        return [r for r in self.rows.values() if r.to_host == host and r.recalling and self.can_recall(r)]
 
-    def bound_passed(self, key: Key, now: Now) -> tuple[SentRow | None, list[Action]]:
+    def deadline_passed(self, key: Key, now: Now) -> tuple[SentRow | None, list[Action]]:
         """Mark a message `unknown` and recall it if it has no outcome 30 s after `expiresAt`.
 
         The row is dropped from memory 31 days after `expiresAt`, when the store also deletes it.
@@ -294,7 +294,7 @@ class Outbox:
         self._timers.set(("bound", *key), at_wall(WallMs(row.expires_at + FORGET_MS), now))
         if not self._awaits_receipt(row):
             return None, []
-        wants_recall = self.wants_recall(row)
+        wants_recall = self.can_recall(row)
         if row.state is SentState.HELD and wants_recall:  # a timeout never overrides the recipient's receipt
             changed = self._change(row, now, recalling=True)
         else:  # this includes a held COORD, which has ended by now but cannot be queried
@@ -307,7 +307,7 @@ class Outbox:
             changed = self._change(row, now, **unknown)
         return self.rows[key], changed
 
-    def look(self, now: Now) -> tuple[list[SentRow], list[Action]]:
+    def scan(self, now: Now) -> tuple[list[SentRow], list[Action]]:
         """Scan the open rows and return those to query: no receipt for 60 s although the recipient is available.
 
         Messages to local recipients are never queried, because their outcome is reported directly.
@@ -315,26 +315,26 @@ class Outbox:
         overdue: list[SentRow] = []
         rescan_s = math.inf
         for key, row in self.rows.items():
-            self._timers.set_if_unset(("bound", *key), bound_of(row, now))
+            self._timers.set_if_unset(("bound", *key), receipt_deadline(row, now))
             if row.state is SentState.CONFIRMED and row.kind in _QUERYABLE_KINDS and key not in self._progress:
                 since_ms = now.wall - row.at
-                left_s = LOOK_S - since_ms / 1000 if since_ms >= 0 else 0.0  # due now if the clock moved back
+                left_s = SCAN_INTERVAL_S - since_ms / 1000 if since_ms >= 0 else 0.0  # due now if the clock moved back
                 if left_s > 0:
                     rescan_s = min(rescan_s, max(left_s, MIN_RESCAN_S))
                 elif self._recipient_available(row, now):
                     overdue.append(row)
                 else:
-                    rescan_s = min(rescan_s, LOOK_S)
+                    rescan_s = min(rescan_s, SCAN_INTERVAL_S)
         if rescan_s < math.inf:
-            self._timers.set(LOOK, Seconds(now.mono + rescan_s))
+            self._timers.set(SCAN_TIMER, Seconds(now.mono + rescan_s))
         unknown = [self._change(row, now, state=SentState.UNKNOWN, reason=_timeout_reason(row)) for row in overdue]
         return overdue, [action for actions in unknown for action in actions]
 
     def _recipient_available(self, row: SentRow, now: Now) -> bool:
-        if self._roster.is_own(row.to_host):
+        if self._roster.is_local(row.to_host):
             return False
-        recipient = self._roster.others.get(row.gid)
-        return not self._roster.is_silent(row.to_host, now.wall) and (recipient is None or recipient.status == "idle")
+        recipient = self._roster.remote_entities.get(row.gid)
+        return not self._roster.is_offline(row.to_host, now.wall) and (recipient is None or recipient.status == "idle")
 
     # --- internals
 

@@ -16,26 +16,26 @@ from typing import Any
 import msgspec
 
 from fleettrio.core.model.actions import AppendJournal
-from fleettrio.core.model.calls import NO_VERDICT_YET
+from fleettrio.core.model.calls import AWAITING_CONFIRM
 from fleettrio.core.model.rows import ENDED, Key, SentRow, SentState
 from fleettrio.ids import Gid, Leaf, MsgId, WallMs
 from fleettrio.wire.envelope import Kind
 
 __all__ = (
-    "FINAL_WORDS",
     "OPEN_STATES",
-    "PEER_STEPS",
-    "READ",
+    "PEER_TRANSITIONS",
+    "PROGRESS_STATES",
+    "RECEIPT_STATES",
     "REFUSED",
+    "REPLY_COMPATIBLE_STATES",
+    "TERMINAL_STATES",
     "TURN",
-    "VIEW_WORDS",
     "WAITING_STATES",
-    "WORDS",
     "Receipt",
     "contradiction",
     "is_open",
     "is_refusal",
-    "made_of",
+    "receipt_changes",
 )
 
 TURN = "turn"
@@ -44,7 +44,7 @@ REFUSED = "refused: "
 """The prefix of a refusal's reason. The host did not accept the message, but may accept a retry."""
 
 WAITING_STATES = frozenset({SentState.OUTCOME_UNKNOWN, SentState.CONFIRMED, SentState.UNKNOWN})
-FINAL_WORDS = frozenset(
+TERMINAL_STATES = frozenset(
     {
         SentState.INJECTED,
         SentState.DRAINED,
@@ -56,17 +56,17 @@ FINAL_WORDS = frozenset(
         SentState.DONE,
     }
 )
-OPEN_STATES = WAITING_STATES | NO_VERDICT_YET | {SentState.HELD}
-WORDS = FINAL_WORDS | {SentState.HELD, SentState.UNCONFIRMED}
+OPEN_STATES = WAITING_STATES | AWAITING_CONFIRM | {SentState.HELD}
+RECEIPT_STATES = TERMINAL_STATES | {SentState.HELD, SentState.UNCONFIRMED}
 """The states that a receipt can set on an outbox row."""
-VIEW_WORDS = frozenset({"absent", "waiting", "injecting", "offered"})
+PROGRESS_STATES = frozenset({"absent", "waiting", "injecting", "offered"})
 """Intermediate states that a host can report. They are displayed but not stored."""
-PEER_STEPS: dict[SentState, frozenset[SentState]] = {
-    SentState.HELD: FINAL_WORDS | {SentState.UNCONFIRMED},
+PEER_TRANSITIONS: dict[SentState, frozenset[SentState]] = {
+    SentState.HELD: TERMINAL_STATES | {SentState.UNCONFIRMED},
     SentState.UNCONFIRMED: frozenset({SentState.INJECTED}),
 }
 """The transitions allowed between two receipts from the recipient's host."""
-READ = frozenset({SentState.HELD, SentState.UNCONFIRMED, SentState.INJECTED, SentState.DRAINED})
+REPLY_COMPATIBLE_STATES = frozenset({SentState.HELD, SentState.UNCONFIRMED, SentState.INJECTED, SentState.DRAINED})
 """The states that are consistent with having received a reply."""
 _READ_BY_AGENT = frozenset({SentState.HELD, SentState.UNCONFIRMED, SentState.INJECTED})
 
@@ -109,20 +109,20 @@ def is_refusal(row: SentRow) -> bool:
 
 def contradiction(row: SentRow, then: str) -> AppendJournal:
     """Build the alarm for a reported state that contradicts the row's current state."""
-    return note("contradiction", row, f"{row.state} then {then}")
+    return journal_alarm("contradiction", row, f"{row.state} then {then}")
 
 
-def note(what: str, row: SentRow, reason: str) -> AppendJournal:
+def journal_alarm(what: str, row: SentRow, reason: str) -> AppendJournal:
     """Build a journal alarm about an outbound message."""
     return AppendJournal(what, row.msg_id, row.gid, row.trace_id, row.to_host, reason[:64], alarm=True)
 
 
-def made_of(row: SentRow, receipt: Receipt, said_by: str) -> dict[str, Any] | AppendJournal:
+def receipt_changes(row: SentRow, receipt: Receipt, said_by: str) -> dict[str, Any] | AppendJournal:
     """Return the fields of `row` that a receipt changes, if any, or an alarm if it is invalid or contradictory."""
     if receipt.state == ENDED:
         return _turn_ended_changes(row, receipt, said_by)
-    if receipt.state not in WORDS:
-        return note("unknown-word", row, receipt.state)
+    if receipt.state not in RECEIPT_STATES:
+        return journal_alarm("unknown-word", row, receipt.state)
     new = SentState(receipt.state)
     refuses = receipt.reason.startswith(REFUSED)
     if row.said_by == "peer" and not is_refusal(row):
@@ -144,10 +144,10 @@ def _later_receipt_changes(row: SentRow, new: SentState, receipt: Receipt) -> di
         return {}
     if row.reason.startswith(REFUSED) and new is SentState.RECALLED:
         return {}  # refused as expired and later recalled: both mean that it was not delivered
-    if row.answered_by and new in READ:
+    if row.answered_by and new in REPLY_COMPATIBLE_STATES:
         is_drained = new is SentState.DRAINED
         return {"state": new, "via": receipt.via, "at": receipt.at, "stale": receipt.stale} if is_drained else {}
-    if new not in PEER_STEPS.get(row.state, ()):
+    if new not in PEER_TRANSITIONS.get(row.state, ()):
         return contradiction(row, new)
     return _receipt_fields(row, new, receipt, "peer")
 

@@ -30,15 +30,24 @@ from fleettrio.ids import HostId, Now, Seconds, TurnId
 from fleettrio.wire.bodies import Failed, Injected, Outcome, OutcomeEntry, TurnNotice
 from fleettrio.wire.envelope import Kind
 
-__all__ = ("BACKLOG", "MOST_IN_ONE", "NO_WAITER", "TOO_LATE", "ReceiptQueue", "fate_of", "is_ended", "reason_of")
+__all__ = (
+    "BACKLOG",
+    "MAX_RECEIPTS_PER_BATCH",
+    "NO_WAITER",
+    "TOO_LATE",
+    "ReceiptQueue",
+    "is_ended",
+    "outcome_of",
+    "reason_of",
+)
 
 NO_WAITER, TOO_LATE = "no-waiter", "too-late"
 """Failure reasons: no call is listening for the question, or the asker has stopped waiting for the answer."""
 BACKLOG = "backlog"
 """The detail of a `no-waiter` failure caused by a full inbox."""
-MOST_IN_ONE = 256
+MAX_RECEIPTS_PER_BATCH = 256
 RETRY_S = 30.0
-DETAIL_MOST, DETAIL_OF_ONE = 120, 1_024
+MAX_BATCH_DETAIL, MAX_SINGLE_DETAIL = 120, 1_024
 """Character limits for `detail` in a batched and a single receipt. A full batch must fit in one message body."""
 
 
@@ -52,10 +61,10 @@ def reason_of(row: InboxRow) -> str:
     return row.reason or (row.held if row.state is InboxState.WAITING else "")
 
 
-def fate_of(row: InboxRow, *, takes: str) -> OutcomeEntry:
+def outcome_of(row: InboxRow, *, mode: str) -> OutcomeEntry:
     """Convert a ledger row to an OUTCOME entry. A message queued for a pull client is reported as `held`."""
     state = str(row.state)
-    if takes == "pull" and row.state in (InboxState.WAITING, InboxState.OFFERED):
+    if mode == "pull" and row.state in (InboxState.WAITING, InboxState.OFFERED):
         state = "held"
     return OutcomeEntry(
         msg_id=row.msg_id,
@@ -63,16 +72,16 @@ def fate_of(row: InboxRow, *, takes: str) -> OutcomeEntry:
         leaf=row.leaf,
         state=ENDED if is_ended(row) else state,
         reason=reason_of(row),
-        detail=row.detail[:DETAIL_MOST],
+        detail=row.detail[:MAX_BATCH_DETAIL],
         via=row.via,
         at=row.at,
-        stale=row.stale[: DETAIL_MOST - min(DETAIL_MOST, len(row.detail))],
+        stale=row.stale[: MAX_BATCH_DETAIL - min(MAX_BATCH_DETAIL, len(row.detail))],
     )
 
 
 def _receipt_content(row: InboxRow) -> OutcomeEntry:
     """Return the content of a row's receipt, for comparing two versions of the row."""
-    return fate_of(row, takes="pull")
+    return outcome_of(row, mode="pull")
 
 
 def _ask_receipt_kind(row: InboxRow) -> Kind | None:
@@ -115,34 +124,34 @@ class ReceiptQueue:
         """Return the row with the recipient gid that its sender used."""
         return row
 
-    def is_owed(self, host: HostId) -> bool:
+    def is_remote(self, host: HostId) -> bool:
         """Return whether receipts for `host` go through the broker and so stay pending until confirmed."""
         return host != self._me.host
 
-    def owe(self, row: InboxRow, now: Now) -> list[Action]:
+    def enqueue(self, row: InboxRow, now: Now) -> list[Action]:
         """Queue a receipt with the row's current state. The caller must store the row."""
         if delegate := self._by_kind.get(row.kind):
-            return delegate.owe(row, now)
-        if not self.is_owed(row.from_host):
+            return delegate.enqueue(row, now)
+        if not self.is_remote(row.from_host):
             return self._callbacks.local_receipt(row, now)
-        self.remember(row)
+        self.add_pending(row)
         self._due[row.from_host] = None
         return []
 
-    def remember(self, row: InboxRow) -> None:
+    def add_pending(self, row: InboxRow) -> None:
         """Include the row in the next receipt to its sender's host, without triggering a publish."""
         if delegate := self._by_kind.get(row.kind):
-            delegate.remember(row)
+            delegate.add_pending(row)
             return
         key, pending = row.key, self._pending.setdefault(row.from_host, {})
         pending[key] = row
         if _ask_receipt_kind(row):
             self._pending[row.from_host] = {key: row, **pending}
 
-    def settle(self, row: InboxRow) -> None:
+    def discard(self, row: InboxRow) -> None:
         """Drop a pending receipt because its state was reported in another way or rolled back."""
         if delegate := self._by_kind.get(row.kind):
-            delegate.settle(row)
+            delegate.discard(row)
             return
         pending = self._pending.get(row.from_host, {})
         pending.pop(row.key, None)
@@ -158,15 +167,15 @@ class ReceiptQueue:
         self._due[host] = None
         return []
 
-    def verdict(self, purpose: ForReceipt, verdict: str, now: Now) -> tuple[list[InboxRow], list[Action]]:
+    def on_publish_result(self, purpose: ForReceipt, result: str, now: Now) -> tuple[list[InboxRow], list[Action]]:
         """Handle a receipt's publish result, and schedule a retry or the next batch.
 
         Returns the rows whose latest state is now confirmed, and any follow-up actions.
         """
         if delegate := self._by_kind.get(purpose.rows[0].kind):
-            return delegate.verdict(purpose, verdict, now)
+            return delegate.on_publish_result(purpose, result, now)
         self._in_flight.discard(purpose.host)
-        if verdict != "confirmed":
+        if result != "confirmed":
             self._timers.set((self.timer, purpose.host), Seconds(now.mono + RETRY_S))
             return [], []
         pending, confirmed = self._pending.get(purpose.host, {}), list[InboxRow]()
@@ -181,7 +190,7 @@ class ReceiptQueue:
         self._due[purpose.host] = None
         return confirmed, []
 
-    def tell(self, now: Now) -> list[Action]:
+    def flush(self, now: Now) -> list[Action]:
         """Publish the pending receipts of every host that is due."""
         due, self._due = self._due, {}
         return [action for host in due for action in self._flush_host(host, now)]
@@ -191,7 +200,9 @@ class ReceiptQueue:
         if not pending or host in self._in_flight or not self._link.is_open:
             return []
         first = next(iter(pending.values()))
-        rows = (first,) if _ask_receipt_kind(first) else tuple(itertools.islice(pending.values(), MOST_IN_ONE))
+        rows = (
+            (first,) if _ask_receipt_kind(first) else tuple(itertools.islice(pending.values(), MAX_RECEIPTS_PER_BATCH))
+        )
         self._in_flight.add(host)
         return [self._publish(host, rows, now)]
 
@@ -210,10 +221,12 @@ class ReceiptQueue:
             envelope = control(self._me, Kind.INJECTED, host, trace_id=first.trace_id, now=now, re=first.msg_id)
             return self._link.publish(purpose, envelope, injected.to_bytes())
         if len(rows) == 1 and first.state is InboxState.FAILED:
-            detail = first.detail[:DETAIL_OF_ONE]
+            detail = first.detail[:MAX_SINGLE_DETAIL]
             failed = Failed(gid=first.gid, leaf=first.leaf, reason=first.reason, detail=detail, at=first.at)
             envelope = control(self._me, Kind.FAILED, host, trace_id=first.trace_id, now=now, re=first.msg_id)
             return self._link.publish(purpose, envelope, failed.to_bytes())
-        outcome = Outcome(fates=tuple(fate_of(self.as_sent(row), takes=self._roster.takes(row.gid)) for row in rows))
+        outcome = Outcome(
+            fates=tuple(outcome_of(self.as_sent(row), mode=self._roster.delivery_mode(row.gid)) for row in rows)
+        )
         envelope = control(self._me, Kind.OUTCOME, host, trace_id=first.trace_id, now=now, re=first.msg_id)
         return self._link.publish(purpose, envelope, outcome.to_bytes())

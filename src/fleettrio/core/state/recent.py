@@ -15,16 +15,16 @@ __all__ = ("Recent",)
 
 Row = TypeVar("Row")
 
-MOST = 2_048
+DEFAULT_CAPACITY = 2_048
 """Far more rows than can finish during one store read."""
 
 
 class Recent(Generic[Row]):
     """A bounded mapping that evicts the least recently written row."""
 
-    def __init__(self, most: int = MOST) -> None:
+    def __init__(self, capacity: int = DEFAULT_CAPACITY) -> None:
         self._rows: OrderedDict[Key, Row] = OrderedDict()
-        self._capacity = most
+        self._capacity = capacity
 
     def __len__(self) -> int:
         return len(self._rows)

@@ -12,7 +12,7 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
-from fleettrio.integrations.harnesses.programs import MCP_NAME, hook_command, mcp_command, passed_on
+from fleettrio.integrations.harnesses.programs import MCP_NAME, forwarded_variables, hook_command, mcp_command
 
 __all__ = ("EVENTS", "hooks", "mcp_entry", "overrides", "toml", "trusted_hash")
 
@@ -53,7 +53,7 @@ def mcp_entry(*, required: bool = False) -> dict[str, Any]:
     return {
         "command": program,
         "args": arguments,
-        "env_vars": passed_on(),
+        "env_vars": forwarded_variables(),
         "default_tools_approval_mode": "approve",
         **({"required": True} if required else {}),
     }

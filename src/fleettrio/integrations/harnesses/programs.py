@@ -14,7 +14,15 @@ import shutil
 import sys
 from pathlib import Path
 
-__all__ = ("MCP_NAME", "TOKEN_VARIABLE", "hook_argv", "hook_command", "hook_program", "mcp_command", "passed_on")
+__all__ = (
+    "MCP_NAME",
+    "TOKEN_VARIABLE",
+    "forwarded_variables",
+    "hook_argv",
+    "hook_command",
+    "hook_program",
+    "mcp_command",
+)
 
 MCP_NAME = "fleet"
 """The MCP server's name in every harness. Claude Code and Codex expose its tools as `mcp__fleet__…`."""
@@ -49,7 +57,7 @@ def mcp_command() -> list[str]:
     return [*_installed("fleettrio", "fleettrio"), "mcp"]
 
 
-def passed_on() -> list[str]:
+def forwarded_variables() -> list[str]:
     """Return the names of the variables that a harness must forward to the MCP server."""
     is_module = "-m" in mcp_command()
     return [*_FORWARDED, *(["PYTHONPATH"] if is_module else [])]

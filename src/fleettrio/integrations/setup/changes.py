@@ -19,16 +19,10 @@ import msgspec
 
 from fleettrio import __version__
 from fleettrio.errors import ConfigError
-from fleettrio.integrations.setup.dotfiles import (
-    Dotfile,
-    missing_folders,
-    read_dotfile,
-    why_not_writable,
-    write_dotfile,
-)
-from fleettrio.integrations.setup.entries import Made, Piece, WholePiece
+from fleettrio.integrations.setup.dotfiles import Dotfile, missing_folders, read_dotfile, write_dotfile, write_error
+from fleettrio.integrations.setup.entries import Created, Edit, FileEdit
 from fleettrio.integrations.setup.plans import Plan, plan
-from fleettrio.integrations.setup.undo_log import Record, Records, Written, digest
+from fleettrio.integrations.setup.undo_log import FileRecord, Record, UndoLog, digest
 
 __all__ = ("Change", "Setup")
 
@@ -40,7 +34,7 @@ class Change(msgspec.Struct, frozen=True):
     after: bytes | None
     before: bytes | None = None
     """The contents that a later undo restores."""
-    made: Made = msgspec.field(default_factory=list)
+    made: Created = msgspec.field(default_factory=list)
     note: str = ""
     folders: tuple[str, ...] = ()
     """The folders created for the file, innermost first."""
@@ -49,55 +43,55 @@ class Change(msgspec.Struct, frozen=True):
 class Setup:
     """Installs and removes fleettrio's configuration for one harness, using this home's undo log."""
 
-    def __init__(self, harness: str, env: Mapping[str, str], records: Records) -> None:
+    def __init__(self, harness: str, env: Mapping[str, str], undo_log: UndoLog) -> None:
         self.plan: Plan = plan(harness, env)
-        self._undo_log = records
-        self._record = records.read(harness)
+        self._undo_log = undo_log
+        self._record = undo_log.read(harness)
 
     @property
     def is_recorded(self) -> bool:
         return self._record is not None
 
-    def is_there(self) -> bool:
+    def is_installed(self) -> bool:
         """Return whether any of the harness's files has entries from any fleettrio version. May raise `ConfigError`."""
-        files = ((edit, read_dotfile(edit.path)) for edit in self.plan.pieces)
-        return any(edit.take(file, []) != file.data for edit, file in files)
+        files = ((edit, read_dotfile(edit.path)) for edit in self.plan.edits)
+        return any(edit.revert(file, []) != file.data for edit, file in files)
 
     def missing(self) -> list[Path]:
         """Return the files that lack some of fleettrio's entries. May raise `ConfigError`."""
-        return [edit.path for edit in self.plan.pieces if not edit.is_complete(read_dotfile(edit.path))]
+        return [edit.path for edit in self.plan.edits if not edit.is_complete(read_dotfile(edit.path))]
 
     # Installing
 
-    def to_do(self) -> list[Change]:
+    def plan_install(self) -> list[Change]:
         """Return the changes that setup would make. Raise `ConfigError` if any of them is impossible."""
-        changes = [change for edit in self.plan.pieces if (change := self._install_change(edit)) is not None]
+        changes = [change for edit in self.plan.edits if (change := self._install_change(edit)) is not None]
         _raise_unless_writable(changes)
         return changes
 
-    def _install_change(self, edit: Piece) -> Change | None:
+    def _install_change(self, edit: Edit) -> Change | None:
         file = read_dotfile(edit.path)
         if edit.is_complete(file):
             return None
         written = self._record_of(edit.path)
-        before = edit.take(file, [] if written is None else written.made)
+        before = edit.revert(file, [] if written is None else written.made)
         if written is not None and not written.before and _is_blank(before):
             before = None
-        after, made = edit.put(msgspec.structs.replace(file, data=before))
+        after, made = edit.apply(msgspec.structs.replace(file, data=before))
         return Change(file, after, before, made, folders=missing_folders(file))
 
-    def do(self, changes: list[Change]) -> list[Path]:
+    def install(self, changes: list[Change]) -> list[Path]:
         """Apply the changes and return the paths of the backups. On `ConfigError`, every file is rolled back."""
         harness = self.plan.harness
         copies: dict[str, bytes] = {}
-        files: list[Written] = []
+        files: list[FileRecord] = []
         for number, change in enumerate(changes):
             name = "" if change.before is None else f"{number}-{change.file.path.name}"
             if change.before is not None:
                 copies[name] = change.before
             old = self._record_of(change.file.path)
             files.append(
-                Written(
+                FileRecord(
                     path=str(change.file.path),
                     before=digest(change.before),
                     after=digest(change.after),
@@ -108,11 +102,11 @@ class Setup:
             )
         record = Record(harness, __version__, [*files, *self._untouched(changes)])
         for old in self._untouched(changes):  # keep their backups, under names that do not collide
-            data = self._undo_log.copy(harness, old)
+            data = self._undo_log.read_backup(harness, old)
             if data is not None:
                 old.copy = f"{len(copies)}-kept-{Path(old.path).name}"
                 copies[old.copy] = data
-        self._undo_log.keep(record, copies)
+        self._undo_log.save(record, copies)
         done: list[Change] = []
         try:
             for change in changes:
@@ -124,34 +118,34 @@ class Setup:
             if self._record is None:
                 self._undo_log.forget(harness)
             raise
-        return [self._undo_log.copy_path(harness, written) for written in files if written.copy]
+        return [self._undo_log.backup_path(harness, written) for written in files if written.copy]
 
     # Undoing
 
-    def to_undo(self) -> list[Change]:
+    def plan_undo(self) -> list[Change]:
         """Return the changes that undo would make. Raise `ConfigError` if any of them is impossible."""
         changes = [change for edit in self._all_edits() if (change := self._undo_change(edit)) is not None]
         _raise_unless_writable(changes)
         return changes
 
-    def _all_edits(self) -> list[Piece]:
+    def _all_edits(self) -> list[Edit]:
         """Return the plan's edits, plus those at paths that an earlier setup used with other environment variables."""
-        edits = list(self.plan.pieces)
+        edits = list(self.plan.edits)
         for written in self._record.files if self._record else []:
             path = Path(written.path)
             if all(edit.path != path for edit in edits):
-                edits += [edit.at(path) for edit in self.plan.pieces if edit.path.stem == path.stem]
+                edits += [edit.at(path) for edit in self.plan.edits if edit.path.stem == path.stem]
         return edits
 
-    def _undo_change(self, edit: Piece) -> Change | None:
+    def _undo_change(self, edit: Edit) -> Change | None:
         file, written = read_dotfile(edit.path), self._record_of(edit.path)
         if file.data is None or (written is not None and digest(file.data) == written.before):
             return None
         if written is not None and digest(file.data) == written.after:
             with contextlib.suppress(ConfigError):  # without the backup, removing the entries is equivalent
-                before = self._undo_log.copy(self.plan.harness, written)
+                before = self._undo_log.read_backup(self.plan.harness, written)
                 return Change(file, before, note="created by setup" if before is None else "restored from backup")
-        after = edit.take(file, None if written is None else written.made)
+        after = edit.revert(file, None if written is None else written.made)
         if after == file.data:
             return None
         if written is not None and not written.before and _is_blank(after):
@@ -165,12 +159,12 @@ class Setup:
         May raise `ConfigError`.
         """
         saved = []
-        ours = {edit.path: edit.content for edit in self._all_edits() if isinstance(edit, WholePiece)}
+        ours = {edit.path: edit.content for edit in self._all_edits() if isinstance(edit, FileEdit)}
         for change in changes:
             path, data, written = change.file.path, change.file.data, self._record_of(change.file.path)
             is_as_written = written is not None and digest(data) == written.after
             if data is not None and path in ours and ours[path] != data and not is_as_written:
-                saved.append(self._undo_log.set_aside(self.plan.harness, path.name, data))
+                saved.append(self._undo_log.save_edited(self.plan.harness, path.name, data))
         for change in changes:
             write_dotfile(change.file, change.after)
         for written in self._record.files if self._record else []:
@@ -182,10 +176,10 @@ class Setup:
         self._undo_log.forget(self.plan.harness)
         return saved
 
-    def _record_of(self, path: Path) -> Written | None:
+    def _record_of(self, path: Path) -> FileRecord | None:
         return self._record.of(path) if self._record else None
 
-    def _untouched(self, changes: list[Change]) -> list[Written]:
+    def _untouched(self, changes: list[Change]) -> list[FileRecord]:
         """Return the undo records of the files that `changes` does not touch."""
         changing = {str(change.file.path) for change in changes}
         return [written for written in (self._record.files if self._record else []) if written.path not in changing]
@@ -197,6 +191,6 @@ def _is_blank(data: bytes | None) -> bool:
 
 def _raise_unless_writable(changes: list[Change]) -> None:
     for change in changes:
-        problem = why_not_writable(change.file)
+        problem = write_error(change.file)
         if problem is not None:
             raise problem

@@ -18,15 +18,15 @@ import msgspec
 
 from fleettrio.integrations.harnesses.programs import MCP_NAME
 from fleettrio.integrations.setup.dotfiles import as_text, read_dotfile
-from fleettrio.integrations.setup.json_edit import BrokenText, read_json
+from fleettrio.integrations.setup.json_edit import EditError, read_json
 from fleettrio.integrations.setup.plans import Plan
 
-__all__ = ("Obstacle", "obstacles")
+__all__ = ("Conflict", "find_conflicts")
 
 _TOOLS = f"mcp__{MCP_NAME}"
 
 
-class Obstacle(msgspec.Struct, frozen=True):
+class Conflict(msgspec.Struct, frozen=True):
     """A setting in `file` that keeps the integration from working."""
 
     file: Path
@@ -34,21 +34,21 @@ class Obstacle(msgspec.Struct, frozen=True):
     """The rest of a sentence that begins with the file's name."""
 
 
-def obstacles(plan: Plan) -> list[Obstacle]:
+def find_conflicts(plan: Plan) -> list[Conflict]:
     """Return the conflicts in the harness's settings. Raise `ConfigError` if a file cannot be read."""
     if plan.harness == "claude":
         file = plan.folder / "settings.json"
-        return [Obstacle(file, detail) for detail in _claude_conflicts(as_text(read_dotfile(file)))]
+        return [Conflict(file, detail) for detail in _claude_conflicts(as_text(read_dotfile(file)))]
     if plan.harness == "codex":
         file = plan.folder / "config.toml"
-        return [Obstacle(file, detail) for detail in _codex_conflicts(as_text(read_dotfile(file)))]
+        return [Conflict(file, detail) for detail in _codex_conflicts(as_text(read_dotfile(file)))]
     return []
 
 
 def _claude_conflicts(text: str) -> Iterator[str]:
     try:
         settings = read_json(text).value
-    except BrokenText:
+    except EditError:
         return
     if text.strip() and not _is_strict_json(text):
         yield "has comments or a trailing comma: Claude Code ignores the whole file, including fleettrio's hooks"

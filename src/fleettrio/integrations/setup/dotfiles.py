@@ -23,8 +23,8 @@ __all__ = (
     "as_text",
     "missing_folders",
     "read_dotfile",
-    "why_not_writable",
     "write_dotfile",
+    "write_error",
 )
 
 SIZE_LIMIT = 64 * 1024 * 1024
@@ -60,7 +60,7 @@ def read_dotfile(path: Path) -> Dotfile:
         raise ConfigError([f"{path} cannot be read: {problem.strerror}"]) from problem
 
 
-def why_not_writable(file: Dotfile) -> ConfigError | None:
+def write_error(file: Dotfile) -> ConfigError | None:
     """Return the error that prevents changing the file, or None if it may be written."""
     quoted = shlex.quote(str(file.path))
     if file.data is not None and not file.target.stat().st_mode & stat.S_IWUSR:
@@ -88,7 +88,7 @@ def write_dotfile(file: Dotfile, data: bytes | None) -> None:
     """
     if read_dotfile(file.path) != file:
         raise ConfigError([f"{file.path} changed after it was read, so it was not written"], hint="run it again")
-    problem = why_not_writable(file)
+    problem = write_error(file)
     if problem is not None:
         raise problem
     temporary = file.target.with_name(f".{file.target.name}.{secrets.token_hex(4)}")

@@ -17,57 +17,57 @@ import msgspec
 
 from fleettrio.errors import ConfigError
 from fleettrio.integrations.setup.dotfiles import Dotfile, as_bytes, as_text
-from fleettrio.integrations.setup.json_edit import BrokenText, Part, containers, has_all, with_parts, without
+from fleettrio.integrations.setup.json_edit import EditError, Entry, add_entries, containers, has_all, remove_entries
 from fleettrio.integrations.setup.toml_edit import has_table, table_of, with_table, without_table
 
-__all__ = ("JsonPiece", "Made", "Piece", "TomlPiece", "WholePiece", "is_our_server")
+__all__ = ("Created", "Edit", "FileEdit", "JsonEdit", "TomlEdit", "is_our_server")
 
 _HOOK = re.compile(r"\bfleettrio(-hook|\.clients\.hook)\b")
 """Matches every fleettrio hook command."""
-Made = list[list[str]]
+Created = list[list[str]]
 """The containers, shared values and line endings that `apply` added, so that `revert` can remove them too."""
 _ADDED_NEWLINE = ["\n"]
 
 
-class Piece(Protocol):
+class Edit(Protocol):
     """A reversible edit of one file."""
 
     @property
     def path(self) -> Path: ...
 
-    def at(self, path: Path) -> Piece:
+    def at(self, path: Path) -> Edit:
         """Return the same edit for another file."""
         ...
 
     def is_complete(self, file: Dotfile) -> bool: ...
 
-    def put(self, file: Dotfile) -> tuple[bytes, Made]: ...
+    def apply(self, file: Dotfile) -> tuple[bytes, Created]: ...
 
-    def take(self, file: Dotfile, made: Made | None) -> bytes | None:
+    def revert(self, file: Dotfile, made: Created | None) -> bytes | None:
         """Return the contents without this edit. `made` is None if there is no record of what `apply` added."""
         ...
 
 
-class JsonPiece(msgspec.Struct, frozen=True):
+class JsonEdit(msgspec.Struct, frozen=True):
     """Adds entries to a JSON file."""
 
     path: Path
-    parts: tuple[Part, ...]
+    parts: tuple[Entry, ...]
 
-    def at(self, path: Path) -> JsonPiece:
+    def at(self, path: Path) -> JsonEdit:
         return msgspec.structs.replace(self, path=path)
 
     def is_complete(self, file: Dotfile) -> bool:
         with _translate_errors(file):
             return file.data is not None and has_all(as_text(file), self.parts, self._is_ours)
 
-    def put(self, file: Dotfile) -> tuple[bytes, Made]:
+    def apply(self, file: Dotfile) -> tuple[bytes, Created]:
         with _translate_errors(file):
-            after, made = with_parts(as_text(file), self.parts)
+            after, made = add_entries(as_text(file), self.parts)
         added = [list(part.path) for part in self.parts if self._is_shared(part) and not self._has(file, part)]
         return as_bytes(after, file.data), [list(path) for path in made] + added
 
-    def take(self, file: Dotfile, made: Made | None) -> bytes | None:
+    def revert(self, file: Dotfile, made: Created | None) -> bytes | None:
         if file.data is None:
             return None
         known = None if made is None else [tuple(path) for path in made]
@@ -82,14 +82,14 @@ class JsonPiece(msgspec.Struct, frozen=True):
 
         with _translate_errors(file):
             text = as_text(file)
-            remaining = without(text, ours, containers(text, ours) if known is None else known)
+            remaining = remove_entries(text, ours, containers(text, ours) if known is None else known)
         return as_bytes(remaining, file.data)
 
-    def _has(self, file: Dotfile, part: Part) -> bool:
+    def _has(self, file: Dotfile, part: Entry) -> bool:
         with _translate_errors(file):
             return has_all(as_text(file), (part,), lambda _path, _value: False)
 
-    def _is_shared(self, part: Part) -> bool:
+    def _is_shared(self, part: Entry) -> bool:
         """Return whether the user could have written this value too. It is then removed only if setup added it."""
         return not self._is_ours(part.path, part.value)
 
@@ -99,48 +99,48 @@ class JsonPiece(msgspec.Struct, frozen=True):
         return any(part.path == path for part in self.parts) and is_our_server(value)
 
 
-class TomlPiece(msgspec.Struct, frozen=True):
+class TomlEdit(msgspec.Struct, frozen=True):
     """Adds a table to a TOML file."""
 
     path: Path
     table: tuple[str, str]
     values: Mapping[str, Any]
 
-    def at(self, path: Path) -> TomlPiece:
+    def at(self, path: Path) -> TomlEdit:
         return msgspec.structs.replace(self, path=path)
 
     def is_complete(self, file: Dotfile) -> bool:
         with _translate_errors(file):
             return file.data is not None and has_table(as_text(file), self.table, self.values)
 
-    def put(self, file: Dotfile) -> tuple[bytes, Made]:
+    def apply(self, file: Dotfile) -> tuple[bytes, Created]:
         with _translate_errors(file):
             after, was_open = with_table(as_text(file), self.table, self.values)
         return as_bytes(after, file.data), [_ADDED_NEWLINE] if was_open else []
 
-    def take(self, file: Dotfile, made: Made | None) -> bytes | None:
+    def revert(self, file: Dotfile, made: Created | None) -> bytes | None:
         with _translate_errors(file):
             text = as_text(file)
             if not is_our_server(table_of(text, self.table)):
                 return file.data
-            remaining = without_table(text, self.table, was_open=made is not None and _ADDED_NEWLINE in made)
+            remaining = without_table(text, self.table, lacked_newline=made is not None and _ADDED_NEWLINE in made)
         return as_bytes(remaining, file.data)
 
 
-class WholePiece(msgspec.Struct, frozen=True):
+class FileEdit(msgspec.Struct, frozen=True):
     """Creates a file that fleettrio owns. `mark` is a byte string that identifies every version of that file."""
 
     path: Path
     content: bytes
     mark: bytes
 
-    def at(self, path: Path) -> WholePiece:
+    def at(self, path: Path) -> FileEdit:
         return msgspec.structs.replace(self, path=path)
 
     def is_complete(self, file: Dotfile) -> bool:
         return file.data == self.content
 
-    def put(self, file: Dotfile) -> tuple[bytes, Made]:
+    def apply(self, file: Dotfile) -> tuple[bytes, Created]:
         if file.data is not None:
             raise ConfigError(
                 [f"{file.path} already exists and does not belong to fleettrio; nothing was written"],
@@ -148,7 +148,7 @@ class WholePiece(msgspec.Struct, frozen=True):
             )
         return self.content, []
 
-    def take(self, file: Dotfile, made: Made | None) -> bytes | None:
+    def revert(self, file: Dotfile, made: Created | None) -> bytes | None:
         return None if file.data is None or self.mark in file.data else file.data
 
 
@@ -176,7 +176,7 @@ def _is_our_hook(value: Any) -> bool:
 def _translate_errors(file: Dotfile) -> Iterator[None]:
     try:
         yield
-    except BrokenText as problem:
+    except EditError as problem:
         raise ConfigError(
             [f"{file.path}: {problem}; nothing was written"], hint="fix that file, then run this again"
         ) from None

@@ -20,17 +20,17 @@ from typing import Any
 import msgspec
 
 __all__ = (
-    "BrokenText",
+    "EditError",
+    "Entry",
+    "IsOurs",
     "Node",
-    "Ours",
-    "Part",
     "Path",
+    "add_entries",
     "containers",
     "has_all",
     "read_json",
+    "remove_entries",
     "skip_trivia",
-    "with_parts",
-    "without",
 )
 
 MAX_DEPTH = 100
@@ -41,14 +41,14 @@ _PLAIN = re.compile(r"-?[0-9][0-9eE.+-]*|[A-Za-z]+")
 
 Path = tuple[str, ...]
 """The keys from the root to a value. An array element has the key ``""``."""
-Ours = Callable[[Path, Any], bool]
+IsOurs = Callable[[Path, Any], bool]
 """A predicate for whether the value at a path belongs to any version of fleettrio."""
 
 _WHITESPACE = " \t\r\n"
 _INDENT = "  "
 
 
-class BrokenText(Exception):
+class EditError(Exception):
     """A settings file cannot be parsed or edited. For a syntax error, the message includes the line."""
 
 
@@ -101,8 +101,8 @@ class _Parser:
     def __init__(self, text: str) -> None:
         self._text = text
 
-    def error(self, at: int, message: str) -> BrokenText:
-        return BrokenText(f"line {self._text.count(chr(10), 0, at) + 1}: {message}")
+    def error(self, at: int, message: str) -> EditError:
+        return EditError(f"line {self._text.count(chr(10), 0, at) + 1}: {message}")
 
     def trivia(self, at: int) -> int:
         end = skip_trivia(self._text, at)
@@ -173,14 +173,14 @@ def _reject_constant(name: str) -> None:
     raise ValueError(name)
 
 
-class Part(msgspec.Struct, frozen=True):
+class Entry(msgspec.Struct, frozen=True):
     """An entry to install. The last item of `path` is its key, or ``""`` for an array element."""
 
     path: Path
     value: Any
 
 
-def has_all(text: str, parts: Sequence[Part], ours: Ours) -> bool:
+def has_all(text: str, parts: Sequence[Entry], ours: IsOurs) -> bool:
     """Return whether `text` has all of `parts` and no other fleettrio entries. May raise `EditError`."""
     root = read_json(text)
     found = sum(1 for _ in _our_entries(root, ours))
@@ -189,7 +189,7 @@ def has_all(text: str, parts: Sequence[Part], ours: Ours) -> bool:
     )
 
 
-def with_parts(text: str, parts: Sequence[Part]) -> tuple[str, list[Path]]:
+def add_entries(text: str, parts: Sequence[Entry]) -> tuple[str, list[Path]]:
     """Return the text with all of `parts` added, and the paths of the containers created for them.
 
     An entry that is already present is left alone. Raise `EditError` if the text is invalid or a key already has a
@@ -203,7 +203,7 @@ def with_parts(text: str, parts: Sequence[Part]) -> tuple[str, list[Path]]:
     return text, created
 
 
-def without(text: str, ours: Ours, created: Collection[Path]) -> str:
+def remove_entries(text: str, ours: IsOurs, created: Collection[Path]) -> str:
     """Remove fleettrio's entries, and the containers in `created` that are then empty. May raise `EditError`."""
     while (found := next(_our_entries(read_json(text), ours), None)) is not None:
         _, container, entry = found
@@ -220,7 +220,7 @@ def without(text: str, ours: Ours, created: Collection[Path]) -> str:
     return text
 
 
-def containers(text: str, ours: Ours) -> list[Path]:
+def containers(text: str, ours: IsOurs) -> list[Path]:
     """Return the paths of all containers that hold fleettrio's entries. May raise `EditError`.
 
     This is the fallback when there is no record of which containers setup created.
@@ -232,7 +232,7 @@ def containers(text: str, ours: Ours) -> list[Path]:
 # --- searching
 
 
-def _our_entries(node: Node, ours: Ours, path: Path = ()) -> Iterator[tuple[Path, Node, Node]]:
+def _our_entries(node: Node, ours: IsOurs, path: Path = ()) -> Iterator[tuple[Path, Node, Node]]:
     """Yield the path, container and node of each fleettrio entry, without descending into those entries."""
     for entry in node.entries:
         here = (*path, entry.key if isinstance(node.value, dict) else "")
@@ -249,7 +249,7 @@ def _node_at(root: Node, path: Path) -> Node | None:
     return node
 
 
-def _is_present(root: Node, part: Part) -> bool:
+def _is_present(root: Node, part: Entry) -> bool:
     container = _node_at(root, part.path[:-1])
     if container is None:
         return False
@@ -274,13 +274,13 @@ def _is_empty(text: str, node: Node) -> bool:
 # --- adding
 
 
-def _add_entry(text: str, part: Part) -> tuple[str, list[Path]]:
+def _add_entry(text: str, part: Entry) -> tuple[str, list[Path]]:
     root = read_json(text)
     created: list[Path] = []
     if _is_present(root, part):
         return text, created
     if not isinstance(root.value, dict):
-        raise BrokenText("the top-level value must be an object, { … }")
+        raise EditError("the top-level value must be an object, { … }")
     if root.start == root.end:
         text = "{}" + _newline(text) + text
         root = read_json(text)
@@ -293,9 +293,9 @@ def _add_entry(text: str, part: Part) -> tuple[str, list[Path]]:
         value = {inner_name: value} if inner_name else [value]
     if not isinstance(container.value, dict if name else list):
         where = ".".join(part.path[:depth])
-        raise BrokenText(f"{where} should be {'an object, { … }' if name else 'a list, [ … ]'}")
+        raise EditError(f"{where} should be {'an object, { … }' if name else 'a list, [ … ]'}")
     if name and container.member(name) is not None:
-        raise BrokenText(f"{'.'.join(part.path)} already exists with a different value")
+        raise EditError(f"{'.'.join(part.path)} already exists with a different value")
     created += [part.path[:level] for level in range(depth + 1, len(part.path))]
     return _insert(text, container, name, value), created
 

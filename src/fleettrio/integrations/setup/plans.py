@@ -11,8 +11,8 @@ import msgspec
 
 from fleettrio.integrations.harnesses import claude, codex, opencode
 from fleettrio.integrations.harnesses.programs import MCP_NAME
-from fleettrio.integrations.setup.entries import JsonPiece, Piece, TomlPiece, WholePiece
-from fleettrio.integrations.setup.json_edit import Part
+from fleettrio.integrations.setup.entries import Edit, FileEdit, JsonEdit, TomlEdit
+from fleettrio.integrations.setup.json_edit import Entry
 
 __all__ = ("HARNESSES", "Plan", "plan")
 
@@ -25,8 +25,8 @@ class Plan(msgspec.Struct, frozen=True):
     """The harness's display name."""
     folder: Path
     """The harness's settings folder, which exists if the harness has ever been run."""
-    pieces: tuple[Piece, ...]
-    afterwards: str
+    edits: tuple[Edit, ...]
+    advice: str
     """Advice that is shown to the user after setup."""
 
 
@@ -38,18 +38,18 @@ def _claude(env: Mapping[str, str]) -> Plan:
     config_dir = env.get("CLAUDE_CONFIG_DIR", "")
     folder = Path(config_dir) if config_dir else _home(env) / ".claude"
     settings = claude.settings()
-    allowed = [Part(("permissions", "allow", ""), rule) for rule in settings["permissions"]["allow"]]
+    allowed = [Entry(("permissions", "allow", ""), rule) for rule in settings["permissions"]["allow"]]
     return Plan(
         "claude",
         "Claude Code",
         folder,
         (
-            JsonPiece(folder / "settings.json", (*_hooks(settings["hooks"]), *allowed)),
-            JsonPiece(
+            JsonEdit(folder / "settings.json", (*_hooks(settings["hooks"]), *allowed)),
+            JsonEdit(
                 (folder if config_dir else _home(env)) / ".claude.json",
-                (Part(("mcpServers", MCP_NAME), claude.mcp_entry()),),
+                (Entry(("mcpServers", MCP_NAME), claude.mcp_entry()),),
             ),
-            WholePiece(folder / "skills" / "fleet" / "SKILL.md", _skill(), b"fleettrio"),
+            FileEdit(folder / "skills" / "fleet" / "SKILL.md", _skill(), b"fleettrio"),
         ),
         "Claude Code sessions pick up the changes the next time they start.",
     )
@@ -63,8 +63,8 @@ def _codex(env: Mapping[str, str]) -> Plan:
         "Codex",
         folder,
         (
-            TomlPiece(folder / "config.toml", ("mcp_servers", MCP_NAME), entry),
-            JsonPiece(folder / "hooks.json", _hooks(codex.hooks())),
+            TomlEdit(folder / "config.toml", ("mcp_servers", MCP_NAME), entry),
+            JsonEdit(folder / "hooks.json", _hooks(codex.hooks())),
         ),
         "The next time it starts, Codex asks whether you trust these hooks (you can also use /hooks). Until you do, it"
         " silently skips them.",
@@ -80,8 +80,8 @@ def _opencode(env: Mapping[str, str]) -> Plan:
         "opencode",
         folder,
         (
-            JsonPiece(settings, (Part(("mcp", MCP_NAME), opencode.mcp_entry()),)),
-            WholePiece(folder / "plugins" / "fleettrio.js", opencode.plugin_text().encode(), b"fleettrio"),
+            JsonEdit(settings, (Entry(("mcp", MCP_NAME), opencode.mcp_entry()),)),
+            FileEdit(folder / "plugins" / "fleettrio.js", opencode.plugin_text().encode(), b"fleettrio"),
         ),
         "opencode loads the plugin the next time it starts. If the npm registry is unreachable, that start may take a"
         " minute, because opencode tries once to download the plugin interface.",
@@ -91,8 +91,8 @@ def _opencode(env: Mapping[str, str]) -> Plan:
 HARNESSES: dict[str, Callable[[Mapping[str, str]], Plan]] = {"claude": _claude, "codex": _codex, "opencode": _opencode}
 
 
-def _hooks(groups: Mapping[str, list[dict[str, Any]]]) -> tuple[Part, ...]:
-    return tuple(Part(("hooks", event, ""), group) for event, found in groups.items() for group in found)
+def _hooks(groups: Mapping[str, list[dict[str, Any]]]) -> tuple[Entry, ...]:
+    return tuple(Entry(("hooks", event, ""), group) for event, found in groups.items() for group in found)
 
 
 def _skill() -> bytes:

@@ -13,7 +13,7 @@ from typing import Any
 
 import msgspec
 
-from fleettrio.integrations.setup.json_edit import BrokenText
+from fleettrio.integrations.setup.json_edit import EditError
 
 __all__ = ("has_table", "table_of", "with_table", "without_table")
 
@@ -44,7 +44,7 @@ def with_table(text: str, path: tuple[str, str], values: Mapping[str, Any]) -> t
     """
     before = _parse(text)
     if table_of(text, path) is not None:
-        raise BrokenText(f"a different [{'.'.join(path)}] already exists")
+        raise EditError(f"a different [{'.'.join(path)}] already exists")
     newline = "\r\n" if "\r\n" in text else "\n"
     lacks_newline = bool(text) and not text.endswith("\n")
     lines = [f"[{'.'.join(path)}]", *(f"{key} = {_value(value)}" for key, value in values.items())]
@@ -55,11 +55,11 @@ def with_table(text: str, path: tuple[str, str], values: Mapping[str, Any]) -> t
     except tomllib.TOMLDecodeError:
         is_valid = False
     if not is_valid:
-        raise BrokenText(f"[{'.'.join(path)}] cannot be added: {path[0]} is written as an inline value")
+        raise EditError(f"[{'.'.join(path)}] cannot be added: {path[0]} is written as an inline value")
     return after, lacks_newline
 
 
-def without_table(text: str, path: tuple[str, str], *, was_open: bool = False) -> str:
+def without_table(text: str, path: tuple[str, str], *, lacked_newline: bool = False) -> str:
     """Return the text without the table and its subtables. Raise `EditError` if that needs a manual edit."""
     before = _parse(text)
     if table_of(text, path) is None:
@@ -83,13 +83,13 @@ def without_table(text: str, path: tuple[str, str], *, was_open: bool = False) -
         else:
             held.append(line)
     after = "".join([*kept, *held])
-    if was_open and not held:
+    if lacked_newline and not held:
         after = after.removesuffix("\n").removesuffix("\r")
     wanted = {**before, path[0]: {name: value for name, value in before[path[0]].items() if name != path[1]}}
     if not wanted[path[0]] and path[0] not in _parse(after):
         del wanted[path[0]]
     if _parse(after) != wanted:
-        raise BrokenText(f"[{'.'.join(path)}] cannot be removed without changing other settings; remove it by hand")
+        raise EditError(f"[{'.'.join(path)}] cannot be removed without changing other settings; remove it by hand")
     return after
 
 
@@ -113,7 +113,7 @@ def _parse(text: str) -> dict[str, Any]:
     try:
         return tomllib.loads(text)
     except tomllib.TOMLDecodeError as problem:
-        raise BrokenText(str(problem)) from None
+        raise EditError(str(problem)) from None
 
 
 def _value(value: object) -> str:

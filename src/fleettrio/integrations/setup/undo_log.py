@@ -17,10 +17,10 @@ from fleettrio.config.paths import Paths
 from fleettrio.errors import ConfigError
 from fleettrio.identity.private_files import write_private
 
-__all__ = ("Record", "Records", "Written", "digest")
+__all__ = ("FileRecord", "Record", "UndoLog", "digest")
 
 
-class Written(msgspec.Struct, kw_only=True):
+class FileRecord(msgspec.Struct, kw_only=True):
     """The record of one changed file. `before` and `after` are SHA-256 hex digests, empty for a missing file."""
 
     path: str
@@ -38,13 +38,13 @@ class Record(msgspec.Struct):
 
     harness: str
     version: str
-    files: list[Written]
+    files: list[FileRecord]
 
-    def of(self, path: Path) -> Written | None:
+    def of(self, path: Path) -> FileRecord | None:
         return next((file for file in self.files if file.path == str(path)), None)
 
 
-class Records:
+class UndoLog:
     """The undo records and backups of one home."""
 
     def __init__(self, paths: Paths) -> None:
@@ -62,12 +62,12 @@ class Records:
                 hint="move the file away; --undo then removes only fleettrio's entries",
             ) from problem
 
-    def keep(self, record: Record, backups: dict[str, bytes]) -> None:
+    def save(self, record: Record, backups: dict[str, bytes]) -> None:
         for name, data in backups.items():
             write_private(self._backup_dir(record.harness) / name, data, replace=True)
         write_private(self._file(record.harness), msgspec.json.encode(record), replace=True)
 
-    def copy(self, harness: str, written: Written) -> bytes | None:
+    def read_backup(self, harness: str, written: FileRecord) -> bytes | None:
         """Return a file's original contents, or None if it did not exist. Raise `ConfigError` for a bad backup."""
         if not written.copy:
             return None
@@ -80,10 +80,10 @@ class Records:
             raise ConfigError([f"the backup {file} has been modified"], hint=f"restore {written.path} by hand")
         return data
 
-    def copy_path(self, harness: str, written: Written) -> Path:
+    def backup_path(self, harness: str, written: FileRecord) -> Path:
         return self._backup_dir(harness) / written.copy
 
-    def set_aside(self, harness: str, name: str, data: bytes) -> Path:
+    def save_edited(self, harness: str, name: str, data: bytes) -> Path:
         """Save a copy of user-edited contents that undo is about to delete, and return its path."""
         file = self._folder / "aside" / f"{harness}-{digest(data)[:8]}-{name}"
         write_private(file, data, replace=True)

@@ -14,7 +14,7 @@ from fleettrio.runtime.tasks.deliver import run_deliver
 from fleettrio.runtime.tasks.isolation import isolated
 from fleettrio.transports.base import ManagedTransport, Transport
 from fleettrio.transports.environments import Environments
-from fleettrio.transports.factory import NullTransport, open_way, place_of
+from fleettrio.transports.factory import NullTransport, open_transport_or_null, transport_key
 
 __all__ = ("AgentTask",)
 
@@ -37,7 +37,7 @@ class AgentTask:
     def is_outdated(self, watch: WatchEntity) -> bool:
         """Whether the agent was detached, or attached again with another target, directory or environment."""
         old, new = self._entity, watch.entity
-        if not watch.present or place_of(old) != place_of(new):
+        if not watch.present or transport_key(old) != transport_key(new):
             return True
         if old.transport in ("process", "stream") and old.cwd != new.cwd:
             return True
@@ -77,7 +77,7 @@ class AgentTask:
             began = trio.current_time()
             with isolated("delivery", entity.name) as outcome:
                 self._env = self._environments.load(entity)
-                self._transport = open_way(entity, self._env, self._token, echoes=executor.echoes)
+                self._transport = open_transport_or_null(entity, self._env, self._token, echoes=executor.echoes)
                 if is_client(entity):
                     self._transport = ClientTransport(entity, self._transport, self._env, executor)
                 await run_deliver(entity, self._transport, executor)

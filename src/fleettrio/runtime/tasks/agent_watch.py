@@ -24,7 +24,7 @@ from fleettrio.runtime.executor import Executor
 from fleettrio.runtime.tasks.isolation import isolated
 from fleettrio.runtime.tasks.turn_end import turn_ended
 
-__all__ = ("run_program", "run_sightings", "until_ended")
+__all__ = ("wait_for_exit", "watch_program", "watch_session_files")
 
 POLL_S = 1.0
 """The polling interval on systems that cannot wait for a process other than a child."""
@@ -34,7 +34,7 @@ log = get_logger("programs")
 FILE_POLL_S = 0.5
 
 
-async def run_program(
+async def watch_program(
     entity: Entity, executor: Executor, *, task_status: trio.TaskStatus[bool] = trio.TASK_STATUS_IGNORED
 ) -> None:
     """Wait for the agent's process to exit, then detach the agent. Safe to cancel.
@@ -47,7 +47,7 @@ async def run_program(
         task_status.started(True)
     with isolated("process watcher", entity.name):
         if is_alive:
-            await until_ended(program)
+            await wait_for_exit(program)
         current = executor.gateway.roster.entities.get(entity.gid)
         if current is not None and (current.program, current.started) == (program.pid, program.started):
             log.info("agent process exited", agent=entity.name, pid=program.pid)
@@ -58,7 +58,7 @@ async def run_program(
         task_status.started(False)
 
 
-async def until_ended(process: Process) -> None:
+async def wait_for_exit(process: Process) -> None:
     """Wait until `process` has exited. Safe to cancel."""
     if sys.platform == "linux" and hasattr(os, "pidfd_open"):  # some builds of Python lack it
         try:
@@ -76,13 +76,15 @@ async def until_ended(process: Process) -> None:
         await trio.sleep(POLL_S)
 
 
-async def run_sightings(executor: Executor, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+async def watch_session_files(
+    executor: Executor, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
+) -> None:
     """Poll session files until cancelled. Sleep while no agent that has one is in a turn."""
     task_status.started()
     while True:
         gids = executor.agent_states.in_turns()
         if not gids:
-            await executor.agent_states.told_something()
+            await executor.agent_states.wait_for_hook()
             continue
         for gid in gids:
             with isolated("session file check", gid):
@@ -95,11 +97,11 @@ async def _check_session_file(gid: Gid, executor: Executor) -> None:
     if gid not in entities:
         states.forget(gid)
         return
-    await states.look_at_file(gid)
-    state = states.of_harness(gid)
+    await states.refresh_file(gid)
+    state = states.reported_state(gid)
     if end := states.ended_silently(gid, executor.clock.now().wall):
         turn = end.turn or executor.gateway.current_turn(gid)
-        ended = [turn_ended(gid, end.words.encode() if end.words else None, end.how, executor, turn)] if turn else []
-        await executor.handle(*ended, AgentSeen(gid, "idle", looked=True))
-    elif states.objection(gid, "idle") and gid in entities and entities[gid].status != state:
-        await executor.handle(AgentSeen(gid, str(state), looked=True))
+        ended = [turn_ended(gid, end.output.encode() if end.output else None, end.how, executor, turn)] if turn else []
+        await executor.handle(*ended, AgentSeen(gid, "idle", observed=True))
+    elif states.not_ready(gid, "idle") and gid in entities and entities[gid].status != state:
+        await executor.handle(AgentSeen(gid, str(state), observed=True))

@@ -55,7 +55,7 @@ class ClientTransport:
         self._no_composer_since: float | None = None
 
     @property
-    def look_s(self) -> float:
+    def poll_interval_s(self) -> float:
         """The maximum interval between two screen checks."""
         return POLL_S if self._no_composer_since is None else UNRECOGNISED_S
 
@@ -92,7 +92,7 @@ class ClientTransport:
         if isinstance(found, Reserved) or not found.no_composer:
             self._no_composer_since = None
             problems.pop(gid, None)
-        elif self._no_composer_since is None or self._states.objection(gid, "idle"):
+        elif self._no_composer_since is None or self._states.not_ready(gid, "idle"):
             self._no_composer_since = trio.current_time()
         elif gid not in problems and trio.current_time() - self._no_composer_since >= UNRECOGNISED_S:
             client = f"{self._entity.harness} {await client_version(self._entity, self._env) or '(unknown version)'}"
@@ -107,7 +107,7 @@ class ClientTransport:
             queue = CodexQueue(entity.session, env=client_environment(entity, self._env), echoes=self._executor.echoes)
         except ConfigError:  # no hook has named its thread yet
             return None
-        if self._states.objection(entity.gid, "idle") or isinstance(found := await queue.reserve("idle"), NotReady):
+        if self._states.not_ready(entity.gid, "idle") or isinstance(found := await queue.reserve("idle"), NotReady):
             return None
         self._chosen = queue
         return found

@@ -22,15 +22,15 @@ from fleettrio.core.model.rows import InboxRow
 from fleettrio.core.model.topology import ControlQueue, InboxQueue, QueueOwner
 from fleettrio.errors import StoreError
 from fleettrio.ids import Gid, MsgId
-from fleettrio.observe import COUNTERS, FAILS, failpoint, get_logger
+from fleettrio.observe import COUNTERS, FAILPOINT_ARMED, failpoint, get_logger
 from fleettrio.runtime.executor import INTERNAL_ERROR
 from fleettrio.runtime.realm import Realm
 from fleettrio.store import crash_guard
-from fleettrio.store.crash_guard import Hand, name_of
-from fleettrio.wire.envelope import NOTICE_KINDS, Envelope
+from fleettrio.store.crash_guard import InFlightSlot, header_digest
+from fleettrio.wire.envelope import RECEIPT_KINDS, Envelope
 from fleettrio.wire.signing import Duplicate, Parsed, Refusal, Verifier, parse_delivery, parse_many
 
-__all__ = ("CRASH_SUSPECT", "MOST_IN_BATCH", "Consumer")
+__all__ = ("CRASH_SUSPECT", "MAX_BATCH", "Consumer")
 
 CRASH_SUSPECT = "crash-suspect"
 _CRASH_DETAIL = "the daemon crashed twice while handling this message, so it was dead-lettered unread"
@@ -38,7 +38,7 @@ _CRASH_DETAIL = "the daemon crashed twice while handling this message, so it was
 
 IsKnown = Callable[[RawDelivery, QueueOwner, Parsed], Awaitable[bool]]
 
-MOST_IN_BATCH = crash_guard.MOST
+MAX_BATCH = crash_guard.MAX_IN_FLIGHT
 
 _ParsedDelivery = tuple[RawDelivery, QueueOwner, Parsed]
 
@@ -48,13 +48,13 @@ log = get_logger("consume")
 class _PoisonFilter:
     """Marks one consumer's deliveries as in flight, and isolates those suspected of crashing the daemon."""
 
-    def __init__(self, slot: Hand, realm: Realm, body_limit: int) -> None:
-        self._guard = realm.store.in_hand
+    def __init__(self, slot: InFlightSlot, realm: Realm, body_limit: int) -> None:
+        self._guard = realm.store.crash_guard
         self._slot = slot
         self._realm = realm
         self._body_limit = body_limit
 
-    async def take(
+    async def handle_batch(
         self,
         batch: list[RawDelivery],
         owner_of: Callable[[str], QueueOwner | None],
@@ -65,20 +65,20 @@ class _PoisonFilter:
 
         Cancellation clears the in-flight marks. An exception leaves them in place, because it stops the daemon.
         """
-        names = [name_of(raw.headers.fleet) for raw in batch]
-        if not self._guard.has_suspects or not any(map(self._guard.times_found, names)):
+        names = [header_digest(raw.headers.fleet) for raw in batch]
+        if not self._guard.has_suspects or not any(map(self._guard.crash_count, names)):
             await self._run_marked(names, partial(handle, batch))
             return
         for raw, name in zip(batch, names, strict=True):
-            crashes = self._guard.times_found(name)
+            crashes = self._guard.crash_count(name)
             if crashes < 2:
                 await self._run_marked([name], partial(handle, [raw]))
-                self._guard.cleared(name)
+                self._guard.clear_suspect(name)
             elif (owner := owner_of(raw.queue)) is not None:
                 await self._run_marked([name], partial(self._dead_letter, raw, owner, crashes, is_known))
 
     async def _run_marked(self, names: list[bytes], handle: Callable[[], Awaitable[None]]) -> None:
-        self._slot.take(names)
+        self._slot.begin(names)
         try:
             await handle()
         except trio.Cancelled:
@@ -123,7 +123,7 @@ class Consumer:
     async def run(
         self,
         deliveries: trio.MemoryReceiveChannel[list[RawDelivery]],
-        slot: Hand,
+        slot: InFlightSlot,
         *,
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
@@ -132,17 +132,17 @@ class Consumer:
         task_status.started()
         async for first in deliveries:
             waiting = list(first)
-            while len(waiting) < MOST_IN_BATCH:
+            while len(waiting) < MAX_BATCH:
                 try:
                     waiting += deliveries.receive_nowait()
                 except trio.WouldBlock:
                     break
-            for begin in range(0, len(waiting), MOST_IN_BATCH):
-                await poison_filter.take(
-                    waiting[begin : begin + MOST_IN_BATCH], self._owner_of, self.take, self._is_known
+            for begin in range(0, len(waiting), MAX_BATCH):
+                await poison_filter.handle_batch(
+                    waiting[begin : begin + MAX_BATCH], self._owner_of, self.handle_batch, self._is_known
                 )
 
-    async def take(self, batch: list[RawDelivery]) -> None:
+    async def handle_batch(self, batch: list[RawDelivery]) -> None:
         """Convert a batch to events and pass them to the core.
 
         If the conversion raises, the deliveries are retried one by one, so that only the faulty one is refused. The
@@ -156,7 +156,7 @@ class Consumer:
         except Exception as error:
             if len(batch) > 1:
                 for raw in batch:
-                    await self.take([raw])
+                    await self.handle_batch([raw])
                 return
             raw, owner = batch[0], self._owner_of(batch[0].queue)
             log.exception(INTERNAL_ERROR, queue=raw.queue, delivery=raw.tag.delivery)
@@ -165,7 +165,7 @@ class Consumer:
                 await self._realm.handle(RefusedArrival(raw.tag, owner, _internal_error(parsed, error)))
         else:
             inboxes = [e.owner.gid for e in events if isinstance(e, Arrived) and isinstance(e.owner, InboxQueue)]
-            await self._realm.handle(*self._realm.glances(inboxes), *events)
+            await self._realm.handle(*self._realm.readiness_events(inboxes), *events)
 
     async def _to_events(self, batch: list[RawDelivery]) -> list[Event]:
         """Return the core events for a batch, or none if the batch must be left for redelivery."""
@@ -184,7 +184,7 @@ class Consumer:
             for (raw, owner), item in zip(owned, read, strict=True)
             if isinstance(item, Refusal)
         ]
-        if not self._realm.may_take:
+        if not self._realm.may_consume:
             log.warning("batch not consumed", reason="the process stalled", deliveries=len(batch))
             COUNTERS.count("not-taken", batch[0].queue)
             return []
@@ -216,7 +216,7 @@ class Consumer:
                 case Refusal():
                     events.append(RefusedArrival(raw.tag, owner, result))
                 case _:
-                    if FAILS:
+                    if FAILPOINT_ARMED:
                         _failpoints(owner, item.envelope)
                     events.append(Arrived(raw.tag, owner, result, row))
         return events
@@ -225,7 +225,7 @@ class Consumer:
         """Fetch each delivery's stored row, if it has one, in a single query."""
         keys = [self._ledger_key(owner, item) for _, owner, item in parsed]
         wanted = [key for key in keys if key is not None]
-        rows = iter(await self._realm.store.known(wanted) if wanted else [])
+        rows = iter(await self._realm.store.lookup_inbox(wanted) if wanted else [])
         return [None if key is None else next(rows) for key in keys]
 
     async def _is_known(self, raw: RawDelivery, owner: QueueOwner, item: Parsed) -> bool:
@@ -236,7 +236,7 @@ class Consumer:
         """Return the deduplication key: the message id with the recipient's gid, or the gateway's for a request."""
         if isinstance(owner, InboxQueue):
             return item.envelope.msg_id, owner.gid
-        if isinstance(owner, ControlQueue) and self._realm.acts_on(item.envelope.kind):
+        if isinstance(owner, ControlQueue) and self._realm.is_control_request(item.envelope.kind):
             return item.envelope.msg_id, self._realm.gateway.settings.me.gid
         return None
 
@@ -265,8 +265,8 @@ def _log_refusal(event: RefusedArrival) -> None:
 
 
 def _failpoints(owner: QueueOwner, envelope: Envelope) -> None:
-    failpoint("handling", about=envelope.msg_id)
+    failpoint("handling", msg_id=envelope.msg_id)
     if isinstance(owner, InboxQueue):
         failpoint("R1-delivered")
-    elif envelope.kind in NOTICE_KINDS:
+    elif envelope.kind in RECEIPT_KINDS:
         failpoint("S3-notice")

@@ -17,7 +17,7 @@ from fleettrio.broker.port import BrokerSession, ConsumerLocked, RawDelivery
 from fleettrio.core.model.requests import ReportRequested, RepublishRequested
 from fleettrio.core.model.rows import Report
 from fleettrio.core.model.topology import DEAD_LETTERS, OPS, REPORTED_KEY
-from fleettrio.core.receipts.dead_letters import REPORTED, TOLD_KINDS, report_on
+from fleettrio.core.receipts.dead_letters import REPORTED, REPORTED_KINDS, build_report
 from fleettrio.core.receipts.incoming import REPORT
 from fleettrio.errors import MalformedEnvelope
 from fleettrio.observe import COUNTERS, failpoint, get_logger
@@ -26,7 +26,7 @@ from fleettrio.wire.deaths import Death, read_deaths
 from fleettrio.wire.headers import table_for
 from fleettrio.wire.signing import Parsed, Refusal, Verifier, parse_delivery
 
-__all__ = ("forwarded", "run_deadletters")
+__all__ = ("forwarding_headers", "run_dead_letters")
 
 STANDBY_RETRY_S = 10.0
 """The retry interval while another gateway is the reporter or this host lacks permission."""
@@ -38,7 +38,7 @@ CONFIRMED, UNROUTABLE, NACKED = "confirmed", "unroutable", "nacked"
 log = get_logger("deadletters")
 
 
-async def run_deadletters(
+async def run_dead_letters(
     broker: BrokerSession,
     realm: Realm,
     verifier: Verifier,
@@ -70,7 +70,7 @@ async def _try_consume(broker: BrokerSession, realm: Realm, send: trio.MemorySen
         return False
     finally:
         if realm.session is not None:
-            realm.set_session(msgspec.structs.replace(realm.session, reports_in_vain=is_denied))
+            realm.set_session(msgspec.structs.replace(realm.session, dead_letters_denied=is_denied))
     return True
 
 
@@ -81,13 +81,13 @@ async def _process(
     parsed = parse_delivery(letter.headers, letter.body, body_limit=body_limit)
     death = next(iter(read_deaths(letter.headers.x_death)), None)
     unverified = _verification_error(parsed, verifier)
-    if not unverified and isinstance(parsed, Parsed) and parsed.envelope.kind not in TOLD_KINDS:
+    if not unverified and isinstance(parsed, Parsed) and parsed.envelope.kind not in REPORTED_KINDS:
         COUNTERS.count("dead", parsed.envelope.kind)
         broker.ack(letter.tag)
         return True
     report = None
     if not unverified and isinstance(parsed, Parsed):
-        report = report_on(parsed, death, realm.fleet)
+        report = build_report(parsed, death, realm.fleet)
     COUNTERS.count("dead", unverified or (death.reason if death else "unknown"))
     if report is not None and death is not None and not await _is_known(report, death, realm):
         call = realm.calls.new()
@@ -125,7 +125,7 @@ async def _is_known(report: Report, death: Death, realm: Realm) -> bool:
     because the reporter crashed or the broker rejected the move. A dead-lettering later than that entry, by the
     broker's clock, comes from a resend and is reported again.
     """
-    (row,) = await realm.store.known([(report.msg_id, realm.kept_as(report.gid))])
+    (row,) = await realm.store.lookup_inbox([(report.msg_id, realm.storage_gid(report.gid))])
     if row is not None:
         return True
     lines = await realm.store.journal([report.msg_id])
@@ -140,11 +140,11 @@ def _archive_headers(letter: RawDelivery, hints: Mapping[str, str]) -> Mapping[s
     """
     for attempt in (hints, None):
         with contextlib.suppress(MalformedEnvelope):
-            return forwarded(letter, attempt)
+            return forwarding_headers(letter, attempt)
     return hints
 
 
-def forwarded(letter: RawDelivery, hints: Mapping[str, str] | None = None) -> dict[str, bytes | str]:
+def forwarding_headers(letter: RawDelivery, hints: Mapping[str, str] | None = None) -> dict[str, bytes | str]:
     """Return the headers for republishing a dead letter: the signed ones verbatim, plus human-readable hints.
 
     Raise `MalformedEnvelope` if they exceed the size limit.

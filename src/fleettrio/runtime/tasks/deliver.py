@@ -22,9 +22,9 @@ from fleettrio.core.notify.nudges import Nudged
 from fleettrio.errors import StoreError, first_of
 from fleettrio.ids import Gid
 from fleettrio.observe import failpoint, get_logger
-from fleettrio.runtime.executor import Executor, LaneWork, not_delivered
+from fleettrio.runtime.executor import DeliveryAction, Executor, not_delivered
 from fleettrio.runtime.tasks.client_transport import ClientTransport
-from fleettrio.runtime.tasks.drift import announce_place, drift_of
+from fleettrio.runtime.tasks.drift import announce_worktree, drift_of
 from fleettrio.runtime.tasks.framing import framed, interface_of
 from fleettrio.runtime.tasks.isolation import isolated
 from fleettrio.runtime.tasks.turn_end import turn_ended
@@ -38,7 +38,7 @@ from fleettrio.transports.base import (
     Text,
     Transport,
 )
-from fleettrio.transports.text.digest import counted_by_sender
+from fleettrio.transports.text.digest import summarise_queued
 from fleettrio.transports.text.sanitise import one_line
 from fleettrio.transports.tools import SHELL, Interface
 
@@ -87,16 +87,16 @@ class _Worker:
         self._transport = transport
         self._executor = executor
         self._states = executor.agent_states
-        self._send, self.work = trio.open_memory_channel[LaneWork](4)
+        self._send, self.work = trio.open_memory_channel[DeliveryAction](4)
         self._is_idle = False
         self.reserved: Reserved | None = None
         """The reservation that the next `Inject` uses."""
 
-    def send_nowait(self, value: LaneWork) -> None:
+    def send_nowait(self, value: DeliveryAction) -> None:
         self._is_idle = False
         self._send.send_nowait(value)
 
-    async def next(self, within_s: float) -> LaneWork | None:
+    async def next(self, within_s: float) -> DeliveryAction | None:
         """Return the next request, or None after `within_s` seconds. Safe to cancel."""
         self._is_idle = not self.work.statistics().current_buffer_used
         try:
@@ -110,11 +110,11 @@ class _Worker:
         """Run the full readiness check for `row`, and keep the result for the next `Inject`."""
         self.reserved = await reserve(row, self._transport, self._executor)
 
-    def glance(self) -> bool:
+    def check_ready_nowait(self) -> bool:
         """Reserve the agent if this worker is idle and the transport can confirm readiness without blocking."""
         if not self._is_idle or not isinstance(self._transport, ManagedTransport):
             return False
-        if self._states.is_told_by_file(self._gid) or self._states.objection(self._gid, "idle"):
+        if self._states.has_session_file(self._gid) or self._states.not_ready(self._gid, "idle"):
             return False
         if found := self._transport.glance():
             self.reserved = found
@@ -128,11 +128,11 @@ async def _deliver(
     executor: Executor,
 ) -> None:
     await _report_state(entity.gid, transport, executor)
-    await announce_place(entity.gid, executor)
+    await announce_worktree(entity.gid, executor)
     managed = transport if isinstance(transport, ManagedTransport) else None
     while True:
         current = executor.gateway.roster.entities.get(entity.gid, entity)
-        idle_s = transport.look_s if isinstance(transport, ClientTransport) else IDLE_POLL_S
+        idle_s = transport.poll_interval_s if isinstance(transport, ClientTransport) else IDLE_POLL_S
         request = await worker.next(_poll_interval_s(current, executor, idle_s))
         if request is None:
             await _report_state(entity.gid, transport, executor)
@@ -153,15 +153,15 @@ async def _report_state(gid: Gid, transport: Transport, executor: Executor) -> N
     """Report the agent's state. If it changed, also check whether the agent's worktree has moved."""
     states = executor.agent_states
     seen = await transport.state()
-    await states.look_at_file(gid)
-    state = states.judge(gid, seen, executor.clock.now().wall)
+    await states.refresh_file(gid)
+    state = states.resolve(gid, seen, executor.clock.now().wall)
     if isinstance(transport, ManagedTransport):
         await _report_turns(gid, transport, executor)
     status = _status(state)
     known = executor.gateway.roster.entities.get(gid)
-    await executor.handle(AgentSeen(gid, status, looked=state is not AgentState.UNKNOWN))
+    await executor.handle(AgentSeen(gid, status, observed=state is not AgentState.UNKNOWN))
     if known is not None and known.status != status:
-        await announce_place(gid, executor)
+        await announce_worktree(gid, executor)
 
 
 async def _report_turns(gid: Gid, transport: ManagedTransport, executor: Executor) -> None:
@@ -180,7 +180,7 @@ def _poll_interval_s(entity: Entity, executor: Executor, idle_s: float) -> float
     return idle_s
 
 
-async def _fail_queued(work: trio.MemoryReceiveChannel[LaneWork], executor: Executor) -> None:
+async def _fail_queued(work: trio.MemoryReceiveChannel[DeliveryAction], executor: Executor) -> None:
     while True:
         try:
             request = work.receive_nowait()
@@ -219,8 +219,8 @@ async def _check_ready(row: InboxRow, transport: Transport, executor: Executor) 
     found = await transport.reserve(row.when)
     if isinstance(found, NotReady):
         return found
-    await executor.agent_states.look_at_file(row.gid)
-    return executor.agent_states.objection(row.gid, row.when) or found
+    await executor.agent_states.refresh_file(row.gid)
+    return executor.agent_states.not_ready(row.gid, row.when) or found
 
 
 async def write(row: InboxRow, reserved: Reserved, transport: Transport, executor: Executor) -> None:
@@ -252,7 +252,7 @@ async def _report_delivery(row: InboxRow, delivery: Delivery, transport: Transpo
     via = delivery.via or transport.name
     injected = Injected(row.gid, row.msg_id, str(delivery.outcome), via, delivery.detail)
     if delivery.outcome is DeliveryOutcome.SUBMITTED:
-        await executor.handle(AgentSeen(row.gid, "working", looked=delivery.saw_work), injected)
+        await executor.handle(AgentSeen(row.gid, "working", observed=delivery.saw_work), injected)
     else:
         await executor.handle(injected)
 
@@ -266,7 +266,7 @@ async def nudge(request: Nudge, transport: Transport, executor: Executor) -> Non
     finally:
         with trio.CancelScope(shield=True, deadline=trio.current_time() + NUDGE_WRITE_LIMIT_S):
             if delivery.outcome is DeliveryOutcome.SUBMITTED:
-                await executor.handle(AgentSeen(request.gid, "working", looked=delivery.saw_work))
+                await executor.handle(AgentSeen(request.gid, "working", observed=delivery.saw_work))
             await executor.handle(Nudged(request.gid, str(delivery.outcome)))
 
 
@@ -281,7 +281,7 @@ async def _type_if_idle(text: Text, transport: Transport) -> Delivery:
 def nudge_text(request: Nudge, interface: Interface = SHELL) -> Text:
     """Format a nudge. The frame marker shows the agent that the user did not type it."""
     nonce = secrets.token_hex(4)
-    counted = one_line(counted_by_sender(request.waiting), LINE_LIMIT)
+    counted = one_line(summarise_queued(request.waiting), LINE_LIMIT)
     line = f"[fleettrio {nonce}] {counted}; fetch: {interface.fetch()}"
     return Text(framed=line, notice=line, short_id=nonce, nonce=nonce)
 

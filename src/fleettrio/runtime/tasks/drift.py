@@ -13,7 +13,7 @@ from fleettrio.core.model.drift import Drift, drift
 from fleettrio.core.model.events import DriftChecked, TreeMoved
 from fleettrio.core.model.rows import InboxRow
 from fleettrio.errors import StoreError
-from fleettrio.git.repository import LIMIT_S, look, place_of
+from fleettrio.git.repository import LIMIT_S, compare_worktree, inspect_worktree
 from fleettrio.ids import Gid, WallMs
 from fleettrio.observe import get_logger
 from fleettrio.runtime.executor import Executor
@@ -21,7 +21,7 @@ from fleettrio.runtime.tasks.isolation import isolated
 from fleettrio.wire.causal import Causal, read_causal
 from fleettrio.wire.envelope import decode_envelope
 
-__all__ = ("DRIFT_CAPACITY", "announce_place", "drift_of", "run_looks")
+__all__ = ("DRIFT_CAPACITY", "announce_worktree", "drift_of", "run_drift_checks")
 
 DRIFT_CAPACITY = 256
 """The maximum number of queued drift checks. Beyond it, messages are delivered without a drift note."""
@@ -29,7 +29,7 @@ DRIFT_CAPACITY = 256
 log = get_logger("look")
 
 
-async def run_looks(
+async def run_drift_checks(
     requests: trio.MemoryReceiveChannel[CheckDrift],
     executor: Executor,
     *,
@@ -57,7 +57,7 @@ async def drift_of(row: InboxRow, executor: Executor) -> Drift | None:
     if entity is None or not entity.cwd or not row.has_causal:
         return None
     causal = await _causal_of(row, executor)
-    seen = await look(entity.cwd, causal, entity.repo) if causal else None
+    seen = await compare_worktree(entity.cwd, causal, entity.repo) if causal else None
     if causal is None or seen is None:
         return None
     await executor.handle(TreeMoved(row.gid, seen.repo, seen.head))
@@ -67,12 +67,12 @@ async def drift_of(row: InboxRow, executor: Executor) -> Drift | None:
     return found
 
 
-async def announce_place(gid: Gid, executor: Executor) -> None:
+async def announce_worktree(gid: Gid, executor: Executor) -> None:
     """Report the current repository and HEAD of an entity's worktree to the core. Safe to cancel."""
     entity = executor.gateway.roster.entities.get(gid)
     if entity is None or not entity.cwd:
         return
-    if place := await place_of(entity.cwd, entity.repo):
+    if place := await inspect_worktree(entity.cwd, entity.repo):
         await executor.handle(TreeMoved(gid, place.repo, place.head))
 
 

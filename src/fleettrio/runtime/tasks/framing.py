@@ -8,11 +8,11 @@ from fleettrio.errors import StoreError
 from fleettrio.ids import Gid, Now, short_id
 from fleettrio.runtime.executor import Executor
 from fleettrio.transports.base import Text
-from fleettrio.transports.nonces import fresh
-from fleettrio.transports.text.frame import FrameFacts, frame
+from fleettrio.transports.nonces import new_nonce
+from fleettrio.transports.text.frame import FrameInfo, frame
 from fleettrio.transports.tools import Interface
 
-__all__ = ("frame_facts", "framed", "framed_to_read", "interface_of")
+__all__ = ("frame_for_display", "frame_metadata", "framed", "interface_of")
 
 
 def interface_of(gid: Gid, executor: Executor) -> Interface:
@@ -26,20 +26,20 @@ async def framed(row: InboxRow, executor: Executor, room: int | None = None) -> 
     stored = await executor.store.message(row.msg_id, row.gid)
     if stored is None:
         raise StoreError("the message is not in the store", reason="refused")
-    nonce = executor.nonces.draw(row.msg_id, row.gid)
-    facts = frame_facts(row, executor, executor.clock.now(), nonce)
+    nonce = executor.nonces.issue(row.msg_id, row.gid)
+    facts = frame_metadata(row, executor, executor.clock.now(), nonce)
     return frame(facts, stored.body, room)
 
 
-def framed_to_read(row: InboxRow, body: bytes, executor: Executor) -> Text:
+def frame_for_display(row: InboxRow, body: bytes, executor: Executor) -> Text:
     """Frame a whole message for display. Its nonce is not registered, so it cannot confirm a delivery."""
-    return frame(frame_facts(row, executor, executor.clock.now(), fresh()), row.about or body)
+    return frame(frame_metadata(row, executor, executor.clock.now(), new_nonce()), row.about or body)
 
 
-def frame_facts(row: InboxRow, executor: Executor, now: Now, nonce: str) -> FrameFacts:
+def frame_metadata(row: InboxRow, executor: Executor, now: Now, nonce: str) -> FrameInfo:
     """Collect the metadata that a message's frame shows at time `now`."""
     gateway = executor.gateway
-    return FrameFacts(
+    return FrameInfo(
         sender=gateway.leads.correspondent(row),
         is_person=row.sender == human_of(gateway.settings.me.fleet_id, row.from_host),
         verified=row.from_host != gateway.settings.me.host,

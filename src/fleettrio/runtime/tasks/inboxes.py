@@ -19,12 +19,12 @@ import trio
 from fleettrio.broker.port import BrokerSession, ConsumerLocked, QueueMismatch, RawDelivery
 from fleettrio.core.model.actions import CloseInbox, OpenInbox, PauseInbox
 from fleettrio.core.model.events import InboxBound, InboxFailed
-from fleettrio.core.model.topology import InboxQueue, LeadQueue, inbox_queue, left_bindings
+from fleettrio.core.model.topology import InboxQueue, LeadQueue, inbox_queue, obsolete_bindings
 from fleettrio.ids import Gid, HostId
 from fleettrio.observe import get_logger
 from fleettrio.runtime.realm import Realm
 
-__all__ = ("CONCURRENCY", "Inboxes", "Opening", "run_inboxes")
+__all__ = ("CONCURRENCY", "InboxRequests", "Inboxes", "run_inboxes")
 
 CONCURRENCY = 8
 """The number of inboxes that are opened concurrently."""
@@ -40,7 +40,7 @@ Request = OpenInbox | PauseInbox | CloseInbox
 log = get_logger("inbox")
 
 
-class Opening:
+class InboxRequests:
     """Shards requests over `run_inboxes` tasks, so that those for one inbox always reach the same task."""
 
     def __init__(self) -> None:
@@ -75,10 +75,10 @@ class Inboxes:
     def is_consumed(self, queue: str) -> bool:
         return queue in self._consumed
 
-    def began(self, queue: str) -> None:
+    def consumer_started(self, queue: str) -> None:
         self._consumed.add(queue)
 
-    def ended(self, queue: str) -> None:
+    def consumer_stopped(self, queue: str) -> None:
         """Record that the queue's consumer was cancelled, by this host or by the broker."""
         self._consumed.discard(queue)
 
@@ -120,10 +120,10 @@ async def run_inboxes(
         inboxes.put(owner)
         try:
             await broker.declare((), (queue,), bindings)
-            await broker.unbind(left_bindings(host, owner))
+            await broker.unbind(obsolete_bindings(host, owner))
             if not inboxes.is_consumed(queue.name):
                 await broker.consume(queue.name, prefetch=inboxes.prefetch(), deliveries=deliveries)
-                inboxes.began(queue.name)
+                inboxes.consumer_started(queue.name)
         except ConsumerLocked as error:
             now = trio.current_time()
             first = since if since is not None else now
@@ -153,7 +153,7 @@ async def run_inboxes(
             locked.pop(request.owner.gid, None)
             await open_one(request.owner, None)
         elif isinstance(request, PauseInbox):
-            inboxes.ended(inboxes.name_of(request.gid))
+            inboxes.consumer_stopped(inboxes.name_of(request.gid))
             await broker.stop_consuming(inboxes.name_of(request.gid))
         elif isinstance(request, CloseInbox):
             locked.pop(request.owner.gid, None)
@@ -191,7 +191,7 @@ async def _remove(
     else:
         if await broker.message_count(queue.name) is not None:
             log.warning("inbox not empty, left for prune", queue=queue.name)
-    inboxes.ended(queue.name)
+    inboxes.consumer_stopped(queue.name)
     await broker.stop_consuming(queue.name)
     inboxes.drop(owner.gid)
 
@@ -202,10 +202,10 @@ async def _drain(
     """Consume the queue until it is empty, then stop and wait for all acknowledgements. May raise `ConsumerLocked`."""
     if not inboxes.is_consumed(queue):  # paused by backpressure, or locked
         await broker.consume(queue, prefetch=inboxes.prefetch(), deliveries=deliveries)
-        inboxes.began(queue)
+        inboxes.consumer_started(queue)
     while await broker.message_count(queue):  # noqa: ASYNC110 - the broker does not signal an empty queue
         await trio.sleep(POLL_S)
-    inboxes.ended(queue)
+    inboxes.consumer_stopped(queue)
     await broker.stop_consuming(queue)
-    while broker.in_hand(queue):  # noqa: ASYNC110 - the core settles these without signalling this task
+    while broker.unacked_count(queue):  # noqa: ASYNC110 - the core settles these without signalling this task
         await trio.sleep(POLL_S)

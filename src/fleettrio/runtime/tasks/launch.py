@@ -20,7 +20,7 @@ from fleettrio.core.model.rows import Entity, SpawnRow, SpawnState
 from fleettrio.errors import ConfigError, FleetTrioError
 from fleettrio.ids import Gid
 from fleettrio.launch.errors import LaunchError
-from fleettrio.launch.launcher import Launched, Launcher, Order
+from fleettrio.launch.launcher import Launched, Launcher, LaunchSpec
 from fleettrio.observe import failpoint, get_logger
 from fleettrio.runtime.executor import Executor
 from fleettrio.runtime.tasks.isolation import isolated
@@ -29,7 +29,7 @@ from fleettrio.transports.factory import open_transport
 from fleettrio.transports.text.sanitise import clean, one_line
 from fleettrio.transports.worker_token import worker_token
 
-__all__ = ("Launches", "detail_of")
+__all__ = ("LaunchRunner", "describe_failure")
 
 MAX_DETAIL = 900
 """The maximum length of a failure's detail, in characters. A receipt can carry 1,024."""
@@ -37,7 +37,7 @@ MAX_DETAIL = 900
 log = get_logger("launch")
 
 
-class Launches:
+class LaunchRunner:
     """Executes `Launch` and `EndAgent` actions. Call `run` in a separate task for each action."""
 
     def __init__(
@@ -102,7 +102,7 @@ class Launches:
 
     async def _start(self, row: SpawnRow, entity: Entity, profile: Profile) -> Entity:
         launched = await self._launcher.launch(
-            Order(
+            LaunchSpec(
                 spawn_id=row.spawn_id,
                 name=entity.name,
                 profile=profile,
@@ -157,7 +157,7 @@ class Launches:
     async def _give_up(self, row: SpawnRow, error: LaunchError) -> None:
         note = await self._end_quietly(row)
         log.warning("agent not started", profile=row.profile, asked_by=row.host, reason=error.reason, detail=str(error))
-        await self._executor.handle(SpawnFailed(row.spawn_id, error.reason, detail_of(error, note)))
+        await self._executor.handle(SpawnFailed(row.spawn_id, error.reason, describe_failure(error, note)))
 
     # --- stopping
 
@@ -194,7 +194,7 @@ def _recorded_launch(row: SpawnRow, entity: Entity) -> Launched:
     )
 
 
-def detail_of(error: LaunchError, note: str) -> str:
+def describe_failure(error: LaunchError, note: str) -> str:
     """Describe a launch failure for display. The program's screen is untrusted, so it is sanitised."""
     screen = [one_line(clean(line.encode()).encode(), 120) for line in error.screen]
     parts = [str(error), *(["screen output: " + " / ".join(screen)] if screen else []), *([note] if note else [])]

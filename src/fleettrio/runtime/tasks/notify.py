@@ -61,7 +61,7 @@ class Notifier:
         """Set the terminal device for the bell: the one on which the operator last ran a command."""
         self.terminal = terminal
 
-    async def tell(self, notification: Notify) -> dict[str, str]:
+    async def send(self, notification: Notify) -> dict[str, str]:
         """Send a notification on every configured channel, and return each channel's error (empty on success).
 
         Cancellation kills a running command.
@@ -160,7 +160,7 @@ async def run_notify(
     task_status.started()
     async for notification in notifications:
         with isolated("notification"):
-            await notifier.tell(notification)
+            await notifier.send(notification)
 
 
 def _substitute(argument: str, values: Mapping[str, str]) -> str:

@@ -12,13 +12,13 @@ import msgspec
 import trio
 
 from fleettrio._accel import leaf_of
-from fleettrio.broker.port import CONTENT_TYPE, BrokerSession, PublishVerdict, RawPublish
+from fleettrio.broker.port import CONTENT_TYPE, BrokerSession, PublishResult, RawPublish
 from fleettrio.core.fleet.link import ForReceipt, ForSent, LinkState
 from fleettrio.core.model.actions import Publish, RecordSent, StoreAction
 from fleettrio.core.model.events import PublishNotWritten, PublishSettled, PublishWritten
 from fleettrio.errors import StoreError
 from fleettrio.ids import Now
-from fleettrio.observe import FAILS, failpoint, get_logger
+from fleettrio.observe import FAILPOINT_ARMED, failpoint, get_logger
 from fleettrio.runtime.executor import COMMIT_LIMIT_S
 from fleettrio.runtime.realm import Realm
 from fleettrio.wire.envelope import encode_envelope
@@ -26,14 +26,14 @@ from fleettrio.wire.gids import new_msg_id
 from fleettrio.wire.headers import table_for
 from fleettrio.wire.signing import MAX_BATCH, Signer
 
-__all__ = ("ToPublish", "publish_batch", "run_publish", "run_verdicts", "tell_verdicts")
+__all__ = ("PublishQueue", "publish_batch", "report_confirms", "run_confirms", "run_publish")
 
 EXPIRY_SLACK_MS = 60_000
 
 log = get_logger("publish")
 
 
-class ToPublish:
+class PublishQueue:
     """A bounded queue that is drained in batches, which avoids a memory channel's cost per item."""
 
     def __init__(self, capacity: int) -> None:
@@ -67,19 +67,19 @@ class ToPublish:
 
 
 async def run_publish(
-    requests: ToPublish,
+    requests: PublishQueue,
     broker: BrokerSession,
     realm: Realm,
     signer: Signer,
     *,
-    most: int | None = None,
+    max_batch: int | None = None,
     task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
 ) -> None:
     """Publish until cancelled. `max_batch` overrides the number of messages that may share a signature.
 
     On cancellation, the current batch is finished and the queued messages are reported as not written.
     """
-    limit = MAX_BATCH if most is None else most
+    limit = MAX_BATCH if max_batch is None else max_batch
     task_status.started()
     try:
         while True:
@@ -112,8 +112,8 @@ async def publish_batch(batch: list[Publish], broker: BrokerSession, realm: Real
     records: list[StoreAction] = []
     for publish, (sig, proof) in zip(batch, signed, strict=True):
         records += [RecordSent(msgspec.structs.replace(row, sig=sig, proof=proof)) for row in publish.sent]
-        if publish.keyed:
-            records.append(publish.keyed)
+        if publish.key_record:
+            records.append(publish.key_record)
     if records:
         try:
             await realm.store.submit(records, now.wall).done()
@@ -160,8 +160,8 @@ def _raw(publish: Publish, header: bytes, sig: bytes, proof: bytes, signer: Sign
     )
 
 
-async def run_verdicts(
-    results: trio.MemoryReceiveChannel[list[PublishVerdict]],
+async def run_confirms(
+    results: trio.MemoryReceiveChannel[list[PublishResult]],
     realm: Realm,
     *,
     task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
@@ -172,11 +172,11 @@ async def run_verdicts(
     """
     task_status.started()
     async for first in results:
-        await tell_verdicts(results, realm, *first)
+        await report_confirms(results, realm, *first)
 
 
-async def tell_verdicts(
-    results: trio.MemoryReceiveChannel[list[PublishVerdict]], realm: Realm, *first: PublishVerdict
+async def report_confirms(
+    results: trio.MemoryReceiveChannel[list[PublishResult]], realm: Realm, *first: PublishResult
 ) -> None:
     """Report `first` and all queued publish results to the core as one batch, even if cancelled."""
     batch = list(first)
@@ -186,12 +186,12 @@ async def tell_verdicts(
         except (trio.WouldBlock, trio.EndOfChannel):
             break
     if batch:
-        if FAILS:
+        if FAILPOINT_ARMED:
             _failpoints(batch, realm)
-        await realm.handle(*(PublishSettled(v.id, str(v.verdict), v.detail) for v in batch))
+        await realm.handle(*(PublishSettled(v.id, str(v.status), v.detail) for v in batch))
 
 
-def _failpoints(batch: list[PublishVerdict], realm: Realm) -> None:
+def _failpoints(batch: list[PublishResult], realm: Realm) -> None:
     for result in batch:
         purpose = realm.link.purpose(result.id)
         if isinstance(purpose, ForSent):

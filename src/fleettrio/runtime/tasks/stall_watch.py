@@ -9,12 +9,12 @@ from fleettrio.core.model.events import ProcessStalled
 from fleettrio.observe import get_logger
 from fleettrio.runtime.executor import Executor
 
-__all__ = ("run_pulse",)
+__all__ = ("watch_stalls",)
 
 log = get_logger("pulse")
 
 
-async def run_pulse(
+async def watch_stalls(
     detector: StallDetector, executor: Executor, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
 ) -> None:
     """Report each stall to the core, until cancelled. Safe to cancel."""

@@ -51,13 +51,13 @@ async def read(request: StoreRequest, executor: Executor) -> None:
 
 async def _load(request: Load, executor: Executor) -> None:
     try:
-        inbox = await executor.store.known(request.inbox) if request.inbox else []
-        sent = await executor.store.sent_known(request.sent) if request.sent else []
+        inbox = await executor.store.lookup_inbox(request.inbox) if request.inbox else []
+        sent = await executor.store.lookup_sent(request.sent) if request.sent else []
     except StoreError as error:
         log.error("store read failed", reason=str(error))
-        await executor.handle(LoadFailed(request.ask, str(error)))
+        await executor.handle(LoadFailed(request.load_id, str(error)))
     else:
-        await executor.handle(Loaded(request.ask, tuple(inbox), tuple(sent)))
+        await executor.handle(Loaded(request.load_id, tuple(inbox), tuple(sent)))
 
 
 async def _load_trace(request: LoadTrace, executor: Executor) -> None:
@@ -67,6 +67,6 @@ async def _load_trace(request: LoadTrace, executor: Executor) -> None:
         steps = await store.journal(trace_id=request.trace_id, limit=MAX_JOURNAL_ENTRIES)
     except StoreError as error:
         log.error("trace read failed", reason=str(error))
-        await executor.handle(TraceRead(request.ask))
+        await executor.handle(TraceRead(request.load_id))
     else:
-        await executor.handle(TraceRead(request.ask, tuple(inbox), tuple(sent), tuple(steps)))
+        await executor.handle(TraceRead(request.load_id, tuple(inbox), tuple(sent), tuple(steps)))

@@ -16,7 +16,7 @@ async def run_sweep(executor: Executor, *, task_status: trio.TaskStatus[None] = 
     while True:
         await executor.wait_for_deadline()
         if executor.session is not None:
-            await executor.handle(LinkActive(executor.session.broker.last_heard))
+            await executor.handle(LinkActive(executor.session.broker.last_received))
         if executor.coordinator is not None:
-            await executor.handle(FromCoordinator(LinkActive(executor.coordinator.broker.last_heard)))
+            await executor.handle(FromCoordinator(LinkActive(executor.coordinator.broker.last_received)))
         await executor.expire()

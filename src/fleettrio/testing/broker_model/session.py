@@ -16,15 +16,15 @@ from typing import Any
 
 import trio
 
-from fleettrio.broker.connection import AmqpChannel, Decided, Deliver
+from fleettrio.broker.connection import AmqpChannel, DeliveryCallback, ResultCallback
 from fleettrio.broker.port import (
     LinkBlocked,
     LinkUnblocked,
-    PublishVerdict,
+    PublishResult,
+    PublishStatus,
     RawDelivery,
     RawPublish,
     SessionEvent,
-    Verdict,
 )
 from fleettrio.broker.session import AmqpSession
 from fleettrio.config.broker import BrokerSettings
@@ -63,7 +63,7 @@ class MemoryChannel:
         self,
         link: MemoryLink,
         channel: ModelChannel,
-        decided: Decided,
+        decided: ResultCallback,
         closed: Callable[[AmqpChannel, str], None],
         cancelled: Callable[[], None],
     ) -> None:
@@ -72,7 +72,7 @@ class MemoryChannel:
         self._decided = decided
         self._closed = closed
         self._cancelled = cancelled
-        self._deliver: Deliver = nobody
+        self._deliver: DeliveryCallback = nobody
         self._open: dict[int, int] = {}
         self._returned: set[int] = set()
         self.serial = channel.number
@@ -110,7 +110,7 @@ class MemoryChannel:
         self._channel.close()
         self._link.forget(self.serial)
 
-    async def consume(self, queue: str, *, prefetch: int, exclusive: bool, deliver: Deliver) -> str:
+    async def consume(self, queue: str, *, prefetch: int, exclusive: bool, deliver: DeliveryCallback) -> str:
         self._link.broker.consume_calls.append(queue)
         self._deliver = deliver
         started = await self._link.ask(
@@ -138,11 +138,11 @@ class MemoryChannel:
     def _publish(self, message: RawPublish) -> None:
         self._link.broker.published.append(message)
         if self.is_closed:
-            self._tell(message.id, Verdict.UNKNOWN, "not sent: its AMQP channel is closed")
+            self._tell(message.id, PublishStatus.UNKNOWN, "not sent: its AMQP channel is closed")
             return
         size = table_size(message.headers)
         if size > MAX_TABLE or len(message.routing_key.encode()) > _SHORT_STRING:
-            self._tell(message.id, Verdict.NACKED, f"not sent: {size} bytes of headers, or too long a key")
+            self._tell(message.id, PublishStatus.NACKED, f"not sent: {size} bytes of headers, or too long a key")
             return
         number = self._channel.publish(
             Message(
@@ -188,18 +188,18 @@ class MemoryChannel:
         if publish_id is None:
             return
         if not ok:
-            self._tell(publish_id, Verdict.NACKED, "the broker refused it: a queue is full")
+            self._tell(publish_id, PublishStatus.NACKED, "the broker refused it: a queue is full")
         elif number in self._returned:
-            self._tell(publish_id, Verdict.UNROUTABLE, "no queue is bound to this routing key")
+            self._tell(publish_id, PublishStatus.UNROUTABLE, "no queue is bound to this routing key")
         else:
-            self._tell(publish_id, Verdict.CONFIRMED, "")
+            self._tell(publish_id, PublishStatus.CONFIRMED, "")
 
-    def _tell(self, publish_id: int, verdict: Verdict, detail: str) -> None:
-        self._decided([PublishVerdict(publish_id, verdict, detail)])
+    def _tell(self, publish_id: int, verdict: PublishStatus, detail: str) -> None:
+        self._decided([PublishResult(publish_id, verdict, detail)])
 
     def hear_closed(self, why: str) -> None:
         for publish_id in self._open.values():
-            self._tell(publish_id, Verdict.UNKNOWN, f"no confirm: {why}")
+            self._tell(publish_id, PublishStatus.UNKNOWN, f"no confirm: {why}")
         self._open.clear()
         self._closed(self, why)
 
@@ -257,10 +257,10 @@ class MemoryBroker:
             await session.start()
             yield session
         finally:
-            session.end()
+            session.mark_closed()
             for link in (session.publishing, session.consuming):
                 link.close()
-            session.give_up()
+            session.abandon_pending()
 
 
 class MemorySession(AmqpSession):
@@ -297,7 +297,7 @@ class MemorySession(AmqpSession):
 class MemoryLink:
     """See `links.Link`."""
 
-    lane = ("model", "there is no broker")
+    io_path = ("model", "there is no broker")
 
     def __init__(self, broker: MemoryBroker, role: str, settings: BrokerSettings, epoch: int) -> None:
         self.broker = broker
@@ -305,7 +305,7 @@ class MemoryLink:
         self.epoch = epoch
         self.is_held = False
         """True: what the broker says waits in `connection.outgoing`, as on a slow link."""
-        self.heard = Seconds(trio.current_time())
+        self.last_received = Seconds(trio.current_time())
         self._role = role
         self._limit_s = settings.call_limit_s
         self._channels: dict[int, MemoryChannel] = {}
@@ -318,8 +318,8 @@ class MemoryLink:
     def is_closed(self) -> bool:
         return self.connection.is_lost
 
-    def watch(self, lost: Callable[[SessionLost], None], tell: Callable[[SessionEvent], None]) -> None:
-        self._lost, self._tell = lost, tell
+    def watch(self, on_lost: Callable[[SessionLost], None], on_event: Callable[[SessionEvent], None]) -> None:
+        self._lost, self._tell = on_lost, on_event
 
     async def ask(self, what: str, method: Callable[[], Any]) -> Any:
         """One call and its answer, in the words of the border."""
@@ -341,20 +341,20 @@ class MemoryLink:
     async def open_channel(
         self,
         *,
-        decided: Decided | None = None,
-        closed: Callable[[AmqpChannel, str], None] | None = None,
-        cancelled: Callable[[], None] | None = None,
+        on_results: ResultCallback | None = None,
+        on_closed: Callable[[AmqpChannel, str], None] | None = None,
+        on_cancelled: Callable[[], None] | None = None,
     ) -> AmqpChannel:
         if self.is_closed:
             raise SessionLost(f"the {self._role} connection is closed")
         what = f"an AMQP channel of the {self._role} connection"
-        opened = await self.ask(what, lambda: self.connection.open_channel(confirms=decided is not None))
-        channel = MemoryChannel(self, opened, decided or nobody, closed or nobody, cancelled or nobody)
+        opened = await self.ask(what, lambda: self.connection.open_channel(confirms=on_results is not None))
+        channel = MemoryChannel(self, opened, on_results or nobody, on_closed or nobody, on_cancelled or nobody)
         self._channels[opened.number] = channel
         return channel
 
     def hear(self, frame: Frame) -> None:
-        self.heard = Seconds(trio.current_time())
+        self.last_received = Seconds(trio.current_time())
         match frame:
             case Blocked(reason):
                 self._tell(LinkBlocked(reason))

@@ -13,7 +13,7 @@ import msgspec
 from fleettrio.transports.text.sanitise import one_line
 from fleettrio.transports.tools import SHELL, Interface
 
-__all__ = ("DIGEST_LIMIT", "DigestFacts", "counted_by_sender", "digest", "failures")
+__all__ = ("DIGEST_LIMIT", "DigestInfo", "digest", "failures", "summarise_queued")
 
 DIGEST_LIMIT = 1_500
 """Maximum length of a digest, in characters."""
@@ -21,7 +21,7 @@ LINE_LIMIT = 240
 MAX_FAILURES, MAX_PEERS, MAX_UNANSWERED, MAX_SENDERS = 4, 8, 4, 6
 
 
-class DigestFacts(msgspec.Struct, frozen=True, kw_only=True):
+class DigestInfo(msgspec.Struct, frozen=True, kw_only=True):
     """The input for an agent's start-up digest."""
 
     address: str
@@ -29,7 +29,7 @@ class DigestFacts(msgspec.Struct, frozen=True, kw_only=True):
     takes: str
     failed: Sequence[str] = ()
     """One line for each failed outgoing message that has not been reported to the agent yet."""
-    around: Sequence[tuple[str, str]] = ()
+    peers: Sequence[tuple[str, str]] = ()
     """The address and state of each other agent."""
     waiting: Sequence[tuple[str, int]] = ()
     """The number of queued messages from each sender."""
@@ -39,7 +39,7 @@ class DigestFacts(msgspec.Struct, frozen=True, kw_only=True):
     interface: Interface = SHELL
 
 
-def digest(facts: DigestFacts) -> str:
+def digest(facts: DigestInfo) -> str:
     """Build the start-up digest, failures first, in at most `DIGEST_LIMIT` characters."""
     interface = facts.interface
     lines = _failure_lines(facts.failed, interface)
@@ -47,7 +47,7 @@ def digest(facts: DigestFacts) -> str:
     lines.append(f"to message another agent: {interface.send()}")
     if facts.waiting:
         how = "delivery is automatic" if facts.takes == "push" else f"fetch: {interface.fetch()}"
-        lines.append(f"{counted_by_sender(facts.waiting)}; {how}")
+        lines.append(f"{summarise_queued(facts.waiting)}; {how}")
     if facts.unanswered:
         shown = "; ".join(
             f"id={short} from {sender}, {age}" for short, sender, age in facts.unanswered[:MAX_UNANSWERED]
@@ -58,9 +58,9 @@ def digest(facts: DigestFacts) -> str:
             lines.append(f"and {more} more: {ids if interface.tools else 'fleettrio inbox --all'}")
         lines.append(f"to read one again: {interface.read('ID')}")
     lines.append(f"to answer a message: {interface.reply('ID')}")
-    if facts.around:
-        shown = ", ".join(f"{address} {state}" for address, state in facts.around[:MAX_PEERS])
-        if (more := len(facts.around) - MAX_PEERS) > 0:
+    if facts.peers:
+        shown = ", ".join(f"{address} {state}" for address, state in facts.peers[:MAX_PEERS])
+        if (more := len(facts.peers) - MAX_PEERS) > 0:
             shown += f" and {more} more: {interface.phrase('fleet_list', 'list')}"
         lines.append(f"other agents: {shown}")
     return _framed(lines, facts.nonce)
@@ -71,7 +71,7 @@ def failures(failed: Sequence[str], nonce: str, interface: Interface = SHELL) ->
     return _framed(_failure_lines(failed, interface), nonce)
 
 
-def counted_by_sender(waiting: Sequence[tuple[str, int]]) -> str:
+def summarise_queued(waiting: Sequence[tuple[str, int]]) -> str:
     """Summarise queued messages, e.g. `3 messages are waiting for you (2 from lead@alpha, 1 from human@beta)`."""
     total = sum(count for _, count in waiting)
     shown = [f"{count} from {sender}" for sender, count in waiting[:MAX_SENDERS]]

@@ -22,7 +22,7 @@ from fleettrio.transports.text.sanitise import BODY_MARK as MARK
 from fleettrio.transports.text.sanitise import clean, clean_with_changes, escape, one_line
 from fleettrio.transports.tools import SHELL, Interface
 
-__all__ = ("MARK", "FrameFacts", "frame", "reminder", "unframe")
+__all__ = ("MARK", "FrameInfo", "frame", "reminder", "unframe")
 
 NAME_LIMIT = 140
 NOTE_LIMIT = 400
@@ -37,7 +37,7 @@ _KINDS = {
 }
 
 
-class FrameFacts(msgspec.Struct, frozen=True, kw_only=True):
+class FrameInfo(msgspec.Struct, frozen=True, kw_only=True):
     """The metadata shown in a message's frame, as of the time of delivery."""
 
     sender: str
@@ -66,9 +66,9 @@ def _utf8_size(text: str) -> int:
 
 
 def frame(
-    facts: FrameFacts,
+    facts: FrameInfo,
     body_text: bytes | str,
-    room: int | None = None,
+    max_size: int | None = None,
     *,
     offset: int = 0,
     escaped: bool = False,
@@ -105,8 +105,8 @@ def frame(
         return "\n".join((*head, *lines, *cut, foot))
 
     text = render(len(body))
-    if room is not None and size(text) > room:
-        length = bisect.bisect(range(1, min(len(body), room)), room, key=lambda length: size(render(length)))
+    if max_size is not None and size(text) > max_size:
+        length = bisect.bisect(range(1, min(len(body), max_size)), max_size, key=lambda length: size(render(length)))
         text = render(body.rfind("\n", length // 2, length) + 1 or length)
     notice = f"fleettrio: message {short} waits in your inbox, read it: {facts.interface.read(short)}"
     return Text(framed=text, notice=notice, short_id=short, nonce=nonce)
@@ -130,7 +130,7 @@ def unframe(text: str) -> str:
     return "\n".join(line.removeprefix(MARK) for line in text.split("\n") if line.startswith(MARK))
 
 
-def _header_lines(facts: FrameFacts, short: str) -> list[str]:
+def _header_lines(facts: FrameInfo, short: str) -> list[str]:
     kind = _KINDS.get(facts.kind, one_line(facts.kind.lower(), NAME_LIMIT))
     intent = one_line(facts.intent, NAME_LIMIT)
     is_message = facts.kind in ("SEND", "BROADCAST")
@@ -152,7 +152,7 @@ def _header_lines(facts: FrameFacts, short: str) -> list[str]:
     return lines
 
 
-def _describe_sender(facts: FrameFacts) -> str:
+def _describe_sender(facts: FrameInfo) -> str:
     sender = one_line(facts.sender, NAME_LIMIT)
     host = sender.rpartition("@")[2]
     if facts.is_person:
@@ -162,7 +162,7 @@ def _describe_sender(facts: FrameFacts) -> str:
     return f"{sender} ({'verified' if facts.verified else 'same host'})"
 
 
-def _footer(facts: FrameFacts, short: str) -> str:
+def _footer(facts: FrameInfo, short: str) -> str:
     interface, whom = facts.interface, ""
     if facts.kind == "COORD":
         lead, whom = one_line(facts.sender, NAME_LIMIT).removeprefix("lead."), " that lead"

@@ -20,7 +20,7 @@ from __future__ import annotations
 import re
 import unicodedata
 
-__all__ = ("BODY_MARK", "changes", "clean", "clean_with_changes", "escape", "one_line", "unmarked")
+__all__ = ("BODY_MARK", "changes", "clean", "clean_unframed", "clean_with_changes", "escape", "one_line")
 
 MARK = "·"
 BODY_MARK = "│ "
@@ -163,13 +163,13 @@ def one_line(data: bytes | str, limit: int) -> str:
         return ""
     # Sanitise only the start, so that listing megabyte-sized bodies stays fast.
     head = data[: limit * 8 + 64]
-    line = " ".join(unmarked(head).split())
+    line = " ".join(clean_unframed(head).split())
     if len(line) > limit or len(head) < len(data):
         line = line[: max(0, limit - 1)].rstrip() + "…"
     return line
 
 
-def unmarked(data: bytes | str) -> str:
+def clean_unframed(data: bytes | str) -> str:
     """Apply `clean`, and also neutralise text that imitates a frame line or a notice.
 
     Use this where body lines are shown without the `BODY_MARK` prefix.

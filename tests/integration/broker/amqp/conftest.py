@@ -14,7 +14,7 @@ from fleettrio.config.broker import BrokerSettings
 from fleettrio.core.model.topology import EXCHANGES, shared_queues
 from fleettrio.testing.broker_node import BrokerNode
 from tests.integration.broker.amqp.inbox import INBOX, INBOX_BINDINGS
-from tests.support.amqp_paths import LANES, lane_of
+from tests.support.amqp_paths import IO_PATHS, expected_io_path
 
 EPOCH = 7
 TIMEOUT_S = 30.0
@@ -33,7 +33,7 @@ def no_asyncio_errors(caplog: pytest.LogCaptureFixture) -> Iterator[None]:
     assert [record.getMessage() for record in caplog.get_records("call") if is_asyncio_error(record)] == []
 
 
-@pytest.fixture(params=LANES)
+@pytest.fixture(params=IO_PATHS)
 def settings(request: pytest.FixtureRequest, broker: BrokerNode, vhost: str) -> BrokerSettings:
     """Run each test on both the fast path and the standard path."""
     return BrokerSettings(
@@ -54,7 +54,7 @@ async def adapter() -> AsyncIterator[None]:
 async def session(adapter: None, settings: BrokerSettings) -> AsyncIterator[BrokerSession]:
     """A session with the shared topology and an inbox declared, but no consumer."""
     async with open_session(settings, EPOCH) as opened:
-        assert opened.lane == lane_of(settings)
+        assert opened.io_path == expected_io_path(settings)
         queues, bindings = shared_queues()
         await opened.declare(EXCHANGES, (*queues, INBOX), (*bindings, *INBOX_BINDINGS))
         yield opened

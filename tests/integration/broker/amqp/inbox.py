@@ -7,10 +7,10 @@ from collections.abc import Mapping
 
 import trio
 
-from fleettrio.broker.port import BrokerSession, PublishVerdict, RawDelivery, RawPublish
+from fleettrio.broker.port import BrokerSession, PublishResult, RawDelivery, RawPublish
 from fleettrio.core.model.topology import MSG, InboxQueue, inbox_queue
 from fleettrio.ids import Gid, HostId
-from tests.support.session_items import Singly, consume_singly, receive_verdicts
+from tests.support.session_items import ItemReceiver, consume_items, receive_results
 
 GID = "00000000-0000-8000-8000-000000000001"
 INBOX, INBOX_BINDINGS = inbox_queue(HostId("here"), InboxQueue(Gid(GID)))
@@ -41,28 +41,28 @@ def message(
     )
 
 
-async def verdict(session: BrokerSession) -> PublishVerdict:
-    (only,) = (await verdicts(session, 1)).values()
+async def next_result(session: BrokerSession) -> PublishResult:
+    (only,) = (await next_results(session, 1)).values()
     return only
 
 
-async def verdicts(session: BrokerSession, count: int) -> dict[int, PublishVerdict]:
+async def next_results(session: BrokerSession, count: int) -> dict[int, PublishResult]:
     """Wait for exactly `count` publish results and return them by publish id."""
     with trio.fail_after(LIMIT_S):
-        return await receive_verdicts(session, count)
+        return await receive_results(session, count)
 
 
-async def send(session: BrokerSession, *messages: RawPublish) -> dict[int, PublishVerdict]:
+async def send(session: BrokerSession, *messages: RawPublish) -> dict[int, PublishResult]:
     """Publish `messages` and return their results by publish id."""
     session.publish(messages)
-    return await verdicts(session, len(messages))
+    return await next_results(session, len(messages))
 
 
-async def consume(session: BrokerSession, queue: str = INBOX.name) -> Singly[RawDelivery]:
-    return await consume_singly(session, queue, prefetch=PREFETCH, capacity=2 * PREFETCH)
+async def consume(session: BrokerSession, queue: str = INBOX.name) -> ItemReceiver[RawDelivery]:
+    return await consume_items(session, queue, prefetch=PREFETCH, capacity=2 * PREFETCH)
 
 
-async def take(received: Singly[RawDelivery], limit_s: float = LIMIT_S) -> RawDelivery:
+async def next_delivery(received: ItemReceiver[RawDelivery], limit_s: float = LIMIT_S) -> RawDelivery:
     with trio.fail_after(limit_s):
         return await received.receive()
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from fleettrio.broker.port import BrokerSession
 from fleettrio.wire.deaths import read_deaths
-from tests.integration.broker.amqp.inbox import INBOX, consume, message, send, take, wait_for_count
+from tests.integration.broker.amqp.inbox import INBOX, consume, message, next_delivery, send, wait_for_count
 
 
 async def test_release_requeues_unacked_messages_in_order(session: BrokerSession) -> None:
@@ -16,7 +16,7 @@ async def test_release_requeues_unacked_messages_in_order(session: BrokerSession
     session.ack(got[2].tag)
     await session.release(INBOX.name)
     received = await consume(session)
-    again = [await take(received) for _ in range(3)]
+    again = [await next_delivery(received) for _ in range(3)]
     assert [(each.body, each.redelivered) for each in again] == [(b"0", True), (b"1", True), (b"3", True)]
 
 
@@ -32,14 +32,14 @@ async def test_dead_letter_has_x_death_and_can_be_republished_with_its_headers(s
     headers: dict[str, bytes | str] = {"fleet": b"header", "sig": b"s" * 64, "proof": b"p", "kind": "SEND"}
     await send(session, message(b"body", headers=headers))
     received = await consume(session)
-    session.reject((await take(received)).tag)
+    session.reject((await next_delivery(received)).tag)
     await wait_for_count(session, "fleet.dlq", 1)
     dead = await session.get("fleet.dlq")
     assert dead is not None
     (death,) = read_deaths(dead.headers.x_death)
     assert (death.reason, death.queue, death.exchange, death.count) == ("rejected", INBOX.name, "fleet.msg", 1)
     moved = message(dead.body, exchange="fleet.ops", to="dlq.reported", headers={**headers, "reported": "yes"})
-    assert (await send(session, moved))[moved.id].verdict == "confirmed"
+    assert (await send(session, moved))[moved.id].status == "confirmed"
     session.ack(dead.tag)
     await session.release("fleet.dlq")
     assert await session.message_count("fleet.dlq") == 0

@@ -15,17 +15,17 @@ from fleettrio.broker.port import (
     BrokerSession,
     LinkBlocked,
     LinkUnblocked,
-    PublishVerdict,
+    PublishResult,
+    PublishStatus,
     RawDelivery,
     RawPublish,
-    Verdict,
 )
 from fleettrio.broker.session import CLOSED
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.errors import SessionLost
 from fleettrio.ids import Tag
 from fleettrio.testing.broker_node import BrokerNode
-from tests.integration.broker.amqp.inbox import INBOX, LIMIT_S, consume, message, send, verdict, verdicts
+from tests.integration.broker.amqp.inbox import INBOX, LIMIT_S, consume, message, next_result, next_results, send
 
 
 @contextlib.contextmanager
@@ -43,12 +43,12 @@ async def test_alarm_blocks_only_the_publishing_connection(session: BrokerSessio
         sent = await _publish_until_blocked(session)
         await consume(session)
         with pytest.raises(trio.WouldBlock):
-            session.verdicts.receive_nowait()
+            session.results.receive_nowait()
     finally:
         broker.clear_alarm()
     with trio.fail_after(LIMIT_S):
         assert await session.events.receive() == LinkUnblocked()
-    assert await verdict(session) == PublishVerdict(sent.id, Verdict.CONFIRMED)
+    assert await next_result(session) == PublishResult(sent.id, PublishStatus.CONFIRMED)
 
 
 async def _publish_until_blocked(session: BrokerSession) -> RawPublish:
@@ -68,7 +68,7 @@ async def _wait_for_block_or_result(session: BrokerSession) -> bool:
             assert session.events.receive_nowait() == LinkBlocked("low on memory")
             return True
         with contextlib.suppress(trio.WouldBlock):
-            session.verdicts.receive_nowait()
+            session.results.receive_nowait()
             return False
         await trio.sleep(0.01)
 
@@ -80,14 +80,14 @@ async def test_publish_to_a_frozen_broker_stays_pending_until_its_late_confirm(
     with frozen(broker):
         session.publish([sent])
         with trio.move_on_after(1.0):
-            pytest.fail(f"a frozen broker confirmed: {await session.verdicts.receive()}")
-        last_received = session.last_heard  # everything sent before the freeze has been read by now
+            pytest.fail(f"a frozen broker confirmed: {await session.results.receive()}")
+        last_received = session.last_received  # everything sent before the freeze has been read by now
         with trio.move_on_after(0.5):
-            pytest.fail(f"a frozen broker confirmed: {await session.verdicts.receive()}")
-        assert session.last_heard == last_received
-    late = await verdict(session)
-    assert (late.id, late.verdict) == (sent.id, Verdict.CONFIRMED)
-    assert session.last_heard > last_received
+            pytest.fail(f"a frozen broker confirmed: {await session.results.receive()}")
+        assert session.last_received == last_received
+    late = await next_result(session)
+    assert (late.id, late.status) == (sent.id, PublishStatus.CONFIRMED)
+    assert session.last_received > last_received
 
 
 async def test_a_call_to_a_frozen_broker_ends_the_session_at_its_deadline(
@@ -114,7 +114,7 @@ async def test_a_broker_silent_for_three_heartbeats_ends_the_session(
             with pytest.raises(SessionLost, match=UNRESPONSIVE):
                 await session.run_until_lost()
             await stack.aclose()  # close while frozen, or the broker might still confirm the publish
-    assert (await verdict(session)).verdict is Verdict.UNKNOWN
+    assert (await next_result(session)).status is PublishStatus.UNKNOWN
 
 
 async def test_closed_session_raises_session_lost(adapter: None, settings: BrokerSettings) -> None:
@@ -139,7 +139,7 @@ async def test_closing_a_session_with_a_frozen_broker_does_not_hang(
             started = trio.current_time()
             await stack.aclose()
             assert trio.current_time() - started < 15, "closing waited for the broker"
-    assert (await verdict(session)).verdict is Verdict.UNKNOWN
+    assert (await next_result(session)).status is PublishStatus.UNKNOWN
 
 
 async def test_cancelled_call_does_not_break_the_session(session: BrokerSession) -> None:
@@ -148,7 +148,7 @@ async def test_cancelled_call_does_not_break_the_session(session: BrokerSession)
         await session.message_count(INBOX.name)
     assert await session.message_count(INBOX.name) == 0
     sent = message()
-    assert (await send(session, sent))[sent.id].verdict is Verdict.CONFIRMED
+    assert (await send(session, sent))[sent.id].status is PublishStatus.CONFIRMED
 
 
 async def test_a_killed_broker_ends_the_session_and_reports_each_pending_publish_once(
@@ -164,11 +164,11 @@ async def test_a_killed_broker_ends_the_session_and_reports_each_pending_publish
                 await session.run_until_lost()
             with pytest.raises(SessionLost):
                 await session.message_count(INBOX.name)
-        results = await verdicts(session, len(sent))
+        results = await next_results(session, len(sent))
         assert results.keys() == {each.id for each in sent}
-        assert {each.verdict for each in results.values()} == {Verdict.UNKNOWN}
+        assert {each.status for each in results.values()} == {PublishStatus.UNKNOWN}
         with pytest.raises(trio.WouldBlock):
-            session.verdicts.receive_nowait()
+            session.results.receive_nowait()
         with pytest.raises(SessionLost, match=rf"127\.0\.0\.1:{broker.port}: "):
             async with open_session(settings, 2):
                 pass

@@ -27,11 +27,11 @@ from tests.integration.broker.amqp.inbox import (
     PREFETCH,
     consume,
     message,
+    next_delivery,
     send,
-    take,
     wait_for_count,
 )
-from tests.support.session_items import consume_singly
+from tests.support.session_items import consume_items
 
 OTHER, OTHER_BINDINGS = inbox_queue(HostId("here"), InboxQueue(Gid("other")))
 
@@ -52,7 +52,7 @@ async def test_second_consumer_is_locked_out_without_affecting_the_first(
         with pytest.raises(trio.WouldBlock):
             second.events.receive_nowait()
         await send(second, message())
-        await take(received)
+        await next_delivery(received)
 
 
 async def test_queue_can_be_consumed_once_the_exclusive_consumer_stops(
@@ -64,7 +64,7 @@ async def test_queue_can_be_consumed_once_the_exclusive_consumer_stops(
             await consume(second)
         await session.stop_consuming(INBOX.name)
         await send(second, message())
-        await take(await consume(second))
+        await next_delivery(await consume(second))
 
 
 async def test_an_exclusive_queue_of_another_connection_is_locked(
@@ -84,7 +84,7 @@ async def test_queue_mismatch_does_not_affect_consumers(session: BrokerSession) 
         await session.declare((), (Queue(INBOX.name, {**INBOX.arguments, "x-max-length": 5}),), ())
     await session.declare((), (OTHER,), OTHER_BINDINGS)
     await send(session, message())
-    await take(received)
+    await next_delivery(received)
 
 
 async def test_deleting_a_queue_cancels_only_its_consumer(session: BrokerSession, settings: BrokerSettings) -> None:
@@ -97,30 +97,30 @@ async def test_deleting_a_queue_cancels_only_its_consumer(session: BrokerSession
     await session.declare((), (INBOX,), INBOX_BINDINGS)
     await consume(session)
     await send(session, message(to="other"))
-    await take(received)
+    await next_delivery(received)
 
 
 async def test_channel_closed_by_the_broker_cancels_only_its_consumer(session: BrokerSession) -> None:
     await session.declare((), (OTHER,), OTHER_BINDINGS)
     received, others = await consume(session), await consume(session, OTHER.name)
     await send(session, message())
-    got = await take(received)
+    got = await next_delivery(received)
     session.ack(got.tag)
     session.ack(got.tag)  # the tag is now unknown, so the broker closes the channel
     ended = await event(session)
     assert isinstance(ended, ConsumerCancelled)
     assert (ended.queue, "unknown delivery tag" in ended.reason) == (INBOX.name, True)
     await send(session, message(to="other"))
-    await take(others)
+    await next_delivery(others)
     again = await consume(session)
     await send(session, message(b"again"))
-    assert (await take(again)).body == b"again"
+    assert (await next_delivery(again)).body == b"again"
 
 
 async def test_rejected_message_is_dead_lettered(session: BrokerSession) -> None:
     received = await consume(session)
     await send(session, message())
-    session.reject((await take(received)).tag)
+    session.reject((await next_delivery(received)).tag)
     await wait_for_count(session, "fleet.dlq", 1)
 
 
@@ -131,8 +131,8 @@ async def test_acked_message_is_not_redelivered_after_a_clean_close(
         received = await consume(first)
         await send(session, *[message(b"%d" % number) for number in range(50)])
         for _ in range(49):
-            first.ack((await take(received)).tag)
-    left = await take(await consume(session))
+            first.ack((await next_delivery(received)).tag)
+    left = await next_delivery(await consume(session))
     assert (left.body, left.redelivered) == (b"49", True)
     assert await session.message_count(INBOX.name) == 0
 
@@ -141,9 +141,9 @@ async def test_a_tag_of_another_session_is_dropped(session: BrokerSession, setti
     async with open_session(settings, 8) as first:
         received = await consume(first)
         await send(session, message())
-        stale = (await take(received)).tag
+        stale = (await next_delivery(received)).tag
     again = await consume(session)
-    got = await take(again)
+    got = await next_delivery(again)
     assert (got.tag.delivery, got.tag.epoch) == (stale.delivery, session.epoch)
     session.ack(stale)
     session.reject(Tag(stale.epoch, got.tag.channel, got.tag.delivery))
@@ -155,12 +155,12 @@ async def test_a_tag_of_another_session_is_dropped(session: BrokerSession, setti
 async def test_stop_consuming_requeues_in_order_and_other_deliveries_can_still_be_acked(session: BrokerSession) -> None:
     received = await consume(session)
     await send(session, *[message(b"%d" % number) for number in range(5)])
-    got = [await take(received) for _ in range(5)]
+    got = [await next_delivery(received) for _ in range(5)]
     await session.stop_consuming(INBOX.name, requeue=[each.tag for each in got[1:]])
     session.ack(got[0].tag)
     await wait_for_count(session, INBOX.name, 4)
     again = await consume(session)
-    assert [(await take(again)).body for _ in range(4)] == [b"1", b"2", b"3", b"4"]
+    assert [(await next_delivery(again)).body for _ in range(4)] == [b"1", b"2", b"3", b"4"]
     with pytest.raises(trio.WouldBlock):
         again.receive_nowait()
 
@@ -173,12 +173,12 @@ async def test_stop_consuming_without_a_consumer_does_nothing(session: BrokerSes
 
 
 async def test_the_broker_sends_no_more_than_the_prefetch(session: BrokerSession) -> None:
-    received = await consume_singly(session, INBOX.name, prefetch=10, capacity=20)
+    received = await consume_items(session, INBOX.name, prefetch=10, capacity=20)
     await send(session, *[message() for _ in range(15)])
-    got = [await take(received) for _ in range(10)]
+    got = [await next_delivery(received) for _ in range(10)]
     await wait_for_count(session, INBOX.name, 5)
     session.ack(got[0].tag)
-    await take(received)
+    await next_delivery(received)
     await wait_for_count(session, INBOX.name, 4)
 
 
@@ -210,19 +210,19 @@ async def test_unbound_key_is_unroutable(session: BrokerSession) -> None:
     gone = Binding(INBOX.name, MSG, GID)
     await session.unbind([gone, gone, Binding("unknown", MSG, GID)])
     sent = message()
-    assert (await send(session, sent))[sent.id].verdict == "unroutable"
+    assert (await send(session, sent))[sent.id].status == "unroutable"
 
 
 async def test_rejected_messages_are_dead_lettered_before_their_queue_is_deleted(session: BrokerSession) -> None:
     """The broker would drop these deliveries if the delete overtook their rejects."""
     received = await consume(session)
     await send(session, *[message(b"%d" % number) for number in range(20)])
-    got = [await take(received) for _ in range(20)]
-    assert session.in_hand(INBOX.name) == 20
+    got = [await next_delivery(received) for _ in range(20)]
+    assert session.unacked_count(INBOX.name) == 20
     await session.stop_consuming(INBOX.name)
     for each in got:
         session.reject(each.tag)
-    assert session.in_hand(INBOX.name) == 0
+    assert session.unacked_count(INBOX.name) == 0
     assert await session.delete_queue(INBOX.name)
     assert await session.message_count(INBOX.name) is None
     await wait_for_count(session, "fleet.dlq", 20)
@@ -231,9 +231,9 @@ async def test_rejected_messages_are_dead_lettered_before_their_queue_is_deleted
 async def test_queue_with_requeued_messages_is_not_deleted(session: BrokerSession) -> None:
     received = await consume(session)
     await send(session, message())
-    got = await take(received)
+    got = await next_delivery(received)
     await session.stop_consuming(INBOX.name, requeue=[got.tag])
-    assert session.in_hand(INBOX.name) == 0
+    assert session.unacked_count(INBOX.name) == 0
     assert not await session.delete_queue(INBOX.name)
     assert await session.message_count(INBOX.name) == 1
     assert await session.delete_queue(INBOX.name, if_empty=False)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from fleettrio.broker.amqp import open_session
-from fleettrio.broker.port import BrokerSession, ConsumerLocked, Verdict
+from fleettrio.broker.port import BrokerSession, ConsumerLocked, PublishStatus
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.core.model.topology import (
     EXCHANGES,
@@ -39,7 +39,7 @@ async def test_restricted_user_can_start_once_the_shared_resources_exist(
         for _ in range(2):
             await own.declare(EXCHANGES, (*queues, INBOX, control), (*bindings, *INBOX_BINDINGS, *control_bindings))
         sent = message()
-        assert (await send(own, sent))[sent.id].verdict is Verdict.CONFIRMED
+        assert (await send(own, sent))[sent.id].status is PublishStatus.CONFIRMED
 
 
 async def test_error_names_the_missing_shared_resource(adapter: None, restricted: BrokerSettings) -> None:

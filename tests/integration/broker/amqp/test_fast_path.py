@@ -19,14 +19,19 @@ from pamqp.header import ContentHeader
 from pamqp.heartbeat import Heartbeat
 
 from fleettrio.broker.fast_path import HEARTBEAT, Consumer, FastPath, Publisher
-from fleettrio.broker.port import PublishVerdict, RawDelivery, RawPublish, Verdict
+from fleettrio.broker.port import PublishResult, PublishStatus, RawDelivery, RawPublish
 from fleettrio.ids import Tag
 from fleettrio.wire.headers import MAX_TABLE
 from tests.integration.broker.amqp.inbox import message
 
 PUBLISHING, CONSUMING, OTHER = 1, 2, 3
 FRAME_MAX = 4096
-CONFIRMED, UNROUTABLE, NACKED, UNKNOWN = Verdict.CONFIRMED, Verdict.UNROUTABLE, Verdict.NACKED, Verdict.UNKNOWN
+CONFIRMED, UNROUTABLE, NACKED, UNKNOWN = (
+    PublishStatus.CONFIRMED,
+    PublishStatus.UNROUTABLE,
+    PublishStatus.NACKED,
+    PublishStatus.UNKNOWN,
+)
 
 
 class Rig:
@@ -36,19 +41,19 @@ class Rig:
         self.written: list[bytes] = []
         self.flush_requests = 0
         self.protocol_errors: list[str] = []
-        self.results: list[list[PublishVerdict]] = []
+        self.results: list[list[PublishResult]] = []
         self.deliveries: list[list[RawDelivery]] = []
         self.fast_path = FastPath(self.written.append, self.schedule_flush, self.protocol_errors.append)
-        self.fast_path.begin(FRAME_MAX)
+        self.fast_path.set_frame_max(FRAME_MAX)
         self.publisher: Publisher = self.fast_path.publisher(PUBLISHING, self.results.append)
         self.consumer: Consumer = self.fast_path.consumer(CONSUMING, 7, 40)
-        self.consumer.begin("inbox", self.deliveries.append)
+        self.consumer.start("inbox", self.deliveries.append)
 
     def schedule_flush(self) -> None:
         self.flush_requests += 1
 
     def receive(self, *frames: bytes, now: float = 0.0) -> bytes:
-        return self.fast_path.hear(b"".join(frames), now)
+        return self.fast_path.receive_data(b"".join(frames), now)
 
     def publish(self, count: int = 1) -> list[RawPublish]:
         messages = [message() for _ in range(count)]
@@ -58,11 +63,11 @@ class Rig:
     def deliver(self, *tags: int) -> None:
         self.receive(*(delivered(tag) for tag in tags))
 
-    def statuses(self) -> dict[int, Verdict]:
+    def statuses(self) -> dict[int, PublishStatus]:
         """Return the status of each publish by id, asserting that none was reported twice."""
         results = [result for batch in self.results for result in batch]
         assert len({result.id for result in results}) == len(results)
-        return {result.id: result.verdict for result in results}
+        return {result.id: result.status for result in results}
 
     def settled(self) -> list[tuple[str, int, bool]]:
         """Flush, and return the acks and rejects written on the consuming channel."""
@@ -134,7 +139,7 @@ def test_one_read_yields_one_batch_of_results_in_broker_order() -> None:
     rig = Rig()
     first, second, third, fourth = (each.id for each in rig.publish(4))
     assert rig.receive(ack(2), nack(1), returned(fourth), ack(4), ack(3)) == b""
-    assert [[(each.id, each.verdict) for each in batch] for batch in rig.results] == [
+    assert [[(each.id, each.status) for each in batch] for batch in rig.results] == [
         [(second, CONFIRMED), (first, NACKED), (fourth, UNROUTABLE), (third, CONFIRMED)]
     ]
 
@@ -184,9 +189,9 @@ def test_pending_and_later_publishes_are_unknown_after_the_channel_closes() -> N
     assert len(frames_of(rest)) == 1, "Channel.Close is forwarded to aiormq"
     unwritten = rig.publish(2)
     assert len(rig.written) == 1
-    rig.publisher.give_up("no exchange")
+    rig.publisher.abandon_pending("no exchange")
     late = rig.publish()
-    rig.publisher.give_up("no exchange")
+    rig.publisher.abandon_pending("no exchange")
     assert rig.statuses() == {first.id: CONFIRMED} | dict.fromkeys(
         (each.id for each in (second, *unwritten, *late)), UNKNOWN
     )
@@ -195,14 +200,14 @@ def test_pending_and_later_publishes_are_unknown_after_the_channel_closes() -> N
 def test_pause_holds_back_publishes_but_not_acks() -> None:
     rig = Rig()
     rig.deliver(1)
-    rig.fast_path.hold("alarm")
-    rig.fast_path.hold("socket")
+    rig.fast_path.pause_publishing("alarm")
+    rig.fast_path.pause_publishing("socket")
     sent = rig.publish(2)
-    rig.fast_path.release("alarm")
+    rig.fast_path.resume_publishing("alarm")
     assert rig.written == []
     rig.consumer.ack(1)
     assert rig.settled() == [("ack", 1, False)]
-    rig.fast_path.release("socket")
+    rig.fast_path.resume_publishing("socket")
     assert len(rig.written) == 2
     rig.receive(ack(2, multiple=True))
     assert rig.statuses() == dict.fromkeys((each.id for each in sent), CONFIRMED)
@@ -214,14 +219,14 @@ def test_messages_stay_unencoded_while_the_socket_is_full() -> None:
 
     def write(data: bytes) -> None:
         writes.append(data)
-        rig.fast_path.hold("socket")
+        rig.fast_path.pause_publishing("socket")
 
     rig.fast_path.write = write
     rig.publisher.publish([message(b"x" * 100_000) for _ in range(7)])
     assert len(writes) == 1
     assert len(writes[0]) < 400_000
-    rig.fast_path.release("socket")
-    rig.fast_path.release("socket")
+    rig.fast_path.resume_publishing("socket")
+    rig.fast_path.resume_publishing("socket")
     assert len(writes) == 3
     assert sum(frame[0] == 1 for frame in frames_of(b"".join(writes))) == 7
 
@@ -243,7 +248,7 @@ def test_each_publish_gets_exactly_the_result_that_the_broker_sent(data: st.Data
     rig = Rig()
     ids: dict[int, int] = {}
     open_tags: list[int] = []
-    expected: dict[int, Verdict] = {}
+    expected: dict[int, PublishStatus] = {}
     for _ in range(data.draw(st.integers(1, 12))):
         for sent in rig.publish(data.draw(st.integers(0, 4))):
             ids[len(ids) + 1] = sent.id
@@ -262,7 +267,7 @@ def test_each_publish_gets_exactly_the_result_that_the_broker_sent(data: st.Data
         )
         open_tags = [each for each in open_tags if each not in decided]
     assert rig.statuses() == expected
-    rig.publisher.give_up("over")
+    rig.publisher.abandon_pending("over")
     assert rig.statuses() == expected | {ids[each]: UNKNOWN for each in open_tags}
 
 
@@ -325,7 +330,7 @@ def test_closed_channel_gets_no_writes_and_its_number_can_be_reused(
     assert rig.settled() == []
     assert rig.receive(delivered(1)) == delivered(1), "frames of an unregistered channel are forwarded"
     successor = rig.fast_path.consumer(CONSUMING, 7, 41)
-    successor.begin("other", rig.deliveries.append)
+    successor.start("other", rig.deliveries.append)
     rig.deliver(1)
     assert (rig.deliveries[-1][0].tag, rig.deliveries[-1][0].queue) == (Tag(7, 41, 1), "other")
     successor.ack(1)
@@ -399,7 +404,7 @@ FORWARDED_CHANNELS = [0, 0, OTHER, OTHER, OTHER, CONSUMING, CONSUMING, OTHER, CO
 """The channel of each frame in `STREAM` that must be forwarded to aiormq."""
 
 
-def receive_in_pieces(pieces: Sequence[bytes]) -> tuple[list[PublishVerdict], list[RawDelivery], bytes]:
+def receive_in_pieces(pieces: Sequence[bytes]) -> tuple[list[PublishResult], list[RawDelivery], bytes]:
     rig = Rig()
     first = rig.publish(5)[0].id
     rest = b"".join(rig.receive(piece) for piece in pieces)
@@ -411,7 +416,7 @@ def receive_in_pieces(pieces: Sequence[bytes]) -> tuple[list[PublishVerdict], li
 def test_only_unhandled_frames_are_forwarded_complete_and_in_order() -> None:
     results, deliveries, rest = receive_in_pieces([STREAM])
     assert [int.from_bytes(frame[1:3], "big") for frame in frames_of(rest)] == FORWARDED_CHANNELS
-    assert [(each.id, each.verdict) for each in results] == [(1, CONFIRMED), (2, NACKED), (3, NACKED), (4, CONFIRMED)]
+    assert [(each.id, each.status) for each in results] == [(1, CONFIRMED), (2, NACKED), (3, NACKED), (4, CONFIRMED)]
     assert [(each.tag.delivery, each.body) for each in deliveries] == [(1, b"x" * 300), (2, b"hello"), (3, b"")]
 
 
@@ -433,8 +438,8 @@ def test_heartbeat_is_forwarded_when_the_fast_path_consumes_every_frame() -> Non
 
 def test_protocol_header_and_following_data_are_forwarded_unchanged() -> None:
     fast_path = FastPath(lambda _: None, lambda: None, pytest.fail)
-    assert fast_path.hear(b"AMQP\0\0\x09\1", 0.0) == b"AMQP\0\0\x09\1"
-    assert fast_path.hear(b"more", 0.0) == b"more"
+    assert fast_path.receive_data(b"AMQP\0\0\x09\1", 0.0) == b"AMQP\0\0\x09\1"
+    assert fast_path.receive_data(b"more", 0.0) == b"more"
 
 
 def test_invalid_frame_is_reported_as_a_protocol_error() -> None:

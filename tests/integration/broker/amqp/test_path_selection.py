@@ -13,14 +13,14 @@ from aiormq.connection import Connection
 
 from fleettrio.broker import library_compat
 from fleettrio.broker.amqp import open_adapter, open_session
-from fleettrio.broker.library_compat import doubt_of, why_stock
-from fleettrio.broker.port import Verdict
+from fleettrio.broker.library_compat import connection_fallback_reason, library_fallback_reason
+from fleettrio.broker.port import PublishStatus
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.core.model.topology import EXCHANGES, shared_queues
 from fleettrio.errors import ConfigError
 from fleettrio.testing.broker_node import BrokerNode
 from tests.architecture.sources import ROOT
-from tests.integration.broker.amqp.inbox import INBOX, INBOX_BINDINGS, consume, message, send, take
+from tests.integration.broker.amqp.inbox import INBOX, INBOX_BINDINGS, consume, message, next_delivery, send
 
 
 @pytest.fixture
@@ -40,7 +40,9 @@ def connection(frame_max: object = 131_072) -> Connection:
 
 def test_fast_path_versions_match_the_lock_file() -> None:
     locked = dict(re.findall(r"^([a-z0-9-]+)==(\S+) \\$", (ROOT / "requirements.lock").read_text(), re.MULTILINE))
-    assert {package: locked[package] for package, _ in library_compat.FAST} == dict(library_compat.FAST)
+    assert {package: locked[package] for package, _ in library_compat.FAST_PATH_VERSIONS} == dict(
+        library_compat.FAST_PATH_VERSIONS
+    )
 
 
 @pytest.mark.parametrize("package", ["aiormq", "pamqp"])
@@ -50,15 +52,15 @@ async def test_other_minor_version_falls_back_to_the_standard_path(
     version = {"aiormq": "7.99.0", "pamqp": "4.99"}[package]
     fake_version(package, version)
     async with open_adapter(), open_session(BrokerSettings(uris=(broker.uri(vhost=vhost),)), 1) as session:
-        path, reason = session.lane
+        path, reason = session.io_path
         assert path == "stock"
         assert f"{package} {version}" in reason
-        assert dict(library_compat.FAST)[package] in reason
+        assert dict(library_compat.FAST_PATH_VERSIONS)[package] in reason
         queues, bindings = shared_queues()
         await session.declare(EXCHANGES, (*queues, INBOX), (*bindings, *INBOX_BINDINGS))
         sent = message()
-        assert (await send(session, sent))[sent.id].verdict is Verdict.CONFIRMED
-        session.ack((await take(await consume(session))).tag)
+        assert (await send(session, sent))[sent.id].status is PublishStatus.CONFIRMED
+        session.ack((await next_delivery(await consume(session))).tag)
 
 
 async def test_other_major_version_is_a_config_error(fake_version: Any) -> None:
@@ -70,15 +72,15 @@ async def test_other_major_version_is_a_config_error(fake_version: Any) -> None:
 
 def test_unexpected_heartbeat_encoding_disables_the_fast_path(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("pamqp.heartbeat.Heartbeat.marshal", lambda _: b"beat")
-    assert why_stock()
+    assert library_fallback_reason()
 
 
 @pytest.mark.parametrize("frame_max", [None, "131072", 8, -1])
 def test_invalid_frame_max_disables_the_fast_path(frame_max: object) -> None:
-    assert doubt_of(connection(frame_max), writes_whole_frames=True)
+    assert connection_fallback_reason(connection(frame_max), writes_whole_frames=True)
 
 
 def test_partial_frame_writes_disable_the_fast_path() -> None:
-    assert doubt_of(connection(), writes_whole_frames=False)
-    assert doubt_of(connection(), writes_whole_frames=True) == ""
-    assert doubt_of(connection(0), writes_whole_frames=True) == ""
+    assert connection_fallback_reason(connection(), writes_whole_frames=False)
+    assert connection_fallback_reason(connection(), writes_whole_frames=True) == ""
+    assert connection_fallback_reason(connection(0), writes_whole_frames=True) == ""

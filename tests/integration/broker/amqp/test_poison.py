@@ -10,7 +10,7 @@ from fleettrio.core.model.topology import MSG, ROSTER, Queue, roster_queue
 from fleettrio.ids import HostId
 from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.raw_client import RawClient, field, nested_arrays, properties, table
-from tests.integration.broker.amqp.inbox import GID, LIMIT_S, consume, message, take
+from tests.integration.broker.amqp.inbox import GID, LIMIT_S, consume, message, next_delivery
 
 ENVELOPE = (field("fleet", b"header"), field("sig", b"signature"))
 
@@ -41,10 +41,10 @@ async def test_undecodable_values_are_skipped(session: BrokerSession, raw: RawCl
     with raw:
         assert raw.publish(MSG, GID, poison, b"poison") == "ack"
         assert raw.publish(MSG, GID, properties(table(*ENVELOPE)), b"good") == "ack"
-    got = await take(received)
+    got = await next_delivery(received)
     assert (got.body, got.headers.fleet, got.headers.sig) == (b"poison", b"header", b"signature")
     assert got.headers.problem == ""
-    good = await take(received)
+    good = await next_delivery(received)
     assert (good.body, good.tag.channel) == (b"good", got.tag.channel)
 
 
@@ -56,18 +56,18 @@ async def test_ambiguous_headers_are_delivered_with_a_problem(
     with raw:
         assert raw.publish(MSG, GID, poison, b"poison") == "ack"
         assert raw.publish(MSG, GID, properties(table(*ENVELOPE)), b"good") == "ack"
-    got = await take(received)
+    got = await next_delivery(received)
     assert got.body == b"poison"
     assert got.headers.problem
     session.reject(got.tag)
-    assert (await take(received)).body == b"good"
+    assert (await next_delivery(received)).body == b"good"
 
 
 async def test_properties_without_any_table_arrive_as_no_headers(session: BrokerSession, raw: RawClient) -> None:
     received = await consume(session)
     with raw:
         raw.publish(MSG, GID, properties(), b"bare")
-    got = await take(received)
+    got = await next_delivery(received)
     assert (got.headers.fleet, got.headers.problem) == (None, "")
 
 
@@ -76,7 +76,7 @@ async def test_cc_header_is_detected(session: BrokerSession, raw: RawClient) -> 
     with raw:
         copy_to = field("CC", b"\0\0\0\6S\0\0\0\1x", b"A")
         raw.publish(MSG, GID, properties(table(*ENVELOPE, copy_to)), b"copied")
-    assert (await take(received)).headers.has_cc
+    assert (await next_delivery(received)).headers.has_cc
 
 
 async def test_invalid_utf8_in_a_routing_key_is_escaped(session: BrokerSession, raw: RawClient) -> None:
@@ -86,8 +86,8 @@ async def test_invalid_utf8_in_a_routing_key_is_escaped(session: BrokerSession, 
     with raw:
         assert raw.publish(ROSTER, b"roster.\xff\xfe", properties(table(*ENVELOPE)), b"poison", mandatory=True) == "ack"
         assert raw.publish(ROSTER, "roster.there", properties(table(*ENVELOPE)), b"good") == "ack"
-    assert (await take(received)).routing_key == r"roster.\xff\xfe"
-    assert (await take(received)).routing_key == "roster.there"
+    assert (await next_delivery(received)).routing_key == r"roster.\xff\xfe"
+    assert (await next_delivery(received)).routing_key == "roster.there"
 
 
 async def test_tables_in_method_frames_still_work(session: BrokerSession) -> None:
@@ -98,4 +98,4 @@ async def test_tables_in_method_frames_still_work(session: BrokerSession) -> Non
     sent = message()
     session.publish([sent])
     with trio.fail_after(LIMIT_S):
-        assert [each.id for each in await session.verdicts.receive()] == [sent.id]
+        assert [each.id for each in await session.results.receive()] == [sent.id]

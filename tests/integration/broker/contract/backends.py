@@ -22,7 +22,7 @@ from fleettrio.testing.definitions import definitions
 from fleettrio.testing.proxy import Proxy
 from fleettrio.testing.raw_client import RawClient, RawClientError, properties
 from tests.integration.broker.contract.stage import Line, Raw, Scenario, Stage
-from tests.support.amqp_paths import lane_of
+from tests.support.amqp_paths import expected_io_path
 
 PASSWORD = "not guessed"
 NO_LOGINS = "the model knows no logins"
@@ -83,7 +83,7 @@ class _Rabbit:
         limits = {"call_limit_s": 30.0, "connect_limit_s": 30.0}
         settings = msgspec.structs.replace(settings, fast_lane=self._lane == "fast", **limits)
         async with open_session(settings, epoch) as session:
-            assert session.lane == lane_of(settings)
+            assert session.io_path == expected_io_path(settings)
             yield session
 
     async def wait_idle(self) -> None:

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from tests.integration.broker.contract.backends import Lane, ModelLane, RabbitLane
-from tests.support.amqp_paths import LANES
+from tests.support.amqp_paths import IO_PATHS
 
 
-@pytest.fixture(params=(*LANES, "model"))
+@pytest.fixture(params=(*IO_PATHS, "model"))
 def lane(request: pytest.FixtureRequest) -> Lane:
     if request.param == "model":
         return ModelLane()

@@ -19,7 +19,7 @@ from fleettrio.broker.port import (
     ConsumerCancelled,
     ConsumerLocked,
     LinkBlocked,
-    PublishVerdict,
+    PublishResult,
     QueueMismatch,
     RawDelivery,
     RawPublish,
@@ -28,7 +28,7 @@ from fleettrio.core.model.topology import Binding, Exchange, Queue
 from fleettrio.errors import SessionLost
 from fleettrio.testing.broker_model.message import Value
 from fleettrio.wire.deaths import read_deaths
-from tests.support.session_items import Singly, consume_singly
+from tests.support.session_items import ItemReceiver, consume_items
 
 LIMIT_S = 60.0
 _LOOK_AGAIN_S, QUIET_S = 0.01, 0.05
@@ -127,7 +127,7 @@ class Player:
         self.name = name
         self.session = session
         self._leave = leave
-        self._deliveries: dict[str, Singly[RawDelivery]] = {}
+        self._deliveries: dict[str, ItemReceiver[RawDelivery]] = {}
 
     def tell(self, *words: str | int | bool | list[str]) -> None:
         self.stage.tell(self.name, *words)
@@ -202,12 +202,12 @@ class Player:
         await self.tell_verdicts(*messages)
 
     async def tell_verdicts(self, *messages: RawPublish) -> None:
-        verdicts: dict[int, PublishVerdict] = {}
+        verdicts: dict[int, PublishResult] = {}
         with trio.fail_after(LIMIT_S):
             while not all(message.id in verdicts for message in messages):
-                verdicts |= {verdict.id: verdict for verdict in await self.session.verdicts.receive()}
+                verdicts |= {verdict.id: verdict for verdict in await self.session.results.receive()}
         for message in messages:
-            self.tell("verdict", message.body.decode(), str(verdicts[message.id].verdict))
+            self.tell("verdict", message.body.decode(), str(verdicts[message.id].status))
 
     async def send(self, *bodies: str, to: str, exchange: str = "", expiration_ms: int = 0) -> None:
         await self.publish(
@@ -217,7 +217,7 @@ class Player:
     # Consuming
 
     async def consume(self, queue: str, *, prefetch: int = _PREFETCH, exclusive: bool = True) -> None:
-        self._deliveries[queue] = await consume_singly(
+        self._deliveries[queue] = await consume_items(
             self.session, queue, prefetch=prefetch, capacity=2 * prefetch, exclusive=exclusive
         )
 
@@ -311,7 +311,7 @@ class Player:
         """What the broker says next: that it is blocked, or (False) what became of the one open publish."""
         while not self.session.events.statistics().current_buffer_used:
             with contextlib.suppress(trio.WouldBlock):
-                self.session.verdicts.receive_nowait()
+                self.session.results.receive_nowait()
                 return False
             await trio.sleep(_LOOK_AGAIN_S)
         return True
@@ -324,7 +324,7 @@ class Player:
                 published.append(self.message("", to=queue))
                 self.session.publish(published[-1:])
                 if len(published) > 1:
-                    await self.session.verdicts.receive()
+                    await self.session.results.receive()
                 await self.wait_a_moment()
         await self.event()
         return published

@@ -18,7 +18,7 @@ from fleettrio.testing.broker_node import BrokerNode
 from tests.integration.broker.contract.backends import Lane, RabbitLane
 from tests.integration.broker.contract.scenarios import confirms, deaths, deliveries, ends, locks, logins, routes
 from tests.integration.broker.contract.stage import Line, Scenario
-from tests.support.amqp_paths import LANES
+from tests.support.amqp_paths import IO_PATHS
 
 TRANSCRIPTS = Path(__file__).parent / "transcripts"
 PARTS: tuple[ModuleType, ...] = (confirms, deaths, deliveries, ends, locks, routes)
@@ -61,7 +61,7 @@ def test_the_transcript_is_rabbitmqs(lane: Lane, part: str, title: str, scenario
     compare(lane, part, title, scenario)
 
 
-@pytest.mark.parametrize("lane_name", LANES)
+@pytest.mark.parametrize("lane_name", IO_PATHS)
 @pytest.mark.parametrize(("part", "title", "scenario"), LOGINS, ids=[title for _, title, _ in LOGINS])
 def test_on_the_broker_alone_because_the_model_knows_no_logins(
     broker: BrokerNode, vhost: str, lane_name: str, part: str, title: str, scenario: Scenario

@@ -7,7 +7,7 @@ import pytest
 import trio
 import trio.testing
 
-from fleettrio.broker.port import RawDelivery, RawPublish, Verdict
+from fleettrio.broker.port import PublishStatus, RawDelivery, RawPublish
 from fleettrio.core.model.topology import Queue
 from fleettrio.errors import SessionLost
 from fleettrio.testing.broker_model.broker import ModelBroker, ModelChannel, ModelConnection, Unanswered
@@ -179,7 +179,7 @@ async def test_a_link_that_is_held_back_hears_later(autojump_clock: trio.testing
         await session.consume("inbox", prefetch=5, deliveries=deliveries)
         session.consuming.is_held = True
         session.publish([_publish(1)])
-        assert [each.verdict for each in session.verdicts.receive_nowait()] == [Verdict.CONFIRMED]
+        assert [each.status for each in session.results.receive_nowait()] == [PublishStatus.CONFIRMED]
         assert received.statistics().current_buffer_used == 0
         session.consuming.is_held = False
         memory.flow()

@@ -14,8 +14,8 @@ from fleettrio.testing.broker_node import BrokerNode
 from tests.integration.broker.contract.backends import ModelLane, RabbitLane
 from tests.integration.broker.contract.scenarios.props import make_graveyard, mortal, queue
 from tests.integration.broker.contract.stage import Player, Scenario, Stage
-from tests.support.amqp_paths import LANES
-from tests.support.session_items import Singly, consume_singly
+from tests.support.amqp_paths import IO_PATHS
+from tests.support.session_items import ItemReceiver, consume_items
 
 STEPS = 30
 SEEDS = range(3)
@@ -40,7 +40,7 @@ class Someone:
     def __init__(self, player: Player) -> None:
         self.player = player
         self.in_hand: list[RawDelivery] = []
-        self.consuming: dict[str, Singly[RawDelivery]] = {}
+        self.consuming: dict[str, ItemReceiver[RawDelivery]] = {}
 
     def drain(self) -> None:
         """Tell everything that came, queue by queue."""
@@ -107,7 +107,7 @@ class Program:
             return
         session = someone.player.session
         try:
-            received = await consume_singly(session, name, prefetch=prefetch, capacity=50, exclusive=exclusive)
+            received = await consume_items(session, name, prefetch=prefetch, capacity=50, exclusive=exclusive)
         except ConsumerLocked:
             someone.player.tell("locked", name)
             # Its channel is closed, and what was in hand on it has gone back.
@@ -178,7 +178,7 @@ def program(seed: int) -> Scenario:
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-@pytest.mark.parametrize("lane", LANES)
+@pytest.mark.parametrize("lane", IO_PATHS)
 def test_a_program_of_chance_ends_alike_on_broker_and_model(
     broker: BrokerNode, vhost: str, lane: str, seed: int
 ) -> None:

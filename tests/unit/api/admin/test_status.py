@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from fleettrio import schema
-from fleettrio.api.admin.hosts import Trust
+from fleettrio.api.admin.hosts import TrustReloader
 from fleettrio.api.admin.status import StatusMethods
 from fleettrio.api.auth.callers import Caller
 from fleettrio.api.server.listener import CallError, Connection
@@ -31,7 +31,7 @@ from fleettrio.store.store import open_store
 from fleettrio.transports.base import AgentState
 from fleettrio.wire.fleet import Fleet, FleetHost
 from tests.support.core.builders import Clock, Host, fleet_of, pair
-from tests.support.core.messages import brief
+from tests.support.core.messages import send_task
 
 ANYBODY = Caller()
 QUEUE_IN_USE = "consumer of control.beta: ACCESS_REFUSED - queue 'control.beta' in vhost '/' in exclusive use"
@@ -53,7 +53,7 @@ class StatusApi:
     def __init__(self, host: Host, config: Config, executor: Executor) -> None:
         identity = load_identity(config.paths, config)
         self.host, self.agent_states = host, executor.agent_states
-        self.trust = Trust(config, identity, host.verifier, executor)
+        self.trust = TrustReloader(config, identity, host.verifier, executor)
         notifier = Notifier(config.notify, executor, {})
         self._methods = StatusMethods(executor, config, WallMs(host.clock.wall), self.trust, lambda: None, notifier, {})
         self._connection = Connection(pid=1, uid=0)
@@ -119,9 +119,9 @@ async def test_revocation_reported_by_a_peer_gets_the_same_advice(tmp_path: Path
 async def test_message_refused_for_a_revoked_key_advises_a_new_host_id() -> None:
     _, alpha, beta = pair()
     beta.trust(_revoking("alpha"))
-    msg_id, _ = brief(alpha, beta)
-    (receipt,) = beta.taken()
-    alpha.get(beta.signed(receipt))
+    msg_id, _ = send_task(alpha, beta)
+    (receipt,) = beta.pop_publishes()
+    alpha.receive(beta.signed(receipt))
     sentence = sent_view(alpha.sent(msg_id), alpha.gateway, WallMs(alpha.clock.wall)).sentence
     assert REVOKED.lower() in sentence.lower()
     assert "host add" not in sentence
@@ -130,7 +130,7 @@ async def test_message_refused_for_a_revoked_key_advises_a_new_host_id() -> None
 async def test_revoked_peer_is_not_reported_as_a_problem(tmp_path: Path) -> None:
     _, alpha, beta = pair()
     beta.trust(_revoking("alpha"))
-    brief(alpha, beta)
+    send_task(alpha, beta)
     assert beta.gateway.roster.peers[alpha.name].we_refuse == "revoked"
     async with status_api(beta, tmp_path) as api:
         assert await api.doctor() == {}
@@ -200,11 +200,11 @@ async def test_delivery_path_starts_with_hook_once_a_hook_has_run(tmp_path: Path
             return next(one.path for one in (await api.status()).fleet.agents if one.name == "worker")
 
         assert await path() == "tmux"
-        api.agent_states.told(beta.gid("worker"), AgentState.IDLE, beta.clock.now.wall)
+        api.agent_states.record_hook(beta.gid("worker"), AgentState.IDLE, beta.clock.now.wall)
         assert await path() == "hook, tmux"
         api.agent_states.forget(beta.gid("worker"))
         assert await path() == "tmux"
-        api.agent_states.called(beta.gid("worker"))
+        api.agent_states.record_waiting_hook(beta.gid("worker"))
         assert await path() == "hook, tmux"
 
 
@@ -213,7 +213,7 @@ async def test_away_agent_with_queued_messages_is_reported(tmp_path: Path) -> No
     beta.run(DetachRequested(beta.call(), beta.gid("worker"), forget=False))
     async with status_api(beta, tmp_path) as api:
         assert await api.doctor() == {}, "no messages are queued yet"
-        brief(alpha, beta)
+        send_task(alpha, beta)
         status = await api.status()
         check = (await api.doctor())["agent worker"]
         assert all(part in check.detail for part in ("worker", "away", " 1 "))
@@ -224,8 +224,8 @@ async def test_away_agent_with_queued_messages_is_reported(tmp_path: Path) -> No
 
 async def test_agent_stuck_for_a_minute_is_reported_with_the_reason(tmp_path: Path) -> None:
     _, alpha, beta = pair()
-    msg_id, _ = brief(alpha, beta)
-    brief(alpha, beta)
+    msg_id, _ = send_task(alpha, beta)
+    send_task(alpha, beta)
     async with status_api(beta, tmp_path) as api:
         for _ in range(2):
             beta.run(ev.AgentNotReady(beta.gid("worker"), msg_id, "a draft is in its composer", "idle"))
@@ -238,11 +238,11 @@ async def test_agent_stuck_for_a_minute_is_reported_with_the_reason(tmp_path: Pa
 
 async def test_new_message_does_not_inherit_the_delay_of_an_expired_one(tmp_path: Path) -> None:
     _, alpha, beta = pair()
-    msg_id, _ = brief(alpha, beta, expires_in_ms=30_000)
+    msg_id, _ = send_task(alpha, beta, expires_in_ms=30_000)
     beta.run(ev.AgentNotReady(beta.gid("worker"), msg_id, "a draft", "idle"))
     beta.clock.advance(90)
     beta.expire()
-    brief(alpha, beta)
+    send_task(alpha, beta)
     async with status_api(beta, tmp_path) as api:
         assert await api.doctor() == {}
 
@@ -250,7 +250,7 @@ async def test_new_message_does_not_inherit_the_delay_of_an_expired_one(tmp_path
 async def test_full_inbox_is_reported(tmp_path: Path) -> None:
     _, alpha, beta = pair(limits=InboxLimits(messages=2))
     for _ in range(2):
-        brief(beta, alpha, "lead@alpha")
+        send_task(beta, alpha, "lead@alpha")
     async with status_api(alpha, tmp_path) as api:
         check = (await api.doctor())["agent lead"]
         assert all(part in check.detail for part in ("lead", " 2 "))

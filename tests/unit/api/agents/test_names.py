@@ -28,7 +28,7 @@ CONNECTION = Connection(pid=1, uid=0)
 async def test_bare_name_never_targets_a_remote_agent(tmp_path: Path, command: str) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), [], connected=False) as shell:
         twin = PeerEntity(gid=gid_of("twin", "beta"), host=HostId("beta"), name="twin")
-        shell.gateway.roster.others[twin.gid] = twin
+        shell.gateway.roster.remote_entities[twin.gid] = twin
         operator = Caller(shell.gid("human"), "human", True)
         environments = Environments(Paths(tmp_path, tmp_path, tmp_path), {})
         requests: dict[str, tuple[Handler, object]] = {

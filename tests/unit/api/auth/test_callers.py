@@ -55,7 +55,7 @@ def processes(*chain: Process) -> dict[int, Process]:
 def test_nearest_registered_ancestor_identifies_the_caller() -> None:
     table = processes(Process(50, 40), Process(40, 30), Process(30, 20), Process(20, 1), Process(1, 0))
     found = decide(table, 50, entity("outer", pid=20), entity("inner", pid=40))
-    assert (found.name, found.gid, found.is_person, found.rule) == ("inner", "gid-inner", False, "process")
+    assert (found.name, found.gid, found.is_operator, found.rule) == ("inner", "gid-inner", False, "process")
 
 
 def test_registered_agent_cannot_use_another_token() -> None:
@@ -68,7 +68,7 @@ def test_registered_agent_cannot_use_another_token() -> None:
 
 def test_terminal_of_an_agent_identifies_that_agent() -> None:
     found = decide(processes(Process(50, 1, TTY)), 50, entity("worker", tty=TTY))
-    assert (found.name, found.is_person) == ("worker", False)
+    assert (found.name, found.is_operator) == ("worker", False)
 
 
 def test_process_that_left_the_terminal_is_still_the_agent() -> None:
@@ -87,7 +87,7 @@ def test_caller_on_the_terminal_of_an_away_agent_is_refused() -> None:
     """The agent has exited but its pane's shell is still running. Callers there are told how to reattach."""
     table = processes(Process(50, 40, TTY, session=40), Process(40, 1, TTY, session=40))
     found = decide(table, 50, entity("worker", pid=40, tty=TTY, status="away"), token="operator")
-    assert (found.gid, found.is_person) == ("", False)
+    assert (found.gid, found.is_operator) == ("", False)
     assert (found.rule, found.terminal_of, "worker" in found.problem) == ("away", "worker", True)
     assert found.hint == "fleettrio attach --name worker --here"
 
@@ -111,7 +111,7 @@ def test_token_use_is_recorded_per_agent() -> None:
 
 def test_token_identifies_its_entity() -> None:
     found = decide(processes(Process(50, 1)), 50, entity("a", token="one"), entity("ci", token="two"), token="two")
-    assert (found.name, found.rule, found.is_person) == ("ci", "token", False)
+    assert (found.name, found.rule, found.is_operator) == ("ci", "token", False)
 
 
 def test_token_takes_precedence_over_harness_mark_and_terminal() -> None:
@@ -121,7 +121,7 @@ def test_token_takes_precedence_over_harness_mark_and_terminal() -> None:
 
 def test_operator_token_identifies_the_operator() -> None:
     found = decide(processes(Process(50, 1)), 50, token="operator")
-    assert (found.gid, found.name, found.is_person) == (HUMAN, "human", True)
+    assert (found.gid, found.name, found.is_operator) == (HUMAN, "human", True)
 
 
 def test_no_token_matches_when_the_operator_has_none() -> None:
@@ -141,14 +141,14 @@ def test_an_unknown_token_is_refused_even_at_a_terminal() -> None:
 def test_unattached_agent_is_refused_even_at_a_terminal(mark: str) -> None:
     table = processes(Process(50, 40, TTY), Process(40, 1, TTY, (mark,)))
     found = decide(table, 50)
-    assert (found.gid, found.is_person) == ("", False)
+    assert (found.gid, found.is_operator) == ("", False)
     assert mark in found.problem
     assert "fleettrio attach" in found.hint
 
 
 def test_terminal_of_the_same_user_identifies_the_operator() -> None:
     found = decide(processes(Process(50, 40, TTY), Process(40, 1)), 50)
-    assert (found.gid, found.name, found.is_person, found.rule) == (HUMAN, "human", True, "terminal")
+    assert (found.gid, found.name, found.is_operator, found.rule) == (HUMAN, "human", True, "terminal")
 
 
 def test_terminal_of_an_ancestor_does_not_identify_the_operator() -> None:
@@ -281,7 +281,7 @@ def test_terminal_reverts_to_the_operator_when_a_harness_started_from_a_shell_ex
     table = processes(Process(50, 40, TTY, session=40), Process(40, 1, TTY, session=40))
     worker = msgspec.structs.replace(entity("worker", pid=40, tty=TTY), program=45)
     assert decide(table, 50, worker).name == "worker"
-    assert decide(table, 50, msgspec.structs.replace(worker, status="away")).is_person
+    assert decide(table, 50, msgspec.structs.replace(worker, status="away")).is_operator
 
 
 def test_child_of_a_harness_is_identified_without_a_terminal() -> None:

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from fleettrio.api.hooks.claude import Claude
 from fleettrio.api.hooks.codex import Codex
 from fleettrio.api.hooks.events import Dialect, EventType, HookEvent, Unreadable
-from fleettrio.api.hooks.handler import DIALECTS, Once
+from fleettrio.api.hooks.handler import DIALECTS, DuplicateFilter
 from fleettrio.api.hooks.opencode import OpenCode
 from fleettrio.ids import Gid
 from fleettrio.integrations.harnesses import claude, codex
@@ -43,32 +43,32 @@ def test_turn_is_continued_by_context_in_claude_and_by_reason_in_codex() -> None
 @pytest.mark.parametrize("dialect", DIALECTS.values(), ids=lambda dialect: dialect.name)
 def test_other_events_accept_no_context(dialect: Dialect) -> None:
     for event in ("PermissionRequest", "SessionEnd", "Notification", "Interrupt", "session.idle", "NewerEvent", ""):
-        assert not dialect.takes_context(parse(dialect, event))
+        assert not dialect.accepts_context(parse(dialect, event))
 
 
 def test_every_subscribed_event_is_recognised() -> None:
     notices = {"Notification": {"notification_type": "permission_prompt"}}
     for event in claude.EVENTS:
-        assert parse(Claude(), event, **notices.get(event, {})).what is not EventType.OTHER
+        assert parse(Claude(), event, **notices.get(event, {})).kind is not EventType.OTHER
     for event in codex.EVENTS:
-        assert parse(Codex(), event).what is not EventType.OTHER
+        assert parse(Codex(), event).kind is not EventType.OTHER
 
 
 @pytest.mark.parametrize(
     ("kind", "expected"),
     [
-        ("permission_prompt", EventType.ASKS),
-        ("idle_prompt", EventType.AT_REST),
+        ("permission_prompt", EventType.NEEDS_INPUT),
+        ("idle_prompt", EventType.IDLE),
         ("auth_success", EventType.OTHER),
         ("", EventType.OTHER),
     ],
 )
 def test_notification_type_determines_the_event_type(kind: str, expected: EventType) -> None:
-    assert parse(Claude(), "Notification", notification_type=kind).what is expected
+    assert parse(Claude(), "Notification", notification_type=kind).kind is expected
 
 
 def test_compacting_or_clearing_does_not_end_the_agent() -> None:
-    assert parse(Claude(), "SessionStart", source="compact").what is EventType.OTHER
+    assert parse(Claude(), "SessionStart", source="compact").kind is EventType.OTHER
     assert parse(Claude(), "SessionEnd", reason="clear").is_clear
     assert not parse(Claude(), "SessionEnd", reason="prompt_input_exit").is_clear
 
@@ -77,8 +77,8 @@ def test_compacting_or_clearing_does_not_end_the_agent() -> None:
 def test_fields_of_the_wrong_type_count_as_missing(dialect: Dialect) -> None:
     odd = {"session_id": 7, "session": [], "prompt": {"a": 1}, "last_assistant_message": 1, "agent_id": None}
     found = parse(dialect, "UserPromptSubmit", **odd)
-    assert (found.session, found.prompt, found.words, found.is_within) == ("", "", None, False)
-    assert dialect.read(b'{"hook_event_name": []}').event == ""
+    assert (found.session, found.prompt, found.final_output, found.is_subagent) == ("", "", None, False)
+    assert dialect.read(b'{"hook_event_name": []}').name == ""
 
 
 @pytest.mark.parametrize("data", [b"", b"{", b"[]", b"null", b"7", b"[" * 100_000, b"\xff"])
@@ -110,24 +110,24 @@ def test_arbitrary_bytes_parse_or_raise_unreadable(dialect: Dialect, data: bytes
 def test_arbitrary_objects_parse_and_produce_valid_output(dialect: Dialect, values: dict[str, Any]) -> None:
     found = dialect.read(json.dumps(values).encode())
     found.prompt.encode()
-    if dialect.takes_context(found):
+    if dialect.accepts_context(found):
         assert json.loads(dialect.context(found, "x"))
 
 
 def test_lone_surrogates_are_replaced() -> None:
     found = Claude().read(b'{"hook_event_name": "Stop", "last_assistant_message": "a \\ud83d b", "prompt": "\\udfff"}')
-    assert (found.words, found.prompt) == ("a ? b", "?")
+    assert (found.final_output, found.prompt) == ("a ? b", "?")
 
 
 def test_subagent_events_are_flagged() -> None:
-    assert parse(Claude(), "PostToolUse", agent_id="a1").is_within
-    assert parse(OpenCode(), "session.idle", parent="ses_1").is_within
+    assert parse(Claude(), "PostToolUse", agent_id="a1").is_subagent
+    assert parse(OpenCode(), "session.idle", parent="ses_1").is_subagent
 
 
 def test_identical_input_is_a_duplicate_only_within_the_window() -> None:
-    duplicates, one, other = Once(), Gid("beta.one"), Gid("beta.other")
-    assert not duplicates.is_repeat(one, b"{}", 10.0)
-    assert duplicates.is_repeat(one, b"{}", 10.2)
-    assert not duplicates.is_repeat(other, b"{}", 10.2)
-    assert not duplicates.is_repeat(one, b"{ }", 10.2)
-    assert not duplicates.is_repeat(one, b"{}", 11.5)
+    duplicates, one, other = DuplicateFilter(), Gid("beta.one"), Gid("beta.other")
+    assert not duplicates.is_duplicate(one, b"{}", 10.0)
+    assert duplicates.is_duplicate(one, b"{}", 10.2)
+    assert not duplicates.is_duplicate(other, b"{}", 10.2)
+    assert not duplicates.is_duplicate(one, b"{ }", 10.2)
+    assert not duplicates.is_duplicate(one, b"{}", 11.5)

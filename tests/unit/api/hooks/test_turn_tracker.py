@@ -7,10 +7,10 @@ import pytest
 import trio
 
 from fleettrio.api.auth.callers import Caller, Process
-from fleettrio.api.hooks.delivery import Handing
-from fleettrio.api.hooks.handler import Hooks
+from fleettrio.api.hooks.delivery import HookDeliverer
+from fleettrio.api.hooks.handler import HookMethods
 from fleettrio.api.hooks.spool import Spool
-from fleettrio.api.hooks.transcript import Evidence
+from fleettrio.api.hooks.transcript import TranscriptWatcher
 from fleettrio.api.server.leases import Leases
 from fleettrio.api.server.listener import Connection
 from fleettrio.api.server.sessions import Sessions
@@ -30,9 +30,11 @@ SHARED_SERVER = Connection(pid=1, uid=1, ancestors=(Process(5, 4), Process(4, 1,
 class Client:
     def __init__(self, shell, harness, folder):
         self.shell, self.harness, self.gid, self.folder = shell, harness, shell.gid("worker"), folder
-        self.deliverer, self.sessions = Handing(shell.executor), Sessions(shell.executor)
+        self.deliverer, self.sessions = HookDeliverer(shell.executor), Sessions(shell.executor)
         digests = Digests(shell.executor)
-        self.hooks = Hooks(shell.executor, self.sessions, Evidence(self.deliverer), digests, Spool(folder))
+        self.hooks = HookMethods(
+            shell.executor, self.sessions, TranscriptWatcher(self.deliverer), digests, Spool(folder)
+        )
         self.caller, self.connection = Caller(self.gid, "worker"), PIPE
 
     @property
@@ -53,11 +55,11 @@ class Client:
     async def task(self):
         """Deliver a task and return its frame."""
         await self.shell.send("worker")
-        (message,) = await self.deliverer.take(self.gid, whens=ALL, room=9000, most=1, via="hook", connection=PIPE)
+        (message,) = await self.deliverer.take(self.gid, whens=ALL, budget=9000, limit=1, via="hook", connection=PIPE)
         return message.text.framed
 
     async def replies(self):
-        rows = self.shell.executor.gateway.ledger.lane(self.shell.gid("human"))
+        rows = self.shell.executor.gateway.ledger.queue(self.shell.gid("human"))
         return [(await self.shell.store.message(*row.key)).body for row in rows]
 
 

@@ -12,16 +12,16 @@ import trio
 import trio.testing
 
 from fleettrio.api.auth.callers import Caller
-from fleettrio.api.hooks.delivery import Handing
-from fleettrio.api.hooks.handler import Hooks
-from fleettrio.api.hooks.transcript import Evidence
+from fleettrio.api.hooks.delivery import HookDeliverer
+from fleettrio.api.hooks.handler import HookMethods
+from fleettrio.api.hooks.transcript import TranscriptWatcher
 from fleettrio.api.server.listener import Connection
 from fleettrio.api.server.sessions import Sessions
 from fleettrio.api.views.digest import Digests
 from fleettrio.schema import Hook, HookAnswer
 from fleettrio.testing.broker_model.session import MemoryBroker
 from tests.support.core.builders import agent
-from tests.support.runtime_host import Shell, running, until
+from tests.support.runtime_host import RuntimeHost, running, until
 
 STOPPED = json.dumps({"hook_event_name": "Stop", "session_id": "s-1", "transcript_path": "", "cwd": "/"}).encode()
 
@@ -29,9 +29,11 @@ STOPPED = json.dumps({"hook_event_name": "Stop", "session_id": "s-1", "transcrip
 class WakeCalls:
     """Runs `hook.wait` calls for one agent and records their results."""
 
-    def __init__(self, shell: Shell) -> None:
+    def __init__(self, shell: RuntimeHost) -> None:
         executor = shell.executor
-        self.hooks = Hooks(executor, Sessions(executor), Evidence(Handing(executor)), Digests(executor))
+        self.hooks = HookMethods(
+            executor, Sessions(executor), TranscriptWatcher(HookDeliverer(executor)), Digests(executor)
+        )
         self.caller = Caller(shell.gid("worker"), "worker")
         self.results: dict[int, HookAnswer] = {}
 
@@ -42,14 +44,14 @@ class WakeCalls:
 
 
 @pytest.fixture
-async def beta(tmp_path: Path) -> AsyncIterator[Shell]:
+async def beta(tmp_path: Path) -> AsyncIterator[RuntimeHost]:
     """A host whose agent receives messages only through hooks and polls."""
     worker = agent("worker", "beta")
     async with running("beta", tmp_path, MemoryBroker(), [worker], connected=False, deliver=False) as shell:
         yield shell
 
 
-async def test_newer_call_replaces_the_older_one(beta: Shell) -> None:
+async def test_newer_call_replaces_the_older_one(beta: RuntimeHost) -> None:
     calls = WakeCalls(beta)
     async with trio.open_nursery() as nursery:
         for number in (1, 2):
@@ -61,10 +63,12 @@ async def test_newer_call_replaces_the_older_one(beta: Shell) -> None:
     assert calls.results[2].code == 2
 
 
-async def test_replaced_call_still_returns_the_message_it_took(beta: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_replaced_call_still_returns_the_message_it_took(
+    beta: RuntimeHost, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The newer call arrives while the older one is loading its message, as when a turn ends at that moment."""
     calls, is_reading, may_read = WakeCalls(beta), trio.Event(), trio.Event()
-    read = beta.store.known
+    read = beta.store.lookup_inbox
 
     async def slow(keys: object) -> object:
         is_reading.set()
@@ -74,7 +78,7 @@ async def test_replaced_call_still_returns_the_message_it_took(beta: Shell, monk
     async with trio.open_nursery() as nursery:
         nursery.start_soon(calls.call, 1)
         await trio.testing.wait_all_tasks_blocked()
-        monkeypatch.setattr(beta.store, "known", slow)
+        monkeypatch.setattr(beta.store, "lookup_inbox", slow)
         nursery.start_soon(functools.partial(beta.send, "worker", b"wake up"))
         await is_reading.wait()
         nursery.start_soon(calls.call, 2)

@@ -7,19 +7,19 @@ from pathlib import Path
 from typing import Any
 
 from fleettrio.api.mcp.registry import TOOLS, tools_for
-from fleettrio.api.mcp.server import INSTRUCTIONS, described
+from fleettrio.api.mcp.server import INSTRUCTIONS, to_sdk_tool
 from fleettrio.integrations.mcp_offline import TABLE
 
-__all__ = ("as_it_should_be", "draw")
+__all__ = ("expected_table", "write_table")
 
 
-def as_it_should_be() -> dict[str, Any]:
+def expected_table() -> dict[str, Any]:
     """Return the tools listed for a caller without a role, and the additions of each optional set."""
     sets = {tool.names: tools_for("", tool.names) for tool in TOOLS}
     own = [tool.name for tool in sets[""]]
     listed = {
         name: [
-            described(tool).model_dump(by_alias=True, exclude_none=True)
+            to_sdk_tool(tool).model_dump(by_alias=True, exclude_none=True)
             for tool in tools
             if not name or tool.name not in own
         ]
@@ -28,6 +28,6 @@ def as_it_should_be() -> dict[str, Any]:
     return {"instructions": INSTRUCTIONS, "tools": listed}
 
 
-def draw() -> None:
+def write_table() -> None:
     """Regenerate the file."""
-    Path(TABLE).write_text(json.dumps(as_it_should_be(), indent=1) + "\n", encoding="utf-8")
+    Path(TABLE).write_text(json.dumps(expected_table(), indent=1) + "\n", encoding="utf-8")

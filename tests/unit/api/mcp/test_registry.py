@@ -10,11 +10,11 @@ import pytest
 
 from fleettrio.api.mcp.arguments import MAXIMA
 from fleettrio.api.mcp.context import Refusal
-from fleettrio.api.mcp.message_tools import names
+from fleettrio.api.mcp.message_tools import parse_recipients
 from fleettrio.api.mcp.registry import TOOLS, Tool, find_tool, tools_for
 from fleettrio.api.mcp.server import INSTRUCTIONS
 from fleettrio.integrations.mcp_offline import TABLE
-from tests.unit.api.mcp.bundled_tools import as_it_should_be
+from tests.unit.api.mcp.bundled_tools import expected_table
 
 PAGE = (Path(__file__).parents[4] / "docs" / "mcp.md").read_text(encoding="utf-8")
 ROWS = re.findall(r"^\| `(\w+)` \| [^|]+\| ([^|]*)\|$", PAGE, re.MULTILINE)
@@ -77,9 +77,9 @@ def test_numeric_strings_are_converted() -> None:
 
 
 def test_bundled_tool_table_is_up_to_date() -> None:
-    assert json.loads(Path(TABLE).read_bytes()) == as_it_should_be(), "regenerate it with `make docs`"
+    assert json.loads(Path(TABLE).read_bytes()) == expected_table(), "regenerate it with `make docs`"
 
 
 @pytest.mark.parametrize("to", ["a, b@c", ["a", "b@c"], '["a", "b@c"]', "a,b@c"])
 def test_recipient_lists_are_accepted_in_several_formats(to: str | list[str]) -> None:
-    assert names(find_tool("fleet_send", "").read({"to": to, "text": "x"}).to) == ["a", "b@c"]
+    assert parse_recipients(find_tool("fleet_send", "").read({"to": to, "text": "x"}).to) == ["a", "b@c"]

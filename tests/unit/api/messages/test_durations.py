@@ -9,7 +9,7 @@ import pytest
 
 from fleettrio.api.mcp.context import Refusal
 from fleettrio.api.mcp.registry import find_tool
-from fleettrio.api.messages.send import later_ms, lifetime_ms
+from fleettrio.api.messages.send import delay_ms, lifetime_ms
 from fleettrio.api.server.listener import CallError
 from fleettrio.wire.kinds import Kind
 
@@ -52,9 +52,9 @@ def test_maximum_lifetime_depends_on_the_kind(kind: Kind, when: str, maximum: st
 
 
 def test_reminder_delay_may_be_zero_but_not_below_a_millisecond() -> None:
-    assert (later_ms(0.0, "--remind"), later_ms(0.5, "--remind")) == (0, 500)
+    assert (delay_ms(0.0, "--remind"), delay_ms(0.5, "--remind")) == (0, 500)
     with pytest.raises(CallError, match=r"1e-09 s .* 1 ms .* 365 d") as refused:
-        later_ms(1e-9, "--remind")
+        delay_ms(1e-9, "--remind")
     assert "--remind 30m" in refused.value.hint
     assert "remind_s=1800" in refused.value.tool_hint
 

@@ -17,18 +17,18 @@ from fleettrio.errors import FleetTrioError
 from fleettrio.ids import Gid, MsgId
 from fleettrio.testing.broker_model.session import MemoryBroker
 from tests.support.core.builders import agent
-from tests.support.runtime_host import Shell, running, until
+from tests.support.runtime_host import RuntimeHost, running, until
 
 CONNECTION = Connection(pid=1, uid=0)
 AGENTS = [agent(name, "alpha", takes="pull", transport="pull") for name in ("lead", "worker")]
 REMOTE_AGENTS = [agent("worker", "beta")]
 
 
-def caller_of(shell: Shell, name: str) -> Caller:
+def caller_of(shell: RuntimeHost, name: str) -> Caller:
     return Caller(shell.gid(name), name, name == "human")
 
 
-async def send_many(shell: Shell, *sends: schema.Send, sender: str = "human") -> list[schema.Sent]:
+async def send_many(shell: RuntimeHost, *sends: schema.Send, sender: str = "human") -> list[schema.Sent]:
     request = schema.SendMany(list(sends))
     return (
         await InspectMethods(shell.executor).sending.send_many(request, caller_of(shell, sender), CONNECTION)
@@ -42,7 +42,7 @@ def states(sent: list[schema.Sent]) -> list[str]:
 async def test_send_many_preserves_order_across_hosts(tmp_path: Path) -> None:
     memory = MemoryBroker()
     async with running("beta", tmp_path, memory, REMOTE_AGENTS) as beta, running("alpha", tmp_path, memory) as alpha:
-        await until(lambda: alpha.gateway.roster.others, "beta's roster")
+        await until(lambda: alpha.gateway.roster.remote_entities, "beta's roster")
         bodies = [b"number %d" % number for number in range(100)]
         sent = await send_many(alpha, *[schema.Send(to=["worker@beta"], body=body) for body in bodies])
         assert not any(each.error for each in sent)
@@ -97,13 +97,13 @@ async def test_invalid_message_fails_without_affecting_the_rest(tmp_path: Path) 
         assert sent[1].error is not None
         assert "worker" in sent[1].error.hint
         assert [len(each.messages) for each in sent] == [1, 0, 0, 0, 0, 0, 2]
-        assert shell.gateway.ledger.lane(shell.gid("worker")).count == 2
+        assert shell.gateway.ledger.queue(shell.gid("worker")).count == 2
 
 
 async def test_unreachable_broker_is_reported_for_each_message(tmp_path: Path) -> None:
     memory = MemoryBroker()
     async with running("beta", tmp_path, memory, REMOTE_AGENTS), running("alpha", tmp_path, memory) as alpha:
-        await until(lambda: alpha.gateway.roster.others, "beta's roster")
+        await until(lambda: alpha.gateway.roster.remote_entities, "beta's roster")
     async with running("alpha", tmp_path, memory, connected=False) as alpha:
         sent = await send_many(alpha, *[schema.Send(to=["worker@beta"], body=b"one")] * 3)
         statuses = [status for each in sent for status in each.messages]
@@ -121,7 +121,7 @@ async def test_idempotency_key_applies_within_and_across_calls(tmp_path: Path) -
         assert ids[1] == ids[3]
         assert again[2].error is not None
         assert again[2].error.reason == "key-conflict"
-        assert shell.gateway.ledger.lane(shell.gid("worker")).count == 2
+        assert shell.gateway.ledger.queue(shell.gid("worker")).count == 2
 
 
 async def test_send_many_can_schedule_a_message(tmp_path: Path) -> None:
@@ -137,7 +137,7 @@ async def test_loop_guard_checks_each_message_of_a_batch(tmp_path: Path) -> None
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
         same = [schema.Send(to=["worker"], body=b"again and again")] * 3
         sent = await send_many(shell, schema.Send(to=["worker"], body=b"new"), *same, sender="lead")
-        lane = {row.msg_id: row.held for row in shell.gateway.ledger.lane(shell.gid("worker"))}
+        lane = {row.msg_id: row.held for row in shell.gateway.ledger.queue(shell.gid("worker"))}
         assert [lane[MsgId(status.msg_id)] for each in sent for status in each.messages] == ["", "", "loop", "loop"]
 
 
@@ -161,12 +161,12 @@ def test_empty_or_oversized_batch_is_refused(count: int) -> None:
 
 async def test_each_batched_send_gets_its_own_result(tmp_path: Path) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
-        (handler,) = InspectMethods(shell.executor).sending.together().values()
+        (handler,) = InspectMethods(shell.executor).sending.batch_handlers().values()
         answers: dict[str, schema.SendResult | FleetTrioError] = {}
         names = ("worker", "wroker", "lead")
         items = [BatchItem(schema.Send(to=[name], body=b"x"), partial(answers.__setitem__, name)) for name in names]
-        assert all(handler.takes(one.params) for one in items)
-        await handler.begin(items, caller_of(shell, "human"), CONNECTION)
+        assert all(handler.accepts(one.params) for one in items)
+        await handler.run(items, caller_of(shell, "human"), CONNECTION)
         assert isinstance(answers["wroker"], FleetTrioError)
         for name in ("worker", "lead"):
             result = answers[name]
@@ -178,7 +178,7 @@ async def test_each_batched_send_gets_its_own_result(tmp_path: Path) -> None:
 @pytest.mark.parametrize("more", [{"key": "k"}, {"supersedes": "@last"}, {"cwd": "/"}, {"paths": ["a"]}])
 async def test_send_that_needs_a_lookup_is_not_batched(tmp_path: Path, more: dict[str, object]) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), AGENTS, connected=False) as shell:
-        (handler,) = InspectMethods(shell.executor).sending.together().values()
+        (handler,) = InspectMethods(shell.executor).sending.batch_handlers().values()
         plain = {"to": ["worker"], "body": ""}
-        assert handler.takes(msgspec.convert(plain, schema.Send))
-        assert not handler.takes(msgspec.convert({**plain, **more}, schema.Send))
+        assert handler.accepts(msgspec.convert(plain, schema.Send))
+        assert not handler.accepts(msgspec.convert({**plain, **more}, schema.Send))

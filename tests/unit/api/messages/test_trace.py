@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 from typing import Any
 
-from fleettrio.api.messages.trace import ordered_lines, ordered_messages, set_right
+from fleettrio.api.messages.trace import ordered_lines, ordered_messages, to_local_clock
 from fleettrio.schema import JournalLine, MessageView
 from tests.support.cli.canned import view
 
@@ -56,5 +56,5 @@ def test_reply_cycle_loses_no_message() -> None:
 
 def test_timestamps_are_corrected_by_known_offsets() -> None:
     remote = view(ts=10_000, at=20_000, sender="a@beta", host="gamma", expires_at=30_000)
-    corrected = set_right(remote, {"beta": 1_000, "gamma": -500})
+    corrected = to_local_clock(remote, {"beta": 1_000, "gamma": -500})
     assert (corrected.ts, corrected.at, corrected.expires_at) == (9_000, 20_500, 29_000)

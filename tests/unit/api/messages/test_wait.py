@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from fleettrio.api.auth.callers import Caller
-from fleettrio.api.hooks.delivery import Handing
+from fleettrio.api.hooks.delivery import HookDeliverer
 from fleettrio.api.messages.wait import WaitMethods
 from fleettrio.api.server.listener import Connection
 from fleettrio.api.views.lookup import Lookup
@@ -24,7 +24,7 @@ from fleettrio.store.writer import Ticket
 from fleettrio.testing.broker_model.session import MemoryBroker
 from tests.support.core.builders import agent
 from tests.support.core.hook_delivery import ALL
-from tests.support.runtime_host import Shell, running, until
+from tests.support.runtime_host import RuntimeHost, running, until
 
 T = TypeVar("T")
 
@@ -34,7 +34,7 @@ TIMEOUT_S = 2.0
 
 
 @pytest.fixture
-async def beta(tmp_path: Path) -> AsyncIterator[Shell]:
+async def beta(tmp_path: Path) -> AsyncIterator[RuntimeHost]:
     """A host with one agent that uses hooks and one that pulls its messages."""
     agents = [agent("worker", "beta"), agent("lead", "beta", takes="pull", transport="pull")]
     async with running("beta", tmp_path, MemoryBroker(), agents, connected=False, deliver=False) as shell:
@@ -42,12 +42,12 @@ async def beta(tmp_path: Path) -> AsyncIterator[Shell]:
 
 
 @pytest.fixture
-def waiting(beta: Shell) -> WaitMethods:
+def waiting(beta: RuntimeHost) -> WaitMethods:
     lookup = Lookup(beta.executor)
     return WaitMethods(beta.executor, lookup, Viewer(beta.executor, lookup))
 
 
-def caller(beta: Shell, name: str) -> Caller:
+def caller(beta: RuntimeHost, name: str) -> Caller:
     return Caller(beta.gid(name), name)
 
 
@@ -63,7 +63,7 @@ class _DelayedTicket:
 
 
 @contextlib.contextmanager
-def busy_disk(beta: Shell, monkeypatch: pytest.MonkeyPatch) -> Iterator[trio.Event]:
+def busy_disk(beta: RuntimeHost, monkeypatch: pytest.MonkeyPatch) -> Iterator[trio.Event]:
     """Delay the completion of new store writes until the yielded event is set."""
     may_end, submit = trio.Event(), beta.store.submit
 
@@ -76,7 +76,7 @@ def busy_disk(beta: Shell, monkeypatch: pytest.MonkeyPatch) -> Iterator[trio.Eve
 
 
 async def race_with_timeout(
-    beta: Shell,
+    beta: RuntimeHost,
     monkeypatch: pytest.MonkeyPatch,
     wait: Callable[[], Awaitable[T]],
     send: Callable[[], Awaitable[object]],
@@ -99,18 +99,18 @@ async def race_with_timeout(
     return results[0]
 
 
-async def send_task(beta: Shell, to: str = "worker") -> MsgId:
+async def send_task(beta: RuntimeHost, to: str = "worker") -> MsgId:
     msg_id, _ = await beta.send(to, b"do it")
     return msg_id
 
 
 async def test_an_answer_that_comes_at_the_end_of_a_wait_is_its_result(
-    beta: Shell, waiting: WaitMethods, monkeypatch: pytest.MonkeyPatch
+    beta: RuntimeHost, waiting: WaitMethods, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     sent = await send_task(beta)
-    deliverer = Handing(beta.executor)
-    delivered = await deliverer.take(beta.gid("worker"), whens=ALL, room=9_000, most=20, via="hook", connection=HOOK)
-    await deliverer.seen(beta.gid("worker"), nonces=[delivered[0].nonce])
+    deliverer = HookDeliverer(beta.executor)
+    delivered = await deliverer.take(beta.gid("worker"), whens=ALL, budget=9_000, limit=20, via="hook", connection=HOOK)
+    await deliverer.confirm(beta.gid("worker"), nonces=[delivered[0].nonce])
 
     async def reply() -> None:
         call = beta.executor.calls.new()
@@ -127,7 +127,7 @@ async def test_an_answer_that_comes_at_the_end_of_a_wait_is_its_result(
 
 
 async def test_a_message_that_comes_at_the_end_of_a_pull_is_its_result(
-    beta: Shell, waiting: WaitMethods, monkeypatch: pytest.MonkeyPatch
+    beta: RuntimeHost, waiting: WaitMethods, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     pulled = await race_with_timeout(
         beta,
@@ -140,20 +140,20 @@ async def test_a_message_that_comes_at_the_end_of_a_pull_is_its_result(
 
 
 async def test_a_task_that_comes_at_the_end_of_a_wake_call_is_its_result(
-    beta: Shell, monkeypatch: pytest.MonkeyPatch
+    beta: RuntimeHost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    deliverer = Handing(beta.executor)
+    deliverer = HookDeliverer(beta.executor)
     delivered = await race_with_timeout(
         beta,
         monkeypatch,
         lambda: deliverer.take(
             beta.gid("worker"),
             whens=ALL,
-            room=9_000,
-            most=20,
+            budget=9_000,
+            limit=20,
             via="rewake",
             connection=HOOK,
-            patience=trio.move_on_after(TIMEOUT_S),
+            wait_scope=trio.move_on_after(TIMEOUT_S),
         ),
         lambda: send_task(beta),
     )
@@ -161,7 +161,7 @@ async def test_a_task_that_comes_at_the_end_of_a_wake_call_is_its_result(
     assert await beta.is_state(delivered[0].msg_id, "worker", "injecting")
 
 
-async def test_message_after_a_timeout_stays_queued(beta: Shell, waiting: WaitMethods) -> None:
+async def test_message_after_a_timeout_stays_queued(beta: RuntimeHost, waiting: WaitMethods) -> None:
     lead = caller(beta, "lead")
     assert (await waiting.pull(Pull(wait_s=TIMEOUT_S), lead, CLIENT)).messages == []
     msg_id = await send_task(beta, "lead")

@@ -11,7 +11,7 @@ from mcp.shared.message import SessionMessage
 from mcp_types import JSONRPCRequest, JSONRPCResponse
 
 from fleettrio.api.auth.callers import Caller
-from fleettrio.api.mcp.streams import MOST_OPEN, Inward, Outward, Request
+from fleettrio.api.mcp.streams import MAX_OPEN, ReadStream, Request, WriteStream
 from fleettrio.api.server.leases import Lease, Leases
 from fleettrio.api.server.listener import Connection
 
@@ -121,16 +121,16 @@ def _request(number: int | str) -> bytes:
     return json.dumps({"jsonrpc": "2.0", "id": number, "method": "tools/call", "params": {}}).encode()
 
 
-async def _read(lines: FakeLines) -> tuple[list[SessionMessage], Outward]:
-    writer = Outward(lines)
-    return [message async for message in Inward(lines, writer)], writer
+async def _read(lines: FakeLines) -> tuple[list[SessionMessage], WriteStream]:
+    writer = WriteStream(lines)
+    return [message async for message in ReadStream(lines, writer)], writer
 
 
 async def test_requests_over_the_limit_are_refused() -> None:
-    lines = FakeLines(*(_request(number) for number in range(MOST_OPEN + 1)))
+    lines = FakeLines(*(_request(number) for number in range(MAX_OPEN + 1)))
     messages, writer = await _read(lines)
-    assert len(messages) == len(writer.open) == MOST_OPEN
-    assert lines.sent[0]["id"] == MOST_OPEN
+    assert len(messages) == len(writer.open) == MAX_OPEN
+    assert lines.sent[0]["id"] == MAX_OPEN
     await writer.send(SessionMessage(JSONRPCResponse(jsonrpc="2.0", id=3, result={})))
     assert 3 not in writer.open
 
@@ -176,5 +176,5 @@ async def test_cancellation_after_the_response_is_reported_once() -> None:
     request.on_unanswered.append(note)
     await writer.send(SessionMessage(JSONRPCResponse(jsonrpc="2.0", id=1, result={})))
     lines.incoming = [cancelled, cancelled]
-    assert [item.message async for item in Inward(lines, writer)]
+    assert [item.message async for item in ReadStream(lines, writer)]
     assert events == ["cancelled"]

@@ -49,7 +49,7 @@ async def done(params: Any, caller: Caller, connection: Connection) -> schema.Do
 
 
 async def hello(params: schema.Hello, caller: Caller, connection: Connection) -> schema.Welcome:
-    return schema.Welcome("alpha", "1", caller.name, caller.gid, caller.is_person, caller.problem, connection.pid)
+    return schema.Welcome("alpha", "1", caller.name, caller.gid, caller.is_operator, caller.problem, connection.pid)
 
 
 @asynccontextmanager

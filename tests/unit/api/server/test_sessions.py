@@ -13,7 +13,7 @@ from fleettrio.core.model.requests import AttachRequested
 from fleettrio.core.model.rows import Entity
 from fleettrio.testing.broker_model.session import MemoryBroker
 from fleettrio.wire.gids import derive_gid
-from tests.support.runtime_host import Shell, running
+from tests.support.runtime_host import RuntimeHost, running
 
 TTY = "/dev/pts/7"
 SERVER = Process(60, 40, is_server=True, token=hash_token("first"))
@@ -22,7 +22,7 @@ SERVER = Process(60, 40, is_server=True, token=hash_token("first"))
 class Hooks:
     """Resolves hook calls with fake ancestors and tokens."""
 
-    def __init__(self, shell: Shell) -> None:
+    def __init__(self, shell: RuntimeHost) -> None:
         self.shell = shell
         self.sessions = Sessions(shell.executor)
         roster, human = shell.gateway.roster, shell.gateway.settings.me.human
@@ -84,7 +84,7 @@ async def test_session_id_survives_a_restart(tmp_path: Path) -> None:
     async with running("alpha", tmp_path, MemoryBroker(), connected=False) as shell:
         hooks = Hooks(shell)
         agent = await hooks.agent("a", session="s-1")
-        await hooks.sessions.note(agent.gid, session="s-2", api="http://127.0.0.1:4096")
+        await hooks.sessions.record(agent.gid, session="s-2", api="http://127.0.0.1:4096")
     async with running("alpha", tmp_path, MemoryBroker(), connected=False) as shell:
         found = shell.gateway.roster.of_session("s-2")
         assert found is not None

@@ -9,7 +9,7 @@ from fleettrio.api.views.messages import inbox_view, sent_view
 from fleettrio.core.model import events as ev
 from fleettrio.ids import MsgId, short_id
 from fleettrio.schema import MessageView
-from tests.support.core.asks import answering, asking, listening, waiting
+from tests.support.core.asks import send_answer, send_question, start_listening, wait_for_answer
 from tests.support.core.builders import Host, pair
 
 
@@ -30,17 +30,17 @@ def transcript(*views: MessageView) -> str:
 
 def test_status_of_an_open_and_an_answered_question(snapshot) -> None:
     world, alpha, beta = pair()
-    listening(alpha)
-    question = asking(beta)
+    start_listening(alpha)
+    question = send_question(beta)
     world.settle()
     pending = sent(beta, question)
     assert f"fleettrio answer {short_id(question)} 'TEXT'" in received(alpha, question, "lead").sentence
-    waiting(beta, question)
-    reply, _ = answering(alpha, question)
+    wait_for_answer(beta, question)
+    reply, _ = send_answer(alpha, question)
     world.settle()
     assert (sent(beta, question).state, sent(beta, question).exit_code) == ("answered", 0)
     snapshot("question_answered", transcript(pending, received(alpha, question, "lead")))
-    late, _ = answering(alpha, question)
+    late, _ = send_answer(alpha, question)
     world.settle()
     assert reasons.NO_WAITER["answered"].format(who="worker@beta") in sent(alpha, late).sentence
     assert sent(alpha, late).exit_code == 3
@@ -49,18 +49,18 @@ def test_status_of_an_open_and_an_answered_question(snapshot) -> None:
 
 def test_unanswered_question_shows_the_reason(snapshot) -> None:
     world, alpha, beta = pair()
-    first = asking(beta)
+    first = send_question(beta)
     world.settle()
     ignored = sent(beta, first), received(alpha, first, "lead")
-    listening(alpha)
-    lost = asking(beta)
+    start_listening(alpha)
+    lost = send_question(beta)
     world.settle()
     alpha.start()
     alpha.open()
     world.settle()
     assert reasons.NO_WAITER["restarted"].format(host="alpha") in sent(beta, lost).sentence
-    listening(alpha)
-    question = asking(beta)
+    start_listening(alpha)
+    question = send_question(beta)
     world.settle()
     beta.cancel(question)
     world.settle()
@@ -71,12 +71,12 @@ def test_status_of_a_task_in_progress_and_ended_without_a_reply(snapshot) -> Non
     world, alpha, beta = pair()
     task = alpha.send("worker@beta", sender="lead")
     world.settle()
-    beta.put_in(task, "worker")
-    beta.run(ev.AgentSeen(beta.gid("worker"), "working", looked=True))
+    beta.inject(task, "worker")
+    beta.run(ev.AgentSeen(beta.gid("worker"), "working", observed=True))
     beta.wait(2)
     world.settle()
     working = sent(alpha, task)
-    beta.run(ev.AgentSeen(beta.gid("worker"), "idle", looked=True))
+    beta.run(ev.AgentSeen(beta.gid("worker"), "idle", observed=True))
     beta.wait(3)
     world.settle()
     view = sent(alpha, task)
@@ -89,7 +89,7 @@ def test_automatic_reply_is_labelled(snapshot) -> None:
     world, alpha, beta = pair()
     task = alpha.send("worker@beta", sender="lead")
     world.settle()
-    beta.put_in(task, "worker")
+    beta.inject(task, "worker")
     beta.run(ev.TurnEnded(beta.gid("worker"), b"all is well", "done", (beta.new_id(),)))
     world.settle()
     view = sent(alpha, task)

@@ -21,7 +21,7 @@ from fleettrio.api.server.leases import Lease
 from fleettrio.api.server.listener import CallError, Connection
 from fleettrio.api.server.sessions import Sessions
 from fleettrio.api.views import reasons
-from fleettrio.api.views.status_text import inbox_sentence, sent_sentence
+from fleettrio.api.views.status_text import inbox_status_text, sent_status_text
 from fleettrio.core.model.actions import Fail
 from fleettrio.core.model.rows import InboxState, SentState
 from fleettrio.ids import short_id
@@ -29,7 +29,7 @@ from fleettrio.runtime.calls import CallFailed
 from fleettrio.testing.broker_model.session import MemoryBroker
 from fleettrio.transports.tools import Interface
 from tests.support.core.builders import agent
-from tests.support.runtime_host import Shell, running
+from tests.support.runtime_host import RuntimeHost, running
 from tests.unit.api.views.test_status_text import rows
 
 SOURCES = Path(fleettrio.__file__).parent
@@ -49,7 +49,7 @@ async def host(tmp_path):
         yield shell
 
 
-def tool_call(host: Shell, **handlers) -> Call:
+def tool_call(host: RuntimeHost, **handlers) -> Call:
     executor, gid = host.executor, host.gid("lead")
     methods = InspectMethods(executor).methods() | TraceMethods(executor).methods() | handlers
     context = McpContext(methods, executor, Sessions(executor), AsyncMock())
@@ -61,7 +61,7 @@ async def test_refusal_prefers_the_tool_hint(host, tool_hint, expected):
     fields = 3, "reason", "message", "command", tool_hint
     for error in (CallError(*fields), CallFailed(Fail(1, *fields))):
         with pytest.raises(Refusal) as refused:
-            await tool_call(host, list=AsyncMock(side_effect=error)).ask("list")
+            await tool_call(host, list=AsyncMock(side_effect=error)).request("list")
         assert (refused.value.reason, str(refused.value), refused.value.hint) == ("reason", "message", expected)
         assert jsonrpc.failure(error).data.hint == "command"
 
@@ -132,16 +132,16 @@ def test_source_check_detects_missing_tool_hints(source, lines):
 )
 async def test_failed_lookup_suggests_a_tool(host, method, params, tool):
     with pytest.raises(Refusal) as refused:
-        await tool_call(host).ask(method, **params)
+        await tool_call(host).request(method, **params)
     assert tool in refused.value.hint
 
 
 async def test_status_of_a_queued_message_depends_on_the_client(host):
     call = tool_call(host)
-    sent = await call.ask("send", to=["worker"], body=b"x")
+    sent = await call.request("send", to=["worker"], body=b"x")
     msg_id = sent.messages[0].msg_id
-    waited = await call.ask("wait", ids=[msg_id], limit_s=0)
-    traced = await call.ask("trace", id=msg_id, local=True)
+    waited = await call.request("wait", ids=[msg_id], limit_s=0)
+    traced = await call.request("trace", id=msg_id, local=True)
     for view in (*sent.messages, *waited.messages, *traced.messages):
         assert not HAVE_A_TOOL.search(view.sentence)
     shown = await InspectMethods(host.executor).show(schema.Show(msg_id), Caller(host.gid("lead")), CONNECTION)
@@ -154,8 +154,8 @@ def test_failure_text_replaces_each_command_with_a_tool(reason):
     sent = msgspec.structs.replace(sent, state=SentState.FAILED, reason=reason)
     received = msgspec.structs.replace(received, state=InboxState.FAILED, reason=reason)
     args = "worker@beta", alpha.gateway, alpha.clock.now.wall
-    has_command = bool(HAVE_A_TOOL.search(sent_sentence(sent, *args)))
-    for text in (sent_sentence(sent, *args, tools=True), inbox_sentence(received, *args, tools=True)):
+    has_command = bool(HAVE_A_TOOL.search(sent_status_text(sent, *args)))
+    for text in (sent_status_text(sent, *args, tools=True), inbox_status_text(received, *args, tools=True)):
         assert not HAVE_A_TOOL.search(text)
         assert ("fleet_" in text) == has_command
 
@@ -171,5 +171,5 @@ def test_other_reasons_need_no_tool_variant():
 def test_open_question_suggests_the_answer_tool():
     _, beta, _, row = rows()
     row = msgspec.structs.replace(row, kind="ASK")
-    text = inbox_sentence(row, "worker@beta", beta.gateway, beta.clock.now.wall, tools=True)
+    text = inbox_status_text(row, "worker@beta", beta.gateway, beta.clock.now.wall, tools=True)
     assert re.search(f"fleet_answer .*{short_id(row.msg_id)}", text)

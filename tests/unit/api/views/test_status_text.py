@@ -8,12 +8,12 @@ import msgspec
 import pytest
 
 from fleettrio.api.views import reasons
-from fleettrio.api.views.status_text import inbox_sentence, sent_sentence
+from fleettrio.api.views.status_text import inbox_status_text, sent_status_text
 from fleettrio.core.model.rows import InboxRow, InboxState, SentRow, SentState
 from fleettrio.core.state.outcomes import REFUSED
 from fleettrio.ids import MsgId, WallMs, short_id
 from tests.support.core.builders import Host, pair
-from tests.unit.core.control.test_pause import press
+from tests.unit.core.control.test_pause import set_paused
 
 TABLES = {
     "failed": reasons.FAILED,
@@ -37,14 +37,18 @@ def is_sentence(text: str) -> bool:
 @pytest.mark.parametrize("state", SentState)
 def test_every_outbox_state_has_status_text(state: SentState) -> None:
     alpha, _, row, _ = rows()
-    text = sent_sentence(msgspec.structs.replace(row, state=state), "worker@beta", alpha.gateway, alpha.clock.now.wall)
+    text = sent_status_text(
+        msgspec.structs.replace(row, state=state), "worker@beta", alpha.gateway, alpha.clock.now.wall
+    )
     assert is_sentence(text)
 
 
 @pytest.mark.parametrize("state", InboxState)
 def test_every_inbox_state_has_status_text(state: InboxState) -> None:
     _, beta, _, row = rows()
-    text = inbox_sentence(msgspec.structs.replace(row, state=state), "worker@beta", beta.gateway, beta.clock.now.wall)
+    text = inbox_status_text(
+        msgspec.structs.replace(row, state=state), "worker@beta", beta.gateway, beta.clock.now.wall
+    )
     assert is_sentence(text)
 
 
@@ -52,7 +56,7 @@ def test_every_inbox_state_has_status_text(state: InboxState) -> None:
 def test_every_reason_is_explained_with_its_detail(state: str, reason: str) -> None:
     alpha, _, row, _ = rows()
     row = msgspec.structs.replace(row, state=SentState(state), reason=reason, detail="more of it", said_by="peer")
-    text = sent_sentence(row, "worker@beta", alpha.gateway, alpha.clock.now.wall)
+    text = sent_status_text(row, "worker@beta", alpha.gateway, alpha.clock.now.wall)
     assert is_sentence(text)
     assert "more of it" in text
     assert text != f"{state}: {reason}"
@@ -62,7 +66,7 @@ def test_every_reason_is_explained_with_its_detail(state: str, reason: str) -> N
 def test_refusal_names_the_host_and_the_reason(reason: str) -> None:
     alpha, _, row, _ = rows()
     row = msgspec.structs.replace(row, state=SentState.FAILED, reason=f"{REFUSED}{reason} at beta", said_by="peer")
-    text = sent_sentence(row, "worker@beta", alpha.gateway, alpha.clock.now.wall)
+    text = sent_status_text(row, "worker@beta", alpha.gateway, alpha.clock.now.wall)
     assert text.startswith("beta ")
     assert reasons.REFUSALS[reason].format(who="worker@beta", host="beta") in text
     assert is_sentence(text)
@@ -80,7 +84,7 @@ def test_a_missing_grant_is_named_with_the_command_that_adds_it(kind: str, detai
     alpha, _, row, _ = rows()
     refused = f"{REFUSED}not-authorised at beta"
     row = msgspec.structs.replace(row, kind=kind, state=SentState.FAILED, reason=refused, detail=detail, said_by="peer")
-    text = sent_sentence(row, "worker@beta", alpha.gateway, alpha.clock.now.wall)
+    text = sent_status_text(row, "worker@beta", alpha.gateway, alpha.clock.now.wall)
     assert re.match(rf"beta .* alpha .* {grant}; .*`fleettrio host add ", text)
     assert f"--grants {','.join(sorted({'ask', 'broadcast', 'reply', 'send', grant}))}`" in text
 
@@ -89,14 +93,14 @@ def test_a_missing_grant_is_named_with_the_command_that_adds_it(kind: str, detai
 def test_held_message_shows_the_reason(held: str) -> None:
     _, beta, _, row = rows()
     row = msgspec.structs.replace(row, held=held)
-    text = inbox_sentence(row, "worker@beta", beta.gateway, beta.clock.now.wall)
+    text = inbox_status_text(row, "worker@beta", beta.gateway, beta.clock.now.wall)
     assert reasons.HELD[held].format(id=short_id(row.msg_id), host="beta") in text
 
 
 def test_sender_sees_a_loop_hold_and_how_to_resume() -> None:
     alpha, _, row, _ = rows()
     row = msgspec.structs.replace(row, state=SentState.HELD, reason="loop", detail="8 replies in a row")
-    text = sent_sentence(row, "worker@beta", alpha.gateway, alpha.clock.now.wall)
+    text = sent_status_text(row, "worker@beta", alpha.gateway, alpha.clock.now.wall)
     assert reasons.HELD["loop"].format(id=short_id(row.msg_id), host="beta") in text
     assert f"`fleettrio resume {short_id(row.msg_id)}`" in text
     assert row.detail in text
@@ -106,22 +110,22 @@ def test_time_on_another_day_includes_the_date() -> None:
     alpha, _, row, _ = rows()
     wall = WallMs(alpha.clock.now.wall + 600_000)  # beta counts as unresponsive by now
     in_two_weeks = msgspec.structs.replace(row, expires_at=WallMs(wall + 14 * 24 * 3_600_000))
-    text = sent_sentence(in_two_weeks, "worker@beta", alpha.gateway, wall)
+    text = sent_status_text(in_two_weeks, "worker@beta", alpha.gateway, wall)
     assert re.search(r"expires \d{4}-\d\d-\d\d \d\d:\d\d\)", text), text
-    text = sent_sentence(msgspec.structs.replace(row, expires_at=wall), "worker@beta", alpha.gateway, wall)
+    text = sent_status_text(msgspec.structs.replace(row, expires_at=wall), "worker@beta", alpha.gateway, wall)
     assert re.search(r"expires \d\d:\d\d:\d\d\)", text), text
 
 
 @pytest.mark.parametrize(("target", "argument"), [("all", "--all"), ("beta", "beta"), ("worker", "worker@beta")])
 def test_paused_message_shows_the_resume_command(target: str, argument: str) -> None:
     _, beta, _, row = rows()
-    press(beta, beta.gid("worker") if target == "worker" else target)
-    text = inbox_sentence(row, "worker@beta", beta.gateway, beta.clock.now.wall)
+    set_paused(beta, beta.gid("worker") if target == "worker" else target)
+    text = inbox_status_text(row, "worker@beta", beta.gateway, beta.clock.now.wall)
     assert f"`fleettrio resume {argument}`" in text
 
 
 def test_unknown_reason_is_shown_verbatim() -> None:
     alpha, _, row, _ = rows()
     row = msgspec.structs.replace(row, state=SentState.FAILED, reason="spawn: limit", detail="3 of 3", said_by="peer")
-    text = sent_sentence(row, "worker@beta", alpha.gateway, alpha.clock.now.wall)
+    text = sent_status_text(row, "worker@beta", alpha.gateway, alpha.clock.now.wall)
     assert text == "failed: spawn: limit: 3 of 3"

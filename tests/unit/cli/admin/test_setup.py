@@ -17,7 +17,7 @@ from fleettrio.config.paths import resolve_paths
 from fleettrio.integrations.setup.changes import Setup
 from fleettrio.integrations.setup.json_edit import read_json
 from fleettrio.integrations.setup.plans import plan
-from fleettrio.integrations.setup.undo_log import Records
+from fleettrio.integrations.setup.undo_log import UndoLog
 from tests.architecture.sources import ROOT
 from tests.support.cli.fake_daemon import Cli
 
@@ -152,7 +152,7 @@ def test_opencode_setup_adds_server_and_plugin_and_keeps_comments(user: User) ->
 
 def undo_notes(harness: str) -> set[str]:
     """Return the explanations that an undo would give for its changes."""
-    return {change.note for change in Setup(harness, os.environ, Records(resolve_paths(os.environ))).to_undo()}
+    return {change.note for change in Setup(harness, os.environ, UndoLog(resolve_paths(os.environ))).plan_undo()}
 
 
 @pytest.mark.parametrize("harness", LOCATIONS)
@@ -400,7 +400,7 @@ def test_purge_deletes_only_fleettrio_files(user: User) -> None:
 @pytest.mark.parametrize(("harness", "page"), [("claude", "claude-code"), ("codex", "codex"), ("opencode", "opencode")])
 def test_harness_docs_list_every_file_that_setup_writes(harness: str, page: str) -> None:
     text = (ROOT / "docs" / "how-to" / f"{page}.md").read_text("utf-8")
-    for piece in plan(harness, {"HOME": "~"}).pieces:
+    for piece in plan(harness, {"HOME": "~"}).edits:
         assert f"`{piece.path}`" in text
 
 

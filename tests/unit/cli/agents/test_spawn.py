@@ -25,8 +25,8 @@ def control_request(kind: str, **changes: Any) -> schema.MessageView:
     return view(kind=kind, **(defaults | changes))
 
 
-def submitted(message: schema.MessageView, gid: str = "gid-w9", brief: str = "") -> schema.Ordered:
-    return schema.Ordered(message, gid, "beta", brief)
+def submitted(message: schema.MessageView, gid: str = "gid-w9", brief: str = "") -> schema.ControlResult:
+    return schema.ControlResult(message, gid, "beta", brief)
 
 
 def test_stop_prints_final_status(cli: Cli, daemon: FakeDaemon) -> None:

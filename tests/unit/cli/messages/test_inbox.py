@@ -13,9 +13,9 @@ from rich.cells import cell_len
 
 from fleettrio import schema
 from fleettrio.api.server.listener import CallError
-from fleettrio.cli.common.fleet_view import trust_of
+from fleettrio.cli.common.fleet_view import format_trust
 from tests.support.cli.canned import HOSTILE, MSG, TRACE, fleet, host, journal, message, status, view
-from tests.support.cli.fake_daemon import Cli, FakeDaemon, Ran
+from tests.support.cli.fake_daemon import Cli, CliResult, FakeDaemon
 
 HOSTILE_VIEW = view(
     sender=HOSTILE, recipient=HOSTILE * 5, sentence=HOSTILE * 8, detail=HOSTILE, preview=HOSTILE, reason="unroutable"
@@ -25,7 +25,7 @@ RECALLED = schema.Shown([msgspec.structs.replace(HOSTILE_VIEW, state="recalled")
 TRACED = schema.Traced("ab" * 16, [HOSTILE_VIEW, view()], [journal()], ["gamma"])
 
 
-def assert_safe_output(result: Ran, columns: int = 80) -> None:
+def assert_safe_output(result: CliResult, columns: int = 80) -> None:
     """Assert that the output fits `columns` and that peer text injects no control characters or lines."""
     for line in result.text.splitlines() + result.err.splitlines():
         assert cell_len(line) <= columns, line
@@ -164,12 +164,12 @@ def test_trust_is_mutual_only_after_host_is_seen(cli: Cli, daemon: FakeDaemon, s
         host("delta", status="revoked", trusted=False),
         host("omega", refuses_us="unknown-host"),
     ]
-    snapshot("trust", "".join(f"{entry.host}: {trust_of(entry)}\n" for entry in hosts))
-    assert trust_of(host("alpha")) == "-"
+    snapshot("trust", "".join(f"{entry.host}: {format_trust(entry)}\n" for entry in hosts))
+    assert format_trust(host("alpha")) == "-"
     daemon.answers["status"] = status(fleet=schema.Fleet("alpha", "prod-fleet", hosts, []))
     shown = cli().text
-    assert f"alpha (here) · up · {trust_of(hosts[0])}" in shown
-    assert trust_of(hosts[1]) not in shown
+    assert f"alpha (here) · up · {format_trust(hosts[0])}" in shown
+    assert format_trust(hosts[1]) not in shown
 
 
 def _both_sides() -> list[schema.MessageView]:

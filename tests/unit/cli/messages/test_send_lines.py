@@ -28,7 +28,7 @@ def ndjson(*lines: object) -> bytes:
 def accept(params: schema.SendMany) -> schema.SentMany:
     """Accept every message, using the start of its body as its id."""
     return schema.SentMany(
-        [schema.Sent([schema.SentWord(m.body.decode()[:20], "gid", "waiting")]) for m in params.messages]
+        [schema.Sent([schema.SentStatus(m.body.decode()[:20], "gid", "waiting")]) for m in params.messages]
     )
 
 
@@ -95,8 +95,8 @@ def test_invalid_line_does_not_affect_others(cli: Cli, daemon: FakeDaemon, line:
 
 def test_exit_code_reflects_worst_outcome(cli: Cli, daemon: FakeDaemon) -> None:
     statuses = [
-        schema.SentWord("m", "gid", "failed", "broker-unreachable", exit_code=8),
-        schema.SentWord("m", "g", "waiting"),
+        schema.SentStatus("m", "gid", "failed", "broker-unreachable", exit_code=8),
+        schema.SentStatus("m", "g", "waiting"),
     ]
     unknown = schema.Sent(error=schema.NotSent("no-such-recipient", "no agent x", "fleettrio list", 3))
     daemon.answers["send_many"] = [
@@ -134,7 +134,7 @@ def test_byte_order_mark_is_skipped_only_at_start(cli: Cli, daemon: FakeDaemon) 
 
 
 def test_retry_hint_is_printed_once(cli: Cli, daemon: FakeDaemon) -> None:
-    failed = schema.SentWord("m", "gid", "failed", "broker-unreachable", exit_code=8)
+    failed = schema.SentStatus("m", "gid", "failed", "broker-unreachable", exit_code=8)
     daemon.answers["send_many"] = lambda params: schema.SentMany([schema.Sent([failed])] * len(params.messages))
     result = cli("send", "--lines", stdin=ndjson(*[{"to": "a", "text": f"{n}"} for n in range(300)]))
     assert result.code == 8

@@ -11,14 +11,14 @@ from fleettrio.core.model.calls import WaitResult
 from fleettrio.core.model.requests import AttachRequested
 from fleettrio.ids import MsgId
 from fleettrio.wire.envelope import Kind
-from tests.support.core.builders import Host, World, agent, pair, told
+from tests.support.core.builders import Host, World, agent, pair, summarise
 
 
 def start_task(world: World, alpha: Host, beta: Host, **fields: object) -> MsgId:
     """Deliver a task from the lead and observe the worker working on it."""
     task = alpha.send("worker@beta", sender="lead", **fields)  # type: ignore[arg-type]
     world.settle()
-    beta.put_in(task, "worker")
+    beta.inject(task, "worker")
     observe(beta, "working")
     world.settle()
     return task
@@ -42,10 +42,10 @@ def test_turn_ending_without_reply_sends_receipt_and_completes_wait() -> None:
     task = start_task(world, alpha, beta)
     call = alpha.await_answer(task, "lead")
     go_idle(beta)
-    assert told(beta.last) == ["record injected owed", "publish OUTCOME alpha ended"]
+    assert summarise(beta.last) == ["record injected owed", "publish OUTCOME alpha ended"]
     world.settle()
     assert beta.row(task, "worker").notified
-    assert (alpha.fate(task), alpha.sent(task).answer) == ("injected", "ended")
+    assert (alpha.sent_state(task), alpha.sent(task).answer) == ("injected", "ended")
     result = alpha.results[call]
     assert isinstance(result, WaitResult)
     assert result.rows[0].answer == "ended"
@@ -55,9 +55,9 @@ def test_unconfirmed_ended_receipt_is_resent_after_restart() -> None:
     world, alpha, beta = pair()
     task = start_task(world, alpha, beta)
     go_idle(beta)
-    beta.taken()
+    beta.pop_publishes()
     beta.start()
-    assert "publish OUTCOME alpha ended" in told(beta.open())
+    assert "publish OUTCOME alpha ended" in summarise(beta.open())
     world.settle()
     assert alpha.sent(task).answer == "ended"
 
@@ -79,7 +79,7 @@ def test_reply_within_turn_suppresses_ended_receipt() -> None:
     beta.reply(task, "worker")
     world.settle()
     go_idle(beta)
-    assert told(beta.last) == []
+    assert summarise(beta.last) == []
     assert alpha.sent(task).answer == ""
 
 
@@ -88,11 +88,11 @@ def test_reply_does_not_duplicate_in_flight_injected_receipt() -> None:
     task = alpha.send("worker@beta", sender="lead")
     world.settle()
     beta.ready(task, "worker")
-    beta.typed(task, "worker", detail="its program")
-    (receipt,) = beta.taken()
+    beta.finish_write(task, "worker", detail="its program")
+    (receipt,) = beta.pop_publishes()
     beta.reply(task, "worker")
-    beta.hand(receipt)
-    assert not [line for line in told(beta.verdict(receipt, "confirmed")) if "INJECTED" in line]
+    beta.write_publish(receipt)
+    assert not [line for line in summarise(beta.settle_publish(receipt, "confirmed")) if "INJECTED" in line]
     assert beta.row(task, "worker").notified
 
 
@@ -108,11 +108,11 @@ def test_late_ended_receipt_does_not_override_reply() -> None:
     world, alpha, beta = pair()
     task = start_task(world, alpha, beta)
     go_idle(beta)
-    (receipt,) = [publish for publish in beta.taken() if publish.envelope.kind == Kind.OUTCOME]
+    (receipt,) = [publish for publish in beta.pop_publishes() if publish.envelope.kind == Kind.OUTCOME]
     beta.reply(task, "worker")
     world.settle()
-    beta.hand(receipt)
-    alpha.get(beta.signed(receipt))
+    beta.write_publish(receipt)
+    alpha.receive(beta.signed(receipt))
     assert alpha.sent(task).answer == ""
 
 
@@ -120,7 +120,7 @@ def test_idle_does_not_end_task_unless_agent_was_seen_working() -> None:
     world, alpha, beta = pair()
     task = alpha.send("worker@beta", sender="lead")
     world.settle()
-    beta.put_in(task, "worker")
+    beta.inject(task, "worker")
     observe(beta, "working", looked=False)
     go_idle(beta)
     world.settle()
@@ -133,7 +133,7 @@ def test_work_observed_during_injection_counts_for_the_task() -> None:
     world.settle()
     beta.ready(task, "worker")
     observe(beta, "working")
-    beta.typed(task, "worker")
+    beta.finish_write(task, "worker")
     go_idle(beta)
     world.settle()
     assert alpha.sent(task).answer == "ended"
@@ -156,7 +156,7 @@ def test_next_task_ends_previous_turn() -> None:
     observe(beta, "idle")
     second = alpha.send("worker@beta", sender="lead")
     world.settle()
-    beta.put_in(second, "worker")
+    beta.inject(second, "worker")
     world.settle()
     assert [alpha.sent(task).answer for task in (first, second)] == ["ended", ""]
 
@@ -186,7 +186,7 @@ def test_assumed_work_does_not_count_as_observed_after_restart() -> None:
     world.settle()
     beta.ready(task, "worker")
     observe(beta, "working", looked=False)
-    beta.typed(task, "worker")
+    beta.finish_write(task, "worker")
     world.settle()
     beta.start()
     beta.open()
@@ -201,7 +201,7 @@ def test_work_observed_after_being_assumed_survives_restart() -> None:
     world.settle()
     beta.ready(task, "worker")
     observe(beta, "working", looked=False)
-    beta.typed(task, "worker")
+    beta.finish_write(task, "worker")
     observe(beta, "working")
     beta.start()
     beta.open()
@@ -214,7 +214,7 @@ def test_no_ended_receipt_if_no_reply_is_wanted() -> None:
     world, alpha, beta = pair()
     task = start_task(world, alpha, beta, wants_reply=False)
     go_idle(beta)
-    assert told(beta.last) == []
+    assert summarise(beta.last) == []
     assert beta.row(task, "worker").answer == ""
 
 
@@ -223,7 +223,7 @@ def test_turn_end_ends_only_unanswered_tasks() -> None:
     first = start_task(world, alpha, beta)
     second = alpha.send("worker@beta", sender="lead", when="now")
     world.settle()
-    beta.put_in(second, "worker")
+    beta.inject(second, "worker")
     beta.reply(first, "worker")
     go_idle(beta)
     world.settle()
@@ -235,7 +235,7 @@ def test_local_sender_gets_ended_receipt_without_broker() -> None:
     (alpha,) = world.hosts
     alpha.run(AttachRequested(alpha.call(), agent("worker", "alpha")))
     task = alpha.send("worker", sender="lead")
-    alpha.put_in(task, "worker")
+    alpha.inject(task, "worker")
     observe(alpha, "working")
     call = alpha.await_answer(task, "lead")
     go_idle(alpha)
@@ -250,7 +250,7 @@ def test_ended_receipt_keeps_injected_state_and_journals_no_anomaly() -> None:
     go_idle(beta)
     world.settle()
     go_idle(beta)
-    assert alpha.fate(task) == "injected"
+    assert alpha.sent_state(task) == "injected"
     assert not [note for note in alpha.journal if note.what in ("unknown-word", "contradiction")]
 
 
@@ -271,7 +271,7 @@ def test_final_output_is_sent_as_reply_marked_auto() -> None:
     assert alpha.row(reply, "lead").auto
     assert alpha.bodies[reply, alpha.gid("lead")] == b"all is well"
     assert (alpha.sent(task).answer, alpha.sent(task).answered_by) == ("auto", reply)
-    assert (beta.row(task, "worker").answer, beta.owed) == ("auto", {})
+    assert (beta.row(task, "worker").answer, beta.resend_bodies) == ("auto", {})
 
 
 def test_explicit_reply_replaces_auto_reply() -> None:
@@ -317,18 +317,18 @@ def test_auto_reply_is_resent_until_confirmed_across_restart() -> None:
     world, alpha, beta = pair()
     task = start_task(world, alpha, beta)
     end_turn(beta)
-    assert "publish REPLY" in told(beta.last)
-    (first,) = [publish for publish in beta.taken() if publish.envelope.kind == Kind.REPLY]
+    assert "publish REPLY" in summarise(beta.last)
+    (first,) = [publish for publish in beta.pop_publishes() if publish.envelope.kind == Kind.REPLY]
     beta.run(ev.SessionClosed(1, "gone"))
     beta.start()
-    assert "publish REPLY" in told(beta.open())
+    assert "publish REPLY" in summarise(beta.open())
     (resent,) = [publish for publish in beta.out if publish.envelope.kind == Kind.REPLY]
     assert (resent.sent[0].header, resent.body) == (first.sent[0].header, first.body), "a resend must be byte-identical"
     world.settle()
     assert alpha.sent(task).answer == "auto"
-    assert not beta.owed
+    assert not beta.resend_bodies
     beta.run(ev.SessionClosed(1, "gone"))
-    assert "publish REPLY" not in told(beta.open())
+    assert "publish REPLY" not in summarise(beta.open())
 
 
 def test_auto_reply_waits_for_broker_connection() -> None:
@@ -336,7 +336,7 @@ def test_auto_reply_waits_for_broker_connection() -> None:
     task = start_task(world, alpha, beta)
     beta.run(ev.SessionClosed(1, "gone"))
     end_turn(beta)
-    assert beta.owed
+    assert beta.resend_bodies
     beta.open()
     world.settle()
     assert alpha.sent(task).answer == "auto"
@@ -347,7 +347,7 @@ def test_local_auto_reply_needs_no_broker() -> None:
     (alpha,) = world.hosts
     alpha.run(AttachRequested(alpha.call(), agent("worker", "alpha")))
     task = alpha.send("worker", sender="lead")
-    alpha.put_in(task, "worker")
+    alpha.inject(task, "worker")
     call = alpha.await_answer(task, "lead")
     end_turn(alpha)
     result = alpha.results[call]
@@ -361,7 +361,7 @@ def test_auto_replies_are_limited_to_the_supplied_ids() -> None:
     first = start_task(world, alpha, beta)
     second = alpha.send("worker@beta", sender="lead", when="now", body=b"and that")
     world.settle()
-    beta.put_in(second, "worker")
+    beta.inject(second, "worker")
     end_turn(beta, ids=1)
     world.settle()
     assert [alpha.sent(task).answer for task in (first, second)] == ["auto", "ended"]

@@ -11,18 +11,18 @@ from fleettrio.core.model.rows import SpawnState
 from fleettrio.ids import MsgId
 from fleettrio.wire.bodies import Failed, Outcome
 from fleettrio.wire.envelope import Kind
-from tests.support.core.builders import Host, agent, told
-from tests.support.core.messages import question
+from tests.support.core.builders import Host, agent, summarise
+from tests.support.core.messages import signed_query
 from tests.support.core.spawning import (
     control_state,
     hosts,
     launched,
     ready,
+    signed_spawn,
+    signed_stop,
     spawn,
-    spawn_by_hand,
     spawned,
     stop,
-    stop_by_hand,
 )
 
 
@@ -37,9 +37,9 @@ def refusal_reason(actions: list[do.Action]) -> str:
 def test_spawn_is_stored_before_launch_and_ack() -> None:
     _world, alpha, beta = hosts()
     spawn(alpha)
-    (publish,) = alpha.taken()
-    alpha.hand(publish)
-    assert told(beta.get(alpha.signed(publish))) == [
+    (publish,) = alpha.pop_publishes()
+    alpha.write_publish(publish)
+    assert summarise(beta.receive(alpha.signed(publish))) == [
         "commit waiting",
         "spawn starting",
         "agent coder starting",
@@ -52,24 +52,24 @@ def test_ready_opens_inbox_then_announces_then_sends_receipt() -> None:
     world, alpha, beta = hosts()
     msg_id = spawn(alpha)
     world.settle()
-    assert alpha.fate(msg_id) == "confirmed"
+    assert alpha.sent_state(msg_id) == "confirmed"
     launched(beta)
-    assert told(beta.run(ev.SpawnReady(spawned(beta)))) == [
+    assert summarise(beta.run(ev.SpawnReady(spawned(beta)))) == [
         "spawn ready",
         "agent coder idle",
         "open inbox",
         "watch coder",
     ]
-    assert told(beta.run(ev.InboxBound(spawned(beta)))) == [
+    assert summarise(beta.run(ev.InboxBound(spawned(beta)))) == [
         "record ready owed",
         "publish PRESENCE agent",
         "publish OUTCOME alpha ready",
     ]
     world.settle()
-    assert alpha.fate(msg_id) == "ready"
+    assert alpha.sent_state(msg_id) == "ready"
     assert alpha.sent(msg_id).detail == "coder"
-    assert alpha.others[spawned(beta)].name == "coder"
-    assert alpha.others[spawned(beta)].groups == ("crew",)
+    assert alpha.remote_entities[spawned(beta)].name == "coder"
+    assert alpha.remote_entities[spawned(beta)].groups == ("crew",)
 
 
 def test_waiting_call_completes_when_agent_is_ready() -> None:
@@ -80,7 +80,7 @@ def test_waiting_call_completes_when_agent_is_ready() -> None:
     assert call not in alpha.results
     ready(beta)
     world.settle()
-    assert told([do.Resolve(call, alpha.results[call])]) == ["resolve over ready answers 0"]
+    assert summarise([do.Resolve(call, alpha.results[call])]) == ["resolve over ready answers 0"]
 
 
 def test_initial_prompt_is_deferred_until_agent_is_ready() -> None:
@@ -92,18 +92,18 @@ def test_initial_prompt_is_deferred_until_agent_is_ready() -> None:
     assert spawned(beta) not in {row.gid for row in beta.ledger.values()}
     ready(beta)
     world.settle()
-    assert beta.asked[-1].row.msg_id == deferred.msg_id
-    assert beta.asked[-1].row.gid == spawned(beta)
-    assert beta.bodies[beta.asked[-1].row.msg_id, spawned(beta)] == b"count the tests"
+    assert beta.deliveries[-1].row.msg_id == deferred.msg_id
+    assert beta.deliveries[-1].row.gid == spawned(beta)
+    assert beta.bodies[beta.deliveries[-1].row.msg_id, spawned(beta)] == b"count the tests"
 
 
 def test_local_spawn_needs_no_broker() -> None:
     _, _, beta = hosts(standalone=True)
     msg_id = spawn(beta, brief=b"go")
-    assert told(beta.last)[-2:] == ["launch", "resolve confirmed"]
+    assert summarise(beta.last)[-2:] == ["launch", "resolve confirmed"]
     ready(beta, bound=False)
-    assert beta.fate(msg_id) == "ready"
-    assert [row.row.gid for row in beta.asked] == [spawned(beta)]
+    assert beta.sent_state(msg_id) == "ready"
+    assert [row.row.gid for row in beta.deliveries] == [spawned(beta)]
 
 
 def test_send_to_starting_agent_fails() -> None:
@@ -113,7 +113,7 @@ def test_send_to_starting_agent_fails() -> None:
     spawn(alpha, name="w9")
     world.settle()
     beta.send("w9")
-    assert told(beta.last) == ["fail 3 no-such-recipient"]
+    assert summarise(beta.last) == ["fail 3 no-such-recipient"]
     (starting,) = beta.last
     assert isinstance(unknown, do.Fail)
     assert isinstance(starting, do.Fail)
@@ -135,23 +135,23 @@ def test_restart_fails_deferred_prompt() -> None:
     world.settle()
     prompt = prompt_id(alpha, request)
     alpha.start()
-    assert alpha.fate(prompt) == "failed(spawn-interrupted)"
+    assert alpha.sent_state(prompt) == "failed(spawn-interrupted)"
     alpha.open()
     ready(beta)
     world.settle()
-    assert alpha.fate(request) == "ready"
-    assert alpha.fate(prompt) == "failed(spawn-interrupted)"
+    assert alpha.sent_state(request) == "ready"
+    assert alpha.sent_state(prompt) == "failed(spawn-interrupted)"
 
 
 def test_prompt_fails_when_spawn_is_stopped_or_rejected() -> None:
     world, alpha, beta = hosts()
     request = spawn(alpha, brief=b"x")
     world.settle()
-    beta.get(stop_by_hand(alpha, beta, spawned(beta)))
+    beta.receive(signed_stop(alpha, beta, spawned(beta)))
     world.settle()
     assert alpha.sent(prompt_id(alpha, request)).detail == "stopped"
     local = spawn(beta, profile="nothing", brief=b"y", new="n2")
-    assert beta.fate(local) == "failed(spawn: no-such-profile)"
+    assert beta.sent_state(local) == "failed(spawn: no-such-profile)"
     assert beta.sent(prompt_id(beta, local)).detail == "spawn: no-such-profile"
 
 
@@ -161,11 +161,11 @@ def test_recalled_prompt_is_not_sent() -> None:
     world.settle()
     prompt = prompt_id(alpha, request)
     alpha.cancel(prompt)
-    assert alpha.fate(prompt) == "recalled"
+    assert alpha.sent_state(prompt) == "recalled"
     ready(beta)
     world.settle()
-    assert alpha.fate(prompt) == "recalled"
-    assert beta.asked == []
+    assert alpha.sent_state(prompt) == "recalled"
+    assert beta.deliveries == []
 
 
 # --- refusals and admission
@@ -184,22 +184,22 @@ def test_unauthorised_or_misaddressed_spawn_is_refused_and_not_stored(how: dict[
     fields: dict[str, object] = dict(how)
     if "spawn_id" in how:
         fields["spawn_id"] = alpha.gid("lead")
-    actions = beta.get(spawn_by_hand(alpha, beta, **fields))  # type: ignore[arg-type]
+    actions = beta.receive(signed_spawn(alpha, beta, **fields))  # type: ignore[arg-type]
     assert refusal_reason(actions) == reason
-    assert told(actions)[-2:] == ["publish FAILED alpha", "reject"]
+    assert summarise(actions)[-2:] == ["publish FAILED alpha", "reject"]
     assert beta.spawns == {}
-    assert "launch" not in told(actions)
+    assert "launch" not in summarise(actions)
 
 
 def test_spawn_without_any_spawn_grant_is_refused() -> None:
     _, alpha, beta = hosts("stop")
-    assert refusal_reason(beta.get(spawn_by_hand(alpha, beta))) == "not-authorised"
+    assert refusal_reason(beta.receive(signed_spawn(alpha, beta))) == "not-authorised"
 
 
 def test_existing_gid_is_refused_as_spawn_id() -> None:
     _, alpha, beta = hosts()
-    assert refusal_reason(beta.get(spawn_by_hand(alpha, beta, new="worker"))) == "conflict"
-    assert refusal_reason(beta.get(spawn_by_hand(alpha, beta, new="human"))) == "conflict"
+    assert refusal_reason(beta.receive(signed_spawn(alpha, beta, new="worker"))) == "conflict"
+    assert refusal_reason(beta.receive(signed_spawn(alpha, beta, new="human"))) == "conflict"
 
 
 @pytest.mark.parametrize(
@@ -213,17 +213,17 @@ def test_existing_gid_is_refused_as_spawn_id() -> None:
 )
 def test_invalid_spawn_fails_with_reason(fields: dict[str, object], reason: str) -> None:
     _, alpha, beta = hosts()
-    actions = beta.get(spawn_by_hand(alpha, beta, **fields))  # type: ignore[arg-type]
-    assert told(actions) == ["commit waiting", f"record failed({reason}) owed", "ack", "publish FAILED alpha"]
-    (receipt,) = beta.taken()
+    actions = beta.receive(signed_spawn(alpha, beta, **fields))  # type: ignore[arg-type]
+    assert summarise(actions) == ["commit waiting", f"record failed({reason}) owed", "ack", "publish FAILED alpha"]
+    (receipt,) = beta.pop_publishes()
     assert Failed.from_bytes(receipt.body).reason == reason
     assert beta.spawns == {}
 
 
 def test_unknown_profile_error_lists_available_profiles() -> None:
     _, alpha, beta = hosts("spawn:nothing")
-    beta.get(spawn_by_hand(alpha, beta, profile="nothing"))
-    (receipt,) = beta.taken()
+    beta.receive(signed_spawn(alpha, beta, profile="nothing"))
+    (receipt,) = beta.pop_publishes()
     body = Failed.from_bytes(receipt.body)
     assert body.reason == "spawn: no-such-profile"
     assert "coder, other" in body.detail
@@ -232,17 +232,17 @@ def test_unknown_profile_error_lists_available_profiles() -> None:
 def test_unannounced_profile_fails_without_sending_request() -> None:
     _, alpha, _ = hosts()
     spawn(alpha, profile="codr")
-    assert told(alpha.last) == ["fail 3 no-such-profile"]
-    assert alpha.taken() == []
+    assert summarise(alpha.last) == ["fail 3 no-such-profile"]
+    assert alpha.pop_publishes() == []
 
 
 def test_worker_cannot_spawn_or_stop() -> None:
     _, _, beta = hosts()
     beta.run(AttachRequested(beta.call(), agent("hand", "beta", role="worker")))
     spawn(beta, to="beta", sender="hand")
-    assert told(beta.last) == ["fail 3 not-allowed"]
+    assert summarise(beta.last) == ["fail 3 not-allowed"]
     stop(beta, beta.gid("worker"), sender="hand")
-    assert told(beta.last) == ["fail 3 not-allowed"]
+    assert summarise(beta.last) == ["fail 3 not-allowed"]
     assert beta.spawns == {}
 
 
@@ -250,14 +250,14 @@ def test_spawn_on_unresponsive_host_fails_immediately() -> None:
     _, alpha, _ = hosts()
     alpha.clock.advance(60)
     spawn(alpha)
-    assert told(alpha.last) == ["fail 8 host-silent"]
+    assert summarise(alpha.last) == ["fail 8 host-silent"]
 
 
 def test_concurrent_spawns_beyond_profile_limit_fail() -> None:
     world, alpha, beta = hosts()
     ids = [spawn(alpha, new=f"n{number}") for number in range(30)]
     world.settle()
-    outcomes = [alpha.fate(msg_id) for msg_id in ids]
+    outcomes = [alpha.sent_state(msg_id) for msg_id in ids]
     assert outcomes.count("confirmed") == 2
     assert outcomes.count("failed(spawn: max)") == 28
     assert len(beta.gateway.roster.starting) == 2
@@ -274,7 +274,7 @@ def test_exited_agent_does_not_count_towards_profile_limit() -> None:
     beta.run(ev.AgentSeen(spawned(beta, "n1"), "away"))
     msg_id = spawn(alpha, new="n3")
     world.settle()
-    assert alpha.fate(msg_id) == "confirmed"
+    assert alpha.sent_state(msg_id) == "confirmed"
 
 
 # --- launch failures
@@ -286,14 +286,14 @@ def test_readiness_timeout_is_reported_with_screen_contents() -> None:
     world.settle()
     launched(beta)
     actions = beta.run(ev.SpawnFailed(spawned(beta), "limit", "not ready within 60 s; on its screen: licence?"))
-    assert told(actions) == [
+    assert summarise(actions) == [
         "spawn ended(spawn: limit)",
         "drop agent",
         "record failed(spawn: limit) owed",
         "publish FAILED alpha",
     ]
     world.settle()
-    assert alpha.fate(msg_id) == "failed(spawn: limit)"
+    assert alpha.sent_state(msg_id) == "failed(spawn: limit)"
     assert "licence?" in alpha.sent(msg_id).detail
     prompt = alpha.outbox[prompt_id(alpha, msg_id), spawned(beta)]
     assert (prompt.state, prompt.reason, prompt.detail) == ("failed", "spawn-failed", "spawn: limit")
@@ -305,8 +305,8 @@ def test_launcher_events_for_ended_spawn_are_ignored(late: object) -> None:
     spawn(alpha)
     world.settle()
     beta.run(ev.SpawnFailed(spawned(beta), "died"))
-    beta.taken()
-    assert [w for w in told(beta.run(late(spawned(beta)))) if not w.startswith("spawn ended")] == []  # type: ignore[operator]
+    beta.pop_publishes()
+    assert [w for w in summarise(beta.run(late(spawned(beta)))) if not w.startswith("spawn ended")] == []  # type: ignore[operator]
     assert beta.gateway.spawns.rows[spawned(beta)].state is SpawnState.ENDED
 
 
@@ -315,45 +315,45 @@ def test_launcher_events_for_ended_spawn_are_ignored(late: object) -> None:
 
 def test_duplicate_request_only_resends_receipt() -> None:
     _world, alpha, beta = hosts()
-    parsed = spawn_by_hand(alpha, beta)
-    beta.get(parsed)
-    assert told(beta.get(parsed)) == ["ack"]
+    parsed = signed_spawn(alpha, beta)
+    beta.receive(parsed)
+    assert summarise(beta.receive(parsed)) == ["ack"]
     ready(beta)
-    (first_receipt,) = [p for p in beta.taken() if p.envelope.kind == "OUTCOME"]
-    beta.verdict(first_receipt)
-    assert told(beta.get(parsed)) == ["ack", "publish OUTCOME alpha ready"]
+    (first_receipt,) = [p for p in beta.pop_publishes() if p.envelope.kind == "OUTCOME"]
+    beta.settle_publish(first_receipt)
+    assert summarise(beta.receive(parsed)) == ["ack", "publish OUTCOME alpha ready"]
     assert len(beta.spawns) == 1
 
 
 def test_duplicate_request_after_restart_launches_nothing() -> None:
     _world, alpha, beta = hosts()
-    parsed = spawn_by_hand(alpha, beta)
-    beta.get(parsed)
+    parsed = signed_spawn(alpha, beta)
+    beta.receive(parsed)
     ready(beta)
     beta.start()
     beta.open()
-    assert "launch" not in told(beta.get(parsed))
+    assert "launch" not in summarise(beta.receive(parsed))
 
 
 def test_new_request_for_known_spawn_id_gets_stored_outcome() -> None:
     _, alpha, beta = hosts()
-    beta.get(spawn_by_hand(alpha, beta))
-    second, third = spawn_by_hand(alpha, beta), spawn_by_hand(alpha, beta)
-    assert "launch" not in told(beta.get(second))
+    beta.receive(signed_spawn(alpha, beta))
+    second, third = signed_spawn(alpha, beta), signed_spawn(alpha, beta)
+    assert "launch" not in summarise(beta.receive(second))
     ready(beta)
     assert control_state(beta, second.envelope.msg_id) == "ready"
-    beta.get(third)
+    beta.receive(third)
     assert control_state(beta, third.envelope.msg_id) == "ready"
 
 
 def test_failed_spawn_id_is_not_reused_after_restart() -> None:
     _world, alpha, beta = hosts()
-    beta.get(spawn_by_hand(alpha, beta))
+    beta.receive(signed_spawn(alpha, beta))
     beta.run(ev.SpawnFailed(spawned(beta), "died", "it ended"))
     beta.start()
     beta.open()
-    again = spawn_by_hand(alpha, beta)
-    assert "launch" not in told(beta.get(again))
+    again = signed_spawn(alpha, beta)
+    assert "launch" not in summarise(beta.receive(again))
     assert control_state(beta, again.envelope.msg_id) == "failed(spawn: died)"
 
 
@@ -363,7 +363,7 @@ def test_failed_spawn_id_is_not_reused_after_restart() -> None:
 def crash(beta: Host) -> list[str]:
     """Restart beta without its default worker, and summarise the start-up actions."""
     beta.entities = {gid: e for gid, e in beta.entities.items() if e.name != "worker"}
-    return [line for line in told(beta.start()) if not line.startswith("setting")]
+    return [line for line in summarise(beta.start()) if not line.startswith("setting")]
 
 
 def test_agent_missing_after_crash_is_reported_as_crashed_mid_spawn() -> None:
@@ -376,7 +376,7 @@ def test_agent_missing_after_crash_is_reported_as_crashed_mid_spawn() -> None:
     beta.open()
     beta.run(ev.SpawnFailed(spawned(beta), "crashed-mid-spawn", "the daemon ended"))
     world.settle()
-    assert alpha.fate(msg_id) == "failed(crashed-mid-spawn)"
+    assert alpha.sent_state(msg_id) == "failed(crashed-mid-spawn)"
 
 
 def test_agent_adopted_mid_spawn_becomes_ready() -> None:
@@ -389,7 +389,7 @@ def test_agent_adopted_mid_spawn_becomes_ready() -> None:
     beta.run(ev.SpawnReady(spawned(beta)))
     beta.run(ev.InboxBound(spawned(beta)))
     world.settle()
-    assert alpha.fate(msg_id) == "ready"
+    assert alpha.sent_state(msg_id) == "ready"
 
 
 def test_ready_receipt_is_sent_after_crash_once_inbox_opens() -> None:
@@ -399,10 +399,10 @@ def test_ready_receipt_is_sent_after_crash_once_inbox_opens() -> None:
     ready(beta, bound=False)
     crash(beta)
     beta.open()
-    assert alpha.fate(msg_id) == "confirmed"
+    assert alpha.sent_state(msg_id) == "confirmed"
     beta.run(ev.InboxBound(spawned(beta)))
     world.settle()
-    assert alpha.fate(msg_id) == "ready"
+    assert alpha.sent_state(msg_id) == "ready"
 
 
 def test_delivery_after_restart_waits_for_adoption() -> None:
@@ -413,7 +413,7 @@ def test_delivery_after_restart_waits_for_adoption() -> None:
     summary = crash(beta)
     assert "watch coder" not in summary
     assert summary[-1] == "launch"
-    assert told(beta.run(ev.Adopted(spawned(beta), alive=True))) == ["watch coder"]
+    assert summarise(beta.run(ev.Adopted(spawned(beta), alive=True))) == ["watch coder"]
 
 
 def test_agent_not_found_after_restart_is_away_and_keeps_inbox() -> None:
@@ -422,20 +422,20 @@ def test_agent_not_found_after_restart_is_away_and_keeps_inbox() -> None:
     world.settle()
     ready(beta)
     crash(beta)
-    assert told(beta.run(ev.Adopted(spawned(beta), alive=False))) == ["agent coder away"]
+    assert summarise(beta.run(ev.Adopted(spawned(beta), alive=False))) == ["agent coder away"]
     assert spawned(beta) in beta.gateway.roster.entities
 
 
 def test_spawn_is_rolled_back_on_store_failure() -> None:
     _world, alpha, beta = hosts()
-    parsed = spawn_by_hand(alpha, beta)
-    beta.broken = True
-    beta.get(parsed)
+    parsed = signed_spawn(alpha, beta)
+    beta.store_broken = True
+    beta.receive(parsed)
     assert beta.gateway.spawns.rows == {}
     assert beta.gateway.roster.starting == {}
-    beta.broken = False
+    beta.store_broken = False
     beta.run(ev.StoreRecovered())
-    assert "launch" in told(beta.get(parsed))
+    assert "launch" in summarise(beta.receive(parsed))
 
 
 def test_readiness_during_store_failure_is_reported_after_recovery() -> None:
@@ -443,23 +443,23 @@ def test_readiness_during_store_failure_is_reported_after_recovery() -> None:
     msg_id = spawn(alpha)
     world.settle()
     launched(beta)
-    beta.broken = True
+    beta.store_broken = True
     beta.run(ev.SpawnReady(spawned(beta)))
     beta.run(ev.SessionClosed(1, "store"))
-    beta.broken = False
+    beta.store_broken = False
     beta.run(ev.StoreRecovered())
     beta.open()
     beta.run(ev.InboxBound(spawned(beta)))
     world.settle()
-    assert alpha.fate(msg_id) == "ready"
+    assert alpha.sent_state(msg_id) == "ready"
     assert beta.spawns[spawned(beta)].state is SpawnState.READY
 
 
 def test_ready_receipt_contains_agent_name() -> None:
     _, alpha, beta = hosts()
-    beta.get(spawn_by_hand(alpha, beta, name="w9"))
+    beta.receive(signed_spawn(alpha, beta, name="w9"))
     ready(beta)
-    (outcome,) = [p for p in beta.taken() if p.envelope.kind == "OUTCOME"]
+    (outcome,) = [p for p in beta.pop_publishes() if p.envelope.kind == "OUTCOME"]
     (entry,) = Outcome.from_bytes(outcome.body).fates
     assert (entry.state, entry.detail) == ("ready", "w9")
 
@@ -478,15 +478,17 @@ def test_spawn_without_receipt_is_unknown_until_host_returns() -> None:
     beta.run(ev.SpawnReady(spawned(beta)))
     beta.run(ev.InboxBound(spawned(beta)))
     world.settle()
-    assert alpha.fate(msg_id) == "ready"
+    assert alpha.sent_state(msg_id) == "ready"
 
 
 def test_recall_does_not_cancel_spawn_in_progress() -> None:
     _, alpha, beta = hosts()
-    parsed = spawn_by_hand(alpha, beta)
-    beta.get(parsed)
+    parsed = signed_spawn(alpha, beta)
+    beta.receive(parsed)
     gateway = beta.gateway.settings.me.gid
-    summary = told(beta.get(question(Kind.RECALL, alpha, beta, (parsed.envelope.msg_id, gateway, parsed.leaf))))
+    summary = summarise(
+        beta.receive(signed_query(Kind.RECALL, alpha, beta, (parsed.envelope.msg_id, gateway, parsed.leaf)))
+    )
     assert summary == ["publish OUTCOME alpha waiting", "ack"]
     ready(beta)
     assert control_state(beta, parsed.envelope.msg_id) == "ready"

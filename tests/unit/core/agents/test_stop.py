@@ -9,9 +9,9 @@ from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.requests import AttachRequested, DetachRequested
 from fleettrio.core.model.rows import SpawnState
-from tests.support.core.builders import Host, World, agent, told
-from tests.support.core.messages import brief
-from tests.support.core.spawning import control_state, hosts, launched, ready, spawn, spawned, stop, stop_by_hand
+from tests.support.core.builders import Host, World, agent, summarise
+from tests.support.core.messages import send_task
+from tests.support.core.spawning import control_state, hosts, launched, ready, signed_stop, spawn, spawned, stop
 
 
 def running(*grants: str) -> tuple[World, Host, Host]:
@@ -27,10 +27,10 @@ def test_spawning_host_can_stop_agent_and_gets_receipt_when_it_ends() -> None:
     world, alpha, beta = running()
     msg_id = stop(alpha, spawned(beta))
     world.settle()
-    assert alpha.fate(msg_id) == "confirmed"
+    assert alpha.sent_state(msg_id) == "confirmed"
     assert beta.gateway.roster.entities[spawned(beta)].status == "stopping"
-    assert alpha.others[spawned(beta)].status == "stopping"
-    assert told(beta.run(ev.AgentEnded(spawned(beta), "its worktree was kept"))) == [
+    assert alpha.remote_entities[spawned(beta)].status == "stopping"
+    assert summarise(beta.run(ev.AgentEnded(spawned(beta), "its worktree was kept"))) == [
         "spawn ended(stopped)",
         "drop agent",
         "record done owed",
@@ -39,16 +39,16 @@ def test_spawning_host_can_stop_agent_and_gets_receipt_when_it_ends() -> None:
         "publish OUTCOME alpha done",
     ]
     world.settle()
-    assert alpha.fate(msg_id) == "done"
+    assert alpha.sent_state(msg_id) == "done"
     assert alpha.sent(msg_id).detail == "its worktree was kept"
-    assert spawned(beta) not in alpha.others
+    assert spawned(beta) not in alpha.remote_entities
 
 
 def test_stop_fails_queued_messages_and_refuses_new_ones() -> None:
     world, alpha, beta = running()
-    waiting, _ = brief(alpha, beta, "coder@beta")
-    actions = beta.get(stop_by_hand(alpha, beta, spawned(beta)))
-    assert told(actions) == [
+    waiting, _ = send_task(alpha, beta, "coder@beta")
+    actions = beta.receive(signed_stop(alpha, beta, spawned(beta)))
+    assert summarise(actions) == [
         "commit waiting",
         "spawn stopping(stopped)",
         "agent coder stopping",
@@ -60,11 +60,11 @@ def test_stop_fails_queued_messages_and_refuses_new_ones() -> None:
         "ack",
     ]
     world.settle()
-    assert alpha.fate(waiting) == "failed(recipient-gone)"
-    _late, actions = brief(alpha, beta, "coder@beta")
-    assert "note refused recipient-gone" in told(actions)
+    assert alpha.sent_state(waiting) == "failed(recipient-gone)"
+    _late, actions = send_task(alpha, beta, "coder@beta")
+    assert "note refused recipient-gone" in summarise(actions)
     beta.send("coder")
-    assert told(beta.last) == ["sent failed(recipient-gone)", "resolve failed(recipient-gone)"]
+    assert summarise(beta.last) == ["sent failed(recipient-gone)", "resolve failed(recipient-gone)"]
 
 
 @pytest.mark.parametrize(
@@ -72,14 +72,14 @@ def test_stop_fails_queued_messages_and_refuses_new_ones() -> None:
 )
 def test_in_flight_write_completes_before_program_is_terminated(outcome: str, expected: str) -> None:
     world, alpha, beta = running()
-    msg_id, _ = brief(alpha, beta, "coder@beta")
+    msg_id, _ = send_task(alpha, beta, "coder@beta")
     beta.run(ev.AgentReserved(spawned(beta), msg_id))
-    summary = told(beta.get(stop_by_hand(alpha, beta, spawned(beta))))
+    summary = summarise(beta.receive(signed_stop(alpha, beta, spawned(beta))))
     assert "endagent" not in summary
     actions = beta.run(ev.Injected(spawned(beta), msg_id, outcome, "tmux"))
-    assert told(actions)[-1] == "endagent"
+    assert summarise(actions)[-1] == "endagent"
     world.settle()
-    assert alpha.fate(msg_id) == expected
+    assert alpha.sent_state(msg_id) == expected
 
 
 def test_stopping_a_starting_agent_fails_its_spawn_request() -> None:
@@ -89,11 +89,11 @@ def test_stopping_a_starting_agent_fails_its_spawn_request() -> None:
     launched(beta)
     msg_id = stop(alpha, spawned(beta))
     world.settle()
-    assert alpha.fate(request) == "failed(stopped)"
+    assert alpha.sent_state(request) == "failed(stopped)"
     assert beta.run(ev.SpawnReady(spawned(beta))) == []
     beta.run(ev.AgentEnded(spawned(beta)))
     world.settle()
-    assert alpha.fate(msg_id) == "done"
+    assert alpha.sent_state(msg_id) == "done"
     assert beta.gateway.roster.starting == {}
     assert spawned(beta) not in beta.entities
 
@@ -101,7 +101,7 @@ def test_stopping_a_starting_agent_fails_its_spawn_request() -> None:
 @pytest.mark.parametrize("grants", [("spawn:other",), ("ask",)])
 def test_stop_without_grant_is_refused(grants: tuple[str, ...]) -> None:
     _, alpha, beta = hosts(*grants)
-    summary = told(beta.get(stop_by_hand(alpha, beta, beta.gid("worker"))))
+    summary = summarise(beta.receive(signed_stop(alpha, beta, beta.gid("worker"))))
     assert summary[0] == "note refused not-authorised"
     assert beta.gateway.roster.entities[beta.gid("worker")].status == "idle"
 
@@ -109,7 +109,7 @@ def test_stop_without_grant_is_refused(grants: tuple[str, ...]) -> None:
 def test_incoming_stop_for_operator_or_gateway_is_refused() -> None:
     _, alpha, beta = hosts("stop")
     for gid in (beta.gid("human"), beta.gateway.settings.me.gid):
-        assert told(beta.get(stop_by_hand(alpha, beta, gid)))[0] == "note refused not-an-agent"
+        assert summarise(beta.receive(signed_stop(alpha, beta, gid)))[0] == "note refused not-an-agent"
 
 
 @pytest.mark.parametrize("at", ["alpha", "beta"])
@@ -130,7 +130,7 @@ def test_stopping_operator_or_gateway_fails_without_sending_request(at: str) -> 
 
 def test_header_and_body_must_name_the_same_agent() -> None:
     _, alpha, beta = running("spawn:coder")
-    summary = told(beta.get(stop_by_hand(alpha, beta, beta.gid("worker"), spawned(beta))))
+    summary = summarise(beta.receive(signed_stop(alpha, beta, beta.gid("worker"), spawned(beta))))
     assert summary[0] == "note refused malformed"
 
 
@@ -138,7 +138,7 @@ def test_attached_agent_is_removed_but_its_program_keeps_running() -> None:
     world, alpha, beta = hosts("stop")
     msg_id = stop(alpha, beta.gid("worker"))
     world.settle()
-    assert alpha.fate(msg_id) == "done"
+    assert alpha.sent_state(msg_id) == "done"
     assert alpha.sent(msg_id).detail == KEEPS_RUNNING
     assert beta.gid("worker") not in beta.entities
 
@@ -147,7 +147,7 @@ def test_stopping_unknown_agent_fails() -> None:
     world, alpha, beta = hosts("stop")
     msg_id = stop(alpha, beta.gid("nobody"))
     world.settle()
-    assert alpha.fate(msg_id) == "failed(recipient-gone)"
+    assert alpha.sent_state(msg_id) == "failed(recipient-gone)"
 
 
 def test_concurrent_stops_complete_together() -> None:
@@ -157,18 +157,18 @@ def test_concurrent_stops_complete_together() -> None:
     assert sum(isinstance(a, do.EndAgent) for a in beta.gateway.components.stops.start(beta.clock.now)) == 1
     beta.run(ev.AgentEnded(spawned(beta)))
     world.settle()
-    assert (alpha.fate(first), alpha.fate(second)) == ("done", "done")
+    assert (alpha.sent_state(first), alpha.sent_state(second)) == ("done", "done")
 
 
 def test_stop_resumes_after_crash() -> None:
     world, alpha, beta = running()
     msg_id = stop(alpha, spawned(beta))
     world.settle()
-    assert told(beta.start())[-1] == "endagent"
+    assert summarise(beta.start())[-1] == "endagent"
     beta.open()
     beta.run(ev.AgentEnded(spawned(beta)))
     world.settle()
-    assert alpha.fate(msg_id) == "done"
+    assert alpha.sent_state(msg_id) == "done"
     assert beta.gateway.spawns.rows[spawned(beta)].state is SpawnState.ENDED
 
 
@@ -178,18 +178,18 @@ def test_stop_of_starting_agent_resumes_after_crash() -> None:
     world.settle()
     msg_id = stop(alpha, spawned(beta))
     world.settle()
-    assert told(beta.start())[-1] == "endagent"
+    assert summarise(beta.start())[-1] == "endagent"
     beta.open()
     beta.run(ev.AgentEnded(spawned(beta)))
     world.settle()
-    assert alpha.fate(msg_id) == "done"
+    assert alpha.sent_state(msg_id) == "done"
 
 
 def test_duplicate_stop_is_only_acknowledged() -> None:
     _world, alpha, beta = running()
-    parsed = stop_by_hand(alpha, beta, spawned(beta))
-    beta.get(parsed)
-    assert told(beta.get(parsed)) == ["ack"]
+    parsed = signed_stop(alpha, beta, spawned(beta))
+    beta.receive(parsed)
+    assert summarise(beta.receive(parsed)) == ["ack"]
     beta.run(ev.AgentEnded(spawned(beta)))
     assert control_state(beta, parsed.envelope.msg_id) == "done"
 
@@ -207,16 +207,16 @@ def test_stop_receipt_detail_depends_on_transport(changes: dict[str, object], de
     _, _, beta = hosts()
     beta.run(AttachRequested(beta.call(), agent("more", "beta", **changes)))
     msg_id = stop(beta, beta.gid("more"))
-    assert (beta.fate(msg_id), beta.sent(msg_id).detail) == ("done", detail)
+    assert (beta.sent_state(msg_id), beta.sent(msg_id).detail) == ("done", detail)
 
 
 def test_stopped_spawn_receipt_contains_agent_name() -> None:
     world, alpha, beta = hosts()
     request = spawn(alpha, name="slow2")
     world.settle()
-    beta.get(stop_by_hand(alpha, beta, spawned(beta)))
+    beta.receive(signed_stop(alpha, beta, spawned(beta)))
     world.settle()
-    assert (alpha.fate(request), alpha.sent(request).detail) == ("failed(stopped)", "slow2")
+    assert (alpha.sent_state(request), alpha.sent(request).detail) == ("failed(stopped)", "slow2")
 
 
 @pytest.mark.parametrize("how", ["attach", "detach", "forget"])
@@ -235,5 +235,5 @@ def test_stopping_agent_rejects_attach_and_detach_and_still_stops(how: str) -> N
     assert isinstance(refused, do.Fail)
     assert refused.reason == "stopping"
     assert "more" in refused.message
-    beta.typed(msg_id, "more")
-    assert (beta.fate(stopped), beta.fate(msg_id), gid in beta.entities) == ("done", "injected", False)
+    beta.finish_write(msg_id, "more")
+    assert (beta.sent_state(stopped), beta.sent_state(msg_id), gid in beta.entities) == ("done", "injected", False)

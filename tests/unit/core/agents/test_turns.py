@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import pytest
 
-from fleettrio.core.agents.replies import END_DETAILS, SHARED
+from fleettrio.core.agents.replies import END_DETAILS, SHARED_REPLY_HEADER
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.calls import Unanswered
 from fleettrio.core.model.events import HookDeliveryObserved, PromptTyped, TurnSeen
 from fleettrio.core.model.requests import AttachRequested, ReplyReminderRequested
 from fleettrio.core.model.rows import Spawnable
 from fleettrio.ids import MsgId
-from tests.support.core.builders import Host, agent, pair, told
-from tests.support.core.hook_delivery import Hand
+from tests.support.core.builders import Host, agent, pair, summarise
+from tests.support.core.hook_delivery import HookClient
 from tests.support.core.spawning import hosts, launched, ready, spawn, spawned
 from tests.unit.core.agents.test_replies import observe, start_task
 
@@ -47,7 +47,7 @@ def test_operator_prompt_resets_hop_depth() -> None:
     world, alpha, beta = pair()
     task = alpha.send("worker@beta", sender="lead")
     world.settle()
-    beta.put_in(task, "worker")
+    beta.inject(task, "worker")
     deep = beta.send("lead@alpha", sender="worker")
     world.settle()
     type_prompt(beta)
@@ -67,12 +67,12 @@ def test_no_auto_reply_if_operator_typed_during_turn() -> None:
 
 def test_task_delivered_with_operator_prompt_gets_no_auto_reply() -> None:
     world, alpha, beta = pair()
-    hooks = Hand(beta)
+    hooks = HookClient(beta)
     type_prompt(beta)
     task = alpha.send("worker@beta", sender="lead")
     world.settle()
-    hooks.takes()
-    hooks.seen()
+    hooks.fetch()
+    hooks.confirm()
     end_turn(beta)
     world.settle()
     assert alpha.sent(task).answer == "ended"
@@ -108,7 +108,7 @@ def test_idle_screen_after_reported_turn_end_does_not_end_next_task() -> None:
     end_turn(beta)
     second = alpha.send("worker@beta", sender="lead")
     world.settle()
-    beta.put_in(second, "worker")
+    beta.inject(second, "worker")
     observe(beta, "idle")
     beta.wait(3)
     world.settle()
@@ -122,30 +122,30 @@ def test_reported_turn_end_after_idle_timeout_is_ignored() -> None:
     beta.wait(3)
     end_turn(beta)
     world.settle()
-    assert (told(beta.last), alpha.sent(task).answer) == ([], "ended")
+    assert (summarise(beta.last), alpha.sent(task).answer) == ([], "ended")
 
 
 def test_tasks_of_one_turn_get_a_reply_marked_as_shared() -> None:
     world, alpha, beta = pair()
-    hooks = Hand(beta)
+    hooks = HookClient(beta)
     ids = [alpha.send("worker@beta", sender="lead", when="now") for _ in range(5)]
     world.settle()
-    hooks.takes()
-    hooks.seen()
+    hooks.fetch()
+    hooks.confirm()
     end_turn(beta)
     world.settle()
     assert [alpha.sent(msg_id).answer for msg_id in ids] == ["auto"] * 5
-    assert set(alpha.bodies.values()) == {SHARED % 5 + b"all is well"}
+    assert set(alpha.bodies.values()) == {SHARED_REPLY_HEADER % 5 + b"all is well"}
 
 
 def test_hook_delivery_confirmed_at_turn_end_gets_auto_reply() -> None:
     world, alpha, beta = pair()
-    hooks = Hand(beta)
+    hooks = HookClient(beta)
     task = alpha.send("worker@beta", sender="lead")
     world.settle()
-    hooks.takes()
+    hooks.fetch()
     beta.wait(60)
-    hooks.seen()
+    hooks.confirm()
     end_turn(beta)
     world.settle()
     assert alpha.sent(task).answer == "auto"
@@ -196,7 +196,7 @@ def test_no_reminder_if_no_reply_is_wanted_or_operator_typed() -> None:
 @pytest.mark.parametrize(("own", "profile", "is_auto"), [("", "manual", False), ("auto", "manual", True)])
 def test_attach_reply_mode_overrides_profile(own: str, profile: str, is_auto: bool) -> None:
     world, alpha, beta = hosts()
-    coder = Spawnable(name="coder", most=2, transport="tmux", reply=profile)
+    coder = Spawnable(name="coder", max_agents=2, transport="tmux", reply=profile)
     beta.gateway.spawns.profiles = {"coder": coder}
     spawn(alpha)
     world.settle()
@@ -206,4 +206,4 @@ def test_attach_reply_mode_overrides_profile(own: str, profile: str, is_auto: bo
     if own:
         known = beta.gateway.roster.entities[gid]
         beta.run(AttachRequested(beta.call(), agent(known.name, "beta", gid=gid, salt=known.salt, reply=own)))
-    assert (beta.gateway.spawns.reply_of(gid) == "auto") is is_auto
+    assert (beta.gateway.spawns.reply_mode(gid) == "auto") is is_auto

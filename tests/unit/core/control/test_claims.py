@@ -8,9 +8,9 @@ from typing import Any
 import msgspec
 import pytest
 
-from fleettrio.api.views.status_text import inbox_sentence, sent_sentence
+from fleettrio.api.views.status_text import inbox_status_text, sent_status_text
 from fleettrio.core.control.claims import key_problem
-from fleettrio.core.control.rpc import RpcAnswer
+from fleettrio.core.control.rpc import RpcResult
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
@@ -20,7 +20,7 @@ from fleettrio.ids import HostId, Tag
 from fleettrio.wire.bodies import RpcBody, RpcCall
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.parsed import Parsed
-from tests.support.core.builders import TRACE, Host, World, agent, fleet_of, pair, salt_of, told
+from tests.support.core.builders import TRACE, Host, World, agent, fleet_of, pair, salt_of, summarise
 
 MINUTE = 60.0
 
@@ -38,7 +38,7 @@ def call(at: Host, to: str, name: str, who: str, **args: object) -> int:
 
 def answer(at: Host, call_id: int) -> dict[str, Any]:
     result = at.results[call_id]
-    assert isinstance(result, RpcAnswer), result
+    assert isinstance(result, RpcResult), result
     assert isinstance(result.value, dict)
     return result.value
 
@@ -57,7 +57,7 @@ def test_invalid_key_is_rejected(key: str) -> None:
 def test_first_claimant_wins_and_second_learns_the_holder() -> None:
     _, alpha, _ = pair()
     first = answer(alpha, call(alpha, "alpha", "claim", "lead"))
-    assert told(alpha.last)[0] == "claim issue-149", "the claim is stored before it is reported"
+    assert summarise(alpha.last)[0] == "claim issue-149", "the claim is stored before it is reported"
     second = answer(alpha, call(alpha, "alpha", "claim", "human"))
     assert (first["granted"], second["granted"]) == (True, False)
     assert (second["name"], second["fence"]) == ("lead@alpha", first["fence"])
@@ -84,14 +84,14 @@ def test_unreachable_arbiter_is_an_error() -> None:
 def test_timeout_fails_call_sends_cancel_and_drops_late_response() -> None:
     _, alpha, beta = pair()
     call_id = call(alpha, "beta", "claim", "lead")
-    request = alpha.taken()[-1]
+    request = alpha.pop_publishes()[-1]
     alpha.wait(31)
     assert refusal(alpha, call_id).reason == "host-silent"
-    cancels = [p for p in alpha.taken() if p.envelope.kind == Kind.RPC]
+    cancels = [p for p in alpha.pop_publishes() if p.envelope.kind == Kind.RPC]
     assert [RpcBody.from_bytes(p.body).cancel for p in cancels] == [True]
-    beta.get(alpha.signed(request))  # the request arrives late, so alpha drops the response
-    answers = [p for p in beta.taken() if p.envelope.kind == Kind.RPC]
-    alpha.get(beta.signed(answers[0]))
+    beta.receive(alpha.signed(request))  # the request arrives late, so alpha drops the response
+    answers = [p for p in beta.pop_publishes() if p.envelope.kind == Kind.RPC]
+    alpha.receive(beta.signed(answers[0]))
     assert alpha.resolved[call_id] == 1
     assert alpha.gateway.components.rpc.counts["late"] == 1
 
@@ -99,17 +99,17 @@ def test_timeout_fails_call_sends_cancel_and_drops_late_response() -> None:
 def test_ended_client_call_sends_cancel_to_arbiter() -> None:
     _, alpha, _ = pair()
     call_id = call(alpha, "beta", "claim", "lead")
-    alpha.taken()
+    alpha.pop_publishes()
     alpha.run(ask.CallEnded(call_id, "s", gone=False))
-    assert [RpcBody.from_bytes(p.body).cancel for p in alpha.taken()] == [True]
+    assert [RpcBody.from_bytes(p.body).cancel for p in alpha.pop_publishes()] == [True]
 
 
 def cancelled_claim(alpha: Host) -> tuple[Parsed, Parsed]:
     """Start a claim on beta and cancel it. Return the request and the cancel, both undelivered."""
     call_id = call(alpha, "beta", "claim", "lead")
-    request = alpha.signed(alpha.taken()[-1])
+    request = alpha.signed(alpha.pop_publishes()[-1])
     alpha.run(ask.CallEnded(call_id, "s", gone=False))
-    return request, alpha.signed(alpha.taken()[-1])
+    return request, alpha.signed(alpha.pop_publishes()[-1])
 
 
 @pytest.mark.parametrize("cancel_first", [False, True])
@@ -117,46 +117,46 @@ def test_cancelled_claim_is_not_kept(cancel_first: bool) -> None:
     _, alpha, beta = pair()
     request, cancel = cancelled_claim(alpha)
     for message in (cancel, request) if cancel_first else (request, cancel):
-        beta.get(message)
+        beta.receive(message)
     assert answer(beta, call(beta, "beta", "claim", "worker"))["granted"]
 
 
 def test_cancel_does_not_revoke_renewed_or_existing_claim() -> None:
     world, alpha, beta = pair()
     request, cancel = cancelled_claim(alpha)
-    beta.get(request)
+    beta.receive(request)
     world.clock.advance(1)
     again = call(alpha, "beta", "claim", "lead")
     world.settle()
     assert answer(alpha, again)["granted"]
-    beta.get(cancel)  # cancels the first call
+    beta.receive(cancel)  # cancels the first call
     for message in cancelled_claim(alpha):
-        beta.get(message)
+        beta.receive(message)
     assert answer(beta, call(beta, "beta", "claim", "worker"))["name"] == "lead@alpha"
 
 
 def test_other_host_cannot_cancel_claim() -> None:
     _, alpha, beta = pair()
     call(alpha, "beta", "claim", "lead")
-    request = alpha.taken()[-1]
-    beta.get(alpha.signed(request))
+    request = alpha.pop_publishes()[-1]
+    beta.receive(alpha.signed(request))
     mine = beta.gateway.settings.me
     forged = msgspec.structs.replace(
         request.envelope, host=mine.host, msg_id=beta.new_id(), sender=mine.gid, re=request.envelope.msg_id
     )
-    beta.get(beta.sign(forged, RpcBody(cancel=True).to_bytes()))
+    beta.receive(beta.sign(forged, RpcBody(cancel=True).to_bytes()))
     assert not answer(beta, call(beta, "beta", "claim", "worker"))["granted"]
 
 
 def test_duplicate_call_gets_same_response_without_executing() -> None:
     _, alpha, beta = pair()
     call(alpha, "beta", "claim", "lead")
-    request = alpha.signed(alpha.taken()[-1])
-    assert "claim issue-149" in told(beta.get(request))
-    first = beta.taken()[-1]
+    request = alpha.signed(alpha.pop_publishes()[-1])
+    assert "claim issue-149" in summarise(beta.receive(request))
+    first = beta.pop_publishes()[-1]
     again = beta.run(ev.DuplicateArrived(Tag(1, 1, 99), (request.envelope.msg_id, beta.gateway.settings.me.gid)))
-    assert "claim issue-149" not in told(again)
-    assert beta.taken()[-1].body == first.body
+    assert "claim issue-149" not in summarise(again)
+    assert beta.pop_publishes()[-1].body == first.body
 
 
 def test_host_cannot_claim_for_entity_of_another_host() -> None:
@@ -171,12 +171,12 @@ def test_host_cannot_claim_for_entity_of_another_host() -> None:
 def test_response_from_wrong_host_is_dropped() -> None:
     _, alpha, beta = pair()
     call_id = call(alpha, "beta", "claim", "lead")
-    publish = alpha.taken()[-1]
-    beta.get(alpha.signed(publish))
-    response = next(p for p in beta.taken() if p.envelope.kind == Kind.RPC)
+    publish = alpha.pop_publishes()[-1]
+    beta.receive(alpha.signed(publish))
+    response = next(p for p in beta.pop_publishes() if p.envelope.kind == Kind.RPC)
     mine = alpha.gateway.settings.me
     forged = msgspec.structs.replace(response.envelope, host=mine.host, msg_id=alpha.new_id(), sender=mine.gid)
-    alpha.get(alpha.sign(forged, RpcBody(result={"granted": True}).to_bytes()))
+    alpha.receive(alpha.sign(forged, RpcBody(result={"granted": True}).to_bytes()))
     assert call_id not in alpha.results
     assert alpha.gateway.components.rpc.counts["late"] == 1
 
@@ -210,7 +210,7 @@ def test_claim_lapses_only_when_holder_is_away_and_takeover_is_explicit() -> Non
 def test_removing_local_holder_frees_claim() -> None:
     _, alpha, _ = pair()
     call(alpha, "alpha", "claim", "lead")
-    assert "claim issue-149 free" in told(alpha.run(DetachRequested(alpha.call(), alpha.gid("lead"), forget=True)))
+    assert "claim issue-149 free" in summarise(alpha.run(DetachRequested(alpha.call(), alpha.gid("lead"), forget=True)))
     assert answer(alpha, call(alpha, "alpha", "claim", "human"))["granted"]
 
 
@@ -238,9 +238,9 @@ def test_claims_and_fences_survive_restart() -> None:
 
 def test_claim_is_rolled_back_on_store_failure() -> None:
     _, alpha, _ = pair()
-    alpha.broken = True
+    alpha.store_broken = True
     assert refusal(alpha, call(alpha, "alpha", "claim", "lead")).reason == "store"
-    alpha.broken = False
+    alpha.store_broken = False
     alpha.run(ev.StoreRecovered())
     assert answer(alpha, call(alpha, "alpha", "claim", "human"))["granted"]
 
@@ -266,10 +266,10 @@ def test_claimed_message_reaches_one_recipient_and_fails_for_the_other() -> None
         alpha.send(f"{name}@beta", claim="beta:issue-149")
     world.settle()
     one, two = (next(r for r in beta.ledger.values() if r.gid == beta.gid(name)) for name in ("one", "two"))
-    assert told(beta.ready(two.msg_id, "two")) == ["claim issue-149", "record injecting", "inject"]
-    assert told(beta.ready(one.msg_id, "one"))[0] == "record failed(claimed-by) owed"
+    assert summarise(beta.ready(two.msg_id, "two")) == ["claim issue-149", "record injecting", "inject"]
+    assert summarise(beta.ready(one.msg_id, "one"))[0] == "record failed(claimed-by) owed"
     world.settle()
-    assert alpha.fate(one.msg_id) == "failed(claimed-by)"
+    assert alpha.sent_state(one.msg_id) == "failed(claimed-by)"
     assert "two@beta" in alpha.sent(one.msg_id).detail
 
 
@@ -277,12 +277,12 @@ def test_senders_host_is_default_arbiter_and_delivery_waits_for_it() -> None:
     world, alpha, beta = pair()
     sent = alpha.send("worker@beta", claim="issue-149")
     world.settle()
-    assert told(beta.ready(sent, "worker")) == ["publish RPC alpha"]
+    assert summarise(beta.ready(sent, "worker")) == ["publish RPC alpha"]
     status = beta.gateway.why_queued(beta.gid("worker"))[0]
     assert "alpha" in status
     assert "issue-149" in status
     world.settle()
-    assert told(beta.ready(sent, "worker")) == ["record injecting", "inject"]
+    assert summarise(beta.ready(sent, "worker")) == ["record injecting", "inject"]
     assert answer(alpha, call(alpha, "alpha", "claim", "lead"))["name"] == "worker@beta"
 
 
@@ -291,16 +291,16 @@ def test_message_stays_queued_while_arbiter_is_retried() -> None:
     sent = alpha.send("worker@beta", claim="issue-149")
     world.settle()
     beta.ready(sent, "worker")
-    beta.taken()  # the request is lost
+    beta.pop_publishes()  # the request is lost
     for _ in range(7):
         assert beta.state(sent, "worker") == "waiting"
         beta.wait(5)
         for host in (alpha, beta):
             host.run(ev.HeartbeatDue())
         world.settle()
-    told(beta.ready(sent, "worker"))
+    summarise(beta.ready(sent, "worker"))
     world.settle()
-    assert told(beta.ready(sent, "worker")) == ["record injecting", "inject"]
+    assert summarise(beta.ready(sent, "worker")) == ["record injecting", "inject"]
 
 
 def test_offline_arbiter_is_not_called() -> None:
@@ -308,7 +308,7 @@ def test_offline_arbiter_is_not_called() -> None:
     sent = alpha.send("worker@beta", claim="issue-149")
     world.settle()
     world.clock.advance(20)
-    assert told(beta.ready(sent, "worker")) == []
+    assert summarise(beta.ready(sent, "worker")) == []
     assert beta.state(sent, "worker") == "waiting"
     failed = refusal(beta, call(beta, "alpha", "claim", "worker"))
     assert (failed.code, failed.reason) == (8, "host-silent")
@@ -320,7 +320,7 @@ def test_pull_delivery_requires_the_claim() -> None:
     call(alpha, "alpha", "claim", "human")
     sent = beta.send("lead@alpha", claim="alpha:issue-149", sender="human")
     world.settle()
-    assert alpha.take("lead") == []
+    assert alpha.drain("lead") == []
     assert alpha.state(sent, "lead") == "failed(claimed-by)"
 
 
@@ -353,8 +353,8 @@ def test_incoming_message_with_unknown_arbiter_fails_immediately(recipient: str)
     assert beta.state(sent, recipient) == "failed(claim-undecided)"
     beta.wait(5)
     world.settle()
-    assert alpha.fate(sent) == "failed(claim-undecided)"
-    status = sent_sentence(alpha.sent(sent), f"{recipient}@beta", alpha.gateway, alpha.clock.now.wall)
+    assert alpha.sent_state(sent) == "failed(claim-undecided)"
+    status = sent_status_text(alpha.sent(sent), f"{recipient}@beta", alpha.gateway, alpha.clock.now.wall)
     assert "'gamma'" in status
 
 
@@ -373,15 +373,15 @@ def test_later_messages_overtake_one_with_offline_arbiter_for_push_and_pull() ->
         world.settle()
         if name == "worker":
             beta.ready(claimed, name)
-            assert beta.asked[-1].row.msg_id == later
-            beta.put_in(later, name)
+            assert beta.deliveries[-1].row.msg_id == later
+            beta.inject(later, name)
         else:
-            assert beta.take(name) == [later]
+            assert beta.drain(name) == [later]
         assert beta.state(claimed, name) == "waiting"
         world.settle()
         now = alpha.clock.now.wall
-        inbox_status = inbox_sentence(beta.row(claimed, name), f"{name}@beta", beta.gateway, now)
-        sent_status = sent_sentence(alpha.sent(claimed), f"{name}@beta", alpha.gateway, now)
+        inbox_status = inbox_status_text(beta.row(claimed, name), f"{name}@beta", beta.gateway, now)
+        sent_status = sent_status_text(alpha.sent(claimed), f"{name}@beta", alpha.gateway, now)
         for status in (inbox_status, sent_status):
             assert "gamma" in status
             assert "issue-1" in status
@@ -392,18 +392,18 @@ def test_later_messages_wait_until_first_arbiter_call_times_out() -> None:
     claimed = alpha.send("worker@beta", claim="issue-1")
     later = alpha.send("worker@beta")
     world.settle()
-    beta.asked.clear()
+    beta.deliveries.clear()
     beta.ready(claimed, "worker")
-    assert beta.asked == [], "order is kept while the call is pending"
+    assert beta.deliveries == [], "order is kept while the call is pending"
     for _ in range(8):
-        beta.taken()  # every request is lost
+        beta.pop_publishes()  # every request is lost
         world.clock.advance(5)
         beta.expire()
         alpha.run(ev.HeartbeatDue())
         world.settle()
-        if beta.asked and beta.asked[-1].row.msg_id == claimed:
+        if beta.deliveries and beta.deliveries[-1].row.msg_id == claimed:
             beta.ready(claimed, "worker")
-    assert beta.asked[-1].row.msg_id == later
+    assert beta.deliveries[-1].row.msg_id == later
 
 
 def test_claim_is_enforced_on_message_with_drift_check() -> None:
@@ -416,7 +416,7 @@ def test_claim_is_enforced_on_message_with_drift_check() -> None:
     world.settle()
     assert beta.row(sent, "worker").has_causal
     beta.ready(sent, "worker")
-    assert told(beta.ready(sent, "worker")) == [], "delivery waits for the arbiter"
+    assert summarise(beta.ready(sent, "worker")) == [], "delivery waits for the arbiter"
     world.settle()
     assert beta.state(sent, "worker") == "failed(claimed-by)"
 
@@ -425,8 +425,8 @@ def test_malformed_call_is_refused() -> None:
     _, alpha, beta = pair()
     call_id = call(alpha, "beta", "claim", "lead")
     assert call_id not in alpha.results
-    request = alpha.taken()[-1]
+    request = alpha.pop_publishes()[-1]
     both = RpcCall(name="claim", args={})
     assert RpcBody(call=both).to_bytes() != request.body
     envelope = msgspec.structs.replace(request.envelope, msg_id=alpha.new_id())
-    assert "note refused malformed" in told(beta.get(alpha.sign(envelope, b"\xa0")))
+    assert "note refused malformed" in summarise(beta.receive(alpha.sign(envelope, b"\xa0")))

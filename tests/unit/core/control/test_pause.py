@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from fleettrio.api.views.status_text import sent_sentence
+from fleettrio.api.views.status_text import sent_status_text
 from fleettrio.core.control.pause import NOTHING_TO_RESUME
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
@@ -15,12 +15,12 @@ from fleettrio.core.model.rows import SentState
 from fleettrio.ids import HostId, MsgId, TraceId
 from fleettrio.wire.bodies import PauseBody
 from fleettrio.wire.envelope import Kind
-from tests.support.core.asks import asking, listening
-from tests.support.core.builders import TRACE, Clock, Host, World, agent, fleet_of, pair, told
-from tests.unit.core.inbound.test_loop_guard import land, ping_pong, talkers
+from tests.support.core.asks import send_question, start_listening
+from tests.support.core.builders import TRACE, Clock, Host, World, agent, fleet_of, pair, summarise
+from tests.unit.core.inbound.test_loop_guard import agent_pair, deliver, ping_pong
 
 
-def press(
+def set_paused(
     host: Host, target: str, at: str = "", *, on: bool = True, sender: str = "human"
 ) -> tuple[MsgId, list[do.Action]]:
     """Pause or resume `target` on the host named `at`, by default `host` itself."""
@@ -38,14 +38,14 @@ def press(
 
 def test_paused_message_is_queued_and_delivered_on_resume() -> None:
     world, alpha, beta = pair()
-    press(beta, beta.gid("worker"))
+    set_paused(beta, beta.gid("worker"))
     msg_id = alpha.send("worker@beta")
     world.settle()
     assert beta.state(msg_id, "worker") == "waiting"
-    assert not beta.asked
-    press(beta, beta.gid("worker"), on=False)
-    assert land(world, beta, msg_id, "worker")
-    assert alpha.fate(msg_id) == "injected"
+    assert not beta.deliveries
+    set_paused(beta, beta.gid("worker"), on=False)
+    assert deliver(world, beta, msg_id, "worker")
+    assert alpha.sent_state(msg_id) == "injected"
 
 
 @pytest.mark.parametrize("what", ["agent", "sender", "here", "there", "trace", "all"])
@@ -60,17 +60,17 @@ def test_each_target_type_holds_only_matching_messages(what: str) -> None:
         "trace": TRACE,
         "all": "all",
     }[what]
-    press(beta, target)
+    set_paused(beta, target)
     msg_id = alpha.send("worker@beta")
     world.settle()
-    assert not beta.asked
+    assert not beta.deliveries
     from_worker = beta.send("other", sender="worker", trace_id=TraceId("9" * 32))
     if what in ("agent", "here", "all"):  # messages from a paused agent are held too
-        assert not beta.asked
+        assert not beta.deliveries
     else:
-        assert land(world, beta, from_worker, "other")
-    press(beta, target, on=False)
-    assert land(world, beta, msg_id, "worker")
+        assert deliver(world, beta, from_worker, "other")
+    set_paused(beta, target, on=False)
+    assert deliver(world, beta, msg_id, "worker")
 
 
 def test_pause_stops_reserved_delivery_but_not_write_in_progress() -> None:
@@ -78,76 +78,76 @@ def test_pause_stops_reserved_delivery_but_not_write_in_progress() -> None:
     first, second = alpha.send("worker@beta"), alpha.send("worker@beta")
     world.settle()
     beta.ready(first, "worker")
-    press(beta, beta.gid("worker"))
-    beta.typed(first, "worker")
+    set_paused(beta, beta.gid("worker"))
+    beta.finish_write(first, "worker")
     assert beta.state(first, "worker") == "injected"
     assert beta.state(second, "worker") == "waiting"
-    press(beta, beta.gid("worker"), on=False)
-    press(beta, beta.gid("worker"))
+    set_paused(beta, beta.gid("worker"), on=False)
+    set_paused(beta, beta.gid("worker"))
     beta.ready(second, "worker")
     assert beta.state(second, "worker") == "waiting"
 
 
 def test_pause_survives_restart() -> None:
     world, alpha, beta = pair()
-    press(beta, "all")
+    set_paused(beta, "all")
     beta.start()
     beta.open()
     msg_id = alpha.send("worker@beta")
     world.settle()
-    assert not beta.asked
-    press(beta, "all", on=False)
-    assert land(world, beta, msg_id, "worker")
+    assert not beta.deliveries
+    set_paused(beta, "all", on=False)
+    assert deliver(world, beta, msg_id, "worker")
     beta.start()
     assert not list(beta.gateway.pauses)
 
 
 def test_paused_message_can_expire_or_be_recalled() -> None:
     world, alpha, beta = pair()
-    press(beta, beta.gid("worker"))
+    set_paused(beta, beta.gid("worker"))
     first = alpha.send("worker@beta", expires_in_ms=60_000)
     second = alpha.send("worker@beta")
     world.settle()
     alpha.cancel(second)
     world.settle()
-    assert alpha.fate(second) == "recalled"
+    assert alpha.sent_state(second) == "recalled"
     beta.wait(61)
     world.settle()
-    assert alpha.fate(first) == "expired"
+    assert alpha.sent_state(first) == "expired"
 
 
 def test_waiting_calls_receive_messages_only_after_resume() -> None:
     world, alpha, beta = pair()
     task = alpha.send("worker@beta", sender="lead")
-    assert land(world, beta, task, "worker")
-    press(alpha, alpha.gid("lead"))
+    assert deliver(world, beta, task, "worker")
+    set_paused(alpha, alpha.gid("lead"))
     waiting = alpha.await_answer(task, "lead")
     answer = beta.reply(task, "worker")
     other = beta.send("lead@alpha", sender="worker")
     world.settle()
     assert alpha.pull("lead", wait=True) is None
     assert waiting not in alpha.results
-    press(alpha, alpha.gid("lead"), on=False)
+    set_paused(alpha, alpha.gid("lead"), on=False)
     assert [alpha.state(m, "lead") for m in (answer, other)] == ["offered", "offered"]
     assert waiting in alpha.results
 
 
 def test_remote_pause_with_grant_succeeds() -> None:
     world, alpha, beta = pair(reporters=["alpha"])
-    msg_id, _ = press(alpha, beta.gid("worker"), at="beta")
+    msg_id, _ = set_paused(alpha, beta.gid("worker"), at="beta")
     world.settle()
-    assert alpha.fate(msg_id) == "done"
+    assert alpha.sent_state(msg_id) == "done"
     assert [pause.by for pause in beta.gateway.pauses] == ["human@alpha"]
-    msg_id, _ = press(alpha, beta.gid("worker"), at="beta", on=False)
+    msg_id, _ = set_paused(alpha, beta.gid("worker"), at="beta", on=False)
     world.settle()
-    assert (alpha.fate(msg_id), list(beta.gateway.pauses)) == ("done", [])
+    assert (alpha.sent_state(msg_id), list(beta.gateway.pauses)) == ("done", [])
 
 
 def test_remote_pause_without_grant_is_refused() -> None:
     world, alpha, beta = pair()
-    msg_id, _ = press(alpha, "all", at="beta")
+    msg_id, _ = set_paused(alpha, "all", at="beta")
     world.settle()
-    assert alpha.fate(msg_id) == "failed(refused: not-authorised at beta)"
+    assert alpha.sent_state(msg_id) == "failed(refused: not-authorised at beta)"
     assert alpha.gateway.roster.peers[beta.name].refuses_us == ""  # a missing grant does not imply distrust
     assert not list(beta.gateway.pauses)
 
@@ -155,16 +155,16 @@ def test_remote_pause_without_grant_is_refused() -> None:
 def test_pause_is_published_for_offline_host() -> None:
     _, alpha, _ = pair(reporters=["alpha"])
     alpha.wait(60)
-    _, actions = press(alpha, "all", at="beta")
+    _, actions = set_paused(alpha, "all", at="beta")
     assert any(isinstance(action, do.Publish) for action in actions)
 
 
 def test_agent_can_pause_agent_but_cannot_pause_all_or_resume() -> None:
     _, alpha, _ = pair()
-    assert "fail 3 not-a-person" in told(press(alpha, "all", sender="lead")[1])
-    press(alpha, alpha.gid("lead"), sender="lead")
+    assert "fail 3 not-a-person" in summarise(set_paused(alpha, "all", sender="lead")[1])
+    set_paused(alpha, alpha.gid("lead"), sender="lead")
     assert [pause.target for pause in alpha.gateway.pauses] == [alpha.gid("lead")]
-    assert "fail 3 not-a-person" in told(press(alpha, alpha.gid("lead"), on=False, sender="lead")[1])
+    assert "fail 3 not-a-person" in summarise(set_paused(alpha, alpha.gid("lead"), on=False, sender="lead")[1])
     assert list(alpha.gateway.pauses)
 
 
@@ -173,28 +173,28 @@ def test_invalid_target_is_refused(target: str) -> None:
     _, alpha, beta = pair(reporters=["alpha"])
     envelope = control(alpha.gateway.settings.me, Kind.PAUSE, beta.name, trace_id=TRACE, now=alpha.clock.now)
     envelope = msgspec.structs.replace(envelope, msg_id=alpha.new_id())
-    actions = beta.get(alpha.sign(envelope, PauseBody(target=target, on=True).to_bytes()))
-    assert "reject" in told(actions)
+    actions = beta.receive(alpha.sign(envelope, PauseBody(target=target, on=True).to_bytes()))
+    assert "reject" in summarise(actions)
     assert not list(beta.gateway.pauses)
 
 
 def test_resuming_trace_releases_loop_and_resets_depth() -> None:
-    world, alpha, beta = talkers()
+    world, alpha, beta = agent_pair()
     _, held = ping_pong(world, alpha, beta)
     for host in (alpha, beta):
-        press(host, beta.row(held, "two").trace_id, on=False)
+        set_paused(host, beta.row(held, "two").trace_id, on=False)
     assert (beta.row(held, "two").held, beta.row(held, "two").depth) == ("", 0)
-    assert land(world, beta, held, "two")
-    assert beta.gateway.components.depths.of(beta.gid("two")).depth == 1
+    assert deliver(world, beta, held, "two")
+    assert beta.gateway.components.depths.next_hop(beta.gid("two")).depth == 1
     assert ping_pong(world, alpha, beta)[0] == 8
 
 
 def test_active_pauses_are_limited_to_256() -> None:
     _, alpha, _ = pair()
     for number in range(256):
-        press(alpha, f"{number:032x}")
-    assert "fail 3 too-many" in told(press(alpha, "f" * 32)[1])
-    assert "resolve done" in told(press(alpha, "all", on=False)[1])
+        set_paused(alpha, f"{number:032x}")
+    assert "fail 3 too-many" in summarise(set_paused(alpha, "f" * 32)[1])
+    assert "resolve done" in summarise(set_paused(alpha, "all", on=False)[1])
     assert not list(alpha.gateway.pauses)
 
 
@@ -202,13 +202,13 @@ def test_sender_of_queued_message_is_notified_of_loop_hold_and_release() -> None
     world, alpha, beta = pair()
     first = beta.send("lead@alpha", sender="worker", body=b"same")
     world.settle()
-    assert beta.fate(first) == "held"
+    assert beta.sent_state(first) == "held"
     again = beta.send("lead@alpha", sender="worker", body=b"same", trace_id=beta.sent(first).trace_id)
     world.settle()
-    assert [beta.fate(msg_id) for msg_id in (first, again)] == ["held(loop)", "held(loop)"]
-    press(alpha, "all", on=False)
+    assert [beta.sent_state(msg_id) for msg_id in (first, again)] == ["held(loop)", "held(loop)"]
+    set_paused(alpha, "all", on=False)
     world.settle()
-    assert [beta.fate(msg_id) for msg_id in (first, again)] == ["held", "held"]
+    assert [beta.sent_state(msg_id) for msg_id in (first, again)] == ["held", "held"]
     assert beta.sent(first).detail == ""
 
 
@@ -218,8 +218,8 @@ def test_resume_reports_released_count_or_that_nothing_was_paused(target: str) -
     for is_paused in (True, False):
         what = beta.gid("worker") if target == "worker" else target
         if is_paused:
-            press(beta, what)
-        msg_id, _ = press(beta, what, on=False)
+            set_paused(beta, what)
+        msg_id, _ = set_paused(beta, what, on=False)
         world.settle()
         detail = beta.sent(msg_id).detail
         assert ("0" in detail.split()) if is_paused else (detail == NOTHING_TO_RESUME)
@@ -227,16 +227,16 @@ def test_resume_reports_released_count_or_that_nothing_was_paused(target: str) -
 
 def test_question_to_paused_agent_fails_immediately() -> None:
     world, alpha, beta = pair()
-    listening(alpha)
-    press(alpha, alpha.gid("lead"))
-    question = asking(beta)
+    start_listening(alpha)
+    set_paused(alpha, alpha.gid("lead"))
+    question = send_question(beta)
     world.settle()
-    assert beta.fate(question) == "failed(no-waiter)"
+    assert beta.sent_state(question) == "failed(no-waiter)"
     assert alpha.row(question, "lead").detail == "paused"
-    press(alpha, alpha.gid("lead"), on=False)
-    again = asking(beta)
+    set_paused(alpha, alpha.gid("lead"), on=False)
+    again = send_question(beta)
     world.settle()
-    assert beta.fate(again) == "held"
+    assert beta.sent_state(again) == "held"
 
 
 def set_clock_behind(world: World, host: Host, seconds: float) -> None:
@@ -251,9 +251,9 @@ def test_host_with_slow_clock_gets_pause_receipt(grants: list[str]) -> None:
     world, alpha, beta = pair()
     beta.trust(fleet_of(("alpha", "beta"), grants={"alpha": grants}))
     set_clock_behind(world, alpha, 120)
-    msg_id, _ = press(alpha, beta.gid("worker"), at="beta")
+    msg_id, _ = set_paused(alpha, beta.gid("worker"), at="beta")
     world.settle()
-    assert alpha.fate(msg_id) == ("done" if grants == ["pause"] else "failed(refused: not-authorised at beta)")
+    assert alpha.sent_state(msg_id) == ("done" if grants == ["pause"] else "failed(refused: not-authorised at beta)")
 
 
 def test_status_text_reports_clock_skew_of_unresponsive_host() -> None:
@@ -265,4 +265,4 @@ def test_status_text_reports_clock_skew_of_unresponsive_host() -> None:
     msg_id = alpha.send("worker@beta")
     world.settle()
     sent = msgspec.structs.replace(alpha.sent(msg_id), state=SentState.CONFIRMED)
-    assert "120 s" in sent_sentence(sent, "worker@beta", alpha.gateway, alpha.clock.now.wall)
+    assert "120 s" in sent_status_text(sent, "worker@beta", alpha.gateway, alpha.clock.now.wall)

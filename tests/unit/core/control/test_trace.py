@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from fleettrio.core.control.trace import MOST_ROWS
+from fleettrio.core.control.trace import MAX_ROWS
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.calls import TraceCollected
 from fleettrio.core.model.envelopes import control
@@ -12,7 +12,7 @@ from fleettrio.ids import TraceId
 from fleettrio.wire.bodies import TracedBody
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.signing import Parsed
-from tests.support.core.builders import TRACE, Host, World, pair, told
+from tests.support.core.builders import TRACE, Host, World, pair, summarise
 
 
 def three_hosts() -> tuple[World, Host, Host, Host]:
@@ -53,7 +53,7 @@ def test_every_host_returns_its_rows_without_bodies() -> None:
     assert (out["row"], out["msgId"], out["state"], out["name"]) == ("out", msg_id, "confirmed", "human@alpha")
     assert (into["row"], into["msgId"], into["state"], into["name"]) == ("in", msg_id, "waiting", "worker@beta")
     assert "secret" not in str(answers)
-    assert collected(gamma, call).silent == ()
+    assert collected(gamma, call).unresponsive == ()
 
 
 def test_trace_includes_refusals() -> None:
@@ -72,16 +72,16 @@ def test_trace_includes_refusals() -> None:
 def test_unresponsive_host_is_listed_after_two_seconds() -> None:
     world, alpha, beta, gamma = three_hosts()
     call = request_trace(gamma)
-    for publish in gamma.taken():
+    for publish in gamma.pop_publishes():
         if publish.envelope.to == alpha.name:
-            world.carry(gamma, publish)
-    for publish in alpha.taken():
-        world.carry(alpha, publish)
+            world.route(gamma, publish)
+    for publish in alpha.pop_publishes():
+        world.route(alpha, publish)
     assert call not in gamma.results
     gamma.wait(2.1)
-    assert (set(collected(gamma, call).answers), collected(gamma, call).silent) == ({alpha.name}, (beta.name,))
+    assert (set(collected(gamma, call).answers), collected(gamma, call).unresponsive) == ({alpha.name}, (beta.name,))
     late = traced(beta, gamma, rows=1)
-    assert told(gamma.get(late)) == ["ack"]
+    assert summarise(gamma.receive(late)) == ["ack"]
     assert gamma.resolved[call] == 1
 
 
@@ -89,7 +89,7 @@ def test_offline_hosts_are_listed_without_being_queried() -> None:
     *_, gamma = three_hosts()
     gamma.wait(60)
     call = request_trace(gamma)
-    assert collected(gamma, call).silent == ("alpha", "beta")
+    assert collected(gamma, call).unresponsive == ("alpha", "beta")
     assert not [p for p in gamma.out if p.envelope.kind == "TRACE"]
 
 
@@ -102,32 +102,32 @@ def test_all_peers_are_listed_as_silent_without_broker() -> None:
 
 def test_unsolicited_response_is_acknowledged_and_ignored() -> None:
     _, alpha, beta = pair()
-    assert told(alpha.get(traced(beta, alpha, rows=3))) == ["ack"]
+    assert summarise(alpha.receive(traced(beta, alpha, rows=3))) == ["ack"]
     call = request_trace(alpha)
     other = TraceId("0" * 32)
-    alpha.get(traced(beta, alpha, rows=3, trace_id=other))
+    alpha.receive(traced(beta, alpha, rows=3, trace_id=other))
     assert call not in alpha.results
 
 
 def test_row_limit_is_enforced_by_both_hosts() -> None:
     world, alpha, beta = pair()
-    for _ in range(MOST_ROWS + 5):
+    for _ in range(MAX_ROWS + 5):
         beta.send("human@alpha", sender="worker")
     world.settle()
     call = request_trace(alpha)
     world.settle()
     rows, is_cut = collected(alpha, call).answers[beta.name]
-    assert (len(rows), is_cut) == (MOST_ROWS, True)
+    assert (len(rows), is_cut) == (MAX_ROWS, True)
     call = request_trace(alpha)
-    alpha.taken()
-    alpha.get(traced(beta, alpha, rows=5_000))
-    assert len(collected(alpha, call).answers[beta.name][0]) == MOST_ROWS
+    alpha.pop_publishes()
+    alpha.receive(traced(beta, alpha, rows=5_000))
+    assert len(collected(alpha, call).answers[beta.name][0]) == MAX_ROWS
 
 
 def test_response_is_truncated_to_fit_body_limit() -> None:
     """Rows include text from the recipient's receipts, which can take four bytes per character."""
     world, alpha, beta = pair()
-    for _ in range(MOST_ROWS):
+    for _ in range(MAX_ROWS):
         beta.send("human@alpha", sender="worker")
     world.settle()
     text = "\N{CJK UNIFIED IDEOGRAPH-20000}" * 64
@@ -138,14 +138,14 @@ def test_response_is_truncated_to_fit_body_limit() -> None:
     world.settle()
     rows, is_cut = collected(alpha, call).answers[beta.name]
     assert is_cut
-    assert MOST_ROWS // 2 <= len(rows) < MOST_ROWS
+    assert MAX_ROWS // 2 <= len(rows) < MAX_ROWS
 
 
 def test_malformed_response_is_refused() -> None:
     _, alpha, beta = pair()
     envelope = control(beta.gateway.settings.me, Kind.TRACED, alpha.name, trace_id=TRACE, now=beta.clock.now)
     malformed = beta.sign(msgspec.structs.replace(envelope, msg_id=beta.new_id()), b"\xa1\x61x\x01")
-    assert "note refused malformed" in told(alpha.get(malformed))
+    assert "note refused malformed" in summarise(alpha.receive(malformed))
 
 
 def test_cancelled_call_gets_no_result() -> None:

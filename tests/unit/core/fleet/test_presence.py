@@ -8,7 +8,7 @@ from collections.abc import Callable
 import msgspec
 
 from fleettrio.core.fleet.presence import entry_of
-from fleettrio.core.fleet.roster import MOST_ENTITIES, MOST_GONE, Target, UnknownRecipient
+from fleettrio.core.fleet.roster import MAX_ENTITIES, MAX_REMOVED_NAMES, Target, UnknownRecipient
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.envelopes import control, presence
@@ -19,12 +19,12 @@ from fleettrio.wire.bodies import EntityPresence, GatewayPresence, RosterPart
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.gids import derive_gid
 from fleettrio.wire.signing import Parsed
-from tests.support.core.builders import FLEET, TRACE, Host, World, agent, fleet_of, gid_of, pair, salt_of, told
+from tests.support.core.builders import FLEET, TRACE, Host, World, agent, fleet_of, gid_of, pair, salt_of, summarise
 
 
 def heartbeat(host: Host) -> Parsed:
     host.run(ev.HeartbeatDue())
-    return host.signed([p for p in host.taken() if p.envelope.to.endswith("_gateway")][-1])
+    return host.signed([p for p in host.pop_publishes() if p.envelope.to.endswith("_gateway")][-1])
 
 
 def entry(
@@ -48,7 +48,7 @@ def entry(
 
 
 def names(host: Host) -> list[str]:
-    return sorted(e.name for e in host.gateway.roster.others.values())
+    return sorted(e.name for e in host.gateway.roster.remote_entities.values())
 
 
 def test_two_hosts_learn_of_each_others_agents() -> None:
@@ -61,10 +61,10 @@ def test_two_hosts_learn_of_each_others_agents() -> None:
 def test_replayed_heartbeat_changes_nothing() -> None:
     _, alpha, beta = pair()
     old = heartbeat(beta)
-    alpha.get(old)
-    alpha.get(heartbeat(beta))
+    alpha.receive(old)
+    alpha.receive(heartbeat(beta))
     before = alpha.gateway.roster.peers[beta.name]
-    assert told(alpha.get(old)) == ["note refused stale-epoch", "publish FAILED beta", "ack"]
+    assert summarise(alpha.receive(old)) == ["note refused stale-epoch", "publish FAILED beta", "ack"]
     assert alpha.gateway.roster.peers[beta.name] == before
 
 
@@ -73,28 +73,28 @@ def test_restarted_host_is_accepted_although_its_seq_restarts() -> None:
     beta.clock.advance(1)
     beta.start()
     beta.open()
-    assert told(alpha.get(heartbeat(beta)))[0] == "peer beta"
+    assert summarise(alpha.receive(heartbeat(beta)))[0] == "peer beta"
 
 
 def test_new_agent_is_announced_within_a_second_without_a_roster_request() -> None:
     world, alpha, beta = pair()
     beta.run(AttachRequested(beta.call(), agent("second", "beta")))
-    assert told(beta.wait(1.01)) == ["publish PRESENCE agent"]
+    assert summarise(beta.wait(1.01)) == ["publish PRESENCE agent"]
     world.settle()
     assert names(alpha) == ["human", "second", "worker"]
     assert alpha.gateway.roster.peers[beta.name].roster_rev == beta.gateway.roster.rev
-    assert "peer beta" in told(alpha.get(heartbeat(beta)))
+    assert "peer beta" in summarise(alpha.receive(heartbeat(beta)))
     alpha.wait(4)
-    assert [p for p in alpha.taken() if p.envelope.kind == "ROSTER_ASK"] == []
+    assert [p for p in alpha.pop_publishes() if p.envelope.kind == "ROSTER_ASK"] == []
 
 
 def test_changed_roster_revision_triggers_a_roster_request() -> None:
     world, alpha, beta = pair()
     beta.run(AttachRequested(beta.call(), agent("second", "beta")))
     beta.wait(1.01)
-    beta.taken()  # the announcement is lost
-    alpha.get(heartbeat(beta))
-    assert told(alpha.wait(3.1)) == ["publish ROSTER_ASK beta"]
+    beta.pop_publishes()  # the announcement is lost
+    alpha.receive(heartbeat(beta))
+    assert summarise(alpha.wait(3.1)) == ["publish ROSTER_ASK beta"]
     world.settle()
     assert names(alpha) == ["human", "second", "worker"]
 
@@ -104,14 +104,14 @@ def test_unanswered_roster_request_is_retried() -> None:
     beta.clock.advance(1)
     beta.start()
     beta.open()
-    beta.taken()
-    alpha.get(heartbeat(beta))
-    assert told(alpha.wait(3.1)) == ["publish ROSTER_ASK beta"]
-    alpha.taken()
-    alpha.get(heartbeat(beta))
+    beta.pop_publishes()
+    alpha.receive(heartbeat(beta))
+    assert summarise(alpha.wait(3.1)) == ["publish ROSTER_ASK beta"]
+    alpha.pop_publishes()
+    alpha.receive(heartbeat(beta))
     alpha.wait(3)
-    alpha.get(heartbeat(beta))
-    assert told(alpha.wait(4)) == ["publish ROSTER_ASK beta"]
+    alpha.receive(heartbeat(beta))
+    assert summarise(alpha.wait(4)) == ["publish ROSTER_ASK beta"]
 
 
 def test_removed_agent_is_deleted_from_the_peers_store() -> None:
@@ -119,7 +119,7 @@ def test_removed_agent_is_deleted_from_the_peers_store() -> None:
     beta.run(DetachRequested(beta.call(), beta.gid("worker"), forget=True))
     world.settle()
     assert names(alpha) == ["human"]
-    assert sorted(e.name for e in alpha.others.values()) == ["human"]
+    assert sorted(e.name for e in alpha.remote_entities.values()) == ["human"]
     assert alpha.gateway.roster.peers[beta.name].roster_rev == beta.gateway.roster.rev
 
 
@@ -128,7 +128,7 @@ def test_replayed_entry_does_not_restore_a_removed_agent() -> None:
     old = entry(beta, "worker", rev=beta.gateway.roster.rev)
     beta.run(DetachRequested(beta.call(), beta.gid("worker"), forget=True))
     world.settle()
-    assert told(alpha.get(old)) == ["ack"]
+    assert summarise(alpha.receive(old)) == ["ack"]
     assert names(alpha) == ["human"]
 
 
@@ -139,7 +139,7 @@ def test_an_agent_of_another_host_cannot_be_announced() -> None:
         entry(beta, "spy", gid=gid_of("other", "beta")),
         entry(beta, "human", gid=gid_of("x", "beta")),
     ):
-        assert told(alpha.get(forged)) == ["ack"]
+        assert summarise(alpha.receive(forged)) == ["ack"]
     assert names(alpha) == ["human", "worker"]
 
 
@@ -150,24 +150,24 @@ def test_a_roster_cannot_name_an_agent_of_another_host() -> None:
     part = RosterPart(roster_rev=beta.gateway.roster.rev + 1, part=0, parts=1, entities=(*listed, foreign))
     me, now = beta.gateway.settings.me, beta.clock.now
     envelope = control(me, Kind.ROSTER, alpha.name, trace_id=TRACE, now=now)
-    alpha.get(beta.sign(msgspec.structs.replace(envelope, msg_id=beta.new_id()), part.to_bytes()))
+    alpha.receive(beta.sign(msgspec.structs.replace(envelope, msg_id=beta.new_id()), part.to_bytes()))
     assert names(alpha) == ["human", "worker"]
 
 
 def test_entry_with_a_reserved_name_is_refused() -> None:
     _, alpha, beta = pair()
-    assert told(alpha.get(entry(beta, "harmles", renamed=b"gateway"))) == ["note refused malformed", "ack"]
+    assert summarise(alpha.receive(entry(beta, "harmles", renamed=b"gateway"))) == ["note refused malformed", "ack"]
     assert names(alpha) == ["human", "worker"]
 
 
 def test_entities_kept_in_memory_are_limited_per_host() -> None:
     _, alpha, beta = pair()
     roster = alpha.gateway.roster
-    template = next(e for e in roster.others.values() if e.host == beta.name)
+    template = next(e for e in roster.remote_entities.values() if e.host == beta.name)
     first = roster.peers[beta.name].roster_rev + 1
-    for number in range(MOST_ENTITIES + 10):
-        roster.announced(msgspec.structs.replace(template, gid=Gid(f"g{number}"), rev=first + number))
-    assert len(roster.of_host(beta.name)) == MOST_ENTITIES
+    for number in range(MAX_ENTITIES + 10):
+        roster.apply_entry(msgspec.structs.replace(template, gid=Gid(f"g{number}"), rev=first + number))
+    assert len(roster.of_host(beta.name)) == MAX_ENTITIES
 
 
 def test_entities_stored_from_an_oversized_roster_are_limited() -> None:
@@ -178,42 +178,42 @@ def test_entities_stored_from_an_oversized_roster_are_limited() -> None:
         beta.clock.now,
         entry_of(beta.gateway.roster.entities[gid_of("worker", "beta")]),
     )
-    parts = MOST_ENTITIES // 1_000 + 2
+    parts = MAX_ENTITIES // 1_000 + 2
     recorded: set[Gid] = set()
     for part in range(parts):
         salts = [(part * 1_000 + number).to_bytes(16, "big") for number in range(2, 1_002)]
         named = [msgspec.structs.replace(template, gid=derive_gid(FLEET, me.host, salt), salt=salt) for salt in salts]
         body = RosterPart(roster_rev=beta.gateway.roster.rev + 1, part=part, parts=parts, entities=tuple(named))
         envelope = control(me, Kind.ROSTER, alpha.name, trace_id=TRACE, now=now)
-        done = alpha.get(beta.sign(msgspec.structs.replace(envelope, msg_id=beta.new_id()), body.to_bytes()))
+        done = alpha.receive(beta.sign(msgspec.structs.replace(envelope, msg_id=beta.new_id()), body.to_bytes()))
         recorded |= {e.gid for action in done if isinstance(action, do.RecordPeerEntities) for e in action.entities}
-    assert len(recorded) == MOST_ENTITIES
+    assert len(recorded) == MAX_ENTITIES
     assert recorded == {entity.gid for entity in alpha.gateway.roster.of_host(beta.name)}
 
 
 def test_host_that_misses_three_heartbeats_is_offline_but_keeps_its_agents() -> None:
     _, alpha, beta = pair()
-    alpha.get(heartbeat(beta))
+    alpha.receive(heartbeat(beta))
     alpha.clock.advance(14)
-    assert not alpha.gateway.roster.is_silent(beta.name, alpha.clock.now.wall)
+    assert not alpha.gateway.roster.is_offline(beta.name, alpha.clock.now.wall)
     alpha.clock.advance(2)
-    assert alpha.gateway.roster.is_silent(beta.name, alpha.clock.now.wall)
+    assert alpha.gateway.roster.is_offline(beta.name, alpha.clock.now.wall)
     assert names(alpha) == ["human", "worker"]
 
 
 def test_session_ends_when_own_heartbeats_are_not_echoed() -> None:
     _, alpha, _ = pair()
     alpha.clock.advance(16)
-    assert told(alpha.run(ev.HeartbeatDue())) == ["endsession"]
+    assert summarise(alpha.run(ev.HeartbeatDue())) == ["endsession"]
 
 
 def test_heartbeat_echo_timeout_is_suspended_while_the_broker_is_blocked() -> None:
     _, alpha, _ = pair()
     alpha.run(ev.LinkBlocked("memory"))
     alpha.clock.advance(60)
-    assert told(alpha.run(ev.HeartbeatDue())) == ["publish PRESENCE gateway"]
+    assert summarise(alpha.run(ev.HeartbeatDue())) == ["publish PRESENCE gateway"]
     alpha.run(ev.LinkUnblocked())
-    assert told(alpha.run(ev.HeartbeatDue())) == ["publish PRESENCE gateway"]
+    assert summarise(alpha.run(ev.HeartbeatDue())) == ["publish PRESENCE gateway"]
 
 
 def test_multipart_roster_is_complete_only_after_its_last_part() -> None:
@@ -222,19 +222,19 @@ def test_multipart_roster_is_complete_only_after_its_last_part() -> None:
     for number in range(70):
         beta.run(AttachRequested(beta.call(), agent(f"a{number}", "beta")))
     alpha.open(), beta.open()
-    alpha.taken(), beta.taken()
-    alpha.get(heartbeat(beta))
+    alpha.pop_publishes(), beta.pop_publishes()
+    alpha.receive(heartbeat(beta))
     alpha.wait(0)
-    (ask,) = [p for p in alpha.taken() if p.envelope.kind == "ROSTER_ASK"]
-    beta.get(alpha.signed(ask))
-    first, second = [beta.signed(p) for p in beta.taken() if p.envelope.kind == "ROSTER"]
-    assert told(alpha.get(second)) == ["ack"]
-    alpha.get(first)
+    (ask,) = [p for p in alpha.pop_publishes() if p.envelope.kind == "ROSTER_ASK"]
+    beta.receive(alpha.signed(ask))
+    first, second = [beta.signed(p) for p in beta.pop_publishes() if p.envelope.kind == "ROSTER"]
+    assert summarise(alpha.receive(second)) == ["ack"]
+    alpha.receive(first)
     assert alpha.gateway.roster.peers[beta.name].roster_rev == -1
-    alpha.get(second)
+    alpha.receive(second)
     assert alpha.gateway.roster.peers[beta.name].roster_rev == beta.gateway.roster.rev
     assert len(names(alpha)) == 72
-    assert len(alpha.others) == 72
+    assert len(alpha.remote_entities) == 72
 
 
 def test_a_full_inbox_is_announced() -> None:
@@ -243,7 +243,7 @@ def test_a_full_inbox_is_announced() -> None:
     alpha.gateway.roster.put(msgspec.structs.replace(entity, full=True))
     alpha.gateway.components.presence.changed(entity.gid, alpha.clock.now)
     alpha.wait(1.01)
-    (publish,) = [p for p in alpha.taken() if not p.envelope.to.endswith("_gateway")]
+    (publish,) = [p for p in alpha.pop_publishes() if not p.envelope.to.endswith("_gateway")]
     assert EntityPresence.from_bytes(publish.body).full
 
 
@@ -258,9 +258,9 @@ def test_heartbeat_carries_the_roster_revision_and_supported_kinds() -> None:
 def test_startup_watches_every_agent_and_a_new_session_opens_every_inbox() -> None:
     world = World("beta")
     (beta,) = world.hosts
-    assert told(beta.start())[1:] == ["watch human", "watch worker"]
+    assert summarise(beta.start())[1:] == ["watch human", "watch worker"]
     actions = beta.open()
-    assert told(actions) == ["open inbox", "open inbox", "publish PRESENCE gateway"]
+    assert summarise(actions) == ["open inbox", "open inbox", "publish PRESENCE gateway"]
     assert not [a for a in actions if isinstance(a, do.RecordPeer)]
 
 
@@ -274,21 +274,21 @@ def unencodable_agent() -> Entity:
 def test_unencodable_agent_is_skipped_without_affecting_the_others() -> None:
     _, alpha, beta = pair()
     beta.run(AttachRequested(beta.call(), unencodable_agent()))
-    assert told(beta.wait(1.01)) == ["note unsaid malformed"]
-    beta.taken()
-    alpha.get(heartbeat(beta))
+    assert summarise(beta.wait(1.01)) == ["note unsaid malformed"]
+    beta.pop_publishes()
+    alpha.receive(heartbeat(beta))
     alpha.wait(3.1)
-    (request,) = [p for p in alpha.taken() if p.envelope.kind == "ROSTER_ASK"]
-    beta.get(alpha.signed(request))
-    (answer,) = beta.taken()
-    alpha.get(beta.signed(answer))
+    (request,) = [p for p in alpha.pop_publishes() if p.envelope.kind == "ROSTER_ASK"]
+    beta.receive(alpha.signed(request))
+    (answer,) = beta.pop_publishes()
+    alpha.receive(beta.signed(answer))
     assert names(alpha) == ["human", "worker"]
 
 
 def test_an_agent_that_cannot_be_announced_can_be_forgotten() -> None:
     _, _, beta = pair()
     beta.run(AttachRequested(beta.call(), unencodable_agent()))
-    actions = told(beta.run(DetachRequested(beta.call(), beta.gid("odd"), True)))
+    actions = summarise(beta.run(DetachRequested(beta.call(), beta.gid("odd"), True)))
     assert "note unsaid malformed" in actions
     assert actions[-1] == "resolve attached odd gone"
     assert beta.gid("odd") not in beta.gateway.roster.entities
@@ -328,8 +328,8 @@ def test_roster_of_an_unseen_host_is_requested_when_the_session_opens() -> None:
     world = World("alpha", "beta")
     alpha, beta = world.hosts
     beta.open()
-    beta.taken()
-    assert told(alpha.open())[-1] == "publish ROSTER_ASK beta"
+    beta.pop_publishes()
+    assert summarise(alpha.open())[-1] == "publish ROSTER_ASK beta"
     world.settle()
     assert names(alpha) == ["human", "worker"]
     assert isinstance(alpha.gateway.roster.resolve("worker@beta"), Target)
@@ -339,30 +339,30 @@ def test_untrusted_host_learns_agent_names_and_then_gets_a_refusal() -> None:
     world, alpha, _ = pair()
     gamma = Host("gamma", world.clock, fleet_of(("alpha", "beta", "gamma"), rev=2))
     gamma.open()
-    (ask,) = [p for p in gamma.taken() if p.envelope.to == alpha.name]
-    assert told(alpha.get(gamma.signed(ask))) == ["note refused unknown-host", "peer gamma", "reject"]
+    (ask,) = [p for p in gamma.pop_publishes() if p.envelope.to == alpha.name]
+    assert summarise(alpha.receive(gamma.signed(ask))) == ["note refused unknown-host", "peer gamma", "reject"]
     alpha.wait(1.1)
-    for publish in alpha.taken():
-        gamma.get(alpha.signed(publish))
+    for publish in alpha.pop_publishes():
+        gamma.receive(alpha.signed(publish))
     assert names(gamma) == ["human", "lead"]
     msg_id = gamma.send("lead@alpha")
-    (publish,) = gamma.taken()
-    gamma.hand(publish)
-    alpha.get(gamma.signed(publish))
-    (receipt,) = [p for p in alpha.taken() if p.envelope.kind == "FAILED"]
-    gamma.get(alpha.signed(receipt))
-    assert gamma.fate(msg_id) == "failed(refused: unknown-host at alpha)"
+    (publish,) = gamma.pop_publishes()
+    gamma.write_publish(publish)
+    alpha.receive(gamma.signed(publish))
+    (receipt,) = [p for p in alpha.pop_publishes() if p.envelope.kind == "FAILED"]
+    gamma.receive(alpha.signed(receipt))
+    assert gamma.sent_state(msg_id) == "failed(refused: unknown-host at alpha)"
 
 
 def test_untrusted_hosts_trigger_at_most_one_reannouncement_a_minute() -> None:
     world, alpha, _ = pair()
     gamma = Host("gamma", world.clock, fleet_of(("alpha", "beta", "gamma"), rev=2))
     gamma.open()
-    (ask,) = [p for p in gamma.taken() if p.envelope.to == alpha.name]
+    (ask,) = [p for p in gamma.pop_publishes() if p.envelope.to == alpha.name]
     for _ in range(20):
-        alpha.get(gamma.signed(ask))
+        alpha.receive(gamma.signed(ask))
         alpha.wait(1.1)
-    assert len([p for p in alpha.taken() if not p.envelope.to.endswith("_gateway")]) == 2
+    assert len([p for p in alpha.pop_publishes() if not p.envelope.to.endswith("_gateway")]) == 2
 
 
 def test_local_resolution_never_matches_a_remote_agent_by_bare_name() -> None:
@@ -371,11 +371,11 @@ def test_local_resolution_never_matches_a_remote_agent_by_bare_name() -> None:
     remote = roster.resolve("worker")
     assert isinstance(remote, Target)
     assert remote.host == beta.name
-    unknown = roster.resolve_here("worker")
+    unknown = roster.resolve_local("worker")
     assert isinstance(unknown, UnknownRecipient)
     assert "worker@beta" in unknown.hint
     for explicit in ("worker@beta", remote.gid, "human"):
-        assert roster.resolve_here(explicit) == roster.resolve(explicit)
+        assert roster.resolve_local(explicit) == roster.resolve(explicit)
 
 
 def test_address_with_an_empty_host_does_not_resolve() -> None:
@@ -386,7 +386,7 @@ def test_address_with_an_empty_host_does_not_resolve() -> None:
         assert isinstance(found, UnknownRecipient)
         assert address in found.message
         assert f"{address}HOST" in found.hint
-        assert alpha.gateway.roster.resolve_here(address) == found
+        assert alpha.gateway.roster.resolve_local(address) == found
 
 
 def test_session_address_resolves_only_locally_and_follows_session_changes() -> None:
@@ -395,7 +395,7 @@ def test_session_address_resolves_only_locally_and_follows_session_changes() -> 
     lead = alpha.gid("lead")
     assert isinstance(roster.resolve("session:s-1"), UnknownRecipient)
     actions = alpha.run(ev.SessionSeen(lead, "s-1", "http://127.0.0.1:4096"))
-    assert told(actions) == ["agent lead idle", "watch lead"], "another transport may be available now"
+    assert summarise(actions) == ["agent lead idle", "watch lead"], "another transport may be available now"
     assert alpha.run(ev.SessionSeen(lead, "s-1")) == []
     assert roster.entities[lead].api == "http://127.0.0.1:4096"
     for address in ("session:s-1", "session:s-1@alpha"):
@@ -430,7 +430,7 @@ def test_late_status_report_does_not_reattach_a_detached_agent() -> None:
     alpha.run(AttachRequested(alpha.call(), attached))
     alpha.run(DetachRequested(alpha.call(), lead, forget=False))
     for late in ("working", "idle"):
-        assert alpha.run(ev.AgentSeen(lead, late, looked=True)) == []
+        assert alpha.run(ev.AgentSeen(lead, late, observed=True)) == []
     assert alpha.gateway.roster.entities[lead].status == "away"
     alpha.run(AttachRequested(alpha.call(), attached))
     assert alpha.gateway.roster.entities[lead].status == "idle"
@@ -460,10 +460,10 @@ def test_names_of_removed_agents_are_bounded() -> None:
     _, _, beta = pair()
     roster, worker = beta.gateway.roster, beta.gid("worker")
     roster.drop(worker)
-    for number in range(MOST_GONE):
+    for number in range(MAX_REMOVED_NAMES):
         roster.drop(roster.put(msgspec.structs.replace(agent("x", "beta"), gid=Gid(f"gone{number}"))).gid)
     assert roster.address(worker, beta.name) == f"{worker[:8]}@beta"
-    assert roster.address(Gid(f"gone{MOST_GONE - 1}"), beta.name) == "x@beta"
+    assert roster.address(Gid(f"gone{MAX_REMOVED_NAMES - 1}"), beta.name) == "x@beta"
 
 
 def test_address_resolves_to_the_current_holder_of_the_name() -> None:
@@ -488,7 +488,7 @@ def test_address_error_text(snapshot: Callable[[str, str], None]) -> None:
     roster.starting[starting.gid] = starting
     lines = []
     for address in ("worker@", "new", "role:tester", "worker@gamma", "x@y", "wrker", "x", "worker"):
-        error = roster.resolve_here(address)
+        error = roster.resolve_local(address)
         assert isinstance(error, UnknownRecipient)
         lines += [error.message, f"  hint: {error.hint}"]
         if error.tool_hint:

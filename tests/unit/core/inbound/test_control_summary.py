@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from fleettrio.core.inbound.control_summary import order_words
+from fleettrio.core.inbound.control_summary import summarise_request
 from fleettrio.core.model.envelopes import gateway_of
 from fleettrio.core.model.requests import PauseRequested
 from fleettrio.ids import MsgId
@@ -54,4 +54,4 @@ def test_pause_summary_names_its_target(target: str, on: bool, summary: str) -> 
 @pytest.mark.parametrize("kind", [Kind.SPAWN, Kind.STOP, Kind.PAUSE, Kind.SEND, "LATER"])
 def test_other_kinds_and_malformed_bodies_have_no_summary(kind: str) -> None:
     _, alpha, _ = hosts()
-    assert order_words(kind, b"\xa1\x00", alpha.gateway.roster) == ""
+    assert summarise_request(kind, b"\xa1\x00", alpha.gateway.roster) == ""

@@ -5,10 +5,10 @@ from __future__ import annotations
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
 from fleettrio.wire.signing import Parsed
-from tests.support.core.builders import TRACE, Host, pair, told
-from tests.support.core.messages import by_hand
-from tests.unit.core.control.test_pause import press
-from tests.unit.core.inbound.test_drift_check import BELIEF, trees
+from tests.support.core.builders import TRACE, Host, pair, summarise
+from tests.support.core.messages import signed_send
+from tests.unit.core.control.test_pause import set_paused
+from tests.unit.core.inbound.test_drift_check import SNAPSHOT, pair_with_worktrees
 
 SINGLE_COMMIT = ["commit waiting", "record injecting", "ack", "inject"]
 
@@ -16,18 +16,18 @@ SINGLE_COMMIT = ["commit waiting", "record injecting", "ack", "inject"]
 def receive_when_ready(beta: Host, *parsed: Parsed) -> list[str]:
     """Receive `parsed` in the same batch as a successful readiness check, and describe the resulting actions."""
     found = ev.AgentFoundReady(beta.gid("worker"))
-    return told(beta.run(found, *(beta.arrival(one) for one in parsed)))
+    return summarise(beta.run(found, *(beta.arrival(one) for one in parsed)))
 
 
 def message_for_worker(alpha: Host, beta: Host, body: bytes = b"by hand") -> Parsed:
-    return by_hand(alpha, "lead", beta.gid("worker"), body)
+    return signed_send(alpha, "lead", beta.gid("worker"), body)
 
 
 def test_ready_agent_needs_one_commit_before_injection() -> None:
     world, alpha, beta = pair()
     message = message_for_worker(alpha, beta)
     assert receive_when_ready(beta, message) == SINGLE_COMMIT
-    beta.typed(message.envelope.msg_id, "worker")
+    beta.finish_write(message.envelope.msg_id, "worker")
     world.settle()
     assert beta.state(message.envelope.msg_id, "worker") == "injected"
 
@@ -36,19 +36,19 @@ def test_crash_after_commit_never_repeats_injection() -> None:
     _, alpha, beta = pair()
     message = message_for_worker(alpha, beta)
     receive_when_ready(beta, message)
-    assert "record unconfirmed(crashed) owed" in told(beta.start())
+    assert "record unconfirmed(crashed) owed" in summarise(beta.start())
     beta.open()
-    assert told(beta.get(message)) == ["ack"]
-    assert told(beta.run(ev.AgentSeen(beta.gid("worker"), "idle"))) == []
+    assert summarise(beta.receive(message)) == ["ack"]
+    assert summarise(beta.run(ev.AgentSeen(beta.gid("worker"), "idle"))) == []
 
 
 def test_unrecorded_message_is_not_injected_until_redelivered() -> None:
     _, alpha, beta = pair()
     message = message_for_worker(alpha, beta)
-    beta.broken = True
+    beta.store_broken = True
     receive_when_ready(beta, message)
     assert (beta.injected, beta.ledger, beta.gateway.components.inbox.rows) == ([], {}, {})
-    beta.broken = False
+    beta.store_broken = False
     beta.run(ev.StoreRecovered())
     beta.open()
     assert receive_when_ready(beta, message) == SINGLE_COMMIT
@@ -64,22 +64,22 @@ def test_readiness_applies_to_one_message_in_one_batch() -> None:
         "ack",
         "inject",
     ]
-    assert "reserve" in told(beta.typed(first.envelope.msg_id, "worker"))
-    beta.put_in(second.envelope.msg_id, "worker")
+    assert "reserve" in summarise(beta.finish_write(first.envelope.msg_id, "worker"))
+    beta.inject(second.envelope.msg_id, "worker")
     beta.run(ev.AgentFoundReady(beta.gid("worker")))
-    assert told(beta.get(third)) == ["commit waiting", "ack", "reserve"]
+    assert summarise(beta.receive(third)) == ["commit waiting", "ack", "reserve"]
 
 
 def test_readiness_does_not_skip_drift_check() -> None:
-    _, alpha, beta = trees()
-    alpha.send("worker@beta", belief=BELIEF)
-    (publish,) = alpha.taken()
+    _, alpha, beta = pair_with_worktrees()
+    alpha.send("worker@beta", belief=SNAPSHOT)
+    (publish,) = alpha.pop_publishes()
     assert receive_when_ready(beta, alpha.signed(publish)) == ["commit waiting", "ack", "reserve"]
 
 
 def test_pause_applies_to_ready_agent() -> None:
     _, alpha, beta = pair()
-    press(beta, beta.gid("worker"))
+    set_paused(beta, beta.gid("worker"))
     receive_when_ready(beta, message_for_worker(alpha, beta))
     assert beta.injected == []
 
@@ -96,12 +96,12 @@ def test_local_message_uses_single_commit_and_updates_sender() -> None:
     sent = ask.SendRequested(
         call=call, sender=beta.gid("human"), to=("worker",), body=b"x", msg_ids=(msg_id,), trace_id=TRACE
     )
-    actions = told(beta.run(ev.AgentFoundReady(beta.gid("worker")), sent))
+    actions = summarise(beta.run(ev.AgentFoundReady(beta.gid("worker")), sent))
     assert [action for action in actions if action.startswith(("commit", "record", "inject"))] == [
         "commit waiting",
         "record injecting",
         "inject",
     ]
     assert call in beta.results
-    beta.typed(msg_id, "worker")
-    assert (beta.state(msg_id, "worker"), beta.fate(msg_id)) == ("injected", "injected")
+    beta.finish_write(msg_id, "worker")
+    assert (beta.state(msg_id, "worker"), beta.sent_state(msg_id)) == ("injected", "injected")

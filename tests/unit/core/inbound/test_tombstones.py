@@ -8,8 +8,8 @@ from fleettrio.core.model import actions as do
 from fleettrio.ids import MsgId
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.signing import Parsed
-from tests.support.core.builders import Host, World, pair, told
-from tests.support.core.messages import brief, by_hand, question
+from tests.support.core.builders import Host, World, pair, summarise
+from tests.support.core.messages import send_task, signed_query, signed_send
 
 DAY_S = 86_400
 
@@ -17,9 +17,9 @@ DAY_S = 86_400
 def in_transit(alpha: Host) -> tuple[MsgId, Parsed]:
     """Send a message from alpha without delivering it to beta."""
     msg_id = alpha.send("worker@beta")
-    (publish,) = alpha.taken()
-    alpha.hand(publish)
-    alpha.verdict(publish)
+    (publish,) = alpha.pop_publishes()
+    alpha.write_publish(publish)
+    alpha.settle_publish(publish)
     return msg_id, alpha.signed(publish)
 
 
@@ -27,18 +27,18 @@ def superseded_in_transit() -> tuple[World, Host, Host, MsgId, MsgId, Parsed]:
     """Deliver a superseding message to beta while the older one is still in transit."""
     world, alpha, beta = pair()
     older, parsed = in_transit(alpha)
-    newer, _ = brief(alpha, beta, supersedes=older)
+    newer, _ = send_task(alpha, beta, supersedes=older)
     return world, alpha, beta, older, newer, parsed
 
 
 def test_late_message_is_superseded_acknowledged_and_reported() -> None:
     world, alpha, beta, older, newer, parsed = superseded_in_transit()
-    beta.taken()
-    assert told(beta.get(parsed)) == ["record superseded owed", "ack", "publish OUTCOME alpha superseded"]
+    beta.pop_publishes()
+    assert summarise(beta.receive(parsed)) == ["record superseded owed", "ack", "publish OUTCOME alpha superseded"]
     world.settle()
-    assert alpha.fate(older) == "superseded"
+    assert alpha.sent_state(older) == "superseded"
     assert alpha.sent(older).detail == f"by {newer[-8:]}"
-    beta.put_in(newer, "worker")
+    beta.inject(newer, "worker")
     assert [msg_id for msg_id, _ in beta.injected] == [newer]
 
 
@@ -46,16 +46,16 @@ def test_tombstone_survives_restart() -> None:
     world, alpha, beta, older, _, parsed = superseded_in_transit()
     beta.start()
     beta.open()
-    beta.get(parsed)
+    beta.receive(parsed)
     assert beta.state(older, "worker") == "superseded"
-    assert told(beta.get(parsed)) == ["ack"]
+    assert summarise(beta.receive(parsed)) == ["ack"]
     world.settle()
-    assert alpha.fate(older) == "superseded"
+    assert alpha.sent_state(older) == "superseded"
 
 
 def test_duplicate_late_message_is_reported_once() -> None:
     _, _, beta, older, _, parsed = superseded_in_transit()
-    actions = told(beta.run(beta.arrival(parsed), beta.arrival(parsed)))
+    actions = summarise(beta.run(beta.arrival(parsed), beta.arrival(parsed)))
     assert [action for action in actions if action.startswith(("record", "publish OUTCOME", "ack"))] == [
         "record superseded owed",
         "ack",
@@ -68,23 +68,23 @@ def test_duplicate_late_message_is_reported_once() -> None:
 def test_tombstone_from_another_sender_has_no_effect() -> None:
     _, alpha, beta = pair()
     older, parsed = in_transit(alpha)
-    newer, _ = brief(alpha, beta, sender="lead", supersedes=older)
-    beta.get(parsed)
+    newer, _ = send_task(alpha, beta, sender="lead", supersedes=older)
+    beta.receive(parsed)
     assert beta.state(older, "worker") == "waiting"
     assert beta.bodies[older, beta.gid("worker")] == b"do it"
     for msg_id in (newer, older):
-        beta.put_in(msg_id, "worker")
+        beta.inject(msg_id, "worker")
     assert [msg_id for msg_id, _ in beta.injected] == [newer, older]
 
 
 def test_delivered_message_is_not_superseded() -> None:
     world, alpha, beta = pair()
-    older, _ = brief(alpha, beta)
-    beta.put_in(older, "worker")
+    older, _ = send_task(alpha, beta)
+    beta.inject(older, "worker")
     world.settle()
     beta.start()
     beta.open()
-    brief(alpha, beta, supersedes=older)
+    send_task(alpha, beta, supersedes=older)
     assert beta.state(older, "worker") == "injected"
 
 
@@ -103,9 +103,9 @@ def test_superseded_offer_becomes_unconfirmed_when_lease_ends() -> None:
 def test_sender_can_recall_tombstoned_message() -> None:
     _, alpha, beta, older, _, parsed = superseded_in_transit()
     leaf = alpha.sent(older).leaf
-    actions = told(beta.get(question(Kind.RECALL, alpha, beta, (older, beta.gid("worker"), leaf))))
+    actions = summarise(beta.receive(signed_query(Kind.RECALL, alpha, beta, (older, beta.gid("worker"), leaf))))
     assert "publish OUTCOME alpha recalled" in actions
-    assert told(beta.get(parsed)) == ["ack"]
+    assert summarise(beta.receive(parsed)) == ["ack"]
 
 
 def test_recall_from_another_host_leaves_tombstone_intact() -> None:
@@ -113,42 +113,42 @@ def test_recall_from_another_host_leaves_tombstone_intact() -> None:
     world.open()
     alpha, beta, gamma = world.hosts
     for host in world.hosts:
-        host.taken()
+        host.pop_publishes()
     older, parsed = in_transit(alpha)
-    brief(alpha, beta, supersedes=older)
-    beta.get(question(Kind.RECALL, gamma, beta, (older, beta.gid("worker"), alpha.sent(older).leaf)))
-    beta.get(parsed)
+    send_task(alpha, beta, supersedes=older)
+    beta.receive(signed_query(Kind.RECALL, gamma, beta, (older, beta.gid("worker"), alpha.sent(older).leaf)))
+    beta.receive(parsed)
     assert beta.state(older, "worker") == "superseded"
 
 
 def test_tombstone_lifetime_is_capped_at_message_lifetime() -> None:
     _, alpha, beta = pair()
     from_the_future = MsgId("ffffffff-ffff-7fff-bfff-ffffffffffff")
-    brief(alpha, beta, supersedes=from_the_future)
+    send_task(alpha, beta, supersedes=from_the_future)
     row = beta.row(from_the_future, "worker")
     assert row.expires_at <= beta.clock.wall + 14 * DAY_S * 1000
     long_ago = MsgId("00000000-0001-7000-8000-000000000000")
-    brief(alpha, beta, supersedes=long_ago)
+    send_task(alpha, beta, supersedes=long_ago)
     assert (long_ago, beta.gid("worker")) not in beta.ledger
 
 
 def test_tombstone_survives_failed_write_of_late_message() -> None:
     _, _, beta, older, _, parsed = superseded_in_transit()
-    beta.broken = True
-    beta.get(parsed)
+    beta.store_broken = True
+    beta.receive(parsed)
     assert beta.row(older, "worker").leaf == b""  # the tombstone is unchanged
-    beta.broken = False
+    beta.store_broken = False
     beta.wait(6)
     beta.start()
     beta.open()
-    beta.get(parsed)
+    beta.receive(parsed)
     assert beta.state(older, "worker") == "superseded"
 
 
 def test_message_cannot_supersede_itself() -> None:
     _, alpha, beta = pair()
-    first = by_hand(alpha, "human", beta.gid("worker"))
+    first = signed_send(alpha, "human", beta.gid("worker"))
     own = alpha.sign(msgspec.structs.replace(first.envelope, supersedes=first.envelope.msg_id), b"me")
-    beta.get(own)
+    beta.receive(own)
     assert beta.state(first.envelope.msg_id, "worker") == "waiting"
-    assert [a for a in beta.asked if isinstance(a, do.Reserve)]
+    assert [a for a in beta.deliveries if isinstance(a, do.Reserve)]

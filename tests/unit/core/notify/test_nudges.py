@@ -29,7 +29,7 @@ class PaneClient:
         self.world.settle()
 
     def set_status(self, status: str) -> None:
-        self.type_nudges(self.host.run(ev.AgentSeen(self.host.gid("lead"), status, looked=True)))
+        self.type_nudges(self.host.run(ev.AgentSeen(self.host.gid("lead"), status, observed=True)))
 
     def type_nudges(self, actions: list[do.Action]) -> None:
         """Act as the delivery worker: record each nudge and report `outcome` for it."""
@@ -96,8 +96,8 @@ def test_fetching_all_messages_stops_nudges(client: PaneClient) -> None:
     client.queue_message()
     client.wait(40)
     assert len(client.nudges) == 2
-    client.host.take("lead")
-    assert client.host.dues == {}
+    client.host.drain("lead")
+    assert client.host.jobs == {}
     assert client.wait(3_600) == 0
     client.queue_message()
     assert client.wait(2) == 1
@@ -179,31 +179,31 @@ def test_exhausted_schedule_stays_exhausted_after_restart(client: PaneClient) ->
     client.wait(1_800)
     client.restart()
     assert client.wait(3_600) == 0
-    assert [due.what for due in client.host.dues.values()] == [NUDGE]
+    assert [due.what for due in client.host.jobs.values()] == [NUDGE]
 
 
 def test_fetch_after_restart_stops_nudges(client: PaneClient) -> None:
     client.queue_message()
     client.wait(5)
     client.restart()
-    client.host.take("lead")
+    client.host.drain("lead")
     assert client.wait(3_600) == 0
-    assert client.host.dues == {}
+    assert client.host.jobs == {}
 
 
 def test_message_held_by_loop_guard_causes_no_nudge(client: PaneClient) -> None:
     client.host.run(ev.AgentSeen(client.host.gid("lead"), "idle"))
     for _ in range(40):
         client.queue_message()
-        client.host.take("lead")
-        if client.host.gateway.ledger.lane(client.host.gid("lead")).count:
+        client.host.drain("lead")
+        if client.host.gateway.ledger.queue(client.host.gid("lead")).count:
             break
         msg_id = client.host.send("worker@beta", sender="lead")
         client.world.settle()
         if not client.other.row(msg_id, "worker").held:
-            client.other.put_in(msg_id, "worker")
+            client.other.inject(msg_id, "worker")
             client.other.run(ev.AgentSeen(client.other.gid("worker"), "idle"))
-    assert client.host.gateway.ledger.lane(client.host.gid("lead")).count == 1
+    assert client.host.gateway.ledger.queue(client.host.gid("lead")).count == 1
     assert client.wait(100) == 0
 
 
@@ -221,15 +221,15 @@ def test_removing_client_drops_its_schedule(client: PaneClient) -> None:
     client.queue_message()
     client.wait(5)
     client.host.run(DetachRequested(client.host.call(), client.host.gid("lead"), forget=True))
-    assert client.host.dues == {}
+    assert client.host.jobs == {}
     assert client.wait(600) == 0
 
 
 def test_nudge_is_deferred_during_store_failure(client: PaneClient) -> None:
     client.queue_message()
-    client.host.broken = True
+    client.host.store_broken = True
     client.host.wait(5)  # the job cannot be stored, so the nudge is not dispatched
-    client.host.broken = False
+    client.host.store_broken = False
     client.host.run(ev.StoreRecovered())
     assert client.wait(11) == 1
     assert client.wait(30) == 1

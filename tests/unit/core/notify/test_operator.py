@@ -38,7 +38,7 @@ def assert_alert(host: Host, kind: str, *parts: str) -> None:
 
 
 def observe(host: Host, name: str, status: str) -> None:
-    host.run(ev.AgentSeen(host.gid(name), status, looked=True))
+    host.run(ev.AgentSeen(host.gid(name), status, observed=True))
 
 
 def test_blocked_agent_notifies_at_most_once_in_ten_minutes() -> None:
@@ -85,7 +85,7 @@ def test_reply_notification_includes_show_command() -> None:
     world, alpha, beta = notifying_pair()
     task = alpha.send("worker@beta")
     world.settle()
-    beta.put_in(task, "worker")
+    beta.inject(task, "worker")
     answer = beta.reply(task, "worker")
     world.settle()
     assert_alert(alpha, "reply", "worker@beta", f"fleettrio show {answer[-8:]}")
@@ -95,7 +95,7 @@ def test_message_delivered_to_waiting_call_does_not_notify() -> None:
     world, alpha, beta = notifying_pair()
     task = alpha.send("worker@beta")
     world.settle()
-    beta.put_in(task, "worker")
+    beta.inject(task, "worker")
     alpha.await_answer(task)
     beta.reply(task, "worker")
     world.settle()
@@ -137,11 +137,11 @@ def test_loop_notifies_once() -> None:
         world.settle()
         if beta.row(msg, "worker").held:
             break
-        beta.put_in(msg, "worker")
+        beta.inject(msg, "worker")
         observe(beta, "worker", "idle")
         beta.send("lead@alpha", sender="worker")
         world.settle()
-        alpha.take("lead")
+        alpha.drain("lead")
     alerts = [text for what, text in pop_alerts(beta) if what == "loop"] + [
         t for w, t in pop_alerts(alpha) if w == "loop"
     ]
@@ -158,9 +158,9 @@ def test_three_missed_heartbeats_notify_and_return_is_journalled() -> None:
     alpha.wait(6)
     assert_alert(alpha, "host", "beta")
     beta.open()
-    heartbeats = [publish for publish in beta.taken() if publish.envelope.kind == "PRESENCE"]
+    heartbeats = [publish for publish in beta.pop_publishes() if publish.envelope.kind == "PRESENCE"]
     for publish in heartbeats:
-        alpha.get(beta.signed(publish))
+        alpha.receive(beta.signed(publish))
     entries = [(note.peer, note.reason) for note in alpha.journal if note.what == "host"]
     assert entries == [("beta", "silent"), ("beta", "back")]
 

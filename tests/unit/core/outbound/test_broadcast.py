@@ -17,7 +17,7 @@ from fleettrio.core.model.settings import InboxLimits
 from fleettrio.core.receipts.confirms import LINK_LOST
 from fleettrio.core.state.ledger import queue_owner
 from fleettrio.ids import MsgId
-from tests.support.core.builders import Host, World, agent, fleet_of, gid_of, told
+from tests.support.core.builders import Host, World, agent, fleet_of, gid_of, summarise
 
 
 def fleet_with_groups(**options: object) -> tuple[World, Host, Host]:
@@ -62,7 +62,7 @@ def test_one_publish_reaches_every_push_entity_with_separate_outcomes() -> None:
     assert [(p.envelope.to, p.mandatory, len(p.sent)) for p in publishes(alpha.last)] == [("broadcast.all", False, 3)]
     world.settle()
     for host, name in ((alpha, "near"), (beta, "worker"), (beta, "ui")):
-        host.put_in(msg_id, name)
+        host.inject(msg_id, name)
     world.settle()
     assert outcomes(alpha, msg_id) == {
         "broadcast.all": "done",
@@ -78,7 +78,7 @@ def test_all_rows_are_recorded_before_publish_and_share_one_leaf() -> None:
     rows = [row for key, row in alpha.outbox.items() if key[0] == msg_id]
     assert len(rows) == 4
     assert len({row.leaf for row in rows}) == 1
-    actions = told(alpha.last)
+    actions = summarise(alpha.last)
     assert actions.index("publish BROADCAST") > max(i for i, action in enumerate(actions) if action.startswith("sent "))
 
 
@@ -112,12 +112,12 @@ def test_broadcast_to_empty_group_is_still_published() -> None:
 def test_brokers_copy_for_local_member_is_dropped_as_duplicate() -> None:
     _, alpha, _ = fleet_with_groups()
     msg_id = alpha.broadcast()
-    (publish,) = publishes(alpha.taken())
-    alpha.hand(publish)
+    (publish,) = publishes(alpha.pop_publishes())
+    alpha.write_publish(publish)
     near = alpha.gateway.roster.by_name("near")
     assert near is not None
-    assert told(alpha.get(alpha.signed(publish), queue_owner(near))) == ["ack"]
-    assert alpha.asked[-1].row.msg_id == msg_id
+    assert summarise(alpha.receive(alpha.signed(publish), queue_owner(near))) == ["ack"]
+    assert alpha.deliveries[-1].row.msg_id == msg_id
 
 
 def test_sender_receives_no_copy() -> None:
@@ -133,7 +133,7 @@ def test_broker_outage_fails_only_remote_members() -> None:
     alpha.run(ev.SessionClosed(1, "gone"))
     msg_id = alpha.broadcast()
     assert publishes(alpha.last) == []
-    alpha.put_in(msg_id, "near")
+    alpha.inject(msg_id, "near")
     assert outcomes(alpha, msg_id) == {
         "broadcast.all": "failed(broker-unreachable)",
         "near@alpha": "injected",
@@ -145,17 +145,17 @@ def test_broker_outage_fails_only_remote_members() -> None:
 def test_nack_is_partial_and_triggers_query() -> None:
     world, alpha, beta = fleet_with_groups()
     msg_id = alpha.broadcast()
-    (publish,) = publishes(alpha.taken())
-    alpha.hand(publish)
-    beta.get(alpha.signed(publish), beta.owners(publish.envelope)[0])
-    alpha.verdict(publish, "nacked")
+    (publish,) = publishes(alpha.pop_publishes())
+    alpha.write_publish(publish)
+    beta.receive(alpha.signed(publish), beta.owners(publish.envelope)[0])
+    alpha.settle_publish(publish, "nacked")
     assert {outcome for name, outcome in outcomes(alpha, msg_id).items() if "beta" in name} == {
         "outcome-unknown(partly)"
     }
-    actions = told(alpha.wait(3))
+    actions = summarise(alpha.wait(3))
     assert "publish QUERY beta" in actions
     world.settle()
-    beta.put_in(msg_id, "worker")
+    beta.inject(msg_id, "worker")
     world.settle()
     assert outcomes(alpha, msg_id)["worker@beta"] == "injected"
     assert outcomes(alpha, msg_id)["ui@beta"] == "outcome-unknown(partly)"
@@ -165,7 +165,7 @@ def test_retry_resends_identical_bytes_for_missing_members() -> None:
     world, alpha, beta = fleet_with_groups()
     alpha.run(ev.SessionClosed(1, "gone"))
     msg_id = alpha.broadcast()
-    alpha.put_in(msg_id, "near")
+    alpha.inject(msg_id, "near")
     header = next(row.header for key, row in alpha.outbox.items() if key[0] == msg_id)
     alpha.open()
     rows = tuple(row for key, row in alpha.outbox.items() if key[0] == msg_id)
@@ -173,7 +173,7 @@ def test_retry_resends_identical_bytes_for_missing_members() -> None:
     (publish,) = [p for p in alpha.out if p.envelope.kind == "BROADCAST"]
     assert alpha.signed(publish).header == header
     world.settle()
-    beta.put_in(msg_id, "worker")
+    beta.inject(msg_id, "worker")
     world.settle()
     assert outcomes(alpha, msg_id) == {
         "broadcast.all": "done",
@@ -192,8 +192,8 @@ def test_retry_resends_identical_bytes_for_missing_members() -> None:
 def test_lost_link_leaves_outcome_unknown_until_reconciled() -> None:
     world, alpha, beta = fleet_with_groups()
     msg_id = alpha.broadcast()
-    (publish,) = publishes(alpha.taken())
-    alpha.hand(publish)
+    (publish,) = publishes(alpha.pop_publishes())
+    alpha.write_publish(publish)
     alpha.run(ev.SessionClosed(1, "cut"))
     assert set(outcomes(alpha, msg_id).values()) == {f"outcome-unknown({LINK_LOST}: cut)", "confirmed"}
     alpha.open()
@@ -221,7 +221,7 @@ def test_full_remote_inbox_does_not_block_other_members() -> None:
     world.settle()
     msg_id = alpha.broadcast()
     world.settle()
-    beta.put_in(msg_id, "ui")
+    beta.inject(msg_id, "ui")
     world.settle()
     assert outcomes(alpha, msg_id)["ui@beta"] == "injected"
 
@@ -233,7 +233,7 @@ def test_member_unknown_at_send_time_gets_late_row() -> None:
     world.settle()
     beta.wait(2)
     world.settle()
-    beta.put_in(msg_id, "late")
+    beta.inject(msg_id, "late")
     world.settle()
     row = alpha.outbox[msg_id, beta.gid("late")]
     assert (row.late, str(row.state)) == (True, "injected")
@@ -243,13 +243,13 @@ def test_receipt_for_member_missing_from_roster_is_rejected() -> None:
     _, alpha, beta = fleet_with_groups()
     attach(beta, agent("late", "beta"))
     msg_id = alpha.broadcast()
-    (publish,) = publishes(alpha.taken())
-    alpha.hand(publish)
-    beta.get(alpha.signed(publish), queue_owner(agent("late", "beta")))
+    (publish,) = publishes(alpha.pop_publishes())
+    alpha.write_publish(publish)
+    beta.receive(alpha.signed(publish), queue_owner(agent("late", "beta")))
     beta.out.clear()
-    beta.put_in(msg_id, "late")
-    (receipt,) = [p for p in beta.taken() if p.envelope.kind == "INJECTED"]
-    actions = told(alpha.get(beta.signed(receipt)))
+    beta.inject(msg_id, "late")
+    (receipt,) = [p for p in beta.pop_publishes() if p.envelope.kind == "INJECTED"]
+    actions = summarise(alpha.receive(beta.signed(receipt)))
     assert "note not-party injected" in actions
     assert (msg_id, beta.gid("late")) not in alpha.outbox
 
@@ -302,10 +302,10 @@ def test_unbind_after_leaving_group_is_repeated_until_confirmed() -> None:
 def test_broadcast_arriving_after_leaving_group_is_refused() -> None:
     world, alpha, beta = fleet_with_groups()
     msg_id = alpha.broadcast("ui")
-    (publish,) = publishes(alpha.taken())
-    alpha.hand(publish)
+    (publish,) = publishes(alpha.pop_publishes())
+    alpha.write_publish(publish)
     attach(beta, agent("ui", "beta"))
-    beta.get(alpha.signed(publish), queue_owner(beta.entities[beta.gid("ui")]))
+    beta.receive(alpha.signed(publish), queue_owner(beta.entities[beta.gid("ui")]))
     world.settle()
     assert outcomes(alpha, msg_id)["ui@beta"] == "failed(refused: wrong-recipient at beta)"
 
@@ -330,7 +330,7 @@ def test_wait_until_delivered_ends_when_every_member_has_an_outcome() -> None:
     world.settle()
     call = alpha.await_answer(msg_id, until="delivered")
     for host, name in ((alpha, "near"), (beta, "worker")):
-        host.put_in(msg_id, name)
+        host.inject(msg_id, name)
     world.settle()
     assert call not in alpha.results
     alpha.wait(3601)
@@ -344,7 +344,7 @@ def test_wait_until_delivered_ends_when_every_member_has_an_outcome() -> None:
 
 def test_failed_store_write_leaves_no_broadcast_state() -> None:
     _, alpha, _ = fleet_with_groups()
-    alpha.broken = True
+    alpha.store_broken = True
     msg_id = alpha.broadcast()
     assert outcomes(alpha, msg_id) == {}
     assert [r.reason for r in alpha.results.values() if isinstance(r, do.Fail)] == ["store"]
@@ -356,19 +356,19 @@ def test_replies_to_a_broadcast_are_ordinary_replies() -> None:
     msg_id = alpha.broadcast(sender="lead", wants_reply=True)
     world.settle()
     for name in ("worker", "ui"):
-        beta.put_in(msg_id, name)
+        beta.inject(msg_id, name)
         beta.reply(msg_id, name)
     world.settle()
     answered = {row.gid for key, row in alpha.outbox.items() if key[0] == msg_id and row.answered_by}
     assert answered == {beta.gid("worker"), beta.gid("ui")}
-    assert len(alpha.take("lead")) == 2
+    assert len(alpha.drain("lead")) == 2
 
 
 def test_unconfirmed_broadcast_is_done_after_expiry() -> None:
     _, alpha, _ = fleet_with_groups()
     msg_id = alpha.broadcast("nobody")
-    (publish,) = publishes(alpha.taken())
-    alpha.hand(publish)
+    (publish,) = publishes(alpha.pop_publishes())
+    alpha.write_publish(publish)
     alpha.run(ev.SessionClosed(1, "cut"))
     assert outcomes(alpha, msg_id) == {"broadcast.nobody": f"outcome-unknown({LINK_LOST}: cut)"}
     alpha.wait(3600 + 31)

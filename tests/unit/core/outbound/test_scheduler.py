@@ -6,8 +6,8 @@ from fleettrio.core.model import events as ev
 from fleettrio.core.model.requests import DetachRequested, ScheduleCancelled, ScheduleRequested, SendRequested
 from fleettrio.core.model.rows import ScheduledJob
 from fleettrio.ids import MsgId
-from tests.support.core.builders import TRACE, Host, pair, told
-from tests.unit.core.inbound.test_loop_guard import deep, land
+from tests.support.core.builders import TRACE, Host, pair, summarise
+from tests.unit.core.inbound.test_loop_guard import deliver, row_at_depth
 
 
 def schedule(host: Host, to: str, after_s: float, sender: str = "human", **fields: object) -> MsgId:
@@ -33,7 +33,7 @@ def gateway_warnings(host: Host, name: str = "human") -> list[bytes]:
 def test_scheduled_message_is_built_only_when_due() -> None:
     world, alpha, beta = pair()
     msg_id = schedule(alpha, "worker@beta", 600, expires_in_ms=60_000)
-    assert told(alpha.last)[-1].startswith("resolve")
+    assert summarise(alpha.last)[-1].startswith("resolve")
     alpha.wait(599)
     world.settle()
     assert not beta.ledger
@@ -41,9 +41,9 @@ def test_scheduled_message_is_built_only_when_due() -> None:
     world.settle()
     row = beta.row(msg_id, "worker")
     assert row.expires_at - row.ts == 60_000
-    assert land(world, beta, msg_id, "worker")
+    assert deliver(world, beta, msg_id, "worker")
     alpha.wait(3600)
-    assert not alpha.dues
+    assert not alpha.jobs
 
 
 def test_overdue_message_is_sent_once_across_restarts() -> None:
@@ -54,12 +54,12 @@ def test_overdue_message_is_sent_once_across_restarts() -> None:
     alpha.start()
     alpha.open()
     alpha.expire()
-    assert not alpha.dues
+    assert not alpha.jobs
     alpha.start()
     alpha.open()
     alpha.expire()
     assert not [publish for publish in alpha.out if publish.sent]
-    assert alpha.fate(msg_id).startswith("outcome-unknown")  # the previous process may have published it
+    assert alpha.sent_state(msg_id).startswith("outcome-unknown")  # the previous process may have published it
 
 
 def test_overdue_message_waits_for_first_broker_session() -> None:
@@ -68,12 +68,12 @@ def test_overdue_message_waits_for_first_broker_session() -> None:
     alpha.clock.advance(1_000)
     alpha.start()
     alpha.expire()
-    assert alpha.dues
+    assert alpha.jobs
     alpha.open()
     alpha.expire()
     world.settle()
     assert beta.row(msg_id, "worker").msg_id == msg_id
-    assert not alpha.dues
+    assert not alpha.jobs
 
 
 def test_wait_for_first_session_is_bounded_and_skipped_for_local_recipient() -> None:
@@ -82,11 +82,11 @@ def test_wait_for_first_session_is_bounded_and_skipped_for_local_recipient() -> 
     alpha.clock.advance(1_000)
     alpha.start()
     alpha.expire()
-    assert [row.id for row in alpha.dues.values()] == [msg_id]
+    assert [row.id for row in alpha.jobs.values()] == [msg_id]
     assert local_id in {msg_id for msg_id, _ in alpha.ledger}
     alpha.wait(11)
-    assert not alpha.dues
-    assert alpha.fate(msg_id).startswith("failed(broker-unreachable")
+    assert not alpha.jobs
+    assert alpha.sent_state(msg_id).startswith("failed(broker-unreachable")
 
 
 def test_failed_scheduled_send_is_kept_as_unreported_failure() -> None:
@@ -94,7 +94,7 @@ def test_failed_scheduled_send_is_kept_as_unreported_failure() -> None:
     msg_id = schedule(alpha, "worker@beta", 600)
     alpha.run(ev.SessionClosed(1, "link lost"))
     alpha.wait(601)
-    assert alpha.fate(msg_id).startswith("failed(broker-unreachable")
+    assert alpha.sent_state(msg_id).startswith("failed(broker-unreachable")
     assert [row.msg_id for row in alpha.gateway.unreported_failures(alpha.gid("human"))] == [msg_id]
 
 
@@ -102,7 +102,7 @@ def test_outbox_row_is_recorded_with_job_deletion() -> None:
     _, alpha, _ = pair()
     schedule(alpha, "worker@beta", 10)
     alpha.clock.advance(11)
-    actions = told(alpha.expire())
+    actions = summarise(alpha.expire())
     assert actions.index("sent accepted") < actions.index("publish SEND")
 
 
@@ -123,10 +123,10 @@ def test_scheduled_send_can_be_cancelled() -> None:
 def test_unknown_recipient_is_reported_when_scheduling_or_when_due() -> None:
     _, alpha, beta = pair()
     schedule(alpha, "nobody@beta", 10)
-    assert "fail 3 no-such-recipient" in told(alpha.last)
+    assert "fail 3 no-such-recipient" in summarise(alpha.last)
     msg_id = schedule(alpha, "worker@beta", 10)
     alpha.run(DetachRequested(alpha.call(), alpha.gid("lead"), False))
-    alpha.gateway.roster.others.clear()
+    alpha.gateway.roster.remote_entities.clear()
     alpha.wait(11)
     (warning,) = gateway_warnings(alpha)
     assert msg_id[-8:].encode() in warning
@@ -136,7 +136,7 @@ def test_unknown_recipient_is_reported_when_scheduling_or_when_due() -> None:
 
 def test_scheduled_message_inherits_depth_of_scheduling_turn() -> None:
     world, alpha, beta = pair()
-    alpha.gateway.components.depths.landed(deep(alpha.gid("lead"), 6))
+    alpha.gateway.components.depths.delivered(row_at_depth(alpha.gid("lead"), 6))
     msg_id = schedule(alpha, "worker@beta", 60, sender="lead")
     alpha.gateway.components.depths.forget(alpha.gid("lead"))
     alpha.wait(61)
@@ -149,7 +149,7 @@ def test_unanswered_message_triggers_one_reminder() -> None:
     world, alpha, beta = pair()
     task = alpha.send("worker@beta", remind_ms=1_800_000)
     world.settle()
-    land(world, beta, task, "worker")
+    deliver(world, beta, task, "worker")
     alpha.wait(1_801)
     (line,) = gateway_warnings(alpha)
     assert all(part in line.decode() for part in (task[-8:], "worker@beta", "30 min"))
@@ -160,7 +160,7 @@ def test_unanswered_message_triggers_one_reminder() -> None:
 def test_no_reminder_for_answered_or_recalled_message() -> None:
     world, alpha, beta = pair()
     answered = alpha.send("worker@beta", remind_ms=60_000)
-    land(world, beta, answered, "worker")
+    deliver(world, beta, answered, "worker")
     beta.reply(answered, "worker")
     world.settle()
     recalled = alpha.send("worker@beta", remind_ms=60_000)
@@ -175,7 +175,7 @@ def test_reminder_survives_restart() -> None:
     world, alpha, beta = pair()
     first = alpha.send("worker@beta", remind_ms=60_000)
     world.settle()
-    land(world, beta, first, "worker")
+    deliver(world, beta, first, "worker")
     alpha.start()
     alpha.open()
     alpha.wait(61)
@@ -184,9 +184,9 @@ def test_reminder_survives_restart() -> None:
 
 def test_job_is_dropped_if_store_write_fails() -> None:
     _, alpha, _ = pair()
-    alpha.broken = True
+    alpha.store_broken = True
     schedule(alpha, "worker@beta", 10)
-    assert "fail 3 store" in told(alpha.last)
+    assert "fail 3 store" in summarise(alpha.last)
     assert not list(alpha.gateway.scheduler)
 
 
@@ -195,16 +195,16 @@ def test_scheduling_fails_at_job_limit() -> None:
     for _ in range(1_000):
         schedule(alpha, "worker@beta", 3_600)
     schedule(alpha, "worker@beta", 3_600)
-    assert "fail 3 too-many" in told(alpha.last)
+    assert "fail 3 too-many" in summarise(alpha.last)
 
 
 def test_job_is_retried_if_its_deletion_fails() -> None:
     _, alpha, _ = pair()
     msg_id = schedule(alpha, "worker@beta", 10)
-    alpha.broken = True
+    alpha.store_broken = True
     alpha.wait(11)
     assert [job.id for job in alpha.gateway.scheduler] == [msg_id]
-    alpha.broken = False
+    alpha.store_broken = False
     alpha.run(ev.StoreRecovered())
     alpha.open()
     alpha.wait(30)

@@ -12,14 +12,14 @@ from fleettrio.core.model.requests import AttachRequested, DetachRequested
 from fleettrio.core.receipts.confirms import LINK_LOST
 from fleettrio.ids import MsgId
 from fleettrio.wire.envelope import decode_envelope
-from tests.support.core.asks import answering, asking, listening
-from tests.support.core.builders import Host, World, agent, fleet_of, pair, told
-from tests.support.core.messages import brief, failed, outcome
+from tests.support.core.asks import send_answer, send_question, start_listening
+from tests.support.core.builders import Host, World, agent, fleet_of, pair, summarise
+from tests.support.core.messages import failed, outcome, send_task
 
 
 def start_send(alpha: Host) -> tuple[MsgId, do.Publish]:
     msg_id = alpha.send("worker@beta")
-    (publish,) = alpha.taken()
+    (publish,) = alpha.pop_publishes()
     return msg_id, publish
 
 
@@ -31,120 +31,120 @@ def queries_and_unknowns(actions: list[str]) -> list[str]:
 def test_send_resolves_with_publish_result() -> None:
     _, alpha, _ = pair()
     _, publish = start_send(alpha)
-    assert told(alpha.last) == ["publish SEND"]
-    assert told(alpha.hand(publish)) == []
-    assert told(alpha.verdict(publish)) == ["sent confirmed", "resolve confirmed"]
-    assert told(alpha.verdict(publish)) == []
+    assert summarise(alpha.last) == ["publish SEND"]
+    assert summarise(alpha.write_publish(publish)) == []
+    assert summarise(alpha.settle_publish(publish)) == ["sent confirmed", "resolve confirmed"]
+    assert summarise(alpha.settle_publish(publish)) == []
 
 
 @pytest.mark.parametrize("result", ["unroutable", "nacked"])
 def test_return_or_nack_fails_message(result: str) -> None:
     _, alpha, _ = pair()
     _, publish = start_send(alpha)
-    alpha.hand(publish)
-    assert told(alpha.verdict(publish, result)) == [f"sent failed({result})", f"resolve failed({result})"]
+    alpha.write_publish(publish)
+    assert summarise(alpha.settle_publish(publish, result)) == [f"sent failed({result})", f"resolve failed({result})"]
 
 
 def test_unwritten_publish_fails_message() -> None:
     _, alpha, _ = pair()
     _, publish = start_send(alpha)
     actions = alpha.run(ev.PublishNotWritten(publish.id, "broker-blocked", "memory"))
-    assert told(actions) == ["sent failed(broker-blocked)", "resolve failed(broker-blocked)"]
+    assert summarise(actions) == ["sent failed(broker-blocked)", "resolve failed(broker-blocked)"]
 
 
 def test_confirm_timeout_gives_unknown_outcome_and_late_confirm_counts() -> None:
     _, alpha, _ = pair()
     msg_id, publish = start_send(alpha)
-    alpha.hand(publish)
-    assert [w.split("(")[0] for w in told(alpha.wait(4.1))] == ["sent outcome-unknown", "resolve outcome-unknown"]
-    assert told(alpha.verdict(publish)) == ["sent confirmed"]
-    assert alpha.fate(msg_id) == "confirmed"
+    alpha.write_publish(publish)
+    assert [w.split("(")[0] for w in summarise(alpha.wait(4.1))] == ["sent outcome-unknown", "resolve outcome-unknown"]
+    assert summarise(alpha.settle_publish(publish)) == ["sent confirmed"]
+    assert alpha.sent_state(msg_id) == "confirmed"
 
 
 def test_late_return_fails_message_with_unknown_outcome() -> None:
     _, alpha, _ = pair()
     msg_id, publish = start_send(alpha)
-    alpha.hand(publish)
+    alpha.write_publish(publish)
     alpha.wait(4.1)
-    alpha.verdict(publish, "unroutable")
-    assert alpha.fate(msg_id) == "failed(unroutable)"
+    alpha.settle_publish(publish, "unroutable")
+    assert alpha.sent_state(msg_id) == "failed(unroutable)"
 
 
 def test_receipt_may_arrive_before_confirm() -> None:
     _, alpha, beta = pair()
     _, publish = start_send(alpha)
-    alpha.hand(publish)
+    alpha.write_publish(publish)
     parsed = alpha.signed(publish)
-    actions = alpha.get(outcome(beta, alpha, (parsed.envelope.msg_id, beta.gid("worker"), parsed.leaf, "drained")))
-    assert told(actions) == ["sent drained", "resolve drained", "ack"]
-    assert told(alpha.verdict(publish)) == []
+    actions = alpha.receive(outcome(beta, alpha, (parsed.envelope.msg_id, beta.gid("worker"), parsed.leaf, "drained")))
+    assert summarise(actions) == ["sent drained", "resolve drained", "ack"]
+    assert summarise(alpha.settle_publish(publish)) == []
 
 
 def test_sends_fail_fast_while_broker_is_unresponsive() -> None:
     _, alpha, _ = pair()
     _, publish = start_send(alpha)
-    alpha.hand(publish)
+    alpha.write_publish(publish)
     alpha.wait(4.1)
     alpha.send("worker@beta")
-    assert told(alpha.last) == ["sent failed(broker-unreachable)", "resolve failed(broker-unreachable)"]
-    alpha.verdict(publish)
+    assert summarise(alpha.last) == ["sent failed(broker-unreachable)", "resolve failed(broker-unreachable)"]
+    alpha.settle_publish(publish)
     alpha.send("worker@beta")
-    assert told(alpha.last) == ["publish SEND"]
+    assert summarise(alpha.last) == ["publish SEND"]
 
 
 def test_slow_but_active_broker_still_accepts_sends() -> None:
     _, alpha, _ = pair()
     _, publish = start_send(alpha)
-    alpha.hand(publish)
+    alpha.write_publish(publish)
     alpha.wait(3)
     alpha.run(ev.LinkActive(alpha.clock.now.mono))
     alpha.wait(1.1)
     alpha.send("worker@beta")
-    assert told(alpha.last) == ["publish SEND"]
+    assert summarise(alpha.last) == ["publish SEND"]
 
 
 def test_sends_fail_fast_while_broker_is_blocked() -> None:
     _, alpha, _ = pair()
     alpha.run(ev.LinkBlocked("memory"))
     alpha.send("worker@beta")
-    assert told(alpha.last) == ["sent failed(broker-blocked)", "resolve failed(broker-blocked)"]
+    assert summarise(alpha.last) == ["sent failed(broker-blocked)", "resolve failed(broker-blocked)"]
     alpha.run(ev.LinkUnblocked())
     alpha.send("worker@beta")
-    assert told(alpha.last) == ["publish SEND"]
+    assert summarise(alpha.last) == ["publish SEND"]
 
 
 def test_broker_outage_fails_remote_send_but_not_local_send() -> None:
     _, alpha, _ = pair()
     alpha.run(ev.SessionClosed(1, "gone"))
     alpha.send("worker@beta")
-    assert told(alpha.last) == ["sent failed(broker-unreachable)", "resolve failed(broker-unreachable)"]
+    assert summarise(alpha.last) == ["sent failed(broker-unreachable)", "resolve failed(broker-unreachable)"]
     alpha.send("lead")
-    assert told(alpha.last)[-1] == "resolve held"
+    assert summarise(alpha.last)[-1] == "resolve held"
 
 
 def test_session_close_resolves_every_open_publish() -> None:
     _, alpha, _ = pair()
     written, publish = start_send(alpha)
-    alpha.hand(publish)
+    alpha.write_publish(publish)
     waiting, other = start_send(alpha)
     actions = alpha.run(ev.SessionClosed(1, "reset"))
-    assert told(actions) == [
+    assert summarise(actions) == [
         f"sent outcome-unknown({LINK_LOST}: reset)",
         "sent failed(broker-unreachable)",
         f"resolve outcome-unknown({LINK_LOST}: reset)",
         "resolve failed(broker-unreachable)",
     ]
-    assert told(alpha.run(ev.PublishSettled(other.id, "outcome-unknown", ""))) == []
-    assert alpha.fate(waiting) == "failed(broker-unreachable)"
-    alpha.verdict(publish)  # it had arrived before the link was lost
-    assert alpha.fate(written) == "confirmed"
-    assert alpha.gateway.link.open_count == 0
+    assert summarise(alpha.run(ev.PublishSettled(other.id, "outcome-unknown", ""))) == []
+    assert alpha.sent_state(waiting) == "failed(broker-unreachable)"
+    alpha.settle_publish(publish)  # it had arrived before the link was lost
+    assert alpha.sent_state(written) == "confirmed"
+    assert alpha.gateway.link.pending_count == 0
 
 
 def test_new_session_forgets_old_publishes() -> None:
     _, alpha, _ = pair()
     _, publish = start_send(alpha)
-    alpha.hand(publish)
+    alpha.write_publish(publish)
     alpha.run(ev.SessionClosed(1, "reset"))
     alpha.open()
     assert alpha.gateway.link.purpose(publish.id) is None
@@ -153,36 +153,36 @@ def test_new_session_forgets_old_publishes() -> None:
 def test_unknown_outcome_is_queried_on_next_heartbeat() -> None:
     world, alpha, beta = pair()
     msg_id, publish = start_send(alpha)
-    alpha.hand(publish)
-    beta.get(alpha.signed(publish))
+    alpha.write_publish(publish)
+    beta.receive(alpha.signed(publish))
     alpha.run(ev.SessionClosed(1, "reset"))
     alpha.open()
-    alpha.taken()
+    alpha.pop_publishes()
     beta.run(ev.HeartbeatDue())
-    (heartbeat,) = beta.taken()
-    assert "publish QUERY beta" in told(alpha.get(beta.signed(heartbeat)))
+    (heartbeat,) = beta.pop_publishes()
+    assert "publish QUERY beta" in summarise(alpha.receive(beta.signed(heartbeat)))
     world.settle()
-    assert alpha.fate(msg_id) == "confirmed"
-    assert alpha.gateway.outbox.view_note((msg_id, beta.gid("worker"))) == "waiting"
+    assert alpha.sent_state(msg_id) == "confirmed"
+    assert alpha.gateway.outbox.progress_note((msg_id, beta.gid("worker"))) == "waiting"
     beta.run(ev.HeartbeatDue())
-    (heartbeat,) = beta.taken()
-    assert "publish QUERY beta" not in told(alpha.get(beta.signed(heartbeat)))
+    (heartbeat,) = beta.pop_publishes()
+    assert "publish QUERY beta" not in summarise(alpha.receive(beta.signed(heartbeat)))
 
 
 def test_no_receipt_from_idle_agent_in_sixty_seconds_triggers_query() -> None:
     world, alpha, beta = pair()
     msg_id, publish = start_send(alpha)
-    alpha.hand(publish)
-    alpha.verdict(publish)
+    alpha.write_publish(publish)
+    alpha.settle_publish(publish)
     seen = []
     for _ in range(13):
-        seen += told(alpha.wait(5))
+        seen += summarise(alpha.wait(5))
         for host in (alpha, beta):
             host.run(ev.HeartbeatDue())
         world.settle()
     assert queries_and_unknowns(seen) == ["sent unknown", "publish QUERY beta"]
     assert "beta" in alpha.sent(msg_id).reason
-    assert alpha.gateway.outbox.view_note((msg_id, beta.gid("worker"))) == "absent"
+    assert alpha.gateway.outbox.progress_note((msg_id, beta.gid("worker"))) == "absent"
 
 
 def test_message_for_busy_local_agent_never_becomes_unknown() -> None:
@@ -191,16 +191,16 @@ def test_message_for_busy_local_agent_never_becomes_unknown() -> None:
     alpha.run(AttachRequested(alpha.call(), agent("busy", "alpha")))
     local_id = alpha.send("busy")
     _, publish = start_send(alpha)
-    alpha.hand(publish)
-    alpha.verdict(publish)
+    alpha.write_publish(publish)
+    alpha.settle_publish(publish)
     for _ in range(40):
         alpha.wait(5)
         alpha.run(ev.HeartbeatDue())
         world.settle()
-    assert alpha.fate(local_id) == "confirmed"
+    assert alpha.sent_state(local_id) == "confirmed"
     alpha.start()
     alpha.wait(90)
-    assert alpha.fate(local_id) == "confirmed"
+    assert alpha.sent_state(local_id) == "confirmed"
 
 
 def test_queries_are_timed_from_each_confirm_and_batched() -> None:
@@ -210,9 +210,9 @@ def test_queries_are_timed_from_each_confirm_and_batched() -> None:
         if second in (0, 30):
             for _ in range(2 if second else 1):
                 _, publish = start_send(alpha)
-                alpha.hand(publish)
-                alpha.verdict(publish)
-        if found := queries_and_unknowns(told(alpha.wait(5))):
+                alpha.write_publish(publish)
+                alpha.settle_publish(publish)
+        if found := queries_and_unknowns(summarise(alpha.wait(5))):
             seen[second + 5] = found
         for host in (alpha, beta):
             host.run(ev.HeartbeatDue())
@@ -224,115 +224,115 @@ def test_queries_are_timed_from_each_confirm_and_batched() -> None:
 def test_expired_message_without_receipt_becomes_unknown_and_is_recalled() -> None:
     world, alpha, _ = pair()
     msg_id = alpha.send("worker@beta", expires_in_ms=60_000)
-    (publish,) = alpha.taken()
-    alpha.hand(publish)
-    alpha.verdict(publish)
+    (publish,) = alpha.pop_publishes()
+    alpha.write_publish(publish)
+    alpha.settle_publish(publish)
     alpha.wait(91)
     assert alpha.sent(msg_id).state == "unknown"
     assert "beta" in alpha.sent(msg_id).reason
     assert alpha.sent(msg_id).recalling
     world.settle()
-    assert alpha.fate(msg_id) == "recalled"
+    assert alpha.sent_state(msg_id) == "recalled"
 
 
 def test_senders_clock_does_not_override_held_receipt() -> None:
     world, alpha, beta = pair()
     msg_id = beta.send("lead@alpha", sender="worker", expires_in_ms=60_000)
     world.settle()
-    assert beta.fate(msg_id) == "held"
+    assert beta.sent_state(msg_id) == "held"
     beta.wait(91)
-    assert (beta.fate(msg_id), beta.sent(msg_id).recalling) == ("held", True)
+    assert (beta.sent_state(msg_id), beta.sent(msg_id).recalling) == ("held", True)
     alpha.expire()
     world.settle()
-    assert beta.fate(msg_id) == "expired"
+    assert beta.sent_state(msg_id) == "expired"
     assert not [note for note in beta.journal if note.alarm]
 
 
 def test_recall_is_resent_when_host_comes_online() -> None:
     _, alpha, beta = pair()
-    msg_id, _ = brief(alpha, beta)
-    assert "publish RECALL beta" in told(alpha.cancel(msg_id))
-    alpha.taken()  # the RECALL is lost
+    msg_id, _ = send_task(alpha, beta)
+    assert "publish RECALL beta" in summarise(alpha.cancel(msg_id))
+    alpha.pop_publishes()  # the RECALL is lost
     alpha.run(ev.SessionClosed(1, "reset"))
     alpha.open()
     beta.run(ev.HeartbeatDue())
-    (heartbeat,) = beta.taken()
-    assert "publish RECALL beta" in told(alpha.get(beta.signed(heartbeat)))
+    (heartbeat,) = beta.pop_publishes()
+    assert "publish RECALL beta" in summarise(alpha.receive(beta.signed(heartbeat)))
 
 
 def test_unanswered_recall_is_retried_with_backoff() -> None:
     _, alpha, beta = pair()
-    msg_id, _ = brief(alpha, beta)
+    msg_id, _ = send_task(alpha, beta)
     alpha.cancel(msg_id)
-    alpha.taken()  # the RECALL or its answer is lost to a full queue
-    assert "publish RECALL beta" not in told(alpha.wait(59))
-    assert told(alpha.wait(2)).count("publish RECALL beta") == 1
-    assert told(alpha.wait(118)).count("publish RECALL beta") == 0
-    assert told(alpha.wait(3)).count("publish RECALL beta") == 1
+    alpha.pop_publishes()  # the RECALL or its answer is lost to a full queue
+    assert "publish RECALL beta" not in summarise(alpha.wait(59))
+    assert summarise(alpha.wait(2)).count("publish RECALL beta") == 1
+    assert summarise(alpha.wait(118)).count("publish RECALL beta") == 0
+    assert summarise(alpha.wait(3)).count("publish RECALL beta") == 1
     row = alpha.sent(msg_id)
-    alpha.get(outcome(beta, alpha, (row.msg_id, row.gid, row.leaf, "recalled")))
-    assert "publish RECALL beta" not in told(alpha.wait(600))
+    alpha.receive(outcome(beta, alpha, (row.msg_id, row.gid, row.leaf, "recalled")))
+    assert "publish RECALL beta" not in summarise(alpha.wait(600))
 
 
 def test_cancel_before_confirm_sends_recall() -> None:
     _, alpha, _ = pair()
     msg_id, publish = start_send(alpha)
-    alpha.hand(publish)
-    assert "publish RECALL beta" in told(alpha.cancel(msg_id))
+    alpha.write_publish(publish)
+    assert "publish RECALL beta" in summarise(alpha.cancel(msg_id))
 
 
 def test_cancel_of_finished_message_returns_its_status() -> None:
     _, alpha, beta = pair()
-    msg_id, _ = brief(alpha, beta)
+    msg_id, _ = send_task(alpha, beta)
     row = alpha.sent(msg_id)
-    alpha.get(outcome(beta, alpha, (row.msg_id, row.gid, row.leaf, "unconfirmed")))
-    assert told(alpha.cancel(msg_id)) == ["resolve unconfirmed"]
+    alpha.receive(outcome(beta, alpha, (row.msg_id, row.gid, row.leaf, "unconfirmed")))
+    assert summarise(alpha.cancel(msg_id)) == ["resolve unconfirmed"]
     alpha.run(ev.LinkBlocked("memory"))
     never = alpha.send("worker@beta")
-    assert told(alpha.cancel(never)) == ["resolve failed(broker-blocked)"]
+    assert summarise(alpha.cancel(never)) == ["resolve failed(broker-blocked)"]
 
 
 def test_local_cancel_is_decided_immediately() -> None:
     _, alpha, _ = pair()
     msg_id = alpha.send("lead")
-    assert told(alpha.cancel(msg_id)) == ["record recalled", "sent recalled", "resolve recalled"]
+    assert summarise(alpha.cancel(msg_id)) == ["record recalled", "sent recalled", "resolve recalled"]
 
 
 # --- retry
 
 
 def retry(host: Host, msg_id: MsgId, body: bytes = b"do it") -> list[str]:
-    return told(host.run(ask.RetryRequested(host.call(), host.sent(msg_id), body)))
+    return summarise(host.run(ask.RetryRequested(host.call(), host.sent(msg_id), body)))
 
 
 def test_retry_reuses_header_and_reopens_row() -> None:
     _, alpha, beta = pair()
     msg_id, publish = start_send(alpha)
-    alpha.hand(publish)
-    alpha.verdict(publish, "nacked")
+    alpha.write_publish(publish)
+    alpha.settle_publish(publish, "nacked")
     assert retry(alpha, msg_id) == ["publish SEND"]
-    (again,) = alpha.taken()
-    alpha.hand(again)
-    assert told(alpha.verdict(again)) == ["sent confirmed", "resolve confirmed"]
+    (again,) = alpha.pop_publishes()
+    alpha.write_publish(again)
+    assert summarise(alpha.settle_publish(again)) == ["sent confirmed", "resolve confirmed"]
     assert alpha.signed(again).leaf == alpha.signed(publish).leaf
     assert decode_envelope(alpha.sent(msg_id).header).msg_id == msg_id
-    assert told(beta.get(alpha.signed(again)))[0] == "commit waiting"
+    assert summarise(beta.receive(alpha.signed(again)))[0] == "commit waiting"
 
 
 def test_refused_message_can_be_retried() -> None:
     _, alpha, beta = pair()
-    msg_id, _ = brief(alpha, beta)
+    msg_id, _ = send_task(alpha, beta)
     row = alpha.sent(msg_id)
-    alpha.get(failed(beta, alpha, row.msg_id, row.gid, row.leaf, "refused: unknown-host at beta"))
+    alpha.receive(failed(beta, alpha, row.msg_id, row.gid, row.leaf, "refused: unknown-host at beta"))
     assert retry(alpha, msg_id) == ["publish SEND"]
 
 
 @pytest.mark.parametrize("state", ["injected", "drained", "recalled", "failed", "unconfirmed", "held"])
 def test_message_with_delivery_receipt_cannot_be_retried(state: str) -> None:
     _, alpha, beta = pair()
-    msg_id, _ = brief(alpha, beta)
+    msg_id, _ = send_task(alpha, beta)
     row = alpha.sent(msg_id)
-    alpha.get(outcome(beta, alpha, (row.msg_id, row.gid, row.leaf, state)))
+    alpha.receive(outcome(beta, alpha, (row.msg_id, row.gid, row.leaf, state)))
     assert retry(alpha, msg_id) == ["fail 2 not-retryable"]
 
 
@@ -348,40 +348,40 @@ def test_an_expired_message_is_not_retried() -> None:
 def test_two_retries_at_once_publish_once() -> None:
     _, alpha, _ = pair()
     msg_id, publish = start_send(alpha)
-    alpha.hand(publish)
-    alpha.verdict(publish, "nacked")
+    alpha.write_publish(publish)
+    alpha.settle_publish(publish, "nacked")
     stale = alpha.sent(msg_id)
-    first = told(alpha.run(ask.RetryRequested(alpha.call(), stale, b"do it")))
-    second = told(alpha.run(ask.RetryRequested(alpha.call(), stale, b"do it")))
+    first = summarise(alpha.run(ask.RetryRequested(alpha.call(), stale, b"do it")))
+    second = summarise(alpha.run(ask.RetryRequested(alpha.call(), stale, b"do it")))
     assert (first, second) == (["publish SEND"], ["fail 2 not-retryable"])
 
 
 def test_late_nack_of_first_attempt_does_not_fail_retry() -> None:
     _, alpha, _ = pair()
     msg_id, first = start_send(alpha)
-    alpha.hand(first)
+    alpha.write_publish(first)
     alpha.wait(4.1)
     alpha.run(ev.LinkActive(alpha.clock.now.mono))
     assert retry(alpha, msg_id) == ["publish SEND"]
-    (second,) = alpha.taken()
-    alpha.hand(second)
-    alpha.verdict(second)
-    assert told(alpha.verdict(first, "nacked")) == []
-    assert alpha.fate(msg_id) == "confirmed"
+    (second,) = alpha.pop_publishes()
+    alpha.write_publish(second)
+    alpha.settle_publish(second)
+    assert summarise(alpha.settle_publish(first, "nacked")) == []
+    assert alpha.sent_state(msg_id) == "confirmed"
 
 
 def test_a_confirm_of_the_second_attempt_counts_after_the_first_one_failed() -> None:
     _, alpha, _ = pair()
     msg_id, first = start_send(alpha)
-    alpha.hand(first)
+    alpha.write_publish(first)
     alpha.wait(4.1)
     alpha.run(ev.LinkActive(alpha.clock.now.mono))
     retry(alpha, msg_id)
-    (second,) = alpha.taken()
-    alpha.hand(second)
-    alpha.verdict(first, "nacked")
-    alpha.verdict(second)
-    assert alpha.fate(msg_id) == "confirmed"
+    (second,) = alpha.pop_publishes()
+    alpha.write_publish(second)
+    alpha.settle_publish(first, "nacked")
+    alpha.settle_publish(second)
+    assert alpha.sent_state(msg_id) == "confirmed"
     assert alpha.gateway.outbox.rows[alpha.sent(msg_id).msg_id, alpha.sent(msg_id).gid].said_by == ""
 
 
@@ -391,13 +391,13 @@ def test_a_confirm_of_the_second_attempt_counts_after_the_first_one_failed() -> 
 def test_repeated_key_joins_in_flight_send() -> None:
     _, alpha, _ = pair()
     alpha.send("worker@beta", key="k")
-    (publish,) = alpha.taken()
-    assert publish.keyed is not None
+    (publish,) = alpha.pop_publishes()
+    assert publish.key_record is not None
     alpha.send("worker@beta", key="k")
-    assert told(alpha.last) == []
-    alpha.hand(publish)
-    actions = alpha.verdict(publish)
-    assert told(actions) == ["sent confirmed", "resolve confirmed", "resolve confirmed"]
+    assert summarise(alpha.last) == []
+    alpha.write_publish(publish)
+    actions = alpha.settle_publish(publish)
+    assert summarise(actions) == ["sent confirmed", "resolve confirmed", "resolve confirmed"]
     results = [r for r in alpha.results.values() if isinstance(r, Accepted)]
     assert len({row.msg_id for r in results for row in r.rows}) == 1
     assert alpha.out == []
@@ -406,19 +406,19 @@ def test_repeated_key_joins_in_flight_send() -> None:
 def test_repeated_key_returns_current_status() -> None:
     _, alpha, beta = pair()
     msg_id = alpha.send("worker@beta", key="k")
-    (publish,) = alpha.taken()
-    alpha.hand(publish)
-    alpha.verdict(publish)
+    (publish,) = alpha.pop_publishes()
+    alpha.write_publish(publish)
+    alpha.settle_publish(publish)
     row = alpha.sent(msg_id)
-    alpha.get(outcome(beta, alpha, (row.msg_id, row.gid, row.leaf, "injected")))
+    alpha.receive(outcome(beta, alpha, (row.msg_id, row.gid, row.leaf, "injected")))
     alpha.send("worker@beta", key="k")
-    assert told(alpha.last) == ["resolve injected"]
+    assert summarise(alpha.last) == ["resolve injected"]
 
 
 def test_key_with_different_body_or_recipients_is_a_conflict() -> None:
     _, alpha, _ = pair()
     msg_id = alpha.send("worker@beta", key="k")
-    alpha.taken()
+    alpha.pop_publishes()
     for to, body in (("worker@beta",), b"another"), (("human@beta",), b"do it"), (("worker@beta", "lead"), b"do it"):
         alpha.send(*to, key="k", body=body)
         (refused,) = alpha.last
@@ -431,15 +431,15 @@ def test_key_with_different_body_or_recipients_is_a_conflict() -> None:
 def test_key_loaded_from_store_is_checked_for_conflicts() -> None:
     _, alpha, _ = pair()
     msg_id = alpha.send("worker@beta", key="k")
-    (publish,) = alpha.taken()
-    alpha.hand(publish)
-    alpha.verdict(publish)
+    (publish,) = alpha.pop_publishes()
+    alpha.write_publish(publish)
+    alpha.settle_publish(publish)
     alpha.start()
     known = (alpha.sent(msg_id),)
     alpha.send("worker@beta", key="k", known=known)
-    assert told(alpha.last) == ["resolve confirmed"]
+    assert summarise(alpha.last) == ["resolve confirmed"]
     alpha.send("worker@beta", key="k", body=b"another", known=known)
-    assert told(alpha.last) == ["fail 2 key-conflict"]
+    assert summarise(alpha.last) == ["fail 2 key-conflict"]
 
 
 def test_key_still_matches_after_recipient_is_removed() -> None:
@@ -447,44 +447,44 @@ def test_key_still_matches_after_recipient_is_removed() -> None:
     beta.send("worker", key="k")
     beta.run(DetachRequested(beta.call(), beta.gid("worker"), True))
     beta.send("worker", key="k")
-    assert told(beta.last) == ["resolve failed(recipient-gone)"]
+    assert summarise(beta.last) == ["resolve failed(recipient-gone)"]
 
 
 def test_reply_key_with_different_body_or_original_is_a_conflict() -> None:
     _, alpha, beta = pair()
-    first, _ = brief(alpha, beta)
-    beta.put_in(first, "worker")
-    second, _ = brief(alpha, beta)
+    first, _ = send_task(alpha, beta)
+    beta.inject(first, "worker")
+    second, _ = send_task(alpha, beta)
     beta.reply(first, "worker", key="r")
     beta.reply(first, "worker", b"not done", key="r")
-    assert told(beta.last) == ["fail 2 key-conflict"]
+    assert summarise(beta.last) == ["fail 2 key-conflict"]
     beta.reply(second, "worker", key="r")
-    assert told(beta.last) == ["fail 2 key-conflict"]
+    assert summarise(beta.last) == ["fail 2 key-conflict"]
 
 
 def test_keys_are_scoped_to_their_sender() -> None:
     _, alpha, _ = pair()
     alpha.send("worker@beta", key="k")
     alpha.send("worker@beta", key="k", sender="lead")
-    assert len(alpha.taken()) == 2
+    assert len(alpha.pop_publishes()) == 2
 
 
 def test_a_key_for_several_recipients_is_recorded_with_all_of_their_rows() -> None:
     _, alpha, _ = pair()
     alpha.send("worker@beta", "lead", key="k")
-    actions = told(alpha.last)
+    actions = summarise(alpha.last)
     assert actions[:4] == ["key", "sent accepted", "sent confirmed", "commit waiting"]
-    assert all(publish.keyed is None for publish in alpha.taken())
+    assert all(publish.key_record is None for publish in alpha.pop_publishes())
 
 
 def test_repeated_reply_key_publishes_once() -> None:
     _, alpha, beta = pair()
-    msg_id, _ = brief(alpha, beta)
-    beta.put_in(msg_id, "worker")
-    beta.taken()
+    msg_id, _ = send_task(alpha, beta)
+    beta.inject(msg_id, "worker")
+    beta.pop_publishes()
     beta.reply(msg_id, "worker", key="r")
     beta.reply(msg_id, "worker", key="r")
-    assert len([p for p in beta.taken() if p.envelope.kind == "REPLY"]) == 1
+    assert len([p for p in beta.pop_publishes() if p.envelope.kind == "REPLY"]) == 1
 
 
 # --- multiple recipients, live sends and clean-up
@@ -493,12 +493,12 @@ def test_repeated_reply_key_publishes_once() -> None:
 def test_multi_recipient_send_resolves_after_last_publish_result() -> None:
     _, alpha, beta = pair()
     alpha.send("worker@beta", "human@beta", "lead")
-    first, second = alpha.taken()
-    alpha.hand(first)
-    alpha.hand(second)
-    assert told(alpha.verdict(second, "nacked")) == ["sent failed(nacked)"]
+    first, second = alpha.pop_publishes()
+    alpha.write_publish(first)
+    alpha.write_publish(second)
+    assert summarise(alpha.settle_publish(second, "nacked")) == ["sent failed(nacked)"]
     row = next(r for r in alpha.outbox.values() if r.gid == beta.gid("worker"))
-    alpha.get(outcome(beta, alpha, (row.msg_id, row.gid, row.leaf, "drained")))
+    alpha.receive(outcome(beta, alpha, (row.msg_id, row.gid, row.leaf, "drained")))
     (accepted,) = [r for r in alpha.results.values() if isinstance(r, Accepted)]
     assert sorted(str(r.state) for r in accepted.rows) == ["drained", "failed", "held"]
 
@@ -507,12 +507,12 @@ def test_live_send_to_unresponsive_host_fails_except_early_in_session() -> None:
     _, alpha, _ = pair()
     alpha.wait(30)
     alpha.send("worker@beta", live=True)
-    assert told(alpha.last) == ["fail 8 host-silent"]
+    assert summarise(alpha.last) == ["fail 8 host-silent"]
     alpha.run(ev.SessionClosed(1, "reset"))
     alpha.open()
-    alpha.taken()
+    alpha.pop_publishes()
     alpha.send("worker@beta", live=True)
-    assert told(alpha.last) == ["publish SEND"]
+    assert summarise(alpha.last) == ["publish SEND"]
 
 
 def test_unknown_recipient_error_suggests_close_match() -> None:
@@ -528,14 +528,14 @@ def test_send_from_removed_entity_fails() -> None:
     _, alpha, _ = pair()
     alpha.run(DetachRequested(alpha.call(), alpha.gid("lead"), forget=True))
     alpha.send("worker@beta", sender="lead")
-    assert told(alpha.last) == ["fail 3 no-identity"]
+    assert summarise(alpha.last) == ["fail 3 no-identity"]
 
 
 def test_final_rows_leave_memory() -> None:
     world, alpha, beta = pair()
-    ids = [brief(alpha, beta)[0] for _ in range(3)]
+    ids = [send_task(alpha, beta)[0] for _ in range(3)]
     for msg_id in ids:
-        beta.put_in(msg_id, "worker")
+        beta.inject(msg_id, "worker")
     world.settle()
     assert alpha.gateway.outbox.rows == {}
     assert beta.gateway.components.inbox.rows == {}
@@ -545,9 +545,9 @@ def test_final_rows_leave_memory() -> None:
 def test_unknown_row_leaves_memory_after_retention_period() -> None:
     _, alpha, _ = pair()
     alpha.send("worker@beta", expires_in_ms=60_000)
-    (publish,) = alpha.taken()
-    alpha.hand(publish)
-    alpha.verdict(publish)
+    (publish,) = alpha.pop_publishes()
+    alpha.write_publish(publish)
+    alpha.settle_publish(publish)
     alpha.wait(32 * 86_400)
     assert alpha.gateway.outbox.rows == {}
 
@@ -555,32 +555,32 @@ def test_unknown_row_leaves_memory_after_retention_period() -> None:
 def test_rescheduled_timers_do_not_accumulate() -> None:
     _, alpha, beta = pair()
     for _ in range(300):
-        msg_id, _ = brief(alpha, beta)
-        beta.put_in(msg_id, "worker")
-        beta.taken()
+        msg_id, _ = send_task(alpha, beta)
+        beta.inject(msg_id, "worker")
+        beta.pop_publishes()
     assert len(beta.gateway.components.timers._heap) < 400
     assert len(alpha.gateway.components.timers._heap) < 1_000
 
 
 def test_revoking_host_fails_its_queued_messages() -> None:
     world, alpha, beta = pair()
-    first, _ = brief(alpha, beta)
-    msg_id, _ = brief(alpha, beta)
+    first, _ = send_task(alpha, beta)
+    msg_id, _ = send_task(alpha, beta)
     beta.ready(first, "worker")
     actions = beta.trust(fleet_of(("alpha", "beta"), revoked=("alpha",), rev=2))
-    assert told(actions) == ["record failed(revoked) owed", "publish FAILED alpha"]
+    assert summarise(actions) == ["record failed(revoked) owed", "publish FAILED alpha"]
     assert beta.state(first, "worker") == "injecting"
-    assert told(beta.typed(first, "worker"))[0] == "record injected owed"
+    assert summarise(beta.finish_write(first, "worker"))[0] == "record injected owed"
     world.settle()
-    assert alpha.fate(msg_id) == "failed(revoked)"
+    assert alpha.sent_state(msg_id) == "failed(revoked)"
 
 
 def test_a_ping_is_answered_with_version_and_offset() -> None:
     world, alpha, beta = pair()
     call = alpha.call()
-    assert told(alpha.run(ask.PingRequested(call, beta.name, alpha.new_id()))) == ["publish PING beta"]
+    assert summarise(alpha.run(ask.PingRequested(call, beta.name, alpha.new_id()))) == ["publish PING beta"]
     world.settle()
-    assert told([do.Resolve(call, alpha.results[call])]) == ["resolve pong"]
+    assert summarise([do.Resolve(call, alpha.results[call])]) == ["resolve pong"]
 
 
 def test_refusal_resolves_pending_ping() -> None:
@@ -592,7 +592,7 @@ def test_refusal_resolves_pending_ping() -> None:
     alpha.run(ask.PingRequested(call, beta.name, alpha.new_id()))
     world.clock.advance(2)
     world.settle()
-    assert told([do.Resolve(call, alpha.results[call])]) == ["resolve pong refused unknown-host"]
+    assert summarise([do.Resolve(call, alpha.results[call])]) == ["resolve pong refused unknown-host"]
 
 
 # --- bodies
@@ -602,11 +602,11 @@ def test_refusal_resolves_pending_ping() -> None:
 @pytest.mark.parametrize("body", [b"", b" \n\t\n"])
 def test_blank_body_is_usage_error_and_nothing_is_sent(command: str, body: bytes) -> None:
     _, alpha, beta = pair()
-    msg_id, _ = brief(alpha, beta)
-    beta.put_in(msg_id, "worker")
-    listening(alpha)
-    question = asking(alpha, to="lead", sender="human")
-    alpha.taken(), beta.taken()
+    msg_id, _ = send_task(alpha, beta)
+    beta.inject(msg_id, "worker")
+    start_listening(alpha)
+    question = send_question(alpha, to="lead", sender="human")
+    alpha.pop_publishes(), beta.pop_publishes()
     host = beta if command == "reply" else alpha
     match command:
         case "send":
@@ -616,9 +616,9 @@ def test_blank_body_is_usage_error_and_nothing_is_sent(command: str, body: bytes
         case "reply":
             beta.reply(msg_id, "worker", body=body)
         case "ask":
-            asking(alpha, sender="human", to="lead", body=body)
+            send_question(alpha, sender="human", to="lead", body=body)
         case "answer":
-            answering(alpha, question, body=body)
+            send_answer(alpha, question, body=body)
     refused = list(host.results.values())[-1]
     assert isinstance(refused, do.Fail)
     assert (refused.code, refused.reason) == (2, "empty")

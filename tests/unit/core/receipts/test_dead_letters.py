@@ -9,12 +9,12 @@ from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.rows import Report
-from fleettrio.core.receipts.dead_letters import report_on
+from fleettrio.core.receipts.dead_letters import build_report
 from fleettrio.ids import Leaf, WallMs
 from fleettrio.wire.deaths import Death
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.signing import Parsed
-from tests.support.core.builders import Host, World, fleet_of, pair, told
+from tests.support.core.builders import Host, World, fleet_of, pair, summarise
 
 FLEET_FILE = fleet_of(("alpha", "beta", "gamma"))
 
@@ -25,7 +25,7 @@ def x_death(queue: str, reason: str = "expired") -> Death:
 
 def sent(alpha: Host) -> Parsed:
     alpha.send("worker@beta", sender="lead")
-    return alpha.signed(alpha.taken()[-1])
+    return alpha.signed(alpha.pop_publishes()[-1])
 
 
 @pytest.mark.parametrize(
@@ -34,7 +34,7 @@ def sent(alpha: Host) -> Parsed:
 def test_each_broker_reason_maps_to_failure_reason(broker: str, expected: str) -> None:
     _, alpha, beta = pair()
     message = sent(alpha)
-    report = report_on(message, x_death(f"agent.{beta.gid('worker')}.inbox.v2.beta", broker), FLEET_FILE)
+    report = build_report(message, x_death(f"agent.{beta.gid('worker')}.inbox.v2.beta", broker), FLEET_FILE)
     assert report is not None
     assert (report.reason, report.host, report.gid, report.leaf) == (
         expected,
@@ -47,15 +47,15 @@ def test_each_broker_reason_maps_to_failure_reason(broker: str, expected: str) -
 def test_rejected_message_or_missing_x_death_is_not_reported() -> None:
     _, alpha, beta = pair()
     message = sent(alpha)
-    assert report_on(message, x_death(f"agent.{beta.gid('worker')}.inbox.v2.beta", "rejected"), FLEET_FILE) is None
-    assert report_on(message, None, FLEET_FILE) is None
+    assert build_report(message, x_death(f"agent.{beta.gid('worker')}.inbox.v2.beta", "rejected"), FLEET_FILE) is None
+    assert build_report(message, None, FLEET_FILE) is None
 
 
 def test_copy_from_another_queue_is_not_reported() -> None:
     _, alpha, _ = pair()
     message = sent(alpha)
     for queue in (f"agent.{alpha.gid('lead')}.inbox.v2.alpha", "control.beta", "agent.", "nothing", ""):
-        assert report_on(message, x_death(queue), FLEET_FILE) is None
+        assert build_report(message, x_death(queue), FLEET_FILE) is None
 
 
 @pytest.mark.parametrize(
@@ -64,9 +64,9 @@ def test_copy_from_another_queue_is_not_reported() -> None:
 def test_broadcast_from_invalid_queue_is_not_reported(queue: str) -> None:
     _, alpha, beta = pair()
     alpha.broadcast(sender="lead")
-    message = alpha.signed(alpha.taken()[-1])
-    assert report_on(message, x_death(f"agent.{beta.gid('worker')}.inbox.v2.beta"), FLEET_FILE) is not None
-    assert report_on(message, x_death(queue), FLEET_FILE) is None
+    message = alpha.signed(alpha.pop_publishes()[-1])
+    assert build_report(message, x_death(f"agent.{beta.gid('worker')}.inbox.v2.beta"), FLEET_FILE) is not None
+    assert build_report(message, x_death(queue), FLEET_FILE) is None
 
 
 def test_control_request_from_inbox_queue_is_not_reported() -> None:
@@ -74,15 +74,15 @@ def test_control_request_from_inbox_queue_is_not_reported() -> None:
     message = sent(alpha)
     spawn = msgspec.structs.replace(message.envelope, kind=Kind.SPAWN, to="beta")
     request = msgspec.structs.replace(message, envelope=spawn)
-    assert report_on(request, x_death("control.beta"), FLEET_FILE) is not None
-    assert report_on(request, x_death("agent.beta.inbox.v2.beta"), FLEET_FILE) is None
+    assert build_report(request, x_death("control.beta"), FLEET_FILE) is not None
+    assert build_report(request, x_death("agent.beta.inbox.v2.beta"), FLEET_FILE) is None
 
 
 def test_heartbeat_is_not_reported() -> None:
     _, alpha, _ = pair()
     alpha.run(ev.HeartbeatDue())
-    heartbeat = next(p for p in alpha.taken() if p.envelope.kind == "PRESENCE")
-    assert report_on(alpha.signed(heartbeat), x_death("roster.beta.1"), FLEET_FILE) is None
+    heartbeat = next(p for p in alpha.pop_publishes() if p.envelope.kind == "PRESENCE")
+    assert build_report(alpha.signed(heartbeat), x_death("roster.beta.1"), FLEET_FILE) is None
 
 
 def fleet_with_report(*, granted: bool = True) -> tuple[World, Host, Host, Report]:
@@ -91,28 +91,28 @@ def fleet_with_report(*, granted: bool = True) -> tuple[World, Host, Host, Repor
     world.open()
     alpha, beta, gamma = world.hosts
     alpha.send("worker@beta", sender="lead")
-    (publish,) = [p for p in alpha.taken() if p.sent]
-    alpha.hand(publish)
-    report = report_on(alpha.signed(publish), x_death(f"agent.{beta.gid('worker')}.inbox.v2.beta"), FLEET_FILE)
+    (publish,) = [p for p in alpha.pop_publishes() if p.sent]
+    alpha.write_publish(publish)
+    report = build_report(alpha.signed(publish), x_death(f"agent.{beta.gid('worker')}.inbox.v2.beta"), FLEET_FILE)
     assert report is not None
-    gamma.taken()
+    gamma.pop_publishes()
     return world, alpha, gamma, report
 
 
 def test_confirmed_report_is_journaled_and_resolves_call() -> None:
     _, _, gamma, report = fleet_with_report()
-    assert told(gamma.run(ask.ReportRequested(7, report))) == ["publish FAILED alpha"]
-    (receipt,) = gamma.taken()
-    gamma.hand(receipt)
-    assert told(gamma.verdict(receipt)) == ["note dead-letter expired", "resolve"]
+    assert summarise(gamma.run(ask.ReportRequested(7, report))) == ["publish FAILED alpha"]
+    (receipt,) = gamma.pop_publishes()
+    gamma.write_publish(receipt)
+    assert summarise(gamma.settle_publish(receipt)) == ["note dead-letter expired", "resolve"]
     assert gamma.results[7] == "confirmed"
 
 
 def test_unpublished_report_is_not_journaled() -> None:
     _, _, gamma, report = fleet_with_report()
     gamma.run(ask.ReportRequested(7, report))
-    (receipt,) = gamma.taken()
-    assert told(gamma.run(ev.PublishNotWritten(receipt.id, "broker-unreachable"))) == ["resolve"]
+    (receipt,) = gamma.pop_publishes()
+    assert summarise(gamma.run(ev.PublishNotWritten(receipt.id, "broker-unreachable"))) == ["resolve"]
     assert gamma.results[7] == "broker-unreachable"
 
 
@@ -120,18 +120,18 @@ def test_sender_accepts_report_and_ignores_duplicate() -> None:
     world, alpha, gamma, report = fleet_with_report()
     gamma.run(ask.ReportRequested(7, report))
     world.settle()
-    assert alpha.fate(report.msg_id) == "expired(expired)"
+    assert alpha.sent_state(report.msg_id) == "expired(expired)"
     assert alpha.sent(report.msg_id).said_by == "report"
     gamma.run(ask.ReportRequested(8, report))
     world.settle()
-    assert alpha.fate(report.msg_id) == "expired(expired)"
+    assert alpha.sent_state(report.msg_id) == "expired(expired)"
 
 
 def test_report_from_host_without_grant_is_rejected() -> None:
     world, alpha, gamma, report = fleet_with_report(granted=False)
     gamma.run(ask.ReportRequested(7, report))
     world.settle()
-    assert alpha.fate(report.msg_id) == "written"
+    assert alpha.sent_state(report.msg_id) == "written"
     assert any(note.what == "not-party" for note in alpha.journal)
 
 
@@ -139,7 +139,7 @@ def test_report_with_wrong_leaf_is_rejected() -> None:
     world, alpha, gamma, report = fleet_with_report()
     gamma.run(ask.ReportRequested(7, msgspec.structs.replace(report, leaf=Leaf(b"\0" * 32))))
     world.settle()
-    assert alpha.fate(report.msg_id) == "written"
+    assert alpha.sent_state(report.msg_id) == "written"
 
 
 def test_report_from_recipients_host_can_be_overridden() -> None:
@@ -148,18 +148,18 @@ def test_report_from_recipients_host_can_be_overridden() -> None:
     world.open()
     alpha, beta = world.hosts
     msg_id = alpha.send("worker@beta", sender="lead")
-    (publish,) = [p for p in alpha.taken() if p.sent]
+    (publish,) = [p for p in alpha.pop_publishes() if p.sent]
     message = alpha.signed(publish)
-    alpha.hand(publish)
-    report = report_on(message, x_death(f"agent.{beta.gid('worker')}.inbox.v2.beta", "maxlen"), FLEET_FILE)
+    alpha.write_publish(publish)
+    report = build_report(message, x_death(f"agent.{beta.gid('worker')}.inbox.v2.beta", "maxlen"), FLEET_FILE)
     assert report is not None
     beta.run(ask.ReportRequested(7, report))
     world.settle()
-    assert (alpha.fate(msg_id), alpha.sent(msg_id).said_by) == ("failed(overflow)", "report")
-    beta.get(message)
-    beta.put_in(msg_id, "worker")
+    assert (alpha.sent_state(msg_id), alpha.sent(msg_id).said_by) == ("failed(overflow)", "report")
+    beta.receive(message)
+    beta.inject(msg_id, "worker")
     world.settle()
-    assert alpha.fate(msg_id) == "injected"
+    assert alpha.sent_state(msg_id) == "injected"
 
 
 def test_republish_sends_bytes_unchanged_and_resolves_call() -> None:
@@ -176,4 +176,6 @@ def test_republish_sends_bytes_unchanged_and_resolves_call() -> None:
 def test_republish_without_link_resolves_without_publishing() -> None:
     _, _, beta = pair()
     beta.run(ev.SessionClosed(1, "gone"))
-    assert told(beta.run(ask.RepublishRequested(3, "fleet.ops", "dlq.reported", True, 1_000, {}, b""))) == ["resolve"]
+    assert summarise(beta.run(ask.RepublishRequested(3, "fleet.ops", "dlq.reported", True, 1_000, {}, b""))) == [
+        "resolve"
+    ]

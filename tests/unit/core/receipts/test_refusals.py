@@ -11,30 +11,30 @@ from fleettrio.core.model.topology import ControlQueue
 from fleettrio.ids import HostId, Leaf
 from fleettrio.wire.bodies import Failed
 from fleettrio.wire.envelope import Kind
-from tests.support.core.builders import TRACE, World, fleet_of, pair, told
-from tests.support.core.messages import brief, by_hand, injected
+from tests.support.core.builders import TRACE, World, fleet_of, pair, summarise
+from tests.support.core.messages import injected, send_task, signed_send
 
 
 def test_refusal_of_validly_signed_message_is_reported_and_rejected() -> None:
     _, alpha, beta = pair()
-    gone = by_hand(alpha, "lead", beta.gid("worker"))
+    gone = signed_send(alpha, "lead", beta.gid("worker"))
     stale = beta.arrival(gone)
     beta.run(DetachRequested(beta.call(), beta.gid("worker"), forget=True))
-    beta.taken()
+    beta.pop_publishes()
     actions = beta.run(stale)
-    assert told(actions) == ["note refused recipient-gone", "publish FAILED alpha", "reject"]
-    (receipt,) = beta.taken()
+    assert summarise(actions) == ["note refused recipient-gone", "publish FAILED alpha", "reject"]
+    (receipt,) = beta.pop_publishes()
     assert Failed.from_bytes(receipt.body).reason == "refused: recipient-gone at beta"
 
 
 def test_one_way_trust_is_recorded_on_both_hosts() -> None:
     _, alpha, beta = pair()
     beta.trust(fleet_of(("beta",), rev=2))
-    msg_id, actions = brief(alpha, beta)
-    assert told(actions) == ["note refused unknown-host", "peer alpha", "publish FAILED alpha", "reject"]
-    (receipt,) = beta.taken()
-    alpha.get(beta.signed(receipt))
-    assert alpha.fate(msg_id) == "failed(refused: unknown-host at beta)"
+    msg_id, actions = send_task(alpha, beta)
+    assert summarise(actions) == ["note refused unknown-host", "peer alpha", "publish FAILED alpha", "reject"]
+    (receipt,) = beta.pop_publishes()
+    alpha.receive(beta.signed(receipt))
+    assert alpha.sent_state(msg_id) == "failed(refused: unknown-host at beta)"
     assert alpha.peers[beta.name].refuses_us == "unknown-host"
     assert beta.peers[alpha.name].we_refuse == "unknown-host"
 
@@ -42,11 +42,11 @@ def test_one_way_trust_is_recorded_on_both_hosts() -> None:
 def test_refused_message_is_accepted_once_host_is_trusted() -> None:
     _, alpha, beta = pair()
     beta.trust(fleet_of(("beta",), rev=2))
-    parsed = by_hand(alpha, "lead", beta.gid("worker"))
-    beta.get(parsed)
+    parsed = signed_send(alpha, "lead", beta.gid("worker"))
+    beta.receive(parsed)
     assert parsed.envelope.msg_id not in {msg_id for msg_id, _ in beta.ledger}
-    assert told(beta.trust(fleet_of(("alpha", "beta"), rev=3))) == ["peer alpha"]
-    assert told(beta.get(parsed)) == ["commit waiting", "ack", "reserve"]
+    assert summarise(beta.trust(fleet_of(("alpha", "beta"), rev=3))) == ["peer alpha"]
+    assert summarise(beta.receive(parsed)) == ["commit waiting", "ack", "reserve"]
 
 
 def test_untrusted_host_is_notified_at_most_once_a_second() -> None:
@@ -54,7 +54,7 @@ def test_untrusted_host_is_notified_at_most_once_a_second() -> None:
     beta.trust(fleet_of(("beta",), rev=2))
     reported = []
     for _ in range(4):
-        actions = told(beta.get(by_hand(alpha, "lead", beta.gid("worker"))))
+        actions = summarise(beta.receive(signed_send(alpha, "lead", beta.gid("worker"))))
         reported.append("publish FAILED alpha" in actions)
         beta.clock.advance(0.4)
     assert reported == [True, False, False, True]
@@ -63,23 +63,23 @@ def test_untrusted_host_is_notified_at_most_once_a_second() -> None:
 def test_trusted_host_is_notified_of_every_refusal() -> None:
     _, alpha, beta = pair()
     for _ in range(3):
-        parsed = by_hand(alpha, "lead", beta.gid("worker"))
+        parsed = signed_send(alpha, "lead", beta.gid("worker"))
         late = beta.arrival(parsed)
         assert isinstance(late, ev.Arrived)
         beta.clock.advance(0)
-        beta.get(parsed)
+        beta.receive(parsed)
         other = alpha.sign(parsed.envelope, b"other bytes")
-        assert "publish FAILED alpha" in told(beta.get(other))
+        assert "publish FAILED alpha" in summarise(beta.receive(other))
 
 
 def test_refused_receipts_and_heartbeats_are_not_reported() -> None:
     world, alpha, beta = pair()
     beta.trust(fleet_of(("beta",), rev=2))
     alpha.run(ev.HeartbeatDue())
-    (heartbeat,) = alpha.taken()
-    assert told(beta.get(alpha.signed(heartbeat))) == ["note refused unknown-host", "peer alpha", "ack"]
+    (heartbeat,) = alpha.pop_publishes()
+    assert summarise(beta.receive(alpha.signed(heartbeat))) == ["note refused unknown-host", "peer alpha", "ack"]
     receipt = injected(alpha, beta, alpha.new_id(), beta.gid("worker"), Leaf(b"x" * 32))
-    assert told(beta.get(receipt)) == ["note refused unknown-host", "reject"]
+    assert summarise(beta.receive(receipt)) == ["note refused unknown-host", "reject"]
     world.clock.advance(5)
 
 
@@ -87,7 +87,7 @@ def test_unknown_kind_is_reported_to_sender() -> None:
     _, alpha, beta = pair()
     envelope = control(alpha.gateway.settings.me, Kind.PING, beta.name, trace_id=TRACE, now=alpha.clock.now)
     future = alpha.sign(msgspec.structs.replace(envelope, kind="DANCE", msg_id=alpha.new_id()), b"")
-    actions = told(beta.get(future, ControlQueue(beta.name)))
+    actions = summarise(beta.receive(future, ControlQueue(beta.name)))
     assert actions == ["note refused unknown-kind", "publish FAILED alpha", "reject"]
 
 
@@ -96,14 +96,14 @@ def test_kind_from_newer_version_is_refused_as_unknown() -> None:
     del beta.gateway.components.dispatcher.control[Kind.TRACE]  # simulate an older version
     envelope = control(alpha.gateway.settings.me, Kind.TRACE, beta.name, trace_id=TRACE, now=alpha.clock.now)
     trace = alpha.sign(msgspec.structs.replace(envelope, msg_id=alpha.new_id()), b"\xa0")
-    assert told(beta.get(trace))[0] == "note refused unknown-kind"
+    assert summarise(beta.receive(trace))[0] == "note refused unknown-kind"
 
 
 def test_invalid_body_is_refused_as_malformed() -> None:
     _, alpha, beta = pair()
     envelope = control(alpha.gateway.settings.me, Kind.QUERY, beta.name, trace_id=TRACE, now=alpha.clock.now)
     malformed = alpha.sign(msgspec.structs.replace(envelope, msg_id=alpha.new_id()), b"\xff")
-    assert told(beta.get(malformed)) == ["note refused malformed", "publish FAILED alpha", "reject"]
+    assert summarise(beta.receive(malformed)) == ["note refused malformed", "publish FAILED alpha", "reject"]
 
 
 def test_unknown_hosts_cannot_fill_roster() -> None:
@@ -112,7 +112,7 @@ def test_unknown_hosts_cannot_fill_roster() -> None:
     (beta,) = world.hosts
     strangers = World(*(f"s{number}" for number in range(80))).hosts
     for stranger in strangers:
-        beta.get(by_hand(stranger, "human", beta.gid("worker")))
+        beta.receive(signed_send(stranger, "human", beta.gid("worker")))
     assert len(beta.gateway.roster.peers) <= 64
     assert beta.gateway.refusal_counts["unknown-host"] == 80
 
@@ -120,8 +120,8 @@ def test_unknown_hosts_cannot_fill_roster() -> None:
 def test_clock_skew_is_recorded_from_refused_heartbeat() -> None:
     _, alpha, beta = pair()
     alpha.run(ev.HeartbeatDue())
-    (heartbeat,) = alpha.taken()
+    (heartbeat,) = alpha.pop_publishes()
     parsed = alpha.signed(heartbeat)
-    beta.clock.turn(-120)
-    assert told(beta.get(parsed)) == ["note refused future", "peer alpha", "ack"]
+    beta.clock.shift_wall(-120)
+    assert summarise(beta.receive(parsed)) == ["note refused future", "peer alpha", "ack"]
     assert beta.gateway.roster.peers[HostId("alpha")].offset_ms == 120_000

@@ -16,8 +16,8 @@ from fleettrio.ids import Leaf, MsgId
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.signing import Parsed
 from tests.support.core.builders import FLEET, Host, World
-from tests.support.core.messages import brief, question
-from tests.support.core.spawning import hosts, launched, ready, spawn_by_hand, spawned, stop_by_hand
+from tests.support.core.messages import send_task, signed_query
+from tests.support.core.spawning import hosts, launched, ready, signed_spawn, signed_stop, spawned
 from tests.unit.core.tables.walk import Table
 
 __all__ = ("AGENT", "REQUEST", "SPAWN")
@@ -70,18 +70,18 @@ def _detached(case: Case, *, forget: bool) -> None:
 
 
 def _start_write(case: Case) -> None:
-    msg_id, _ = brief(case[1], case[2])
+    msg_id, _ = send_task(case[1], case[2])
     case[2].ready(msg_id, "worker")
 
 
 def _finish_write(case: Case) -> None:
     for (msg_id, _), row in list(case[2].ledger.items()):
         if row.state is InboxState.INJECTING:
-            case[2].typed(msg_id, "worker")
+            case[2].finish_write(msg_id, "worker")
 
 
 def _stopped(case: Case) -> None:
-    case[2].get(stop_by_hand(case[1], case[2], case[2].gid("worker")))
+    case[2].receive(signed_stop(case[1], case[2], case[2].gid("worker")))
 
 
 _forgotten = functools.partial(_detached, forget=True)
@@ -132,7 +132,7 @@ def _spawn_state(case: Case) -> str:
 
 def _spawn(case: Case) -> None:
     _, alpha, beta = case
-    beta.get(spawn_by_hand(alpha, beta))
+    beta.receive(signed_spawn(alpha, beta))
 
 
 def _runs(case: Case) -> None:
@@ -156,7 +156,7 @@ def _not_ready(case: Case) -> None:
 
 
 def _stop(case: Case) -> None:
-    case[2].get(stop_by_hand(case[1], case[2], spawned(case[2])))
+    case[2].receive(signed_stop(case[1], case[2], spawned(case[2])))
 
 
 def _ended(case: Case) -> None:
@@ -208,7 +208,7 @@ def _request_state(request: _Request) -> str:
 def _request(*steps: Callable[[_Request], object], name: str = "worker") -> Callable[[], _Request]:
     def reach() -> _Request:
         case = _case(_start_write)()
-        request = _Request(case, stop_by_hand(case[1], case[2], case[2].gid(name)))
+        request = _Request(case, signed_stop(case[1], case[2], case[2].gid(name)))
         for step in steps:
             step(request)
             case[0].settle()
@@ -218,7 +218,7 @@ def _request(*steps: Callable[[_Request], object], name: str = "worker") -> Call
 
 
 def _arrives(request: _Request) -> None:
-    request.case[2].get(request.parsed)
+    request.case[2].receive(request.parsed)
 
 
 def _done(request: _Request) -> None:
@@ -228,7 +228,7 @@ def _done(request: _Request) -> None:
 def _recalled(request: _Request) -> None:
     _, alpha, beta = request.case
     about = (request.parsed.envelope.msg_id, gateway_of(FLEET, beta.name), Leaf(request.parsed.leaf))
-    beta.get(question(Kind.RECALL, alpha, beta, about))
+    beta.receive(signed_query(Kind.RECALL, alpha, beta, about))
 
 
 def _expires(request: _Request) -> None:

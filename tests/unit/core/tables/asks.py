@@ -12,7 +12,15 @@ from fleettrio.core.model.rows import InboxRow, SentRow
 from fleettrio.ids import MsgId
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.signing import Parsed
-from tests.support.core.asks import again, answer_by_hand, answering, asking, listening, notice, waiting
+from tests.support.core.asks import (
+    send_answer,
+    send_question,
+    signed_answer,
+    signed_ask_receipt,
+    start_listening,
+    time_out_poll,
+    wait_for_answer,
+)
 from tests.support.core.builders import Host, World, pair
 from tests.support.core.messages import outcome
 from tests.unit.core.tables.walk import Table
@@ -47,12 +55,12 @@ class _Case:
 def _asks() -> _Case:
     """Build a case in which the question is in transit and the worker is waiting for the answer."""
     world, alpha, beta = pair()
-    question = asking(beta, expires_in_ms=int(LIFETIME_S * 1000))
-    (publish,) = beta.taken()
-    beta.hand(publish)
-    beta.verdict(publish)
+    question = send_question(beta, expires_in_ms=int(LIFETIME_S * 1000))
+    (publish,) = beta.pop_publishes()
+    beta.write_publish(publish)
+    beta.settle_publish(publish)
     case = _Case(world, alpha, beta, question, beta.signed(publish))
-    case.call = waiting(beta, question)
+    case.call = wait_for_answer(beta, question)
     return case
 
 
@@ -61,8 +69,8 @@ def _after(*steps: Callable[[_Case], object]) -> Callable[[], _Case]:
         case = _asks()
         for step in steps:
             step(case)
-        case.alpha.taken()
-        case.beta.taken()
+        case.alpha.pop_publishes()
+        case.beta.pop_publishes()
         return case
 
     return reach
@@ -78,15 +86,15 @@ def _sent_state(case: _Case) -> str:
 
 
 def _answer(case: _Case) -> None:
-    case.beta.get(answer_by_hand(case.alpha, "lead", case.beta.gid("worker"), case.question))
+    case.beta.receive(signed_answer(case.alpha, "lead", case.beta.gid("worker"), case.question))
 
 
 def _no_waiter(case: _Case) -> None:
-    case.beta.get(notice(Kind.NO_WAITER, case.alpha, case.beta, case.question, case.alpha.gid("lead")))
+    case.beta.receive(signed_ask_receipt(Kind.NO_WAITER, case.alpha, case.beta, case.question, case.alpha.gid("lead")))
 
 
 def _call_again(case: _Case) -> None:
-    again(case.beta, "worker", case.call, "asker")
+    time_out_poll(case.beta, "worker", case.call, "asker")
 
 
 def _stops_polling(case: _Case) -> None:
@@ -111,7 +119,7 @@ def _lost(case: _Case) -> None:
     """Reconnect, and have the recipient's host report that it never received the question."""
     case.beta.run(ev.SessionClosed(1, "gone"), ev.SessionOpened(2))
     row = case.sent
-    case.beta.get(outcome(case.alpha, case.beta, (row.msg_id, row.gid, row.leaf, "absent")))
+    case.beta.receive(outcome(case.alpha, case.beta, (row.msg_id, row.gid, row.leaf, "absent")))
 
 
 def _asker_restarts(case: _Case) -> None:
@@ -154,16 +162,16 @@ def _row_state(case: _Case) -> str:
 
 
 def _arrives(case: _Case) -> None:
-    case.alpha.get(case.parsed)
+    case.alpha.receive(case.parsed)
 
 
 def _listens(case: _Case) -> None:
-    case.call = listening(case.alpha)
+    case.call = start_listening(case.alpha)
 
 
 def _between_polls(case: _Case) -> None:
     """Leave the listener between two polls."""
-    again(case.alpha, "lead", listening(case.alpha), "ear")
+    time_out_poll(case.alpha, "lead", start_listening(case.alpha), "ear")
 
 
 def _listener_dies(case: _Case) -> None:
@@ -172,11 +180,11 @@ def _listener_dies(case: _Case) -> None:
 
 def _answers(case: _Case) -> None:
     if case.row is not None:
-        answering(case.alpha, case.question)
+        send_answer(case.alpha, case.question)
 
 
 def _abandoned(case: _Case) -> None:
-    case.alpha.get(notice(Kind.ABANDONED, case.beta, case.alpha, case.question, case.alpha.gid("lead")))
+    case.alpha.receive(signed_ask_receipt(Kind.ABANDONED, case.beta, case.alpha, case.question, case.alpha.gid("lead")))
 
 
 def _acknowledges(case: _Case) -> None:

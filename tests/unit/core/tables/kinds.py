@@ -6,7 +6,7 @@ import msgspec
 
 from fleettrio.core.fleet.link import TRANSIENT
 from fleettrio.core.model.envelopes import exchange_for
-from fleettrio.core.receipts.dead_letters import TOLD_KINDS
+from fleettrio.core.receipts.dead_letters import REPORTED_KINDS
 from fleettrio.wire.envelope import default_lifetime_ms, longest_lifetime_ms
 from fleettrio.wire.fleet import ALL_GRANTS
 from fleettrio.wire.kinds import Kind
@@ -41,7 +41,7 @@ def _cells(kind: Kind) -> tuple[str, ...]:
         _duration(push_ms) + (f", {_duration(pull_ms)} for a pull client" if pull_ms != push_ms else ""),
         _duration(longest_lifetime_ms(kind)),
         _grants(kind),
-        "yes" if kind in TOLD_KINDS else "",
+        "yes" if kind in REPORTED_KINDS else "",
     )
 
 

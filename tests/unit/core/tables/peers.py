@@ -32,12 +32,14 @@ def _describe(case: _Case) -> str:
         return "not in roster"
     if peer.has_left:
         return "left"
-    return "unknown" if case.alpha.gateway.roster.is_silent(case.beta.name, case.alpha.clock.now.wall) else "up"
+    return "unknown" if case.alpha.gateway.roster.is_offline(case.beta.name, case.alpha.clock.now.wall) else "up"
 
 
 def _presence_after(beta: Host, event: ev.Event) -> Parsed:
     beta.run(event)
-    (presence,) = [p for p in beta.taken() if p.envelope.kind == Kind.PRESENCE and p.envelope.to.endswith("_gateway")]
+    (presence,) = [
+        p for p in beta.pop_publishes() if p.envelope.kind == Kind.PRESENCE and p.envelope.to.endswith("_gateway")
+    ]
     return beta.signed(presence)
 
 
@@ -46,7 +48,7 @@ def _after(*steps: Callable[[_Case], object]) -> Callable[[], _Case]:
         _, alpha, beta = pair()
         beta.clock.advance(HEARTBEAT_S)
         older = _presence_after(beta, ev.HeartbeatDue())
-        alpha.get(older)
+        alpha.receive(older)
         case = _Case(alpha, beta, older)
         for step in steps:
             step(case)
@@ -60,17 +62,17 @@ def _heartbeat(case: _Case) -> None:
     case.beta.clock.advance(1)
     case.beta.start()
     case.beta.run(ev.SessionOpened(1))
-    case.beta.taken()
-    case.alpha.get(_presence_after(case.beta, ev.HeartbeatDue()))
+    case.beta.pop_publishes()
+    case.alpha.receive(_presence_after(case.beta, ev.HeartbeatDue()))
 
 
 def _replayed(case: _Case) -> None:
-    case.alpha.get(case.older)
+    case.alpha.receive(case.older)
 
 
 def _leaves(case: _Case) -> None:
     _heartbeat(case)
-    case.alpha.get(_presence_after(case.beta, ev.Leaving()))
+    case.alpha.receive(_presence_after(case.beta, ev.Leaving()))
 
 
 def _silent(case: _Case) -> None:

@@ -6,7 +6,7 @@ import dataclasses
 import functools
 from collections.abc import Callable
 
-from fleettrio.core.inbound.hook_delivery import EVIDENCE_S
+from fleettrio.core.inbound.hook_delivery import CONFIRM_TIMEOUT_S
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.calls import Offered
@@ -16,8 +16,8 @@ from fleettrio.ids import MsgId
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.signing import Parsed
 from tests.support.core.builders import Host, World, fleet_of, pair
-from tests.support.core.hook_delivery import Hand
-from tests.support.core.messages import question
+from tests.support.core.hook_delivery import HookClient
+from tests.support.core.messages import signed_query
 from tests.unit.core.tables.walk import Table
 
 __all__ = ("HOOK", "PULL", "PUSH")
@@ -59,9 +59,9 @@ def _none(*, push: bool) -> _Case:
     world, alpha, beta = pair()
     sender, host, name = (alpha, beta, "worker") if push else (beta, alpha, "lead")
     msg_id = sender.send(f"{name}@{host.name}", expires_in_ms=LIFETIME_MS)
-    (publish,) = sender.taken()
-    sender.hand(publish)
-    sender.verdict(publish)
+    (publish,) = sender.pop_publishes()
+    sender.write_publish(publish)
+    sender.settle_publish(publish)
     return _Case(world, sender, host, name, msg_id, sender.signed(publish))
 
 
@@ -78,7 +78,7 @@ def _reached(*steps: Callable[[_Case], object], push: bool) -> _Case:
 
 
 def _arrives(case: _Case) -> None:
-    case.host.get(case.parsed)
+    case.host.receive(case.parsed)
 
 
 def _ready(case: _Case) -> None:
@@ -86,19 +86,19 @@ def _ready(case: _Case) -> None:
 
 
 def _written(outcome: str, case: _Case) -> None:
-    case.host.typed(case.msg_id, case.name, outcome)
+    case.host.finish_write(case.msg_id, case.name, outcome)
 
 
 def _hook_fetches(case: _Case) -> None:
-    Hand(case.host, case.name).hook()
+    HookClient(case.host, case.name).hook()
 
 
 def _observed(case: _Case) -> None:
-    Hand(case.host, case.name).seen(case.msg_id)
+    HookClient(case.host, case.name).confirm(case.msg_id)
 
 
 def _not_observed(case: _Case) -> None:
-    case.host.wait(EVIDENCE_S + 1)
+    case.host.wait(CONFIRM_TIMEOUT_S + 1)
 
 
 def _answers(case: _Case) -> None:
@@ -125,13 +125,13 @@ def _client_dies(case: _Case) -> None:
 
 def _recalled(case: _Case) -> None:
     about = (case.msg_id, case.host.gid(case.name), case.sender.sent(case.msg_id).leaf)
-    case.host.get(question(Kind.RECALL, case.sender, case.host, about))
+    case.host.receive(signed_query(Kind.RECALL, case.sender, case.host, about))
 
 
 def _superseded(case: _Case) -> None:
     case.sender.send(f"{case.name}@{case.host.name}", body=b"rather this", supersedes=case.msg_id)
-    (publish,) = [p for p in case.sender.taken() if p.envelope.kind == Kind.SEND]
-    case.host.get(case.sender.signed(publish))
+    (publish,) = [p for p in case.sender.pop_publishes() if p.envelope.kind == Kind.SEND]
+    case.host.receive(case.sender.signed(publish))
 
 
 def _expires(case: _Case) -> None:

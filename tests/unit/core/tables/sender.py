@@ -62,9 +62,9 @@ def _accepted() -> _Case:
     fleet = fleet_of(("alpha", "beta", "gamma"), reporters=("gamma",), rev=2)
     gamma = Host("gamma", world.clock, fleet)  # used only for signing
     alpha.trust(fleet)
-    alpha.taken()
+    alpha.pop_publishes()
     alpha.send("worker@beta", body=BODY, expires_in_ms=int(LIFETIME_S * 1000))
-    (publish,) = alpha.taken()
+    (publish,) = alpha.pop_publishes()
     alpha.outbox.update({(row.msg_id, row.gid): row for row in publish.sent})  # stored before it is published
     return _Case(alpha, beta, gamma, publish)
 
@@ -74,7 +74,7 @@ def _after(*steps: Callable[[_Case], object]) -> Callable[[], _Case]:
         case = _accepted()
         for step in steps:
             step(case)
-        case.alpha.taken()
+        case.alpha.pop_publishes()
         return case
 
     return reach
@@ -84,7 +84,7 @@ def _after(*steps: Callable[[_Case], object]) -> Callable[[], _Case]:
 
 
 def _written(case: _Case) -> None:
-    case.alpha.hand(case.publish)
+    case.alpha.write_publish(case.publish)
 
 
 def _not_written(case: _Case) -> None:
@@ -92,7 +92,7 @@ def _not_written(case: _Case) -> None:
 
 
 def _settled(result: str, case: _Case) -> None:
-    case.alpha.verdict(case.publish, result)
+    case.alpha.settle_publish(case.publish, result)
 
 
 def _link_lost(case: _Case) -> None:
@@ -107,15 +107,15 @@ def _retried(case: _Case) -> None:
 
 
 def _receipt(state: str, case: _Case) -> None:
-    case.alpha.get(outcome(case.beta, case.alpha, (*case.about, state)))
+    case.alpha.receive(outcome(case.beta, case.alpha, (*case.about, state)))
 
 
 def _refused(case: _Case) -> None:
-    case.alpha.get(failed(case.beta, case.alpha, *case.about, reason="refused: not-authorised at beta"))
+    case.alpha.receive(failed(case.beta, case.alpha, *case.about, reason="refused: not-authorised at beta"))
 
 
 def _reported(reason: str, case: _Case) -> None:
-    case.alpha.get(failed(case.gamma, case.alpha, *case.about, reason=reason))
+    case.alpha.receive(failed(case.gamma, case.alpha, *case.about, reason=reason))
 
 
 def _replied(case: _Case) -> None:
@@ -131,7 +131,7 @@ def _replied(case: _Case) -> None:
         re=case.key[0],
         depth=1,
     )
-    case.alpha.get(case.beta.sign(envelope, b"done"))
+    case.alpha.receive(case.beta.sign(envelope, b"done"))
 
 
 # --- expiry, cancellation and restart

@@ -9,14 +9,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fleettrio.transports.text.frame import MARK, FrameFacts, frame, unframe
+from fleettrio.transports.text.frame import MARK, FrameInfo, frame, unframe
 from fleettrio.transports.text.sanitise import clean
 from fleettrio.transports.tools import SHELL, Interface
 
 if TYPE_CHECKING:
     from tests.support.transport_fixtures import Hostile
 
-FACTS = FrameFacts(
+FACTS = FrameInfo(
     sender="lead@alpha",
     is_person=False,
     verified=True,

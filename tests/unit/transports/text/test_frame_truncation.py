@@ -5,9 +5,9 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from fleettrio.transports.text.frame import MARK, FrameFacts, frame, unframe
+from fleettrio.transports.text.frame import MARK, FrameInfo, frame, unframe
 
-FACTS = FrameFacts(
+FACTS = FrameInfo(
     sender="lead@alpha",
     is_person=False,
     verified=True,
@@ -22,12 +22,12 @@ FACTS = FrameFacts(
 
 def test_body_within_the_limit_is_not_truncated() -> None:
     body = "one\ntwo"
-    assert frame(FACTS, body, room=9_000) == frame(FACTS, body)
+    assert frame(FACTS, body, max_size=9_000) == frame(FACTS, body)
 
 
 @pytest.mark.parametrize("body", ["x" * 20_000, "a\n" * 20_000, "a line\n" * 3_000, "x" * 8_900])
 def test_oversized_body_is_truncated_with_a_pointer_to_the_rest(body: str) -> None:
-    text = frame(FACTS, body, room=9_000).framed
+    text = frame(FACTS, body, max_size=9_000).framed
     assert len(text.encode()) <= 9_000
     assert text.split("\n")[-2].endswith("fleettrio show 7f3a9c --framed")
     assert body.startswith(unframe(text))
@@ -35,6 +35,6 @@ def test_oversized_body_is_truncated_with_a_pointer_to_the_rest(body: str) -> No
 
 
 def test_zero_limit_leaves_only_the_frame_lines() -> None:
-    lines = frame(msgspec.structs.replace(FACTS, wants_reply=False), "body", room=0).framed.split("\n")
+    lines = frame(msgspec.structs.replace(FACTS, wants_reply=False), "body", max_size=0).framed.split("\n")
     assert [line for line in lines if line.startswith(MARK)] == []
     assert len(lines) == 5

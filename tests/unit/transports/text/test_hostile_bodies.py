@@ -12,8 +12,8 @@ from fleettrio.core.model.actions import Nudge
 from fleettrio.ids import Gid
 from fleettrio.observe import get_logger, set_up_log
 from fleettrio.runtime.tasks.deliver import nudge_text
-from fleettrio.transports.text.digest import DIGEST_LIMIT, DigestFacts, digest
-from fleettrio.transports.text.frame import MARK, FrameFacts, frame
+from fleettrio.transports.text.digest import DIGEST_LIMIT, DigestInfo, digest
+from fleettrio.transports.text.frame import MARK, FrameInfo, frame
 from fleettrio.transports.text.sanitise import clean, one_line
 from tests.support.hostile_corpus import HOSTILE, frame_lookalikes, leaks
 
@@ -21,7 +21,7 @@ EACH = pytest.mark.parametrize("name", HOSTILE)
 NONCE = "5f3a9c21"
 
 
-def facts(**changes: object) -> FrameFacts:
+def facts(**changes: object) -> FrameInfo:
     defaults = {
         "sender": "worker@beta",
         "is_person": False,
@@ -33,7 +33,7 @@ def facts(**changes: object) -> FrameFacts:
         "nonce": NONCE,
         "wants_reply": True,
     }
-    return FrameFacts(**{**defaults, **changes})  # type: ignore[arg-type]
+    return FrameInfo(**{**defaults, **changes})  # type: ignore[arg-type]
 
 
 def unframed_lookalikes(text: str) -> list[str]:
@@ -99,11 +99,11 @@ def test_hostile_header_field_stays_on_its_line(name: str, field: str) -> None:
 def test_digest_and_nudge_have_no_leaks(name: str) -> None:
     hostile = HOSTILE[name].decode("utf-8", "surrogateescape")
     shown = digest(
-        DigestFacts(
+        DigestInfo(
             address=hostile,
             takes="push",
             failed=[hostile],
-            around=[(hostile, hostile)],
+            peers=[(hostile, hostile)],
             waiting=[(hostile, 3)],
             unanswered=[(hostile, hostile, hostile)],
             nonce=NONCE,
