@@ -1,6 +1,6 @@
 """Check that the files, links, names and commands mentioned in the documentation and in `--help` exist.
 
-Also compares docs/wire.md with the envelope and requirements.lock with pyproject.toml. Run by `make check`.
+Also compares docs/reference/wire.md with the envelope and requirements.lock with pyproject.toml. Run by `make check`.
 """
 
 from __future__ import annotations
@@ -94,7 +94,7 @@ def check_help() -> Iterator[str]:
 
 
 def check_wire_page() -> Iterator[str]:
-    page = read("docs/wire.md")
+    page = read("docs/reference/wire.md")
     table = page.split("## Fields")[1].split("## A gid")[0]
     cells = [line.split("|")[1] for line in table.splitlines() if line.startswith("| `")]
     renamed = {"sender": "from", "sender_salt": "fromSalt"}
@@ -104,9 +104,9 @@ def check_wire_page() -> Iterator[str]:
         if name != "extra"
     }
     if difference := fields ^ set(re.findall(r"`(\w+)`", "".join(cells))):
-        yield f"docs/wire.md: fields differ from Envelope: {sorted(difference)}"
+        yield f"docs/reference/wire.md: fields differ from Envelope: {sorted(difference)}"
     if tuple(re.findall(r"^\| `([\w-]+)`", page.split("## Judged")[1], re.MULTILINE)) != REFUSAL_REASONS:
-        yield f"docs/wire.md: the refusal reasons must be, in order: {REFUSAL_REASONS}"
+        yield f"docs/reference/wire.md: the refusal reasons must be, in order: {REFUSAL_REASONS}"
 
 
 def check_lock_file() -> Iterator[str]:

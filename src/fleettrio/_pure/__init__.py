@@ -3,7 +3,7 @@
 The compiled `fleettrio._fast` has the same names, results, exceptions and error messages. Change this package first,
 and `_fast` in the same commit.
 
-Invariants (see `docs/wire.md`):
+Invariants (see `docs/reference/wire.md`):
 
 1. A header has exactly one encoding, so decoding and re-encoding it gives the same bytes.
 2. One signature covers a Merkle tree of up to 256 leaves. A proof links a leaf to the root.

@@ -1,4 +1,4 @@
-"""The wire format (`docs/wire.md`). Nothing in this package performs I/O.
+"""The wire format (`docs/reference/wire.md`). Nothing in this package performs I/O.
 
 - `envelope`, `kinds`, `gids`, `causal`: the signed message header and its fields.
 - `bodies`, `records`, `plain`: the CBOR bodies that gateways exchange.

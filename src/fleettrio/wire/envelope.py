@@ -1,4 +1,4 @@
-"""The envelope: the validated fields of a message's signed header (see `docs/wire.md`).
+"""The envelope: the validated fields of a message's signed header (see `docs/reference/wire.md`).
 
 1. An absent field is `None`. Readers apply defaults, such as `idle` for `when`; filling them in here would change the
    signed bytes.

@@ -1,4 +1,4 @@
-"""Sign messages in batches and verify deliveries (see `docs/wire.md`).
+"""Sign messages in batches and verify deliveries (see `docs/reference/wire.md`).
 
 1. Checks run in the order of `REFUSAL_REASONS`, and the first failure gives the reason. Duplicates are recognised
    straight after parsing, regardless of their signature or the current fleet file. Otherwise a corrupted copy of a

@@ -35,7 +35,7 @@ SAFE_FIX = "fix the cause shown in the log, then run: fleettrio doctor --fix saf
 RESTART = "fleettrio config check, then fleettrio down and fleettrio up (agents keep running, messages stay queued)"
 SCREEN_FIX = (
     "close any menu in its pane; if the client was updated, submit one prompt there so that fleettrio can use the "
-    "client's own channel, and update fleettrio (docs/clients.md)"
+    "client's own channel, and update fleettrio (docs/reference/clients.md)"
 )
 CLONE_FIX = "stop the cloned host or give it its own host id, then run here: fleettrio doctor --fix clone"
 
@@ -370,5 +370,5 @@ def _sandbox(agents: list[Entity]) -> Check:
     names = ", ".join(sorted(agent.name for agent in agents)[:_MAX_NAMES_SHOWN]) + ", …" * (
         len(agents) > _MAX_NAMES_SHOWN
     )
-    detail = f"not sandboxed: {names}; they run as your user and could read this host's key (docs/spawn.md)"
+    detail = f"not sandboxed: {names}; they run as your user and could read this host's key (docs/how-to/spawn.md)"
     return Check("sandbox", ok=True, detail=detail)

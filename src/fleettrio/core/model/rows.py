@@ -48,7 +48,7 @@ ANSWERED, AUTO, ENDED = "answered", "auto", "ended"
 
 
 class InboxState(enum.StrEnum):
-    """The state of `(msgId, gid)` at the recipient. `docs/states.md` lists the transitions."""
+    """The state of `(msgId, gid)` at the recipient. `docs/reference/states.md` lists the transitions."""
 
     __hash__ = str.__hash__  # Enum.__hash__ is written in Python and would slow down every set lookup
 
@@ -150,7 +150,7 @@ class InboxRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 class SentState(enum.StrEnum):
-    """The state of `(msgId, gid)` at the sender. `docs/states.md` lists the transitions."""
+    """The state of `(msgId, gid)` at the sender. `docs/reference/states.md` lists the transitions."""
 
     __hash__ = str.__hash__
 
@@ -297,7 +297,7 @@ class Entity(msgspec.Struct, frozen=True, kw_only=True):
     groups: tuple[str, ...] = ()
     harness: str = ""
     status: str = "idle"
-    """`starting idle working blocked away stopping gone` (`docs/states.md`)."""
+    """`starting idle working blocked away stopping gone` (`docs/reference/states.md`)."""
     shown: bool = False
     """Whether `status` was observed on the agent's screen or reported by its harness, rather than inferred."""
     since: WallMs = WallMs(0)

@@ -16,7 +16,7 @@ from fleettrio.api.mcp.server import INSTRUCTIONS
 from fleettrio.integrations.mcp_offline import TABLE
 from tests.unit.api.mcp.bundled_tools import expected_table
 
-PAGE = (Path(__file__).parents[4] / "docs" / "mcp.md").read_text(encoding="utf-8")
+PAGE = (Path(__file__).parents[4] / "docs" / "reference" / "mcp.md").read_text(encoding="utf-8")
 ROWS = re.findall(r"^\| `(\w+)` \| [^|]+\| ([^|]*)\|$", PAGE, re.MULTILINE)
 CHARACTERS_PER_TOKEN = 3.0
 """A conservative estimate: prose has four or five characters per token, but names and JSON have fewer."""

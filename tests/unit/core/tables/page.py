@@ -1,6 +1,6 @@
 """Read and regenerate the tables between `<!-- table: NAME -->` markers in the documentation.
 
-`docs/states.md` contains the state tables and `docs/flows.md` the table of message kinds.
+`docs/reference/states.md` contains the state tables and `docs/reference/flows.md` the table of message kinds.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from tests.unit.core.tables.walk import Table, render
 
 __all__ = ("FLOWS", "STATES", "TABLES", "cells", "draw", "kinds_on_page")
 
-DOCS = Path(__file__).parents[4] / "docs"
+DOCS = Path(__file__).parents[4] / "docs" / "reference"
 STATES, FLOWS = DOCS / "states.md", DOCS / "flows.md"
 TABLES: dict[str, Table] = {
     table.name: table

@@ -1,7 +1,7 @@
 """Compute state tables by experiment: for each cell, drive a new core into a state and apply one event.
 
 A `Table` defines only how to reach each state and trigger each event; the results come from the core. `render` formats
-them for `docs/states.md`.
+them for `docs/reference/states.md`.
 """
 
 from __future__ import annotations
