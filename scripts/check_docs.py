@@ -1,6 +1,7 @@
 """Check that the files, links, names and commands mentioned in the documentation and in `--help` exist.
 
-Also compares docs/reference/wire.md with the envelope and requirements.lock with pyproject.toml. Run by `make check`.
+Also compares the pages of `reference.py` and docs/reference/wire.md with the code, and requirements.lock with
+pyproject.toml. Run by `make check`. The state tables and the performance figures are checked by their own tests.
 """
 
 from __future__ import annotations
@@ -10,32 +11,25 @@ import functools
 import re
 import sys
 import tomllib
+from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
 import click
+from reference import anchor, render_pages, walk_commands
 
 from fleettrio.cli.main import cli
 from fleettrio.wire.envelope import Envelope
 from fleettrio.wire.signing import REFUSAL_REASONS
 
 ROOT = Path(__file__).resolve().parent.parent
+FENCED = re.compile(r"^ *```\w*\n.*?^ *```$", re.MULTILINE | re.DOTALL)
 CODE = re.compile(r"^```\w*\n.*?^```$|`[^`\n]+`", re.MULTILINE | re.DOTALL)
 SAMPLE_OUTPUT = re.compile(r"^<!-- prints -->\n```\w*\n.*?^```$", re.MULTILINE | re.DOTALL)
 
 
 def read(path: str | Path) -> str:
     return (ROOT / path).read_text(encoding="utf-8")
-
-
-def commands(group: click.Group, prefix: str = "") -> Iterator[tuple[str, click.Command]]:
-    """Every command and group, with its full name."""
-    context = click.Context(group)
-    for name in group.list_commands(context):
-        command = group.get_command(context, name)
-        yield prefix + name, command
-        if isinstance(command, click.Group):
-            yield from commands(command, f"{prefix}{name} ")
 
 
 def command_exists(name: str, subcommand: str = "") -> bool:
@@ -47,7 +41,7 @@ def command_exists(name: str, subcommand: str = "") -> bool:
 
 @functools.cache
 def definitions(file: str) -> set[str]:
-    """Top-level names in a file, given relative to the repository or to the package."""
+    """Return the top-level names in a file, given relative to the repository or to the package."""
     path = ROOT / file if file.startswith(("src/", "tests/")) else ROOT / "src/fleettrio" / file
     names = set()
     for node in ast.parse(read(path)).body if path.exists() else ():
@@ -61,15 +55,30 @@ def definitions(file: str) -> set[str]:
 
 def check_references(page: Path) -> Iterator[str]:
     text = read(page)
-    for path in re.findall(r"`((?:src|tests|docs|scripts|examples|newsfragments)/[\w./-]*)`", text):
+    for path in re.findall(r"`((?:src|tests|docs|scripts|examples|benchmarks)/[\w./-]*)`", text):
         if not (ROOT / path).exists():
             yield f"no such file: {path}"
-    for link in re.findall(r"\]\(([^)#:]+)(?:#[\w-]+)?\)", text):
-        if not (page.parent / link).exists():
-            yield f"broken link: {link}"
     for file, name in re.findall(r"`([\w/]+\.py)(?:::|` `)(\w+)`", text):
         if name not in definitions(file):
             yield f"{file} does not define {name}"
+
+
+@functools.cache
+def anchors(page: Path) -> set[str]:
+    """Return the anchors of a page's headings. Repeated headings get the suffixes -1, -2 and so on."""
+    headings = re.findall(r"^#+ (.+)", FENCED.sub("", read(page)), re.MULTILINE)
+    counts = Counter(map(anchor, headings))
+    return {f"{name}-{index}" if index else name for name, count in counts.items() for index in range(count)}
+
+
+def check_links(page: Path) -> Iterator[str]:
+    for link in re.findall(r"\]\(([^):]+)\)", CODE.sub("", read(page))):
+        path, _, fragment = link.partition("#")
+        target = page.parent / path if path else page
+        if not target.exists():
+            yield f"broken link: {link}"
+        elif fragment and target.suffix == ".md" and fragment not in anchors(target):
+            yield f"no such heading: {link}"
 
 
 def check_commands(page: Path) -> Iterator[str]:
@@ -84,28 +93,40 @@ def check_commands(page: Path) -> Iterator[str]:
 
 
 def check_help() -> Iterator[str]:
-    for name, command in commands(cli):
+    root = click.Context(cli, info_name="fleettrio")
+    for context in walk_commands(root, cli.list_commands(root)):
+        name, command = context.command_path, context.command
         examples = command.epilog or ""
         if not command.hidden and not (command.help and "fleettrio " in examples):
-            yield f"fleettrio {name} --help: needs a description and an example"
+            yield f"{name} --help: needs a description and an example"
         for used in re.findall(r"\bfleettrio ([a-z]+)", examples):
             if not command_exists(used):
-                yield f"fleettrio {name} --help: no such command: fleettrio {used}"
+                yield f"{name} --help: no such command: fleettrio {used}"
+
+
+def check_generated_pages() -> Iterator[str]:
+    for page, text in render_pages():
+        if text != read(page):
+            yield f"{page.relative_to(ROOT)}: is out of date; run `make docs`"
+
+
+def table_keys(text: str, heading: str) -> tuple[str, ...]:
+    """Return the names in the first column of the table under `heading`."""
+    section = text.partition(f"# {heading}\n")[2].partition("\n#")[0]
+    return tuple(re.findall(r"^\| `([\w-]+)`", section, re.MULTILINE))
 
 
 def check_wire_page() -> Iterator[str]:
     page = read("docs/reference/wire.md")
-    table = page.split("## Fields")[1].split("## A gid")[0]
-    cells = [line.split("|")[1] for line in table.splitlines() if line.startswith("| `")]
     renamed = {"sender": "from", "sender_salt": "fromSalt"}
     fields = {
         renamed.get(name) or re.sub(r"_(\w)", lambda match: match[1].upper(), name)
         for name in ("v", *Envelope.__struct_fields__)
         if name != "extra"
     }
-    if difference := fields ^ set(re.findall(r"`(\w+)`", "".join(cells))):
+    if difference := fields ^ set(table_keys(page, "Header fields")):
         yield f"docs/reference/wire.md: fields differ from Envelope: {sorted(difference)}"
-    if tuple(re.findall(r"^\| `([\w-]+)`", page.split("## Judged")[1], re.MULTILINE)) != REFUSAL_REASONS:
+    if table_keys(page, "Verification") != REFUSAL_REASONS:
         yield f"docs/reference/wire.md: the refusal reasons must be, in order: {REFUSAL_REASONS}"
 
 
@@ -121,9 +142,11 @@ def check_lock_file() -> Iterator[str]:
 
 
 def main() -> None:
-    problems = [*check_help(), *check_wire_page(), *check_lock_file()]
-    for page in [ROOT / "README.md", ROOT / "AGENTS.md", *sorted((ROOT / "docs").rglob("*.md"))]:
-        problems += [f"{page.relative_to(ROOT)}: {text}" for text in (*check_references(page), *check_commands(page))]
+    problems = [*check_help(), *check_generated_pages(), *check_wire_page(), *check_lock_file()]
+    # CHANGES.md is exempt, because it may name things that no longer exist.
+    for page in sorted({*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")} - {ROOT / "CHANGES.md"}):
+        for check in (check_references, check_links, check_commands):
+            problems += [f"{page.relative_to(ROOT)}: {problem}" for problem in check(page)]
     if problems:
         sys.exit("\n".join(problems))
 

@@ -1,4 +1,4 @@
-"""Write what comes from code and results: states, kinds, figures in `docs/`, the tools of `integrations/tools.json`."""
+"""Regenerate the generated parts of `docs/` and the MCP shim's `tools.json`. Run by `make docs`."""
 
 from __future__ import annotations
 
@@ -7,11 +7,20 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).parents[1]))
 
+from reference import render_pages
+
 from tests.bench import page as figures
 from tests.unit.api.mcp import bundled_tools
-from tests.unit.core.tables.page import TABLES, draw
+from tests.unit.core.tables import page as state_tables
 
-draw()
-bundled_tools.write_table()
-figures.draw()
-print(f"{len(TABLES)} tables of states, the kinds, the tools, and {len(figures.TABLES)} tables of figures")
+
+def main() -> None:
+    for page, text in render_pages():
+        page.write_text(text, encoding="utf-8")
+    state_tables.draw()
+    bundled_tools.write_table()
+    figures.draw()
+
+
+if __name__ == "__main__":
+    main()

@@ -34,6 +34,8 @@ def test_all_tools_of_a_lead_together_cost_at_most_2500_tokens() -> None:
 def test_the_documentation_has_every_tool_with_its_arguments_in_order() -> None:
     documented = [(name, re.findall(r"`(\w+)`", arguments)) for name, arguments in ROWS]
     assert documented == [(tool.name, list(tool.schema["properties"])) for tool in TOOLS]
+    in_bold = [set(re.findall(r"\*\*`(\w+)`\*\*", arguments)) for _, arguments in ROWS]
+    assert in_bold == [set(tool.schema.get("required", ())) for tool in TOOLS]
 
 
 @pytest.mark.parametrize("tool", TOOLS, ids=lambda tool: tool.name)
