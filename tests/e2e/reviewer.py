@@ -1,4 +1,4 @@
-"""What the stand-in on `box` does with a brief: it reads the diff in it, and replies with what three rules find."""
+"""The tutorial's fake reviewer: check the diff in a message against three rules and reply with the findings."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ import sys
 from fleettrio.testing.hosts import COMMAND
 
 RULES = (
-    (r"except\s*:", "this hides every error, also a Ctrl-C: name the one that is meant"),
-    (r"def .*=\s*(\[\]|\{\})", "one and the same default for all calls: make it inside"),
+    (r"except\s*:", "bare except hides every error, even Ctrl-C; catch a specific one"),
+    (r"def .*=\s*(\[\]|\{\})", "mutable default is shared between calls; create it inside"),
     (r"==\s*None", "compare with `is None`"),
 )
 
@@ -25,19 +25,19 @@ def review(diff: str) -> list[str]:
         elif line.startswith(("+", " ")):
             number += 1
             found += [
-                f"{name}:{number}: {what}" for rule, what in RULES if line.startswith("+") and re.search(rule, line)
+                f"{name}:{number}: {advice}" for rule, advice in RULES if line.startswith("+") and re.search(rule, line)
             ]
     return sorted(found, key=lambda text: "error" not in text)
 
 
 def main() -> None:
-    # By whatever way it came: pasted, or in the words of a hook around the frame.
-    brief = re.search(r"\[fleettrio [0-9a-f]+\] end of ([0-9a-f]{8}) ", sys.stdin.read())
-    if brief is None:
+    # Search the whole input: a hook may have added text around the frame.
+    footer = re.search(r"\[fleettrio [0-9a-f]+\] end of ([0-9a-f]{8}) ", sys.stdin.read())
+    if footer is None:
         return
-    read = subprocess.run([*COMMAND, "show", brief[1], "--body"], capture_output=True, check=True)
-    words = "\n".join(review(read.stdout.decode())) or "nothing found"
-    subprocess.run([*COMMAND, "reply", brief[1], "-"], input=words.encode(), stdout=subprocess.DEVNULL, check=True)
+    body = subprocess.run([*COMMAND, "show", footer[1], "--body"], capture_output=True, check=True)
+    findings = "\n".join(review(body.stdout.decode())) or "nothing found"
+    subprocess.run([*COMMAND, "reply", footer[1], "-"], input=findings.encode(), stdout=subprocess.DEVNULL, check=True)
 
 
 if __name__ == "__main__":

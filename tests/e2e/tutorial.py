@@ -1,9 +1,11 @@
-"""The tutorial's page as a program: its blocks in the order of the page, and machines on which they are typed.
+"""Parse the tutorial's code blocks and run them in shells that simulate its machines.
 
-A block is preceded by a comment that says where it is run: `<!-- run: desk -->`. `, answer: y` answers the questions
-that it asks; `, until: TEXT` types it again until it prints TEXT, where something must first get about. The block after
-`<!-- prints -->` is what it prints: `…` alone in a line stands for any lines, and what is another each time (`CHANGES`)
-need not be the same.
+An HTML comment before a code block says how to treat it:
+
+- `<!-- run: desk -->` runs the block on the machine `desk`. Add `, answer: y` to answer its confirmation prompts, or
+  `, until: TEXT` to repeat it until its output contains TEXT, for state that takes time to reach another host.
+- `<!-- prints -->` marks the expected output of the previous block. A line with only `…` matches any number of lines,
+  and values that differ between runs (`VOLATILE_PATTERNS`) are ignored.
 """
 
 from __future__ import annotations
@@ -26,15 +28,15 @@ from typing import Self
 from fleettrio.testing.hosts import COMMAND
 from fleettrio.testing.waiting import HostTrouble
 
-__all__ = ("Block", "Machine", "blocks", "fits", "stand_in")
+__all__ = ("Block", "Machine", "install_fake_claude", "output_matches", "parse_blocks")
 
-BOUND_S = 300.0
+TIMEOUT_S = 300.0
 _BLOCK = re.compile(r"^<!-- (run: [^>]+|prints) -->\n```\w*\n(.*?)^```$", re.MULTILINE | re.DOTALL)
-CHANGES = (
+VOLATILE_PATTERNS = (
     (r"\b(?:[0-9a-f]{8}|[0-9a-f]{32})\b", "ID"),
     (r"\b\d\d:\d\d\b", "TIME"),
     (r"\bprocess \d+", "PROCESS"),
-    (r"[+-]?\b[\d.]+ m?s\b", "SPAN"),
+    (r"[+-]?\b[\d.]+ m?s\b", "DURATION"),
     (r"(?m)^  (?:[a-z]+ ){5}[a-z]+$", "WORDS"),
     (r"(?m)^  (?:[0-9a-f]{4} ){7}[0-9a-f]{4}$", "FINGERPRINT"),
     (r"%\d+", "PANE"),
@@ -43,6 +45,8 @@ CHANGES = (
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Block:
+    """A shell script from the tutorial, with the machine that runs it and its expected output."""
+
     machine: str
     script: str
     prints: str = ""
@@ -50,35 +54,35 @@ class Block:
     until: str = ""
 
 
-def blocks(page: str) -> list[Block]:
-    """In the order of the page."""
+def parse_blocks(page: str) -> list[Block]:
+    """Return the runnable blocks in page order."""
     found: list[Block] = []
-    for head, text in _BLOCK.findall(page):
-        if head == "prints":
+    for directive, text in _BLOCK.findall(page):
+        if directive == "prints":
             assert not found[-1].prints, text
             found[-1] = dataclasses.replace(found[-1], prints=text)
             continue
-        words = dict(part.split(": ", 1) for part in head.split(", "))
-        found.append(Block(words.pop("run"), text, **words))
+        options = dict(part.split(": ", 1) for part in directive.split(", "))
+        found.append(Block(options.pop("run"), text, **options))
     return found
 
 
-def fits(shown: str, printed: str) -> bool:
-    """Whether what was printed is what the page shows."""
+def output_matches(expected: str, printed: str) -> bool:
+    """Check actual output against the sample on the page."""
     pattern = "".join(
-        r"(?:[^\n]*\n)*" if line == "…" else re.escape(line) + r"\n" for line in _always(shown).splitlines()
+        r"(?:[^\n]*\n)*" if line == "…" else re.escape(line) + r"\n" for line in _normalise(expected).splitlines()
     )
-    return re.fullmatch(pattern, _always(printed).rstrip("\n") + "\n") is not None
+    return re.fullmatch(pattern, _normalise(printed).rstrip("\n") + "\n") is not None
 
 
-def _always(text: str) -> str:
-    for what, word in CHANGES:
-        text = re.sub(what, word, text)
+def _normalise(text: str) -> str:
+    for pattern, placeholder in VOLATILE_PATTERNS:
+        text = re.sub(pattern, placeholder, text)
     return text
 
 
 class Machine:
-    """A person's shell on a terminal of its own. A context manager."""
+    """An interactive shell with its own terminal and home directory. Use it as a context manager."""
 
     def __init__(self, name: str, folder: Path, env: Mapping[str, str]) -> None:
         self.name = name
@@ -86,10 +90,10 @@ class Machine:
         self.home.mkdir()
         self.bin = self.home / "bin"
         self.bin.mkdir()
-        self.program("fleettrio", f'exec {shlex.join(COMMAND)} "$@"')
-        # The way between the machines: `scp FILE MACHINE:` puts it into the other one's home folder.
-        self.program("scp", f'[ "$1" = -q ] && shift; exec cp "$1" "{folder}/${{2%:}}/"')
-        git = {f"GIT_{who}_{what}": "ann@example.org" for who in ("AUTHOR", "COMMITTER") for what in ("NAME", "EMAIL")}
+        self.install("fleettrio", f'exec {shlex.join(COMMAND)} "$@"')
+        # Fake `scp FILE MACHINE:` by copying the file to that machine's home directory.
+        self.install("scp", f'[ "$1" = -q ] && shift; exec cp "$1" "{folder}/${{2%:}}/"')
+        git = {f"GIT_{role}_{key}": "ann@example.org" for role in ("AUTHOR", "COMMITTER") for key in ("NAME", "EMAIL")}
         self.env = {
             **env,
             **git,
@@ -105,8 +109,8 @@ class Machine:
         self._pid, self._terminal = 0, -1
         self._count = 0
 
-    def program(self, name: str, script: str) -> None:
-        """Put a program in front of the others."""
+    def install(self, name: str, script: str) -> None:
+        """Install a shell script as the command `name`, first on this machine's PATH."""
         (self.bin / name).write_text(f"#!/bin/sh\n{script}\n", "utf-8")
         (self.bin / name).chmod(0o755)
 
@@ -127,7 +131,7 @@ class Machine:
         os.close(self._terminal)
 
     def run(self, script: str, answer: str = "") -> str:
-        """Type a script and answer what it asks; what it prints. Raises `HostTrouble` when a command of it fails."""
+        """Run a script, answer its prompts and return its output. Raises `HostTrouble` if any command fails."""
         self._count += 1
         file, end = self.home / f".block-{self._count}", f"@end-{self._count}@"
         file.write_text(script, "utf-8")
@@ -138,30 +142,32 @@ class Machine:
         return printed
 
     def run_until(self, script: str, text: str, answer: str = "") -> str:
-        """The same again and again, until it prints `text`."""
-        deadline = time.monotonic() + BOUND_S
+        """Repeat a script until it succeeds and its output contains `text`."""
+        deadline = time.monotonic() + TIMEOUT_S
         while True:
             try:
                 printed = self.run(script, answer)
-            except HostTrouble as trouble:
-                printed = str(trouble)
+            except HostTrouble as error:
+                printed = str(error)
                 if time.monotonic() > deadline:
                     raise
             else:
                 if text in printed:
                     return printed
             if time.monotonic() > deadline:
-                raise HostTrouble(f"{self.name}$ {script}\nnever printed {text!r}, but:\n{printed}")
+                raise HostTrouble(f"{self.name}$ {script}\nnever printed {text!r}; last output:\n{printed}")
 
     def _type(self, line: str) -> None:
         os.write(self._terminal, line.encode() + b"\n")
 
     def _read(self, end: str, answer: str) -> str:
-        """Everything up to `end`, as a person sees it: without what a live line showed and wiped away."""
-        data, deadline, answered = b"", time.monotonic() + BOUND_S, 0
+        """Read output up to the marker `end`, omitting progress lines that were overwritten."""
+        data, deadline, answered = b"", time.monotonic() + TIMEOUT_S, 0
         while f"{end}\r\n".encode() not in data:
             if time.monotonic() > deadline:
-                raise HostTrouble(f"{self.name}: not over within {BOUND_S:g} s\n{data.decode('utf-8', 'replace')}")
+                raise HostTrouble(
+                    f"{self.name}: script did not finish within {TIMEOUT_S:g} s\n{data.decode('utf-8', 'replace')}"
+                )
             if select.select([self._terminal], [], [], 0.2)[0]:
                 data += os.read(self._terminal, 65_536)
             if answer and data.count(b"[y/N]: ") > answered:
@@ -172,10 +178,10 @@ class Machine:
         return re.sub(r"[^\n\r]*\r(?:\x1b\[[0-9;]*[A-Za-z])*", "", text)
 
 
-def stand_in(machine: Machine, source: str, reviewer: Path) -> None:
-    """A `claude` on this machine that stands in for the real one, and reviews."""
+def install_fake_claude(machine: Machine, source: str, reviewer: Path) -> None:
+    """Install a fake `claude` command that runs the `reviewer` script on each turn."""
     on_turn = shlex.join([sys.executable, str(reviewer)])
-    machine.program(
+    machine.install(
         "claude",
         '[ "$1" = --help ] && exec echo "  --settings"\n'
         f"export PYTHONPATH={source} STANDIN_OPTIONS={shlex.quote(f'--on-turn {shlex.quote(on_turn)}')}\n"
