@@ -1,4 +1,4 @@
-"""`make sim SEEDS=…`: many runs, those first that once failed. Failing seeds are kept in `seeds.txt`."""
+"""Run many seeds in parallel (`make sim SEEDS=…`), starting with `seeds.txt`, and add new failures to that file."""
 
 from __future__ import annotations
 
@@ -7,25 +7,25 @@ import sys
 import time
 
 from tests.sim.run import run_seed
-from tests.sim.seeds import Tally, add_failed, once_failed
+from tests.sim.seeds import Tally, add_regression_seeds, regression_seeds
 
-TELL_EVERY = 100
+PROGRESS_EVERY = 100
 
 
 def main(seeds: int) -> int:
-    began = time.monotonic()
-    tally, chosen = Tally(), [*once_failed(), *range(seeds)]
+    started = time.monotonic()
+    tally, chosen = Tally(), [*regression_seeds(), *range(seeds)]
     with multiprocessing.Pool() as pool:
         for run in pool.imap_unordered(run_seed, chosen, chunksize=8):
             tally.add(run)
-            if run.broken:
-                print(f"\nseed {run.seed}: {run.broken[0]}")
-            if tally.runs % TELL_EVERY == 0 or tally.runs == len(chosen):
-                spent = time.monotonic() - began
-                print(f"\r{tally.runs} of {len(chosen)} seeds, {len(tally.failed)} failed, {spent:.0f} s", end="")
+            if run.violations:
+                print(f"\nseed {run.seed}: {run.violations[0]}")
+            if tally.runs % PROGRESS_EVERY == 0 or tally.runs == len(chosen):
+                elapsed = time.monotonic() - started
+                print(f"\r{tally.runs} of {len(chosen)} seeds, {len(tally.failed)} failed, {elapsed:.0f} s", end="")
     print()
-    print("\n".join(tally.told()))
-    add_failed(tally.failed)
+    print("\n".join(tally.report()))
+    add_regression_seeds(tally.failed)
     return 1 if tally.failed or tally.rare else 0
 
 

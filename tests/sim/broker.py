@@ -1,4 +1,4 @@
-"""The broker of the world: the shipped model of RabbitMQ. It may lose what it confirmed, or see it twice."""
+"""The simulation's broker: `fleettrio.testing.broker_model` with dropped, duplicated and forged messages."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ if TYPE_CHECKING:
 __all__ = ("Broker",)
 
 TICK_MS = 1_000
-AGAIN_S = (0.01, 1.0, 8.0, 30.0)
+DUPLICATE_DELAYS_S = (0.01, 1.0, 8.0, 30.0)
 
 
-class _Memory(MemoryBroker):
-    """What has expired is seen when somebody comes to its queue; the rest of the time is let pass once a second."""
+class _LazyMemoryBroker(MemoryBroker):
+    """Runs the model's timers only after a gap of over a second. Queues still expire messages when accessed."""
 
     def pass_time(self) -> None:
         now = int(trio.current_time() * 1000)
@@ -34,14 +34,16 @@ class _Memory(MemoryBroker):
 
 
 class Broker(ModelBroker):
+    """A model broker that injects faults while routing, including the loss of messages that it has confirmed."""
+
     def __init__(self, world: World, vhost: str = "world") -> None:
         super().__init__(vhost=vhost)
         self._world = world
-        self.memory = _Memory(self)
-        self.beats: deque[tuple[float, Message]] = deque(maxlen=64)
-        """What hosts said of being alive, and when."""
+        self.memory = _LazyMemoryBroker(self)
+        self.heartbeats: deque[tuple[float, Message]] = deque(maxlen=64)
+        """Recent heartbeats and their times, kept for replay."""
         self.forger: Forger | None = None
-        """Reads everything, writes what it likes."""
+        """Sees routed messages and may inject its own."""
 
     def connect(self, name: str = "") -> ModelConnection:
         connection = SlowConnection(self, name)
@@ -51,31 +53,31 @@ class Broker(ModelBroker):
     def route(self, message: Message) -> tuple[bool, bool]:
         faults = self._world.faults
         if message.exchange == ROSTER and message.routing_key.endswith("._gateway"):
-            self.beats.append((self._world.now, message))
+            self.heartbeats.append((self._world.now, message))
         if message.exchange in (MSG, OPS) and self.forger is not None:
-            self.forger.saw(message)
-        if faults.strikes("lost-notice" if message.exchange == CONTROL else "drop"):
-            self._world.history.was_dropped(message.body)
+            self.forger.observe(message)
+        if faults.fires("lost-receipt" if message.exchange == CONTROL else "drop"):
+            self._world.history.record_drop(message.body)
             return True, True
-        routed, is_taken = super().route(message)
-        if routed and is_taken and faults.strikes("duplicate"):
-            self._world.after(self._world.rng.choice(AGAIN_S), lambda: self._again(message))
-        return routed, is_taken
+        routed, is_accepted = super().route(message)
+        if routed and is_accepted and faults.fires("duplicate"):
+            self._world.after(self._world.rng.choice(DUPLICATE_DELAYS_S), lambda: self._duplicate(message))
+        return routed, is_accepted
 
-    def stuff_something(self, seconds: float) -> None:
-        """One of the queues takes nothing for a while, as if it were full."""
+    def fill_random_queue(self, seconds: float) -> None:
+        """Make a random queue reject publishes for `seconds`, as if it were full."""
         queue = self._world.rng.choice([queue for queue in self.queues.values() if not queue.name.startswith("fleet")])
-        queue.is_stuffed = True
+        queue.force_full = True
 
-        async def drained() -> None:
-            queue.is_stuffed = False
+        async def restore() -> None:
+            queue.force_full = False
 
-        self._world.after(seconds, drained)
+        self._world.after(seconds, restore)
 
-    async def _again(self, message: Message) -> None:
-        """Somebody who may write this exchange gives it the very same bytes."""
+    async def _duplicate(self, message: Message) -> None:
+        """Publish an identical copy, as any client with write access to the exchange could."""
         self.put(message)
 
     def put(self, message: Message) -> None:
-        """Somebody's bytes, straight into the queues."""
+        """Route a message without injecting faults."""
         super().route(message.received())

@@ -1,4 +1,4 @@
-"""A client of a pull entity: pulls, confirms with its next call, dies in between, comes back as another session."""
+"""A simulated client of a pull entity."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.calls import Offered
-from tests.sim.history import Party, number_in
+from tests.sim.history import Party, message_number
 
 if TYPE_CHECKING:
     from tests.sim.host import Host
@@ -17,33 +17,35 @@ __all__ = ("Client",)
 
 
 class Client:
+    """Pulls messages and confirms them in a later call. It may crash in between and return with a new session."""
+
     def __init__(self, host: Host, party: Party) -> None:
         self._host = host
         self._world = host.world
         self.party = party
-        self._lives = 0
+        self._session_count = 0
         self._session = ""
         self._cursor = 0
-        """Up to where it was handed messages that it has not confirmed."""
-        self._next_life()
-        self.answers: Callable[[int, Party], Awaitable[None]]
+        """The cursor of the messages received but not yet confirmed, or 0."""
+        self._new_session()
+        self.answer: Callable[[int, Party], Awaitable[None]]
         """Answers the question with this number."""
 
-    def _next_life(self) -> None:
-        self._lives += 1
-        self._session = f"{self.party.address}-{self._lives}"
+    def _new_session(self) -> None:
+        self._session_count += 1
+        self._session = f"{self.party.address}-{self._session_count}"
         self._cursor = 0
 
-    async def go_on(self) -> None:
-        """One thing after the other, for ever: mostly a call, now and then its death."""
+    async def tick(self) -> None:
+        """Pull, confirm or occasionally crash, and schedule the next tick."""
         rng, is_healed = self._world.rng, self._world.faults.is_healed
-        self._world.after(self._pause_s(), self.go_on)
+        self._world.after(self._pause_s(), self.tick)
         process = self._host.process
         if process is None:
             return
         session = self._session
         if not is_healed and rng.random() < 0.08:
-            self._next_life()
+            self._new_session()
             await process.enter(lambda: process.executor.handle(ask.CallEnded(None, session, gone=True)))
         elif self._cursor and rng.random() < 0.8:
             await process.enter(self._confirm)
@@ -61,8 +63,8 @@ class Client:
         assert process is not None
         call = process.calls.new()
 
-        async def then(result: object) -> None:
-            if result is None:  # nothing came in this call, and the next one follows
+        async def callback(result: object) -> None:
+            if result is None:  # the long poll timed out, and another will follow
                 await process.executor.handle(ask.CallAgain(session, self.party.gid))
                 return
             assert isinstance(result, Offered)
@@ -78,31 +80,31 @@ class Client:
                 store = self._host.store_number
                 text = message.body.decode()
                 if text.startswith("?"):
-                    self._asked(number_in(text))
+                    self._on_question(message_number(text))
                     continue
-                self._world.history.was_handed(text, self.party, store, row.repeat, session, result.cursor)
+                self._world.history.record_pull(text, self.party, store, row.repeat, session, result.cursor)
 
-        process.calls.then[call] = then
-        is_patient = not self._world.is_quiet and self._world.rng.random() < 0.5
-        if is_patient:
-            process.soon(self._world.rng.uniform(2.0, 6.0), lambda: self._call_again(process, call, session))
-        await process.executor.handle(ask.PullRequested(call, session, self.party.gid, 50, wait=is_patient))
+        process.calls.callbacks[call] = callback
+        is_long_poll = not self._world.is_quiet and self._world.rng.random() < 0.5
+        if is_long_poll:
+            process.schedule(self._world.rng.uniform(2.0, 6.0), lambda: self._time_out(process, call, session))
+        await process.executor.handle(ask.PullRequested(call, session, self.party.gid, 50, wait=is_long_poll))
 
-    async def _call_again(self, process: Process, call: int, session: str) -> None:
-        """It has waited its time."""
-        if call in process.calls.then:
+    async def _time_out(self, process: Process, call: int, session: str) -> None:
+        """Time out a long poll that is still open."""
+        if call in process.calls.callbacks:
             await process.executor.handle(ask.CallTimedOut(call, session))
 
-    def _asked(self, number: int) -> None:
-        """A question came: mostly it is answered."""
+    def _on_question(self, number: int) -> None:
+        """Schedule the answers to a question: usually one, sometimes none or two."""
         rng = self._world.rng
         for _ in range(rng.choice((0, 1, 1, 1, 1, 2))):
-            self._world.after(rng.uniform(0.2, 5.0), lambda: self.answers(number, self.party))
+            self._world.after(rng.uniform(0.2, 5.0), lambda: self.answer(number, self.party))
 
     async def _confirm(self) -> None:
         process = self._host.process
         assert process is not None
         cursor, self._cursor = self._cursor, 0
-        self._world.history.has_confirmed(self._session, cursor)
+        self._world.history.record_confirm(self._session, cursor)
         call = process.calls.new()
         await process.executor.handle(ask.Confirmed(call, self._session, cursor))

@@ -1,4 +1,4 @@
-"""Says at the end of the tests how many seeds each fault struck, and which seed found each mutant."""
+"""Add to the pytest summary how many seeds injected each fault, and which seed caught each mutant."""
 
 from __future__ import annotations
 
@@ -10,21 +10,21 @@ from tests.sim.faults import KINDS
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    struck: Counter[str] = Counter()
+    fault_counts: Counter[str] = Counter()
     runs = 0
     mutants = []
     for report in (r for reports in terminalreporter.stats.values() for r in reports):
         properties = dict(getattr(report, "user_properties", ()))
         if "mutant" in properties and report.when == "call":
             mutants.append(properties["mutant"])
-        if "struck" in properties and report.when == "call":
-            struck.update(properties["struck"])
+        if "fault_counts" in properties and report.when == "call":
+            fault_counts.update(properties["fault_counts"])
             runs += properties["runs"]
     if runs:
-        terminalreporter.section(f"faults of the simulation, in {runs} seeds")
+        terminalreporter.section(f"simulated faults in {runs} seeds")
         for kind in KINDS:
-            terminalreporter.line(f"{struck[kind]:6}  {kind}")
+            terminalreporter.line(f"{fault_counts[kind]:6}  {kind}")
     if mutants:
-        terminalreporter.section("mutants, and the seed and promise that found each")
+        terminalreporter.section("mutants, with the seed and guarantee that caught each")
         for line in mutants:
             terminalreporter.line(line)

@@ -1,4 +1,4 @@
-"""The delivery of one process to one agent: what `runtime.tasks.deliver` loops over, step by step."""
+"""A step-by-step version of the loop in `fleettrio.runtime.tasks.deliver`."""
 
 from __future__ import annotations
 
@@ -10,25 +10,27 @@ from fleettrio.core.model.rows import Entity
 from fleettrio.runtime.executor import DeliveryAction
 from fleettrio.runtime.tasks.deliver import reserve, write
 from fleettrio.transports.base import Reserved
-from tests.sim.agent import Agent, Hand
+from tests.sim.agent import Agent, AgentTransport
 
 if TYPE_CHECKING:
     from tests.sim.process import Process
 
-__all__ = ("Desk",)
+__all__ = ("DeliveryWorker",)
 
 
-class Desk:
+class DeliveryWorker:
+    """Performs one process's delivery actions for one agent, in order."""
+
     def __init__(self, process: Process, entity: Entity, agent: Agent) -> None:
         self._process = process
         self._entity = entity
         self._agent = agent
-        self._hand = Hand(agent, process)
+        self._transport = AgentTransport(agent, process)
         self._reserved: Reserved | None = None
         self._work: list[do.Reserve | do.Inject] = []
         self._is_busy = False
         self._is_closed = False
-        process.soon(process.world.a_moment(), self._look)
+        process.schedule(process.world.short_delay(), self._poll_state)
 
     def close(self) -> None:
         self._is_closed = True
@@ -36,16 +38,16 @@ class Desk:
     def check_ready_nowait(self) -> bool:
         if self._is_busy or self._work:
             return False
-        found = self._hand.glance()
+        found = self._transport.glance()
         self._reserved = found or self._reserved
         return found is not None
 
     def send_nowait(self, request: DeliveryAction) -> None:
         self._process.step()
-        assert not isinstance(request, do.Nudge), "nobody who fetches has a pane here"
+        assert not isinstance(request, do.Nudge), "simulated pull agents have no pane to nudge"
         self._work.append(request)
         if len(self._work) == 1 and not self._is_busy:
-            self._process.soon(self._process.world.a_moment(), self._serve)
+            self._process.schedule(self._process.world.short_delay(), self._serve)
 
     async def _serve(self) -> None:
         if self._is_busy or not self._work:
@@ -53,22 +55,22 @@ class Desk:
         self._is_busy = True
         request = self._work.pop(0)
         if isinstance(request, do.Reserve):
-            self._reserved = await reserve(request.row, self._hand, self._process.executor)
+            self._reserved = await reserve(request.row, self._transport, self._process.executor)
         else:
             assert self._reserved is not None
-            await write(request.row, self._reserved, self._hand, self._process.executor)
+            await write(request.row, self._reserved, self._transport, self._process.executor)
         self._is_busy = False
         if self._work:
-            self._process.soon(self._process.world.a_moment(), self._serve)
+            self._process.schedule(self._process.world.short_delay(), self._serve)
 
-    async def _look(self) -> None:
-        """As often as the shipped task looks: while it works or is blocked, and when it may be back."""
+    async def _poll_state(self) -> None:
+        """Report the agent's state. Like the real task, poll more often while it is working, blocked or away."""
         if self._is_closed:
             return
         if not self._is_busy:
-            state = await self._hand.state()
+            state = await self._transport.state()
             status = {"gone": "away", "unknown": "idle"}.get(str(state), str(state))
             await self._process.executor.handle(AgentSeen(self._entity.gid, status))
         current = self._process.executor.gateway.roster.entities.get(self._entity.gid)
         is_quiet = current is None or current.status not in ("working", "blocked", "away")
-        self._process.soon(20.0 if is_quiet else 1.0, self._look)
+        self._process.schedule(20.0 if is_quiet else 1.0, self._poll_state)

@@ -1,6 +1,6 @@
-"""The shipped store without its threads: what is submitted is committed at once, or the process dies instead.
+"""The real store without its threads: a commit either completes immediately or the process crashes.
 
-The file is a connection that outlives the processes: a crash keeps what was committed and nothing else.
+The disk is an in-memory SQLite connection that outlives the processes, so a crash preserves only committed data.
 """
 
 from __future__ import annotations
@@ -22,23 +22,23 @@ from fleettrio.store.statements import Transaction
 from fleettrio.store.store import Store
 from fleettrio.store.writer import Job, Ticket, Writer
 
-__all__ = ("StraightStore", "new_disk")
+__all__ = ("SyncStore", "new_disk")
 
 T = TypeVar("T")
-NOWHERE = Path("in-memory")
+DUMMY_PATH = Path("in-memory")
 
 
-def new_disk(born: WallMs) -> sqlite3.Connection:
-    """An empty store."""
+def new_disk(created_at: WallMs) -> sqlite3.Connection:
+    """Create an empty store database."""
     disk = sqlite3.connect(":memory:", isolation_level=None)
     disk.execute("PRAGMA synchronous = OFF")
     disk.execute("PRAGMA journal_mode = MEMORY")
-    migrate(disk, NOWHERE, MIGRATIONS, born)
+    migrate(disk, DUMMY_PATH, MIGRATIONS, created_at)
     return disk
 
 
-class _Done(Ticket):
-    """A ticket whose transaction is on the disk already, or was refused."""
+class _SyncTicket(Ticket):
+    """A ticket that never blocks, because its transaction has already been committed or has failed."""
 
     __slots__ = ("_step",)
 
@@ -53,17 +53,17 @@ class _Done(Ticket):
         return self._result
 
 
-class _StraightWriter(Writer):
+class _SyncWriter(Writer):
     def __init__(self, disk: sqlite3.Connection, step: Callable[[], None]) -> None:
-        super().__init__(disk, NOWHERE, trio.lowlevel.current_trio_token())
+        super().__init__(disk, DUMMY_PATH, trio.lowlevel.current_trio_token())
         self._step = step
         self._waiting: list[Ticket] = []
 
     def submit(self, work: Transaction | Job, *, may_wait: bool = False) -> Ticket:
         self._step()
-        ticket = _Done(work, self._step)
+        ticket = _SyncTicket(work, self._step)
         self._waiting.append(ticket)
-        if not may_wait:  # or else it is lost, should the process die before
+        if not may_wait:  # deferred work is lost if the process crashes before the next commit
             self._commit(self._waiting)
             self._waiting = []
         return ticket
@@ -73,7 +73,7 @@ class _StraightWriter(Writer):
         return bool(self._waiting)
 
 
-class _StraightReader(Reader):
+class _SyncReader(Reader):
     async def read(self, query: Callable[[sqlite3.Connection], T]) -> T:
         try:
             return query(self._connection)
@@ -81,17 +81,22 @@ class _StraightReader(Reader):
             raise store_error(error, "reading the store") from error
 
 
-class StraightStore(Store):
-    """One process's hold of the disk. `step` is called before and after each commit: there the process may die.
-    `told` is called with what senders can read from then on."""
+class SyncStore(Store):
+    """One process's store on the host's disk.
 
-    def __init__(self, disk: sqlite3.Connection, step: Callable[[], None], told: Callable[[SentRow], None]) -> None:
-        super().__init__(NOWHERE, _StraightWriter(disk, step), _StraightReader(disk))
-        self._told = told
+    `step` is called before and after each commit and may crash the process. `on_status` is called with each outbox row
+    as it becomes visible to senders.
+    """
+
+    def __init__(
+        self, disk: sqlite3.Connection, step: Callable[[], None], on_status: Callable[[SentRow], None]
+    ) -> None:
+        super().__init__(DUMMY_PATH, _SyncWriter(disk, step), _SyncReader(disk))
+        self._on_status = on_status
 
     def submit(self, actions: Sequence[StoreAction], at: WallMs, *, may_wait: bool = False) -> Ticket:
         ticket = super().submit(actions, at, may_wait=may_wait)
         for action in actions:
             if isinstance(action, RecordSent):
-                self._told(action.row)
+                self._on_status(action.row)
         return ticket

@@ -1,7 +1,8 @@
-"""What befalls a host as a whole, at a moment of its own: a restart, no network, a freeze, a clock that jumps."""
+"""Scheduled faults that affect a whole host, such as restarts, partitions, freezes and clock steps."""
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
@@ -11,24 +12,24 @@ if TYPE_CHECKING:
     from tests.sim.host import Host
     from tests.sim.world import World
 
-__all__ = ("plan",)
+__all__ = ("schedule_host_faults",)
 
 
-def plan(world: World, hosts: list[Host], from_s: float, to_s: float) -> None:
-    """Each accident of this run once or twice, to somebody."""
-    for kind, befalls in _ACCIDENTS.items():
+def schedule_host_faults(world: World, hosts: list[Host], from_s: float, to_s: float) -> None:
+    """Schedule each host fault once or twice, on random hosts. Only those enabled in this run take effect."""
+    for kind, fault in _HOST_FAULTS.items():
         for _ in range(world.rng.randint(1, 2)):
             host = world.rng.choice(hosts)
-            world.after(world.rng.uniform(from_s, to_s), lambda kind=kind, b=befalls, host=host: _strike(kind, b, host))  # type: ignore[misc]
+            world.after(world.rng.uniform(from_s, to_s), functools.partial(_inject, kind, fault, host))
 
 
-async def _strike(kind: str, befalls: Callable[[Host], Awaitable[None]], host: Host) -> None:
-    if host.world.faults.happens(kind):
-        await befalls(host)
+async def _inject(kind: str, fault: Callable[[Host], Awaitable[None]], host: Host) -> None:
+    if host.world.faults.fires_scheduled(kind):
+        await fault(host)
 
 
 async def _restart(host: Host) -> None:
-    """A polite end, as by SIGTERM, and a new process at once."""
+    """Shut the daemon down gracefully, as SIGTERM does. The host then starts a new one."""
     process = host.process
     if process is not None:
         await process.enter(process.leave)
@@ -36,20 +37,20 @@ async def _restart(host: Host) -> None:
 
 
 async def _partition(host: Host) -> None:
-    """The cable is out: nobody is told, each end finds out by itself."""
+    """Cut the network silently, so that each end detects the loss in its own time."""
     rng, process = host.world.rng, host.process
-    host.is_cut_off = True
+    host.is_partitioned = True
     if process is not None:
         process.lose("heartbeat missed", rng.uniform(1.0, BROKER_TIMEOUT_S), rng.uniform(1.0, BROKER_TIMEOUT_S))
 
-    async def over() -> None:
-        host.is_cut_off = False
+    async def reconnect() -> None:
+        host.is_partitioned = False
 
-    host.world.after(rng.uniform(3.0, 30.0), over)
+    host.world.after(rng.uniform(3.0, 30.0), reconnect)
 
 
 async def _freeze(host: Host) -> None:
-    """As SIGSTOP, or a laptop's lid: it holds what it has in hand, does nothing, and goes on as if nothing had been."""
+    """Suspend the daemon, as SIGSTOP or a laptop's sleep does. It keeps its unacknowledged deliveries."""
     process, seconds = host.process, host.world.rng.uniform(2.0, 35.0)
     if process is not None:
         process.freeze(seconds)
@@ -57,72 +58,74 @@ async def _freeze(host: Host) -> None:
             process.lose("closed by the broker", BROKER_TIMEOUT_S, seconds)
 
 
-async def _skew(host: Host) -> None:
-    """From now on it is a little off, sometimes by far too much."""
+async def _skew_clock(host: Host) -> None:
+    """Skew the wall clock, usually a little and sometimes beyond what hosts tolerate."""
     rng = host.world.rng
-    host.clock.turn_to(rng.randint(-12_000, 12_000) if rng.random() < 0.8 else rng.randint(-90_000, 90_000))
+    host.clock.set_skew(rng.randint(-12_000, 12_000) if rng.random() < 0.8 else rng.randint(-90_000, 90_000))
 
 
-async def _step(host: Host) -> None:
-    """Somebody sets it; somebody else sets it right again, or not."""
+async def _step_clock(host: Host) -> None:
+    """Step the wall clock, and in half of the cases correct it later."""
     rng = host.world.rng
-    host.clock.turn_to(rng.choice((-1, 1)) * rng.randint(1_000, 20_000 if rng.random() < 0.8 else 60_000))
+    host.clock.set_skew(rng.choice((-1, 1)) * rng.randint(1_000, 20_000 if rng.random() < 0.8 else 60_000))
 
-    async def back() -> None:
-        host.clock.turn_to(0)
+    async def correct() -> None:
+        host.clock.set_skew(0)
 
     if rng.random() < 0.5:
-        host.world.after(rng.uniform(1.0, 20.0), back)
+        host.world.after(rng.uniform(1.0, 20.0), correct)
 
 
-async def _stale_beat(host: Host) -> None:
-    """It is started anew and switched off; when it has been silent for long, somebody plays what it said before."""
+async def _replay_heartbeats(host: Host) -> None:
+    """Restart the host and switch it off, then replay its old heartbeats once peers consider it offline."""
     world, others = host.world, [other for other in host.world.hosts if other is not host]
     await _restart(host)
     started_at = world.now
 
-    async def off() -> None:
+    async def switch_off() -> None:
         if host.process is not None:
             host.is_off = True
             epoch = host.process.executor.gateway.components.epochs.epoch
             host.process.die()
-            heard = [viewer for viewer in others if viewer.knows_epoch(host.name, epoch)]
-            world.after(19.0, lambda: play(heard))
+            up_to_date = [viewer for viewer in others if viewer.knows_epoch(host.name, epoch)]
+            world.after(19.0, lambda: replay(up_to_date))
 
-    async def play(viewers: list[Host]) -> None:
-        silent = [(viewer, viewer.clock.skew_ms) for viewer in viewers if viewer.sees_silent(host.name)]
-        for at, beat in list(world.broker.beats):
-            if at < started_at and beat.routing_key == f"roster.{host.name}._gateway":
-                world.broker.put(beat)
-        world.after(0.5, lambda: look(silent))
+    async def replay(viewers: list[Host]) -> None:
+        observers = [(viewer, viewer.clock.skew_ms) for viewer in viewers if viewer.sees_offline(host.name)]
+        for at, heartbeat in list(world.broker.heartbeats):
+            if at < started_at and heartbeat.routing_key == f"roster.{host.name}._gateway":
+                world.broker.put(heartbeat)
+        world.after(0.5, lambda: check(observers))
 
-    async def look(viewers: list[tuple[Host, int]]) -> None:
+    async def check(viewers: list[tuple[Host, int]]) -> None:
         if not host.is_off:
             return
-        for viewer, skew_ms in viewers if not world.copies else ():  # a copy speaks for it
-            if viewer.process and viewer.clock.skew_ms == skew_ms and not viewer.sees_silent(host.name):
-                world.history.risen.append(f"{host.name} was switched off, and {viewer.name} shows it alive")
+        for viewer, skew_ms in viewers if not world.clones else ():  # a clone sends real heartbeats
+            if viewer.process and viewer.clock.skew_ms == skew_ms and not viewer.sees_offline(host.name):
+                world.history.presence_violations.append(
+                    f"{host.name} is switched off but {viewer.name} shows it online"
+                )
         host.is_off = False
         await host.start()
 
-    world.after(8.0, off)
+    world.after(8.0, switch_off)
 
 
-async def _copy(host: Host) -> None:
-    """Its disk is copied to another machine, which is switched on: two hosts with one key."""
+async def _clone(host: Host) -> None:
+    """Start a second machine from a copy of the host's disk, so that two hosts use one key."""
     world = host.world
-    if not world.copies:
-        world.copies.append(host.copied())
-        world.history.is_a_host_copied = True
-        await world.copies[0].start()
+    if not world.clones:
+        world.clones.append(host.clone())
+        world.history.has_clone = True
+        await world.clones[0].start()
 
 
-_ACCIDENTS: dict[str, Callable[[Host], Awaitable[None]]] = {
+_HOST_FAULTS: dict[str, Callable[[Host], Awaitable[None]]] = {
     "restart": _restart,
     "partition": _partition,
-    "frozen-holder": _freeze,
-    "clock-skew": _skew,
-    "clock-step": _step,
-    "stale-beat": _stale_beat,
-    "cloned-state": _copy,
+    "freeze": _freeze,
+    "clock-skew": _skew_clock,
+    "clock-step": _step_clock,
+    "stale-heartbeat": _replay_heartbeats,
+    "cloned-state": _clone,
 }

@@ -1,7 +1,7 @@
-"""What goes wrong in a run: chosen by the seed, counted when it really struck.
+"""Choose the faults of a run from its seed, and count those that are injected.
 
-A run has a handful of the kinds below, each at a rate of its own, until the world is healed. `strikes` is asked at
-every place where a fault of a kind could happen; what it answers yes to has happened.
+Each run enables a few kinds of fault until it is healed. Code calls `Faults.fires` wherever a fault could occur, and
+must inject the fault if the result is true.
 """
 
 from __future__ import annotations
@@ -19,43 +19,45 @@ CHANCES = {
     "reorder": 1 / 8,
     "duplicate": 1 / 12,
     "drop": 1 / 12,
-    "lost-notice": 1 / 6,
+    "lost-receipt": 1 / 6,
     "full-queue-at-reconnect": 1 / 2,
     "forgery": 1 / 4,
-    "treason": 1 / 4,
+    "rogue-host": 1 / 4,
 }
-"""Kind → chance at each place where it may strike, in a run that has it."""
-ACCIDENTS = ("restart", "partition", "frozen-holder", "clock-skew", "clock-step", "stale-beat", "cloned-state")
-"""Kinds that strike a host at a moment of their own (`tests.sim.fault_plan`)."""
-CROWDS = ("two-members-on-one-host", "full-inbox", "question-behind-a-full-inbox")
-"""What is no fault, and must have happened all the same."""
-CHOSEN = (*CHANCES, *ACCIDENTS, *CROWDS)
-HANDS = ("taken-by-a-hook", "lead-to-lead")
-"""The same, in worlds whose agents run hooks, and in those that have leads."""
-KINDS = (*CHOSEN, *HANDS)
+"""The probability of each enabled fault at each opportunity."""
+HOST_FAULTS = ("restart", "partition", "freeze", "clock-skew", "clock-step", "stale-heartbeat", "cloned-state")
+"""Faults that affect a whole host at a scheduled time (`tests.sim.fault_plan`)."""
+LOAD_CASES = ("two-members-on-one-host", "full-inbox", "question-behind-a-full-inbox")
+"""Situations that are not faults but that the seeds must also cover."""
+SELECTABLE = (*CHANCES, *HOST_FAULTS, *LOAD_CASES)
+FEATURE_CASES = ("hook-delivery", "lead-to-lead")
+"""Further situations to cover, which occur only in runs with hooks or leads."""
+KINDS = (*SELECTABLE, *FEATURE_CASES)
 SHARE = 0.33
-"""Of the runs that have a kind."""
+"""The fraction of runs that enable each kind."""
 RARE = {"cloned-state": 0.12}
-"""Kinds that leave too little to be checked to have them more often."""
+"""Lower fractions for faults that disable most of the checks."""
 
 
 class Faults:
+    """The faults enabled in one run, and how often each was injected."""
+
     def __init__(self, rng: random.Random) -> None:
         self._rng = rng
-        self.chosen = {kind for kind in CHOSEN if rng.random() < RARE.get(kind, SHARE)}
-        self.struck: Counter[str] = Counter()
+        self.enabled = {kind for kind in SELECTABLE if rng.random() < RARE.get(kind, SHARE)}
+        self.fault_counts: Counter[str] = Counter()
         self.is_healed = False
 
-    def strikes(self, kind: str) -> bool:
-        """Whether it happens here and now."""
-        if self.is_healed or kind not in self.chosen or self._rng.random() >= CHANCES[kind]:
+    def fires(self, kind: str) -> bool:
+        """Decide whether to inject a fault at this opportunity, and count it if so."""
+        if self.is_healed or kind not in self.enabled or self._rng.random() >= CHANCES[kind]:
             return False
-        self.struck[kind] += 1
+        self.fault_counts[kind] += 1
         return True
 
-    def happens(self, accident: str) -> bool:
-        """Whether an accident that comes at its own moment is one of this run's."""
-        if self.is_healed or accident not in self.chosen:
+    def fires_scheduled(self, kind: str) -> bool:
+        """Decide whether to inject a scheduled host fault, and count it if so."""
+        if self.is_healed or kind not in self.enabled:
             return False
-        self.struck[accident] += 1
+        self.fault_counts[kind] += 1
         return True

@@ -1,7 +1,7 @@
-"""Whoever may write to the broker and is no friend: bytes without a key, other people's bytes in other places, and a
-host of the fleet that speaks of what is not its business.
+"""A simulated adversary with write access to the model broker.
 
-Everything is put straight into the broker; nothing of it may ever reach an agent or change what a sender reads.
+It injects messages with invalid signatures, misroutes genuine ones, and uses a valid fleet key to send receipts and
+recalls for other hosts' messages. None of these may reach an agent or change the status that a sender sees.
 """
 
 from __future__ import annotations
@@ -28,16 +28,16 @@ if TYPE_CHECKING:
     from tests.sim.broker import Broker
     from tests.sim.world import World
 
-__all__ = ("TRAITOR", "Forger", "Inbox")
+__all__ = ("ROGUE_HOST", "Forger", "Inbox")
 
-TRAITOR = HostId("mallory")
-"""A host of the fleet, with a good key."""
-LIES = ("injected", "drained", "recalled", "expired", "failed")
+ROGUE_HOST = HostId("mallory")
+"""A member of the fleet with a valid key."""
+FALSE_STATES = ("injected", "drained", "recalled", "expired", "failed")
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Inbox:
-    """Where messages go: its routing key, and by which gid its host speaks of it."""
+    """A destination: its routing key, and the gid that its host uses in receipts."""
 
     key: str
     gid: Gid
@@ -46,84 +46,86 @@ class Inbox:
 
 
 class Forger:
+    """Derives forgeries from the messages that pass through one broker."""
+
     def __init__(self, world: World, broker: Broker, fleet: FleetId, inboxes: Sequence[Inbox]) -> None:
         self._world, self._broker, self._fleet, self._inboxes = world, broker, fleet, inboxes
         self._me = GatewayIdentity(
-            TRAITOR, fleet, derive_gid(fleet, TRAITOR, GATEWAY_SALT), human_of(fleet, TRAITOR), key_gen=1
+            ROGUE_HOST, fleet, derive_gid(fleet, ROGUE_HOST, GATEWAY_SALT), human_of(fleet, ROGUE_HOST), key_gen=1
         )
-        self._signer = Signer(fleet, TRAITOR, 1, seed_of(TRAITOR))
-        self._numbers = 0
+        self._signer = Signer(fleet, ROGUE_HOST, 1, seed_of(ROGUE_HOST))
+        self._counter = 0
 
-    def saw(self, message: Message) -> None:
-        """A message comes to the broker; whatever is done to it is done before it is routed, or a little later."""
+    def observe(self, message: Message) -> None:
+        """Possibly inject a forgery just before `message` is routed, or a false control message soon after."""
         faults, rng = self._world.faults, self._world.rng
-        if faults.strikes("forgery"):
-            self._world.history.is_anything_forged = True
-            forged = rng.choice((self._unsigned, self._altered, self._misplaced, self._copied, self._by_a_stranger))
-            self._put(forged(message))
-        if faults.strikes("treason"):
-            lie = rng.choice((self._lie, self._lie, self._call_back))(message)
-            self._world.after(rng.choice((0.0, 0.05, 3.0)), lambda: self._later(lie))
+        if faults.fires("forgery"):
+            self._world.history.has_forgery = True
+            forge = rng.choice((self._bad_signature, self._altered, self._misrouted, self._with_cc, self._wrong_key))
+            self._put(forge(message))
+        if faults.fires("rogue-host"):
+            bogus = rng.choice((self._false_receipt, self._false_receipt, self._false_recall))(message)
+            self._world.after(rng.choice((0.0, 0.05, 3.0)), lambda: self._put_step(bogus))
 
-    async def _later(self, message: Message) -> None:
+    async def _put_step(self, message: Message) -> None:
         self._put(message)
 
     def _put(self, message: Message) -> None:
         self._broker.put(message)
 
-    # --- bytes without a key
+    # --- invalid signatures
 
-    def _unsigned(self, message: Message) -> Message:
-        """The very header and body, ahead of the genuine ones, under a signature that nobody made."""
-        return self._with(message, sig=self._world.rng.randbytes(64))
+    def _bad_signature(self, message: Message) -> Message:
+        """Copy the header and body under a random signature. The copy arrives before the original."""
+        return self._with_headers(message, sig=self._world.rng.randbytes(64))
 
     def _altered(self, message: Message) -> Message:
         return msgspec.structs.replace(message, body=FORGED)
 
-    def _by_a_stranger(self, message: Message) -> Message:
-        host = decode_envelope(_bytes(message, "fleet")).host
-        ((sig, _),) = Signer(self._fleet, host, 1, seed_of("stranger")).sign([(_bytes(message, "fleet"), FORGED)])
-        return msgspec.structs.replace(self._with(message, sig=sig), body=FORGED)
+    def _wrong_key(self, message: Message) -> Message:
+        host = decode_envelope(_header(message, "fleet")).host
+        ((sig, _),) = Signer(self._fleet, host, 1, seed_of("stranger")).sign([(_header(message, "fleet"), FORGED)])
+        return msgspec.structs.replace(self._with_headers(message, sig=sig), body=FORGED)
 
-    # --- good bytes where they do not belong
+    # --- genuine messages sent to the wrong inbox
 
-    def _misplaced(self, message: Message) -> Message:
+    def _misrouted(self, message: Message) -> Message:
         return msgspec.structs.replace(message, routing_key=self._world.rng.choice(self._inboxes).key)
 
-    def _copied(self, message: Message) -> Message:
+    def _with_cc(self, message: Message) -> Message:
         copy = self._world.rng.choice(self._inboxes).key
         return msgspec.structs.replace(message, headers={**message.headers, "CC": [copy]})
 
-    # --- a good key that speaks of other hosts' messages
+    # --- validly signed control messages about other hosts' messages
 
-    def _lie(self, message: Message) -> Message:
-        """What became of a message, told by a host that it did not go to."""
+    def _false_receipt(self, message: Message) -> Message:
+        """Build a receipt from a host that is not the recipient's."""
         envelope, leaf = self._read(message)
-        fate = OutcomeEntry(
+        entry = OutcomeEntry(
             msg_id=envelope.msg_id,
             gid=self._recipient(envelope).gid,
             leaf=leaf,
-            state=self._world.rng.choice(LIES),
+            state=self._world.rng.choice(FALSE_STATES),
             at=WallMs(self._now.wall),
         )
-        return self._say(Kind.OUTCOME, envelope.host, envelope.msg_id, Outcome(fates=(fate,)).to_bytes())
+        return self._signed_control(Kind.OUTCOME, envelope.host, envelope.msg_id, Outcome(fates=(entry,)).to_bytes())
 
-    def _call_back(self, message: Message) -> Message:
-        """A message called back by a host that did not send it."""
+    def _false_recall(self, message: Message) -> Message:
+        """Build a RECALL from a host that is not the sender's."""
         envelope, leaf = self._read(message)
         to = self._recipient(envelope)
         item = QuestionItem(msg_id=envelope.msg_id, gid=to.gid, leaf=leaf, expires_at=envelope.expires_at)
-        return self._say(Kind.RECALL, HostId(to.host), None, Question(items=(item,)).to_bytes())
+        return self._signed_control(Kind.RECALL, HostId(to.host), None, Question(items=(item,)).to_bytes())
 
     def _recipient(self, envelope: Envelope) -> Inbox:
-        """Whoever it is for; of a broadcast, one member."""
+        """Return the recipient's inbox, or that of a random member for a broadcast."""
         found = [inbox for inbox in self._inboxes if inbox.key == envelope.to]
         return self._world.rng.choice(found or [inbox for inbox in self._inboxes if inbox.is_push])
 
-    def _say(self, kind: Kind, to: HostId, re: MsgId | None, body: bytes) -> Message:
+    def _signed_control(self, kind: Kind, to: HostId, re: MsgId | None, body: bytes) -> Message:
         envelope = control(self._me, kind, to, trace_id=TraceId(TRACE), now=self._now, re=re)
-        self._numbers += 1
-        msg_id = new_msg_id(self._now.wall, b"traitor" + self._numbers.to_bytes(3, "big"))
+        self._counter += 1
+        msg_id = new_msg_id(self._now.wall, b"traitor" + self._counter.to_bytes(3, "big"))
         header = encode_envelope(msgspec.structs.replace(envelope, msg_id=msg_id))
         ((sig, _),) = self._signer.sign([(header, body)])
         return Message(exchange=CONTROL, routing_key=to, body=body, headers={"fleet": header, "sig": sig})
@@ -134,15 +136,15 @@ class Forger:
 
     @staticmethod
     def _read(message: Message) -> tuple[Envelope, Leaf]:
-        header = _bytes(message, "fleet")
+        header = _header(message, "fleet")
         return decode_envelope(header), Leaf(leaf_of(header, message.body))
 
     @staticmethod
-    def _with(message: Message, **headers: bytes) -> Message:
+    def _with_headers(message: Message, **headers: bytes) -> Message:
         return msgspec.structs.replace(message, headers={**message.headers, **headers})
 
 
-def _bytes(message: Message, name: str) -> bytes:
+def _header(message: Message, name: str) -> bytes:
     value = message.headers[name]
     assert isinstance(value, bytes)
     return value

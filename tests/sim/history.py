@@ -1,7 +1,7 @@
-"""What users saw: what they asked for, what they were told, what was typed into agents, what clients got and confirmed.
+"""The user-visible record of a run: sends, statuses, injections, pulls and confirmations.
 
-The checker looks at nothing else. A message is known by its body, which says its number: that is what agents and
-clients see of it.
+This is the checker's only input. Messages are identified by a number in their body, because agents and clients see only
+the body.
 """
 
 from __future__ import annotations
@@ -16,7 +16,17 @@ from fleettrio.ids import Gid, MsgId
 if TYPE_CHECKING:
     from tests.sim.world import World
 
-__all__ = ("FORGED", "Handed", "History", "Message", "Party", "Question", "Told", "Typed", "number_in")
+__all__ = (
+    "FORGED",
+    "History",
+    "Injection",
+    "Message",
+    "Party",
+    "PulledMessage",
+    "Question",
+    "Status",
+    "message_number",
+)
 
 
 FORGED = b"#0 nobody sent this"
@@ -24,7 +34,7 @@ FORGED = b"#0 nobody sent this"
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Party:
-    """An entity, as the world knows it."""
+    """An entity that sends or receives messages."""
 
     gid: Gid
     name: str
@@ -38,7 +48,7 @@ class Party:
 
 @dataclasses.dataclass(slots=True)
 class Message:
-    """What somebody asked to be sent, to one recipient; a broadcast is one for each member, under one number."""
+    """A requested send to one recipient. A broadcast has one per member, all with the same number."""
 
     number: int
     msg_id: MsgId
@@ -46,19 +56,19 @@ class Message:
     to: Party
     kind: str
     when: str
-    asked_at: float
+    sent_at: float
     expires_at: float
-    verdict: str = ""
-    """The state in which the call came back; empty: it never did."""
+    send_state: str = ""
+    """The state that the send call returned, or empty if it never returned."""
     mailbox: Gid | None = None
-    """By which its sender's host knows the recipient, when that is another lead."""
+    """The gid that the sender's host uses for the recipient, if the recipient is another lead."""
     was_cancelled: bool = False
     was_retried: bool = False
-    was_replaced: bool = False
+    was_superseded: bool = False
 
     @property
     def row_gid(self) -> Gid:
-        """In the rows of its sender's host."""
+        """The recipient's gid in the sender's outbox."""
         return self.mailbox or self.to.gid
 
     @property
@@ -72,18 +82,17 @@ class Message:
 
 @dataclasses.dataclass(slots=True)
 class Question:
-    """What somebody asked in its turn, and what came of it."""
+    """A question and its answers."""
 
     number: int
     msg_id: MsgId
     asker: Party
     to: Party
     session: str
-    """Of the asker's calls."""
-    given: list[str] = dataclasses.field(default_factory=list)
-    """Answers, as the one who was asked gave them."""
-    got: list[str] = dataclasses.field(default_factory=list)
-    """Answers that came out of the asker's own call."""
+    """The session of the asker's calls."""
+    answers_sent: list[str] = dataclasses.field(default_factory=list)
+    answers_received: list[str] = dataclasses.field(default_factory=list)
+    """The answers returned by the asker's long poll."""
 
     @property
     def body(self) -> bytes:
@@ -91,36 +100,36 @@ class Question:
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
-class Told:
-    """What its sender could read about a message from then on."""
+class Status:
+    """A message status, visible to the sender from time `at`."""
 
     at: float
     msg_id: MsgId
     gid: Gid
     state: str
     reason: str
-    said_by: str
+    source: str
     is_answered: bool
-    said_at: float
-    """When whoever said it says that it came to be so."""
+    changed_at: float
+    """When the state changed, according to the source of the status."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
-class Typed:
-    """Text of a message went into an agent, whole or in part."""
+class Injection:
+    """A complete or partial injection of a message into an agent."""
 
     at: float
     number: int
     agent: Party
     store: int
-    """Which store's process did it."""
+    """The `Host.store_number` of the process that injected it."""
     is_polled: bool
-    """A poll of the agent's own got it: its host waits a lease long for a sign of it."""
+    """Whether the agent polled for it, in which case the host waits one lease period for confirmation."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
-class Handed:
-    """A client got a message."""
+class PulledMessage:
+    """A delivery to a pull client."""
 
     at: float
     number: int
@@ -132,76 +141,82 @@ class Handed:
 
 
 class History:
+    """Everything observed in one run, and the conditions that exempt the run from some checks."""
+
     def __init__(self, world: World) -> None:
         self._world = world
         self.messages: dict[tuple[int, Gid], Message] = {}
-        self.told: list[Told] = []
+        self.statuses: list[Status] = []
         self.questions: dict[int, Question] = {}
-        self.typed: list[Typed] = []
-        self.handed: list[Handed] = []
+        self.injections: list[Injection] = []
+        self.pulls: list[PulledMessage] = []
         self.confirmed: set[tuple[int, Gid]] = set()
-        """What a client said that it has."""
+        """The messages that clients have confirmed."""
         self.dropped: set[int] = set()
-        """Numbers of messages of which the world lost a copy that the broker had taken."""
-        self.is_word_lost = False
-        """The world lost something that was no message: a notice, a question, a beat."""
-        self.is_a_host_copied = False
-        """Two machines used one key for a while: what either did the other does not know."""
-        self.risen: list[str] = []
-        """Hosts that were shown alive by what they had said in an earlier life."""
-        self.is_anything_forged = False
-        """Somebody put bytes into the broker that were not meant to be there."""
-        self.is_a_clock_far_off = False
-        """Hosts may have refused each other's messages because of their times, and such a word may have been lost."""
+        """The numbers of messages of which the broker confirmed a copy and then dropped it."""
+        self.has_lost_control = False
+        """Whether the broker dropped a control message, such as a receipt, a QUERY or a heartbeat."""
+        self.has_clone = False
+        """Whether two machines used one key for a time, each unaware of the other's deliveries."""
+        self.presence_violations: list[str] = []
+        """Hosts shown as online because of replayed heartbeats, and clones that went undetected."""
+        self.has_forgery = False
+        """Whether a forged or misrouted message was injected."""
+        self.has_large_skew = False
+        """Whether clock skew may have made hosts reject each other's messages, including receipts."""
         self.healed_at = 0.0
         self.settled_at = 0.0
-        """By then whatever happened should be known to whom it concerns; then everybody sleeps over all bounds."""
-        self._lines = hashlib.sha256()
+        """The time by which senders should know every outcome. The run then skips past all deadlines."""
+        self._hash = hashlib.sha256()
 
-    def note(self, *words: object) -> None:
-        """One line of the run: identical runs have identical lines."""
-        self._lines.update(repr((round(self._world.now, 6), *words)).encode())
+    def note(self, *fields: object) -> None:
+        """Add an entry to the digest. Identical runs have identical digests."""
+        self._hash.update(repr((round(self._world.now, 6), *fields)).encode())
 
     @property
     def digest(self) -> str:
-        return self._lines.hexdigest()
+        return self._hash.hexdigest()
 
-    def was_dropped(self, body: bytes) -> None:
-        """The broker took it, and it is gone."""
+    def record_drop(self, body: bytes) -> None:
+        """Record that the broker confirmed a message and then lost it."""
         if body.startswith(b"#"):
-            self.dropped.add(number_in(body.decode()))
+            self.dropped.add(message_number(body.decode()))
         elif not body.startswith((b"?", b"!")):
-            self.is_word_lost = True
+            self.has_lost_control = True
 
-    def asked(self, message: Message) -> None:
+    def record_send(self, message: Message) -> None:
         self.messages[message.number, message.to.gid] = message
         self.note("asked", message.name, message.when)
 
-    def was_told(self, row: SentRow) -> None:
-        is_answered, said_at = row.answered_by is not None, self._world.seconds(row.at)
-        told = Told(self._world.now, row.msg_id, row.gid, str(row.state), row.reason, row.said_by, is_answered, said_at)
-        self.told.append(told)
-        self.note("told", told.state, told.reason, told.said_by)
+    def record_status(self, row: SentRow) -> None:
+        is_answered, changed_at = row.answered_by is not None, self._world.seconds(row.at)
+        status = Status(
+            self._world.now, row.msg_id, row.gid, str(row.state), row.reason, row.said_by, is_answered, changed_at
+        )
+        self.statuses.append(status)
+        self.note("told", status.state, status.reason, status.source)
 
-    def was_typed(self, text: str, agent: Party, store: int, is_polled: bool = False) -> None:
-        self.typed.append(Typed(self._world.now, number_in(text), agent, store, is_polled))
+    def record_injection(self, text: str, agent: Party, store: int, is_polled: bool = False) -> None:
+        self.injections.append(Injection(self._world.now, message_number(text), agent, store, is_polled))
         self.note("typed", text, agent.address)
 
-    def was_handed(self, text: str, client: Party, store: int, is_repeat: bool, session: str, cursor: int) -> None:
-        self.handed.append(Handed(self._world.now, number_in(text), client, store, is_repeat, session, cursor))
+    def record_pull(self, text: str, client: Party, store: int, is_repeat: bool, session: str, cursor: int) -> None:
+        self.pulls.append(
+            PulledMessage(self._world.now, message_number(text), client, store, is_repeat, session, cursor)
+        )
         self.note("handed", text, client.address, is_repeat, cursor)
 
-    def got_answer(self, number: int, text: str) -> None:
-        """An answer came out of the call that waited for it."""
-        self.questions[number].got.append(text)
+    def record_answer(self, number: int, text: str) -> None:
+        """Record an answer returned by the asker's long poll."""
+        self.questions[number].answers_received.append(text)
         self.note("answer", number, text)
 
-    def has_confirmed(self, session: str, cursor: int) -> None:
-        """The client says that it has what its session was handed up to `cursor`."""
-        self.confirmed |= {(h.number, h.client.gid) for h in self.handed if h.session == session and h.cursor <= cursor}
+    def record_confirm(self, session: str, cursor: int) -> None:
+        """Record that a client confirmed everything delivered to `session` up to `cursor`."""
+        self.confirmed |= {(h.number, h.client.gid) for h in self.pulls if h.session == session and h.cursor <= cursor}
         self.note("confirmed", session, cursor)
 
 
-def number_in(text: str) -> int:
-    """The number that a body says."""
+def message_number(text: str) -> int:
+    """Return the message number at the start of a body."""
     return int(text.partition(" ")[0].lstrip("#?"))

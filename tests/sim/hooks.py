@@ -1,6 +1,6 @@
-"""The harness of a push agent that runs hooks: they take what may land, show it to the agent, and say so the next time.
+"""A simulated harness whose hooks fetch messages, show them to the agent and confirm them on the next run.
 
-Whatever it is given in one result goes into the agent, or nothing of it does: a hook that is killed before it prints.
+The agent gets either all messages of a result or, if the hook is killed before it prints, none.
 """
 
 from __future__ import annotations
@@ -21,29 +21,31 @@ if TYPE_CHECKING:
     from tests.sim.host import Host
     from tests.sim.process import Process
 
-__all__ = ("TAKEN", "Hooks")
+__all__ = ("HOOK_DELIVERY", "Hooks")
 
-TAKEN = "taken-by-a-hook"
+HOOK_DELIVERY = "hook-delivery"
 WHENS = frozenset({"idle", "turn", "now"})
 
 
 class Hooks:
+    """Runs the hooks of one push agent."""
+
     def __init__(self, host: Host, agent: Agent, rng: random.Random) -> None:
         self._host = host
         self._world = host.world
         self._agent = agent
         self._rng = rng
-        """Its own: a world without hooks is what it was."""
+        """Separate from `World.rng`, so that runs without hooks are unaffected."""
         self._shown: list[MsgId] = []
-        """What the agent has, and nobody said so yet."""
+        """Messages shown to the agent but not yet reported to the daemon."""
         self._waiting: tuple[Process, int] | None = None
-        """The call that waits to wake it."""
+        """The open long poll that will wake the agent."""
         self._calls = 0
 
-    async def go_on(self) -> None:
-        """One hook after the other, for ever."""
+    async def tick(self) -> None:
+        """Run one hook and schedule the next."""
         is_quiet = self._world.is_quiet
-        self._world.after(self._rng.uniform(5.0, 9.0) if is_quiet else self._rng.uniform(0.5, 5.0), self.go_on)
+        self._world.after(self._rng.uniform(5.0, 9.0) if is_quiet else self._rng.uniform(0.5, 5.0), self.tick)
         process = self._host.process
         if process is None or self._agent.state is AgentState.BLOCKED:
             return
@@ -53,31 +55,31 @@ class Hooks:
                 lambda: process.executor.handle(HookDeliveryObserved(self._agent.party.gid, tuple(shown)))
             )
         if self._host.process is process and not (is_quiet and self._waiting):
-            await process.enter(lambda: self._ask(process))
+            await process.enter(lambda: self._fetch(process))
 
-    async def _ask(self, process: Process) -> None:
+    async def _fetch(self, process: Process) -> None:
         via = self._rng.choice(("hook", "hook", REWAKE, POLL))
         if via == REWAKE and self._waiting and self._waiting[0] is process:
             if self._rng.random() < 0.3:
-                await self._give_up(process)
+                await self._abandon_wait(process)
             return
         self._calls += 1
         call, gid = process.calls.new(), self._agent.party.gid
         session = f"{self._agent.party.address}-{self._calls}"
 
-        async def then(result: object) -> None:
+        async def callback(result: object) -> None:
             assert isinstance(result, Offered)
             if self._waiting == (process, call):
                 self._waiting = None
             await self._show(process, result, session, via)
 
-        process.calls.then[call] = then
+        process.calls.callbacks[call] = callback
         if via == POLL:
             await process.executor.handle(ask.PullRequested(call, session, gid, 20, wait=False))
             return
         if via == REWAKE:
             self._waiting = (process, call)
-        asked = HookDeliveryRequested(
+        request = HookDeliveryRequested(
             call=call,
             session=session,
             gid=gid,
@@ -87,19 +89,19 @@ class Hooks:
             via=via,
             wait=via == REWAKE,
         )
-        await process.executor.handle(asked)
+        await process.executor.handle(request)
 
-    async def _give_up(self, process: Process) -> None:
-        """A newer call takes its place."""
+    async def _abandon_wait(self, process: Process) -> None:
+        """End the open long poll, as a newer call would."""
         assert self._waiting is not None
         _, call = self._waiting
         self._waiting = None
-        if process.calls.then.pop(call, None):
+        if process.calls.callbacks.pop(call, None):
             await process.executor.handle(ask.CallEnded(call, "", gone=False))
 
-    async def _show(self, process: Process, taken: Offered, session: str, via: str) -> None:
-        rows = await process.store.lookup_inbox(taken.keys)
-        stored = await process.store.messages(taken.keys)
+    async def _show(self, process: Process, offered: Offered, session: str, via: str) -> None:
+        rows = await process.store.lookup_inbox(offered.keys)
+        stored = await process.store.messages(offered.keys)
         process.step()
         is_killed = self._rng.random() < 0.15
         if is_killed and via == POLL:
@@ -109,10 +111,12 @@ class Hooks:
         for row, message in zip(rows, stored, strict=True):
             assert row is not None
             assert message is not None
-            self._world.faults.struck[TAKEN] += 1
+            self._world.faults.fault_counts[HOOK_DELIVERY] += 1
             text = message.body.decode()
-            self._world.history.was_typed(text, self._agent.party, self._host.store_number, is_polled=via == POLL)
-            self._agent.take(text)
+            self._world.history.record_injection(
+                text, self._agent.party, self._host.store_number, is_polled=via == POLL
+            )
+            self._agent.receive(text)
             self._shown.append(row.msg_id)
-        if via == POLL and taken.keys and self._rng.random() < 0.8:
-            await process.executor.handle(ask.Confirmed(process.calls.new(), session, taken.cursor))
+        if via == POLL and offered.keys and self._rng.random() < 0.8:
+            await process.executor.handle(ask.Confirmed(process.calls.new(), session, offered.cursor))

@@ -1,4 +1,4 @@
-"""One host: what outlives its processes. The disk, the clock, the agents in their panes, the clients."""
+"""A simulated host."""
 
 from __future__ import annotations
 
@@ -29,22 +29,24 @@ __all__ = ("Host",)
 
 WORKERS = ("w1", "w2")
 LEADS = ("lead",)
-COPY = 100
-"""The number of a copied store."""
+CLONE_STORE = 100
+"""The `store_number` of a cloned host."""
 
 
 class Host:
+    """The state that survives daemon restarts: the disk, the clock, the agents and the clients."""
+
     def __init__(self, world: World, name: str, fleet: Fleet, coordinator: CoordinatorSettings | None = None) -> None:
         self.world, self.name, self.fleet = world, HostId(name), fleet
         self.coordinator = coordinator
         self.clock = Clock(world)
         self.store_number = 1
-        """A store that was lost and made anew has another number."""
+        """Identifies the store, because the at-most-once guarantees hold per store."""
         self.disk = new_disk(WallMs(START - 86_400_000))
-        self.is_cut_off = False
-        """No way to the broker."""
+        self.is_partitioned = False
+        """Whether the broker is unreachable."""
         self.is_off = False
-        """Nothing runs here until somebody switches it on."""
+        """Whether the machine is switched off, which prevents restarts."""
         self.limits = InboxLimits(world.rng.choice((2, 1_000)))
         self.process: Process | None = None
         self._processes = 0
@@ -55,71 +57,75 @@ class Host:
         ]
         self.parties = [Party(e.gid, e.name, name, e.takes == "push") for e in self.entities]
         self.agents: dict[Gid, Agent] = {p.gid: Agent(world, p) for p in self.parties if p.is_push}
-        self.hooks = [Hooks(self, one, world.rng_of_hooks) for one in self.agents.values()] if world.has_hooks else []
+        self.hooks = (
+            [Hooks(self, worker_agent, world.hooks_rng) for worker_agent in self.agents.values()]
+            if world.has_hooks
+            else []
+        )
         self.clients = [Client(self, p) for p in self.parties if not p.is_push]
         for client in self.clients:
-            world.after(world.rng.uniform(1.0, 6.0), client.go_on)
-        for one in self.agents.values():
-            world.after(world.rng.uniform(2.0, 12.0), one.change_mood)
+            world.after(world.rng.uniform(1.0, 6.0), client.tick)
+        for worker_agent in self.agents.values():
+            world.after(world.rng.uniform(2.0, 12.0), worker_agent.change_state)
         for hook in self.hooks:
-            world.after(world.rng_of_hooks.uniform(1.0, 6.0), hook.go_on)
+            world.after(world.hooks_rng.uniform(1.0, 6.0), hook.tick)
 
-    def copied(self) -> Host:
-        """Another machine on a copy of this one's disk: the same key, with agents and clients of its own."""
-        copy = Host(self.world, self.name, self.fleet, self.coordinator)
-        self.disk.backup(copy.disk)
-        copy.store_number = COPY
-        for one in copy.agents.values():
-            one.answers = self.agents[one.party.gid].answers
-        for mine, theirs in zip(self.clients, copy.clients, strict=True):
-            theirs.answers = mine.answers
-        return copy
+    def clone(self) -> Host:
+        """Create a machine with a copy of this disk and the same key, but its own agents and clients."""
+        clone = Host(self.world, self.name, self.fleet, self.coordinator)
+        self.disk.backup(clone.disk)
+        clone.store_number = CLONE_STORE
+        for worker_agent in clone.agents.values():
+            worker_agent.reply = self.agents[worker_agent.party.gid].reply
+        for mine, theirs in zip(self.clients, clone.clients, strict=True):
+            theirs.answer = mine.answer
+        return clone
 
-    def told(self, row: SentRow) -> None:
-        """Its person and agents can read this about a message of theirs. A copy's person does not look."""
-        if self.store_number != COPY:
-            self.world.history.was_told(row)
+    def record_status(self, row: SentRow) -> None:
+        """Record a status that senders on this host can now see. Statuses on a clone are ignored."""
+        if self.store_number != CLONE_STORE:
+            self.world.history.record_status(row)
 
     @property
     def lead(self) -> Party:
-        """Who speaks to the leads of other hosts."""
+        """The agent that exchanges messages with the leads of other hosts."""
         assert self.coordinator is not None
         return next(party for party in self.parties if party.name == self.coordinator.lead)
 
     @property
-    def has_stopped(self) -> bool:
-        """Whether it says that another machine uses its key."""
+    def has_clone_error(self) -> bool:
+        """Whether the daemon has stopped because another machine uses its key."""
         return self.process is not None and bool(self.process.executor.gateway.clone_error)
 
     async def start(self) -> None:
-        """A new process on the same disk, unless one runs, or nobody is to."""
+        """Start a process on the existing disk, unless one is running or the host is switched off."""
         if self.process is not None or self.is_off:
             return
         self._processes += 1
         process = self.process = Process(self, self._processes)
         await process.enter(process.start)
 
-    def died(self) -> None:
+    def on_process_exit(self) -> None:
         self.process = None
         self.world.after(self.world.rng.uniform(0.2, 6.0), self.start)
 
     def is_full(self, gid: Gid) -> bool:
-        """Whether this inbox takes nothing more for now."""
+        """Return whether the entity's inbox is at its limit."""
         return self.process is not None and self.process.executor.gateway.ledger.is_full(gid)
 
-    # --- what its person sees of others
+    # --- this host's view of its peers
 
-    def sees_silent(self, name: HostId) -> bool:
-        """Whether `list` says that this host is not heard."""
+    def sees_offline(self, name: HostId) -> bool:
+        """Return whether `fleettrio list` would show that host as offline."""
         return self.process is not None and self.process.executor.gateway.roster.is_offline(name, self.clock.now().wall)
 
     def knows_epoch(self, name: HostId, epoch: int) -> bool:
-        """Whether it has heard that host since its last start."""
+        """Return whether `epoch` is the latest epoch received from that host."""
         known = self.process.executor.gateway.roster.peers.get(name) if self.process else None
         return known is not None and known.epoch == epoch
 
     def settings(self) -> tuple[Settings, RestoredState]:
-        """What the daemon tells a gateway at its start."""
+        """Build the arguments that the daemon passes to `Gateway` at start-up."""
         now = self.clock.now().wall
         contents = load_contents(self.disk, now)
         known = {e.gid: e for e in (*self.entities, *contents.entities)}
@@ -137,7 +143,7 @@ class Host:
             highest_wall=WallMs(int(contents.settings.get("highest-wall", "0"))),
             coordinator=self.coordinator,
         )
-        kept = RestoredState(
+        restored = RestoredState(
             entities=tuple(known.values()),
             inbox=contents.inbox,
             sent=contents.sent,
@@ -145,4 +151,4 @@ class Host:
             remote_entities=contents.peer_entities,
             seq=contents.next_seq - 1,
         )
-        return settings, kept
+        return settings, restored

@@ -1,7 +1,7 @@
-"""Gateways with one rule broken each: a simulation that does not find them proves nothing about the real one.
+"""Deliberate bugs that the simulation must detect, to show that its checks are effective.
 
-A mutant replaces one function in this process for as long as it lives. `make mutants` runs each until its first seed
-that breaks a promise, and tells which; one that a thousand seeds do not find is a hole in the world or in the checker.
+A mutant temporarily patches functions of the gateway. `make mutants` runs each mutant until a seed violates a
+guarantee, and prints that seed. A mutant that survives 1,000 seeds reveals a gap in the faults or the checker.
 """
 
 from __future__ import annotations
@@ -32,23 +32,23 @@ from fleettrio.runtime.tasks.consume import Consumer
 from fleettrio.wire.signing import Duplicate, Refusal, Verifier
 from tests.sim.run import Run, run_seed
 
-__all__ = ("MOST_SEEDS", "MUTANTS", "Mutant", "first_broken")
+__all__ = ("MAX_SEEDS", "MUTANTS", "Mutant", "first_failing_run")
 
-MOST_SEEDS = 1_000
+MAX_SEEDS = 1_000
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Mutant:
-    """`replaced` is a list of (owner, attribute, what makes the broken one of the right one)."""
+    """A named bug. Each patch is (owner, attribute, a function that maps the original to its broken version)."""
 
     name: str
-    replaced: tuple[tuple[Any, str, Callable[[Any], Any]], ...]
+    patches: tuple[tuple[Any, str, Callable[[Any], Any]], ...]
 
     @contextlib.contextmanager
-    def alive(self) -> Iterator[None]:
-        """The rule is broken inside, and whole again behind it."""
-        originals = [(owner, name, getattr(owner, name)) for owner, name, _ in self.replaced]
-        for owner, name, broken in self.replaced:
+    def applied(self) -> Iterator[None]:
+        """Apply the patches for the duration of the block."""
+        originals = [(owner, name, getattr(owner, name)) for owner, name, _ in self.patches]
+        for owner, name, broken in self.patches:
             setattr(owner, name, broken(getattr(owner, name)))
         try:
             yield
@@ -57,30 +57,30 @@ class Mutant:
                 setattr(owner, name, original)
 
 
-def first_broken(mutant: Mutant) -> Run | None:
-    """The first run in which this mutant breaks a promise."""
-    with mutant.alive():
-        for seed in range(MOST_SEEDS):
+def first_failing_run(mutant: Mutant) -> Run | None:
+    """Return the first run in which the mutant violates a guarantee, if any."""
+    with mutant.applied():
+        for seed in range(MAX_SEEDS):
             run = run_seed(seed)
-            if run.broken:
+            if run.violations:
                 return run
     return None
 
 
-# --- what each of them does ---------------------------------------------------------------------
+# --- patches
 
 
 def _ack_first(perform: Any) -> Any:
-    async def broken(self: Executor, listed: list[do.Action], now: Any) -> None:
-        for action in listed:
+    async def broken(self: Executor, actions: list[do.Action], now: Any) -> None:
+        for action in actions:
             if isinstance(action, do.Ack):
                 self.dispatch(action)
-        await perform(self, [action for action in listed if not isinstance(action, do.Ack)], now)
+        await perform(self, [action for action in actions if not isinstance(action, do.Ack)], now)
 
     return broken
 
 
-def _unmarked(reserved: Any) -> Any:
+def _inject_unrecorded(reserved: Any) -> Any:
     def broken(self: PushDelivery, *arguments: Any) -> list[do.Action]:
         actions = reserved(self, *arguments)
         if any(isinstance(action, do.Inject) for action in actions):
@@ -90,21 +90,21 @@ def _unmarked(reserved: Any) -> Any:
     return broken
 
 
-def _taken_unmarked(hand_out: Any) -> Any:
+def _deliver_unrecorded(deliver: Any) -> Any:
     def broken(self: HookDelivery, *arguments: Any) -> list[do.Action]:
-        return [action for action in hand_out(self, *arguments) if not isinstance(action, do.RecordInbox)]
+        return [action for action in deliver(self, *arguments) if not isinstance(action, do.RecordInbox)]
 
     return broken
 
 
-def _nothing_known(_: Any) -> Any:
+def _skip_lookup(_: Any) -> Any:
     async def broken(self: Consumer, parsed: list[Any]) -> list[None]:
         return [None] * len(parsed)
 
     return broken
 
 
-def _known_by_id_alone(known: Any) -> Any:
+def _lookup_by_id_only(known: Any) -> Any:
     async def broken(self: Consumer, parsed: list[Any]) -> list[Any]:
         rows = await known(self, parsed)
         found = [await self._realm.store.find(item.envelope.msg_id) for _, _, item in parsed]
@@ -120,16 +120,16 @@ def _only_open_rows(_: Any) -> Any:
     return broken
 
 
-def _nothing_to_tell(_: Any) -> Any:
+def _send_nothing(_: Any) -> Any:
     def broken(self: ReceiptQueue, *arguments: Any) -> list[do.Action]:
         return []
 
     return broken
 
 
-def _by_own_clock(bound_passed: Any) -> Any:
+def _expire_by_own_clock(deadline_passed: Any) -> Any:
     def broken(self: Outbox, key: Any, now: Any) -> Any:
-        row, actions = bound_passed(self, key, now)
+        row, actions = deadline_passed(self, key, now)
         if row is None or row.state is not SentState.UNKNOWN:
             return row, actions
         return None, self._change(row, now, state=SentState.EXPIRED, said_by="own")
@@ -137,14 +137,14 @@ def _by_own_clock(bound_passed: Any) -> Any:
     return broken
 
 
-def _drained_at_once(pull: Any) -> Any:
+def _drain_immediately(pull: Any) -> Any:
     def broken(self: PullDelivery, call: Any, now: Any) -> list[do.Action]:
         return [*pull(self, call, now), *self.acknowledge(call.session, self._cursor, now)]
 
     return broken
 
 
-def _refused_replays(judge: Any) -> Any:
+def _refuse_replays(judge: Any) -> Any:
     def broken(self: Verifier, *arguments: Any) -> list[Any]:
         return [
             Refusal("replay", "seen", j.envelope, j.leaf, True, j.envelope.host) if isinstance(j, Duplicate) else j
@@ -154,14 +154,14 @@ def _refused_replays(judge: Any) -> Any:
     return broken
 
 
-def _failed_when_crashed(finish: Any) -> Any:
-    def broken(self: Ledger, row: Any, now: Any, state: InboxState, **facts: Any) -> Any:
-        return finish(self, row, now, InboxState.FAILED if facts.get("reason") == "crashed" else state, **facts)
+def _fail_after_crash(finish: Any) -> Any:
+    def broken(self: Ledger, row: Any, now: Any, state: InboxState, **fields: Any) -> Any:
+        return finish(self, row, now, InboxState.FAILED if fields.get("reason") == "crashed" else state, **fields)
 
     return broken
 
 
-def _remembered_unverified(judge: Any) -> Any:
+def _remember_unverified(judge: Any) -> Any:
     def broken(self: Verifier, parsed: Any, owners: Any, known: Any, now_ms: Any) -> list[Any]:
         seen = self.__dict__.setdefault("seen", set())
         marks = [(item.leaf, owner) for item, owner in zip(parsed, owners, strict=True)]
@@ -172,84 +172,84 @@ def _remembered_unverified(judge: Any) -> Any:
     return broken
 
 
-def _whatever_the_key_says(_: Any) -> Any:
+def _accept_any_recipient(_: Any) -> Any:
     def broken(self: InboxQueue, to: str) -> bool:
         return True
 
     return broken
 
 
-def _anybodys_word(_: Any) -> Any:
-    def broken(word: Any, row: Any, *_: Any) -> str:
-        return "peer" if row.leaf == word.leaf else ""
+def _accept_any_source(_: Any) -> Any:
+    def broken(receipt: Any, row: Any, *_: Any) -> str:
+        return "peer" if row.leaf == receipt.leaf else ""
 
     return broken
 
 
-def _any_number(_: Any) -> Any:
+def _skip_sequence_check(_: Any) -> Any:
     def broken(self: PeerTracker, *arguments: Any) -> None:
         pass
 
     return broken
 
 
-def _taken_whatever_epoch(beat: Any) -> Any:
+def _accept_lower_epoch(apply_heartbeat: Any) -> Any:
     def broken(self: Roster, peer: Any) -> Any:
         known = self.peers.get(peer.host)
         if known and peer.epoch < known.epoch:
             del self.peers[peer.host]
-        return beat(self, peer)
+        return apply_heartbeat(self, peer)
 
     return broken
 
 
 MUTANTS = (
     Mutant("ack before commit", ((Executor, "_perform", _ack_first),)),
-    Mutant("injecting after the first byte", ((PushDelivery, "reserved", _unmarked),)),
-    Mutant("hand-out marked after its result", ((HookDelivery, "_deliver", _taken_unmarked),)),
-    Mutant("no ledger", ((Consumer, "_known", _nothing_known), (Ledger, "get", _only_open_rows))),
-    Mutant("ledger by msgId alone", ((Consumer, "_known", _known_by_id_alone),)),
-    Mutant("remembered before verification", ((Verifier, "judge", _remembered_unverified),)),
-    Mutant("recipient judged by routing key", ((InboxQueue, "takes", _whatever_the_key_says),)),
-    Mutant("notice from any host taken", ((incoming, "receipt_source", _anybodys_word),)),
+    Mutant("injecting after the first byte", ((PushDelivery, "reserved", _inject_unrecorded),)),
+    Mutant("hook delivery not recorded first", ((HookDelivery, "_deliver", _deliver_unrecorded),)),
+    Mutant("no ledger", ((Consumer, "_known", _skip_lookup), (Ledger, "get", _only_open_rows))),
+    Mutant("ledger by msgId alone", ((Consumer, "_known", _lookup_by_id_only),)),
+    Mutant("remembered before verification", ((Verifier, "judge", _remember_unverified),)),
+    Mutant("recipient taken from the routing key", ((InboxQueue, "takes", _accept_any_recipient),)),
+    Mutant("receipt accepted from any host", ((incoming, "receipt_source", _accept_any_source),)),
     Mutant(
-        "notice not repeated",
-        ((ReceiptQueue, "session_opened", _nothing_to_tell), (ReceiptQueue, "retry", _nothing_to_tell)),
+        "receipt not resent",
+        ((ReceiptQueue, "session_opened", _send_nothing), (ReceiptQueue, "retry", _send_nothing)),
     ),
-    Mutant("word about coordination from any lead taken", ((coordinator, "receipt_source", _anybodys_word),)),
+    Mutant("coordination receipt accepted from any lead", ((coordinator, "receipt_source", _accept_any_source),)),
     Mutant(
-        "notice to a lead not repeated",
+        "receipt to a lead not resent",
         (
-            (CoordinatorReceiptQueue, "session_opened", _nothing_to_tell),
-            (CoordinatorReceiptQueue, "retry", _nothing_to_tell),
+            (CoordinatorReceiptQueue, "session_opened", _send_nothing),
+            (CoordinatorReceiptQueue, "retry", _send_nothing),
         ),
     ),
     Mutant(
-        "lower epoch taken",
-        ((PeerTracker, "_check_number", _any_number), (Roster, "apply_heartbeat", _taken_whatever_epoch)),
+        "lower epoch accepted",
+        ((PeerTracker, "_check_number", _skip_sequence_check), (Roster, "apply_heartbeat", _accept_lower_epoch)),
     ),
-    Mutant("expired by the sender's clock", ((Outbox, "deadline_passed", _by_own_clock),)),
-    Mutant("drain without confirmation", ((PullDelivery, "pull", _drained_at_once),)),
-    Mutant("replay refused instead of acked", ((Verifier, "judge", _refused_replays),)),
-    Mutant("crash closed as failed", ((Ledger, "finish", _failed_when_crashed),)),
+    Mutant("expired by the sender's clock", ((Outbox, "deadline_passed", _expire_by_own_clock),)),
+    Mutant("drain without confirmation", ((PullDelivery, "pull", _drain_immediately),)),
+    Mutant("replay refused instead of acked", ((Verifier, "judge", _refuse_replays),)),
+    Mutant("crash closed as failed", ((Ledger, "finish", _fail_after_crash),)),
 )
 
 
-def _found(number: int) -> tuple[str, Run | None]:
-    return MUTANTS[number].name, first_broken(MUTANTS[number])
+def _run_mutant(number: int) -> tuple[str, Run | None]:
+    return MUTANTS[number].name, first_failing_run(MUTANTS[number])
 
 
 def main(wanted: list[str]) -> int:
-    """Run those whose name has one of these words, or all."""
+    """Run the mutants whose names contain one of `wanted`, or all of them if it is empty."""
     numbers = [n for n, mutant in enumerate(MUTANTS) if not wanted or any(word in mutant.name for word in wanted)]
     missed = 0
     with multiprocessing.Pool() as pool:
-        for name, run in pool.imap_unordered(_found, numbers):
+        for name, run in pool.imap_unordered(_run_mutant, numbers):
             if run is None:
                 missed += 1
-                print(f"NOT FOUND in {MOST_SEEDS} seeds: {name}", flush=True)
+                print(f"NOT CAUGHT in {MAX_SEEDS} seeds: {name}", flush=True)
             else:
-                print(f"{name}: seed {run.seed}, {run.broken[0]}", flush=True)
+                print(f"{name}: seed {run.seed}, {run.violations[0]}", flush=True)
     return 1 if missed else 0
 
 

@@ -1,7 +1,7 @@
-"""One process of a gateway: the shipped core, executor, batch functions and store, driven step by step.
+"""A simulated daemon process: the real core, executor, batch functions and store, driven step by step.
 
-Before each thing it does to the outside (`step`) it may die or lose a link: that is each place between two actions, and
-both sides of each commit.
+The process may crash or lose a broker connection before every side effect (`Process.step`), that is, between any two
+actions and on both sides of each commit.
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ from fleettrio.runtime.executor import Executor, StoreRequest
 from fleettrio.runtime.realm import CoordinatorRealm
 from fleettrio.runtime.tasks.store_reads import read
 from fleettrio.wire.signing import Signer, Verifier
-from tests.sim.delivery import Desk
-from tests.sim.disk import StraightStore
+from tests.sim.delivery import DeliveryWorker
+from tests.sim.disk import SyncStore
 from tests.sim.sessions import Port, Sessions
 from tests.sim.world import Crash, World
 from tests.support.core.builders import FLEET, seed_of
@@ -32,11 +32,11 @@ if TYPE_CHECKING:
 __all__ = ("Process",)
 
 BROKER_TIMEOUT_S = 20.0
-"""Two missed heartbeats: then either end takes a silent connection for dead."""
+"""Two AMQP heartbeat intervals, after which either end considers a silent connection dead."""
 
 
 class _Gateway(Gateway):
-    """The shipped one; what it is given is counted."""
+    """The real gateway, with a count of the events that it handles."""
 
     world: World
 
@@ -46,31 +46,33 @@ class _Gateway(Gateway):
 
 
 class _Calls(PendingCalls):
-    """Results go to whoever asked, a moment later, in order."""
+    """Passes call results to their callbacks in order, after a short delay."""
 
     def __init__(self, process: Process) -> None:
         super().__init__()
         self._process = process
         self._last_at = 0.0
-        self.then: dict[int, Callable[[object], Awaitable[None]]] = {}
+        self.callbacks: dict[int, Callable[[object], Awaitable[None]]] = {}
 
     def resolve(self, number: int, result: object) -> None:
         self._process.step()
-        then = self.then.pop(number, None)
-        if then is not None:
+        callback = self.callbacks.pop(number, None)
+        if callback is not None:
             world = self._process.world
-            self._last_at = max(self._last_at, world.now + world.a_moment())
-            self._process.soon(self._last_at - world.now, lambda: then(result))
+            self._last_at = max(self._last_at, world.now + world.short_delay())
+            self._process.schedule(self._last_at - world.now, lambda: callback(result))
 
 
 class Process:
+    """One run of a host's daemon, from start-up until it exits or crashes."""
+
     def __init__(self, host: Host, number: int) -> None:
         self.host, self.world, self.number = host, host.world, number
         self.is_dead = False
-        self.store = StraightStore(host.disk, self._commits, host.told)
+        self.store = SyncStore(host.disk, self._commit_step, host.record_status)
         gateway = _Gateway(*host.settings())
         gateway.world = host.world
-        self._pulse = StallDetector(BROKER_TIMEOUT_S, lambda: (host.clock.now().mono, Seconds(0.0)))
+        self._stall_detector = StallDetector(BROKER_TIMEOUT_S, lambda: (host.clock.now().mono, Seconds(0.0)))
         self.calls = _Calls(self)
         self.executor = Executor(
             gateway,
@@ -78,7 +80,7 @@ class Process:
             host.clock,
             Port[do.WatchEntity](self, self._watch),
             Port[StoreRequest](self, self._read),
-            stall_detector=self._pulse,
+            stall_detector=self._stall_detector,
             calls=self.calls,
         )
         signer = Signer(FLEET, host.name, 1, seed_of(host.name))
@@ -88,49 +90,52 @@ class Process:
             signer = Signer(leads.fleet_id, host.name, 1, seed_of(host.name))
             realm = CoordinatorRealm(self.executor)
             self.links.append(Sessions(self, realm, host.world.leads, signer, Verifier(leads)))
-        self.desks: dict[Gid, Desk] = {}
+        self.workers: dict[Gid, DeliveryWorker] = {}
         self._frozen_until = 0.0
         self._sweep_at: float | None = None
 
-    # --- life and death
+    # --- lifecycle
 
     def step(self) -> None:
-        """Something is about to be done to the outside."""
+        """Possibly inject a crash or a connection loss. Call this before every side effect."""
         if self.is_dead:
             raise Crash
-        if self.world.faults.strikes("crash"):
+        if self.world.faults.fires("crash"):
             self.die()
             raise Crash
         for link in self.links:
-            if link.current and self.world.faults.strikes("link-loss"):
+            if link.current and self.world.faults.fires("link-loss"):
                 link.lose("reset by peer")
 
-    def _commits(self) -> None:
-        """The same, just before or behind a commit."""
+    def _commit_step(self) -> None:
+        """Act like `step`, with the additional chance of a crash just before or after a commit."""
         self.step()
-        if self.world.faults.strikes("crash-at-a-commit"):
+        if self.world.faults.fires("crash-at-a-commit"):
             self.die()
             raise Crash
 
     def die(self) -> None:
-        """As SIGKILL: nothing is said to anybody; the kernel closes the sockets."""
+        """Stop without notifying anyone, as on SIGKILL. The kernel closes the sockets."""
         if self.is_dead:
             return
         self.is_dead = True
         for link in self.links:
-            if link.way:
-                link.way.cut(self.world.a_moment())
-        self.host.died()
+            if link.path:
+                link.path.cut(self.world.short_delay())
+        self.host.on_process_exit()
 
-    def soon(self, seconds: float, step: Callable[[], Awaitable[None]], link: Sessions | None = None) -> None:
+    def schedule(self, seconds: float, step: Callable[[], Awaitable[None]], link: Sessions | None = None) -> None:
         self.world.after(seconds, lambda: self.enter(step, link))
 
     async def enter(self, step: Callable[[], Awaitable[None]], link: Sessions | None = None) -> None:
-        """Go on with something of this process, unless it is dead. `link`: whose end it is when the broker is gone."""
+        """Run `step` in this process: not at all if it is dead, and later if it is frozen.
+
+        If the step raises `SessionLost`, end the session of `link`, which defaults to the fleet's broker.
+        """
         if self.is_dead:
             return
         if self.world.now < self._frozen_until:
-            self.soon(self._frozen_until - self.world.now, step, link)
+            self.schedule(self._frozen_until - self.world.now, step, link)
             return
         try:
             await step()
@@ -138,9 +143,9 @@ class Process:
             return
         except SessionLost as error:
             (link or self.links[0]).lose(str(error))
-        self._arm()
+        self._schedule_sweep()
 
-    def _arm(self) -> None:
+    def _schedule_sweep(self) -> None:
         deadline = self.executor.gateway.next_deadline()
         if deadline is None or self.is_dead:
             return
@@ -148,7 +153,7 @@ class Process:
         if self._sweep_at is not None and self._sweep_at <= at:
             return
         self._sweep_at = at
-        self.soon(at - self.world.now, lambda: self._sweep(at))
+        self.schedule(at - self.world.now, lambda: self._sweep(at))
 
     async def _sweep(self, at: float) -> None:
         if self._sweep_at != at:
@@ -160,22 +165,22 @@ class Process:
 
     async def start(self) -> None:
         await self.executor.start()
-        self.soon(StallDetector.EVERY_S, self._tick)
+        self.schedule(StallDetector.EVERY_S, self._tick)
         for link in self.links:
-            link.soon(self.world.a_moment(0.01, 0.3), link.connect)
+            link.schedule(self.world.short_delay(0.01, 0.3), link.connect)
 
     async def _tick(self) -> None:
-        self.soon(StallDetector.EVERY_S, self._tick)
-        if found := self._pulse.tick():
-            await self.executor.handle(ev.ProcessStalled(found.seconds, found.slept))
+        self.schedule(StallDetector.EVERY_S, self._tick)
+        if stall := self._stall_detector.tick():
+            await self.executor.handle(ev.ProcessStalled(stall.seconds, stall.slept))
 
-    def lose(self, reason: str, broker_notices_s: float = 0.001, noticed_s: float = 0.001) -> None:
-        """Every link is gone."""
+    def lose(self, reason: str, broker_detects_s: float = 0.001, client_detects_s: float = 0.001) -> None:
+        """Cut the connections to all brokers."""
         for link in self.links:
-            link.lose(reason, broker_notices_s, noticed_s)
+            link.lose(reason, broker_detects_s, client_detects_s)
 
     async def leave(self) -> None:
-        """Politely, as at SIGTERM."""
+        """Close all sessions gracefully, as on SIGTERM."""
         for link in self.links:
             await link.leave()
 
@@ -185,16 +190,16 @@ class Process:
     # --- the store and the agents
 
     def _read(self, request: StoreRequest) -> None:
-        self.soon(self.world.a_moment(0.0001, 0.003), lambda: read(request, self.executor))
+        self.schedule(self.world.short_delay(0.0001, 0.003), lambda: read(request, self.executor))
 
     def _watch(self, watch: do.WatchEntity) -> None:
-        """As the daemon does: one desk for each agent that something can be put into."""
+        """Keep one delivery worker for each available push agent, as the daemon does."""
         entity = watch.entity
         is_wanted = watch.present and entity.transport != "pull" and entity.status not in ("away", "gone")
-        if entity.gid in self.desks and not is_wanted:
-            desk = self.desks.pop(entity.gid)
-            desk.close()
-            self.executor.unregister_worker(entity.gid, desk)
-        elif is_wanted and entity.gid not in self.desks:
-            desk = self.desks[entity.gid] = Desk(self, entity, self.host.agents[entity.gid])
-            self.executor.register_worker(entity.gid, desk)
+        if entity.gid in self.workers and not is_wanted:
+            worker = self.workers.pop(entity.gid)
+            worker.close()
+            self.executor.unregister_worker(entity.gid, worker)
+        elif is_wanted and entity.gid not in self.workers:
+            worker = self.workers[entity.gid] = DeliveryWorker(self, entity, self.host.agents[entity.gid])
+            self.executor.register_worker(entity.gid, worker)

@@ -1,4 +1,4 @@
-"""One run: a world made from a seed, its busy time with faults, its healing, and the time after it."""
+"""Run one seed: start the hosts, apply a workload with faults, heal, let everything expire, and check the history."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ from fleettrio.core.model.settings import CoordinatorSettings
 from fleettrio.core.model.topology import lead_key
 from fleettrio.ids import HostId
 from tests.sim.asker import Asker
-from tests.sim.checker import broken_promises
-from tests.sim.fault_plan import plan
-from tests.sim.forger import TRAITOR, Forger, Inbox
+from tests.sim.checker import find_violations
+from tests.sim.fault_plan import schedule_host_faults
+from tests.sim.forger import ROGUE_HOST, Forger, Inbox
 from tests.sim.host import Host
 from tests.sim.sender import REPLY_LIFETIME_S, Sender
 from tests.sim.world import VirtualClock, World
@@ -29,37 +29,39 @@ from tests.support.core.leads import LEADS, leads_fleet, mailbox_gid
 __all__ = ("Run", "run_seed")
 
 NAMES = ("alpha", "beta", "gamma")
-MEETING_S = 8.0
+DISCOVERY_S = 8.0
 BUSY_S = 40.0
 HEALING_S = LEASE_S + 5.0
-"""Until then every client has said what it got, or its time for that is over."""
-FINDING_S = 40.0
-"""Time enough, without faults, for a host and its copy to hear each other."""
+"""Long enough for every client to confirm its messages or for its lease to expire."""
+CLONE_DETECTION_S = 40.0
+"""Long enough for a host and its clone to detect each other once faults have stopped."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Run:
-    """What came of one seed."""
+    """The result of one seed."""
 
     seed: int
-    broken: list[str]
-    struck: dict[str, int]
+    violations: list[str]
+    fault_counts: dict[str, int]
     events: int
     digest: str
 
 
 def run_seed(seed: int) -> Run:
-    """Live the world of `seed` to its end and judge it."""
+    """Simulate `seed` to the end and check the guarantees."""
     world = World(seed)
-    with _silence():
-        trio.run(_live, world, clock=VirtualClock(world))
-    return Run(seed, broken_promises(world.history), dict(world.faults.struck), world.events, world.history.digest)
+    with _suppress_logs():
+        trio.run(_simulate, world, clock=VirtualClock(world))
+    return Run(
+        seed, find_violations(world.history), dict(world.faults.fault_counts), world.events, world.history.digest
+    )
 
 
-async def _live(world: World) -> None:
+async def _simulate(world: World) -> None:
     rng = world.rng
     names = NAMES[: rng.choice((2, 2, 3))]
-    fleet = fleet_of((*names, TRAITOR))
+    fleet = fleet_of((*names, ROGUE_HOST))
     leads = _leads(world, names)
     hosts = world.hosts = [Host(world, name, fleet, lead) for name, lead in zip(names, leads, strict=True)]
     for host in hosts:
@@ -67,46 +69,46 @@ async def _live(world: World) -> None:
     sender, asker = Sender(world, hosts), Asker(world, hosts)
     for host in hosts:
         for agent in host.agents.values():
-            agent.answers = sender.reply
+            agent.reply = sender.reply
         for client in host.clients:
-            client.answers = asker.answer
-    world.asks = asker.ask
+            client.answer = asker.answer
+    world.ask_question = asker.ask
     inboxes = [Inbox(party.gid, party.gid, party.host, party.is_push) for host in hosts for party in host.parties]
     world.broker.forger = Forger(world, world.broker, FLEET, inboxes)
     mailboxes = [Inbox(lead_key(lead.coord_id), lead.me.gid, lead.me.host) for lead in leads if lead]
     world.leads.forger = Forger(world, world.leads, LEADS, mailboxes)
     world.faults.is_healed = True
-    await world.run_until(MEETING_S)
+    await world.run_until(DISCOVERY_S)
     world.faults.is_healed = False
     for _ in range(rng.randint(12, 30)):
-        world.after(rng.uniform(0.0, BUSY_S), sender.act)
+        world.after(rng.uniform(0.0, BUSY_S), sender.send_random)
     for _ in range(rng.randint(1, 6)):
-        world.after(rng.uniform(0.0, BUSY_S), world.asks)
-    for _ in range(world.rng_of_leads.randint(2, 8) if world.has_leads else 0):
-        world.after(world.rng_of_leads.uniform(0.0, BUSY_S), sender.coordinate)
-    plan(world, hosts, 0.0, BUSY_S)
-    await world.run_until(MEETING_S + BUSY_S)
+        world.after(rng.uniform(0.0, BUSY_S), world.ask_question)
+    for _ in range(world.leads_rng.randint(2, 8) if world.has_leads else 0):
+        world.after(world.leads_rng.uniform(0.0, BUSY_S), sender.coordinate)
+    schedule_host_faults(world, hosts, 0.0, BUSY_S)
+    await world.run_until(DISCOVERY_S + BUSY_S)
     await _heal(world, hosts)
     await world.pass_time(HEALING_S)
-    if stopped := [host for host in hosts if host.has_stopped]:
-        # An old beat came late, of a time when the clock was ahead: a person looks again, and all have their time.
+    if stopped := [host for host in hosts if host.has_clone_error]:
+        # A delayed heartbeat from when the clock was ahead looked like a clone. Clear the error and wait again.
         for host in stopped:
-            await _go_on(host)
+            await _clear_clone_error(host)
         await world.pass_time(HEALING_S)
     world.history.settled_at = world.now
-    await _leap(world, hosts)
+    await _skip_past_expiry(world, hosts)
 
 
 def _leads(world: World, names: Sequence[str]) -> list[CoordinatorSettings | None]:
-    """Who the leads of these hosts are: one that fetches its mail, or one that it is put into."""
+    """Return each host's coordinator settings, choosing either a pull agent or a push agent as its lead."""
     if not world.has_leads:
         return [None] * len(names)
-    fleet = leads_fleet({TRAITOR: "", **{name: f"lead-{name}" for name in names}}, reporters=())
+    fleet = leads_fleet({ROGUE_HOST: "", **{name: f"lead-{name}" for name in names}}, reporters=())
     return [
         CoordinatorSettings(
             me=GatewayIdentity(HostId(name), LEADS, mailbox_gid(name), human_of(LEADS, HostId(name)), key_gen=1),
             coord_id=f"lead-{name}",
-            lead=world.rng_of_leads.choice(("lead", "w1")),
+            lead=world.leads_rng.choice(("lead", "w1")),
             fleet=fleet,
         )
         for name in names
@@ -114,45 +116,46 @@ def _leads(world: World, names: Sequence[str]) -> list[CoordinatorSettings | Non
 
 
 async def _heal(world: World, hosts: list[Host]) -> None:
+    """Stop injecting faults and restore every host to normal operation."""
     world.faults.is_healed = True
-    for host in [*hosts, *world.copies]:
-        host.is_cut_off = host.is_off = False
-        host.clock.turn_to(0)
+    for host in [*hosts, *world.clones]:
+        host.is_partitioned = host.is_off = False
+        host.clock.set_skew(0)
         if host.process:
             host.process.freeze(0.0)
         for agent in host.agents.values():
             agent.has_draft = False
         await host.start()
-    for copy in world.copies:
-        await _part(world, next(host for host in hosts if host.name == copy.name), copy)
+    for clone in world.clones:
+        await _remove_clone(world, next(host for host in hosts if host.name == clone.name), clone)
     await world.pass_time(2.0)
     for host in hosts:
-        # Its own beats, repeated after its clock was turned back, look like another machine's: a person looks.
-        if host.has_stopped:
-            await _go_on(host)
+        # A host's own heartbeats look like a clone's if they are duplicated after its clock was set back.
+        if host.has_clone_error:
+            await _clear_clone_error(host)
     world.history.healed_at = world.now
 
 
-async def _go_on(host: Host) -> None:
-    """Its person says that there is no other machine with its key."""
+async def _clear_clone_error(host: Host) -> None:
+    """Confirm, as the operator, that no other machine uses the host's key."""
     process = host.process
     if process:
         await process.enter(lambda: process.executor.handle(CloneCleared(process.calls.new())))
 
 
-async def _part(world: World, host: Host, copy: Host) -> None:
-    """They have heard each other and stopped, unless started anew since; a person ends the copy, and says so."""
-    await world.pass_time(FINDING_S)
-    if not (host.has_stopped or copy.has_stopped) and not world.history.is_a_clock_far_off:
-        world.history.risen.append(f"{host.name} and its copy both go on")
-    copy.is_off = True
-    if copy.process:
-        copy.process.die()
-    await _go_on(host)
+async def _remove_clone(world: World, host: Host, clone: Host) -> None:
+    """Check that the host or its clone detected the other, then switch the clone off and clear the error."""
+    await world.pass_time(CLONE_DETECTION_S)
+    if not (host.has_clone_error or clone.has_clone_error) and not world.history.has_large_skew:
+        world.history.presence_violations.append(f"neither {host.name} nor its clone stopped")
+    clone.is_off = True
+    if clone.process:
+        clone.process.die()
+    await _clear_clone_error(host)
 
 
-async def _leap(world: World, hosts: list[Host]) -> None:
-    """Everybody sleeps until everything has expired, and wakes up; replies live longest."""
+async def _skip_past_expiry(world: World, hosts: list[Host]) -> None:
+    """Suspend all hosts until every message has expired. Replies have the longest lifetime."""
     for seconds in (2_000.0, REPLY_LIFETIME_S + 60.0):
         world.now += seconds
         for host in hosts:
@@ -162,7 +165,7 @@ async def _leap(world: World, hosts: list[Host]) -> None:
 
 
 @contextlib.contextmanager
-def _silence() -> Iterator[None]:
+def _suppress_logs() -> Iterator[None]:
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.CRITICAL))
     try:
         yield

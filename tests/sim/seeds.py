@@ -1,4 +1,4 @@
-"""Many runs: which seeds, in which order, and what is said about them."""
+"""The list of regression seeds, and statistics over many runs."""
 
 from __future__ import annotations
 
@@ -9,52 +9,52 @@ from pathlib import Path
 from tests.sim.faults import KINDS
 from tests.sim.run import Run
 
-__all__ = ("LEAST_EVENTS", "LEAST_SHARE", "Tally", "add_failed", "once_failed")
+__all__ = ("MIN_EVENTS", "MIN_SHARE", "Tally", "add_regression_seeds", "regression_seeds")
 
-LEAST_SHARE = 0.05
-"""Of the seeds, that each kind of fault must strike."""
-LEAST_EVENTS = 200
-"""Given to the cores in each run, the passing of time not counted."""
+MIN_SHARE = 0.05
+"""The minimum fraction of seeds in which each kind of fault must occur."""
+MIN_EVENTS = 200
+"""The minimum number of events that the gateways must handle in each run, excluding timers."""
 _FILE = Path(__file__).with_name("seeds.txt")
 
 
-def once_failed() -> list[int]:
-    """The seeds that once failed."""
+def regression_seeds() -> list[int]:
+    """Return the seeds that have failed in the past."""
     lines = _FILE.read_text(encoding="utf-8").splitlines()
     return [int(line.partition("#")[0]) for line in lines if line.partition("#")[0].strip()]
 
 
-def add_failed(runs: Iterable[Run]) -> None:
-    """Keep the seeds of these runs, so that they are run first from now on."""
-    known = set(once_failed())
+def add_regression_seeds(runs: Iterable[Run]) -> None:
+    """Add the seeds of these runs to the regression seeds."""
+    known = set(regression_seeds())
     with _FILE.open("a", encoding="utf-8") as file:
         for run in runs:
             if run.seed not in known:
-                file.write(f"{run.seed}  # {run.broken[0]}\n")
+                file.write(f"{run.seed}  # {run.violations[0]}\n")
 
 
 class Tally:
-    """What came of many runs."""
+    """The combined results of many runs."""
 
     def __init__(self) -> None:
         self.failed: list[Run] = []
-        self.struck: Counter[str] = Counter()
+        self.fault_counts: Counter[str] = Counter()
         self.runs = 0
         self.fewest_events = 0
 
     def add(self, run: Run) -> None:
         self.runs += 1
-        self.struck.update(run.struck.keys())
+        self.fault_counts.update(run.fault_counts.keys())
         self.fewest_events = run.events if self.runs == 1 else min(self.fewest_events, run.events)
-        if run.broken:
+        if run.violations:
             self.failed.append(run)
 
     @property
     def rare(self) -> list[str]:
-        """The kinds of fault that struck too few of the runs to have tested anything."""
-        return [kind for kind in KINDS if self.struck[kind] < LEAST_SHARE * self.runs]
+        """The kinds of fault that occurred in too few runs to count as tested."""
+        return [kind for kind in KINDS if self.fault_counts[kind] < MIN_SHARE * self.runs]
 
-    def told(self) -> list[str]:
-        """One line for each kind of fault, then one for each broken promise."""
-        lines = [f"{kind:16} struck {self.struck[kind]:6} of {self.runs} seeds" for kind in KINDS]
-        return [*lines, *(f"seed {run.seed}: {broken}" for run in self.failed for broken in run.broken)]
+    def report(self) -> list[str]:
+        """Return one line per kind of fault, followed by one per violation."""
+        lines = [f"{kind:28} occurred in {self.fault_counts[kind]:6} of {self.runs} seeds" for kind in KINDS]
+        return [*lines, *(f"seed {run.seed}: {violation}" for run in self.failed for violation in run.violations)]

@@ -1,4 +1,4 @@
-"""Whoever sends: people and agents of every host ask for messages to others, and change their minds."""
+"""The message workload: sends, broadcasts, replies, retries and cancellations."""
 
 from __future__ import annotations
 
@@ -26,14 +26,16 @@ WHENS = ("idle", "idle", "turn")
 
 
 class Sender:
+    """Generates messages from the operators and agents of all hosts."""
+
     def __init__(self, world: World, hosts: list[Host]) -> None:
         self._world = world
         self._hosts: dict[str, Host] = {host.name: host for host in hosts}
         self._parties = [party for host in hosts for party in host.parties]
-        self._numbers = 0
+        self._counter = 0
 
-    async def act(self) -> None:
-        """Somebody, somewhere, wants something."""
+    async def send_random(self) -> None:
+        """Send or broadcast a message from a random entity."""
         rng = self._world.rng
         sender = rng.choice(self._parties)
         process = self._hosts[sender.host].process
@@ -45,13 +47,13 @@ class Sender:
             await process.enter(lambda: self._send(process, sender))
 
     async def _send(self, process: Process, sender: Party) -> None:
-        """To somebody else, mostly elsewhere; now and then in place of what was sent before."""
+        """Send to a random entity, usually on another host, and occasionally supersede an earlier message."""
         rng = self._world.rng
-        is_far = rng.random() < 0.85
-        to = rng.choice([p for p in self._parties if (p.host != sender.host) is is_far and p is not sender])
+        is_remote = rng.random() < 0.85
+        to = rng.choice([p for p in self._parties if (p.host != sender.host) is is_remote and p is not sender])
         lifetime_s = rng.choice(LIFETIMES_S)
-        message = self._asked(sender, to, "SEND", rng.choice(WHENS), lifetime_s)
-        older = self._older(message) if rng.random() < 0.08 else None
+        message = self._record(sender, to, "SEND", rng.choice(WHENS), lifetime_s)
+        older = self._supersede_previous(message) if rng.random() < 0.08 else None
         call = self._new_call(process, [message])
         await process.executor.handle(
             ask.SendRequested(
@@ -67,20 +69,20 @@ class Sender:
             )
         )
 
-    def _older(self, message: Message) -> Message | None:
+    def _supersede_previous(self, message: Message) -> Message | None:
         same = [m for m in self._world.history.messages.values() if (m.sender, m.to) == (message.sender, message.to)]
         found = next((m for m in reversed(same) if m is not message and m.kind == "SEND"), None)
         if found is not None:
-            found.was_replaced = True
+            found.was_superseded = True
         return found
 
     async def _broadcast(self, process: Process, sender: Party) -> None:
-        """To every agent that takes broadcasts, several of them on one host."""
+        """Broadcast to all push agents, several of which share a host."""
         members = [party for party in self._parties if party.is_push and party is not sender]
         lifetime_s = self._world.rng.choice(LIFETIMES_S)
-        self._world.faults.struck["two-members-on-one-host"] += 1
-        messages = [self._asked(sender, members[0], "BROADCAST", "idle", lifetime_s)]
-        messages += [self._asked(sender, to, "BROADCAST", "idle", lifetime_s, messages[0]) for to in members[1:]]
+        self._world.faults.fault_counts["two-members-on-one-host"] += 1
+        messages = [self._record(sender, members[0], "BROADCAST", "idle", lifetime_s)]
+        messages += [self._record(sender, to, "BROADCAST", "idle", lifetime_s, messages[0]) for to in members[1:]]
         await process.executor.handle(
             ask.BroadcastRequested(
                 call=self._new_call(process, messages),
@@ -94,17 +96,17 @@ class Sender:
         )
 
     async def coordinate(self) -> None:
-        """A lead tells another one."""
-        rng = self._world.rng_of_leads
+        """Send a coordination message between two random leads."""
+        rng = self._world.leads_rng
         host, other = rng.sample(list(self._hosts.values()), 2)
         process = host.process
         if process is not None:
-            await process.enter(lambda: self._tell(process, host, other))
+            await process.enter(lambda: self._send_to_lead(process, host, other))
 
-    async def _tell(self, process: Process, host: Host, other: Host) -> None:
+    async def _send_to_lead(self, process: Process, host: Host, other: Host) -> None:
         assert other.coordinator is not None
-        lifetime_s = self._world.rng_of_leads.choice(LIFETIMES_S)
-        message = self._asked(host.lead, other.lead, "COORD", "idle", lifetime_s)
+        lifetime_s = self._world.leads_rng.choice(LIFETIMES_S)
+        message = self._record(host.lead, other.lead, "COORD", "idle", lifetime_s)
         message.mailbox = other.coordinator.me.gid
         await process.executor.handle(
             ask.CoordRequested(
@@ -119,7 +121,7 @@ class Sender:
         )
 
     async def reply(self, agent: Party, number: int) -> None:
-        """An agent answers what was put into it, when its turn is over."""
+        """Reply to an injected message at the end of the agent's turn."""
         process = self._hosts[agent.host].process
         original = self._world.history.messages.get((number, agent.gid))
         if process is None or original is None or original.kind == "COORD":
@@ -129,7 +131,7 @@ class Sender:
             (row,) = await process.store.lookup_inbox([(original.msg_id, agent.gid)])
             if row is None:
                 return
-            message = self._asked(agent, original.sender, "REPLY", "idle", REPLY_LIFETIME_S)
+            message = self._record(agent, original.sender, "REPLY", "idle", REPLY_LIFETIME_S)
             call, msg_id = self._new_call(process, [message]), message.msg_id
             await process.executor.handle(
                 ask.ReplyRequested(call=call, sender=agent.gid, original=row, body=message.body, msg_id=msg_id)
@@ -137,30 +139,30 @@ class Sender:
 
         await process.enter(step)
 
-    # --- second thoughts
+    # --- retries and cancellations
 
-    def _think_again(self, message: Message) -> None:
-        """It failed, or nobody knows: the same once more. Or it is not wanted any more."""
+    def _maybe_follow_up(self, message: Message) -> None:
+        """Possibly schedule a retry, if the send failed or its outcome is unknown, or else a cancellation."""
         rng = self._world.rng
-        if message.verdict not in ("confirmed", "held", "injected", "drained") and rng.random() < 0.3:
+        if message.send_state not in ("confirmed", "held", "injected", "drained") and rng.random() < 0.3:
             self._later(message, self._retry)
         elif message.kind != "COORD" and rng.random() < 0.12:
             self._later(message, self._cancel)
 
-    def _later(self, message: Message, then: Callable[[Process, Message, SentRow], Awaitable[None]]) -> None:
+    def _later(self, message: Message, callback: Callable[[Process, Message, SentRow], Awaitable[None]]) -> None:
         async def step() -> None:
             process = self._hosts[message.sender.host].process
             if process is not None:
-                await process.enter(lambda: self._with_row(process, message, then))
+                await process.enter(lambda: self._with_row(process, message, callback))
 
         self._world.after(self._world.rng.uniform(0.1, 12.0), step)
 
     async def _with_row(
-        self, process: Process, message: Message, then: Callable[[Process, Message, SentRow], Awaitable[None]]
+        self, process: Process, message: Message, callback: Callable[[Process, Message, SentRow], Awaitable[None]]
     ) -> None:
         row = await process.store.sent(message.msg_id, message.row_gid)
         if row is not None:
-            await then(process, message, row)
+            await callback(process, message, row)
 
     async def _retry(self, process: Process, message: Message, row: SentRow) -> None:
         message.was_retried = True
@@ -170,40 +172,40 @@ class Sender:
         message.was_cancelled = True
         await process.executor.handle(ask.CancelRequested(process.calls.new(), row))
 
-    # --- inside
+    # --- helpers
 
-    def _asked(
+    def _record(
         self, sender: Party, to: Party, kind: str, when: str, lifetime_s: float, like: Message | None = None
     ) -> Message:
-        """Noted as asked, under a number of its own or under that of the broadcast which it belongs to."""
+        """Record a send under a new number, or under that of `like` for further members of a broadcast."""
         if like is None:
-            self._numbers += 1
+            self._counter += 1
         message = Message(
-            number=self._numbers,
+            number=self._counter,
             msg_id=like.msg_id if like else self._new_id(self._hosts[sender.host]),
             sender=sender,
             to=to,
             kind=kind,
             when=when,
-            asked_at=self._world.now,
+            sent_at=self._world.now,
             expires_at=self._world.now + lifetime_s,
         )
-        self._world.history.asked(message)
+        self._world.history.record_send(message)
         return message
 
     def _new_call(self, process: Process, messages: list[Message]) -> int:
-        async def then(result: object) -> None:
+        async def callback(result: object) -> None:
             states = {row.gid: str(row.state) for row in result.rows} if isinstance(result, Accepted) else {}
             for message in messages:
-                message.verdict = states.get(message.row_gid, "refused")
+                message.send_state = states.get(message.row_gid, "refused")
                 if message.kind in ("SEND", "COORD"):
-                    self._think_again(message)
-                if message.kind == "COORD" and message.verdict != "refused":
-                    self._world.faults.struck["lead-to-lead"] += 1
+                    self._maybe_follow_up(message)
+                if message.kind == "COORD" and message.send_state != "refused":
+                    self._world.faults.fault_counts["lead-to-lead"] += 1
 
         call = process.calls.new()
-        process.calls.then[call] = then
+        process.calls.callbacks[call] = callback
         return call
 
     def _new_id(self, host: Host) -> MsgId:
-        return new_msg_id(host.clock.now().wall, self._numbers.to_bytes(10, "big"))
+        return new_msg_id(host.clock.now().wall, self._counter.to_bytes(10, "big"))

@@ -1,6 +1,6 @@
-"""The sessions of one process at one broker, one after the other: the fleet's, or the coordinator's.
+"""The successive sessions between one process and one broker, either the fleet's or the coordinator's.
 
-It does what `session`, `supervise` and the loops in `tasks` do, without their nurseries, for either realm.
+This is a step-by-step version, without nurseries, of `session`, `supervisor` and `tasks` in `fleettrio.runtime`.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from fleettrio.runtime.tasks.consume import Consumer
 from fleettrio.runtime.tasks.inboxes import Inboxes
 from fleettrio.runtime.tasks.publish import publish_batch, report_confirms
 from fleettrio.wire.signing import MAX_BATCH, Signer, Verifier
-from tests.sim.network import Way
+from tests.sim.network import NetworkPath
 
 if TYPE_CHECKING:
     from tests.sim.broker import Broker
@@ -45,23 +45,23 @@ __all__ = ("Port", "Sessions")
 
 T = TypeVar("T")
 BODY_LIMIT = 2**18
-BEAT_S, QUIET_BEAT_S = 5.0, 11.0
-"""When nothing happens any more, as seldom as a host may beat without being taken for silent."""
+HEARTBEAT_S, QUIET_HEARTBEAT_S = 5.0, 11.0
+"""Heartbeat intervals. A quiet run uses the longest interval at which a host still appears online."""
 CONTROL_PREFETCH = 256
 LOCKED_FOR_S = 40.0
 CAPACITY = 16_384
 
 
 class Port(Generic[T]):
-    """Where the executor hands something over: one more place to die at."""
+    """A sink for the executor's actions. The process may crash at each send."""
 
-    def __init__(self, process: Process, then: Callable[[T], None]) -> None:
+    def __init__(self, process: Process, callback: Callable[[T], None]) -> None:
         self._process = process
-        self._then = then
+        self._callback = callback
 
     def send_nowait(self, value: T) -> None:
         self._process.step()
-        self._then(value)
+        self._callback(value)
 
 
 _Owners = dict[str, QueueOwner]
@@ -70,23 +70,25 @@ _Channel = tuple[trio.MemorySendChannel[list[RawDelivery]], trio.MemoryReceiveCh
 
 @dataclasses.dataclass(slots=True)
 class _Session:
-    way: Way
+    path: NetworkPath
     owners: dict[str, QueueOwner]
     inboxes: Inboxes
     publishes: list[do.Publish] = dataclasses.field(default_factory=list)
     intake: _Channel = dataclasses.field(default_factory=lambda: trio.open_memory_channel[list[RawDelivery]](CAPACITY))
     control: _Channel = dataclasses.field(default_factory=lambda: trio.open_memory_channel[list[RawDelivery]](CAPACITY))
     inboxes_at: float = 0.0
-    """When the last request about an inbox is served: they are, in order."""
-    is_listening: bool = False
-    """What was heard is about to be looked at."""
+    """When the latest inbox request will be served. Requests are served in order."""
+    is_receive_scheduled: bool = False
+    """Whether a step to process received frames is already scheduled."""
 
     @property
     def epoch(self) -> int:
-        return self.way.session.epoch
+        return self.path.session.epoch
 
 
 class Sessions:
+    """Connects to one broker, publishes and consumes, and reconnects after a loss."""
+
     def __init__(self, process: Process, realm: Realm, broker: Broker, signer: Signer, verifier: Verifier) -> None:
         self.process, self.realm = process, realm
         self.world: World = process.world
@@ -94,33 +96,33 @@ class Sessions:
         self.broker: Broker = broker
         self._signer, self._verifier = signer, verifier
         self.current: _Session | None = None
-        self.way: Way | None = None
-        """The last one to the broker: a session that is opening or ending has one, too."""
+        self.path: NetworkPath | None = None
+        """The latest network path. Unlike `current`, it is also set while a session opens or closes."""
         self._epoch = 0
 
     @property
     def is_coordinator(self) -> bool:
-        """No presence is spoken there, and only what leads need is declared."""
+        """Whether this is the coordinator's broker, which has no heartbeats and only the topology that leads need."""
         return isinstance(self.realm, CoordinatorRealm)
 
-    def soon(self, seconds: float, step: Callable[[], Awaitable[None]]) -> None:
-        self.process.soon(seconds, step, self)
+    def schedule(self, seconds: float, step: Callable[[], Awaitable[None]]) -> None:
+        self.process.schedule(seconds, step, self)
 
     async def sweep(self) -> None:
         if self.current:
-            await self.realm.handle(ev.LinkActive(self.current.way.session.last_received))
+            await self.realm.handle(ev.LinkActive(self.current.path.session.last_received))
 
     async def connect(self) -> None:
         if self.current is not None:
             return
-        if self.host.is_cut_off or self.realm.gateway.offline_reason:
-            self._connect_again()
+        if self.host.is_partitioned or self.realm.gateway.offline_reason:
+            self._schedule_reconnect()
             return
         self._epoch += 1
         if self.realm.stall_detector:
             self.realm.stall_detector.renew()
-        way = self.way = Way(self, self._epoch)
-        link = way.session
+        path = self.path = NetworkPath(self, self._epoch)
+        link = path.session
         await link.start()
         shared, shared_bindings = shared_queues()
         control, control_bindings = control_queue(self.host.name)
@@ -133,7 +135,7 @@ class Sessions:
             owners[roster.name] = RosterQueue(self.host.name)
         exchanges = COORDINATOR_EXCHANGES if self.is_coordinator else EXCHANGES
         await link.declare(exchanges, (*shared, *own), tuple(bindings))
-        session = self.current = _Session(way, owners, Inboxes(self.host.name))
+        session = self.current = _Session(path, owners, Inboxes(self.host.name))
         self.realm.set_session(
             SessionPorts(
                 link,
@@ -147,42 +149,45 @@ class Sessions:
         await self._open(session, control.name, is_last_try=False)
 
     async def _open(self, session: _Session, control: str, *, is_last_try: bool) -> None:
-        """The session begins when the control queue is ours; while another one has it, both listen for two beats."""
-        if self.current is not session or session.way.is_cut:
+        """Open the session by consuming the control queue. If it is locked, retry once after two heartbeats."""
+        if self.current is not session or session.path.is_cut:
             return
         try:
-            await session.way.session.consume(control, prefetch=CONTROL_PREFETCH, deliveries=session.control[0])
+            await session.path.session.consume(control, prefetch=CONTROL_PREFETCH, deliveries=session.control[0])
         except ConsumerLocked as error:
             if is_last_try:
                 self.lose(str(error))
             else:
                 await self.realm.handle(ev.ControlLocked())
-                self.soon(2 * BEAT_S, lambda: self._open(session, control, is_last_try=True))
+                self.schedule(2 * HEARTBEAT_S, lambda: self._open(session, control, is_last_try=True))
             return
-        if self.world.faults.strikes("full-queue-at-reconnect"):
-            self.broker.stuff_something(self.world.rng.uniform(1.0, 15.0))
+        if self.world.faults.fires("full-queue-at-reconnect"):
+            self.broker.fill_random_queue(self.world.rng.uniform(1.0, 15.0))
         await self.realm.handle(ev.SessionOpened(session.epoch))
         if not self.is_coordinator:
-            self.soon(BEAT_S, lambda: self._beat(session))
+            self.schedule(HEARTBEAT_S, lambda: self._heartbeat(session))
 
-    def lose(self, reason: str, broker_notices_s: float = 0.001, noticed_s: float = 0.001) -> None:
-        """The link is gone, or the core wants it gone: the lists under way run on, the session ends in a moment."""
+    def lose(self, reason: str, broker_detects_s: float = 0.001, client_detects_s: float = 0.001) -> None:
+        """Cut the connection. Actions in progress continue, and the session ends after `client_detects_s`."""
         session = self.current
-        if session is None or session.way.is_cut:
+        if session is None or session.path.is_cut:
             return
-        session.way.cut(broker_notices_s)
-        self.soon(noticed_s, lambda: self._session_over(session, reason))
+        session.path.cut(broker_detects_s)
+        self.schedule(client_detects_s, lambda: self._end_session(session, reason))
 
     async def leave(self) -> None:
-        """Politely, as at SIGTERM: a last beat, a short grace for what is open."""
+        """Close gracefully, as on SIGTERM: send a final heartbeat and briefly wait for pending publishes."""
         if self.current is not None:
             await self.realm.handle(ev.Leaving())
             await self.world.pass_time(0.1)
         if self.current is not None:
-            await self._session_over(self.current, "closed")
+            await self._end_session(self.current, "closed")
 
-    async def _session_over(self, session: _Session, reason: str) -> None:
-        """As `session` leaves: what was not handed over, the verdicts that came, the end, the verdicts of the end."""
+    async def _end_session(self, session: _Session, reason: str) -> None:
+        """End the session in the same order as `fleettrio.runtime.session`.
+
+        Report unwritten publishes, then the results already received, the close, and the results caused by the close.
+        """
         if self.current is not session:
             return
         lost = [ev.PublishNotWritten(p.id, "broker-unreachable", "the session ended") for p in session.publishes]
@@ -190,116 +195,116 @@ class Sessions:
         if lost:
             await self.realm.handle(*lost)
         self.realm.set_session(None)
-        verdicts = session.way.session.results
-        await report_confirms(verdicts, self.realm)
+        results = session.path.session.results
+        await report_confirms(results, self.realm)
         await self.realm.handle(ev.SessionClosed(session.epoch, reason))
-        session.way.close()
-        await report_confirms(verdicts, self.realm)
+        session.path.close()
+        await report_confirms(results, self.realm)
         await self.realm.handle(ev.SessionClosed(session.epoch, reason))
-        self._connect_again()
+        self._schedule_reconnect()
 
-    def _connect_again(self) -> None:
-        self.soon(self.world.rng.uniform(0.2, 2.0), self.connect)
+    def _schedule_reconnect(self) -> None:
+        self.schedule(self.world.rng.uniform(0.2, 2.0), self.connect)
 
-    async def _beat(self, session: _Session) -> None:
+    async def _heartbeat(self, session: _Session) -> None:
         if self.current is session:
             await self.realm.handle(ev.HeartbeatDue())
-            beat_s = QUIET_BEAT_S if self.world.is_quiet else BEAT_S
-            self.soon(beat_s * self.world.rng.uniform(0.9, 1.1), lambda: self._beat(session))
+            interval_s = QUIET_HEARTBEAT_S if self.world.is_quiet else HEARTBEAT_S
+            self.schedule(interval_s * self.world.rng.uniform(0.9, 1.1), lambda: self._heartbeat(session))
 
-    # --- out
+    # --- publishing
 
     def _to_publish(self, session: _Session, publish: do.Publish) -> None:
         session.publishes.append(publish)
         if len(session.publishes) == 1:
-            self.soon(self.world.a_moment(0.0001, 0.003), lambda: self._publish(session))
+            self.schedule(self.world.short_delay(0.0001, 0.003), lambda: self._publish(session))
 
     async def _publish(self, session: _Session) -> None:
         if self.current is not session:
             return
         batch, session.publishes = session.publishes[:MAX_BATCH], session.publishes[MAX_BATCH:]
-        await publish_batch(batch, session.way.session, self.realm, self._signer)
+        await publish_batch(batch, session.path.session, self.realm, self._signer)
 
-    # --- in
+    # --- consuming
 
-    def heard(self) -> None:
-        """The broker said something: looked at in a moment, with what comes until then."""
+    def on_frame(self) -> None:
+        """Schedule one step to process this frame and any others that arrive before the step runs."""
         session = self.current
-        if session is not None and not session.is_listening:
-            session.is_listening = True
-            self.soon(self.world.a_moment(0.0001, 0.003), lambda: self._listen(session))
+        if session is not None and not session.is_receive_scheduled:
+            session.is_receive_scheduled = True
+            self.schedule(self.world.short_delay(0.0001, 0.003), lambda: self._receive(session))
 
-    async def _listen(self, session: _Session) -> None:
-        """What the tasks of a session wait for: verdicts, events, deliveries."""
-        session.is_listening = False
+    async def _receive(self, session: _Session) -> None:
+        """Process the publish results and deliveries that a real session's tasks wait for."""
+        session.is_receive_scheduled = False
         if self.current is not session:
             return
-        await report_confirms(session.way.session.results, self.realm)
-        await self._take(session, session.control[1], session.owners.get)
-        await self._take(session, session.intake[1], session.inboxes.owner_of)
+        await report_confirms(session.path.session.results, self.realm)
+        await self._consume(session, session.control[1], session.owners.get)
+        await self._consume(session, session.intake[1], session.inboxes.owner_of)
 
-    async def _take(
+    async def _consume(
         self,
         session: _Session,
         deliveries: trio.MemoryReceiveChannel[list[RawDelivery]],
         owner_of: Callable[[str], QueueOwner | None],
     ) -> None:
         consumer = Consumer(self.realm, owner_of, self._verifier, BODY_LIMIT)
-        while batch := taken(deliveries, MOST_IN_BATCH):
+        while batch := _drain(deliveries, MOST_IN_BATCH):
             await consumer.handle_batch(batch)
 
     def _to_inboxes(self, session: _Session, request: InboxRequest) -> None:
-        session.inboxes_at = max(session.inboxes_at, self.world.now + self.world.a_moment())
-        self.soon(session.inboxes_at - self.world.now, lambda: self._inbox(session, request))
+        session.inboxes_at = max(session.inboxes_at, self.world.now + self.world.short_delay())
+        self.schedule(session.inboxes_at - self.world.now, lambda: self._inbox(session, request))
 
     async def _inbox(self, session: _Session, request: InboxRequest) -> None:
-        if self.current is not session or session.way.is_cut:
+        if self.current is not session or session.path.is_cut:
             return
         match request:
             case do.OpenInbox(owner):
                 await self._open_inbox(session, owner, self.world.now)
             case do.PauseInbox(gid):
-                self.world.faults.struck["full-inbox"] += 1
-                self.world.after(self.world.a_moment(0.1, 2.0), self.world.asks)
+                self.world.faults.fault_counts["full-inbox"] += 1
+                self.world.after(self.world.short_delay(0.1, 2.0), self.world.ask_question)
                 queue = session.inboxes.name_of(gid)
                 session.inboxes.consumer_stopped(queue)
-                await session.way.session.stop_consuming(queue)
+                await session.path.session.stop_consuming(queue)
             case do.CloseInbox(owner):
                 queue = session.inboxes.name_of(owner.gid)
                 _, bindings = inbox_queue(self.host.name, owner)
-                await session.way.session.unbind(bindings)
+                await session.path.session.unbind(bindings)
                 session.inboxes.consumer_stopped(queue)
-                await session.way.session.stop_consuming(queue)
-                await session.way.session.delete_queue(queue)
+                await session.path.session.stop_consuming(queue)
+                await session.path.session.delete_queue(queue)
                 session.inboxes.drop(owner.gid)
 
     async def _open_inbox(self, session: _Session, owner: InboxQueue, since: float) -> None:
-        if self.current is not session or session.way.is_cut:
+        if self.current is not session or session.path.is_cut:
             return
         queue, bindings = inbox_queue(self.host.name, owner)
         session.inboxes.put(owner)
         try:
-            await session.way.session.declare((), (queue,), bindings)
+            await session.path.session.declare((), (queue,), bindings)
             if not session.inboxes.is_consumed(queue.name):
-                await session.way.session.consume(
+                await session.path.session.consume(
                     queue.name, prefetch=session.inboxes.prefetch(), deliveries=session.intake[0]
                 )
                 session.inboxes.consumer_started(queue.name)
         except ConsumerLocked as error:
-            is_given_up = self.world.now - since > LOCKED_FOR_S
-            trouble = "owned-elsewhere" if is_given_up else "waiting-for-lock"
-            if not is_given_up:
+            has_timed_out = self.world.now - since > LOCKED_FOR_S
+            reason = "owned-elsewhere" if has_timed_out else "waiting-for-lock"
+            if not has_timed_out:
                 wait_s = self.world.rng.uniform(0.5, 5.0)
-                self.soon(wait_s, lambda: self._open_inbox(session, owner, since))
-            await self.realm.handle(ev.InboxFailed(owner.gid, trouble, str(error)))
+                self.schedule(wait_s, lambda: self._open_inbox(session, owner, since))
+            await self.realm.handle(ev.InboxFailed(owner.gid, reason, str(error)))
         else:
             await self.realm.handle(ev.InboxBound(owner.gid))
 
 
-def taken(channel: trio.MemoryReceiveChannel[list[T]], most: int) -> list[T]:
-    """What waits there now, so much, or what came together with the last of it."""
+def _drain(channel: trio.MemoryReceiveChannel[list[T]], limit: int) -> list[T]:
+    """Receive whole batches without blocking, until there are at least `limit` items or the channel is empty."""
     batch: list[T] = []
-    while len(batch) < most:
+    while len(batch) < limit:
         try:
             batch += channel.receive_nowait()
         except trio.WouldBlock:

@@ -1,4 +1,4 @@
-"""The simulation finds what it is there to find: each gateway with one broken rule breaks a promise."""
+"""The simulation detects every deliberate bug in `tests.sim.mutants`."""
 
 from __future__ import annotations
 
@@ -6,20 +6,20 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.sim.mutants import MUTANTS, Mutant, first_broken
+from tests.sim.mutants import MUTANTS, Mutant, first_failing_run
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
-def test_a_broken_rule_breaks_a_promise(mutant: Mutant, record_property: Callable[[str, object], None]) -> None:
-    run = first_broken(mutant)
+def test_mutant_violates_a_guarantee(mutant: Mutant, record_property: Callable[[str, object], None]) -> None:
+    run = first_failing_run(mutant)
     assert run is not None
-    record_property("mutant", f"{mutant.name}: seed {run.seed}, {run.broken[0]}")
+    record_property("mutant", f"{mutant.name}: seed {run.seed}, {run.violations[0]}")
 
 
-def test_a_mutant_leaves_nothing_behind() -> None:
+def test_mutant_patches_are_reverted() -> None:
     for mutant in MUTANTS:
-        before = [getattr(owner, name) for owner, name, _ in mutant.replaced]
-        with mutant.alive():
-            assert [getattr(owner, name) for owner, name, _ in mutant.replaced] != before
-        assert [getattr(owner, name) for owner, name, _ in mutant.replaced] == before
+        before = [getattr(owner, name) for owner, name, _ in mutant.patches]
+        with mutant.applied():
+            assert [getattr(owner, name) for owner, name, _ in mutant.patches] != before
+        assert [getattr(owner, name) for owner, name, _ in mutant.patches] == before

@@ -24,12 +24,12 @@ MUTANTS = {
 
 @pytest.mark.parametrize("seeds", [40, pytest.param(600, marks=pytest.mark.slow)])
 def test_replies_match_their_turns(seeds):
-    struck = Counter()
+    fault_counts = Counter()
     for seed in range(seeds):
         simulation = Simulation(seed)
         assert simulation.run() == [], f"seed {seed}"
-        struck += simulation.struck
-    assert set(struck) == set(FAULTS)
+        fault_counts += simulation.fault_counts
+    assert set(fault_counts) == set(FAULTS)
 
 
 @pytest.mark.parametrize("mutant", MUTANTS)

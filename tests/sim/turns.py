@@ -21,6 +21,8 @@ FRAME = "[fleettrio 00000000] message"
 
 @dataclasses.dataclass
 class Turn:
+    """What really happened in one turn of the agent."""
+
     name: str
     session: str
     task: str | None
@@ -30,14 +32,16 @@ class Turn:
 
 
 class Simulation:
+    """One seeded run with a sender, a recipient host and its agent."""
+
     def __init__(self, seed):
         self.rng = random.Random(f"turns {seed}")
         self.world, self.sender, self.host = pair()
         self.gid = self.host.gid("worker")
         self.queues = self.rng.random() < 0.5
         self.session = "s0"
-        self.live = TurnTracker(self.gid)
-        self.struck = Counter()
+        self.tracker = TurnTracker(self.gid)
+        self.fault_counts = Counter()
         self.steps, self.numbers = [], itertools.count(1)
         self.tasks, self.turns, self.running = [], [], None
         self.in_flight, self.newest = 0, 0.0
@@ -50,10 +54,10 @@ class Simulation:
     def after(self, seconds, step, *arguments):
         heapq.heappush(self.steps, (self.now + seconds, next(self.numbers), step, arguments))
 
-    def strikes(self, fault, chance):
-        struck = self.rng.random() < chance
-        self.struck[fault] += struck
-        return struck
+    def fires(self, fault, chance):
+        fired = self.rng.random() < chance
+        self.fault_counts[fault] += fired
+        return fired
 
     def run(self):
         """Run to the end and return the violations."""
@@ -61,7 +65,7 @@ class Simulation:
             for _ in range(count):
                 self.after(self.rng.uniform(0, 30), step)
         for second in range(150):
-            self.after(second, self.look)
+            self.after(second, self.report_state)
         while self.steps:
             at, _, step, arguments = heapq.heappop(self.steps)
             self.host.wait(max(at - self.now, 0.001))
@@ -73,17 +77,19 @@ class Simulation:
     def check(self, task):
         (turn,) = [turn for turn in self.turns if turn.task == task]
         replies = [self.sender.bodies[key] for key, row in self.sender.ledger.items() if row.re == task]
-        right = [turn.name.encode()] if turn.end is EventType.TURN_ENDED and not turn.is_steered else []
-        if replies != right and (replies or turn.is_provable):
-            return f"got {replies} instead of {right}"
-        return "" if self.sender.sent(task).answer == ("auto" if replies else "ended") else "its sender still waits"
+        expected = [turn.name.encode()] if turn.end is EventType.TURN_ENDED and not turn.is_steered else []
+        if replies != expected and (replies or turn.is_provable):
+            return f"got {replies} instead of {expected}"
+        return (
+            "" if self.sender.sent(task).answer == ("auto" if replies else "ended") else "the sender is still waiting"
+        )
 
     # --- the daemon
 
     def send(self):
         self.tasks.append(self.sender.send("worker@beta"))
 
-    def look(self):
+    def report_state(self):
         self.host.run(ev.AgentSeen(self.gid, "working" if self.running else "idle", observed=True))
 
     def deliver(self):
@@ -92,7 +98,7 @@ class Simulation:
             task = request.row.msg_id
             if isinstance(request, do.Inject):
                 self.begin(task)
-                self.transmit(self.strikes("late-transport", 0.3), self.host.finish_write, task, "worker")
+                self.transmit(self.fires("late-transport", 0.3), self.host.finish_write, task, "worker")
             elif self.running:
                 self.host.run(ev.AgentNotReady(self.gid, task, "it is working", "working"))
             else:
@@ -100,15 +106,15 @@ class Simulation:
 
     def restart(self):
         if not self.in_flight:
-            self.struck["restart"] += 1
+            self.fault_counts["restart"] += 1
             self.host.start()
             self.host.open()
-            self.live = TurnTracker(self.gid, self.live.session, self.host.gateway.current_turn(self.gid))
+            self.tracker = TurnTracker(self.gid, self.tracker.session, self.host.gateway.current_turn(self.gid))
 
-    def observe(self, told, at, ids):
-        self.struck["reordered-hook"] += at < self.newest
+    def observe(self, event, at, ids):
+        self.fault_counts["reordered-hook"] += at < self.newest
         self.newest = max(at, self.newest)
-        step = self.live.observe(told, at, ids, queues=self.queues)
+        step = self.tracker.observe(event, at, ids, queues=self.queues)
         self.host.run(*step.events)
         if end := step.end:
             reply_ids = tuple(self.host.new_id() for _ in self.tasks)
@@ -117,7 +123,7 @@ class Simulation:
                     self.gid, end.final_output and end.final_output.encode(), ENDS[end.kind], reply_ids, step.turn
                 )
             )
-        if told.kind is EventType.SESSION_ENDED and not step.is_late:
+        if event.kind is EventType.SESSION_ENDED and not step.is_late:
             self.host.run(ev.AgentSeen(self.gid, "away"))
 
     def transmit(self, is_late, step, *arguments):
@@ -130,41 +136,41 @@ class Simulation:
 
     # --- the agent
 
-    def hook(self, turn, what, ids=(), **fields):
-        told = HookEvent(kind=what, name="", session=turn.session, turn=turn.name, **fields)
-        if self.strikes("missing-hook", 0.1):
-            turn.is_provable &= what is EventType.TOOL_USE
+    def hook(self, turn, kind, ids=(), **fields):
+        event = HookEvent(kind=kind, name="", session=turn.session, turn=turn.name, **fields)
+        if self.fires("missing-hook", 0.1):
+            turn.is_provable &= kind is EventType.TOOL_USE
         else:
-            self.transmit(self.strikes("late-hook", 0.3), self.observe, told, self.now, ids)
+            self.transmit(self.fires("late-hook", 0.3), self.observe, event, self.now, ids)
 
     def begin(self, task=None):
         if self.running:
             return
-        if self.strikes("clear", 0.15):
-            over = HookEvent(kind=EventType.SESSION_ENDED, name="", session=self.session)
-            self.after(self.rng.uniform(0.1, 10), lambda: self.observe(over, self.now, ()))
+        if self.fires("clear", 0.15):
+            ended = HookEvent(kind=EventType.SESSION_ENDED, name="", session=self.session)
+            self.after(self.rng.uniform(0.1, 10), lambda: self.observe(ended, self.now, ()))
             self.session = f"s{next(self.numbers)}"
             self.observe(HookEvent(kind=EventType.SESSION_STARTED, name="", session=self.session), self.now, ())
         end = self.rng.choice([EventType.TURN_ENDED] * 4 + list(ENDS))
         turn = self.running = Turn(f"t{next(self.numbers)}", self.session, task, end)
         self.turns.append(turn)
         self.hook(turn, EventType.PROMPT, (task,) if task else (), prompt=FRAME if task else "mine")
-        self.look()
+        self.report_state()
         seconds = self.rng.choice((0.2, 0.2, 1, 2, 3, 12))
         self.after(seconds / 3, self.hook, turn, EventType.TOOL_USE)
-        if self.strikes("operator-steers", 0.15):
+        if self.fires("operator-steers", 0.15):
             self.after(seconds / 2, self.steer, turn)
         self.after(seconds, self.finish, turn)
 
     def steer(self, turn):
         """These two events always arrive: nothing else could show that the operator typed."""
         turn.is_steered = True
-        for what in (EventType.PROMPT, EventType.TOOL_USE):
+        for kind in (EventType.PROMPT, EventType.TOOL_USE):
             self.observe(
-                HookEvent(kind=what, name="", session=turn.session, turn=turn.name, prompt="mine"), self.now, ()
+                HookEvent(kind=kind, name="", session=turn.session, turn=turn.name, prompt="mine"), self.now, ()
             )
 
     def finish(self, turn):
         self.running = None
-        self.hook(turn, turn.end, words=turn.name)
-        self.after(0.005, self.look)
+        self.hook(turn, turn.end, final_output=turn.name)
+        self.after(0.005, self.report_state)

@@ -1,8 +1,8 @@
-"""Virtual time and whatever lives in it: hosts, their agents and clients, the broker between them. A seed decides all.
+"""The simulation's scheduler and virtual clocks. A run is fully determined by its seed.
 
-A step is an async function that never waits: it runs to its end, or until the process it belongs to dies. Steps run
-one after the other, by time. A step that stands for something that takes its time (text typed into an agent) lets the
-world go on in its middle (`pass_time`).
+A step is an async function that never blocks: it runs to completion or until its process crashes. Steps run one at a
+time, in time order. A step that models a slow operation, such as typing into an agent, calls `World.pass_time` to let
+other steps run meanwhile.
 """
 
 from __future__ import annotations
@@ -27,89 +27,91 @@ __all__ = ("START", "Clock", "Crash", "VirtualClock", "World")
 
 START = 1_800_000_000_000
 QUIET_S = 15.0
-HOOKED, LED = 0.4, 0.25
-"""Of the worlds."""
-FAR_OFF_MS = 12_000
-"""Two clocks that are both not further off agree well enough for the 30 s that hosts allow each other."""
+HOOKS_SHARE, LEADS_SHARE = 0.4, 0.25
+"""The fractions of runs that have hooks and leads."""
+LARGE_SKEW_MS = 12_000
+"""Two clocks that are each within this skew stay inside the 30 s tolerance between hosts."""
 Step = Callable[[], Awaitable[None]]
 
 
 class Crash(BaseException):
-    """The process is dead: nothing of it goes on. Not an `Exception`, so that nothing of it can be caught."""
+    """Unwinds a process that has crashed. It is not an `Exception`, so that the code under test does not catch it."""
 
 
 class World:
+    """The state of one run: virtual time, scheduled steps, brokers, hosts, faults and history."""
+
     def __init__(self, seed: int) -> None:
         self.seed = seed
         self.rng = random.Random(seed)
-        self.rng_of_hooks = random.Random(f"hooks {seed}")
-        self.has_hooks = self.rng_of_hooks.random() < HOOKED
-        """Its agents run hooks."""
-        self.rng_of_leads = random.Random(f"leads {seed}")
-        self.has_leads = self.rng_of_leads.random() < LED
-        """Each of its hosts has a lead, who speaks to the others by the coordinator's broker."""
+        self.hooks_rng = random.Random(f"hooks {seed}")
+        self.has_hooks = self.hooks_rng.random() < HOOKS_SHARE
+        """Whether the agents run hooks."""
+        self.leads_rng = random.Random(f"leads {seed}")
+        self.has_leads = self.leads_rng.random() < LEADS_SHARE
+        """Whether each host has a lead that reaches the others through the coordinator's broker."""
         self.now = 0.0
-        """Seconds since the beginning."""
+        """Seconds since the start of the run."""
         self.faults = Faults(self.rng)
         self.history = History(self)
         self.broker = Broker(self)
         self.leads = Broker(self, "leads")
-        """The coordinator's."""
+        """The coordinator's broker."""
         self.hosts: list[Host] = []
-        self.copies: list[Host] = []
-        """Machines with a copy of another one's disk."""
-        self.asks: Step
-        """Somebody asks somebody something."""
+        self.clones: list[Host] = []
+        """Machines started from a copy of another host's disk."""
+        self.ask_question: Step
+        """A step that sends a random question."""
         self.events = 0
-        """Given to the cores of all hosts, the passing of time not counted."""
+        """The number of events handled by all gateways, excluding timers."""
         self._steps: list[tuple[float, int, Step]] = []
-        self._numbers = itertools.count()
+        self._counter = itertools.count()
 
     @property
     def is_quiet(self) -> bool:
-        """Everything that went wrong was mended a while ago."""
+        """Whether faults stopped more than `QUIET_S` ago."""
         return self.faults.is_healed and self.now > self.history.healed_at + QUIET_S
 
     def after(self, seconds: float, step: Step) -> None:
-        heapq.heappush(self._steps, (self.now + seconds, next(self._numbers), step))
+        heapq.heappush(self._steps, (self.now + seconds, next(self._counter), step))
 
-    async def run_until(self, moment: float) -> None:
-        """Let everything happen that is due until then."""
-        while self._steps and self._steps[0][0] <= moment:
+    async def run_until(self, deadline: float) -> None:
+        """Run all steps that are due by `deadline`."""
+        while self._steps and self._steps[0][0] <= deadline:
             at, _, step = heapq.heappop(self._steps)
             self.now = max(self.now, at)
             await step()
-        self.now = max(self.now, moment)
+        self.now = max(self.now, deadline)
 
     async def pass_time(self, seconds: float) -> None:
         await self.run_until(self.now + seconds)
 
     @property
     def wall_ms(self) -> int:
-        """What a right clock shows."""
+        """The true wall-clock time."""
         return START + round(self.now * 1000)
 
     def seconds(self, wall_ms: int) -> float:
-        """Since the beginning, of a time that some host's clock showed."""
+        """Convert a host's wall-clock reading to seconds since the start of the run."""
         return (wall_ms - START) / 1000
 
-    def a_moment(self, least: float = 0.0005, most: float = 0.02) -> float:
-        """How long something small takes."""
-        return self.rng.uniform(least, most)
+    def short_delay(self, min_s: float = 0.0005, max_s: float = 0.02) -> float:
+        """Return a random duration for a fast operation."""
+        return self.rng.uniform(min_s, max_s)
 
 
 class Clock:
-    """The clocks of one host: the wall clock may be wrong, and turned."""
+    """A host's monotonic clock and its wall clock, which can be skewed."""
 
     def __init__(self, world: World) -> None:
         self._world = world
         self.skew_ms = 0
 
-    def turn_to(self, skew_ms: int) -> None:
-        """Set the wall clock so far off."""
+    def set_skew(self, skew_ms: int) -> None:
+        """Set the wall clock's offset from the true time."""
         self.skew_ms = skew_ms
-        if abs(skew_ms) > FAR_OFF_MS:
-            self._world.history.is_a_clock_far_off = True
+        if abs(skew_ms) > LARGE_SKEW_MS:
+            self._world.history.has_large_skew = True
 
     def now(self) -> Now:
         elapsed = self._world.now
@@ -117,7 +119,7 @@ class Clock:
 
 
 class VirtualClock(trio.abc.Clock):
-    """Trio's clock is the world's: deadlines of the code under test are in virtual time, too."""
+    """A Trio clock that follows `World.now`, so that the deadlines of the code under test use virtual time."""
 
     def __init__(self, world: World) -> None:
         self._world = world

@@ -1,7 +1,7 @@
-"""A model of RabbitMQ (classic queues) as far as fleettrio uses it: synchronous, deterministic, without a clock.
+"""A synchronous, deterministic model of the RabbitMQ features that fleettrio uses, with classic queues.
 
-For tests and simulations. Time is what `advance` says, in milliseconds. Every verdict, delivery and refusal that this
-gives was compared with the real broker's. In short:
+The model has no clock: `ModelBroker.advance` sets the time, in milliseconds. The contract tests compare its confirms,
+deliveries and errors with those of a real broker.
 
     broker = ModelBroker()
     link = broker.connect("alpha")
@@ -10,22 +10,12 @@ gives was compared with the real broker's. In short:
     channel.publish(Message(exchange="", routing_key="inbox", body=b"hello"), mandatory=True)
     link.take()  # → [Confirmed(channel=1, number=1, ok=True)]
 
-Faults: `link.lose()`; hold back, reorder or throw away what stands in `link.outgoing`; `broker.inject` a forgery or a
-copy; `queue.is_stuffed`; `broker.raise_alarm()` or `link.block()`; `broker.nacks`; `broker.locked`.
+To inject faults:
 
-A client's connection to the model broker, and its AMQP channels.
-
-Rules: what the broker says waits in `outgoing`, in order, until somebody takes it: holding a frame back is a slow link,
-throwing it away a lost one. A refused call raises, and closes its channel (`ChannelClosed` is said too); a closed
-channel gives back what was unacknowledged.
-While a connection is blocked the broker reads nothing from it: hand-overs wait, calls get no answer (`Unanswered`).
-
-A classic queue of the model broker: its messages in order, its limits, its consumers in turn.
-
-Rules, as RabbitMQ has them: only ready messages count against the limits. A full `reject-publish` queue refuses before
-it looks for a consumer; a `drop-head` one buries its oldest. Expiry acts on the head alone: what has expired behind a
-live message stays and is counted. What comes back goes to the place it had, marked as redelivered. Consumers are served
-in turn; one that is found without room leaves the round, and joins it again at its end.
+- Network: call `link.lose()`, or delay, reorder or discard the frames in `link.outgoing`.
+- Forged or duplicate messages: call `broker.inject()`.
+- Flow control: call `broker.raise_alarm()` or `link.block()`.
+- Refusals: set `queue.force_full`, `broker.nacks` or `broker.locked`.
 """
 
 from __future__ import annotations
@@ -51,7 +41,7 @@ from fleettrio.testing.broker_model.frames import (
 )
 from fleettrio.testing.broker_model.message import Message, is_cycle, with_death
 
-__all__ = ("Consumer", "Held", "ModelBroker", "ModelChannel", "ModelConnection", "ModelQueue", "Unanswered")
+__all__ = ("Consumer", "ModelBroker", "ModelChannel", "ModelConnection", "ModelQueue", "QueueEntry", "Unanswered")
 
 _T = TypeVar("_T")
 
@@ -59,160 +49,174 @@ _TYPES = ("topic", "direct", "fanout")
 _CONSUMER_TIMEOUT_MS, _TICK_MS = 30 * 60_000, 60_000
 
 
-class Held(msgspec.Struct, eq=False):
+class QueueEntry(msgspec.Struct, eq=False):
     """A message in one queue."""
 
     message: Message
-    place: int
-    """Its place in the order of the queue, which it keeps."""
+    position: int
+    """The position in the queue's order. Requeueing preserves it."""
     expires_at: int | None
     redelivered: bool = False
 
 
 class Consumer(msgspec.Struct, eq=False):
+    """A channel's subscription to a queue."""
+
     tag: str
     queue: ModelQueue
     channel: ModelChannel
     prefetch: int
-    """0: without bound."""
+    """0 means unlimited."""
     exclusive: bool = False
     unacked: int = 0
 
     @property
-    def has_room(self) -> bool:
+    def has_capacity(self) -> bool:
         return self.prefetch == 0 or self.unacked < self.prefetch
 
 
 class ModelQueue:
+    """A classic queue, with RabbitMQ's semantics.
+
+    - Only ready messages count towards the length limits.
+    - A full `reject-publish` queue rejects a message before looking for a consumer. A full `drop-head` queue
+      dead-letters its oldest message.
+    - Only the head expires. An expired message behind an unexpired one stays in the queue and is counted.
+    - A requeued message returns to its original position, marked as redelivered.
+    - Consumers are served round-robin. One found at its prefetch limit leaves the rotation and later rejoins at the
+      end.
+    """
+
     def __init__(
         self,
         name: str,
         arguments: Mapping[str, str | int],
-        bury: Callable[[ModelQueue, Message, str], None],
-        expect: Callable[[int], None],
+        dead_letter: Callable[[ModelQueue, Message, str], None],
+        wake_at: Callable[[int], None],
         *,
         durable: bool = True,
         auto_delete: bool = False,
         owner: ModelConnection | None = None,
     ) -> None:
-        """`bury` takes what this queue dead-letters, with the reason; `expect` is told when its head will expire.
+        """Create an empty queue.
 
-        `owner` is the connection of an exclusive queue.
+        `dead_letter` is called with each dead-lettered message and the reason, and `wake_at` with the expiry time of
+        the head. `owner` is the connection that owns an exclusive queue.
         """
         self.name = name
         self.arguments = dict(arguments)
         self.durable = durable
         self.auto_delete = auto_delete
         self.owner = owner
-        self.ready: list[Held] = []
+        self.ready: list[QueueEntry] = []
         self.consumers: list[Consumer] = []
-        self._round: deque[Consumer] = deque()
-        """Whose turn it is, without those that were found to have no room."""
-        self.is_stuffed = False
-        """An unkindness: it takes nothing, as if it were full."""
-        self._bury = bury
-        self._expect = expect
-        self._places = 0
+        self._rotation: deque[Consumer] = deque()
+        """The round-robin order, without the consumers found at their prefetch limit."""
+        self.force_full = False
+        """Fault injection: reject every publish, as if the queue were full."""
+        self._dead_letter = dead_letter
+        self._wake_at = wake_at
+        self._last_position = 0
         self._bytes = 0
 
     def _limit(self, argument: str) -> int | None:
         value = self.arguments.get(argument)
         return value if isinstance(value, int) else None
 
-    # Coming in
+    # Enqueueing
 
     def refuses(self, message: Message) -> bool:
-        """Whether this publish would be too much for a queue that tells its publishers so."""
-        if self.is_stuffed:
+        """Return whether the queue is too full for `message` and would nack it."""
+        if self.force_full:
             return True
         return self.arguments.get("x-overflow") == "reject-publish" and self._would_overflow(1, len(message.body))
 
     def _would_overflow(self, messages: int, size: int) -> bool:
-        most, bytes_ = self._limit("x-max-length"), self._limit("x-max-length-bytes")
-        return (most is not None and len(self.ready) + messages > most) or (
-            bytes_ is not None and self._bytes + size > bytes_
+        max_length, max_bytes = self._limit("x-max-length"), self._limit("x-max-length-bytes")
+        return (max_length is not None and len(self.ready) + messages > max_length) or (
+            max_bytes is not None and self._bytes + size > max_bytes
         )
 
     def put(self, message: Message, now: int) -> None:
-        """Take it, hand out what can be handed out, then bury what is too much or too late."""
-        lives = [ms for ms in (self._limit("x-message-ttl"), message.expiration_ms) if ms is not None]
-        self._places += 1
-        self.ready.append(Held(message, self._places, now + min(lives) if lives else None))
+        """Enqueue a message, deliver it if possible, then dead-letter overflowing and expired messages."""
+        ttls = [ms for ms in (self._limit("x-message-ttl"), message.expiration_ms) if ms is not None]
+        self._last_position += 1
+        self.ready.append(QueueEntry(message, self._last_position, now + min(ttls) if ttls else None))
         self._bytes += len(message.body)
         if len(self.ready) == 1 and (consumer := self._next_consumer()):
-            self._hand_to(consumer)  # however short its life: a waiting consumer comes before the expiry
+            self._deliver_to(consumer)  # a waiting consumer gets the message even if its TTL is 0
         self._drop_overflow()
         self.expire(now)
 
     def _drop_overflow(self) -> None:
         while self.ready and self.arguments.get("x-overflow") != "reject-publish" and self._would_overflow(0, 0):
-            self._bury(self, self._pop().message, "maxlen")
+            self._dead_letter(self, self._pop().message, "maxlen")
 
-    def take_back(self, held: Iterable[Held], now: int) -> None:
-        """Requeue: each to the place it had."""
-        for each in held:
+    def requeue(self, entries: Iterable[QueueEntry], now: int) -> None:
+        """Return messages to their original positions."""
+        for each in entries:
             each.redelivered = True
             self._bytes += len(each.message.body)
-            bisect.insort(self.ready, each, key=lambda held: held.place)
+            bisect.insort(self.ready, each, key=lambda entry: entry.position)
         self._drop_overflow()
         self.serve(now)
 
-    # Going out
+    # Dequeueing
 
     def serve(self, now: int) -> None:
-        """Give the ready messages to the consumers in turn, as far as their prefetch allows."""
+        """Deliver ready messages round-robin, up to each consumer's prefetch limit."""
         self.expire(now)
         while self.ready and (consumer := self._next_consumer()):
-            self._hand_to(consumer)
+            self._deliver_to(consumer)
             self.expire(now)
 
     def _next_consumer(self) -> Consumer | None:
-        while self._round and not self._round[0].has_room:
-            self._round.popleft()
-        return self._round[0] if self._round else None
+        while self._rotation and not self._rotation[0].has_capacity:
+            self._rotation.popleft()
+        return self._rotation[0] if self._rotation else None
 
-    def _hand_to(self, consumer: Consumer) -> None:
-        self._round.rotate(-1)
+    def _deliver_to(self, consumer: Consumer) -> None:
+        self._rotation.rotate(-1)
         consumer.channel.deliver(consumer, self._pop())
 
     def add_consumer(self, consumer: Consumer) -> None:
         self.consumers.append(consumer)
-        self._round.append(consumer)
+        self._rotation.append(consumer)
 
     def remove_consumer(self, consumer: Consumer) -> None:
         self.consumers.remove(consumer)
-        if consumer in self._round:
-            self._round.remove(consumer)
+        if consumer in self._rotation:
+            self._rotation.remove(consumer)
 
-    def has_room_again(self, consumer: Consumer) -> None:
-        """Something of what it had in hand was settled."""
-        if consumer in self.consumers and consumer not in self._round:
-            self._round.append(consumer)
+    def resume_consumer(self, consumer: Consumer) -> None:
+        """Return a consumer to the rotation after one of its deliveries was settled."""
+        if consumer in self.consumers and consumer not in self._rotation:
+            self._rotation.append(consumer)
 
-    def take(self, now: int) -> Held | None:
-        """The head, for `basic.get`."""
+    def take(self, now: int) -> QueueEntry | None:
+        """Remove and return the head, for `basic.get`."""
         self.expire(now)
-        held = self._pop() if self.ready else None
+        entry = self._pop() if self.ready else None
         self._watch_head()
-        return held
+        return entry
 
     def expire(self, now: int) -> None:
-        while self.ready and self._is_dead_head(now):
-            self._bury(self, self._pop().message, "expired")
+        while self.ready and self._is_head_expired(now):
+            self._dead_letter(self, self._pop().message, "expired")
         self._watch_head()
 
     def _watch_head(self) -> None:
         if self.ready and (due := self.ready[0].expires_at) is not None:
-            self._expect(due)
+            self._wake_at(due)
 
-    def _is_dead_head(self, now: int) -> bool:
+    def _is_head_expired(self, now: int) -> bool:
         expires_at = self.ready[0].expires_at
         return expires_at is not None and expires_at <= now
 
-    def _pop(self) -> Held:
-        held = self.ready.pop(0)
-        self._bytes -= len(held.message.body)
-        return held
+    def _pop(self) -> QueueEntry:
+        entry = self.ready.pop(0)
+        self._bytes -= len(entry.message.body)
+        return entry
 
     @property
     def next_deadline(self) -> int | None:
@@ -220,26 +224,30 @@ class ModelQueue:
 
     @property
     def bodies(self) -> list[bytes]:
-        """Of the ready messages, from the head: for tests that look."""
-        return [held.message.body for held in self.ready]
+        """The bodies of the ready messages, starting at the head."""
+        return [entry.message.body for entry in self.ready]
 
-    def bury_rejected(self, message: Message) -> None:
-        self._bury(self, message, "rejected")
+    def dead_letter_rejected(self, message: Message) -> None:
+        self._dead_letter(self, message, "rejected")
 
 
 class Unanswered(Exception):
-    """The broker does not read this connection, or it is lost: a call on it has no answer."""
+    """A call got no reply because its connection is blocked or lost."""
 
 
 class _Unacked(msgspec.Struct, eq=False):
-    held: Held
+    entry: QueueEntry
     queue: ModelQueue
     consumer: Consumer | None
     since: int
 
 
 class ModelConnection:
-    """Made by `ModelBroker.connect`."""
+    """A client connection, created by `ModelBroker.connect`.
+
+    Frames from the broker wait in `outgoing`, in order, until the client takes them. The broker reads nothing from a
+    blocked connection: publishes, acks and rejects are deferred, and calls raise `Unanswered`.
+    """
 
     def __init__(self, broker: ModelBroker, name: str) -> None:
         self.broker = broker
@@ -249,75 +257,78 @@ class ModelConnection:
         self.is_lost = False
         self.is_blocked = False
         self.unread: deque[Callable[[], None]] = deque()
-        """What the client has written since the connection was blocked."""
-        self._numbers = 0
+        """Operations that the client has written since the connection was blocked."""
+        self._last_channel = 0
 
     def open_channel(self, *, confirms: bool = False) -> ModelChannel:
-        self.must_answer()
-        self._numbers += 1
-        channel = ModelChannel(self, self._numbers, confirms=confirms)
+        self.check_responsive()
+        self._last_channel += 1
+        channel = ModelChannel(self, self._last_channel, confirms=confirms)
         self.channels[channel.number] = channel
         return channel
 
-    def say(self, frame: Frame) -> None:
+    def send_frame(self, frame: Frame) -> None:
         if not self.is_lost:
             self.outgoing.append(frame)
 
     def take(self) -> list[Frame]:
-        """Everything the broker has said so far."""
+        """Remove and return all frames sent by the broker so far."""
         taken = list(self.outgoing)
         self.outgoing.clear()
         return taken
 
-    def read(self, hand_over: Callable[[], None]) -> None:
-        """Do it now, or when the broker reads this connection again."""
+    def read(self, operation: Callable[[], None]) -> None:
+        """Run a client operation now, or defer it until the connection is unblocked."""
         if self.is_lost:
             return
         if self.is_blocked:
-            self.unread.append(hand_over)
+            self.unread.append(operation)
         else:
-            hand_over()
+            operation()
 
-    def must_answer(self) -> None:
+    def check_responsive(self) -> None:
         if self.is_lost:
             raise Unanswered(f"connection {self.name} is lost")
         if self.is_blocked:
             raise Unanswered(f"connection {self.name} is blocked: the broker reads nothing from it")
 
     def block(self, reason: str = "low on memory") -> None:
-        """Stop reading it, as an alarm does at its next publish."""
+        """Stop reading from the connection, as the broker does after a publish during an alarm."""
         if not self.is_blocked and not self.is_lost:
             self.is_blocked = True
-            self.say(Blocked(reason))
+            self.send_frame(Blocked(reason))
 
     def unblock(self) -> None:
         if self.is_blocked and not self.is_lost:
             self.is_blocked = False
-            self.say(Unblocked())
+            self.send_frame(Unblocked())
             while self.unread and not self.is_blocked:
                 self.unread.popleft()()
 
     def lose(self, text: str = "connection reset") -> None:
-        """The connection is gone, for both sides at once. What the broker had said and nobody took is lost with it;
-        everything unacknowledged goes back to its queue, in order."""
+        """Drop the connection at both ends, discard untaken frames and requeue unacknowledged messages in order."""
         if self.is_lost:
             return
         self.outgoing.clear()
-        self.say(ConnectionClosed(text))
+        self.send_frame(ConnectionClosed(text))
         self.is_lost = True
         self.unread.clear()
         channels = list(self.channels.values())
         for channel in channels:
             channel.end_consumers()
         for channel in channels:
-            channel.give_back()
+            channel.requeue_unacked()
             channel.is_closed = True
         self.channels.clear()
         self.broker.forget(self)
 
 
 class ModelChannel:
-    """An AMQP channel. Calls raise `Refused`, after which it is closed, or `Unanswered`."""
+    """An AMQP channel.
+
+    Calls raise `Unanswered` or `Refused`. A refusal also closes the channel and sends `ChannelClosed`. Closing a
+    channel requeues its unacknowledged messages.
+    """
 
     def __init__(self, connection: ModelConnection, number: int, *, confirms: bool) -> None:
         self.connection = connection
@@ -334,7 +345,7 @@ class ModelChannel:
     def _broker(self) -> ModelBroker:
         return self.connection.broker
 
-    # Calls
+    # Synchronous methods
 
     def declare_exchange(self, name: str, type_: str = "", *, durable: bool = True, passive: bool = False) -> None:
         self._call(lambda: self._broker.declare_exchange(name, type_, durable=durable, passive=passive))
@@ -349,7 +360,7 @@ class ModelChannel:
         auto_delete: bool = False,
         passive: bool = False,
     ) -> tuple[int, int]:
-        """Returns the ready messages and the consumers."""
+        """Declare a queue and return its numbers of ready messages and consumers."""
         owner = self.connection
         if passive:
             queue = self._call(lambda: self._broker.queue_for(name, owner))
@@ -368,30 +379,30 @@ class ModelChannel:
         self._call(lambda: self._broker.unbind(queue, exchange, routing_key, self.connection))
 
     def delete_queue(self, name: str, *, if_empty: bool = False, if_unused: bool = False) -> int:
-        """Returns how many ready messages went with it."""
+        """Delete a queue and return the number of ready messages that it held."""
         return self._call(
             lambda: self._broker.delete_queue(name, self.connection, if_empty=if_empty, if_unused=if_unused)
         )
 
     def consume(self, queue: str, *, prefetch: int = 0, exclusive: bool = False) -> str:
-        """Returns the consumer tag. The first deliveries are in `outgoing` already."""
+        """Start a consumer and return its tag. The first deliveries are already in `outgoing` on return."""
         consumer = self._call(lambda: self._broker.consume(queue, self, prefetch=prefetch, exclusive=exclusive))
         self.consumers[consumer.tag] = consumer
         consumer.queue.serve(self._broker.now)
         return consumer.tag
 
     def cancel(self, tag: str) -> None:
-        """End a consumer; what it has in hand stays unacknowledged on this channel."""
+        """Cancel a consumer. Its outstanding deliveries stay unacknowledged on this channel."""
         self._call(lambda: None)
         consumer = self.consumers.pop(tag, None)
         if consumer is not None:
             self._broker.end_consumer(consumer)
 
     def get(self, queue: str) -> Delivered | None:
-        """The head of `queue`, which is unacknowledged then; it counts against no prefetch."""
+        """Fetch the head of `queue`. It needs an acknowledgement but does not count towards any prefetch limit."""
         found = self._call(lambda: self._broker.queue_for(queue, self.connection))
-        held = found.take(self._broker.now)
-        return None if held is None else self._hand_out(held, found, None)
+        entry = found.take(self._broker.now)
+        return None if entry is None else self._track_delivery(entry, found, None)
 
     def close(self) -> None:
         self._call(lambda: None)
@@ -399,26 +410,26 @@ class ModelChannel:
         self._end()
 
     def _call(self, call: Callable[[], _T]) -> _T:
-        self.connection.must_answer()
+        self.connection.check_responsive()
         if self.is_closed:
-            raise Refused(504, "its AMQP channel is closed")
+            raise Refused(504, "the AMQP channel is closed")
         try:
             return call()
         except Refused as refused:
             self._close(refused.code, str(refused))
             raise
 
-    # Hand-overs
+    # Asynchronous methods
 
     def publish(self, message: Message, *, mandatory: bool = False) -> int:
-        """Returns the number that its verdict will carry. Without confirms there is none."""
+        """Publish a message and return the sequence number of its confirm, which is sent only in confirm mode."""
         self._publishes += 1
         number = self._publishes
 
         def arrive() -> None:
             alarm = self._broker.alarm
             if alarm and message.body:
-                self.connection.block(alarm)  # its header was read, its body is not
+                self.connection.block(alarm)  # the broker has read the header but not the body
                 self.connection.unread.appendleft(arrive)
                 return
             self._arrive(message, number, mandatory)
@@ -437,16 +448,16 @@ class ModelChannel:
             self._close(refused.code, str(refused))
             return
         if mandatory and not routed:
-            self.connection.say(Returned(self.number, number, message))
+            self.connection.send_frame(Returned(self.number, number, message))
         if self.confirms:
-            self.connection.say(Confirmed(self.number, number, ok))
+            self.connection.send_frame(Confirmed(self.number, number, ok))
 
     def ack(self, delivery: int, *, multiple: bool = False) -> None:
         self._settle(delivery, multiple, lambda _: None)
 
     def reject(self, delivery: int, *, requeue: bool = False) -> None:
-        """Back to its queue, or to the dead letters."""
-        self._settle(delivery, False, self._requeue if requeue else self._bury)
+        """Requeue or dead-letter a delivery."""
+        self._settle(delivery, False, self._requeue if requeue else self._dead_letter)
 
     def _settle(self, delivery: int, multiple: bool, act: Callable[[list[_Unacked]], None]) -> None:
         def arrive() -> None:
@@ -459,7 +470,7 @@ class ModelChannel:
             if not tags and not (multiple and delivery == 0):
                 self._close(406, f"PRECONDITION_FAILED - unknown delivery tag {delivery}")
                 return
-            settled = [self._out_of_hand(tag) for tag in tags]
+            settled = [self._pop_unacked(tag) for tag in tags]
             act(settled)
             for queue in dict.fromkeys(each.queue for each in settled):
                 queue.serve(self._broker.now)
@@ -469,44 +480,44 @@ class ModelChannel:
     def _requeue(self, settled: list[_Unacked]) -> None:
         for queue in dict.fromkeys(each.queue for each in settled):
             if self._broker.queues.get(queue.name) is queue:
-                queue.take_back([each.held for each in settled if each.queue is queue], self._broker.now)
+                queue.requeue([each.entry for each in settled if each.queue is queue], self._broker.now)
 
-    def _bury(self, settled: list[_Unacked]) -> None:
+    def _dead_letter(self, settled: list[_Unacked]) -> None:
         for each in settled:
             if self._broker.queues.get(each.queue.name) is each.queue:
-                each.queue.bury_rejected(each.held.message)
+                each.queue.dead_letter_rejected(each.entry.message)
 
-    def _out_of_hand(self, tag: int) -> _Unacked:
+    def _pop_unacked(self, tag: int) -> _Unacked:
         unacked = self.unacked.pop(tag)
         if unacked.consumer is not None:
             unacked.consumer.unacked -= 1
-            unacked.queue.has_room_again(unacked.consumer)
+            unacked.queue.resume_consumer(unacked.consumer)
         return unacked
 
-    # Its ends
+    # Delivery and teardown
 
-    def deliver(self, consumer: Consumer, held: Held) -> None:
-        """A queue gives a message to a consumer of this channel."""
+    def deliver(self, consumer: Consumer, entry: QueueEntry) -> None:
+        """Send a queued message to one of this channel's consumers."""
         consumer.unacked += 1
-        self.connection.say(self._hand_out(held, consumer.queue, consumer))
+        self.connection.send_frame(self._track_delivery(entry, consumer.queue, consumer))
 
-    def _hand_out(self, held: Held, queue: ModelQueue, consumer: Consumer | None) -> Delivered:
+    def _track_delivery(self, entry: QueueEntry, queue: ModelQueue, consumer: Consumer | None) -> Delivered:
         self._deliveries += 1
-        self.unacked[self._deliveries] = _Unacked(held, queue, consumer, self._broker.now)
-        self._broker.expect(self._broker.now + self._broker.consumer_timeout_ms)
+        self.unacked[self._deliveries] = _Unacked(entry, queue, consumer, self._broker.now)
+        self._broker.wake_at(self._broker.now + self._broker.consumer_timeout_ms)
         return Delivered(
             self.number,
             consumer.tag if consumer else "",
             queue.name,
             self._deliveries,
-            held.redelivered,
-            held.message,
+            entry.redelivered,
+            entry.message,
         )
 
-    def lose_consumer(self, consumer: Consumer) -> None:
-        """Its queue is gone: the client is told."""
+    def notify_cancelled(self, consumer: Consumer) -> None:
+        """Notify the client that the broker cancelled a consumer."""
         if self.consumers.pop(consumer.tag, None):
-            self.connection.say(Cancelled(self.number, consumer.tag))
+            self.connection.send_frame(Cancelled(self.number, consumer.tag))
 
     def time_out(self, limit_ms: int) -> None:
         self._close(
@@ -516,22 +527,22 @@ class ModelChannel:
         )
 
     def _close(self, code: int, text: str) -> None:
-        self.connection.say(ChannelClosed(self.number, code, text))
+        self.connection.send_frame(ChannelClosed(self.number, code, text))
         self.end_consumers()
         self._end()
 
     def _end(self) -> None:
         self.connection.channels.pop(self.number, None)
         self.is_closed = True
-        self.give_back()
+        self.requeue_unacked()
 
     def end_consumers(self) -> None:
         consumers, self.consumers = list(self.consumers.values()), {}
         for consumer in consumers:
             self._broker.end_consumer(consumer)
 
-    def give_back(self) -> None:
-        self._requeue([self._out_of_hand(tag) for tag in sorted(self.unacked)])
+    def requeue_unacked(self) -> None:
+        self._requeue([self._pop_unacked(tag) for tag in sorted(self.unacked)])
 
 
 class _Exchange(msgspec.Struct, frozen=True):
@@ -540,24 +551,26 @@ class _Exchange(msgspec.Struct, frozen=True):
 
 
 class ModelBroker:
+    """One virtual host, with its exchanges, queues, bindings and connections."""
+
     def __init__(self, now: int = 0, *, vhost: str = "/") -> None:
         self.now = now
         self.vhost = vhost
         self.exchanges = {"amq.topic": _Exchange("topic", True), "amq.direct": _Exchange("direct", True)}
         self.queues: dict[str, ModelQueue] = {}
         self.bindings: dict[tuple[str, str, str], None] = {}
-        """Queue, exchange, routing key; in the order in which they were made."""
+        """An ordered set of (queue, exchange, routing key), oldest first."""
         self.connections: list[ModelConnection] = []
         self.consumer_timeout_ms, self.tick_ms = _CONSUMER_TIMEOUT_MS, _TICK_MS
         self.alarm = ""
-        """Why it is short of something; empty when it is not. See `raise_alarm`."""
+        """The reason for the current resource alarm, or empty. See `raise_alarm`."""
         self.nacks = False
-        """An unkindness: every publish is nacked and goes nowhere."""
+        """Fault injection: nack and discard every publish."""
         self.locked: set[str] = set()
-        """An unkindness: queues that a connection nobody sees consumes exclusively."""
+        """Fault injection: queues that behave as if another connection consumed them exclusively."""
         self._tags = 0
-        self._quiet_until: int | None = None
-        """Nothing happens by itself before; None: nothing at all. It may be earlier than what really comes next."""
+        self._next_wake: int | None = None
+        """A lower bound on the next deadline, or None if there is no deadline."""
 
     def connect(self, name: str = "") -> ModelConnection:
         connection = ModelConnection(self, name or f"connection {len(self.connections) + 1}")
@@ -567,30 +580,30 @@ class ModelBroker:
     # Time
 
     def advance(self, now: int) -> None:
-        """Let time pass until `now`; everything happens at its moment. The past is ignored."""
-        while self._quiet_until is not None and self._quiet_until <= now:
-            self._quiet_until = self.next_deadline()
-            if self._quiet_until is not None and self._quiet_until <= now:
-                self.now = max(self.now, self._quiet_until)
-                self._let_expire()
+        """Advance the time to `now`, handling each deadline at its own time. Time never moves backwards."""
+        while self._next_wake is not None and self._next_wake <= now:
+            self._next_wake = self.next_deadline()
+            if self._next_wake is not None and self._next_wake <= now:
+                self.now = max(self.now, self._next_wake)
+                self._handle_deadlines()
         self.now = max(self.now, now)
 
-    def expect(self, due: int) -> None:
-        """Something may happen by itself then."""
-        self._quiet_until = due if self._quiet_until is None else min(due, self._quiet_until)
+    def wake_at(self, due: int) -> None:
+        """Make `advance` check for deadlines at `due`."""
+        self._next_wake = due if self._next_wake is None else min(due, self._next_wake)
 
-    def set_consumer_timeout(self, limit_ms: int = 0, look_every_ms: int = 0) -> None:
-        """How long a delivery may stay unacknowledged, and how often each channel looks; 0: as usual."""
-        self.consumer_timeout_ms, self.tick_ms = limit_ms or _CONSUMER_TIMEOUT_MS, look_every_ms or _TICK_MS
-        self.expect(self.now)
+    def set_consumer_timeout(self, limit_ms: int = 0, check_every_ms: int = 0) -> None:
+        """Set how long a delivery may stay unacknowledged and how often channels check. 0 selects the default."""
+        self.consumer_timeout_ms, self.tick_ms = limit_ms or _CONSUMER_TIMEOUT_MS, check_every_ms or _TICK_MS
+        self.wake_at(self.now)
 
     def next_deadline(self) -> int | None:
-        """When something next happens by itself."""
+        """Return the time of the next message expiry or consumer timeout."""
         heads = [due for queue in self.queues.values() if (due := queue.next_deadline) is not None]
         ticks = [tick for channel in self._channels() if (tick := self._timeout_of(channel)) is not None]
         return min([*heads, *ticks], default=None)
 
-    def _let_expire(self) -> None:
+    def _handle_deadlines(self) -> None:
         for queue in list(self.queues.values()):
             queue.expire(self.now)
         for channel in self._channels():
@@ -599,7 +612,7 @@ class ModelBroker:
                 channel.time_out(self.consumer_timeout_ms)
 
     def _timeout_of(self, channel: ModelChannel) -> int | None:
-        """The first look of this channel that finds its oldest delivery held for too long."""
+        """Return the time of the first periodic check at which the channel's oldest delivery is overdue."""
         oldest = next(iter(channel.unacked.values()), None)
         if oldest is None:
             return None
@@ -609,7 +622,7 @@ class ModelBroker:
     def _channels(self) -> list[ModelChannel]:
         return [channel for connection in self.connections for channel in connection.channels.values()]
 
-    # What exists
+    # Topology
 
     def declare_exchange(self, name: str, type_: str, *, durable: bool, passive: bool) -> None:
         found = self.exchanges.get(name)
@@ -619,8 +632,8 @@ class ModelBroker:
             assert type_ in _TYPES, f"exchange type {type_} is not modelled"
             self.exchanges[name] = _Exchange(type_, durable)
         elif not passive:
-            self._same(f"exchange '{name}'", "type", type_, found.type)
-            self._same(f"exchange '{name}'", "durable", durable, found.durable)
+            self._check_equivalent(f"exchange '{name}'", "type", type_, found.type)
+            self._check_equivalent(f"exchange '{name}'", "durable", durable, found.durable)
 
     def declare_queue(
         self,
@@ -637,8 +650,8 @@ class ModelBroker:
             self.queues[name] = ModelQueue(
                 name,
                 arguments,
-                self._bury,
-                self.expect,
+                self._dead_letter,
+                self.wake_at,
                 durable=durable,
                 auto_delete=auto_delete,
                 owner=owner if exclusive else None,
@@ -646,22 +659,22 @@ class ModelBroker:
             return self.queues[name]
         if (found.owner is not None) != exclusive or found.owner not in (None, owner):
             raise self._locked(name)
-        self._same(f"queue '{name}'", "durable", durable, found.durable)
-        self._same(f"queue '{name}'", "auto_delete", auto_delete, found.auto_delete)
+        self._check_equivalent(f"queue '{name}'", "durable", durable, found.durable)
+        self._check_equivalent(f"queue '{name}'", "auto_delete", auto_delete, found.auto_delete)
         for argument in sorted({*arguments, *found.arguments}):
-            self._same(f"queue '{name}'", argument, arguments.get(argument), found.arguments.get(argument))
+            self._check_equivalent(f"queue '{name}'", argument, arguments.get(argument), found.arguments.get(argument))
         return found
 
-    def _same(self, what: str, argument: str, given: object, found: object) -> None:
+    def _check_equivalent(self, resource: str, argument: str, given: object, found: object) -> None:
         if given != found:
             raise Refused(
                 406,
-                f"PRECONDITION_FAILED - inequivalent arg '{argument}' for {what} in vhost '{self.vhost}': "
-                f"received {_said(given)} but current is {_said(found)}",
+                f"PRECONDITION_FAILED - inequivalent arg '{argument}' for {resource} in vhost '{self.vhost}': "
+                f"received {_format_argument(given)} but current is {_format_argument(found)}",
             )
 
     def queue_for(self, name: str, client: ModelConnection) -> ModelQueue:
-        """The queue, if `client` may touch it. Raises `Refused` 404 or 405."""
+        """Return a queue. Raise `Refused` if it is missing (404) or exclusive to another connection (405)."""
         found = self.queues.get(name)
         if found is None:
             raise Refused(404, f"NOT_FOUND - no queue '{name}' in vhost '{self.vhost}'")
@@ -676,7 +689,7 @@ class ModelBroker:
         self.bindings[queue, exchange, routing_key] = None
 
     def unbind(self, queue: str, exchange: str, routing_key: str, client: ModelConnection) -> None:
-        """What is not there need not be taken away, not even from a queue that is another's."""
+        """Remove a binding. A missing binding is not an error, even on another connection's exclusive queue."""
         if (queue, exchange, routing_key) in self.bindings:
             self.queue_for(queue, client)
             del self.bindings[queue, exchange, routing_key]
@@ -697,7 +710,7 @@ class ModelBroker:
         self.bindings = {key: None for key in self.bindings if key[0] != queue.name}
         for consumer in list(queue.consumers):
             queue.remove_consumer(consumer)
-            consumer.channel.lose_consumer(consumer)
+            consumer.channel.notify_cancelled(consumer)
 
     def _locked(self, name: str) -> Refused:
         return Refused(
@@ -730,13 +743,13 @@ class ModelBroker:
                 self._drop_queue(queue)
 
     def cancel_consumers(self, name: str) -> None:
-        """An unkindness: end the consumers of a queue that stays, and tell them."""
+        """Inject a fault: cancel and notify a queue's consumers without deleting the queue."""
         for consumer in list(self.queues[name].consumers):
             self.queues[name].remove_consumer(consumer)
-            consumer.channel.lose_consumer(consumer)
+            consumer.channel.notify_cancelled(consumer)
 
     def forget(self, connection: ModelConnection) -> None:
-        """A connection is gone, and its exclusive queues with it."""
+        """Remove a closed connection and delete its exclusive queues."""
         self.connections.remove(connection)
         for queue in [queue for queue in self.queues.values() if queue.owner is connection]:
             self._drop_queue(queue)
@@ -744,9 +757,9 @@ class ModelBroker:
     # Messages
 
     def route(self, message: Message) -> tuple[bool, bool]:
-        """Put a message into every queue it belongs to: whether there is one, and whether all of them took it.
+        """Enqueue a message in all matching queues, and return (any queue matched, all of them accepted it).
 
-        Raises `Refused` 404 for an exchange that does not exist.
+        Raise `Refused` (404) if the exchange does not exist.
         """
         if self.nacks:
             return True, False
@@ -758,7 +771,7 @@ class ModelBroker:
         return bool(queues), not full
 
     def inject(self, message: Message) -> bool:
-        """Put a message in as if some connection had published it; whether a queue took it."""
+        """Publish a message without a connection, and return whether it matched a queue."""
         routed, _ = self.route(message.received())
         return routed
 
@@ -776,8 +789,8 @@ class ModelBroker:
             )
         return [self.queues[name] for name in names]
 
-    def _bury(self, queue: ModelQueue, message: Message, reason: str) -> None:
-        """Dead-letter, as RabbitMQ does: unconfirmed, and silently nowhere when there is no such exchange."""
+    def _dead_letter(self, queue: ModelQueue, message: Message, reason: str) -> None:
+        """Dead-letter a message as RabbitMQ does: without a confirm, and dropping it if the exchange is missing."""
         exchange = queue.arguments.get("x-dead-letter-exchange")
         if not isinstance(exchange, str) or (exchange and exchange not in self.exchanges):
             return
@@ -797,7 +810,7 @@ class ModelBroker:
     # Alarms
 
     def raise_alarm(self) -> None:
-        """From now on the broker stops reading a connection at the first message it publishes."""
+        """Raise a memory alarm, which blocks each connection at its next publish."""
         self.alarm = "low on memory"
 
     def clear_alarm(self) -> None:
@@ -806,7 +819,7 @@ class ModelBroker:
             connection.unblock()
 
 
-def _said(value: object) -> str:
+def _format_argument(value: object) -> str:
     if value is None:
         return "none"
     return f"'{str(value).lower() if isinstance(value, bool) else value}'"

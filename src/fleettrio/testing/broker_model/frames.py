@@ -1,4 +1,4 @@
-"""What the model broker says to a connection, in the order in which it says it."""
+"""The frames that the model broker sends to a client."""
 
 from __future__ import annotations
 
@@ -20,9 +20,11 @@ __all__ = (
 
 
 class Delivered(msgspec.Struct, frozen=True):
+    """`basic.deliver` or `basic.get-ok`."""
+
     channel: int
     consumer: str
-    """Its tag; empty for the answer to a `get`."""
+    """The consumer tag, or empty in the reply to a `get`."""
     queue: str
     delivery: int
     redelivered: bool
@@ -30,7 +32,7 @@ class Delivered(msgspec.Struct, frozen=True):
 
 
 class Confirmed(msgspec.Struct, frozen=True):
-    """The verdict of publish `number` of a channel: an ack, or a nack."""
+    """The ack or nack for a channel's publish `number`."""
 
     channel: int
     number: int
@@ -38,7 +40,7 @@ class Confirmed(msgspec.Struct, frozen=True):
 
 
 class Returned(msgspec.Struct, frozen=True):
-    """No queue takes publish `number`; its confirm follows."""
+    """`basic.return`: publish `number` matched no queue. Its confirm follows."""
 
     channel: int
     number: int
@@ -46,27 +48,33 @@ class Returned(msgspec.Struct, frozen=True):
 
 
 class Cancelled(msgspec.Struct, frozen=True):
-    """The broker ended a consumer, because its queue is gone."""
+    """`basic.cancel`: the broker cancelled a consumer because its queue was deleted."""
 
     channel: int
     consumer: str
 
 
 class ChannelClosed(msgspec.Struct, frozen=True):
+    """`channel.close`: the broker closed a channel because of an error."""
+
     channel: int
     code: int
     text: str
 
 
 class Blocked(msgspec.Struct, frozen=True):
+    """`connection.blocked`: the broker stopped reading from the connection."""
+
     reason: str
 
 
 class Unblocked(msgspec.Struct, frozen=True):
-    pass
+    """`connection.unblocked`: the broker resumed reading from the connection."""
 
 
 class ConnectionClosed(msgspec.Struct, frozen=True):
+    """The connection was closed or lost."""
+
     text: str
 
 

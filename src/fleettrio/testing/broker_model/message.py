@@ -1,4 +1,4 @@
-"""A message as the model broker keeps it, and what dead-lettering writes into its header table."""
+"""The model broker's messages, their dead-letter headers and the AMQP encoding of header tables."""
 
 from __future__ import annotations
 
@@ -13,17 +13,20 @@ from fleettrio.wire.headers import RawHeaders, read_header_table
 __all__ = ("Message", "Seconds64", "Value", "encode_table", "is_cycle", "with_death")
 
 Value: TypeAlias = "bytes | str | int | Seconds64 | Sequence[Value] | Mapping[str, Value]"
-"""What a header can be: `int` travels as 64 bits, a sequence as an array, a mapping as a table."""
+"""A header value. An `int` is encoded in 64 bits, a sequence as an array and a mapping as a table."""
 
 
 class Seconds64(msgspec.Struct, frozen=True):
-    """A moment of AMQP's own kind, in seconds since the epoch."""
+    """An AMQP timestamp, in seconds since the epoch."""
 
     at: int
 
 
 class Message(msgspec.Struct, frozen=True, kw_only=True):
-    """What a publisher gave. `expiration_ms` None: it has none; 0: to a waiting consumer or not at all."""
+    """A published message.
+
+    `expiration_ms` is None if the message has no TTL. With 0, it expires unless a consumer can take it immediately.
+    """
 
     exchange: str
     routing_key: str
@@ -33,18 +36,18 @@ class Message(msgspec.Struct, frozen=True, kw_only=True):
     content_type: str = ""
     persistent: bool = True
     copies: tuple[str, ...] = ()
-    """Further routing keys, out of CC and BCC; the broker takes BCC out of the table and remembers its keys."""
+    """Additional routing keys from the CC and BCC headers. See `received`."""
 
     @property
     def keys(self) -> tuple[str, ...]:
         return self.routing_key, *self.copies
 
     def read_headers(self) -> RawHeaders:
-        """The table on the wire, read by the shipped reader."""
+        """Encode the headers and parse them with the production parser."""
         return read_header_table(encode_table(self.headers))
 
     def received(self) -> Message:
-        """As the broker has it: the copies' keys noted, BCC out of sight."""
+        """Return the message as the broker stores it, with `copies` filled in and the BCC header removed."""
         copies = tuple(
             key
             for name in ("CC", "BCC")
@@ -59,7 +62,10 @@ class Message(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def with_death(message: Message, *, queue: str, reason: str, at_ms: int, exchange: str, key: str | None) -> Message:
-    """The message as it goes to the dead-letter `exchange`, under `key` where the queue has one of its own for that."""
+    """Return the message as republished to the dead-letter `exchange`, with `x-death` updated.
+
+    `key` is the queue's dead-letter routing key, if it has one.
+    """
     visible = message.headers.get("CC", ())
     keys = [message.routing_key, *(visible if isinstance(visible, list | tuple) else ())]
     death: dict[str, Value] = {
@@ -101,7 +107,7 @@ def with_death(message: Message, *, queue: str, reason: str, at_ms: int, exchang
 
 
 def is_cycle(message: Message, queue: str) -> bool:
-    """Whether a dead letter would come back to `queue` without anybody having rejected it on the way."""
+    """Return whether routing a dead letter to `queue` would complete a cycle that contains no rejection."""
     for death in _deaths(message):
         if death["reason"] == "rejected":
             return False
@@ -123,23 +129,25 @@ def _count(death: Mapping[str, Value]) -> int:
 
 
 def encode_table(table: Mapping[str, Value]) -> bytes:
-    """An AMQP field table, its four bytes of length first."""
-    return _counted(b"".join(_counted(key.encode(), ">B") + _encode(value) for key, value in table.items()))
+    """Encode an AMQP field table, including its four-byte length prefix."""
+    return _length_prefixed(
+        b"".join(_length_prefixed(key.encode(), ">B") + _encode(value) for key, value in table.items())
+    )
 
 
 def _encode(value: Value) -> bytes:
     if isinstance(value, bytes):
-        return b"x" + _counted(value)
+        return b"x" + _length_prefixed(value)
     if isinstance(value, str):
-        return b"S" + _counted(value.encode())
+        return b"S" + _length_prefixed(value.encode())
     if isinstance(value, Seconds64):
         return b"T" + struct.pack(">Q", value.at)
     if isinstance(value, int):
         return b"l" + struct.pack(">q", value)
     if isinstance(value, Mapping):
         return b"F" + encode_table(value)
-    return b"A" + _counted(b"".join(_encode(each) for each in value))
+    return b"A" + _length_prefixed(b"".join(_encode(each) for each in value))
 
 
-def _counted(data: bytes, width: str = ">I") -> bytes:
+def _length_prefixed(data: bytes, width: str = ">I") -> bytes:
     return struct.pack(width, len(data)) + data

@@ -1,9 +1,7 @@
-"""The model broker behind the port, for tests under Trio: the shipped session over connections that are objects.
+"""Run the production `AmqpSession` on the model broker, for tests under Trio.
 
-`MemoryBroker().open` is an `OpenSession`. `AmqpSession` and `Setup` are the real ones; only the two connections beneath
-are the model's. What the broker says is heard at once, unless a link is told to hold it back. Time passes at each call.
-
-A channel of the model broker behind the port (`memory`): calls, deliveries, publishes and what came of them.
+`MemoryBroker().open` is an `OpenSession`. Only the session's two connections are replaced. Frames from the broker
+arrive immediately unless `MemoryLink.is_held` is set, and each call advances the model to Trio's current time.
 """
 
 from __future__ import annotations
@@ -45,35 +43,35 @@ from fleettrio.testing.broker_model.frames import (
 from fleettrio.testing.broker_model.message import Message
 from fleettrio.wire.headers import MAX_TABLE, table_size
 
-__all__ = ("SETTINGS", "MemoryBroker", "MemoryChannel", "MemoryLink", "MemorySession", "nobody")
+__all__ = ("SETTINGS", "MemoryBroker", "MemoryChannel", "MemoryLink", "MemorySession", "_ignore")
 
 _SHORT_STRING = 255
 
 SETTINGS = BrokerSettings(uris=("memory:",))
 
 
-def nobody(*_: object) -> None:
-    """For whoever does not want to hear."""
+def _ignore(*_: object) -> None:
+    """Do nothing. This is the default callback."""
 
 
 class MemoryChannel:
-    """See `links.AmqpChannel`."""
+    """A `fleettrio.broker.connection.AmqpChannel` backed by a `ModelChannel`."""
 
     def __init__(
         self,
         link: MemoryLink,
         channel: ModelChannel,
-        decided: ResultCallback,
-        closed: Callable[[AmqpChannel, str], None],
-        cancelled: Callable[[], None],
+        on_results: ResultCallback,
+        on_closed: Callable[[AmqpChannel, str], None],
+        on_cancelled: Callable[[], None],
     ) -> None:
         self._link = link
         self._channel = channel
-        self._decided = decided
-        self._closed = closed
-        self._cancelled = cancelled
-        self._deliver: DeliveryCallback = nobody
-        self._open: dict[int, int] = {}
+        self._on_results = on_results
+        self._on_closed = on_closed
+        self._on_cancelled = on_cancelled
+        self._deliver: DeliveryCallback = _ignore
+        self._unconfirmed: dict[int, int] = {}
         self._returned: set[int] = set()
         self.serial = channel.number
 
@@ -82,23 +80,23 @@ class MemoryChannel:
         return self._channel.is_closed
 
     async def call(self, what: str, method: str, **arguments: Any) -> Any:
-        return await self._link.ask(what, lambda: getattr(self, f"_{method}")(**arguments))
+        return await self._link.call(what, lambda: getattr(self, f"_{method}")(**arguments))
 
     def _exchange_declare(
         self, *, exchange: str, exchange_type: str = "", durable: bool = True, passive: bool = False
     ) -> Any:
         self._channel.declare_exchange(exchange, exchange_type, durable=durable, passive=passive)
-        return SimpleNamespace()  # an answer: None would say that there is no such exchange
+        return SimpleNamespace()  # None would mean that the exchange does not exist
 
     def _queue_declare(self, *, queue: str, **arguments: Any) -> Any:
         ready, consumers = self._channel.declare_queue(queue, **arguments)
         return SimpleNamespace(message_count=ready, consumer_count=consumers)
 
-    def _queue_bind(self, **ends: str) -> None:
-        self._channel.bind(**ends)
+    def _queue_bind(self, **binding: str) -> None:
+        self._channel.bind(**binding)
 
-    def _queue_unbind(self, **ends: str) -> None:
-        self._channel.unbind(**ends)
+    def _queue_unbind(self, **binding: str) -> None:
+        self._channel.unbind(**binding)
 
     def _queue_delete(self, *, queue: str, if_empty: bool) -> None:
         self._channel.delete_queue(queue, if_empty=if_empty)
@@ -113,14 +111,14 @@ class MemoryChannel:
     async def consume(self, queue: str, *, prefetch: int, exclusive: bool, deliver: DeliveryCallback) -> str:
         self._link.broker.consume_calls.append(queue)
         self._deliver = deliver
-        started = await self._link.ask(
+        started = await self._link.call(
             f"consumer of {queue}",
             lambda: self._channel.consume(queue, prefetch=prefetch, exclusive=exclusive),
         )
         return str(started)
 
     async def get(self, queue: str) -> RawDelivery | None:
-        found = await self._link.ask(f"head of {queue}", lambda: self._channel.get(queue))
+        found = await self._link.call(f"head of {queue}", lambda: self._channel.get(queue))
         return None if found is None else self._delivery(found)
 
     def ack(self, delivery: int) -> None:
@@ -138,11 +136,11 @@ class MemoryChannel:
     def _publish(self, message: RawPublish) -> None:
         self._link.broker.published.append(message)
         if self.is_closed:
-            self._tell(message.id, PublishStatus.UNKNOWN, "not sent: its AMQP channel is closed")
+            self._report(message.id, PublishStatus.UNKNOWN, "not sent: the AMQP channel is closed")
             return
         size = table_size(message.headers)
         if size > MAX_TABLE or len(message.routing_key.encode()) > _SHORT_STRING:
-            self._tell(message.id, PublishStatus.NACKED, f"not sent: {size} bytes of headers, or too long a key")
+            self._report(message.id, PublishStatus.NACKED, f"not sent: headers ({size} bytes) or routing key too long")
             return
         number = self._channel.publish(
             Message(
@@ -156,21 +154,21 @@ class MemoryChannel:
             ),
             mandatory=message.mandatory,
         )
-        self._open[number] = message.id
+        self._unconfirmed[number] = message.id
         self._link.broker.pass_time()
 
-    # What the broker says
+    # Frames from the broker
 
-    def hear(self, frame: Frame) -> None:
+    def handle_frame(self, frame: Frame) -> None:
         match frame:
             case Delivered():
                 self._deliver([self._delivery(frame)])
             case Returned(_, number, _):
                 self._returned.add(number)
             case Confirmed(_, number, ok):
-                self._decide(number, ok)
+                self._handle_confirm(number, ok)
             case Cancelled():
-                self._cancelled()
+                self._on_cancelled()
 
     def _delivery(self, frame: Delivered) -> RawDelivery:
         return RawDelivery(
@@ -183,74 +181,74 @@ class MemoryChannel:
             body=frame.message.body,
         )
 
-    def _decide(self, number: int, ok: bool) -> None:
-        publish_id = self._open.pop(number, None)
+    def _handle_confirm(self, number: int, ok: bool) -> None:
+        publish_id = self._unconfirmed.pop(number, None)
         if publish_id is None:
             return
         if not ok:
-            self._tell(publish_id, PublishStatus.NACKED, "the broker refused it: a queue is full")
+            self._report(publish_id, PublishStatus.NACKED, "the broker refused it: a queue is full")
         elif number in self._returned:
-            self._tell(publish_id, PublishStatus.UNROUTABLE, "no queue is bound to this routing key")
+            self._report(publish_id, PublishStatus.UNROUTABLE, "no queue is bound to this routing key")
         else:
-            self._tell(publish_id, PublishStatus.CONFIRMED, "")
+            self._report(publish_id, PublishStatus.CONFIRMED, "")
 
-    def _tell(self, publish_id: int, verdict: PublishStatus, detail: str) -> None:
-        self._decided([PublishResult(publish_id, verdict, detail)])
+    def _report(self, publish_id: int, status: PublishStatus, detail: str) -> None:
+        self._on_results([PublishResult(publish_id, status, detail)])
 
-    def hear_closed(self, why: str) -> None:
-        for publish_id in self._open.values():
-            self._tell(publish_id, PublishStatus.UNKNOWN, f"no confirm: {why}")
-        self._open.clear()
-        self._closed(self, why)
+    def handle_closed(self, reason: str) -> None:
+        for publish_id in self._unconfirmed.values():
+            self._report(publish_id, PublishStatus.UNKNOWN, f"no confirm: {reason}")
+        self._unconfirmed.clear()
+        self._on_closed(self, reason)
 
 
 class MemoryBroker:
-    """A model broker, its sessions, and switches to be unkind with."""
+    """Opens sessions on a model broker and records their activity for tests to inspect."""
 
     def __init__(self, model: ModelBroker | None = None) -> None:
         self.model = model or ModelBroker(vhost="memory")
         self.sessions: list[MemorySession] = []
         self.links: list[MemoryLink] = []
-        """The connections that are open."""
+        """The open connections."""
         self.published: list[RawPublish] = []
-        """Everything that was handed over."""
+        """Every attempted publish."""
         self.consume_calls: list[str] = []
         self.confirms = True
-        """False: confirms wait until `MemorySession.confirm_all`."""
+        """If false, confirms are withheld until `MemorySession.confirm_all`."""
         self._started = self.model.now
-        self._stirred = trio.Event()
+        self._activity = trio.Event()
 
     @property
     def dead(self) -> list[Message]:
-        """The dead letters that wait in `fleet.dlq`."""
+        """The messages in `fleet.dlq`."""
         queue = self.model.queues.get("fleet.dlq")
-        return [held.message for held in queue.ready] if queue else []
+        return [entry.message for entry in queue.ready] if queue else []
 
     def pass_time(self) -> None:
-        """Let the model's clock follow Trio's, and everybody hear what came of it."""
+        """Advance the model to Trio's current time and deliver the resulting frames."""
         self.model.advance(self._started + round(trio.current_time() * 1000))
-        self.flow()
+        self.flush()
 
-    async def run_time(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Let everything happen at its moment, although nobody calls just then. Runs until cancelled."""
+    async def run_timers(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """Handle the model's deadlines on time, even when no client makes a call. Run until cancelled."""
         task_status.started()
         while True:
-            self._stirred = trio.Event()
+            self._activity = trio.Event()
             due = self.model.next_deadline()
             with trio.move_on_at(math.inf if due is None else (due - self._started) / 1000):
-                await self._stirred.wait()
+                await self._activity.wait()
             self.pass_time()
 
-    def flow(self) -> None:
-        """Let every link that is not held back hear what the broker has said to it."""
-        self._stirred.set()
+    def flush(self) -> None:
+        """Deliver pending frames to every link that is not held."""
+        self._activity.set()
         for link in list(self.links):
             while link.connection.outgoing and not link.is_held:
-                link.hear(link.connection.outgoing.popleft())
+                link.handle_frame(link.connection.outgoing.popleft())
 
     @contextlib.asynccontextmanager
     async def open(self, settings: BrokerSettings, epoch: int) -> AsyncIterator[MemorySession]:
-        """As `OpenSession`: never refused, closed at once."""
+        """Open a session, as `OpenSession` does. Connecting always succeeds and closing never blocks."""
         session = MemorySession(self, settings, epoch)
         self.sessions.append(session)
         try:
@@ -264,54 +262,54 @@ class MemoryBroker:
 
 
 class MemorySession(AmqpSession):
-    """A session over two connections to the model, and how to be unkind to it."""
+    """A session over two model connections, with methods that inject faults."""
 
     def __init__(self, broker: MemoryBroker, settings: BrokerSettings, epoch: int) -> None:
         self.publishing = MemoryLink(broker, "publishing", settings, epoch)
         self.consuming = MemoryLink(broker, "consuming", settings, epoch)
         super().__init__(self.publishing, self.consuming, epoch)
 
-    def lose(self, why: str = "reset") -> None:
-        """Both connections are gone."""
+    def lose(self, reason: str = "reset") -> None:
+        """Drop both connections."""
         for link in (self.publishing, self.consuming):
-            link.connection.lose(why)
-            link.broker.flow()
+            link.connection.lose(reason)
+            link.broker.flush()
 
     def block(self, reason: str = "memory") -> None:
         self.publishing.connection.block(reason)
-        self.publishing.broker.flow()
+        self.publishing.broker.flush()
 
     def unblock(self) -> None:
         self.publishing.connection.unblock()
-        self.publishing.broker.flow()
+        self.publishing.broker.flush()
 
     def cancel_consumer(self, queue: str) -> None:
         self.consuming.broker.model.cancel_consumers(queue)
-        self.consuming.broker.flow()
+        self.consuming.broker.flush()
 
     def confirm_all(self) -> None:
-        """Give the confirms that `MemoryBroker.confirms` kept."""
-        self.publishing.give_confirms()
+        """Deliver the confirms withheld while `MemoryBroker.confirms` was false."""
+        self.publishing.release_confirms()
 
 
 class MemoryLink:
-    """See `links.Link`."""
+    """A `fleettrio.broker.connection.Link` backed by a `ModelConnection`."""
 
-    io_path = ("model", "there is no broker")
+    io_path = ("model", "in-memory broker")
 
     def __init__(self, broker: MemoryBroker, role: str, settings: BrokerSettings, epoch: int) -> None:
         self.broker = broker
         self.connection = broker.model.connect(role)
         self.epoch = epoch
         self.is_held = False
-        """True: what the broker says waits in `connection.outgoing`, as on a slow link."""
+        """If true, frames stay in `connection.outgoing`, as on a slow network."""
         self.last_received = Seconds(trio.current_time())
         self._role = role
         self._limit_s = settings.call_limit_s
         self._channels: dict[int, MemoryChannel] = {}
-        self._kept: list[Confirmed] = []
-        self._lost: Callable[[SessionLost], None] = lambda _: None
-        self._tell: Callable[[SessionEvent], None] = lambda _: None
+        self._withheld: list[Confirmed] = []
+        self._on_lost: Callable[[SessionLost], None] = lambda _: None
+        self._on_event: Callable[[SessionEvent], None] = lambda _: None
         broker.links.append(self)
 
     @property
@@ -319,24 +317,24 @@ class MemoryLink:
         return self.connection.is_lost
 
     def watch(self, on_lost: Callable[[SessionLost], None], on_event: Callable[[SessionEvent], None]) -> None:
-        self._lost, self._tell = on_lost, on_event
+        self._on_lost, self._on_event = on_lost, on_event
 
-    async def ask(self, what: str, method: Callable[[], Any]) -> Any:
-        """One call and its answer, in the words of the border."""
+    async def call(self, what: str, method: Callable[[], Any]) -> Any:
+        """Make a synchronous AMQP call. Like the real adapter, raise `SessionLost` if there is no reply."""
         await trio.lowlevel.cancel_shielded_checkpoint()
         self.broker.pass_time()
         try:
             return method()
         except Unanswered as error:
-            why = SessionLost(f"{what}: {error}")
+            lost = SessionLost(f"{what}: {error}")
         finally:
-            self.broker.flow()
+            self.broker.flush()
         if not self.is_closed:
             with trio.CancelScope(shield=True):
                 await trio.sleep(self._limit_s)
-            why = SessionLost(f"{what}: the broker did not answer within {self._limit_s:g} s")
-        self._lost(why)
-        raise why
+            lost = SessionLost(f"{what}: the broker did not answer within {self._limit_s:g} s")
+        self._on_lost(lost)
+        raise lost
 
     async def open_channel(
         self,
@@ -348,38 +346,38 @@ class MemoryLink:
         if self.is_closed:
             raise SessionLost(f"the {self._role} connection is closed")
         what = f"an AMQP channel of the {self._role} connection"
-        opened = await self.ask(what, lambda: self.connection.open_channel(confirms=on_results is not None))
-        channel = MemoryChannel(self, opened, on_results or nobody, on_closed or nobody, on_cancelled or nobody)
+        opened = await self.call(what, lambda: self.connection.open_channel(confirms=on_results is not None))
+        channel = MemoryChannel(self, opened, on_results or _ignore, on_closed or _ignore, on_cancelled or _ignore)
         self._channels[opened.number] = channel
         return channel
 
-    def hear(self, frame: Frame) -> None:
+    def handle_frame(self, frame: Frame) -> None:
         self.last_received = Seconds(trio.current_time())
         match frame:
             case Blocked(reason):
-                self._tell(LinkBlocked(reason))
+                self._on_event(LinkBlocked(reason))
             case Unblocked():
-                self._tell(LinkUnblocked())
+                self._on_event(LinkUnblocked())
             case ConnectionClosed(text):
-                self._lost(SessionLost(f"the {self._role} connection was closed: {text}"))
+                self._on_lost(SessionLost(f"the {self._role} connection was closed: {text}"))
                 self._close_channels(text)
             case Confirmed() if not self.broker.confirms:
-                self._kept.append(frame)
+                self._withheld.append(frame)
             case ChannelClosed(number, _, text):
-                self._channels.pop(number).hear_closed(text)
+                self._channels.pop(number).handle_closed(text)
             case _:
                 if frame.channel in self._channels:
-                    self._channels[frame.channel].hear(frame)
+                    self._channels[frame.channel].handle_frame(frame)
 
-    def give_confirms(self) -> None:
-        kept, self._kept = self._kept, []
-        for frame in kept:
+    def release_confirms(self) -> None:
+        withheld, self._withheld = self._withheld, []
+        for frame in withheld:
             if frame.channel in self._channels:
-                self._channels[frame.channel].hear(frame)
+                self._channels[frame.channel].handle_frame(frame)
 
     def forget(self, number: int) -> None:
-        """A channel was closed by us."""
-        self._channels.pop(number).hear_closed("closed")
+        """Remove a channel that the client closed."""
+        self._channels.pop(number).handle_closed("closed")
 
     def close(self) -> None:
         if not self.is_closed:
@@ -387,9 +385,9 @@ class MemoryLink:
             self.connection.outgoing.clear()
         self._close_channels("closed")
         self.broker.links.remove(self)
-        self.broker.flow()
+        self.broker.flush()
 
-    def _close_channels(self, why: str) -> None:
+    def _close_channels(self, reason: str) -> None:
         channels, self._channels = list(self._channels.values()), {}
         for channel in channels:
-            channel.hear_closed(why)
+            channel.handle_closed(reason)

@@ -1,4 +1,4 @@
-"""The lanes that must agree: the real broker by either way through the border, and the model."""
+"""The backends that must agree: RabbitMQ through the fast path, RabbitMQ through the standard path, and the model."""
 
 from __future__ import annotations
 
@@ -21,44 +21,46 @@ from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.definitions import definitions
 from fleettrio.testing.proxy import Proxy
 from fleettrio.testing.raw_client import RawClient, RawClientError, properties
-from tests.integration.broker.contract.stage import Line, Raw, Scenario, Stage
+from tests.integration.broker.contract.context import Context, Line, RawPublisher, Scenario
 from tests.support.amqp_paths import expected_io_path
 
 PASSWORD = "not guessed"
-NO_LOGINS = "the model knows no logins"
+NO_LOGINS = "the model does not support logins"
 
 
-class Lane(Protocol):
+class Runner(Protocol):
+    """Runs scenarios on one backend."""
+
     name: str
 
-    def play(self, scenario: Scenario) -> list[Line]:
-        """Play it on a fresh virtual host, and return its transcript."""
+    def run(self, scenario: Scenario) -> list[Line]:
+        """Run a scenario on a new virtual host and return its transcript."""
 
 
-class RabbitLane:
-    """The real broker by one of the lanes to it, each scenario in a virtual host of its own."""
+class RabbitRunner:
+    """Runs scenarios on RabbitMQ through the I/O path `name`."""
 
     def __init__(self, broker: BrokerNode, vhost: str, name: str = "fast") -> None:
         self._broker, self._vhost, self.name = broker, vhost, name
 
     def add_logins(self, *hosts: str, reporter: str) -> None:
-        """A login of its own for each host, with the rights that it needs; over everything that the fleet shares."""
+        """Import the fleet's shared topology and a least-privilege login for each host."""
         logins = {host: (f"{self._vhost}-{host}", PASSWORD) for host in hosts}
         self._broker.import_definitions(definitions(self._vhost, logins, reporter=reporter, admin="guest"))
 
-    def play(self, scenario: Scenario) -> list[Line]:
-        return trio.run(self._play, scenario)
+    def run(self, scenario: Scenario) -> list[Line]:
+        return trio.run(self._run, scenario)
 
-    async def _play(self, scenario: Scenario) -> list[Line]:
+    async def _run(self, scenario: Scenario) -> list[Line]:
         async with open_adapter():
-            return await Stage(_Rabbit(self._broker, self._vhost, self.name)).play(scenario)
+            return await Context(_RabbitBackend(self._broker, self._vhost, self.name)).run(scenario)
 
 
-class _Rabbit:
-    """See `Backstage`."""
+class _RabbitBackend:
+    """The `Backend` for RabbitMQ."""
 
-    def __init__(self, broker: BrokerNode, vhost: str, lane: str) -> None:
-        self._broker, self._vhost, self._lane = broker, vhost, lane
+    def __init__(self, broker: BrokerNode, vhost: str, io_path: str) -> None:
+        self._broker, self._vhost, self._io_path = broker, vhost, io_path
         self._proxies: dict[int, Proxy] = {}
 
     @contextlib.asynccontextmanager
@@ -81,7 +83,7 @@ class _Rabbit:
     @contextlib.asynccontextmanager
     async def _open(self, settings: BrokerSettings, epoch: int) -> AsyncIterator[BrokerSession]:
         limits = {"call_limit_s": 30.0, "connect_limit_s": 30.0}
-        settings = msgspec.structs.replace(settings, fast_lane=self._lane == "fast", **limits)
+        settings = msgspec.structs.replace(settings, fast_lane=self._io_path == "fast", **limits)
         async with open_session(settings, epoch) as session:
             assert session.io_path == expected_io_path(settings)
             yield session
@@ -93,7 +95,7 @@ class _Rabbit:
         self._proxies[session.epoch].cut()
 
     @contextlib.asynccontextmanager
-    async def raw(self, login: str) -> AsyncIterator[Raw]:
+    async def raw(self, login: str) -> AsyncIterator[RawPublisher]:
         user, password = (f"{self._vhost}-{login}", PASSWORD) if login else ("guest", "guest")
 
         def connect() -> RawClient:
@@ -108,8 +110,8 @@ class _Rabbit:
     async def clear_alarm(self) -> None:
         await trio.to_thread.run_sync(self._broker.clear_alarm)
 
-    async def set_consumer_timeout(self, limit_ms: int, look_every_ms: int) -> None:
-        await trio.to_thread.run_sync(self._broker.set_consumer_timeout, limit_ms, look_every_ms)
+    async def set_consumer_timeout(self, limit_ms: int, check_every_ms: int) -> None:
+        await trio.to_thread.run_sync(self._broker.set_consumer_timeout, limit_ms, check_every_ms)
 
 
 class _RabbitRaw:
@@ -139,25 +141,25 @@ class _RabbitRaw:
         return await trio.to_thread.run_sync(publish)
 
 
-class ModelLane:
-    """The model, in virtual time."""
+class ModelRunner:
+    """Runs scenarios on the model, in virtual time."""
 
     name = "model"
 
-    def play(self, scenario: Scenario) -> list[Line]:
-        return trio.run(self._play, scenario, clock=trio.testing.MockClock(autojump_threshold=0))
+    def run(self, scenario: Scenario) -> list[Line]:
+        return trio.run(self._run, scenario, clock=trio.testing.MockClock(autojump_threshold=0))
 
-    async def _play(self, scenario: Scenario) -> list[Line]:
+    async def _run(self, scenario: Scenario) -> list[Line]:
         memory = MemoryBroker(ModelBroker(vhost="model"))
         async with trio.open_nursery() as nursery:
-            await nursery.start(memory.run_time)
-            transcript = await Stage(_Model(memory)).play(scenario)
+            await nursery.start(memory.run_timers)
+            transcript = await Context(_ModelBackend(memory)).run(scenario)
             nursery.cancel_scope.cancel()
         return transcript
 
 
-class _Model:
-    """See `Backstage`."""
+class _ModelBackend:
+    """The `Backend` for the model."""
 
     def __init__(self, memory: MemoryBroker) -> None:
         self._memory = memory
@@ -176,31 +178,31 @@ class _Model:
         await trio.testing.wait_all_tasks_blocked()
 
     @contextlib.asynccontextmanager
-    async def raw(self, login: str) -> AsyncIterator[Raw]:
+    async def raw(self, login: str) -> AsyncIterator[RawPublisher]:
         assert not login, NO_LOGINS
         connection = self._memory.model.connect("raw")
         try:
-            yield _ModelRaw(connection, self._memory.flow)
+            yield _ModelRaw(connection, self._memory.flush)
         finally:
             connection.lose()
 
     async def raise_alarm(self) -> None:
         self._memory.model.raise_alarm()
-        self._memory.flow()
+        self._memory.flush()
 
     async def clear_alarm(self) -> None:
         self._memory.model.clear_alarm()
-        self._memory.flow()
+        self._memory.flush()
 
-    async def set_consumer_timeout(self, limit_ms: int, look_every_ms: int) -> None:
-        self._memory.model.set_consumer_timeout(limit_ms, look_every_ms)
+    async def set_consumer_timeout(self, limit_ms: int, check_every_ms: int) -> None:
+        self._memory.model.set_consumer_timeout(limit_ms, check_every_ms)
 
 
 class _ModelRaw:
-    def __init__(self, connection: ModelConnection, flow: Callable[[], None]) -> None:
+    def __init__(self, connection: ModelConnection, flush: Callable[[], None]) -> None:
         self._connection = connection
         self._channel: ModelChannel = connection.open_channel(confirms=True)
-        self._flow = flow
+        self._flush = flush
 
     async def publish(
         self,
@@ -220,11 +222,11 @@ class _ModelRaw:
             expiration_ms=int(expiration) if expiration else None,
         )
         self._channel.publish(message, mandatory=mandatory)
-        words = list(self._words())
-        self._flow()
-        return words
+        responses = list(self._responses())
+        self._flush()
+        return responses
 
-    def _words(self) -> Iterator[str]:
+    def _responses(self) -> Iterator[str]:
         for frame in self._connection.take():
             match frame:
                 case Returned():

@@ -1,15 +1,15 @@
-"""The lanes: where each scenario of the contract is played."""
+"""Run each contract scenario on every backend."""
 
 from __future__ import annotations
 
 import pytest
 
-from tests.integration.broker.contract.backends import Lane, ModelLane, RabbitLane
+from tests.integration.broker.contract.backends import ModelRunner, RabbitRunner, Runner
 from tests.support.amqp_paths import IO_PATHS
 
 
 @pytest.fixture(params=(*IO_PATHS, "model"))
-def lane(request: pytest.FixtureRequest) -> Lane:
+def runner(request: pytest.FixtureRequest) -> Runner:
     if request.param == "model":
-        return ModelLane()
-    return RabbitLane(request.getfixturevalue("broker"), request.getfixturevalue("vhost"), request.param)
+        return ModelRunner()
+    return RabbitRunner(request.getfixturevalue("broker"), request.getfixturevalue("vhost"), request.param)

@@ -1,4 +1,4 @@
-"""How to be unkind with the model: each switch does what it says, and nothing else."""
+"""Each of the model's fault-injection controls has its documented effect and no other."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def bodies(frames: list[Frame]) -> list[bytes]:
     return [frame.message.body for frame in frames if isinstance(frame, Delivered)]
 
 
-def test_what_nobody_took_before_a_loss_is_lost_and_comes_again_elsewhere() -> None:
+def test_connection_loss_discards_frames_and_requeues_deliveries() -> None:
     broker = ModelBroker()
     link, channel = inbox(broker)
     channel.consume("inbox", prefetch=2)
@@ -59,7 +59,7 @@ def test_what_nobody_took_before_a_loss_is_lost_and_comes_again_elsewhere() -> N
     assert [frame.redelivered for frame in frames if isinstance(frame, Delivered)] == [True, True, False]
 
 
-def test_a_lost_connection_hears_and_says_nothing_more() -> None:
+def test_lost_connection_neither_sends_nor_receives() -> None:
     broker = ModelBroker()
     link, channel = inbox(broker)
     link.lose()
@@ -67,11 +67,12 @@ def test_a_lost_connection_hears_and_says_nothing_more() -> None:
     channel.publish(message())
     channel.ack(1)
     assert (link.take(), broker.queues["inbox"].bodies) == ([], [])
-    with pytest.raises(Unanswered, match="lost"):
+    assert (link.is_lost, link.is_blocked) == (True, False)
+    with pytest.raises(Unanswered, match=link.name):
         channel.get("inbox")
 
 
-def test_frames_can_be_held_back_taken_apart_and_thrown_away() -> None:
+def test_pending_frames_can_be_inspected_and_discarded() -> None:
     broker = ModelBroker()
     link, channel = inbox(broker)
     channel.publish(message(to="nobody"), mandatory=True)
@@ -82,7 +83,7 @@ def test_frames_can_be_held_back_taken_apart_and_thrown_away() -> None:
     assert broker.queues["inbox"].bodies == [b"hello"], "only its confirm is lost"
 
 
-def test_a_forgery_or_copy_can_be_put_in_without_a_connection() -> None:
+def test_inject_publishes_without_a_connection() -> None:
     broker = ModelBroker()
     inbox(broker)
     assert broker.inject(message(b"forged"))
@@ -90,19 +91,19 @@ def test_a_forgery_or_copy_can_be_put_in_without_a_connection() -> None:
     assert broker.queues["inbox"].bodies == [b"forged"]
 
 
-def test_a_stuffed_queue_refuses_and_keeps_what_it_has() -> None:
+def test_force_full_nacks_publishes_and_keeps_queued_messages() -> None:
     broker = ModelBroker()
     link, channel = inbox(broker)
     channel.publish(message(b"before"))
-    broker.queues["inbox"].is_stuffed = True
+    broker.queues["inbox"].force_full = True
     channel.publish(message(b"refused"))
-    broker.queues["inbox"].is_stuffed = False
+    broker.queues["inbox"].force_full = False
     channel.publish(message(b"after"))
     assert [frame.ok for frame in link.take() if isinstance(frame, Confirmed)] == [True, False, True]
     assert broker.queues["inbox"].bodies == [b"before", b"after"]
 
 
-def test_a_broker_that_nacks_takes_nothing() -> None:
+def test_nacking_broker_enqueues_nothing() -> None:
     broker = ModelBroker()
     link, channel = inbox(broker)
     broker.nacks = True
@@ -110,7 +111,7 @@ def test_a_broker_that_nacks_takes_nothing() -> None:
     assert (link.take(), broker.queues["inbox"].bodies) == ([Confirmed(1, 1, False)], [])
 
 
-def test_a_blocked_connection_is_read_again_in_order() -> None:
+def test_unblocking_runs_deferred_publishes_in_order() -> None:
     broker = ModelBroker()
     link, channel = inbox(broker)
     link.block("low on disk")
@@ -122,7 +123,7 @@ def test_a_blocked_connection_is_read_again_in_order() -> None:
     assert broker.queues["inbox"].bodies == [b"1", b"2"]
 
 
-def test_a_consumer_can_be_cancelled_though_its_queue_stays() -> None:
+def test_consumer_can_be_cancelled_without_deleting_its_queue() -> None:
     broker = ModelBroker()
     link, channel = inbox(broker)
     tag = channel.consume("inbox")
@@ -132,7 +133,7 @@ def test_a_consumer_can_be_cancelled_though_its_queue_stays() -> None:
     assert broker.queues["inbox"].bodies == [b"hello"]
 
 
-def test_time_makes_things_happen_at_their_moment_in_their_order() -> None:
+def test_advance_handles_each_deadline_at_its_own_time() -> None:
     broker = ModelBroker()
     _, channel = inbox(broker)
     channel.declare_exchange("dlx", "fanout")
@@ -150,7 +151,7 @@ def test_time_makes_things_happen_at_their_moment_in_their_order() -> None:
     assert (broker.queues["dead"].bodies, broker.next_deadline(), broker.now) == ([], None, 100_000)
 
 
-def test_an_expiry_is_not_forgotten_while_it_is_hidden_or_in_hand() -> None:
+def test_message_expires_on_time_after_being_hidden_and_requeued() -> None:
     broker = ModelBroker()
     _, channel = inbox(broker)
     channel.declare_queue("tick", {"x-message-ttl": 100})
@@ -171,7 +172,7 @@ def test_an_expiry_is_not_forgotten_while_it_is_hidden_or_in_hand() -> None:
     assert broker.queues["inbox"].bodies == []
 
 
-async def test_a_link_that_is_held_back_hears_later(autojump_clock: trio.testing.MockClock) -> None:
+async def test_held_link_receives_frames_after_release(autojump_clock: trio.testing.MockClock) -> None:
     memory = MemoryBroker()
     async with memory.open(SETTINGS, 1) as session:
         await session.declare((), (Queue("inbox", {}),), ())
@@ -182,19 +183,20 @@ async def test_a_link_that_is_held_back_hears_later(autojump_clock: trio.testing
         assert [each.status for each in session.results.receive_nowait()] == [PublishStatus.CONFIRMED]
         assert received.statistics().current_buffer_used == 0
         session.consuming.is_held = False
-        memory.flow()
+        memory.flush()
         assert [each.body for each in received.receive_nowait()] == [b"hello"]
 
 
-async def test_a_blocked_link_without_an_answer_ends_the_session(autojump_clock: trio.testing.MockClock) -> None:
+async def test_call_timeout_on_a_blocked_link_ends_the_session(autojump_clock: trio.testing.MockClock) -> None:
     memory = MemoryBroker()
     async with memory.open(SETTINGS, 1) as session:
         session.consuming.connection.block()
-        with pytest.raises(SessionLost, match="did not answer within 4 s"):
+        with pytest.raises(SessionLost, match=f"{SETTINGS.call_limit_s:g} s") as timeout:
             await session.message_count("inbox")
         assert trio.current_time() >= SETTINGS.call_limit_s
-        with pytest.raises(SessionLost, match="did not answer"):
+        with pytest.raises(SessionLost) as lost:
             await session.run_until_lost()
+        assert str(lost.value) == str(timeout.value)
 
 
 def _publish(number: int) -> RawPublish:

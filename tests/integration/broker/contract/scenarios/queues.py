@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from fleettrio.core.model.topology import Binding, Exchange, Queue
-from tests.integration.broker.contract.stage import Player
+from tests.integration.broker.contract.context import Client
 
 DLX = Exchange("dlx", "fanout")
 DEAD = Queue("dead", {"x-queue-type": "classic"})
@@ -11,19 +11,19 @@ DEAD_BINDING = Binding("dead", "dlx", "")
 
 
 def queue(name: str = "inbox", **arguments: str | int) -> Queue:
-    """A durable classic queue. Arguments without their `x-`, with `_` for `-`."""
+    """Describe a durable classic queue. A keyword such as `max_length` becomes the argument `x-max-length`."""
     given = {f"x-{argument.replace('_', '-')}": value for argument, value in arguments.items()}
     return Queue(name, {"x-queue-type": "classic", **given})
 
 
-def refusing(name: str = "inbox", **arguments: str | int) -> Queue:
+def rejecting_queue(name: str = "inbox", **arguments: str | int) -> Queue:
     return queue(name, overflow="reject-publish", **arguments)
 
 
-def mortal(name: str = "inbox", **arguments: str | int) -> Queue:
-    """A queue whose dead go to `dead`."""
+def dlx_queue(name: str = "inbox", **arguments: str | int) -> Queue:
+    """Describe a queue whose dead letters go to the queue `dead`."""
     return queue(name, dead_letter_exchange="dlx", **arguments)
 
 
-async def make_graveyard(player: Player) -> None:
-    await player.make(DLX, DEAD, DEAD_BINDING)
+async def declare_dlq(client: Client) -> None:
+    await client.declare(DLX, DEAD, DEAD_BINDING)
