@@ -19,11 +19,11 @@ def pair(broker: BrokerNode) -> Iterator[Pair]:
 
 
 @pytest.fixture
-def tell(capsys: pytest.CaptureFixture[str]) -> Callable[[str], None]:
-    """Says a figure on the terminal, also when the test passes."""
+def report(capsys: pytest.CaptureFixture[str]) -> Callable[[str], None]:
+    """Return a function that prints a measurement even if the test passes."""
 
-    def say(figure: str) -> None:
+    def write(figure: str) -> None:
         with capsys.disabled():
             print(f"\n  {figure}", end="", flush=True)
 
-    return say
+    return write

@@ -1,4 +1,4 @@
-"""A fleet that has nothing to do costs next to nothing."""
+"""Idle daemons use little CPU and memory."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ from tests.faults.pair import ROUNDS
 
 ENTITIES = 20
 WINDOW_S = 60.0 if ROUNDS >= 20 else 10.0
-SETTLES_S = 30.0 if ROUNDS >= 20 else 5.0
-CORE_AT_MOST, MIB_AT_MOST = 0.02, 120
+SETTLE_S = 30.0 if ROUNDS >= 20 else 5.0
+MAX_CPU, MAX_RSS_MIB = 0.02, 120
 _TICKS = os.sysconf("SC_CLK_TCK")
 
 
 def _cpu_s(pid: int) -> float:
-    """Seconds of a core that a process has used."""
+    """Return the CPU time that a process has used, in seconds."""
     stat = Path(f"/proc/{pid}/stat").read_text()
     user, system = stat[stat.rindex(")") + 2 :].split()[11:13]
     return (int(user) + int(system)) / _TICKS
@@ -38,44 +38,42 @@ def _rss_mib(pid: int) -> float:
 
 
 def _wait(seconds: float) -> None:
-    """Nothing happens here, and that is what is measured."""
+    """Sleep for a fixed time, because idle time is the subject of the measurement."""
     time.sleep(seconds)
 
 
-def _people(host: Host) -> None:
+def _attach_entities(host: Host) -> None:
     with host.client() as client:
         for number in range(ENTITIES):
             command = ["cat"] if number % 2 else []
             client.call("attach", Attach(name=f"{host.name}-{number}", command=command))
 
 
-def _knows_all(host: Host) -> bool:
-    return len(host.status().fleet.agents) == 2 * (ENTITIES + 1)  # the person is one too
+def _lists_all_entities(host: Host) -> bool:
+    return len(host.status().fleet.agents) == 2 * (ENTITIES + 1)  # each host also has an operator
 
 
-def _used(hosts: list[Host]) -> list[float]:
-    """Of a core, by each of them, in a while in which nothing happens."""
+def _cpu_usage(hosts: list[Host]) -> list[float]:
+    """Measure the fraction of a core that each idle daemon uses."""
     before = [_cpu_s(host.pid) for host in hosts]
-    began = time.monotonic()
+    started = time.monotonic()
     _wait(WINDOW_S)
-    spent = time.monotonic() - began
-    return [(_cpu_s(host.pid) - cpu) / spent for host, cpu in zip(hosts, before, strict=True)]
+    elapsed = time.monotonic() - started
+    return [(_cpu_s(host.pid) - cpu) / elapsed for host, cpu in zip(hosts, before, strict=True)]
 
 
 @pytest.mark.timing
-def test_two_idle_gateways_with_twenty_entities_each_need_little(
-    broker: BrokerNode, tell: Callable[[str], None]
-) -> None:
-    with Fleet(broker, "alpha", "beta", more="") as fleet:  # the beat a user gets
+def test_idle_daemons_stay_within_cpu_and_memory_limits(broker: BrokerNode, report: Callable[[str], None]) -> None:
+    with Fleet(broker, "alpha", "beta", more="") as fleet:  # use the default heartbeat interval
         hosts = list(fleet.hosts.values())
         for host in hosts:
-            _people(host)
+            _attach_entities(host)
         for host in hosts:
-            wait_until(f"{host.name} knows all", functools.partial(_knows_all, host))
-        _wait(SETTLES_S)
-        used = _used(hosts)
-        held = [_rss_mib(host.pid) for host in hosts]
-    figures = ", ".join(f"{u:.2%} of a core, {m:.0f} MiB" for u, m in zip(used, held, strict=True))
-    tell(f"idle for {WINDOW_S:.0f} s: {figures}")
-    assert max(used) < CORE_AT_MOST, figures
-    assert max(held) < MIB_AT_MOST, figures
+            wait_until(f"{host.name} lists all entities", functools.partial(_lists_all_entities, host))
+        _wait(SETTLE_S)
+        used = _cpu_usage(hosts)
+        rss = [_rss_mib(host.pid) for host in hosts]
+    figures = ", ".join(f"{u:.2%} of a core, {m:.0f} MiB" for u, m in zip(used, rss, strict=True))
+    report(f"idle for {WINDOW_S:.0f} s: {figures}")
+    assert max(used) < MAX_CPU, figures
+    assert max(rss) < MAX_RSS_MIB, figures

@@ -1,7 +1,7 @@
-"""Killed at every step of a delivery: nothing is typed twice, nothing is lost, the outcome is what the table says.
+"""Kill a daemon at each step of a delivery: no message is injected twice or lost, and each has the expected outcome.
 
-A round counts only when the daemon died in the window it was meant to die in: the line of the fail point is in its log,
-and the row in its store, read before the restart, is the row of that step.
+Each round verifies that the daemon died at the intended step. The fail point must appear in its log, and its store must
+hold the row for that step before the restart.
 """
 
 from __future__ import annotations
@@ -23,19 +23,19 @@ LEDGER = "SELECT state, reason, notified FROM ledger WHERE msg_id = ?"
 OUTBOX = "SELECT msg_id, state FROM outbox WHERE kind = 'SEND' ORDER BY ts DESC, msg_id DESC LIMIT 1"
 
 
-def _died_at(host: Host, point: str, before: int) -> None:
-    """The daemon ended by itself, in the window `point`."""
+def _assert_exited_at(host: Host, point: str, before: int) -> None:
+    """Assert that the daemon exited at fail point `point`, which its log had mentioned `before` times."""
     assert host.wait_end() == FAILPOINT_EXIT
     assert host.log.count(f"failpoint {point}: ") == before + 1
 
 
 def _queued(pair: Pair, gid: str) -> int:
-    """Messages that the broker has for the worker."""
+    """Count the messages in the worker's queue at the broker."""
     return pair.broker.message_count(f"agent.{gid}.inbox.v2.beta", pair.fleet.vhost)
 
 
-# What the table says of each window: the row before the restart, the turns by then, the outcome.
-R_WINDOWS: dict[str, tuple[dict[str, Any] | None, int, str]] = {
+# Fail point → (ledger row before the restart, worker turns before the restart, final state).
+RECIPIENT_POINTS: dict[str, tuple[dict[str, Any] | None, int, str]] = {
     "R1-delivered": (None, 0, "injected"),
     "R2-committed": ({"state": "waiting"}, 0, "injected"),
     "R3-before-injecting": ({"state": "waiting"}, 0, "injected"),
@@ -47,8 +47,8 @@ R_WINDOWS: dict[str, tuple[dict[str, Any] | None, int, str]] = {
 }
 
 
-def _stopped_and_told(host: Host) -> bool:
-    """Stop it; what is still to be told then is told by the next daemon."""
+def _stop_with_receipts_sent(host: Host) -> bool:
+    """Stop the daemon and return whether all its receipts were sent. The next daemon would send any others."""
     if not host.is_up:
         host.up()
     host.stop()
@@ -56,25 +56,25 @@ def _stopped_and_told(host: Host) -> bool:
 
 
 def _kill_recipient(pair: Pair, point: str, body: str) -> MessageView:
-    """Send with the fail point set at beta, and look at what beta's death left behind."""
-    row, turns, _ = R_WINDOWS[point]
-    wait_until("beta has told every outcome", lambda: _stopped_and_told(pair.beta))
+    """Send a message that makes beta exit at the fail point, and check the state that beta leaves."""
+    row, turns, _ = RECIPIENT_POINTS[point]
+    wait_until("beta has sent every receipt", lambda: _stop_with_receipts_sent(pair.beta))
     pair.beta.up({"FLEETTRIO_FAILPOINT": point})
     before = pair.beta.log.count(f"failpoint {point}: ")
     sent = pair.send(body)
-    _died_at(pair.beta, point, before)
+    _assert_exited_at(pair.beta, point, before)
     found = pair.beta.rows(LEDGER, [sent.msg_id])
-    assert [{key: have[key] for key in row or have} for have in found] == ([row] if row else [])
+    assert [{key: actual[key] for key in row or actual} for actual in found] == ([row] if row else [])
     wait_until(f"{turns} turns of {sent.short}", lambda: pair.turns_of(sent.short) == turns)
-    wait_until("its composer is as it must be", lambda: pair.has_draft(pair.worker) == (point == "R5-pasted"))
+    wait_until("the input box is in the expected state", lambda: pair.has_draft(pair.worker) == (point == "R5-pasted"))
     unacked = int(point in ("R1-delivered", "R2-committed"))
-    wait_until(f"{unacked} messages wait at the broker", lambda: _queued(pair, sent.gid) == unacked)
+    wait_until(f"{unacked} messages are queued at the broker", lambda: _queued(pair, sent.gid) == unacked)
     return sent
 
 
-@pytest.mark.parametrize("point", R_WINDOWS)
-def test_a_recipient_killed_in_mid_delivery_types_nothing_twice_and_loses_nothing(pair: Pair, point: str) -> None:
-    outcome = R_WINDOWS[point][2]
+@pytest.mark.parametrize("point", RECIPIENT_POINTS)
+def test_recipient_crash_neither_duplicates_nor_loses_a_message(pair: Pair, point: str) -> None:
+    outcome = RECIPIENT_POINTS[point][2]
     shorts = []
     for number in range(ROUNDS):
         sent = _kill_recipient(pair, point, f"round {number} of {point}\nsecond line;")
@@ -90,53 +90,51 @@ def test_a_recipient_killed_in_mid_delivery_types_nothing_twice_and_loses_nothin
 
 
 def _kill_sender(pair: Pair, point: str, body: str) -> str:
-    """Send with the fail point set; the id of the message, which nobody was told."""
+    """Send a message that makes alpha exit at the fail point, and return its id from the store."""
     pair.alpha.stop()
     pair.alpha.up({"FLEETTRIO_FAILPOINT": point})
     before = pair.alpha.log.count(f"failpoint {point}: ")
-    with pair.alpha.client(pair.person) as client, contextlib.suppress(ConnectionLost):
+    with pair.alpha.client(pair.operator) as client, contextlib.suppress(ConnectionLost):
         client.call("send", Send(to=["worker@beta"], body=body.encode()))
-    _died_at(pair.alpha, point, before)
+    _assert_exited_at(pair.alpha, point, before)
     return str(pair.alpha.rows(OUTBOX)[0]["msg_id"])
 
 
-S_WINDOWS: dict[str, tuple[set[str], Callable[[Pair, str], None]]] = {}
-
-
-def _recalled_on_cancel(pair: Pair, msg_id: str) -> None:
+def _assert_recalled_on_cancel(pair: Pair, msg_id: str) -> None:
     pair.wait_outcome(msg_id, "outcome-unknown", "unknown")
     assert pair.view(msg_id).exit_code == 5
-    pair.alpha.ok("cancel", msg_id, token=pair.person)
+    pair.alpha.ok("cancel", msg_id, token=pair.operator)
     pair.wait_outcome(msg_id, "recalled")
     assert pair.turns_of(msg_id[-8:]) == 0
 
 
-def _injected(pair: Pair, msg_id: str) -> None:
+def _assert_injected(pair: Pair, msg_id: str) -> None:
     pair.wait_outcome(msg_id, "injected")
     assert pair.turns_of(msg_id[-8:]) == 1
 
 
-S_WINDOWS |= {
-    "S1-recorded": ({"accepted"}, _recalled_on_cancel),
-    "S2-written": ({"accepted"}, _injected),
-    "S3-notice": ({"accepted", "confirmed"}, _injected),  # the broker's confirm waits for the next commit
+# Fail point → (possible outbox states before the restart, the check to run after it).
+SENDER_POINTS: dict[str, tuple[set[str], Callable[[Pair, str], None]]] = {
+    "S1-recorded": ({"accepted"}, _assert_recalled_on_cancel),
+    "S2-written": ({"accepted"}, _assert_injected),
+    "S3-notice": ({"accepted", "confirmed"}, _assert_injected),  # the confirm is stored only with the next commit
 }
 
 
-@pytest.mark.parametrize("point", S_WINDOWS)
-def test_a_sender_killed_in_mid_send_learns_the_truth_after_its_restart(pair: Pair, point: str) -> None:
-    states, ends_well = S_WINDOWS[point]
+@pytest.mark.parametrize("point", SENDER_POINTS)
+def test_crashed_sender_learns_the_outcome_after_restart(pair: Pair, point: str) -> None:
+    states, check_outcome = SENDER_POINTS[point]
     sent = []
     for number in range(ROUNDS):
         msg_id = _kill_sender(pair, point, f"round {number} of {point}")
         assert pair.alpha.rows(OUTBOX)[0]["state"] in states
         pair.alpha.up()
-        ends_well(pair, msg_id)
+        check_outcome(pair, msg_id)
         sent.append(msg_id)
     marker = pair.send("the last one")
     pair.wait_outcome(marker.msg_id, "injected")
     assert [pair.turns_of(msg_id[-8:]) for msg_id in sent] == [0 if point == "S1-recorded" else 1] * ROUNDS
     if point == "S3-notice":
         for msg_id in sent:
-            journal = pair.alpha.ok("show", msg_id, "--json", token=pair.person).json()["journal"]
+            journal = pair.alpha.ok("show", msg_id, "--json", token=pair.operator).json()["journal"]
             assert [line["what"] for line in journal].count("injected") == 1
