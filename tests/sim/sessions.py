@@ -28,7 +28,7 @@ from fleettrio.core.model.topology import (
 )
 from fleettrio.runtime.executor import InboxRequest, SessionPorts
 from fleettrio.runtime.realm import CoordinatorRealm, Realm
-from fleettrio.runtime.tasks.consume import MAX_BATCH as MOST_IN_BATCH
+from fleettrio.runtime.tasks.consume import MAX_BATCH as MAX_CONSUME_BATCH
 from fleettrio.runtime.tasks.consume import Consumer
 from fleettrio.runtime.tasks.inboxes import Inboxes
 from fleettrio.runtime.tasks.publish import publish_batch, report_confirms
@@ -250,7 +250,7 @@ class Sessions:
         owner_of: Callable[[str], QueueOwner | None],
     ) -> None:
         consumer = Consumer(self.realm, owner_of, self._verifier, BODY_LIMIT)
-        while batch := _drain(deliveries, MOST_IN_BATCH):
+        while batch := _drain(deliveries, MAX_CONSUME_BATCH):
             await consumer.handle_batch(batch)
 
     def _to_inboxes(self, session: _Session, request: InboxRequest) -> None:

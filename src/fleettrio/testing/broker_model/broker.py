@@ -412,7 +412,7 @@ class ModelChannel:
     def _call(self, call: Callable[[], _T]) -> _T:
         self.connection.check_responsive()
         if self.is_closed:
-            raise Refused(504, "the AMQP channel is closed")
+            raise Refused(504, "its AMQP channel is closed")
         try:
             return call()
         except Refused as refused:

@@ -136,7 +136,7 @@ class MemoryChannel:
     def _publish(self, message: RawPublish) -> None:
         self._link.broker.published.append(message)
         if self.is_closed:
-            self._report(message.id, PublishStatus.UNKNOWN, "not sent: the AMQP channel is closed")
+            self._report(message.id, PublishStatus.UNKNOWN, "not sent: its AMQP channel is closed")
             return
         size = table_size(message.headers)
         if size > MAX_TABLE or len(message.routing_key.encode()) > _SHORT_STRING:
