@@ -1,6 +1,7 @@
-"""What the contract of transports asks of whoever brings one: stand-in agents, and ways to bring them into trouble.
+"""The fixture that a transport's author implements in order to run `fleettrio.testing.transport_contract`.
 
-What types into a terminal brings all of `TERMINAL`: an agent in a terminal can always be at a dialog.
+A `Bench` starts fake agents and puts them into each `Situation`. The fixture of a transport that types into a terminal
+should cover all of `TERMINAL`, because an agent in a terminal can show a dialog at any time.
 """
 
 from __future__ import annotations
@@ -14,51 +15,54 @@ __all__ = ("TERMINAL", "Agent", "Bench", "Situation")
 
 
 class Situation(enum.StrEnum):
-    """What an agent is in when a message comes."""
+    """The condition of an agent when a message arrives."""
 
     IDLE = "idle"
     WORKING = "working"
     DRAFT = "draft"
-    """Something is half typed in its composer."""
+    """The input box contains unsubmitted text."""
     DIALOG = "dialog"
-    """A dialog with a default: a paste vanishes there and Enter approves."""
+    """A dialog with a default choice is open: a paste is lost and Enter approves."""
     HIDDEN = "hidden"
-    """What is typed does not reach it (copy mode)."""
+    """Keystrokes do not reach the agent, as in tmux's copy mode."""
     DEAF = "deaf"
-    """It takes text, and no turn begins."""
+    """The agent accepts text but does not start a turn."""
     LINES = "lines"
-    """A program that reads lines and never asked for bracketed paste."""
+    """The agent reads lines and has not enabled bracketed paste."""
     DEAD = "dead"
     REPLACED = "replaced"
-    """Another program is where it was."""
+    """Another program has taken the agent's place."""
 
 
 class Agent(Protocol):
-    """A stand-in agent that runs."""
+    """A running fake agent."""
 
     def open(self) -> Transport:
-        """Another transport into it."""
+        """Open a new transport to the agent."""
 
     def turns(self) -> list[str]:
-        """The exact texts of the turns that it, or who came in its place, took."""
+        """Return the exact text of each turn, including those of any program that replaced the agent."""
 
     def trace(self) -> object:
-        """All that a delivery could change: turns, draft, answers to dialogs. Two looks at a quiet agent are equal."""
+        """Return a snapshot of everything that a delivery could change: turns, draft and dialog responses.
+
+        Two snapshots of an undisturbed agent must compare equal.
+        """
 
     async def become(self, situation: Situation) -> None:
-        """Bring it, idle, into `situation`; returns once it is."""
+        """Put the idle agent into `situation` and wait for the change to take effect."""
 
 
 class Bench(Protocol):
-    """Starts agents, and knows what they can be brought into."""
+    """A factory for fake agents that declares the situations it supports."""
 
     starts: frozenset[Situation]
-    """What an agent can be in from its start. `IDLE` is one of them."""
+    """The situations in which an agent can start. Must include `IDLE`."""
     becomes: frozenset[Situation]
-    """What it can become afterwards."""
+    """The situations that `Agent.become` supports."""
 
     async def start(self, situation: Situation) -> Agent:
-        """A new agent, in `situation` already."""
+        """Start a new agent and return it once it is in `situation`."""
 
 
 TERMINAL = frozenset(Situation)

@@ -1,8 +1,7 @@
-"""The process of a private RabbitMQ node, and of its port mapper: its files, its start, and its ends.
+"""Start and stop a private RabbitMQ node and its port mapper (epmd).
 
-Everything of it is in one folder and on loopback: its own node name, ports, port mapper (epmd), data, log, plugins file
-and cookie. What was started is ended by its process id. Everything here blocks. What a running node is told to do:
-`broker_node`.
+The node listens only on loopback, has its own name and ports, and keeps its data, log, plugins file and cookie in one
+directory. Processes are stopped by pid. All methods block. See `fleettrio.testing.broker_node` for administration.
 """
 
 from __future__ import annotations
@@ -28,27 +27,35 @@ __all__ = ("BrokerNodeError", "BrokerProcess")
 
 START_LIMIT_S = 300.0
 STOP_LIMIT_S = 90.0
-_LOOK_AGAIN_S = 0.05
+_POLL_INTERVAL_S = 0.05
 _SERVER_FOLDERS = ("/usr/lib/rabbitmq/bin", "/usr/local/sbin", "/opt/homebrew/sbin")
 
 
 class BrokerNodeError(FleetTrioError):
-    """The private broker cannot be started, or one of its verbs failed."""
+    """The private broker could not be started, or an administration command failed."""
 
 
 class BrokerProcess:
-    """One node and its port mapper. `start()` and `stop()` may be repeated: ports and data stay. `close()` ends all."""
+    """One RabbitMQ node and its port mapper.
+
+    Ports and data survive repeated calls of `start()` and `stop()`. `close()` stops both processes.
+    """
 
     def __init__(self, folder: Path, *, tls: bool = False, config: str = "") -> None:
-        """`folder` is made when missing. `tls` adds a second port; `config` is appended to its `rabbitmq.conf`."""
+        """Reserve ports and write the node's configuration, creating `folder` if necessary.
+
+        `tls` adds a TLS listener on a second port. `config` is appended to `rabbitmq.conf`.
+        """
         self.folder = folder.absolute()
         self.log_path = self.folder / "broker.log"
         self._server_folder = _server_folder()
-        # Held from now on, also while nobody listens: nothing else on this machine gets them in between.
-        self._held = [held_port() for _ in range(4)]
-        self.port, self._dist_port, self._epmd_port, self.tls_port = (port.getsockname()[1] for port in self._held)
-        if sys.platform != "linux":  # there it could not be shared with the broker either
-            self._let_go()
+        # Reserve the ports, so that no other process is assigned them while the node is down.
+        self._reserved_ports = [held_port() for _ in range(4)]
+        self.port, self._dist_port, self._epmd_port, self.tls_port = (
+            port.getsockname()[1] for port in self._reserved_ports
+        )
+        if sys.platform != "linux":  # Other systems do not let the broker bind a reserved port.
+            self._release_ports()
         self._name = f"fleettrio-{self.port}@localhost"
         self._server: subprocess.Popen[bytes] | None = None
         self._epmd: subprocess.Popen[bytes] | None = None
@@ -61,12 +68,12 @@ class BrokerProcess:
     def _write_files(self, tls: bool, config: str) -> None:
         lines = [f"listeners.tcp.1 = 127.0.0.1:{self.port}", "log.file.level = info"]
         if tls:
-            place = self.ca_file.parent
+            tls_dir = self.ca_file.parent
             lines += [
                 f"listeners.ssl.1 = 127.0.0.1:{self.tls_port}",
                 f"ssl_options.cacertfile = {self.ca_file}",
-                f"ssl_options.certfile = {place / 'server.pem'}",
-                f"ssl_options.keyfile = {place / 'server.key'}",
+                f"ssl_options.certfile = {tls_dir / 'server.pem'}",
+                f"ssl_options.keyfile = {tls_dir / 'server.key'}",
             ]
         (self.folder / "rabbitmq.conf").write_text("\n".join([*lines, config, ""]))
         (self.folder / "enabled_plugins").write_text("[].\n")
@@ -79,11 +86,11 @@ class BrokerProcess:
 
     @property
     def name(self) -> str:
-        """As Erlang knows it."""
+        """The Erlang node name."""
         return self._name
 
     def program(self, name: str) -> str:
-        """The path of a program of RabbitMQ's, as `rabbitmqctl`; it wants `environment`."""
+        """Return the path of a RabbitMQ program such as `rabbitmqctl`. Run it with `environment`."""
         return f"{self._server_folder}/{name}"
 
     @property
@@ -105,11 +112,11 @@ class BrokerProcess:
             "RABBITMQ_CONFIG_FILE": f"{folder}/rabbitmq.conf",
             "RABBITMQ_CONF_ENV_FILE": f"{folder}/rabbitmq-env.conf",
             "RABBITMQ_ENABLED_PLUGINS_FILE": f"{folder}/enabled_plugins",
-            # With this the script becomes the Erlang machine instead of waiting for it: one process id to know.
+            # This makes the start script exec the Erlang VM, so there is only one pid to track.
             "RUNNING_UNDER_SYSTEMD": "true",
         }
 
-    # Its life
+    # Lifecycle
 
     def __enter__(self) -> Self:
         try:
@@ -131,7 +138,7 @@ class BrokerProcess:
         return self._server.pid
 
     def start(self) -> None:
-        """Start the node and wait until it takes connections."""
+        """Start the node and wait until it accepts connections."""
         if self._epmd is None:
             self._epmd = self._spawn(["epmd", "-address", "127.0.0.1", "-port", str(self._epmd_port)])
         self._server = self._spawn([f"{self._server_folder}/rabbitmq-server"])
@@ -140,7 +147,7 @@ class BrokerProcess:
     def _spawn(self, command: list[str]) -> subprocess.Popen[bytes]:
         with open(self.folder / "console.log", "ab") as console:
             try:
-                # A session of its own: Ctrl-C at the terminal must not reach the broker before its clients.
+                # Use a new session, so that Ctrl-C does not stop the broker before its clients.
                 return subprocess.Popen(
                     command,
                     env=self.environment,
@@ -157,28 +164,28 @@ class BrokerProcess:
     def wait_ready(self, limit_s: float = START_LIMIT_S) -> None:
         """Wait until the node answers the AMQP greeting. Raises `BrokerNodeError` with the end of its log."""
         deadline = time.monotonic() + limit_s
-        while not _greets(self.port):
+        while not _answers_amqp(self.port):
             if self._server is None or self._server.poll() is not None:
-                raise BrokerNodeError(f"the private broker ended while starting:\n{self._last_words()}")
+                raise BrokerNodeError(f"the private broker exited during start-up:\n{self._log_tail()}")
             if time.monotonic() > deadline:
-                raise BrokerNodeError(f"the private broker is not up after {limit_s:g} s:\n{self._last_words()}")
-            time.sleep(_LOOK_AGAIN_S)
+                raise BrokerNodeError(f"the private broker did not start within {limit_s:g} s:\n{self._log_tail()}")
+            time.sleep(_POLL_INTERVAL_S)
 
-    def _last_words(self) -> str:
+    def _log_tail(self) -> str:
         logs = (self.folder / "console.log", self.log_path)
         text = "".join(log.read_text(errors="replace") for log in logs if log.exists())
         return "\n".join(text.splitlines()[-20:])
 
     def stop(self) -> None:
-        """End the node cleanly; no-op when it does not run."""
-        self._end(signal.SIGTERM)
+        """Shut the node down cleanly, if it is running."""
+        self._terminate(signal.SIGTERM)
 
     def kill(self) -> None:
-        """End the node as a power cut would: SIGKILL, its children too."""
-        self._end(signal.SIGKILL)
+        """Simulate a crash by sending SIGKILL to the node and its children."""
+        self._terminate(signal.SIGKILL)
 
     def freeze(self) -> None:
-        """Stop it in its tracks; its sockets stay open and silent."""
+        """Suspend the node until `thaw`. Its sockets stay open but do not respond."""
         os.kill(self.pid, signal.SIGSTOP)
         # Sending the signal is not enough: a thread on another core may answer one more frame.
         os.waitid(os.P_PID, self.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
@@ -186,13 +193,13 @@ class BrokerProcess:
     def thaw(self) -> None:
         os.kill(self.pid, signal.SIGCONT)
 
-    def _end(self, how: signal.Signals) -> None:
+    def _terminate(self, signum: signal.Signals) -> None:
         server, self._server = self._server, None
         if server is None:
             return
-        children = _children(server.pid)
+        children = _descendants(server.pid)
         if server.poll() is None:
-            server.send_signal(how)
+            server.send_signal(signum)
             with contextlib.suppress(ProcessLookupError):
                 server.send_signal(signal.SIGCONT)
         try:
@@ -205,21 +212,24 @@ class BrokerProcess:
                 os.kill(child, signal.SIGKILL)
 
     def close(self) -> None:
-        """Stop the node and its port mapper, and let its ports go. The folder stays."""
+        """Stop the node and its port mapper, and release the ports. The directory is kept."""
         self.stop()
         epmd, self._epmd = self._epmd, None
         if epmd is not None:
             epmd.kill()
             epmd.wait()
-        self._let_go()
+        self._release_ports()
 
-    def _let_go(self) -> None:
-        for port in self._held:
+    def _release_ports(self) -> None:
+        for port in self._reserved_ports:
             port.close()
 
 
 def _server_folder() -> str:
-    """Where `rabbitmq-server` is: not Debian's wrapper in PATH, which changes the user and serves the system's node."""
+    """Find the directory of the real `rabbitmq-server`.
+
+    PATH is tried last, because Debian's wrapper there switches user and runs the system's node.
+    """
     for folder in _SERVER_FOLDERS:
         if os.access(f"{folder}/rabbitmq-server", os.X_OK):
             return folder
@@ -229,8 +239,8 @@ def _server_folder() -> str:
     return os.path.dirname(os.path.realpath(found))
 
 
-def _greets(port: int) -> bool:
-    """Whether a broker answers there. Its port opens last of all, when the rest of it is up."""
+def _answers_amqp(port: int) -> bool:
+    """Return whether a broker answers the AMQP greeting. RabbitMQ opens its port only when it is fully started."""
     try:
         with socket.create_connection(("127.0.0.1", port), timeout=2.0) as connection:
             connection.sendall(b"AMQP\x00\x00\x09\x01")
@@ -239,11 +249,11 @@ def _greets(port: int) -> bool:
         return False
 
 
-def _children(pid: int) -> list[int]:
-    """Process ids of everything beneath `pid`."""
+def _descendants(pid: int) -> list[int]:
+    """Return the pids of all descendants of `pid`."""
     listing = subprocess.run(["ps", "-A", "-o", "pid=,ppid="], capture_output=True, text=True, check=True).stdout
     pairs = [tuple(map(int, line.split())) for line in listing.splitlines()]
     found = [pid]
     for parent in found:
-        found += [child for child, of in pairs if of == parent]
+        found += [child for child, ppid in pairs if ppid == parent]
     return found[1:]

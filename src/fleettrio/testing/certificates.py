@@ -13,10 +13,10 @@ _DAYS = "30"
 
 
 def make_certificates(folder: Path, host: str) -> None:
-    """Write `ca.pem`, and `server.pem` with `server.key`, which `ca.pem` signed for the name `host` alone."""
+    """Write a CA certificate `ca.pem`, and a `server.pem` and `server.key` that are valid only for `host`."""
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     new = ["req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-noenc", "-days", _DAYS]
-    authority = ["-addext", "keyUsage=critical,keyCertSign,cRLSign"]  # Python 3.13 insists
+    authority = ["-addext", "keyUsage=critical,keyCertSign,cRLSign"]  # required by Python 3.13
     _openssl(folder, *new, *authority, "-keyout", "ca.key", "-out", "ca.pem", "-subj", "/CN=fleettrio test authority")
     extensions = ["-addext", f"subjectAltName=DNS:{host}", "-addext", "basicConstraints=critical,CA:FALSE"]
     signed = ["-CA", "ca.pem", "-CAkey", "ca.key", "-keyout", "server.key", "-out", "server.pem"]

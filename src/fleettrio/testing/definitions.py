@@ -1,6 +1,6 @@
-"""What an administrator prepares at a broker, once: a virtual host, what the fleet shares, a login for each host.
+"""RabbitMQ definitions for a fleet: a virtual host, the shared exchanges and queues, and a login for each host.
 
-A host's login has the rights of `core.model.topology`, which `fleettrio broker permissions` prints for an administrator.
+The permissions come from `fleettrio.core.model.topology` and match the output of `fleettrio broker permissions`.
 """
 
 from __future__ import annotations
@@ -32,33 +32,36 @@ def definitions(
     admin: str = "",
     coord_ids: Mapping[str, str] | None = None,
 ) -> dict[str, Any]:
-    """Definitions in RabbitMQ's own form. `logins`: host id → user and password; with `coord_ids`, host id → coordId,
-    they are those of a coordinator's vhost.
+    """Build definitions in RabbitMQ's import format.
 
-    The login of the host `reporter` may read the dead letters too; the user `admin`, who exists, may do everything.
+    `logins` maps host ids to (user, password). Pass `coord_ids`, which maps host ids to coordIds, to define a
+    coordinator's virtual host. The host `reporter` may also read dead letters. The user `admin`, which must already
+    exist, gets all permissions.
     """
     queues, bindings = shared_queues()
-    rights, topics = [], []
+    permissions, topics = [], []
     for host, (user, _) in logins.items():
-        may = permissions_of(host, is_reporter=host == reporter)
+        allowed = permissions_of(host, is_reporter=host == reporter)
         if coord_ids is not None:
-            may = coordinator_permissions_of(host, coord_ids[host], is_reporter=host == reporter)
-        rights.append({"user": user, "vhost": vhost, "configure": may.configure, "write": may.write, "read": may.read})
+            allowed = coordinator_permissions_of(host, coord_ids[host], is_reporter=host == reporter)
+        permissions.append(
+            {"user": user, "vhost": vhost, "configure": allowed.configure, "write": allowed.write, "read": allowed.read}
+        )
         topics += [
             {
                 "user": user,
                 "vhost": vhost,
-                "exchange": may.topic_exchange,
-                "write": may.topic_write,
-                "read": may.topic_read,
+                "exchange": allowed.topic_exchange,
+                "write": allowed.topic_write,
+                "read": allowed.topic_read,
             }
-        ] * bool(may.topic_exchange)
+        ] * bool(allowed.topic_exchange)
     if admin:
-        rights.append({"user": admin, "vhost": vhost, "configure": ".*", "read": ".*", "write": ".*"})
+        permissions.append({"user": admin, "vhost": vhost, "configure": ".*", "read": ".*", "write": ".*"})
     return {
         "vhosts": [{"name": vhost}],
         "users": [_user(user, password) for user, password in logins.values()],
-        "permissions": rights,
+        "permissions": permissions,
         "topic_permissions": topics,
         "exchanges": [
             {"name": e.name, "vhost": vhost, "type": e.type, "durable": e.durable, **_FIXED, "internal": False}

@@ -1,4 +1,4 @@
-"""A fleet of hosts on this machine: configured, joined and started, and ended with all they started."""
+"""Run a fleet of real daemons on this machine."""
 
 from __future__ import annotations
 
@@ -25,9 +25,9 @@ __all__ = ("Fleet",)
 
 
 class Fleet:
-    """Hosts in one fleet, running, on a virtual host of their own; without a broker each is standalone.
+    """A context manager that configures and starts a fleet, and stops all its processes on exit.
 
-    A context manager. The first host founds the fleet and owns it.
+    The fleet has its own virtual host. Without a broker, each host runs standalone. The first host owns the fleet.
     """
 
     def __init__(
@@ -40,21 +40,22 @@ class Fleet:
         env: Mapping[str, str] | None = None,
         port: int = 0,
     ) -> None:
-        """`more` goes into each configuration, `env` into the environment of all; at `port`, if given, is the broker.
+        """Create the hosts without starting them.
 
-        Hosts named in `later` are configured, and neither joined nor started.
+        `more` is TOML that is appended to each host's configuration, and `env` is added to each host's environment.
+        `port` overrides the broker's port. Hosts named in `later` are configured but neither joined nor started.
         """
-        # A short path: sockets below it must fit into 100 bytes.
+        # Keep the path short: socket paths under it must fit in 100 bytes.
         self.folder = Path(tempfile.mkdtemp(prefix="ft-"))
         self.broker = broker
         self.vhost = f"fleet-{secrets.token_hex(4)}"
-        self._more, self._fleet_id, self._port = more, fleet_id, port
-        # Daemons are killed here at will: only a test about that makes them start safe.
+        self._extra_config, self._fleet_id, self._port = more, fleet_id, port
+        # Tests kill daemons freely, so repeated crashes trigger safe mode only if a test enables it.
         base = {**clean_environment(), "TMUX_TMPDIR": str(self.folder), "FLEETTRIO_LIMITS_DEATHS": "0", **(env or {})}
         self.hosts = {name: Host(name, self.folder / name, base) for name in (*names, *later)}
-        self._first = [self.hosts[name] for name in names]
+        self._initial_hosts = [self.hosts[name] for name in names]
         self.logins: dict[str, tuple[str, str]] = {}
-        """Host → user and password at the broker."""
+        """The broker user and password of each host."""
 
     def __getitem__(self, name: str) -> Host:
         return self.hosts[name]
@@ -63,11 +64,11 @@ class Fleet:
         try:
             self._prepare_broker()
             self._join()
-            for host in self._first:
+            for host in self._initial_hosts:
                 host.begin()
-            for host in self._first:
+            for host in self._initial_hosts:
                 host.wait_broker("standalone", "connected")
-            self.wait_heard(*self._first)
+            self.wait_heard(*self._initial_hosts)
         except BaseException:
             self.close()
             raise
@@ -79,24 +80,24 @@ class Fleet:
     def _prepare_broker(self) -> None:
         if self.broker is None:
             for host in self.hosts.values():
-                host.configure(more=self._more)
+                host.configure(more=self._extra_config)
             return
         self.logins = {name: (f"{self.vhost}-{name}", secrets.token_urlsafe(12)) for name in self.hosts}
         reporter = next(iter(self.hosts))
         self.broker.import_definitions(definitions(self.vhost, self.logins, reporter=reporter, admin="guest"))
         for name, host in self.hosts.items():
-            host.configure(self.uri(), *self.logins[name], more=self._more)
+            host.configure(self.uri(), *self.logins[name], more=self._extra_config)
 
     def uri(self, port: int = 0) -> str:
-        """Where its hosts find the broker, without a login; `port` for a way around."""
+        """Return the broker URI without credentials. Pass `port` to connect through a proxy."""
         assert self.broker is not None
         return f"amqp://127.0.0.1:{port or self._port or self.broker.port}/{self.vhost}"
 
     def _join(self) -> None:
         """Write the files that `init`, `host add` and `host import` would, without starting a process for each."""
-        owner, *others = self._first
+        owner, *others = self._initial_hosts
         now = SystemClock(owner.env).wall()
-        for host in self._first:
+        for host in self._initial_hosts:
             make_operator_token(host.paths)
             key = make_host_key(host.paths, HostId(host.name))
             if host is owner:
@@ -107,32 +108,32 @@ class Fleet:
             import_fleet(host.paths, owner.paths.fleet_file.read_bytes(), accept_owner=lambda _: True)
 
     def add(self, host: Host, *options: str) -> None:
-        """Make the host's key, and let the owner sign it in. Who has not got the new file does not trust it yet."""
+        """Create the host's key and add it to the owner's fleet file. Other hosts trust it only after `carry`."""
         line = next(word for word in host.ok("init").text.split() if word.startswith("ft-host-1:"))
-        self._first[0].ok("host", "add", line, "--yes", *options)
+        self._initial_hosts[0].ok("host", "add", line, "--yes", *options)
 
     def carry(self, *others: Host) -> None:
-        """Bring the owner's fleet file to these."""
+        """Import the owner's fleet file on the given hosts."""
         file = self.folder / "fleet.cbor"
-        file.write_bytes(self._first[0].ok("host", "export").out)
+        file.write_bytes(self._initial_hosts[0].ok("host", "export").out)
         for host in others:
             host.ok("host", "import", str(file), "--yes")
 
     def wait_heard(self, *hosts: Host) -> None:
-        """Wait until each of these hosts hears each other one."""
+        """Wait until all the given hosts see each other as online. Defaults to the initial hosts."""
         if self.broker is None:
             return
-        for host in hosts or self._first:
-            wanted = {other.name for other in hosts or self._first} - {host.name}
-            wait_until(f"{host.name} hears all others", functools.partial(_hears, host, wanted))
+        for host in hosts or self._initial_hosts:
+            wanted = {other.name for other in hosts or self._initial_hosts} - {host.name}
+            wait_until(f"{host.name} sees its peers", functools.partial(_sees_online, host, wanted))
 
     def close(self) -> None:
-        """End what was started and take the files away; the virtual host goes with the broker."""
+        """Kill the daemons and their agents, and delete their files. The virtual host stays on the broker."""
         for host in self.hosts.values():
             host.kill()
             host.end_panes()
         shutil.rmtree(self.folder, ignore_errors=True)
 
 
-def _hears(host: Host, wanted: set[str]) -> bool:
+def _sees_online(host: Host, wanted: set[str]) -> bool:
     return wanted <= {other.host for other in host.status().fleet.hosts if other.status == "up"}

@@ -1,4 +1,4 @@
-"""Stand-in agents in herdr, for the contract of transports; all but hidden ones: herdr tells of no copy mode."""
+"""The transport contract fixture for herdr. It omits `HIDDEN`, because herdr does not report copy mode."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _STARTS: dict[Situation, dict[str, Any]] = {
 
 
 class HerdrAgent:
-    """An agent of `server`, and whoever came in its place."""
+    """A fake agent on `server`, together with any agents that later replace it."""
 
     def __init__(self, server: HerdrServer, agent: HerdrAgentStandIn) -> None:
         self._server, self._agents = server, [agent]
@@ -48,16 +48,16 @@ class HerdrAgent:
             case Situation.DEAD:
                 self._server.agents.remove(agent)
             case Situation.REPLACED:
-                heir = self._server.add(agent.kind, "another session")
-                heir.terminal, heir.pane = agent.terminal, agent.pane
+                replacement = self._server.add(agent.kind, "another session")
+                replacement.terminal, replacement.pane = agent.terminal, agent.pane
                 self._server.agents.remove(agent)
-                self._agents.append(heir)
+                self._agents.append(replacement)
             case _:
-                raise ValueError(f"an agent of herdr cannot become {situation}")
+                raise ValueError(f"a herdr agent cannot become {situation}")
 
 
 class HerdrBench:
-    """Agents of `server`."""
+    """Starts fake agents on a fake herdr server."""
 
     starts = frozenset(_STARTS)
     becomes = TERMINAL - {Situation.IDLE, Situation.DEAF, Situation.LINES, Situation.HIDDEN}

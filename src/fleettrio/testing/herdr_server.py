@@ -1,9 +1,13 @@
-"""A herdr server for tests: real sockets, its rules as strict as herdr's, composers in its panes.
+"""A fake herdr server that listens on a real socket and hosts in-process fake agents.
 
-Rules it enforces: one request a connection, then it closes; a first line of at most 1 MiB; `agent.prompt` goes to an
-agent as a paste frame, unchanged, and Enter; a blocked agent is refused (`agent_blocked`, unless `is_old`); a prompt
-without an effect is `agent_prompt_stalled`; an agent is `done` after a turn until somebody looks; a pane that is moved
-has another id, and who waits for its agent then hears `agent_not_running`.
+It enforces these rules of herdr:
+
+- Each connection serves one request, whose line is at most 1 MiB long.
+- `agent.prompt` sends the text unchanged as a bracketed paste, followed by Enter.
+- A prompt to a blocked agent fails with `agent_blocked`, unless `is_old` is set.
+- A prompt that has no effect fails with `agent_prompt_stalled`.
+- After a turn, an agent's status is `done` until a user views it.
+- Moving a pane changes its id, and a request waiting for its agent fails with `agent_not_running`.
 
 From herdr's source: an agent target is a current pane id or an agent name, never a terminal id
 (`resolve_agent_target`); a prompt during start-up is `agent_not_ready`; `pane.process_info` reports no tty.
@@ -29,16 +33,16 @@ from fleettrio.testing.agents.composer import PASTE_BEGIN, PASTE_END, Composer
 
 __all__ = ("HerdrAgentStandIn", "HerdrServer")
 
-MOST_LINE = 1024 * 1024
+MAX_LINE_BYTES = 1024 * 1024
 EFFECT_S = 0.4
-"""How long an effect is waited for; herdr itself waits 5 s."""
+"""How long to wait for a prompt to have an effect. The real herdr waits 5 s."""
 RULE = "─" * 40
 
 Params = dict[str, Any]
 
 
 class Refused(Exception):
-    """An error as herdr words it."""
+    """An error response with one of herdr's error codes."""
 
     def __init__(self, code: str, message: str = "") -> None:
         super().__init__(message or code)
@@ -46,10 +50,10 @@ class Refused(Exception):
 
 
 class HerdrAgentStandIn:
-    """A composer in a pane of the server. `raw` is every byte that it was given."""
+    """A fake agent in one of the server's panes. `raw` records every byte sent to it."""
 
     def __init__(self, pane: str, terminal: str, kind: str, session: str, **changes: object) -> None:
-        usual: dict[str, object] = {
+        defaults: dict[str, object] = {
             "mode": "idle",
             "draft": "",
             "swallow": 0,
@@ -59,7 +63,7 @@ class HerdrAgentStandIn:
             "dialog_on_paste": False,
         }
         self.log = io.BytesIO()
-        self.composer = Composer(argparse.Namespace(**{**usual, **changes}), self.log)
+        self.composer = Composer(argparse.Namespace(**{**defaults, **changes}), self.log)
         self.pane, self.terminal, self.kind, self.session = pane, terminal, kind, session
         self.name: str | None = None
         self.args: list[str] = []
@@ -70,7 +74,7 @@ class HerdrAgentStandIn:
         self.status_override = ""
         self.launch_pending = False
         self.on_prompt: Callable[[], None] | None = None
-        """Called when a prompt was taken, before its effect is waited for."""
+        """Called after a prompt is typed and before the server waits for its effect."""
 
     def turns(self) -> list[str]:
         return [event["text"] for event in self.events("turn")]
@@ -97,7 +101,7 @@ class HerdrAgentStandIn:
             self.is_unseen = self.composer.turns > before[1]
 
     def screen(self) -> str:
-        """What a Claude Code of its age shows: only as much as is read."""
+        """Render the parts of Claude Code's screen that the transport reads."""
         if self.composer.mode == "dialog":
             return f"{RULE}\n Do you want to proceed?\n ❯ 1. Yes\n   2. No\n\n Esc to cancel · Tab to amend\n"
         draft = self.composer.draft.decode("utf-8", "replace").replace("\n", "\n  ")
@@ -124,7 +128,10 @@ class HerdrAgentStandIn:
 
 
 class HerdrServer:
-    """`with HerdrServer() as server:` — its `socket`, its `agents`, and the `requests` it was asked."""
+    """A context manager that serves `agents` on `socket` and records all `requests`.
+
+    It imitates herdr 0.8.2, or 0.8.0 if `is_old` is set.
+    """
 
     def __init__(self, *, is_old: bool = False) -> None:
         self.folder = Path(tempfile.mkdtemp(prefix="ft-"))
@@ -136,9 +143,9 @@ class HerdrServer:
         self.process: tuple[int, str] = (os.getpid(), "/dev/pts/none")
         """Pid and tty of every pane's shell. Like herdr, the server reports only the pid."""
         self.busy_shells = 0
-        """So many starts find the shell of their pane busy."""
+        """The number of upcoming `agent.start` requests that fail with `agent_pane_busy`."""
         self.garbage: bytes | None = None
-        """Sent instead of any answer."""
+        """If set, these bytes replace every response."""
         self._count = 0
         self._lock = threading.RLock()
 
@@ -147,8 +154,8 @@ class HerdrServer:
 
         class Handler(socketserver.StreamRequestHandler):
             def handle(self) -> None:
-                line = self.rfile.readline(MOST_LINE + 1)
-                self.wfile.write(server.answer(line))  # and then the connection is closed: one request each
+                line = self.rfile.readline(MAX_LINE_BYTES + 1)
+                self.wfile.write(server.answer(line))  # The connection closes after one request.
 
         self._server = socketserver.ThreadingUnixStreamServer(self.socket, Handler)
         self._server.daemon_threads = True
@@ -163,7 +170,7 @@ class HerdrServer:
         shutil.rmtree(self.folder, ignore_errors=True)
 
     def add(self, kind: str = "claude", session: str = "session-1", **changes: object) -> HerdrAgentStandIn:
-        """An agent in a pane of its own, with a composer's options."""
+        """Add an agent in a new pane. `changes` overrides the options of its `Composer`."""
         self._count += 1
         agent = HerdrAgentStandIn(f"w{self._count}:p1", f"term-{self._count}", kind, session, **changes)
         self.agents.append(agent)
@@ -173,7 +180,7 @@ class HerdrServer:
         return f"{self.socket}#{agent.terminal}"
 
     def move(self, agent: HerdrAgentStandIn) -> None:
-        """Into another workspace: the pane gets another id, the terminal keeps its own."""
+        """Move an agent to another workspace, which changes its pane id but not its terminal id."""
         self._count += 1
         agent.pane = f"w{self._count}:p9"
 
@@ -182,7 +189,7 @@ class HerdrServer:
             return self.garbage
         request: Params = {"id": ""}
         try:
-            if len(line) > MOST_LINE:
+            if len(line) > MAX_LINE_BYTES:
                 raise Refused("invalid_request", "the first line is too long")
             request = json.loads(line)
             self.requests.append((request["method"], request["params"]))
@@ -194,7 +201,7 @@ class HerdrServer:
             body = {"error": {"code": error.code, "message": str(error)}}
         return json.dumps({"id": request["id"], **body}).encode() + b"\n"
 
-    # --- methods
+    # Request handlers
 
     def _ping(self, params: Params) -> Params:
         version = "0.8.0" if self.is_old else "0.8.2"
@@ -232,8 +239,8 @@ class HerdrServer:
         return {"type": "agent_prompted", "agent": agent.info()}
 
     def _wait(self, agent: HerdrAgentStandIn, before: int, pane: str) -> None:
-        bound = time.monotonic() + EFFECT_S
-        while agent.seq == before and agent.status != "working" and time.monotonic() < bound:
+        deadline = time.monotonic() + EFFECT_S
+        while agent.seq == before and agent.status != "working" and time.monotonic() < deadline:
             time.sleep(0.01)
         if agent.pane != pane or agent not in self.agents:
             raise Refused("agent_not_running", "the agent is not running any more")

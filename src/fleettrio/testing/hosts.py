@@ -1,7 +1,7 @@
-"""Hosts on this machine, driven from outside as a person would: own homes, keys, logins, daemons; nothing is shared.
+"""Run isolated hosts on this machine, each with its own home directory, keys, broker login and daemon.
 
-A host is seen through its command line, its local socket and its log; its store only while no daemon runs. What was
-started is ended by its process id. Everything here blocks.
+A host is observed from outside, through its command line, local socket and log. Its store can be read only while its
+daemon is stopped. Processes are stopped by pid. All methods block.
 """
 
 from __future__ import annotations
@@ -43,11 +43,14 @@ __all__ = (
 COMMAND = (sys.executable, "-P", "-m", "fleettrio")
 END_S = 60.0
 HOOK_PATIENCE = "FLEETTRIO_HOOK_ALIVE_S"
-"""Of the hooks of a host's agents: here several hosts share a machine, and a daemon that is slow is not deaf."""
+"""The environment variable that sets how long hooks wait for the daemon to respond.
+
+Test hosts raise the limit, because they share a machine and a slow daemon must not be mistaken for a hung one.
+"""
 
 
 def clean_environment() -> dict[str, str]:
-    """The caller's environment without what would make these hosts somebody else's: settings, identity, terminal."""
+    """Return the caller's environment without its fleettrio settings, agent identity and tmux variables."""
     source = str(Path(fleettrio.__file__).resolve().parent.parent)
     dropped = {"TMUX", "TMUX_PANE", "CLAUDE_CODE_SESSION_ATTENDED", "CLAUDE_CODE_ENTRYPOINT", *HARNESS_MARKS}
     kept = {
@@ -61,7 +64,7 @@ def clean_environment() -> dict[str, str]:
 
 
 def end_process(process: subprocess.Popen[bytes], how: signal.Signals = signal.SIGTERM) -> int:
-    """End a process we started; one that does not go is killed. Returns its exit code."""
+    """Signal a child process and return its exit code. Kill it if it has not exited after `END_S` seconds."""
     if process.poll() is None:
         process.send_signal(how)
     try:
@@ -73,7 +76,7 @@ def end_process(process: subprocess.Popen[bytes], how: signal.Signals = signal.S
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Outcome:
-    """How a command ended, and how long it took from start to exit."""
+    """The exit code, output and duration of a command."""
 
     command: str
     code: int
@@ -90,17 +93,20 @@ class Outcome:
 
 
 class Host:
-    """Made, not started. `env` is the environment of everything that runs on it."""
+    """A fleettrio host whose daemon is not started until `begin` or `up`.
+
+    `env` is the environment of every process that runs on the host.
+    """
 
     def __init__(self, name: str, home: Path, env: Mapping[str, str] | None = None) -> None:
         self.name = name
-        own = {"FLEETTRIO_HOME": str(home), HOOK_PATIENCE: "5"}
-        self.env = {**(clean_environment() if env is None else env), **own}
+        overrides = {"FLEETTRIO_HOME": str(home), HOOK_PATIENCE: "5"}
+        self.env = {**(clean_environment() if env is None else env), **overrides}
         self.paths = resolve_paths(self.env)
         self._daemon: subprocess.Popen[bytes] | None = None
 
     def configure(self, broker: str = "", user: str = "", password: str = "", more: str = "") -> None:
-        """Write its settings (`more` is TOML too) and, with a broker, the password into a file of its own."""
+        """Write the configuration file, appending the TOML in `more`. With a broker, also write a password file."""
         make_private_folder(self.paths.config_dir)
         settings = f'[host]\nid = "{self.name}"\n'
         if broker:
@@ -112,22 +118,25 @@ class Host:
     def password_file(self) -> Path:
         return self.paths.config_dir / "broker.password"
 
-    # Its command line and its socket
+    # Command line and socket
 
     @property
     def operator_token(self) -> str:
-        """The token with which a command speaks as this host's person."""
+        """The token that identifies a caller as this host's operator."""
         return self.paths.token_file.read_text().strip() if self.paths.token_file.exists() else ""
 
     def popen(
         self, *arguments: str, token: str | None = None, env: Mapping[str, str] | None = None, cwd: Path | None = None
     ) -> Any:
-        """Start `fleettrio …` here with pipes; `token` None is the person, an empty one is nobody."""
-        shown = self.operator_token if token is None else token
-        more = {"FLEETTRIO_TOKEN": shown} if shown else {}
+        """Start a `fleettrio` command on this host with its standard streams piped.
+
+        The command runs as the operator if `token` is None, and without a token if it is empty.
+        """
+        credential = self.operator_token if token is None else token
+        token_env = {"FLEETTRIO_TOKEN": credential} if credential else {}
         return subprocess.Popen(
             [*COMMAND, *arguments],
-            env={**self.env, **more, **(env or {})},
+            env={**self.env, **token_env, **(env or {})},
             cwd=cwd,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
@@ -144,28 +153,28 @@ class Host:
         cwd: Path | None = None,
         limit_s: float = 2 * BOUND_S,
     ) -> Outcome:
-        """Run `fleettrio …` here, in `cwd`, to its end."""
-        began = time.monotonic()
+        """Run a `fleettrio` command on this host, with `given` on standard input, and wait for it to exit."""
+        started = time.monotonic()
         process = self.popen(*arguments, token=token, env=env, cwd=cwd)
         try:
             out, err = process.communicate(given, limit_s)
         except subprocess.TimeoutExpired:
             process.kill()
             process.communicate()
-            raise HostTrouble(f"{self.name}$ fleettrio {' '.join(arguments)}: not over within {limit_s:g} s") from None
-        spent = time.monotonic() - began
+            raise HostTrouble(f"{self.name}$ fleettrio {' '.join(arguments)}: timed out after {limit_s:g} s") from None
+        elapsed = time.monotonic() - started
         command = f"{self.name}$ fleettrio {' '.join(arguments)}"
-        return Outcome(command, process.returncode, out, err.decode("utf-8", "replace").strip(), spent)
+        return Outcome(command, process.returncode, out, err.decode("utf-8", "replace").strip(), elapsed)
 
     def ok(self, *arguments: str, token: str | None = None, given: bytes = b"", cwd: Path | None = None) -> Outcome:
-        """As `cli`, and it must end well."""
-        done = self.cli(*arguments, token=token, given=given, cwd=cwd)
-        if done.code != 0:
-            raise HostTrouble(f"{done.command}: exit {done.code}\n{done.text}{done.err}")
-        return done
+        """Run a command like `cli`, but raise `HostTrouble` if its exit code is not 0."""
+        result = self.cli(*arguments, token=token, given=given, cwd=cwd)
+        if result.code != 0:
+            raise HostTrouble(f"{result.command}: exit {result.code}\n{result.text}{result.err}")
+        return result
 
     def client(self, token: str | None = None) -> Client:
-        """A connection to its socket, as the person or with `token`. Close it."""
+        """Connect to the local socket, by default as the operator. The caller must close the client."""
         return Client.connect(self.paths.socket, self.operator_token if token is None else token)
 
     def status(self) -> Status:
@@ -174,15 +183,15 @@ class Host:
         return status
 
     def agent(self, address: str) -> AgentView | None:
-        """What this host knows of `name@host`."""
+        """Return this host's view of the agent `name@host`, or None if the agent is unknown."""
         agents = self.status().fleet.agents
         return next((agent for agent in agents if agent.address == address), None)
 
-    # Its daemon
+    # Daemon
 
     @property
     def pid(self) -> int:
-        assert self._daemon is not None, f"the daemon of {self.name} does not run"
+        assert self._daemon is not None, f"the daemon on {self.name} is not running"
         return self._daemon.pid
 
     @property
@@ -191,10 +200,10 @@ class Host:
 
     def begin(self, env: Mapping[str, str] | None = None) -> None:
         """Start the daemon with `env` added, and do not wait."""
-        assert not self.is_up, f"the daemon of {self.name} runs already"
+        assert not self.is_up, f"the daemon on {self.name} is already running"
         make_private_folder(self.paths.state_dir)
         with open(self.paths.log_file, "ab") as log:
-            # A session of its own, without a terminal: as a service manager starts it.
+            # Use a new session without a terminal, as a service manager would.
             self._daemon = subprocess.Popen(
                 [*COMMAND, "up", "--foreground"],
                 env={**self.env, **(env or {})},
@@ -207,7 +216,7 @@ class Host:
     def up(
         self, env: Mapping[str, str] | None = None, *, broker: tuple[str, ...] = ("standalone", "connected")
     ) -> None:
-        """Start the daemon; returns once it serves and its link to the broker is in one of these states."""
+        """Start the daemon and wait until its broker connection is in one of the states in `broker`."""
         self.begin(env)
         self.wait_broker(*broker)
 
@@ -216,45 +225,50 @@ class Host:
         wait_until(f"{self.name} is {' or '.join(states)}", lambda: self.broker_state() in states, limit_s)
 
     def broker_state(self) -> str:
-        """How its link to the broker is; empty while the daemon starts. Raises `HostTrouble` when it has ended."""
+        """Return the state of the broker connection, or an empty string while the daemon is starting.
+
+        Raises `HostTrouble` if the daemon has exited.
+        """
         if not self.is_up:
-            raise HostTrouble(f"the daemon of {self.name} ended:\n{self.last_words()}")
+            raise HostTrouble(f"the daemon on {self.name} exited:\n{self.last_words()}")
         try:
             return self.status().broker
         except (DaemonMissing, ConnectionLost):
             return ""
 
     def kill(self) -> None:
-        """End the daemon as a power cut would."""
+        """Simulate a crash by sending SIGKILL to the daemon."""
         daemon, self._daemon = self._daemon, None
         if daemon is not None:
             end_process(daemon, signal.SIGKILL)
 
     def stop(self) -> None:
-        """End the daemon politely. No-op when it does not run. Raises `HostTrouble` when it ends with an error."""
+        """Shut the daemon down cleanly, if it is running. Raises `HostTrouble` if it exits with an error."""
         daemon, self._daemon = self._daemon, None
         if daemon is not None and (code := end_process(daemon)) > 0:
-            raise HostTrouble(f"the daemon of {self.name} ended with {code}:\n{self.last_words()}")
+            raise HostTrouble(f"the daemon on {self.name} exited with code {code}:\n{self.last_words()}")
 
     def end_panes(self) -> None:
-        """End the tmux server with the agents that this host started; they outlive its daemon."""
+        """Kill the tmux server of the agents that this host spawned, which outlive its daemon."""
         if shutil.which("tmux"):
             command = ["tmux", "-L", server_name(self.paths), "kill-server"]
             subprocess.run(command, env=self.env, capture_output=True, check=False, timeout=END_S)
 
     def wait_end(self) -> int:
-        """Wait until the daemon has ended by itself; its exit code."""
+        """Wait for the daemon to exit by itself and return its exit code."""
         assert self._daemon is not None
         daemon = self._daemon
         try:
             code = daemon.wait(BOUND_S)
         except subprocess.TimeoutExpired:
-            raise HostTrouble(f"the daemon of {self.name} lives on after {BOUND_S:g} s\n{self.last_words()}") from None
+            raise HostTrouble(
+                f"the daemon on {self.name} did not exit within {BOUND_S:g} s\n{self.last_words()}"
+            ) from None
         self._daemon = None
         return code
 
     def freeze(self) -> None:
-        """Stop the daemon in its tracks, and return once it stands; `thaw` lets it go on."""
+        """Suspend the daemon and wait until it has stopped. `thaw` resumes it."""
         os.kill(self.pid, signal.SIGSTOP)
         os.waitid(os.P_PID, self.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
 
@@ -263,17 +277,18 @@ class Host:
 
     @property
     def log(self) -> str:
-        """Everything its daemons wrote."""
+        """The log output of all runs of the daemon."""
         return self.paths.log_file.read_text("utf-8", "replace") if self.paths.log_file.exists() else ""
 
     def last_words(self) -> str:
+        """Return the last 15 lines of the log."""
         return "\n".join(self.log.splitlines()[-15:])
 
     def rows(self, query: str, values: Sequence[object] = ()) -> list[dict[str, Any]]:
-        """What the store file has, read while no daemon holds it."""
-        assert not self.is_up, "a running daemon's store is its own"
+        """Run an SQL query against the store. The daemon must be stopped."""
+        assert not self.is_up, "stop the daemon before reading its store"
         with tempfile.TemporaryDirectory(prefix="ft-") as folder:
-            # A copy: whoever opens the file itself carries the log of a crash over into it.
+            # Query a copy, because opening the original would checkpoint a write-ahead log left by a crash.
             for file in self.paths.store.parent.glob(f"{self.paths.store.name}*"):
                 shutil.copy(file, folder)
             with contextlib.closing(sqlite3.connect(Path(folder) / self.paths.store.name)) as connection:

@@ -1,6 +1,6 @@
-"""A server that answers like the one inside opencode, as far as deliveries go; in threads, on a port of its own.
+"""A fake of the parts of opencode's HTTP server that delivery uses, served from threads on a free loopback port.
 
-A session is busy from its prompt on until that was asked for (`hold`: until `finish`). It is a context manager.
+A session is busy from a prompt until a status request has observed the turn or, if `hold` is set, until `finish`.
 """
 
 from __future__ import annotations
@@ -15,21 +15,24 @@ __all__ = ("OpencodeServer",)
 
 
 class OpencodeServer:
-    """`sessions` are those that exist, `asking` the ids of open permission requests."""
+    """A context manager that runs the fake server.
+
+    `sessions` holds the existing session ids, and `asking` holds the ids of open permission requests.
+    """
 
     def __init__(self, *sessions: str, password: str = "", deaf: bool = False) -> None:
         self.sessions = set(sessions)
         self.asking: list[str] = []
         self.busy: dict[str, bool] = {}
-        """Session → whether its turn was asked about already."""
+        """The busy sessions, each with whether a status request has already observed its turn."""
         self.hold = False
         self.deaf = deaf
-        """Takes prompts and begins no turn."""
+        """If true, prompts are accepted but start no turn."""
         self.turns: list[str] = []
         self.queue: list[tuple[str, str]] = []
         self.requests: list[str] = []
         self.odd: dict[str, tuple[int, bytes]] = {}
-        """Path → status and body to answer with, whatever was asked."""
+        """Canned (status, body) responses by path, which override the normal ones."""
         self._lock = threading.Lock()
         self._expected = "Basic " + base64.b64encode(f"opencode:{password}".encode()).decode() if password else ""
         self._server = ThreadingHTTPServer(("127.0.0.1", 0), self._handler())
@@ -48,10 +51,10 @@ class OpencodeServer:
         self._server.server_close()
 
     def finish(self) -> None:
-        """End the turns that are held."""
+        """End all running turns."""
         with self._lock:
-            over, self.busy = list(self.busy), {}
-            self._next(over)
+            finished, self.busy = list(self.busy), {}
+            self._start_queued(finished)
 
     def answer(self, method: str, path: str, auth: str, body: bytes) -> tuple[int, bytes]:
         with self._lock:
@@ -72,16 +75,16 @@ class OpencodeServer:
             return 404, b"{}"
 
     def _status(self) -> dict[str, Any]:
-        shown = {name: {"type": "busy"} for name in self.busy}
+        statuses = {name: {"type": "busy"} for name in self.busy}
         if not self.hold:
-            over = [name for name, was_seen in self.busy.items() if was_seen]
-            self.busy = dict.fromkeys(set(self.busy) - set(over), True)
-            self._next(over)
-        return shown
+            finished = [name for name, was_seen in self.busy.items() if was_seen]
+            self.busy = dict.fromkeys(set(self.busy) - set(finished), True)
+            self._start_queued(finished)
+        return statuses
 
-    def _next(self, over: list[str]) -> None:
-        """What was queued behind the turns that are over begins."""
-        for name, text in [entry for entry in self.queue if entry[0] in over]:
+    def _start_queued(self, finished: list[str]) -> None:
+        """Start the next queued prompt of each session whose turn has finished."""
+        for name, text in [entry for entry in self.queue if entry[0] in finished]:
             if name not in self.busy:
                 self.queue.remove((name, text))
                 self.turns.append(text)
@@ -106,16 +109,16 @@ class OpencodeServer:
 
             def _answer(self) -> None:
                 body = self.rfile.read(int(self.headers.get("content-length") or 0))
-                status, said = owner.answer(self.command, self.path, self.headers.get("authorization") or "", body)
+                status, response = owner.answer(self.command, self.path, self.headers.get("authorization") or "", body)
                 self.send_response(status)
                 if status != 204:
-                    self.send_header("content-length", str(len(said)))
+                    self.send_header("content-length", str(len(response)))
                 self.end_headers()
-                self.wfile.write(said)
+                self.wfile.write(response)
 
-            do_GET = do_POST = _answer  # noqa: N815 - what the library calls
+            do_GET = do_POST = _answer  # noqa: N815 - names required by http.server
 
             def log_message(self, *args: Any) -> None:
-                """Nothing is printed."""
+                """Suppress request logging."""
 
         return Handler

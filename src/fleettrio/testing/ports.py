@@ -1,4 +1,4 @@
-"""Ports of this machine that nobody else gets while they are needed, also before anybody listens on them."""
+"""Reserve loopback ports before a server listens on them."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ __all__ = ("held_port",)
 
 
 def held_port(port: int = 0) -> socket.socket:
-    """A socket that is bound to a free port of the loopback, or to `port`, and does not listen. Close it.
+    """Return a socket that is bound to `port`, or to a free loopback port, but is not listening.
 
-    Meanwhile connecting to the port is refused, and no other process is given it. Who asks for it by its number and
-    reuses addresses, as servers do, gets it as well, at least on Linux.
+    Until the caller closes it, the system assigns the port to no other process and refuses connections to it. On Linux,
+    a server can still bind the port explicitly with SO_REUSEADDR.
     """
     holder = socket.socket()
     holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)

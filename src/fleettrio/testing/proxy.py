@@ -1,8 +1,11 @@
-"""A TCP proxy on loopback between a host and its broker, which fails in the ways that networks fail.
+"""A loopback TCP proxy that injects network faults between a host and its broker.
 
-Rules: black-holed, nothing is passed on and nothing is lost; new connections are taken and hear nothing. Refused,
-nobody listens, and what was connected is cut. A cut loses what was under way. Each verb holds for all that comes after
-its return. Blocking threads do the work: one accepts, two serve each connection.
+- `black_hole` holds all data without losing any. New connections are accepted but receive nothing.
+- `cut` closes all connections and loses the data in transit.
+- `refuse` cuts the connections and stops listening.
+- `forward` restores normal operation.
+
+Each method has taken effect by the time it returns. One thread accepts connections, and two threads serve each one.
 """
 
 from __future__ import annotations
@@ -19,25 +22,28 @@ from fleettrio.testing.ports import held_port
 __all__ = ("Proxy", "Tap")
 
 _CHUNK = 64 * 1024
-_DIAL_S = _END_S = 30.0
+_CONNECT_TIMEOUT_S = _JOIN_TIMEOUT_S = 30.0
 
 Tap = Callable[[bool], Callable[[bytes], None]]
-"""Asked once for each way of each connection (True: to the broker) for whom to tell what passes; called in threads."""
+"""A factory for traffic observers, called from a proxy thread once per direction of each connection.
+
+Its argument is True for the direction towards the broker. The function that it returns receives each forwarded chunk.
+"""
 
 
 class Proxy:
-    """`with Proxy(broker.port) as proxy:` listens on `proxy.port`, and passes on from the start."""
+    """A context manager that listens on `port` and initially forwards everything to `target_port`."""
 
     def __init__(self, target_port: int, tap: Tap | None = None) -> None:
         self._tap = tap
         self._target = ("127.0.0.1", target_port)
-        # Holds the port while nobody listens: no other process takes it, and connecting to it is refused.
+        # Reserve the port, so that no other process takes it while the proxy is refusing connections.
         self._holder = held_port()
         self.port: int = self._holder.getsockname()[1]
         self._listener: socket.socket | None = None
-        self._passes = threading.Event()
+        self._forwarding = threading.Event()
         self._lock = threading.Lock()
-        self._ends: set[socket.socket] = set()
+        self._sockets: set[socket.socket] = set()
         self._threads: list[threading.Thread] = []
 
     def __enter__(self) -> Self:
@@ -48,40 +54,40 @@ class Proxy:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         self.refuse()
-        self._passes.set()
+        self._forwarding.set()
         self._holder.close()
         for thread in self._threads:
-            thread.join(_END_S)
+            thread.join(_JOIN_TIMEOUT_S)
 
-    # What the network does
+    # Fault injection
 
     def forward(self) -> None:
-        """Listen, and pass on everything: first what a black hole held back, in order."""
+        """Listen and forward all data in order, starting with any that `black_hole` held."""
         if self._listener is None:
             self._listener = held_port(self.port)
             self._listener.listen()
             self._start(self._accept, self._listener)
-        self._passes.set()
+        self._forwarding.set()
 
     def black_hole(self) -> None:
-        """Pass nothing on, either way; connections stay open and silent."""
-        self._passes.clear()
+        """Stop forwarding in both directions, but keep connections open."""
+        self._forwarding.clear()
 
     def refuse(self) -> None:
-        """Listen no more, and cut what is connected."""
+        """Stop listening and close all connections."""
         with self._lock:
             listener, self._listener = self._listener, None
         if listener is not None:
-            _shut(listener)
+            _shutdown(listener)
         self.cut()
 
     def cut(self) -> None:
-        """End every connection. What a black hole held back is lost."""
+        """Close all connections, losing any data that `black_hole` held."""
         with self._lock:
-            ends, self._ends = self._ends, set()
-        _shut(*ends)
+            sockets, self._sockets = self._sockets, set()
+        _shutdown(*sockets)
 
-    # Its threads
+    # Threads
 
     def _start(self, run: Callable[..., None], *arguments: socket.socket) -> None:
         thread = threading.Thread(target=run, args=arguments, name=f"proxy-{self.port}", daemon=True)
@@ -89,7 +95,7 @@ class Proxy:
         thread.start()
 
     def _accept(self, listener: socket.socket) -> None:
-        """Until it is shut. Closing it is what makes its port refuse."""
+        """Accept connections until `listener` is shut down, then close it so that the port refuses connections."""
         with listener, contextlib.suppress(OSError):
             while True:
                 client, _ = listener.accept()
@@ -97,39 +103,39 @@ class Proxy:
                     if self._listener is not listener:
                         client.close()
                         return
-                    self._ends.add(client)
+                    self._sockets.add(client)
                 self._start(self._connect, client)
 
     def _connect(self, client: socket.socket) -> None:
-        """Dial the broker as soon as something may pass, and pass on until both sides are gone."""
+        """Connect to the broker once forwarding is enabled, and relay data until both sides have closed."""
         with contextlib.suppress(OSError), client:
-            self._passes.wait()
-            with socket.create_connection(self._target, _DIAL_S) as server:
+            self._forwarding.wait()
+            with socket.create_connection(self._target, _CONNECT_TIMEOUT_S) as server:
                 server.settimeout(None)
                 with self._lock:
-                    self._ends.add(server)
-                back = threading.Thread(target=self._pass_on, args=(server, client, False), daemon=True)
+                    self._sockets.add(server)
+                back = threading.Thread(target=self._relay, args=(server, client, False), daemon=True)
                 back.start()
-                self._pass_on(client, server, True)
+                self._relay(client, server, True)
                 back.join()
         with self._lock:
-            self._ends = {end for end in self._ends if end.fileno() >= 0}
+            self._sockets = {sock for sock in self._sockets if sock.fileno() >= 0}
 
-    def _pass_on(self, source: socket.socket, sink: socket.socket, to_broker: bool) -> None:
-        """One way, until its `source` has ended or its `sink` is gone. What was said the other way still arrives."""
-        heard = self._tap(to_broker) if self._tap else None
+    def _relay(self, source: socket.socket, sink: socket.socket, to_broker: bool) -> None:
+        """Relay one direction until `source` or `sink` closes. Data in the other direction is still delivered."""
+        observer = self._tap(to_broker) if self._tap else None
         with contextlib.suppress(OSError):
             while data := source.recv(_CHUNK):
-                self._passes.wait()
-                if heard:
-                    heard(data)
+                self._forwarding.wait()
+                if observer:
+                    observer(data)
                 sink.sendall(data)
-            self._passes.wait()
+            self._forwarding.wait()
             sink.shutdown(socket.SHUT_WR)
 
 
-def _shut(*ends: socket.socket) -> None:
-    """Also wakes the threads that wait in them, which closing would not do."""
-    for end in ends:
+def _shutdown(*sockets: socket.socket) -> None:
+    """Shut sockets down. Unlike closing them, this wakes the threads that are blocked on them."""
+    for sock in sockets:
         with contextlib.suppress(OSError):
-            end.shutdown(socket.SHUT_RDWR)
+            sock.shutdown(socket.SHUT_RDWR)

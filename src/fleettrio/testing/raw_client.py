@@ -1,6 +1,7 @@
-"""An AMQP 0-9-1 client that builds its own frames, for what no library would send: poison, forgeries, floods.
+"""An AMQP 0-9-1 client that builds its own frames, for testing with malformed messages, forgeries and floods.
 
-Blocking, standard library only, one channel with confirms on. It checks nothing of what it is told to send.
+It is blocking, uses only the standard library, and opens one channel with publisher confirms. It does not validate
+anything that it sends.
 """
 
 from __future__ import annotations
@@ -42,12 +43,12 @@ _PUBLISH, _RETURN, _GET, _GET_OK, _GET_EMPTY, _ACK, _NACK = (
 
 
 class RawClientError(FleetTrioError):
-    """The broker closed the connection or channel, or answered something else."""
+    """The broker closed the connection or channel, or sent an unexpected method."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class RawAnswer:
-    """A message as `get` found it: `properties` are flags and values as they stood on the wire."""
+    """A message returned by `RawClient.get`. `properties` holds the undecoded property flags and values."""
 
     routing_key: bytes
     properties: bytes
@@ -55,7 +56,7 @@ class RawAnswer:
 
 
 def short(value: str | bytes) -> bytes:
-    """A short string."""
+    """Encode an AMQP short string."""
     data = value.encode() if isinstance(value, str) else value
     return bytes([len(data)]) + data
 
@@ -65,7 +66,10 @@ def _long(data: bytes) -> bytes:
 
 
 def field(key: str | bytes, value: bytes | str, kind: bytes = b"") -> bytes:
-    """One entry of a table: bytes become a byte array, text a long string. With `kind` the value is taken as it is."""
+    """Encode a field table entry: bytes as a byte array, and text as a long string.
+
+    If a type code is given in `kind`, `value` is used verbatim.
+    """
     if kind:
         assert isinstance(value, bytes)
         return short(key) + kind + value
@@ -73,12 +77,12 @@ def field(key: str | bytes, value: bytes | str, kind: bytes = b"") -> bytes:
 
 
 def table(*entries: bytes) -> bytes:
-    """Entries made by `field`, with the length in front."""
+    """Encode a field table from entries built by `field`."""
     return _long(b"".join(entries))
 
 
 def nested_arrays(depth: int) -> bytes:
-    """The value of a field of type `A`: an array in an array in an array."""
+    """Encode arrays nested `depth` levels deep, as the value of a field of type `A`."""
     value = _long(b"")
     for _ in range(depth - 1):
         value = _long(b"A" + value)
@@ -93,8 +97,8 @@ def properties(
     message_id: str = "",
     timestamp: int | None = None,
 ) -> bytes:
-    """Flags and values of the basic properties; `headers` is a whole table, which may be anything."""
-    given: Iterable[tuple[int, bytes | None]] = (
+    """Encode the flags and values of the basic properties. `headers` is an encoded table and need not be valid."""
+    candidates: Iterable[tuple[int, bytes | None]] = (
         (15, short(content_type) if content_type else None),
         (13, headers),
         (12, b"\x02"),  # persistent
@@ -102,12 +106,12 @@ def properties(
         (7, short(message_id) if message_id else None),
         (6, None if timestamp is None else struct.pack(">Q", timestamp)),
     )
-    present = [(bit, value) for bit, value in given if value is not None]
+    present = [(bit, value) for bit, value in candidates if value is not None]
     return struct.pack(">H", sum(1 << bit for bit, _ in present)) + b"".join(value for _, value in present)
 
 
 class RawClient:
-    """Connected and ready when made. A context manager."""
+    """A client that connects on construction. Use it as a context manager to close it."""
 
     def __init__(
         self,
@@ -151,7 +155,7 @@ class RawClient:
         self.close()
 
     def close(self) -> None:
-        """Close the connection without a word."""
+        """Close the socket without the AMQP closing handshake."""
         self._socket.close()
 
     def publish(
@@ -163,7 +167,10 @@ class RawClient:
         *,
         mandatory: bool = False,
     ) -> str:
-        """Publish and wait for the verdict: `ack`, `nack` or `returned`. `message_properties`: see `properties()`."""
+        """Publish a message and wait for the result: `ack`, `nack` or `returned`.
+
+        Build `message_properties` with `properties()`.
+        """
         self.send(exchange, routing_key, message_properties, body, mandatory=mandatory)
         return self.verdict()
 
@@ -176,22 +183,25 @@ class RawClient:
         *,
         mandatory: bool = False,
     ) -> None:
-        """Publish without waiting; `verdict()` must be called as often."""
+        """Publish without waiting. Call `verdict()` once for each message sent."""
         start = b"\x00\x00" + short(exchange) + short(routing_key) + bytes([mandatory])
         self._method(_CHANNEL, _PUBLISH, start)
         self._frame(_HEADER, _CHANNEL, struct.pack(">HHQ", 60, 0, len(body)) + message_properties)
         step = self._frame_size - 8
-        for at in range(0, len(body), step):
-            self._frame(_BODY, _CHANNEL, body[at : at + step])
+        for offset in range(0, len(body), step):
+            self._frame(_BODY, _CHANNEL, body[offset : offset + step])
 
     def verdict(self) -> str:
-        """The next verdict. Confirms of several at once are not told apart: publish and wait in turn for exactness."""
+        """Wait for the next publish result: `ack`, `nack` or `returned`.
+
+        A confirm that covers several messages counts as one result. For exact results, publish one at a time.
+        """
         *returned, confirm = self.outcome()
         return "returned" if returned and confirm == "ack" else confirm
 
     def outcome(self) -> list[str]:
-        """What the broker says up to the next confirm, in its order: `return 312 NO_ROUTE`, then `ack` or `nack`."""
-        words: list[str] = []
+        """Return the broker's responses up to the next confirm, for example `["return 312 NO_ROUTE", "ack"]`."""
+        responses: list[str] = []
         while True:
             kind, _, payload = self._read()
             if kind != _METHOD:
@@ -199,21 +209,21 @@ class RawClient:
             method = struct.unpack(">HH", payload[:4])
             if method == _RETURN:
                 (code,) = struct.unpack(">H", payload[4:6])
-                words.append(f"return {code} {payload[7 : 7 + payload[6]].decode(errors='replace')}")
+                responses.append(f"return {code} {payload[7 : 7 + payload[6]].decode(errors='replace')}")
             elif method in (_ACK, _NACK):
-                return [*words, "nack" if method == _NACK else "ack"]
+                return [*responses, "nack" if method == _NACK else "ack"]
             elif method != _BLOCKED:
-                raise self._surprise(method, payload)
+                raise self._unexpected(method, payload)
 
     def get(self, queue: str) -> RawAnswer | None:
-        """Take one message out of `queue` (without ack), None when it is empty."""
+        """Remove and return one message from `queue` in no-ack mode. Return None if the queue is empty."""
         self._method(_CHANNEL, _GET, b"\x00\x00" + short(queue) + b"\x01")
         _, _, payload = self._read()
         method = struct.unpack(">HH", payload[:4])
         if method == _GET_EMPTY:
             return None
         if method != _GET_OK:
-            raise self._surprise(method, payload)
+            raise self._unexpected(method, payload)
         exchange_end = 14 + payload[13]
         routing_key = payload[exchange_end + 1 : exchange_end + 1 + payload[exchange_end]]
         _, _, header = self._read()
@@ -232,7 +242,7 @@ class RawClient:
         self._frame(_METHOD, channel, struct.pack(">HH", *method) + arguments)
 
     def _read(self) -> tuple[int, int, bytes]:
-        """The next frame that is no heartbeat: its type, channel and payload."""
+        """Return the type, channel and payload of the next frame, skipping heartbeats."""
         while True:
             kind, channel, size = struct.unpack(">BHI", self._receive(7))
             payload = self._receive(size + 1)[:-1]
@@ -242,27 +252,27 @@ class RawClient:
     def _receive(self, size: int) -> bytes:
         while len(self._received) < size:
             try:
-                more = self._socket.recv(65_536)
+                chunk = self._socket.recv(65_536)
             except ConnectionError as error:
                 raise RawClientError("the broker closed the connection") from error
-            if not more:
+            if not chunk:
                 raise RawClientError("the broker closed the connection")
-            self._received += more
+            self._received += chunk
         data, self._received = self._received[:size], self._received[size:]
         return data
 
     def _expect(self, channel: int, expected: tuple[int, int]) -> bytes:
-        """The arguments of the next method, which must be this one."""
+        """Read the next method, check that it is `expected`, and return its arguments."""
         _, got_channel, payload = self._read()
         method = struct.unpack(">HH", payload[:4])
         if (got_channel, method) != (channel, expected):
-            raise self._surprise(method, payload)
+            raise self._unexpected(method, payload)
         return payload[4:]
 
     @staticmethod
-    def _surprise(method: tuple[int, ...], payload: bytes) -> RawClientError:
+    def _unexpected(method: tuple[int, ...], payload: bytes) -> RawClientError:
         if method in (_CLOSE, _CHANNEL_CLOSE):
             (code,) = struct.unpack(">H", payload[4:6])
             text = payload[7 : 7 + payload[6]].decode(errors="replace")
             return RawClientError(f"closed by the broker: {code} {text}")
-        return RawClientError(f"the broker answered with method {method}")
+        return RawClientError(f"the broker sent unexpected method {method}")

@@ -1,4 +1,4 @@
-"""How the demo and the benchmark are stopped: what they started ends with them."""
+"""Signal handling that lets the demo and the benchmarks stop their child processes when interrupted."""
 
 from __future__ import annotations
 
@@ -18,24 +18,24 @@ T = TypeVar("T")
 
 @contextlib.contextmanager
 def stopped_by_signals() -> Iterator[None]:
-    """SIGTERM stops it like Ctrl-C does. Once it is being stopped, a second signal does not stop the cleaning up."""
+    """Raise `KeyboardInterrupt` on the first SIGINT or SIGTERM, and ignore later ones so that clean-up can finish."""
 
     def stop(_number: int, _frame: object) -> None:
         _stop()
 
-    before = {number: signal.signal(number, stop) for number in _SIGNALS}
+    previous = {number: signal.signal(number, stop) for number in _SIGNALS}
     try:
         yield
     finally:
-        for number, handler in before.items():
+        for number, handler in previous.items():
             signal.signal(number, handler)
 
 
 def run_until_stopped(main: Callable[[], Awaitable[T]]) -> T:
-    """`trio.run` inside `stopped_by_signals`: a signal cancels `main`; when all of it has ended, KeyboardInterrupt.
+    """Run `main` under Trio. On a signal, cancel it, wait for it to finish and raise `KeyboardInterrupt`.
 
-    Raised in the middle of Trio's own work it would leave tasks and threads behind. What `main` raises comes as it is,
-    not in the groups of the nurseries that it passed.
+    Use this instead of `trio.run` inside `stopped_by_signals`, because an exception raised within Trio's internals
+    would leak tasks and threads. A single exception from `main` is unwrapped from its exception groups.
     """
 
     async def run() -> T:
@@ -50,10 +50,10 @@ def run_until_stopped(main: Callable[[], Awaitable[T]]) -> T:
     try:
         return trio.run(run)
     except BaseExceptionGroup as group:
-        fault: BaseException = group
-        while isinstance(fault, BaseExceptionGroup) and len(fault.exceptions) == 1:
-            fault = fault.exceptions[0]
-        raise fault from None
+        error: BaseException = group
+        while isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:
+            error = error.exceptions[0]
+        raise error from None
 
 
 async def _cancel(signals: AsyncIterator[int], scope: trio.CancelScope) -> None:

@@ -1,7 +1,7 @@
-"""Stand-in agents in terminals, for the contract of transports that type: the composer in a pane of tmux.
+"""Transport contract fixtures for transports that type into a terminal.
 
-`TerminalAgent` is what another terminal multiplexer brings its own of: how keys are pressed, what is on the screen, how
-its program ends or is replaced.
+`TmuxBench` is the fixture for tmux. For another multiplexer, subclass `TerminalAgent` to define how to press keys, read
+the screen, and stop or replace the program.
 """
 
 from __future__ import annotations
@@ -32,46 +32,49 @@ OPTIONS: dict[Situation, tuple[str, ...]] = {
     Situation.DEAF: ("--swallow", "99"),
     Situation.LINES: ("--no-paste",),
 }
-"""How the composer starts (`fleettrio.testing.agents.composer`)."""
-PATIENCE_S = 60.0
+"""The options that start `fleettrio.testing.agents.composer` in each situation."""
+TIMEOUT_S = 60.0
 
 
 def harness_for(situation: Situation, known: Harness | None = None) -> Harness:
-    """The data of the composer (or `known`): short pauses, for it is never slow, and the patience of a busy machine."""
+    """Return the fake agent's harness description, or `known`, with timings suitable for tests.
+
+    The settle time is short because the fake agent is fast. The timeouts are long to allow for a busy machine.
+    """
     known = known or load_harness("line" if situation is Situation.LINES else "script")
-    turn_s = 0.4 if situation is Situation.DEAF else PATIENCE_S
-    return msgspec.structs.replace(known, settle_s=0.06, echo_s=PATIENCE_S, turn_s=turn_s)
+    turn_s = 0.4 if situation is Situation.DEAF else TIMEOUT_S
+    return msgspec.structs.replace(known, settle_s=0.06, echo_s=TIMEOUT_S, turn_s=turn_s)
 
 
 class TerminalAgent(abc.ABC):
-    """A composer in a terminal, which writes its events to `log`."""
+    """A fake agent in a terminal that writes its events to `log`."""
 
     def __init__(self, log: Path) -> None:
         self._logs = [log]
 
     @abc.abstractmethod
     def open(self) -> Transport:
-        """Another transport into it."""
+        """Open a new transport to the agent."""
 
     @abc.abstractmethod
     def press(self, keys: str) -> None:
-        """Type these keys at its terminal, as a person would."""
+        """Type `keys` into the terminal, as a user would."""
 
     @abc.abstractmethod
     def screen(self) -> str:
-        """What its terminal shows."""
+        """Return the text on the screen."""
 
     @abc.abstractmethod
     async def hide(self) -> None:
-        """Let keys go elsewhere than to the program."""
+        """Stop keystrokes from reaching the program, for example by entering copy mode."""
 
     @abc.abstractmethod
     async def end(self) -> None:
-        """End its program; its terminal stays, if it can."""
+        """Stop the program, keeping its terminal open if possible."""
 
     @abc.abstractmethod
     async def replace(self, log: Path) -> None:
-        """Another composer, which writes to `log`, in the same place."""
+        """Replace the program with a new fake agent that writes to `log`."""
 
     def turns(self) -> list[str]:
         return [turn for log in self._logs for turn in StandIn("", "", log).turns()]
@@ -95,27 +98,27 @@ class TerminalAgent(abc.ABC):
             case Situation.DEAD:
                 await self.end()
             case Situation.REPLACED:
-                heir = self._logs[-1].with_suffix(f".{secrets.token_hex(4)}.jsonl")
-                await self.replace(heir)
-                self._logs.append(heir)
-                await until("the other program has begun", lambda: StandIn("", "", heir).events("begun"))
+                replacement = self._logs[-1].with_suffix(f".{secrets.token_hex(4)}.jsonl")
+                await self.replace(replacement)
+                self._logs.append(replacement)
+                await until("the replacement has started", lambda: StandIn("", "", replacement).events("begun"))
                 await self._shows("stand-in agent")
             case _:
                 raise ValueError(f"a terminal agent cannot become {situation}")
 
     async def is_up(self) -> None:
-        """Wait until it is on the screen."""
+        """Wait until the agent has drawn its screen."""
         await self._shows("stand-in agent")
 
     def _signal(self, number: signal.Signals) -> None:
         os.kill(StandIn("", "", self._logs[-1]).pid, number)
 
-    async def _shows(self, words: str) -> None:
-        await until(f"{words!r} on the screen", lambda: words in self.screen())
+    async def _shows(self, text: str) -> None:
+        await until(f"{text!r} on the screen", lambda: text in self.screen())
 
 
 class TmuxAgent(TerminalAgent):
-    """A composer in a pane of `room`."""
+    """A fake agent in a pane of the tmux server `room`."""
 
     def __init__(self, room: TmuxRoom, agent: StandIn, harness: Harness, *, wrap: Callable[[Any], Transport]) -> None:
         super().__init__(agent.log)
@@ -142,12 +145,12 @@ class TmuxAgent(TerminalAgent):
 
 
 class TmuxBench:
-    """Agents in panes of `room`. `wrap` makes another transport around the one into the pane."""
+    """Starts fake agents on the tmux server `room`. `wrap` can wrap each tmux transport in another transport."""
 
     starts = frozenset(OPTIONS)
     becomes = TERMINAL - frozenset({Situation.IDLE, Situation.DEAF, Situation.LINES})
 
-    def __init__(self, room: TmuxRoom, wrap: Callable[[Any], Transport] = lambda via: via) -> None:
+    def __init__(self, room: TmuxRoom, wrap: Callable[[Any], Transport] = lambda transport: transport) -> None:
         self._room, self._wrap = room, wrap
 
     async def start(self, situation: Situation) -> TmuxAgent:

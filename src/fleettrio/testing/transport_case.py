@@ -1,7 +1,7 @@
-"""A case of the contract of transports (`transport_contract`): one promise, and the steps that cases are made of.
+"""The `Case` type and the shared steps of `fleettrio.testing.transport_contract`.
 
-Every case is bounded: a transport that takes longer for one message keeps its agent's others waiting too long. Each
-step that finds something else than it should raises `AssertionError`.
+Every case has a timeout, because a transport that is slow with one message delays all others for the same agent. A step
+raises `AssertionError` on an unexpected result.
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ from fleettrio.transports.text.frame import FrameInfo, frame
 __all__ = ("Case", "deliver", "framed", "is_notice", "refuses", "reserve", "submit", "turns")
 
 BOUND_S = 90.0
-"""Of one case."""
+"""The timeout for one case."""
 BODY = "直して: `core/inbound/inbox.py` 👩🏽\u200d🚀\n  second line\twith a tab and $(touch x)\nSELECT 1;"
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Case:
-    """One promise."""
+    """A test of one transport guarantee, which `promise` describes."""
 
     name: str
     promise: str
@@ -37,15 +37,15 @@ class Case:
         return self.name
 
     async def run(self, bench: Bench) -> None:
-        """Start an agent and hold the transport to its promise. Raises `AssertionError`."""
+        """Start an agent on `bench` and check the guarantee. Raises `AssertionError` if it does not hold."""
         with trio.move_on_after(BOUND_S) as scope:
             await self.check(await bench.start(self.start), self.become)
-        assert not scope.cancelled_caught, f"not within {BOUND_S:.0f} s: {self.promise}"
+        assert not scope.cancelled_caught, f"timed out after {BOUND_S:.0f} s: {self.promise}"
 
 
 def framed(body: bytes | str = BODY, short_id: str = "9c41d2aa", nonce: str = "5f1c77e2") -> Text:
-    """A brief of a lead on another host, as the daemon hands it to a transport."""
-    facts = FrameInfo(
+    """Frame a task from a remote agent, as the daemon does before passing it to a transport."""
+    info = FrameInfo(
         sender="lead@alpha",
         is_person=False,
         verified=True,
@@ -56,48 +56,48 @@ def framed(body: bytes | str = BODY, short_id: str = "9c41d2aa", nonce: str = "5
         nonce=nonce,
         wants_reply=True,
     )
-    return frame(facts, body)
+    return frame(info, body)
 
 
 def is_notice(turn: str, text: Text) -> bool:
-    """Whether it is one line that names the inbox instead of the text."""
+    """Return whether `turn` is a one-line pointer to the message rather than its full text."""
     return "\n" not in turn and text.short_id in turn and "fleettrio show" in turn
 
 
 async def reserve(via: Transport) -> Reserved:
-    """A reservation, once the agent is at rest again after a turn before."""
+    """Wait until the agent is idle and return a reservation."""
     with trio.move_on_after(BOUND_S / 3):
         while True:
-            answer = await via.reserve("idle")
-            if isinstance(answer, Reserved):
-                return answer
+            result = await via.reserve("idle")
+            if isinstance(result, Reserved):
+                return result
             await trio.sleep(0.02)
-    raise AssertionError(f"not ready: {answer}")
+    raise AssertionError(f"not ready: {result}")
 
 
 async def deliver(via: Transport, text: Text) -> Delivery:
-    """Put it in, once the agent is at rest."""
+    """Wait until the agent is idle and deliver `text`."""
     return await via.deliver(await reserve(via), text)
 
 
 async def submit(via: Transport, text: Text) -> None:
-    """The same, and a turn was seen to begin with it."""
-    done = await deliver(via, text)
-    assert done.outcome is DeliveryOutcome.SUBMITTED, done
+    """Deliver `text` and assert that the transport saw it start a turn."""
+    delivery = await deliver(via, text)
+    assert delivery.outcome is DeliveryOutcome.SUBMITTED, delivery
 
 
 async def turns(agent: Agent, count: int) -> list[str]:
-    """What it took, once there are at least `count` turns."""
+    """Wait for at least `count` turns and return their texts."""
     await until(f"{count} turns", lambda: len(agent.turns()) >= count)
     return agent.turns()
 
 
 async def refuses(agent: Agent, when: str, state: AgentState | None = None) -> None:
-    """The agent takes nothing now, says why, and is left as it was."""
+    """Assert that a reservation is refused with a reason and leaves the agent unchanged."""
     via, before = agent.open(), agent.trace()
-    answer = await via.reserve(when)
-    assert isinstance(answer, NotReady), f"{when}: {answer}"
-    assert not answer.gone, answer
-    assert answer.why, "a sender is told why"
-    assert state in (None, answer.state), answer
+    result = await via.reserve(when)
+    assert isinstance(result, NotReady), f"{when}: {result}"
+    assert not result.gone, result
+    assert result.why, "the refusal must include a reason for the sender"
+    assert state in (None, result.state), result
     assert agent.trace() == before

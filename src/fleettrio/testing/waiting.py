@@ -1,4 +1,4 @@
-"""Waiting for what another process does: for a condition, with a bound that only catches what hangs."""
+"""Poll for a condition that depends on another process."""
 
 from __future__ import annotations
 
@@ -11,21 +11,24 @@ from fleettrio.errors import FleetTrioError
 __all__ = ("BOUND_S", "HostTrouble", "wait_until")
 
 BOUND_S = 90.0
-"""A machine that is busy with other things takes its time."""
-_LOOK_AGAIN_S = 0.02
+"""A generous timeout that detects hangs without failing on a busy machine."""
+_POLL_INTERVAL_S = 0.02
 
 T = TypeVar("T")
 
 
 class HostTrouble(FleetTrioError, AssertionError):
-    """What was asked of a host, or waited for, did not happen."""
+    """An operation on a test host failed, or a wait timed out."""
 
 
 def wait_until(what: str, find: Callable[[], T | None], limit_s: float = BOUND_S) -> T:
-    """The first true value of `find`. Raises `HostTrouble`, which names `what`, after `limit_s` seconds."""
+    """Poll `find` and return its first truthy result.
+
+    Raises `HostTrouble`, naming the condition `what`, after `limit_s` seconds.
+    """
     deadline = time.monotonic() + limit_s
     while not (found := find()):
         if time.monotonic() > deadline:
-            raise HostTrouble(f"not within {limit_s:g} s: {what}")
-        time.sleep(_LOOK_AGAIN_S)
+            raise HostTrouble(f"timed out after {limit_s:g} s waiting for: {what}")
+        time.sleep(_POLL_INTERVAL_S)
     return found

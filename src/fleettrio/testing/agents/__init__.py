@@ -1,1 +1,7 @@
-"""Programs that stand in for an agent in a pane. They take turns and write down what they got."""
+"""Fake agents that accept messages and log exactly what they receive.
+
+- `composer` is an input box in a terminal, and `lines` is a plain line reader.
+- `harness` imitates Claude Code or Codex, using `agent`, `hooks`, `records` and `screens`.
+- `talker` exchanges JSON lines over standard input and output.
+- `room` runs the terminal programs in a private tmux server.
+"""

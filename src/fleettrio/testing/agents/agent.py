@@ -1,4 +1,7 @@
-"""The stand-in for a harness, without its terminal: turns, hooks, queue, dialogs, commands (`….harness` runs it)."""
+"""The behaviour of a fake Claude Code or Codex: turns, hooks, queued prompts, dialogs and commands.
+
+`fleettrio.testing.agents.harness` connects it to a terminal.
+"""
 
 from __future__ import annotations
 
@@ -19,13 +22,16 @@ from fleettrio.testing.agents.records import SessionFile, Transcript
 
 __all__ = ("Agent",)
 
-STOPS_MOST = 8
-"""So often Claude Code lets hooks keep it going; Codex has no bound, and this one would never end."""
+MAX_CONTINUATIONS = 8
+"""How many times Stop hooks may extend a turn in Claude Code.
+
+The real Codex has no limit, but the fake applies this one so that a turn always ends.
+"""
 FOLDED_LINES, FOLDED_CHARS = 4, 800
 
 
 class Agent(Composer):
-    """The composer with a model that says what it was told to say."""
+    """An input box with hooks and a scripted model."""
 
     def __init__(self, options: argparse.Namespace, log: BinaryIO, wake: int) -> None:
         super().__init__(options, log)
@@ -38,16 +44,16 @@ class Agent(Composer):
         self._queued: list[tuple[str, Answer]] = []
         self._prompt_id = str(uuid.uuid4())
         self._stops = 0
-        self._is_begun = self._in_turn = False
+        self._session_started = self._in_turn = False
         self.last_words = ""
         home = Path(os.environ.get("HOME", "/"))
         config = Path(os.environ.get("CLAUDE_CONFIG_DIR") or home / ".claude")
         codex = Path(os.environ.get("CODEX_HOME") or home / ".codex")
         self._projects = (codex / "sessions") if self.is_codex else (config / "projects")
         self._transcript = Transcript(self._projects, self.session, self.cwd)
-        self._file = None if self.is_codex else SessionFile(config / "sessions", self.cwd)
-        own = config / "settings.json"
-        settings = [*([str(own)] if own.exists() else []), *options.settings]
+        self._session_file = None if self.is_codex else SessionFile(config / "sessions", self.cwd)
+        user_settings = config / "settings.json"
+        settings = [*([str(user_settings)] if user_settings.exists() else []), *options.settings]
         entries = codex_entries(options.config, codex / "hooks.json") if self.is_codex else claude_entries(settings)
         self.hooks = Hooks(
             entries,
@@ -58,11 +64,11 @@ class Agent(Composer):
             woken=self._wake_later,
         )
 
-    # --- its life
+    # Lifecycle
 
     def begin(self) -> None:
-        self._status("idle")
-        if not self.is_codex:  # Codex announces a session with its first prompt only
+        self._set_status("idle")
+        if not self.is_codex:  # Codex does not fire SessionStart until the first prompt.
             self._start_session("startup")
         if self.options.prompt:
             self._submit(" ".join(self.options.prompt))
@@ -70,29 +76,29 @@ class Agent(Composer):
     def end(self) -> None:
         self._fire("SessionEnd", reason="prompt_input_exit" if not self.is_codex else "other")
         self.hooks.end()
-        if self._file:
-            self._file.remove()
+        if self._session_file:
+            self._session_file.remove()
 
     def _start_session(self, source: str) -> None:
-        self._is_begun = True
-        self._seen("SessionStart", self._fire("SessionStart", source=source))
+        self._session_started = True
+        self._add_context("SessionStart", self._fire("SessionStart", source=source))
 
     def _clear(self) -> None:
         self._fire("SessionEnd", reason="clear")
         self.session = str(uuid.uuid4())
         self._transcript = Transcript(self._projects, self.session, self.cwd)
-        self._status("idle")
+        self._set_status("idle")
         self._start_session("clear")
 
-    def _status(self, status: str) -> None:
+    def _set_status(self, status: str) -> None:
         self.mode = {"idle": "idle", "busy": "working", "waiting": "dialog"}[status]
-        if self._file:
-            self._file.write(self.session, status)
+        if self._session_file:
+            self._session_file.write(self.session, status)
 
-    # --- keys
+    # Keyboard input
 
     def lone_escape(self) -> None:
-        """The escape key, known by nothing that follows."""
+        """Treat a pending escape byte as the Escape key. Call this when no further input has followed it."""
         if self._pending == b"\x1b":
             self._pending = b""
             self._interrupt()
@@ -121,7 +127,7 @@ class Agent(Composer):
             data, self.draft = self.draft, b""
             self._submit(data.decode("utf-8", "surrogateescape"))
 
-    # --- turns
+    # Turns
 
     def _submit(self, text: str) -> None:
         if text == "/quit":
@@ -130,7 +136,7 @@ class Agent(Composer):
             self._clear()
         elif self.mode == "idle":
             self._prompt(text)
-        elif self.is_codex:  # its hook runs when the text is taken
+        elif self.is_codex:  # Codex runs the hook when it dequeues the prompt.
             self._queued.append((text, Answer()))
             self.note("queued", text=text)
         else:
@@ -141,21 +147,21 @@ class Agent(Composer):
 
     def _prompt(self, text: str, *, is_notice: bool = False) -> None:
         self._prompt_id, self._stops = str(uuid.uuid4()), 0
-        if not self._is_begun:
+        if not self._session_started:
             self._start_session("startup")
         prompt = text if is_notice or self.is_codex else _as_pasted(text)
-        self._take(text, self._fire("UserPromptSubmit", prompt=prompt))
+        self._start_turn(text, self._fire("UserPromptSubmit", prompt=prompt))
 
-    def _take(self, text: str, answer: Answer) -> None:
+    def _start_turn(self, text: str, answer: Answer) -> None:
         if answer.blocks:
             self.note("refused", text=text, why=answer.blocks)
             return
         self._transcript.user(text)
-        self._status("busy")
+        self._set_status("busy")
         self._in_turn = True
         self.turns += 1
         self.history.append(f"turn {self.turns}: {len(text)} characters")
-        self._seen("UserPromptSubmit", answer)
+        self._add_context("UserPromptSubmit", answer)
         self.note("turn", text=text, prompt_id=self._prompt_id, session=self.session)
         self._work(text)
 
@@ -166,8 +172,8 @@ class Agent(Composer):
         self.ends_at = None if self.options.hold else time.monotonic() + self.options.work
 
     def _run_command(self, text: str) -> None:
-        """What the model's shell does: its output is what the agent says."""
-        done = subprocess.run(
+        """Run the `--on-turn` command as the model's shell tool would, and use its output as the agent's."""
+        result = subprocess.run(
             shlex.split(self.options.on_turn),
             input=text.encode("utf-8", "surrogateescape"),
             env=self._env(),
@@ -175,12 +181,12 @@ class Agent(Composer):
             timeout=60,
             check=False,
         )
-        output = done.stdout.decode("utf-8", "replace")
-        self.note("command", code=done.returncode, out=output, err=done.stderr.decode("utf-8", "replace"))
+        output = result.stdout.decode("utf-8", "replace")
+        self.note("command", code=result.returncode, out=output, err=result.stderr.decode("utf-8", "replace"))
         self.last_words = self.options.say or output.strip() or self.last_words
 
     def finish(self) -> None:
-        """The dialog is allowed, or the turn ends, unless a hook keeps it going."""
+        """Approve the open dialog, or else end the turn unless a Stop hook extends it."""
         if self.mode == "dialog":
             self._allow()
             return
@@ -191,46 +197,46 @@ class Agent(Composer):
         self.note("said", text=self.last_words)
         active = self._stops > 0
         answer = self._fire("Stop", stop_hook_active=active, last_assistant_message=self.last_words)
-        more = [*answer.blocks, *answer.contexts]
-        if more and self._stops < STOPS_MOST:
+        follow_ups = [*answer.blocks, *answer.contexts]
+        if follow_ups and self._stops < MAX_CONTINUATIONS:
             self._stops += 1
             self.note("goes-on", by="block" if answer.blocks else "context")
             for text in answer.blocks:
                 self.note("context", name="Stop", text=text, turn=self.turns)
-            self._seen("Stop", Answer(answer.contexts))
-            self._work("\n".join(more))
+            self._add_context("Stop", Answer(answer.contexts))
+            self._work("\n".join(follow_ups))
             return
-        self._rest("stopped")
+        self._end_turn("stopped")
 
     def _allow(self) -> None:
         self.note("allowed")
-        self._status("busy" if self._in_turn else "idle")
+        self._set_status("busy" if self._in_turn else "idle")
 
     def use_tool(self) -> None:
         if self.mode == "working":
             tool = {"tool_name": "Bash", "tool_input": {"command": "true"}, "tool_use_id": f"toolu_{uuid.uuid4().hex}"}
-            self._seen("PreToolUse", self._fire("PreToolUse", **tool))
-            self._seen("PostToolUse", self._fire("PostToolUse", **tool, tool_response={"stdout": ""}))
+            self._add_context("PreToolUse", self._fire("PreToolUse", **tool))
+            self._add_context("PostToolUse", self._fire("PostToolUse", **tool, tool_response={"stdout": ""}))
 
     def ask(self) -> None:
-        """A permission prompt, in a turn or out of the blue."""
-        self._status("waiting")
+        """Open a permission prompt, whether or not a turn is running."""
+        self._set_status("waiting")
         self._fire("PermissionRequest", tool_name="Bash", tool_input={"command": "rm -r build"})
 
     def _interrupt(self) -> None:
-        """Claude Code says nothing to its hooks, Codex has an event for it."""
+        """Interrupt the turn. Codex fires an Interrupt hook, whereas Claude Code fires none."""
         if self.mode == "idle":
             return
         self.ends_at = None
         if self.is_codex:
             self._fire("Interrupt")
         self._transcript.user("[Request interrupted by user]")
-        self._rest("interrupted")
+        self._end_turn("interrupted")
 
-    def _rest(self, how: str) -> None:
-        self._status("idle")
+    def _end_turn(self, event: str) -> None:
+        self._set_status("idle")
         self._in_turn = False
-        self.note(how)
+        self.note(event)
         if self._queued:
             text, answer = self._queued.pop(0)
             if self.is_codex:
@@ -238,10 +244,10 @@ class Agent(Composer):
                 return
             self._transcript.queue("dequeue")
             self._prompt_id, self._stops = str(uuid.uuid4()), 0
-            self._take(text, answer)
+            self._start_turn(text, answer)
 
     def wake(self) -> None:
-        """What waiting hooks said begins a turn, once it is idle; a draft stays where it is."""
+        """Start a turn with the output of a background hook if the agent is idle, leaving any draft untouched."""
         while self.woken and self.mode == "idle":
             text = self.woken.popleft()
             self._prompt(f"<task-notification>\n{text}\n</task-notification>", is_notice=True)
@@ -250,21 +256,21 @@ class Agent(Composer):
         if self.ends_at is not None and time.monotonic() >= self.ends_at and self.mode == "working":
             self.finish()
 
-    # --- hooks
+    # Hooks
 
     def _wake_later(self, text: str) -> None:
         self.woken.append(text)
         with contextlib.suppress(OSError):
             os.write(self._wake, b"\0")
 
-    def _seen(self, event: str, answer: Answer) -> None:
-        """The model gets the contexts; only now they stand in the transcript."""
+    def _add_context(self, event: str, answer: Answer) -> None:
+        """Pass the hooks' context to the model. It does not appear in the transcript before this point."""
         for text in answer.contexts:
             self._transcript.context(event, text)
             self.note("context", name=event, text=text, turn=self.turns)
 
     def _fire(self, event: str, **fields: object) -> Answer:
-        given: dict[str, Any] = {
+        payload: dict[str, Any] = {
             "session_id": self.session,
             "transcript_path": str(self._transcript.path),
             "cwd": self.cwd,
@@ -272,22 +278,22 @@ class Agent(Composer):
             **fields,
         }
         if self.is_codex:
-            given |= {"model": "gpt-6-codex", "permission_mode": "default"}
-            given |= {} if event in ("SessionStart", "SessionEnd") else {"turn_id": self._prompt_id}
+            payload |= {"model": "gpt-6-codex", "permission_mode": "default"}
+            payload |= {} if event in ("SessionStart", "SessionEnd") else {"turn_id": self._prompt_id}
         elif event != "SessionStart":
-            given |= {"prompt_id": self._prompt_id, "permission_mode": "default"}
-        return self.hooks.fire(event, {**given, **self.options.more}, self._env(), self.cwd)
+            payload |= {"prompt_id": self._prompt_id, "permission_mode": "default"}
+        return self.hooks.fire(event, {**payload, **self.options.more}, self._env(), self.cwd)
 
     def _env(self) -> dict[str, str]:
         if self.is_codex:
             return dict(os.environ)
-        own = {"CLAUDECODE": "1", "CLAUDE_PID": str(os.getpid()), "CLAUDE_CODE_SESSION_ID": self.session}
-        own["CLAUDE_CODE_SESSION_ATTENDED"] = "1"
-        return {**os.environ, **own, "CLAUDE_PROJECT_DIR": self.cwd, "CLAUDE_CODE_ENTRYPOINT": "cli"}
+        claude_env = {"CLAUDECODE": "1", "CLAUDE_PID": str(os.getpid()), "CLAUDE_CODE_SESSION_ID": self.session}
+        claude_env["CLAUDE_CODE_SESSION_ATTENDED"] = "1"
+        return {**os.environ, **claude_env, "CLAUDE_PROJECT_DIR": self.cwd, "CLAUDE_CODE_ENTRYPOINT": "cli"}
 
 
 def _as_pasted(text: str) -> str:
-    """Claude Code marks longer pastes, in what its hooks and its model get."""
+    """Wrap a long paste in the tags that Claude Code shows to its hooks and its model."""
     if text.count("\n") + 1 < FOLDED_LINES and len(text) <= FOLDED_CHARS:
         return text
     return f'\n\n<pasted_content id="74d4">\n{text}\n</pasted_content id="74d4">\n'

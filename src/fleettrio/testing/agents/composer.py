@@ -1,14 +1,14 @@
-"""A composer in a terminal: `python -m fleettrio.testing.agents.composer --log FILE [options]`.
+"""A fake agent with an input box: `python -m fleettrio.testing.agents.composer --log FILE [options]`.
 
-Rules: a bracketed paste is one piece of text, Enter submits, a line feed from the keyboard adds a line. Without
-`--paste` the program asks for no brackets, and every line end submits, as in any program that reads lines.
+A bracketed paste is one piece of text, Enter submits, and a typed line feed adds a line. With `--no-paste` the program
+does not enable bracketed paste and every line ending submits, as in any line-oriented program.
 
-At a dialog pasted text is lost, and Enter allows. While it works, Enter queues. From outside: SIGUSR1 opens the dialog,
-SIGURG begins work, SIGUSR2 ends the work (or the dialog).
+While a dialog is open, pasted text is lost and Enter approves. While the agent is working, Enter queues the text.
+SIGUSR1 opens a dialog, SIGURG starts work, and SIGUSR2 ends the work or closes the dialog.
 
-The log has one JSON object a line: `{"event": …}` with `turn` (`text`), `queued`, `ignored` (an Enter), `lost` (a
-paste), `allowed`, `draft` (`text`, at each change), `begun` and `ended`. A text is exact:
-`text.encode("utf-8", "surrogateescape")` gives the bytes back. Every byte that the terminal gave is in FILE.raw.
+The log has one JSON object per line, whose `event` is `turn` (with `text`), `queued`, `ignored` (an Enter), `lost` (a
+paste), `allowed`, `draft` (with `text`, on every change), `begun` or `ended`. Text is logged losslessly:
+`text.encode("utf-8", "surrogateescape")` recovers the bytes. FILE.raw records every byte read from the terminal.
 """
 
 from __future__ import annotations
@@ -28,17 +28,17 @@ from typing import BinaryIO
 
 PASTE_BEGIN, PASTE_END = b"\x1b[200~", b"\x1b[201~"
 NAMED_ENTER = b"\x1b[13u"
-"""What some terminals send for Enter by its name to a program that knows it; this one does not."""
+"""The extended key code that some terminals send for Enter. This program ignores it."""
 RULE = "─" * 40
 SHOWN_LINES = 6
 FOLDED_ABOVE = 12
-"""Lines. Longer pastes show as one line that counts them, as real composers do."""
+"""A paste with more lines than this is displayed as a one-line summary, as in real harnesses."""
 
 _token = re.compile(rb"\x1b\[[0-?]*[ -/]*[@-~]|[^\x00-\x1f\x7f]+|[\x00-\x1f\x7f]")
 
 
 class Composer:
-    """The state of the program: a mode, a composer, a history."""
+    """The state of a fake agent: its mode, input box and history."""
 
     def __init__(self, options: argparse.Namespace, log: BinaryIO, raw: BinaryIO | None = None) -> None:
         self.options = options
@@ -51,16 +51,17 @@ class Composer:
         self._log = log
         self._raw = raw
         self._pending = b""
-        self._noted = self.draft
+        self._logged_draft = self.draft
         self._pasted_at = 0.0
         self.swallow_under_s = 0.0
 
     def note(self, event: str, **fields: object) -> None:
+        """Append an event to the log."""
         self._log.write(json.dumps({"event": event, "at": time.time(), **fields}).encode() + b"\n")
         self._log.flush()
 
     def feed(self, data: bytes) -> None:
-        """Takes what the terminal gave; an unfinished paste waits for its end."""
+        """Process terminal input. An incomplete paste is buffered until its end marker arrives."""
         if self._raw is not None:
             self._raw.write(data)
         self._pending += data
@@ -79,9 +80,9 @@ class Composer:
             self._key(match[0])
 
     def note_draft(self) -> None:
-        """What stands in the composer now, if it changed."""
-        if self.draft != self._noted:
-            self._noted = self.draft
+        """Log the contents of the input box if they have changed."""
+        if self.draft != self._logged_draft:
+            self._logged_draft = self.draft
             self.note("draft", text=self.draft.decode("utf-8", "surrogateescape"))
 
     def _paste(self, block: bytes) -> None:
@@ -132,7 +133,7 @@ class Composer:
         self.mode = "working" if self.options.hold else "idle"
 
     def rest(self) -> None:
-        """The work is over, or the dialog closed."""
+        """End the work or close the dialog, then start the next queued turn."""
         self.mode = "idle"
         if self.queue:
             self._turn(self.queue.pop(0))
@@ -146,7 +147,7 @@ class Composer:
         if len(lines) > FOLDED_ABOVE:
             lines = [f"[pasted {len(lines)} lines]"]
         shown = [f"{self.options.glyph} {lines[0]}", *("  " + line for line in lines[1:SHOWN_LINES])]
-        # Without brackets it is a plain line program: the cursor stays at the end of what is typed.
+        # Without bracketed paste, imitate a line-oriented program: the cursor stays at the end of the input.
         return [*head, *busy, RULE, *shown, RULE] if self.options.paste else [*head, *busy, *shown]
 
 
@@ -158,7 +159,7 @@ def paint(lines: list[str]) -> None:
 
 
 def run(composer: Composer, wake: int) -> None:
-    """Until the end of input. Signals arrive through the pipe `wake`."""
+    """Run until the end of input. Signal numbers arrive through the pipe `wake`."""
     while True:
         paint(composer.screen())
         ready, _, _ = select.select([0, wake], [], [])
@@ -179,20 +180,22 @@ def run(composer: Composer, wake: int) -> None:
 
 
 def read_options(arguments: Sequence[str] | None = None) -> argparse.Namespace:
-    """How the composer behaves, from these arguments or those of the program."""
-    parser = argparse.ArgumentParser(description="a composer in a terminal that stands in for an agent")
-    parser.add_argument("--log", required=True, help="file for the events, one JSON object a line")
-    parser.add_argument("--paste", action=argparse.BooleanOptionalAction, default=True, help="ask for bracketed paste")
-    parser.add_argument("--mode", choices=("idle", "working", "dialog"), default="idle", help="how it starts")
-    parser.add_argument("--draft", default="", help="text that is half typed at the start")
-    parser.add_argument("--hold", action="store_true", help="a turn lasts until SIGUSR2")
-    parser.add_argument("--swallow", type=int, default=0, help="so many times Enter does not submit")
-    parser.add_argument("--swallow-as", choices=("nothing", "line"), default="nothing", help="what such an Enter does")
+    """Parse the options from `arguments`, or by default from the command line."""
+    parser = argparse.ArgumentParser(description="Run a fake agent with an input box in this terminal.")
+    parser.add_argument("--log", required=True, help="append events to this file as JSON lines")
+    parser.add_argument("--paste", action=argparse.BooleanOptionalAction, default=True, help="enable bracketed paste")
+    parser.add_argument("--mode", choices=("idle", "working", "dialog"), default="idle", help="initial mode")
+    parser.add_argument("--draft", default="", help="initial contents of the input box")
+    parser.add_argument("--hold", action="store_true", help="keep each turn running until SIGUSR2")
+    parser.add_argument("--swallow", type=int, default=0, help="number of Enter presses that do not submit")
     parser.add_argument(
-        "--swallow-under", type=int, default=0, metavar="MS", help="an Enter so soon is part of the paste"
+        "--swallow-as", choices=("nothing", "line"), default="nothing", help="what a swallowed Enter adds"
     )
-    parser.add_argument("--glyph", default="❯", help="what its prompt begins with")
-    parser.add_argument("--dialog-on-paste", action="store_true", help="a dialog opens as soon as text was pasted")
+    parser.add_argument(
+        "--swallow-under", type=int, default=0, metavar="MS", help="treat an Enter within MS of a paste as part of it"
+    )
+    parser.add_argument("--glyph", default="❯", help="prompt character")
+    parser.add_argument("--dialog-on-paste", action="store_true", help="open a dialog as soon as text is pasted")
     return parser.parse_args(arguments)
 
 

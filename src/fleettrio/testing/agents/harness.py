@@ -1,13 +1,21 @@
-"""A stand-in for Claude Code or Codex: `python -m fleettrio.testing.agents.harness claude --log FILE [options]`.
+"""A fake Claude Code or Codex: `python -m fleettrio.testing.agents.harness claude --log FILE [options]`.
 
-A composer with turns, hooks, a session file and a transcript. It takes the options of the real program that matter
-(`--settings`, `--session-id`, `-c`) and passes over others. A turn lasts `--work` seconds, with `--hold` until SIGUSR2.
-From outside: SIGUSR1 asks for permission, SIGUSR2 ends the turn (or the dialog, which it allows), SIGRTMIN uses a tool.
-`/clear` and `/quit` are commands, Escape interrupts, the up key takes back what is queued.
+It has an input box, hooks, a session file and a transcript. It honours the real programs' `--settings`, `--session-id`
+and `-c` options and ignores the rest. A turn lasts `--work` seconds or, with `--hold`, until SIGUSR2.
 
-The log has, beside the composer's events: `hook` (what each hook printed), `dropped` (an output that the harness would
-not take), `context` (what the model saw: the event's name, text, turn), `goes-on` (a stop that was none), `said`,
-`stopped`, `interrupted`, `refused` (a prompt that a hook stopped), `taken-back`.
+SIGUSR1 opens a permission prompt, SIGUSR2 approves the prompt or ends the turn, and SIGRTMIN calls a tool. `/clear` and
+`/quit` are commands, Escape interrupts, and the Up key moves a queued prompt back into the input box.
+
+The log has the events of `fleettrio.testing.agents.composer`, plus:
+
+- `hook`: the output of a hook.
+- `dropped`: hook output that the real harness would reject.
+- `context`: text passed to the model, with the hook event's name and the turn number.
+- `goes-on`: a Stop hook extended the turn.
+- `said`: the final output of a turn.
+- `stopped`, `interrupted`: the turn ended.
+- `refused`: a hook blocked a prompt.
+- `taken-back`: a queued prompt was moved back into the input box.
 """
 
 from __future__ import annotations
@@ -31,18 +39,18 @@ from fleettrio.testing.agents.screens import paint, screen
 __all__ = ("main",)
 
 ESCAPE_S = 0.05
-"""A lone escape byte is the key when nothing follows for so long."""
+"""An escape byte counts as the Escape key if no input follows it within this time."""
 USE_TOOL = signal.SIGRTMIN
 
 
 def run(agent: Agent, wake: int) -> None:
-    """Until the end of input, `/quit`, or control-D."""
+    """Run until the end of input, `/quit` or Ctrl-D."""
     agent.begin()
     while True:
         paint(*screen(agent))
-        until = [at - time.monotonic() for at in (agent.ends_at,) if at is not None and agent.mode == "working"]
-        until += [ESCAPE_S] if agent.may_be_escape else []
-        ready, _, _ = select.select([0, wake], [], [], max(0.0, min(until)) if until else None)
+        timeouts = [at - time.monotonic() for at in (agent.ends_at,) if at is not None and agent.mode == "working"]
+        timeouts += [ESCAPE_S] if agent.may_be_escape else []
+        ready, _, _ = select.select([0, wake], [], [], max(0.0, min(timeouts)) if timeouts else None)
         if wake in ready:
             for number in os.read(wake, 64):
                 if action := _ACTIONS.get(number):
@@ -66,24 +74,24 @@ _ACTIONS: dict[int, Callable[[Agent], None]] = {
 
 
 def _options() -> argparse.Namespace:
-    # Options of ours may also come from the environment: the real ones are written by whoever starts us.
-    parser = argparse.ArgumentParser(description="a stand-in for a harness with hooks", allow_abbrev=False)
+    # Test options may also come from the environment, for tests in which fleettrio builds the command line.
+    parser = argparse.ArgumentParser(description="Run a fake Claude Code or Codex with hooks.", allow_abbrev=False)
     parser.add_argument("harness", choices=("claude", "codex"))
-    parser.add_argument("--log", default=os.environ.get("STANDIN_LOG", os.devnull), help="file for the events")
-    parser.add_argument("--work", type=float, default=0.1, help="seconds that a turn lasts")
-    parser.add_argument("--hold", action="store_true", help="a turn lasts until SIGUSR2")
-    parser.add_argument("--say", default="", help="its last words in every turn")
-    parser.add_argument("--on-turn", default="", help="command that each turn runs, with its text on stdin")
-    parser.add_argument("--draft", default="", help="text that is half typed at the start")
-    parser.add_argument("--swallow", type=int, default=0, help="so many times Enter does not submit")
-    parser.add_argument("--hook-times", type=int, default=1, help="each hook runs so many times")
-    parser.add_argument("--lose", default="", metavar="EVENT", help="what its hooks print is lost")
-    parser.add_argument("--more", type=_json, default={}, help="fields of a newer version, into every hook's input")
+    parser.add_argument("--log", default=os.environ.get("STANDIN_LOG", os.devnull), help="event log file")
+    parser.add_argument("--work", type=float, default=0.1, help="duration of a turn in seconds")
+    parser.add_argument("--hold", action="store_true", help="keep each turn running until SIGUSR2")
+    parser.add_argument("--say", default="", help="final output of every turn")
+    parser.add_argument("--on-turn", default="", help="command to run in each turn, with the prompt on stdin")
+    parser.add_argument("--draft", default="", help="initial contents of the input box")
+    parser.add_argument("--swallow", type=int, default=0, help="number of Enter presses that do not submit")
+    parser.add_argument("--hook-times", type=int, default=1, help="run each hook this many times")
+    parser.add_argument("--lose", default="", metavar="EVENT", help="discard the output of this event's hooks")
+    parser.add_argument("--more", type=_json, default={}, help="JSON object of extra fields for every hook's input")
     parser.add_argument("--settings", action="append", default=[])
     parser.add_argument("--session-id", default="")
     parser.add_argument("-c", "--config", action="append", default=[])
-    given = [*sys.argv[1:2], *shlex.split(os.environ.get("STANDIN_OPTIONS", "")), *sys.argv[2:]]
-    options, _ = parser.parse_known_args(given)
+    arguments = [*sys.argv[1:2], *shlex.split(os.environ.get("STANDIN_OPTIONS", "")), *sys.argv[2:]]
+    options, _ = parser.parse_known_args(arguments)
     options.prompt = []
     options.paste, options.mode, options.swallow_as = True, "idle", "nothing"
     options.dialog_on_paste = False
@@ -91,7 +99,7 @@ def _options() -> argparse.Namespace:
 
 
 def _json(text: str) -> Any:
-    import json  # only where it is asked for
+    import json  # only needed for --more
 
     return json.loads(text)
 

@@ -1,7 +1,7 @@
-"""Runs the hooks of a stand-in agent as the real program would: by `/bin/sh -c`, apart, JSON both ways.
+"""Run a fake agent's hooks as a real harness does: through `/bin/sh -c`, in a new session, with JSON in and out.
 
-What a hook printed is judged by the rules of the harness: Claude Code takes plain text as context at some events and
-lets unknown keys pass; Codex drops the whole output for one unknown key and says nothing.
+Hook output is interpreted by the rules of each harness. Claude Code accepts plain text as context for some events and
+tolerates unknown keys. Codex silently discards the whole output if it has an unknown key.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from typing import Any
 __all__ = ("Answer", "Hooks", "claude_entries", "codex_entries")
 
 CONTEXT_LIMIT = 10_000
-"""Characters. What is longer goes into a file, and the model sees the beginning only."""
+"""Maximum context length in characters. A harness writes longer text to a file and shows the model only the start."""
 _PREVIEW = 2000
 _PLAIN_IS_CONTEXT = ("UserPromptSubmit", "SessionStart")
 _UNIVERSAL = {"continue", "stopReason", "suppressOutput", "systemMessage"}
@@ -39,18 +39,18 @@ _CODEX_KEYS = {
 
 @dataclasses.dataclass(slots=True)
 class Answer:
-    """What the hooks of one event said, together."""
+    """The combined output of all hooks for one event."""
 
     contexts: list[str] = dataclasses.field(default_factory=list)
     blocks: list[str] = dataclasses.field(default_factory=list)
-    """Reasons: of a prompt that is not sent, of a turn that goes on."""
+    """The reasons given for blocking a prompt or extending a turn."""
 
 
 Entry = dict[str, Any]
 
 
 def claude_entries(settings: list[str]) -> dict[str, list[Entry]]:
-    """Event → hooks, out of files or JSON texts with a `hooks` key."""
+    """Return the hooks by event, from files or JSON strings that have a `hooks` key."""
     found: dict[str, list[Entry]] = {}
     for setting in settings:
         text = setting if setting.lstrip().startswith("{") else Path(setting).read_text("utf-8")
@@ -59,7 +59,7 @@ def claude_entries(settings: list[str]) -> dict[str, list[Entry]]:
 
 
 def codex_entries(overrides: list[str], file: Path) -> dict[str, list[Entry]]:
-    """Event → hooks, out of `hooks.json` and of `-c key=value` (values are TOML)."""
+    """Return the hooks by event, from `hooks.json` and from `-c key=value` overrides with TOML values."""
     found: dict[str, list[Entry]] = {}
     if file.exists():
         _add(found, json.loads(file.read_text("utf-8")).get("hooks", {}))
@@ -75,13 +75,14 @@ def _add(found: dict[str, list[Entry]], hooks: Mapping[str, Any]) -> None:
         if isinstance(groups, list):
             entries = [entry for group in groups for entry in group["hooks"] if entry.get("type") == "command"]
             known = found.setdefault(event, [])
-            known += [entry for entry in entries if entry not in known]  # identical ones run once
+            known += [entry for entry in entries if entry not in known]  # identical hooks run once
 
 
 class Hooks:
-    """`note(event, **fields)` writes the log; `woken` is called, in a thread, with what a waiting hook said.
+    """Runs the configured hooks of one fake agent.
 
-    `times`: each hook runs so often. `lost`: an event whose hooks print in vain, as when they were ended too late.
+    `note(event, **fields)` writes to the log. `woken` is called from a thread with the output of a background hook.
+    Each hook runs `times` times. The output of hooks for the event `lost` is discarded, as if they had timed out.
     """
 
     def __init__(
@@ -100,49 +101,49 @@ class Hooks:
         self._lost = lost
         self._note = note
         self._woken = woken
-        self._waiting: list[subprocess.Popen[bytes]] = []
+        self._background: list[subprocess.Popen[bytes]] = []
 
     def fire(self, event: str, given: Mapping[str, Any], env: Mapping[str, str], cwd: str) -> Answer:
-        """Run the event's hooks to their end; those that wake later go on beside."""
+        """Run the hooks for `event` and wait for them, except for `asyncRewake` hooks, which run in the background."""
         answer = Answer()
         stdin = json.dumps(given).encode()
         for entry in self.entries.get(event, ()):
             for _ in range(self._times):
                 if entry.get("asyncRewake"):
-                    self._wait_beside(entry, stdin, env, cwd)
+                    self._run_in_background(entry, stdin, env, cwd)
                 else:
-                    self._judge(event, *self._run(event, entry, stdin, env, cwd), answer)
+                    self._interpret(event, *self._run(event, entry, stdin, env, cwd), answer)
         return answer
 
     def end(self) -> None:
-        """The program ends, and with it whatever waits to wake it."""
-        for process in self._waiting:
-            _end(process)
+        """Kill all background hooks."""
+        for process in self._background:
+            _kill(process)
 
     def _run(self, event: str, entry: Entry, stdin: bytes, env: Mapping[str, str], cwd: str) -> tuple[int, str, str]:
-        began = time.monotonic()
+        started = time.monotonic()
         process = _start(entry, env, cwd)
         try:
             out, err = process.communicate(stdin, float(entry.get("timeout", 60)))
             code = process.returncode
         except subprocess.TimeoutExpired:
-            _end(process)
+            _kill(process)
             process.communicate()
-            code, out, err = -1, b"", b""  # its output is lost, the turn goes on
+            code, out, err = -1, b"", b""  # The output is lost and the turn continues.
         texts = [data.decode("utf-8", "replace") for data in (out, err)]
-        spent_ms = round((time.monotonic() - began) * 1000)
-        self._note("hook", name=event, code=code, out=texts[0], err=texts[1], ms=spent_ms)
+        elapsed_ms = round((time.monotonic() - started) * 1000)
+        self._note("hook", name=event, code=code, out=texts[0], err=texts[1], ms=elapsed_ms)
         return (code, texts[0], texts[1]) if event != self._lost else (-1, "", "")
 
-    def _wait_beside(self, entry: Entry, stdin: bytes, env: Mapping[str, str], cwd: str) -> None:
+    def _run_in_background(self, entry: Entry, stdin: bytes, env: Mapping[str, str], cwd: str) -> None:
         process = _start(entry, env, cwd)
-        self._waiting = [one for one in self._waiting if one.poll() is None] + [process]
+        self._background = [hook for hook in self._background if hook.poll() is None] + [process]
 
         def wait() -> None:
             try:
                 _, err = process.communicate(stdin, float(entry.get("timeout", 600)))
             except subprocess.TimeoutExpired:
-                _end(process)
+                _kill(process)
                 process.communicate()
                 return
             if process.returncode == 2:
@@ -150,7 +151,7 @@ class Hooks:
 
         threading.Thread(target=wait, daemon=True).start()
 
-    def _judge(self, event: str, code: int, out: str, err: str, answer: Answer) -> None:
+    def _interpret(self, event: str, code: int, out: str, err: str, answer: Answer) -> None:
         if code == 2:
             answer.blocks.append(err)
             return
@@ -158,17 +159,17 @@ class Hooks:
             return
         if not out.lstrip().startswith("{"):
             if event in _PLAIN_IS_CONTEXT:
-                answer.contexts.append(_limited(out))
+                answer.contexts.append(_truncate(out))
             return
-        output = self._readable(event, out)
+        output = self._parse_output(event, out)
         if output.get("decision") == "block" and output.get("reason"):
             answer.blocks.append(str(output["reason"]))
         specific = output.get("hookSpecificOutput")
         if isinstance(specific, dict) and specific.get("hookEventName") == event:
-            answer.contexts += [_limited(text) for text in _texts(specific.get("additionalContext"))]
+            answer.contexts += [_truncate(text) for text in _texts(specific.get("additionalContext"))]
 
-    def _readable(self, event: str, out: str) -> dict[str, Any]:
-        """The output, empty where the harness would not take it."""
+    def _parse_output(self, event: str, out: str) -> dict[str, Any]:
+        """Parse a hook's JSON output. Return an empty dict if the real harness would reject it."""
         try:
             output = json.loads(out)
         except ValueError:
@@ -176,13 +177,13 @@ class Hooks:
         if not isinstance(output, dict):
             self._note("dropped", name=event, out=out)
             return {}
-        if self._is_codex and not _is_strict(event, output):
+        if self._is_codex and not _codex_accepts(event, output):
             self._note("dropped", name=event, out=out)
             return {}
         return output
 
 
-def _is_strict(event: str, output: dict[str, Any]) -> bool:
+def _codex_accepts(event: str, output: dict[str, Any]) -> bool:
     if not set(output) <= _UNIVERSAL | _CODEX_KEYS.get(event, set()):
         return False
     specific = output.get("hookSpecificOutput", {})
@@ -194,7 +195,7 @@ def _texts(context: object) -> Iterator[str]:
         yield context
 
 
-def _limited(text: str) -> str:
+def _truncate(text: str) -> str:
     return text if len(text) <= CONTEXT_LIMIT else f"<persisted-output>\n{text[:_PREVIEW]}"
 
 
@@ -210,8 +211,8 @@ def _start(entry: Entry, env: Mapping[str, str], cwd: str) -> subprocess.Popen[b
     )
 
 
-def _end(process: subprocess.Popen[bytes]) -> None:
-    """With what it started: it leads a session of its own."""
+def _kill(process: subprocess.Popen[bytes]) -> None:
+    """Kill a hook's whole process group."""
     if process.poll() is None:
-        with contextlib.suppress(ProcessLookupError):  # whoever waits for it in a thread was quicker
+        with contextlib.suppress(ProcessLookupError):  # Its waiting thread has already reaped it.
             os.killpg(process.pid, signal.SIGKILL)

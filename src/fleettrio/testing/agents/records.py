@@ -1,4 +1,4 @@
-"""The files that a stand-in agent keeps, as Claude Code does: what it is doing now, and its transcript."""
+"""A fake agent's session file and transcript, in the formats of Claude Code."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ __all__ = ("SessionFile", "Transcript")
 
 
 class SessionFile:
-    """`sessions/<pid>.json`: rewritten at every change, also after interrupts; removed at the end."""
+    """`sessions/<pid>.json`, which is rewritten on every status change (including interrupts) and removed on exit."""
 
     def __init__(self, folder: Path, cwd: str) -> None:
         folder.mkdir(parents=True, exist_ok=True)
@@ -23,7 +23,7 @@ class SessionFile:
         self._started_ms = _now_ms()
 
     def write(self, session: str, status: str) -> None:
-        facts: dict[str, Any] = {
+        record: dict[str, Any] = {
             "pid": os.getpid(),
             "sessionId": session,
             "cwd": self._cwd,
@@ -35,22 +35,22 @@ class SessionFile:
             "statusUpdatedAt": _now_ms(),
         }
         if status == "waiting":
-            facts["waitingFor"] = "permission prompt"
-        draft = self._path.with_suffix(".tmp")
-        draft.write_text(json.dumps(facts), "utf-8")
-        draft.replace(self._path)
+            record["waitingFor"] = "permission prompt"
+        temporary = self._path.with_suffix(".tmp")
+        temporary.write_text(json.dumps(record), "utf-8")
+        temporary.replace(self._path)
 
     def remove(self) -> None:
         self._path.unlink(missing_ok=True)
 
 
 class Transcript:
-    """One JSON object a line; contexts stand there only when they really went in."""
+    """A transcript in JSON lines. Hook context is recorded only if it reached the model."""
 
     def __init__(self, folder: Path, session: str, cwd: str) -> None:
-        place = folder / re.sub(r"[^a-zA-Z0-9]", "-", cwd)
-        place.mkdir(parents=True, exist_ok=True)
-        self.path = place / f"{session}.jsonl"
+        project_dir = folder / re.sub(r"[^a-zA-Z0-9]", "-", cwd)
+        project_dir.mkdir(parents=True, exist_ok=True)
+        self.path = project_dir / f"{session}.jsonl"
         self._session = session
         self.path.touch()
 

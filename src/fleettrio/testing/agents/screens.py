@@ -1,4 +1,4 @@
-"""How a stand-in for Claude Code or Codex looks: what their harness files read, and the title of the terminal."""
+"""The screens and terminal titles of a fake Claude Code or Codex, with the features that harness files match."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ NO_BREAK = "\xa0"
 
 
 def screen(agent: Agent) -> tuple[str, list[str]]:
-    """Title and lines."""
+    """Return the terminal title and the screen lines."""
     return _codex(agent) if agent.is_codex else _claude(agent)
 
 

@@ -1,9 +1,10 @@
-"""A program that stays and takes a message a line: `python -m fleettrio.testing.agents.talker --log FILE [options]`.
+"""A fake agent that reads one message per line: `python -m fleettrio.testing.agents.talker --log FILE [options]`.
 
-It speaks `lines` or, with `--stream-json`, as `claude -p --input-format stream-json` does (`fleettrio.transports.stream`).
-Each turn is answered with `--answer`, at once or, with `--hold`, when SIGUSR2 comes. With `--deaf` it reads nothing.
+It uses the `lines` protocol of `fleettrio.transports.stream` or, with `--stream-json`, the protocol of `claude -p
+--input-format stream-json`. Each turn ends with the output `--answer`, immediately or, with `--hold`, on SIGUSR2. With
+`--deaf` it never reads its input.
 
-The log has one JSON object a line: `{"event": …}` with `begun` (`pid`), `turn` (`text`) and `over`.
+The log has one JSON object per line, whose `event` is `begun` (with `pid`), `turn` (with `text`) or `over`.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ import sys
 
 
 def text_of(message: dict[str, object], *, is_claude: bool) -> str:
-    """The text of a message as it came."""
+    """Extract the text from an input message."""
     if not is_claude:
         return str(message["text"])
     inner = message["message"]
@@ -26,35 +27,35 @@ def text_of(message: dict[str, object], *, is_claude: bool) -> str:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description="a program that takes a message a line, and stands in for an agent")
-    parser.add_argument("--log", required=True, help="file for the events, one JSON object a line")
-    parser.add_argument("--answer", default="done", help="its last words of each turn")
-    parser.add_argument("--stream-json", action="store_true", help="speak as Claude Code does")
-    parser.add_argument("--hold", action="store_true", help="a turn lasts until SIGUSR2")
-    parser.add_argument("--deaf", action="store_true", help="read nothing")
-    parser.add_argument("--fail", action="store_true", help="every turn ends in an error")
+    parser = argparse.ArgumentParser(description="Run a fake agent that reads one JSON message per line.")
+    parser.add_argument("--log", required=True, help="append events to this file as JSON lines")
+    parser.add_argument("--answer", default="done", help="final output of every turn")
+    parser.add_argument("--stream-json", action="store_true", help="use the stream-json protocol of Claude Code")
+    parser.add_argument("--hold", action="store_true", help="keep each turn running until SIGUSR2")
+    parser.add_argument("--deaf", action="store_true", help="never read standard input")
+    parser.add_argument("--fail", action="store_true", help="end every turn with an error")
     options = parser.parse_args()
     wake, wake_in = os.pipe()
     os.set_blocking(wake_in, False)
     signal.set_wakeup_fd(wake_in)
     signal.signal(signal.SIGUSR2, lambda *_: None)
 
-    def note(event: str, **fields: object) -> None:
+    def log_event(event: str, **fields: object) -> None:
         with open(options.log, "ab") as log:
             log.write(json.dumps({"event": event, **fields}).encode() + b"\n")
 
-    def tell(message: dict[str, object]) -> None:
+    def emit(message: dict[str, object]) -> None:
         sys.stdout.write(json.dumps(message) + "\n")
         sys.stdout.flush()
 
     def finish() -> None:
-        note("over")
-        words = {"result": options.answer, "is_error": options.fail, "subtype": "success", "session_id": "s-1"}
+        log_event("over")
+        claude = {"result": options.answer, "is_error": options.fail, "subtype": "success", "session_id": "s-1"}
         plain = {"text": options.answer, "error": options.fail}
-        tell({"type": "result", **(words if options.stream_json else plain)})
+        emit({"type": "result", **(claude if options.stream_json else plain)})
 
     print("a line that is not a message")
-    note("begun", pid=os.getpid())
+    log_event("begun", pid=os.getpid())
     pending, is_busy = b"", False
     while True:
         ready, _, _ = select.select([wake] if options.deaf else [0, wake], [], [])
@@ -69,8 +70,8 @@ def main() -> None:
                 return
             *lines, pending = (pending + data).split(b"\n")
             for line in lines:
-                note("turn", text=text_of(json.loads(line), is_claude=options.stream_json))
-                tell({"type": "system", "subtype": "init"} if options.stream_json else {"type": "began"})
+                log_event("turn", text=text_of(json.loads(line), is_claude=options.stream_json))
+                emit({"type": "system", "subtype": "init"} if options.stream_json else {"type": "began"})
                 is_busy = options.hold
                 if not is_busy:
                     finish()
