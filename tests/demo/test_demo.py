@@ -1,4 +1,4 @@
-"""The demo itself: it tells the truth in its last line, inherits nothing, and leaves nothing behind."""
+"""Run the whole demo and check its result, its isolation from the caller's settings, and its clean-up."""
 
 from __future__ import annotations
 
@@ -16,33 +16,33 @@ from pathlib import Path
 import pytest
 
 import fleettrio
-from fleettrio.demo.main import LONGEST_PLACE, new_folder
+from fleettrio.demo.main import MAX_TMPDIR_BYTES, new_folder
 from fleettrio.demo.stories import STORIES
 from fleettrio.testing.waiting import wait_until
 
 SOURCE = str(Path(fleettrio.__file__).resolve().parent.parent)
-BOUND_S = 900.0
+TIMEOUT_S = 900.0
 
 
 @pytest.fixture
-def place() -> Iterator[Path]:
-    """Where the demo makes its folder: a short path, since sockets lie below it."""
+def temp_dir() -> Iterator[Path]:
+    """Create the demo's TMPDIR, with a path that is short enough for sockets."""
     folder = Path(tempfile.mkdtemp(prefix="ft-", dir="/tmp"))
     yield folder
     shutil.rmtree(folder)
 
 
 @pytest.fixture
-def env(place: Path) -> dict[str, str]:
-    """A caller whose own fleettrio must not be touched, and whose settings no daemon would start with."""
-    home = place / "home-of-the-caller"
+def env(temp_dir: Path) -> dict[str, str]:
+    """Return an environment with a home that the demo must not touch and a setting that no daemon accepts."""
+    home = temp_dir / "home-of-the-caller"
     caller = {**os.environ, "PYTHONPATH": SOURCE, "FLEETTRIO_HOME": str(home), "FLEETTRIO_TIMERS_BEAT_S": "never"}
-    return {**caller, "TMPDIR": str(place), "CLAUDECODE": "1", "FLEETTRIO_TOKEN": "nobody's"}
+    return {**caller, "TMPDIR": str(temp_dir), "CLAUDECODE": "1", "FLEETTRIO_TOKEN": "nobody's"}
 
 
 @contextmanager
 def demo(env: dict[str, str], *options: str) -> Iterator[subprocess.Popen[str]]:
-    """A running demo; ended, with all that it started, when the body leaves early."""
+    """Run the demo, and interrupt it if it is still running when the block ends."""
     command = [sys.executable, "-P", "-m", "fleettrio", "demo", *options]
     running = subprocess.Popen(command, env=env, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
     try:
@@ -53,77 +53,77 @@ def demo(env: dict[str, str], *options: str) -> Iterator[subprocess.Popen[str]]:
         running.communicate(timeout=300)
 
 
-def left_behind(folder: Path) -> list[str]:
-    """What still runs of the demo that lived below `folder`, by its command line or environment."""
+def demo_processes(folder: Path) -> list[str]:
+    """List the processes whose command line or environment mentions a demo directory under `folder`."""
     found = []
     for process in Path("/proc").glob("[0-9]*"):
         try:
-            told = (process / "cmdline").read_bytes() + (process / "environ").read_bytes()
+            details = (process / "cmdline").read_bytes() + (process / "environ").read_bytes()
         except OSError:
             continue
-        if process.name != str(os.getpid()) and str(folder / "ft-demo-").encode() in told:
-            found.append(f"{process.name} {told[:80]!r}")
+        if process.name != str(os.getpid()) and str(folder / "ft-demo-").encode() in details:
+            found.append(f"{process.name} {details[:80]!r}")
     return found
 
 
-def assert_ended(folder: Path) -> None:
-    """What was told to end has a moment for it."""
-    wait_until("what it started has ended", lambda: not left_behind(folder))
+def assert_all_exited(folder: Path) -> None:
+    """Wait until all of the demo's processes have exited."""
+    wait_until("the demo's processes have exited", lambda: not demo_processes(folder))
 
 
-def test_every_story_passes_and_nothing_is_left_behind(env: dict[str, str], place: Path) -> None:
+def test_every_story_passes_and_nothing_is_left_behind(env: dict[str, str], temp_dir: Path) -> None:
     with demo(env) as running:
-        output, _ = running.communicate(timeout=BOUND_S)
+        output, _ = running.communicate(timeout=TIMEOUT_S)
     lines = output.splitlines()
     assert lines[-1] == f"demo: {len(STORIES)} of {len(STORIES)} stories passed", output
     assert running.returncode == 0
-    assert "\x1b" not in output, "in a pipe it is plain"
-    assert_ended(place)
-    assert list(place.iterdir()) == [], "neither the demo's folder nor a home of the caller"
+    assert "\x1b" not in output, "piped output must have no escape sequences"
+    assert_all_exited(temp_dir)
+    assert list(temp_dir.iterdir()) == [], "the demo must remove its directory and not create the caller's home"
 
 
-def test_with_beta_switched_off_fewer_stories_pass_and_it_says_so(env: dict[str, str], place: Path) -> None:
+def test_stories_fail_when_beta_is_offline(env: dict[str, str], temp_dir: Path) -> None:
     with demo(env, "--without-beta", "--keep") as running:
-        output, _ = running.communicate(timeout=BOUND_S)
-    verdict = re.fullmatch(r"demo: (\d+) of (\d+) stories passed", output.splitlines()[-1])
-    assert verdict, output
-    assert int(verdict[1]) < int(verdict[2]) == len(STORIES)
+        output, _ = running.communicate(timeout=TIMEOUT_S)
+    summary = re.fullmatch(r"demo: (\d+) of (\d+) stories passed", output.splitlines()[-1])
+    assert summary, output
+    assert int(summary[1]) < int(summary[2]) == len(STORIES)
     assert running.returncode == 1
-    assert "no host 'beta'" in output or "does not know worker@beta" in output, "each story says what went wrong"
-    assert_ended(place)
-    (kept,) = place.iterdir()
+    failures = [line for line in output.splitlines() if "✗" in line]
+    assert len(failures) == len(STORIES) - int(summary[1]), output
+    assert any("worker@beta" in line for line in failures), "a failure must name the missing agent"
+    assert_all_exited(temp_dir)
+    (kept,) = temp_dir.iterdir()
     passwords = list(kept.glob("*/broker.password"))
     assert {file.parent.name for file in passwords} == {"alpha", "beta"}
     assert {file.stat().st_mode & 0o777 for file in passwords} == {0o600}
-    assert len({file.read_text() for file in passwords}) == 2, "each host has a login of its own"
+    assert len({file.read_text() for file in passwords}) == 2, "each host must have its own login"
     assert len({(kept / host / "state/keys/host.json").read_text() for host in ("alpha", "beta")}) == 2
 
 
-def test_stopped_in_the_middle_it_ends_what_it_started(env: dict[str, str], place: Path) -> None:
+def test_interrupt_stops_all_processes_and_removes_the_directory(env: dict[str, str], temp_dir: Path) -> None:
     with demo(env) as running:
         assert running.stdout
         for line in running.stdout:
             if line.startswith("2/"):
                 break
-        assert left_behind(place), "something runs to be ended"
+        assert demo_processes(temp_dir), "the demo must have started processes by now"
         running.send_signal(signal.SIGINT)
         output, _ = running.communicate(timeout=300)
     assert running.returncode == 130, output
-    assert_ended(place)
-    assert list(place.iterdir()) == []
+    assert_all_exited(temp_dir)
+    assert list(temp_dir.iterdir()) == []
 
 
-def test_an_unknown_option_is_named(env: dict[str, str]) -> None:
+def test_unknown_option_is_a_usage_error(env: dict[str, str]) -> None:
     with demo(env, "--without-gamma") as running:
         output, _ = running.communicate(timeout=300)
     assert running.returncode == 2
     assert "--without-gamma" in output
 
 
-def test_where_sockets_would_have_too_long_paths_it_goes_elsewhere(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    deep = tmp_path / ("d" * LONGEST_PLACE)
+def test_long_tmpdir_is_avoided_so_that_socket_paths_fit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    deep = tmp_path / ("d" * MAX_TMPDIR_BYTES)
     deep.mkdir()
     monkeypatch.setattr(tempfile, "tempdir", str(deep))
     folder = new_folder()

@@ -1,4 +1,4 @@
-"""The example bodies cover what really is sent, and they are found by an installed package."""
+"""The sample bodies cover realistic content and are shipped with the package."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from fleettrio.demo.examples import examples
 from tests.architecture.sources import ROOT
 
 
-def test_there_are_enough_of_them_and_all_differ() -> None:
+def test_there_are_at_least_twelve_distinct_samples() -> None:
     bodies = [example.body for example in examples()]
     assert len(bodies) >= 12
     assert len(set(bodies)) == len(bodies)
 
 
-def test_they_hold_what_breaks_careless_paths() -> None:
+def test_samples_cover_content_that_is_easily_corrupted() -> None:
     texts = {example.name: example.body.decode() for example in examples()}
     wanted = {
         "a heading": r"\A# ",
@@ -32,7 +32,7 @@ def test_they_hold_what_breaks_careless_paths() -> None:
         "CRLF": "\r\n",
         "a `;` at the very end": r";\Z",
         "one line": r"\A[^\n]+\n?\Z",
-        "words a shell would take": r"\$\(.*\)",
+        "shell substitution": r"\$\(.*\)",
         "tabs": "\t",
         "more lines than a screen has": r"\A(?:[^\n]*\n){40}",
     }
@@ -45,6 +45,6 @@ def test_the_examples_folder_and_the_package_hold_the_same_files() -> None:
     assert shown == {example.name: example.body for example in examples()}
 
 
-def test_the_package_data_names_them() -> None:
+def test_samples_are_listed_as_package_data() -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
     assert "messages/*" in project["tool"]["setuptools"]["package-data"]["fleettrio.demo"]

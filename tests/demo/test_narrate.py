@@ -1,4 +1,4 @@
-"""What the demo says: coloured for a person, plain for a pipe, and never silent for long."""
+"""The narrator's colours, progress lines and timeouts."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import re
 import pytest
 
 from fleettrio.demo import narrate
-from fleettrio.demo.narrate import Narrator, TooLate
+from fleettrio.demo.narrate import Narrator, WaitTimeout
 
 
 class Terminal(io.StringIO):
@@ -16,7 +16,7 @@ class Terminal(io.StringIO):
         return True
 
 
-def tell(out: io.StringIO, env: dict[str, str]) -> str:
+def narrate_sample(out: io.StringIO, env: dict[str, str]) -> str:
     narrator = Narrator(out, env)
     narrator.title("1/2  A story")
     narrator.passed(f"it went well: {narrator.id('9f31c2d4')}")
@@ -26,16 +26,16 @@ def tell(out: io.StringIO, env: dict[str, str]) -> str:
 
 
 def test_a_terminal_gets_colours_and_an_exact_last_line() -> None:
-    said = tell(Terminal(), {})
-    assert "\x1b[" in said
-    assert said.endswith("\ndemo: 1 of 2 stories passed\n")
+    output = narrate_sample(Terminal(), {})
+    assert "\x1b[" in output
+    assert output.endswith("\ndemo: 1 of 2 stories passed\n")
 
 
 @pytest.mark.parametrize("out", [io.StringIO(), Terminal()], ids=["pipe", "NO_COLOR"])
-def test_a_pipe_and_a_person_without_colours_get_plain_text(out: io.StringIO) -> None:
-    said = tell(out, {"NO_COLOR": "1"})
-    assert "\x1b" not in said
-    assert said.splitlines() == [
+def test_pipe_and_no_color_get_plain_text(out: io.StringIO) -> None:
+    output = narrate_sample(out, {"NO_COLOR": "1"})
+    assert "\x1b" not in output
+    assert output.splitlines() == [
         "",
         "1/2  A story",
         "   ✓ it went well: 9f31c2d4",
@@ -45,22 +45,22 @@ def test_a_pipe_and_a_person_without_colours_get_plain_text(out: io.StringIO) ->
     ]
 
 
-def test_what_takes_long_says_so_in_lines(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_slow_step_prints_progress_lines_in_a_pipe(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(narrate, "QUIET_S", 0.01)
     out = io.StringIO()
-    assert Narrator(out, {}).until("the broker starts", lambda: "…" in out.getvalue(), 90.0)
-    assert re.match(r"   … the broker starts \(\d+ s\)\n", out.getvalue())
+    assert Narrator(out, {}).until("the broker to start", lambda: "…" in out.getvalue(), 90.0)
+    assert re.match(r"   … .*the broker to start \(\d+ s\)\n", out.getvalue())
 
 
-def test_on_a_terminal_the_live_line_makes_room_for_the_next_one(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_progress_line_on_a_terminal_is_erased_by_the_next_line(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(narrate, "QUIET_S", 0.01)
     out = Terminal()
     narrator = Narrator(out, {"NO_COLOR": "1"})
-    narrator.until("the broker starts", lambda: "…" in out.getvalue(), 90.0)
+    narrator.until("the broker to start", lambda: "…" in out.getvalue(), 90.0)
     narrator.say("it is there")
     assert out.getvalue().endswith("\r\x1b[K   it is there\n")
 
 
-def test_what_does_not_come_is_named() -> None:
-    with pytest.raises(TooLate, match=r"not within 0\.01 s: the worker answers"):
-        Narrator(io.StringIO(), {}).until("the worker answers", lambda: None, 0.01)
+def test_timeout_error_names_the_limit_and_the_condition() -> None:
+    with pytest.raises(WaitTimeout, match=r"0\.01 s.*the worker to reply"):
+        Narrator(io.StringIO(), {}).until("the worker to reply", lambda: None, 0.01)

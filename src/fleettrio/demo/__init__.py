@@ -1,1 +1,7 @@
-"""`fleettrio demo`: two hosts, a broker and a worker on one machine, and a story about each promise."""
+"""`fleettrio demo`: run two hosts, a broker and scripted agents on one machine, and check each guarantee.
+
+- `main` runs the scenarios in `stories`, and `narrate` prints their progress.
+- `stage` sets up the fleet from `hosts`, `pane` and `repository`.
+- `lead` sends tasks, `worker` replies to them, and `workers` reads the workers' logs to verify the replies.
+- `examples` loads the sample message bodies, and `forger` publishes messages that must be refused.
+"""

@@ -1,4 +1,4 @@
-"""Somebody with a host's broker login who builds messages by hand, to show that the login alone is worth nothing."""
+"""Publish forged messages to the demo's broker, to show that a broker login is not enough to impersonate a host."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ from fleettrio.wire.signing import Signer
 
 __all__ = ("Forged", "Forger")
 
-_LIFE_MS = 600_000
+_TTL_MS = 600_000
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Forged:
-    """What was put on the broker."""
+    """The ids of a published forgery."""
 
     msg_id: MsgId
     trace_id: TraceId
@@ -32,7 +32,7 @@ class Forged:
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Forger:
-    """Logs in as `host`, and says that the person at `host` wrote it."""
+    """Uses the broker login of `host` to publish messages that claim to come from its operator."""
 
     port: int
     vhost: str
@@ -41,7 +41,7 @@ class Forger:
     host: HostId
 
     def publish(self, body: bytes, *, seed: bytes, to: Gid, inbox: Gid) -> Forged:
-        """A message signed with `seed` and addressed `to`, put into `inbox`."""
+        """Sign a message for `to` with the key `seed`, and route it to the queue of the agent `inbox`."""
         now = WallMs(time.time_ns() // 1_000_000)
         envelope = Envelope(
             kind=Kind.SEND,
@@ -53,13 +53,13 @@ class Forger:
             host=self.host,
             key_gen=1,
             ts=now,
-            expires_at=WallMs(now + _LIFE_MS),
+            expires_at=WallMs(now + _TTL_MS),
             depth=0,
         )
         header = encode_envelope(envelope)
         ((signature, _),) = Signer(self.fleet, self.host, 1, seed).sign([(header, body)])
         headers = table(field("fleet", header), field("sig", signature))
         with RawClient(self.port, self.vhost, user=self.host, password=self.password) as client:
-            verdict = client.publish(MSG, inbox, properties(headers), body, mandatory=True)
-        assert verdict == "ack", f"the broker said {verdict}"
+            result = client.publish(MSG, inbox, properties(headers), body, mandatory=True)
+        assert result == "ack", f"the broker did not confirm the message: {result}"
         return Forged(envelope.msg_id, envelope.trace_id)

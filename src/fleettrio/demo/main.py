@@ -1,4 +1,4 @@
-"""`fleettrio demo`: options, the order of things, and the verdict in the last line."""
+"""The demo's entry point: parse the options, run the stories and print the result."""
 
 from __future__ import annotations
 
@@ -19,74 +19,78 @@ from fleettrio.testing.stopping import stopped_by_signals
 
 __all__ = ("new_folder", "run_demo")
 
-LONGEST_PLACE = 50
-"""Bytes: what the folders of the demo and a socket's name leave of the 100 that every system takes."""
+MAX_TMPDIR_BYTES = 50
+"""The longest usable temporary directory path.
+
+The demo's subdirectories and socket names take up the rest of the 100 bytes that every system allows for a socket path.
+"""
 
 
 def run_demo(arguments: list[str]) -> int:
-    """Run every story. 0 when all passed, 1 when fewer did, 2 for bad options, 130 when it was stopped.
+    """Run every story and return the exit code: 0 if all passed, 1 if any failed, or 130 if interrupted.
 
-    Whatever it started has ended when it returns, and its folder is gone unless `--keep` was given.
+    Invalid options exit with 2. On return, all child processes have stopped and the demo's directory has been removed,
+    unless `--keep` was given.
     """
     options = _parser().parse_args(arguments)
     narrator = Narrator()
-    began = time.monotonic()
+    started = time.monotonic()
     folder = new_folder()
     try:
         with stopped_by_signals():
             passed = _run(folder, narrator, with_beta=not options.without_beta)
     except KeyboardInterrupt:
-        narrator.plain("stopped; everything that was started has ended")
+        narrator.plain("interrupted; all demo processes have stopped")
         return STOPPED
     except FleetTrioError as error:
-        narrator.failed(f"the stage could not be set up: {error}" + (f"\nhint: {error.hint}" if error.hint else ""))
+        narrator.failed(f"could not set up the demo: {error}" + (f"\nhint: {error.hint}" if error.hint else ""))
         passed = 0
     finally:
         if options.keep:
-            narrator.plain(f"everything is kept in {folder}")
+            narrator.plain(f"demo files kept in {folder}")
         else:
             shutil.rmtree(folder, ignore_errors=True)
-    narrator.plain(f"\ntook {time.monotonic() - began:.0f} s")
+    narrator.plain(f"\ntook {time.monotonic() - started:.0f} s")
     narrator.plain(f"demo: {passed} of {len(STORIES)} stories passed")
     return 0 if passed == len(STORIES) else 1
 
 
 def new_folder() -> Path:
-    """A temporary folder in the usual place, or where sockets in it have short enough paths."""
-    usual = tempfile.gettempdir()
-    place = usual if len(os.fsencode(usual)) <= LONGEST_PLACE else "/tmp"  # noqa: S108 - the folder in it has a random name
-    return Path(tempfile.mkdtemp(prefix="ft-demo-", dir=place))
+    """Create a temporary directory, under /tmp if the default location would make socket paths too long."""
+    default = tempfile.gettempdir()
+    parent = default if len(os.fsencode(default)) <= MAX_TMPDIR_BYTES else "/tmp"  # noqa: S108 - mkdtemp picks a random name
+    return Path(tempfile.mkdtemp(prefix="ft-demo-", dir=parent))
 
 
 def _parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(prog="fleettrio demo", description="two hosts, a broker, a worker, and stories")
-    parser.add_argument("--keep", action="store_true", help="leave the folder with homes, logs and the broker's data")
-    parser.add_argument("--without-beta", action="store_true", help="with beta switched off: fewer stories pass")
+    parser = argparse.ArgumentParser(prog="fleettrio demo", description="Run a demo fleet on this machine.")
+    parser.add_argument("--keep", action="store_true", help="keep the directory with host state, logs and broker data")
+    parser.add_argument("--without-beta", action="store_true", help="leave beta offline, so that some stories fail")
     return parser
 
 
 def _run(folder: Path, narrator: Narrator, *, with_beta: bool) -> int:
-    """How many stories passed."""
-    narrator.title(f"The stage, in {folder}")
+    """Run the stories and return how many passed."""
+    narrator.title(f"Starting a fleet of two hosts, alpha and beta, in {folder}")
     with Stage(folder, narrator, with_beta=with_beta) as stage:
         lead = Lead(stage)
-        passed = sum(_tell(number, story, lead) for number, story in enumerate(STORIES, 1))
-        narrator.title("The end: worker, daemons and broker are ended")
+        passed = sum(_run_story(number, story, lead) for number, story in enumerate(STORIES, 1))
+        narrator.title("Stopping the agents, daemons and broker")
     return passed
 
 
-def _tell(number: int, story: Story, lead: Lead) -> bool:
+def _run_story(number: int, story: Story, lead: Lead) -> bool:
     narrator = lead.stage.narrator
     narrator.title(f"{number}/{len(STORIES)}  {story.__doc__}")
-    began = time.monotonic()
+    started = time.monotonic()
     try:
-        lead.stage.ready()
-        lead.told(f"Show this: {story.__doc__}")
+        lead.stage.restore()
+        lead.prompt(f"Demonstrate this: {story.__doc__}")
         story(lead)
     except FleetTrioError as error:
         narrator.failed(str(error) + (f"\nhint: {error.hint}" if error.hint else ""))
         return False
-    narrator.passed(f"story {number} passed ({time.monotonic() - began:.1f} s)")
+    narrator.passed(f"story {number} passed ({time.monotonic() - started:.1f} s)")
     return True
 
 

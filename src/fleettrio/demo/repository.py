@@ -1,4 +1,4 @@
-"""A git repository of the demo: the project that lead and coder work on, each in a clone of their own."""
+"""The demo's git project, of which the lead and the coder each have a clone."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ __all__ = ("Repository",)
 
 
 class Repository:
-    """One work tree. Neither the person's git configuration nor any hook has a part in it."""
+    """A git working tree, isolated from the user's git configuration and hooks."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
 
     @classmethod
-    def founded(cls, folder: Path, name: str, text: str) -> Repository:
-        """A new one, with one commit that has the file `name`."""
+    def create(cls, folder: Path, name: str, text: str) -> Repository:
+        """Create a repository with a single commit that adds the file `name`."""
         folder.mkdir(parents=True)
         repository = cls(folder)
         repository.git("init", "--quiet", "--initial-branch", "main")
@@ -31,10 +31,10 @@ class Repository:
         return Repository(folder)
 
     def commit(self, author: str, name: str, text: str) -> None:
-        """The file `name` has this text from now on, says `author`."""
+        """Write `text` to the file `name` and commit it as `author`."""
         (self.folder / name).write_text(text, "utf-8")
         self.git("add", "--all")
-        self.git("commit", "--quiet", "--message", f"{name} as {author} wants it", author=author)
+        self.git("commit", "--quiet", "--message", f"Update {name}", author=author)
 
     def git(self, *command: str, author: str = "lead") -> str:
         env = {name: value for name, value in os.environ.items() if not name.startswith("GIT_")}
@@ -42,11 +42,11 @@ class Repository:
         for role in ("AUTHOR", "COMMITTER"):
             env |= {f"GIT_{role}_NAME": author, f"GIT_{role}_EMAIL": f"{author}@example.org"}
         try:
-            done = subprocess.run(
+            result = subprocess.run(
                 ["git", *command], cwd=self.folder, env=env, capture_output=True, text=True, check=False
             )
         except FileNotFoundError as error:
             raise FleetTrioError("git is not installed on this machine", hint="apt-get install git") from error
-        if done.returncode != 0:
-            raise FleetTrioError(f"git {command[0]}: {done.stderr.strip()}")
-        return done.stdout.strip()
+        if result.returncode != 0:
+            raise FleetTrioError(f"git {command[0]}: {result.stderr.strip()}")
+        return result.stdout.strip()

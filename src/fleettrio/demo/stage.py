@@ -1,6 +1,6 @@
-"""What the stories play on: a private broker, the hosts alpha and beta, a lead and a worker, and a project.
+"""The fleet that the stories run on: a private broker, the hosts alpha and beta, two agents and a git project.
 
-`ready()` brings back whatever a story killed, so that each story starts on the same stage.
+`Stage.restore` restarts anything that a story has killed, so that the next story begins with a working fleet.
 """
 
 from __future__ import annotations
@@ -40,10 +40,10 @@ groups = ["crew"]
 
 
 class Stage:
-    """A context manager: set up on entering, everything that was started has ended on leaving, by its process id."""
+    """A context manager that sets up the demo fleet and stops all its processes on exit."""
 
     def __init__(self, folder: Path, narrator: Narrator, *, with_beta: bool = True) -> None:
-        """`with_beta` False: beta is in the fleet, but switched off."""
+        """Prepare the fleet in `folder`. If `with_beta` is false, beta is a member but is never started."""
         self.narrator = narrator
         self.with_beta = with_beta
         self.folder = folder
@@ -58,7 +58,7 @@ class Stage:
         self.pane = WorkerPane(self.worker, self.beta.env, narrator)
         self.passwords = {host.name: secrets.token_urlsafe(18) for host in self.hosts}
         self.broker = BrokerNode(folder / "broker")
-        self._broker_runs = False
+        self._broker_running = False
         self.lead_token = ""
 
     def __enter__(self) -> Self:
@@ -74,21 +74,21 @@ class Stage:
 
     def _set_up(self) -> None:
         say = self.narrator.say
-        with ThreadPoolExecutor(max_workers=1) as beside:
-            starting = beside.submit(self.start_broker)
-            self.project = Repository.founded(self.folder / "work-alpha", PROJECT_FILE, "TRIES = 3\n")
+        with ThreadPoolExecutor(max_workers=1) as pool:
+            starting = pool.submit(self.start_broker)
+            self.project = Repository.create(self.folder / "work-alpha", PROJECT_FILE, "TRIES = 3\n")
             self.clone = self.project.clone(self.folder / "work-beta")
             profile = _PROFILE.format(
                 command=json.dumps(self.logs[CODER].command), cwd=json.dumps(str(self.clone.folder))
             )
-            for host, more in ((self.alpha, ""), (self.beta, profile)):
-                host.settle(f"amqp://127.0.0.1:{self.broker.port}/{VHOST}", self.passwords[host.name], more)
-            self._found_fleet()
+            for host, extra in ((self.alpha, ""), (self.beta, profile)):
+                host.write_config(f"amqp://127.0.0.1:{self.broker.port}/{VHOST}", self.passwords[host.name], extra)
+            self._create_fleet()
             starting.result()
-        # What an administrator does once: the fleet's exchanges, and for each host a login that reaches its own queues.
+        # An administrator's one-time setup: the exchanges, and for each host a login limited to its own queues.
         logins = {name: (name, password) for name, password in self.passwords.items()}
         self.broker.import_definitions(definitions(VHOST, logins, reporter="alpha"))
-        say(f"broker   a private RabbitMQ node on port {self.broker.port}, a login with least rights for each host")
+        say(f"broker   a private RabbitMQ node on port {self.broker.port}, with a restricted login for each host")
         for host in self._running():
             host.begin()
         for host in self._running():
@@ -96,20 +96,22 @@ class Stage:
         attach = ("attach", "--name", "lead", "--role", "lead", "--json")
         attached = self.alpha.call(*attach, cwd=self.project.folder).json()
         self.lead_token = attached["token"]
-        say(f"alpha    its own home, key and login; {LEAD} fetches its mail (pull)")
+        say(f"alpha    runs the agent {LEAD}, which sends tasks and fetches the replies")
         if self.with_beta:
             self.pane.start()
             pane = ("--pane", self.pane.target, "--harness", "script")
             self.beta.call("attach", "--name", "worker", "--role", "worker", *pane)
-            say(f"beta     its own home, key and login; {WORKER} lives in tmux pane {self.pane.target}")
+            say(f"beta     runs the agent {WORKER}, whose messages are typed into tmux pane {self.pane.target}")
+            say("The agents are scripts. To prove that it read a task, a worker replies with the task's SHA-256")
+            say("and a random number, and the demo checks both against the worker's own log.")
         else:
-            say("beta     its own home, key and login; it is switched off")
+            say("beta     is a member of the fleet, but is offline")
 
-    def _found_fleet(self) -> None:
-        """As two people would: alpha founds, beta's line is added, the signed file is carried over."""
+    def _create_fleet(self) -> None:
+        """Create the fleet on alpha, add beta's key, and import the signed fleet file on beta, as operators would."""
         self.alpha.call("init", "--new-fleet", FLEET)
-        self.alpha.call("host", "add", _line(self.beta), "--yes")
-        self.alpha.call("host", "add", _line(self.alpha), "--yes", "--grants", _GRANTS)
+        self.alpha.call("host", "add", _key_line(self.beta), "--yes")
+        self.alpha.call("host", "add", _key_line(self.alpha), "--yes", "--grants", _GRANTS)
         file = self.folder / "fleet.cbor"
         file.write_bytes(self.alpha.call("host", "export").out)
         self.beta.call("host", "import", str(file), "--yes")
@@ -117,8 +119,8 @@ class Stage:
     def _running(self) -> tuple[Host, ...]:
         return self.hosts if self.with_beta else (self.alpha,)
 
-    def ready(self) -> None:
-        """Everything runs and is connected again, whatever the story before did."""
+    def restore(self) -> None:
+        """Release the workers, restart the broker and any stopped daemon, and wait until all are connected."""
         for log in self.logs.values():
             log.release()
         self.start_broker()
@@ -128,25 +130,25 @@ class Stage:
         for host in self._running():
             host.wait_ready()
 
-    def let_expire(self, gid: str) -> None:
-        """An administrator's policy: what waits at the broker for this agent on beta dies at once."""
+    def expire_messages(self, gid: str) -> None:
+        """Set a broker policy that expires the messages queued for the agent `gid` after 100 ms."""
         policy = {"vhost": VHOST, "name": f"short-{gid}", "pattern": f"^agent\\.{gid}\\.", "apply-to": "queues"}
         self.broker.import_definitions({"policies": [{**policy, "priority": 1, "definition": {"message-ttl": 100}}]})
 
     def kill_broker(self) -> None:
-        """End the node as a power cut would. Its port and its data stay."""
+        """Simulate a broker crash. The port and the data are kept."""
         self.broker.kill()
-        self._broker_runs = False
+        self._broker_running = False
 
     def start_broker(self) -> None:
-        """Start the node; no-op when it runs."""
-        if not self._broker_runs:
-            with self.narrator.progress("the broker starts"):
+        """Start the broker unless it is already running."""
+        if not self._broker_running:
+            with self.narrator.progress("starting the broker"):
                 self.broker.start()
-            self._broker_runs = True
+            self._broker_running = True
 
     def close(self) -> None:
-        """Worker, daemons, broker: each is ended although ending another one failed."""
+        """Stop the worker, the daemons and the broker, continuing even if one of them fails to stop."""
         with contextlib.ExitStack() as stack:
             stack.callback(self.broker.close)
             for host in self.hosts:
@@ -155,6 +157,6 @@ class Stage:
             stack.callback(self.pane.close)
 
 
-def _line(host: Host) -> str:
-    """What `init` prints for the owner of the fleet."""
+def _key_line(host: Host) -> str:
+    """Run `fleettrio init` and return the public key line that the fleet's owner passes to `host add`."""
     return next(word for word in host.call("init").out.decode().split() if word.startswith("ft-host-1:"))

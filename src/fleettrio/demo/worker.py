@@ -1,17 +1,18 @@
-"""The demo's worker: `python -m fleettrio.demo.worker --log FILE --hold FILE`, a program in a tmux pane.
+"""The demo's worker, which runs in a tmux pane: `python -m fleettrio.demo.worker --log FILE --hold FILE`.
 
-It knows nothing of the demo. On each turn it takes the short id out of the frame, reads the exact body through
-`fleettrio show ID --body`, draws a number that nobody could know before, notes both in its log, and answers with
-`fleettrio reply ID`. Who it is, the daemon knows by the terminal it sits on.
+The worker is independent of the rest of the demo, and the daemon identifies it by its terminal. In each turn it takes
+the short id from the frame, reads the exact body with `fleettrio show ID --body`, picks an unpredictable number, logs
+the body's hash and the number, and sends both with `fleettrio reply ID`. If the task has a line `Ask NAME: QUESTION`,
+the worker asks that question mid-turn and quotes the answer in its reply.
 
-Rules: a turn is noted before anything is done with it, and the number before it is sent. While the hold file is there
-it sits on its answer. A daemon that does not run is waited for; the reply's key makes a repeated one the same message.
+Invariants:
+1. A turn is logged before it is processed, and the number is logged before it is sent.
+2. The reply is withheld while the hold file exists, for up to `TIMEOUT_S` seconds.
+3. Commands are retried while the daemon is down. The reply has an idempotency key, so a retry creates no duplicate.
 
-A brief that says `Ask NAME: QUESTION` makes it ask in the middle of its turn, and it quotes what it was answered.
-
-The log has one JSON object a line: `begun`, `turn` (`id stale`), `read` (`id size sha256 shown number`), `asked` (`id
-answer`), `answered` (`id reply`), `failed` (`id why`). `sha256` is that of the stored body, `shown` that of the text as
-it stood in the frame, `stale` what the frame said of code that moved.
+The log has one JSON object per line. The events and their fields are `begun`, `turn` (`id stale`), `read` (`id size
+sha256 shown number`), `asked` (`id answer`), `answered` (`id reply`) and `failed` (`id why`). `sha256` is the hash of
+the stored body, `shown` is the hash of the framed text, and `stale` lists the frame's warnings about changed code.
 """
 
 from __future__ import annotations
@@ -39,10 +40,10 @@ from fleettrio.transports.text.frame import unframe
 __all__ = ("ANSWER", "Worker", "find_id")
 
 ANSWER = "I read {size} bytes.\nsha256 {sha256}\nnumber {number}\n"
-PATIENCE_S = 120.0
-_LOOK_AGAIN_S = 0.1
+TIMEOUT_S = 120.0
+_POLL_INTERVAL_S = 0.1
 
-_foot = re.compile(r"\A\[fleettrio [0-9a-f]+\] end of (?P<id>[0-9a-f]{8}) · to answer:")
+_footer = re.compile(r"\A\[fleettrio [0-9a-f]+\] end of (?P<id>[0-9a-f]{8}) · to answer:")
 
 
 _stale = re.compile(r"(?m)^\[fleettrio [0-9a-f]+\] stale: (.+)$")
@@ -50,18 +51,18 @@ _question = re.compile(r"(?m)^Ask (?P<who>\S+): (?P<what>.+)$")
 
 
 def find_id(text: str) -> str | None:
-    """The short id that the last line of a framed text names; None when it wants no answer or is no frame."""
-    found = _foot.match(text.rsplit("\n", 1)[-1])
+    """Return the short id from a frame's last line, or None if `text` is not a frame that expects a reply."""
+    found = _footer.match(text.rsplit("\n", 1)[-1])
     return found["id"] if found else None
 
 
 class Worker(Composer):
-    """A composer whose turns are work. While it works its screen says so, and what is pasted then waits."""
+    """A fake agent that replies to each task. During a turn its screen shows it as busy, and pasted input waits."""
 
     def __init__(
         self, log: BinaryIO, hold: Path, command: Sequence[str], show: Callable[[list[str]], None] = paint
     ) -> None:
-        """`command` is how fleettrio is run, `show` puts the screen on the terminal."""
+        """Create a worker that runs fleettrio as `command` and draws its screen with `show`."""
         super().__init__(read_options(["--hold", "--log", os.devnull]), log)
         self._hold = hold
         self._command = command
@@ -86,79 +87,79 @@ class Worker(Composer):
         self.rest()
 
     def _work(self, short: str, text: str) -> str:
-        """Read, draw, note, answer; what to say about it on the screen."""
+        """Read a task, log it and reply. Return a summary line for the screen."""
         body = self._read(short)
         sha256 = hashlib.sha256(body).hexdigest()
         shown = hashlib.sha256(unframe(text).encode("utf-8", "surrogateescape")).hexdigest()
         number = secrets.randbelow(10**9)
         self.note("read", id=short, size=len(body), sha256=sha256, shown=shown, number=number)
-        _wait_gone(self._hold)
+        _wait_for_release(self._hold)
         answer = ANSWER.format(size=len(body), sha256=sha256, number=number) + self._ask(short, body)
         self.note("answered", id=short, reply=self._reply(short, answer.encode()))
         return f"{short}: {len(body)} bytes, number {number}"
 
     def _read(self, short: str) -> bytes:
-        """The stored body, byte for byte. Waits for a daemon that is away; raises `OSError` for any other failure."""
-        for done in self._tries(("show", short, "--body")):
-            if done.returncode == 0:
-                return done.stdout
-            if done.returncode != NO_DAEMON:
-                raise OSError(_words(done))
-        raise OSError("the daemon stayed away")
+        """Return the exact stored body. Retry while the daemon is down, and raise `OSError` on any other failure."""
+        for result in self._attempts(("show", short, "--body")):
+            if result.returncode == 0:
+                return result.stdout
+            if result.returncode != NO_DAEMON:
+                raise OSError(_describe_failure(result))
+        raise OSError("timed out waiting for the daemon")
 
     def _ask(self, short: str, body: bytes) -> str:
-        """Ask what the brief says, and wait; a line that quotes the answer. Empty when there is nothing to ask."""
+        """Ask the task's question and return a line quoting the answer, or an empty string if it has no question."""
         question = _question.search(body.decode("utf-8", "replace"))
         if question is None:
             return ""
         command = [*self._command, "ask", question["who"], question["what"]]
-        done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False)
-        if done.returncode != 0:
-            raise OSError(_words(done))
-        answer = unframe(done.stdout.decode("utf-8", "replace"))
+        result = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False)
+        if result.returncode != 0:
+            raise OSError(_describe_failure(result))
+        answer = unframe(result.stdout.decode("utf-8", "replace"))
         self.note("asked", id=short, answer=answer)
         return f"answered {answer}\n"
 
     def _reply(self, short: str, answer: bytes) -> str:
-        """Send it, and go on until the broker has it; the reply's id.
+        """Send the reply, retrying until the broker confirms it, and return its id.
 
-        The key makes the same command the same message; one that failed or is unknown is sent again by its id.
+        The key makes the command idempotent. A reply that failed or has an unknown outcome is retried by id.
         """
         reply = ""
         command: list[str] = ["reply", short, "-", "--key", short, "--json"]
-        for done in self._tries(command, answer):
-            if done.stdout:
-                reply = json.loads(done.stdout)["messages"][0]["msg_id"]
-            if done.returncode == 0 or (reply and done.returncode == USAGE):  # settled meanwhile: nothing to retry
+        for result in self._attempts(command, answer):
+            if result.stdout:
+                reply = json.loads(result.stdout)["messages"][0]["msg_id"]
+            if result.returncode == 0 or (reply and result.returncode == USAGE):  # USAGE: no longer needs a retry
                 return reply
-            if done.returncode not in (UNKNOWN, NO_DAEMON, NO_BROKER):
-                raise OSError(_words(done))
+            if result.returncode not in (UNKNOWN, NO_DAEMON, NO_BROKER):
+                raise OSError(_describe_failure(result))
             if reply:
                 command[:] = ["send", "--retry", reply, "-", "--json"]
-        raise OSError("neither daemon nor broker came back")
+        raise OSError("timed out waiting for the daemon or the broker")
 
-    def _tries(self, command: Sequence[str], given: bytes = b"") -> Iterator[subprocess.CompletedProcess[bytes]]:
-        """Run `command` again and again, as it stands each time, while there is patience."""
-        deadline = time.monotonic() + PATIENCE_S
+    def _attempts(self, command: Sequence[str], stdin: bytes = b"") -> Iterator[subprocess.CompletedProcess[bytes]]:
+        """Run `command` repeatedly for up to `TIMEOUT_S` seconds. The caller may modify it between attempts."""
+        deadline = time.monotonic() + TIMEOUT_S
         while time.monotonic() < deadline:
-            yield subprocess.run([*self._command, *command], input=given, capture_output=True, check=False)
-            time.sleep(_LOOK_AGAIN_S)
+            yield subprocess.run([*self._command, *command], input=stdin, capture_output=True, check=False)
+            time.sleep(_POLL_INTERVAL_S)
 
 
-def _words(done: subprocess.CompletedProcess[bytes]) -> str:
-    return f"{' '.join(done.args[-4:])}: exit {done.returncode}: {done.stderr.decode(errors='replace').strip()}"
+def _describe_failure(result: subprocess.CompletedProcess[bytes]) -> str:
+    return f"{' '.join(result.args[-4:])}: exit {result.returncode}: {result.stderr.decode(errors='replace').strip()}"
 
 
-def _wait_gone(hold: Path) -> None:
-    """Sit on it while the hold file is there."""
-    deadline = time.monotonic() + PATIENCE_S
+def _wait_for_release(hold: Path) -> None:
+    """Wait until the hold file is removed, for up to `TIMEOUT_S` seconds."""
+    deadline = time.monotonic() + TIMEOUT_S
     while hold.exists() and time.monotonic() < deadline:
-        time.sleep(_LOOK_AGAIN_S)
+        time.sleep(_POLL_INTERVAL_S)
 
 
 @contextlib.contextmanager
 def _raw_terminal() -> Iterator[None]:
-    """Keys as they come, pastes in brackets; the terminal is given back as it was."""
+    """Enable raw input and bracketed paste, and restore the terminal on exit."""
     before = termios.tcgetattr(0)
     tty.setraw(0, termios.TCSANOW)
     os.write(1, b"\x1b[?2004h")
@@ -170,15 +171,15 @@ def _raw_terminal() -> Iterator[None]:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description="an agent in a pane that reads, counts and answers")
-    parser.add_argument("--log", required=True, help="file for the events, one JSON object a line")
-    parser.add_argument("--hold", required=True, type=Path, help="no answer leaves while this file is there")
+    parser = argparse.ArgumentParser(description="Run an agent that replies to each task with its size and SHA-256.")
+    parser.add_argument("--log", required=True, help="append events to this file as JSON lines")
+    parser.add_argument("--hold", required=True, type=Path, help="withhold replies while this file exists")
     options = parser.parse_args()
-    nothing, _ = os.pipe()
+    unused_wakeup, _ = os.pipe()
     with open(options.log, "ab") as log, _raw_terminal():
         worker = Worker(log, options.hold, [sys.executable, "-P", "-m", "fleettrio"])
         worker.note("begun", pid=os.getpid())
-        run(worker, nothing)
+        run(worker, unused_wakeup)
 
 
 if __name__ == "__main__":

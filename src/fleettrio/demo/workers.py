@@ -1,4 +1,4 @@
-"""The workers of the demo: what each wrote down about its turns, and how it is made to sit on its answers."""
+"""Observe and control a `fleettrio.demo.worker` process through its log and hold files."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ __all__ = ("WorkerLog",)
 
 
 class WorkerLog:
-    """One worker's own log. Nobody but the worker writes it: it is what the stories are compared with."""
+    """A worker's event log. Only the worker writes it, so stories can use it as independent evidence."""
 
     def __init__(self, folder: Path, name: str) -> None:
         self._log = folder / f"{name}.jsonl"
@@ -19,21 +19,21 @@ class WorkerLog:
 
     @property
     def command(self) -> list[str]:
-        """The worker as a program with its arguments."""
+        """The command line that starts the worker."""
         program = [sys.executable, "-P", "-m", "fleettrio.demo.worker"]
         return [*program, "--log", str(self._log), "--hold", str(self._hold)]
 
     def events(self, name: str) -> list[dict[str, Any]]:
-        """What the worker wrote down under this name, oldest first."""
+        """Return the logged events called `name`, oldest first."""
         lines = self._log.read_bytes().split(b"\n")[:-1] if self._log.exists() else []
         return [event for event in map(json.loads, lines) if event["event"] == name]
 
     def find(self, name: str, short: str) -> dict[str, Any] | None:
-        """Its last event of this name about this message."""
+        """Return the latest event called `name` for the message with the short id `short`."""
         return next((event for event in reversed(self.events(name)) if event["id"] == short), None)
 
     def hold(self) -> None:
-        """From now on the worker sits on its answers."""
+        """Make the worker withhold its replies until `release`."""
         self._hold.touch()
 
     def release(self) -> None:

@@ -1,8 +1,12 @@
-"""The stories of the demo, one function each. A story that returns has passed; what it found wrong it raises."""
+"""The demo's stories: scenarios that each demonstrate and check one feature.
+
+A story is a function whose docstring is printed as its title. It passes by returning and fails by raising
+`FleetTrioError`. The order matters, because several stories use the agent that `spawned` starts.
+"""
 
 from __future__ import annotations
 
-from fleettrio.demo.stories.agents import code_moved, spawned, stopped
+from fleettrio.demo.stories.agents import drift, spawned, stopped
 from fleettrio.demo.stories.asking import asked
 from fleettrio.demo.stories.common import Story
 from fleettrio.demo.stories.dead_letters import dead_letter
@@ -20,7 +24,7 @@ STORIES: tuple[Story, ...] = (
     spawned,
     broadcast,
     claimed,
-    code_moved,
+    drift,
     traced,
     stopped,
     forged_message,

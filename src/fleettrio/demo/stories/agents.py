@@ -1,73 +1,81 @@
-"""Agents that are started, work on code that moves, and are ended."""
+"""Stories about spawning an agent, detecting changes to its code, and stopping it."""
 
 from __future__ import annotations
 
 from fleettrio.demo.lead import Lead, StoryFailed
 from fleettrio.demo.repository import Repository
 from fleettrio.demo.stage import CODER, LEAD, PROJECT_FILE
-from fleettrio.demo.stories.common import ANSWERS_S, HEARD_S, TURN_S, agent, gid_of, same, say_answered
+from fleettrio.demo.stories.common import (
+    REPLY_TIMEOUT_S,
+    SYNC_TIMEOUT_S,
+    TURN_TIMEOUT_S,
+    agent,
+    expect_equal,
+    expect_failure,
+    gid_of,
+    report_reply,
+)
 
-__all__ = ("code_moved", "spawned", "stopped")
+__all__ = ("drift", "spawned", "stopped")
 
 
 def spawned(lead: Lead) -> None:
-    """Spawn: the lead has a coder started on beta, in a git worktree of its own"""
+    """Spawn: the lead starts a coder on beta, in its own git worktree"""
     stage = lead.stage
-    outside = stage.alpha.cli("spawn", "coder@beta", "--cwd", "/", token=stage.lead_token)
-    if outside.code != 3 or "roots" not in outside.err:
-        raise StoryFailed(f"beta started an agent outside of the folders it allows: {outside.err}")
-    stage.narrator.passed("beta starts nobody outside of the folders that its profile allows")
+    outside = stage.alpha.cli("spawn", "coder@beta", "--cwd", "/", "--json", token=stage.lead_token)
+    expect_failure(outside, "spawn: cwd")
+    stage.narrator.passed("beta refused to start an agent outside the directories that its profile allows")
     body = b"You work on the project. How many bytes is this?\n"
-    with stage.narrator.progress(f"{CODER} starts"):
-        brief = lead.spawn(body, "coder@beta", "--name", "coder", "--worktree")
-    found = stage.narrator.until(f"{LEAD} sees {CODER}", lambda: agent(stage.alpha, CODER), HEARD_S)
-    stage.narrator.passed(f"{CODER} is ready: started by a profile of beta that alpha was granted, {found['status']}")
+    with stage.narrator.progress(f"starting {CODER}"):
+        task = lead.spawn(body, "coder@beta", "--name", "coder", "--worktree")
+    found = stage.narrator.until(f"alpha to see {CODER}", lambda: agent(stage.alpha, CODER), SYNC_TIMEOUT_S)
+    stage.narrator.passed(f"{CODER} started from a profile that alpha may use, and is {found['status']}")
     tree = _worktree(lead)
-    stage.narrator.passed(f"it works on branch {tree.git('branch', '--show-current')}, in a folder of its own")
-    answer = lead.collect([brief], ANSWERS_S)[brief.msg_id]
-    say_answered(lead, brief, lead.check(brief, answer))
+    stage.narrator.passed(f"{CODER} has its own worktree, on branch {tree.git('branch', '--show-current')}")
+    reply = lead.collect([task], REPLY_TIMEOUT_S)[task.msg_id]
+    report_reply(lead, task, lead.check(task, reply))
 
 
-def code_moved(lead: Lead) -> None:
-    """Drift: the code changes between the writing of a brief and its landing, and everybody is told"""
+def drift(lead: Lead) -> None:
+    """Drift: a file changes while a task about it is queued, and both agents are warned"""
     stage = lead.stage
     coder, tree = stage.logs[CODER], _worktree(lead)
     coder.hold()
-    first = lead.send("a brief that keeps it busy", b"Think about retries.\n", CODER)
-    stage.narrator.until(f"{CODER} is at work", lambda: coder.find("read", first.short), TURN_S)
+    first = lead.send("task to keep the coder busy", b"Think about retries.\n", CODER)
+    stage.narrator.until(f"{CODER} to start work", lambda: coder.find("read", first.short), TURN_TIMEOUT_S)
     body = f"Set TRIES in {PROJECT_FILE} to 5.\n".encode()
-    second = lead.send("a brief about a file", body, CODER, "--path", PROJECT_FILE, cwd=stage.project.folder)
-    stage.narrator.say(f"{LEAD} sent {stage.narrator.id(second.short)} about {PROJECT_FILE} while {CODER} is at work")
+    second = lead.send("task about a file", body, CODER, "--path", PROJECT_FILE, cwd=stage.project.folder)
+    stage.narrator.say(f"{LEAD} sent {stage.narrator.id(second.short)} about {PROJECT_FILE} while {CODER} was busy")
     tree.commit("mallory", PROJECT_FILE, "TRIES = 4\n")
-    stage.narrator.say(f"meanwhile mallory commits another {PROJECT_FILE} in the coder's worktree")
+    stage.narrator.say(f"meanwhile, mallory committed a change to {PROJECT_FILE} in the coder's worktree")
     coder.release()
-    turn = stage.narrator.until("the brief lands", lambda: coder.find("turn", second.short), TURN_S)
-    note = " ".join(turn["stale"])
-    if PROJECT_FILE not in note or "mallory" not in note:
-        raise StoryFailed(f"the coder was not told what moved: {note!r}")
-    stage.narrator.passed(f"{CODER} read above the brief: {note}")
-    shown = stage.narrator.until(f"{LEAD} is told", lambda: lead.show(second.msg_id)["stale"], HEARD_S)
-    same("what the lead's `fleettrio show` says", " ".join(shown.split()), note)
-    stage.narrator.passed("the lead's `fleettrio show` says the same")
-    answers = lead.collect([first, second], ANSWERS_S)
-    for brief in (first, second):
-        say_answered(lead, brief, lead.check(brief, answers[brief.msg_id]))
+    turn = stage.narrator.until("the task to be delivered", lambda: coder.find("turn", second.short), TURN_TIMEOUT_S)
+    warning = " ".join(turn["stale"])
+    if PROJECT_FILE not in warning or "mallory" not in warning:
+        raise StoryFailed(f"the coder was not warned about the change: {warning!r}")
+    stage.narrator.passed(f"{CODER} received the task with a warning: {warning}")
+    shown = stage.narrator.until(f"{LEAD} to be warned", lambda: lead.show(second.msg_id)["stale"], SYNC_TIMEOUT_S)
+    expect_equal("warning in `fleettrio show`", " ".join(shown.split()), warning)
+    stage.narrator.passed(f"{LEAD} sees the same warning in `fleettrio show`")
+    replies = lead.collect([first, second], REPLY_TIMEOUT_S)
+    for task in (first, second):
+        report_reply(lead, task, lead.check(task, replies[task.msg_id]))
 
 
 def stopped(lead: Lead) -> None:
-    """Stop: the coder is ended for good, and its work stays on its branch"""
+    """Stop: the lead stops the coder, whose commits stay on its branch"""
     stage = lead.stage
     branch = _worktree(lead).git("branch", "--show-current")
     lead.call("stop", CODER, "--reason", "the demo is over")
-    stage.narrator.until(f"alpha sees that {CODER} is gone", lambda: agent(stage.alpha, CODER) is None, HEARD_S)
-    same("worktrees that are left", len(stage.clone.git("worktree", "list").splitlines()), 1)
-    same("its last commit", stage.clone.git("log", "-1", "--format=%an", branch), "mallory")
-    stage.narrator.passed(f"pane, inbox and worktree are gone; what was committed is on branch {branch}")
+    stage.narrator.until(f"{CODER} to leave the roster", lambda: agent(stage.alpha, CODER) is None, SYNC_TIMEOUT_S)
+    expect_equal("remaining worktrees", len(stage.clone.git("worktree", "list").splitlines()), 1)
+    expect_equal("author of the last commit", stage.clone.git("log", "-1", "--format=%an", branch), "mallory")
+    stage.narrator.passed(f"the coder's pane, inbox and worktree were removed; its commits are on branch {branch}")
 
 
 def _worktree(lead: Lead) -> Repository:
-    """Where the coder works."""
+    """Return the coder's worktree. Raises `StoryFailed` if the coder is not running."""
     gid_of(lead.stage.alpha, CODER)
     folders = list((lead.stage.beta.paths.state_dir / "worktrees").iterdir())
-    same("worktrees on beta", len(folders), 1)
+    expect_equal("worktrees on beta", len(folders), 1)
     return Repository(folders[0])

@@ -1,43 +1,44 @@
-"""A question in the middle of the work: live, or not at all."""
+"""The story about questions, which reach a listening recipient immediately or fail."""
 
 from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-from fleettrio.demo.lead import Lead, StoryFailed
+from fleettrio.demo.lead import Lead
 from fleettrio.demo.stage import LEAD, WORKER
-from fleettrio.demo.stories.common import HEARD_S, TURN_S, same, say_answered
+from fleettrio.demo.stories.common import SYNC_TIMEOUT_S, TURN_TIMEOUT_S, expect_equal, expect_failure, report_reply
 
 __all__ = ("asked",)
 
 _QUESTION = "which port does the broker use?"
-_ANSWER = "5672; and keep it"
+_ANSWER = "5672, the default"
 
 
 def asked(lead: Lead) -> None:
-    """Ask: the worker asks in the middle of its work, and goes on in the same turn with the answer"""
+    """Ask: the worker asks the lead a question mid-task and continues with the answer in the same turn"""
     stage = lead.stage
-    unheard = stage.beta.cli("ask", LEAD, "is anybody there?")
-    if unheard.code != 3 or "does not listen" not in unheard.err:
-        raise StoryFailed(f"a question to somebody who does not listen: exit {unheard.code}, {unheard.err}")
-    stage.narrator.passed(f"a question while {LEAD} does not listen ends at once ({unheard.seconds:.1f} s)")
-    with ThreadPoolExecutor(max_workers=1) as beside:
-        brief = f"Look into the link.\nAsk {LEAD}: {_QUESTION}\n".encode()
-        waiting = beside.submit(lead.ask, "a brief with a question in it", brief, TURN_S)
-        question = stage.narrator.until(f"{WORKER} asks", lambda: _open_question(lead), HEARD_S)
-        stage.narrator.say(f"{LEAD} waits for an answer and is asked {stage.narrator.id(question['short'])} meanwhile")
+    attempt = stage.beta.cli("ask", LEAD, "is anybody there?", "--json")
+    expect_failure(attempt, "no-waiter")
+    stage.narrator.passed(f"while {LEAD} was not listening, a question failed immediately ({attempt.seconds:.1f} s)")
+    with ThreadPoolExecutor(max_workers=1) as pool:
+        body = f"Check the broker connection.\nAsk {LEAD}: {_QUESTION}\n".encode()
+        waiting = pool.submit(lead.delegate, "task that needs a question", body, TURN_TIMEOUT_S)
+        question = stage.narrator.until(f"{WORKER} to ask", lambda: _open_question(lead), SYNC_TIMEOUT_S)
+        stage.narrator.say(
+            f"{LEAD}, waiting for a reply, was asked {stage.narrator.id(question['short'])}: {_QUESTION}"
+        )
         lead.call("answer", question["short"], _ANSWER)
-        sent, answer = waiting.result()
-    number = lead.check(sent, answer)
-    heard = stage.worker.find("asked", sent.short)
-    same(f"what {WORKER} was answered", heard and heard["answer"], _ANSWER)
-    same("how many turns that took", [turn["id"] for turn in stage.worker.events("turn")].count(sent.short), 1)
-    stage.narrator.passed(f"the answer came out of the very call that asked: {_ANSWER}")
-    say_answered(lead, sent, number)
+        sent, reply = waiting.result()
+    number = lead.check(sent, reply)
+    logged = stage.worker.find("asked", sent.short)
+    expect_equal(f"answer received by {WORKER}", logged and logged["answer"], _ANSWER)
+    expect_equal("turns for this task", [turn["id"] for turn in stage.worker.events("turn")].count(sent.short), 1)
+    stage.narrator.passed(f"the worker's `fleettrio ask` returned the answer: {_ANSWER}")
+    report_reply(lead, sent, number)
 
 
 def _open_question(lead: Lead) -> dict[str, Any] | None:
-    """What stands first in the lead's inbox."""
+    """Return the first question in the lead's inbox, if there is one."""
     rows: list[dict[str, Any]] = lead.call("inbox", "--json").json()["messages"]
     return next((row for row in rows if row["kind"] == "ASK"), None)

@@ -1,4 +1,4 @@
-"""What several stories do, and how long they wait."""
+"""Checks and timeouts shared by the stories."""
 
 from __future__ import annotations
 
@@ -6,64 +6,77 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from fleettrio.demo.hosts import Host
-from fleettrio.demo.lead import Brief, Lead, StoryFailed
+from fleettrio.demo.lead import Lead, StoryFailed, Task
 from fleettrio.demo.stage import WORKER, Stage
+from fleettrio.errors import FAILED
 from fleettrio.ids import Gid
+from fleettrio.testing.hosts import Outcome
 
 __all__ = (
-    "ANSWERS_S",
-    "HEARD_S",
-    "TURN_S",
+    "REPLY_TIMEOUT_S",
+    "SYNC_TIMEOUT_S",
+    "TURN_TIMEOUT_S",
     "Story",
     "agent",
-    "all_answered",
+    "expect_equal",
+    "expect_failure",
     "gid_of",
     "ids",
-    "same",
-    "say_answered",
+    "report_reply",
+    "verify_replies",
 )
 
-HEARD_S = 90.0
-TURN_S = 120.0
-ANSWERS_S = 180.0
+SYNC_TIMEOUT_S = 90.0
+TURN_TIMEOUT_S = 120.0
+REPLY_TIMEOUT_S = 180.0
 
 Story = Callable[[Lead], None]
 
 
 def agent(host: Host, address: str, status: str = "") -> dict[str, Any] | None:
-    """What a host knows of an agent, if it is in this state."""
+    """Return a host's view of an agent, or None if the agent is unknown or does not have the given `status`."""
     agents = host.call("list", "--json").json()["agents"]
     found = (agent for agent in agents if agent["address"] == address and status in ("", agent["status"]))
     return next(found, None)
 
 
 def gid_of(host: Host, address: str) -> Gid:
-    """Raises `StoryFailed` when the host does not know it."""
+    """Return an agent's global id. Raises `StoryFailed` if the host does not know the agent."""
     found = agent(host, address)
     if found is None:
-        raise StoryFailed(f"{host.name} does not know {address}")
+        raise StoryFailed(f"{address} is not in the roster of {host.name}")
     return Gid(found["gid"])
 
 
-def same(what: str, got: object, wanted: object) -> None:
-    """Raises `StoryFailed` unless it is what was promised."""
-    if got != wanted:
-        raise StoryFailed(f"{what}: {got}, should be {wanted}")
+def expect_equal(what: str, actual: object, expected: object) -> None:
+    """Raise `StoryFailed`, naming `what`, unless the two values are equal."""
+    if actual != expected:
+        raise StoryFailed(f"{what}: expected {expected}, got {actual}")
 
 
-def all_answered(lead: Lead, briefs: Sequence[Brief]) -> None:
-    """Fetch the answers and compare each; no message was a turn twice."""
-    answers = lead.collect(briefs, ANSWERS_S)
-    for brief in briefs:
-        say_answered(lead, brief, lead.check(brief, answers[brief.msg_id]))
-    lead.stage.narrator.passed(f"{lead.check_once()} turns of {WORKER} so far, each a different message")
+def expect_failure(result: Outcome, reason: str) -> None:
+    """Raise `StoryFailed` unless a command run with `--json` reported that its message failed with `reason`."""
+    if result.code != FAILED or not result.out:
+        raise StoryFailed(f"{result.command}: expected a `{reason}` failure, got exit code {result.code}\n{result.err}")
+    message = result.json()["messages"][0]
+    expect_equal(result.command, (message["state"], message["reason"]), ("failed", reason))
 
 
-def say_answered(lead: Lead, brief: Brief, number: int) -> None:
+def verify_replies(lead: Lead, tasks: Sequence[Task]) -> None:
+    """Fetch and verify the reply to each task, and check that no message was delivered twice."""
+    replies = lead.collect(tasks, REPLY_TIMEOUT_S)
+    for task in tasks:
+        report_reply(lead, task, lead.check(task, replies[task.msg_id]))
+    lead.stage.narrator.passed(
+        f"{WORKER} has received {lead.check_no_duplicates()} messages so far, none of them twice"
+    )
+
+
+def report_reply(lead: Lead, task: Task, number: int) -> None:
     narrator = lead.stage.narrator
-    mark = narrator.id(brief.short)
-    narrator.passed(f"{mark}  {brief.name}: {len(brief.body)} bytes, same SHA-256 on both sides, number {number}")
+    short = narrator.id(task.short)
+    narrator.passed(f"{short}  {task.name}: reply verified ({len(task.body)} bytes, SHA-256 matches, number {number})")
 
 
-def ids(stage: Stage, briefs: Sequence[Brief]) -> str:
-    return " ".join(stage.narrator.id(brief.short) for brief in briefs)
+def ids(stage: Stage, tasks: Sequence[Task]) -> str:
+    return " ".join(stage.narrator.id(task.short) for task in tasks)

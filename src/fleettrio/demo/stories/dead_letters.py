@@ -1,4 +1,4 @@
-"""What the broker could not deliver: the sender hears why, and a person looks at it."""
+"""The story about dead letters: messages that the broker could not deliver."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import Any
 
 from fleettrio.demo.lead import Lead, StoryFailed
 from fleettrio.demo.stage import LEAD
-from fleettrio.demo.stories.common import HEARD_S, TURN_S, agent, gid_of, same
+from fleettrio.demo.stories.common import SYNC_TIMEOUT_S, TURN_TIMEOUT_S, agent, expect_equal, gid_of
 
 __all__ = ("dead_letter",)
 
@@ -14,41 +14,41 @@ _CLERK = "clerk@beta"
 
 
 def dead_letter(lead: Lead) -> None:
-    """A dead letter: it expires on its queue, the lead is told once, a person finds it and throws it away"""
+    """Dead letter: a message expires in the broker, the sender is notified, and the operator discards it"""
     stage = lead.stage
     stage.beta.call("attach", "--name", "clerk", "--takes", "pull")
-    stage.narrator.until(f"alpha sees {_CLERK}", lambda: _has_inbox(lead), HEARD_S)
-    stage.let_expire(gid_of(stage.alpha, _CLERK))
+    stage.narrator.until(f"alpha to see {_CLERK}", lambda: _has_inbox(lead), SYNC_TIMEOUT_S)
+    stage.expire_messages(gid_of(stage.alpha, _CLERK))
     stage.beta.stop()
-    stage.narrator.say(f"beta is switched off; by a policy of the broker nothing waits long for {_CLERK}")
-    brief = lead.send("a brief that nobody fetches", b"The minutes of today, please.\n", _CLERK)
-    stage.narrator.say(f"{LEAD} sent {stage.narrator.id(brief.short)}")
-    view = stage.narrator.until(f"{LEAD} is told", lambda: _ended(lead, brief.msg_id), TURN_S)
-    same("its end", (view["state"], view["reason"]), ("expired", "expired"))
-    stage.narrator.passed(f"{LEAD} is told: {view['sentence']}")
-    letter = stage.narrator.until("it is among the dead letters", lambda: _letter(lead, brief.msg_id), HEARD_S)
-    told = stage.alpha.call("trace", brief.trace_id, "--local", "--json").json()["journal"]
-    same("how often that was told", [line["what"] for line in told].count("dead-letter"), 1)
+    stage.narrator.say(f"stopped beta and set a broker policy that quickly expires messages for {_CLERK}")
+    task = lead.send("unfetched task", b"Please send today's minutes.\n", _CLERK)
+    stage.narrator.say(f"{LEAD} sent {stage.narrator.id(task.short)}")
+    view = stage.narrator.until(f"{LEAD} to be notified", lambda: _final_status(lead, task.msg_id), TURN_TIMEOUT_S)
+    expect_equal("final state and reason", (view["state"], view["reason"]), ("expired", "expired"))
+    stage.narrator.passed(f"{LEAD} was notified: {view['sentence']}")
+    letter = stage.narrator.until("the dead letter", lambda: _find_dead_letter(lead, task.msg_id), SYNC_TIMEOUT_S)
+    journal = stage.alpha.call("trace", task.trace_id, "--local", "--json").json()["journal"]
+    expect_equal("dead-letter reports", [line["what"] for line in journal].count("dead-letter"), 1)
     stage.narrator.passed(
-        f"`fleettrio dlq list` at alpha, the reporter: {letter['short']}, {letter['reason']}, told once"
+        f"`fleettrio dlq list` on alpha shows {letter['short']} ({letter['reason']}), which was reported once"
     )
     stage.alpha.call("dlq", "drop", letter["short"])
-    if _letter(lead, brief.msg_id):
-        raise StoryFailed("it was thrown away and is still there")
-    stage.narrator.passed("a person threw it away")
+    if _find_dead_letter(lead, task.msg_id):
+        raise StoryFailed("the dead letter is still listed after `fleettrio dlq drop`")
+    stage.narrator.passed("the operator discarded it with `fleettrio dlq drop`")
 
 
 def _has_inbox(lead: Lead) -> bool:
-    """The clerk's queue is at the broker, and alpha knows the clerk."""
-    there = agent(lead.stage.beta, _CLERK)
-    return there is not None and there["inbox"] == "open" and agent(lead.stage.alpha, _CLERK) is not None
+    """Return whether the clerk's queue exists on the broker and alpha knows the clerk."""
+    clerk = agent(lead.stage.beta, _CLERK)
+    return clerk is not None and clerk["inbox"] == "open" and agent(lead.stage.alpha, _CLERK) is not None
 
 
-def _ended(lead: Lead, msg_id: str) -> dict[str, Any] | None:
+def _final_status(lead: Lead, msg_id: str) -> dict[str, Any] | None:
     view = lead.show(msg_id)
     return view if view["state"] not in ("waiting", "accepted", "written", "confirmed") else None
 
 
-def _letter(lead: Lead, msg_id: str) -> dict[str, Any] | None:
+def _find_dead_letter(lead: Lead, msg_id: str) -> dict[str, Any] | None:
     letters: list[dict[str, Any]] = lead.stage.alpha.call("dlq", "list", "--json").json()["letters"]
     return next((letter for letter in letters if letter["msg_id"] == msg_id), None)

@@ -1,4 +1,4 @@
-"""Briefs and their answers: every body byte for byte, and whatever is killed meanwhile, once."""
+"""Stories about tasks and replies: bodies arrive unchanged and without duplicates, even across crashes."""
 
 from __future__ import annotations
 
@@ -6,105 +6,109 @@ from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 
 from fleettrio.demo.examples import Example, examples
-from fleettrio.demo.lead import Brief, Lead, StoryFailed
+from fleettrio.demo.lead import Lead, StoryFailed, Task
 from fleettrio.demo.stage import LEAD, WORKER
-from fleettrio.demo.stories.common import ANSWERS_S, TURN_S, all_answered, ids, say_answered
+from fleettrio.demo.stories.common import REPLY_TIMEOUT_S, TURN_TIMEOUT_S, ids, report_reply, verify_replies
 
 __all__ = ("beta_killed", "broker_killed", "delegate_and_reply", "late_reply")
 
 
 def delegate_and_reply(lead: Lead) -> None:
-    """Delegate and reply: every example body, byte for byte, from the lead and from the person at alpha"""
+    """Delegate and reply: the lead and the operator send sample tasks, and each arrives byte for byte"""
     stage = lead.stage
-    with ThreadPoolExecutor(max_workers=2) as both:
-        asked = [
-            both.submit(lead.ask, example.name, example.body, TURN_S, by_person=number % 2 == 1)
+    with ThreadPoolExecutor(max_workers=2) as pool:
+        futures = [
+            pool.submit(lead.delegate, example.name, example.body, TURN_TIMEOUT_S, as_operator=number % 2 == 1)
             for number, example in enumerate(examples())
         ]
-        for example, waiting in zip(examples(), asked, strict=True):
-            with stage.narrator.progress(f"{WORKER} works on {example.name}"):
-                brief, answer = waiting.result()
-            say_answered(lead, brief, lead.check(brief, answer))
+        for example, future in zip(examples(), futures, strict=True):
+            with stage.narrator.progress(f"{WORKER} is working on {example.name}"):
+                task, reply = future.result()
+            report_reply(lead, task, lead.check(task, reply))
 
 
 def late_reply(lead: Lead) -> None:
-    """A late reply: alpha killed, the broker restarted, beta switched off, and still it is there"""
+    """Late reply: a reply survives while alpha, beta and the broker are all down"""
     stage = lead.stage
     example = examples()[0]
     stage.worker.hold()
-    brief, early = lead.ask(example.name, b"Take your time. " + example.body, 3.0)
+    task, early = lead.delegate(example.name, b"Take your time. " + example.body, 3.0)
     if early is not None:
-        raise StoryFailed(f"{early.short} came although the worker sat on it")
-    stage.narrator.say(f"{LEAD} sent {stage.narrator.id(brief.short)} ({brief.name}) and stopped waiting (exit 6)")
-    stage.narrator.until(f"{WORKER} has read it", lambda: stage.worker.find("read", brief.short), TURN_S)
+        raise StoryFailed(f"reply {early.short} arrived while the worker should have been holding it")
+    stage.narrator.say(f"{LEAD} sent {stage.narrator.id(task.short)} ({task.name}) and timed out (exit code 6)")
+    stage.narrator.until(f"{WORKER} to read it", lambda: stage.worker.find("read", task.short), TURN_TIMEOUT_S)
     stage.alpha.kill()
-    stage.narrator.say("alpha is killed (SIGKILL)")
+    stage.narrator.say("killed alpha's daemon (SIGKILL)")
     stage.worker.release()
-    replied = stage.narrator.until(f"{WORKER} has replied", lambda: stage.worker.find("answered", brief.short), TURN_S)
-    stage.narrator.say(f"{WORKER} replied {stage.narrator.id(replied['reply'][-8:])}; the broker has it")
+    replied = stage.narrator.until(
+        f"{WORKER} to reply", lambda: stage.worker.find("answered", task.short), TURN_TIMEOUT_S
+    )
+    stage.narrator.say(f"{WORKER} sent reply {stage.narrator.id(replied['reply'][-8:])}, which is queued in the broker")
     stage.beta.stop()
     stage.kill_broker()
-    stage.narrator.say("beta is switched off, the broker is killed (SIGKILL), alpha and the broker start again")
+    stage.narrator.say("stopped beta and killed the broker (SIGKILL); restarting only alpha and the broker")
     stage.alpha.begin()
     stage.start_broker()
     stage.alpha.wait_ready()
-    answer = lead.collect([brief], ANSWERS_S)[brief.msg_id]
-    stage.narrator.say(f"{LEAD} fetched it with `fleettrio inbox --take`, while beta is off")
-    say_answered(lead, brief, lead.check(brief, answer))
+    reply = lead.collect([task], REPLY_TIMEOUT_S)[task.msg_id]
+    stage.narrator.say(f"{LEAD} fetched the reply with `fleettrio inbox --take` while beta was still offline")
+    report_reply(lead, task, lead.check(task, reply))
 
 
 def broker_killed(lead: Lead) -> None:
-    """The broker is killed in the middle of traffic and comes back"""
+    """Broker crash: sends fail visibly while the broker is down, and succeed when retried"""
     stage = lead.stage
     bodies = _numbered(6)
     sent = [lead.send(*item) for item in bodies[:2]]
     stage.narrator.say(f"{LEAD} sent {ids(stage, sent)}")
     stage.kill_broker()
-    stage.narrator.say("the broker is killed (SIGKILL), and the lead goes on sending")
-    meanwhile = [lead.send(*item) for item in bodies[2:4]]
-    for brief in meanwhile:
-        stage.narrator.say(f"{stage.narrator.id(brief.short)} exit {brief.code}: {brief.sentence}")
-    if any(brief.code == 0 for brief in meanwhile):
-        raise StoryFailed("a send without a broker said that it went well")
+    stage.narrator.say("killed the broker (SIGKILL); the lead keeps sending")
+    during_outage = [lead.send(*item) for item in bodies[2:4]]
+    for task in during_outage:
+        stage.narrator.say(f"sending {stage.narrator.id(task.short)} exited with code {task.code} ({task.state})")
+    if any(task.code == 0 for task in during_outage):
+        raise StoryFailed("a send reported success while the broker was down")
     stage.start_broker()
     for host in stage.hosts:
         host.wait_ready()
-    stage.narrator.say("the broker is back, both hosts found it by themselves; what failed is sent again as it was")
-    sent += [_sent_again(lead, brief) for brief in meanwhile]
+    stage.narrator.say("restarted the broker, and both hosts reconnected automatically; retrying the failed sends")
+    sent += [_retry_until_sent(lead, task) for task in during_outage]
     sent += [lead.send(*item) for item in bodies[4:]]
-    all_answered(lead, sent)
+    verify_replies(lead, sent)
 
 
 def beta_killed(lead: Lead) -> None:
-    """beta is killed with briefs in hand and comes back: nothing is typed twice"""
+    """Daemon crash: beta is killed with tasks in flight, and none is lost or delivered twice"""
     stage = lead.stage
     bodies = _numbered(4)
     stage.worker.hold()
     sent = [lead.send(*item) for item in bodies[:3]]
     stage.narrator.say(f"{LEAD} sent {ids(stage, sent)}")
     first = stage.narrator.until(
-        f"{WORKER} is at work", lambda: next((b for b in sent if stage.worker.find("read", b.short)), None), TURN_S
+        f"{WORKER} to start work",
+        lambda: next((t for t in sent if stage.worker.find("read", t.short)), None),
+        TURN_TIMEOUT_S,
     )
     stage.beta.kill()
-    stage.narrator.say(f"beta is killed (SIGKILL) while {WORKER} works on {stage.narrator.id(first.short)}")
+    stage.narrator.say(f"killed beta's daemon (SIGKILL) while {WORKER} was working on {stage.narrator.id(first.short)}")
     late = lead.send(*bodies[3])
-    stage.narrator.say(f"{LEAD} sent {stage.narrator.id(late.short)}: {late.sentence}")
+    stage.narrator.say(f"{LEAD} sent {stage.narrator.id(late.short)} while beta was down")
     stage.worker.release()
     stage.beta.start()
-    stage.narrator.say("beta is back; the worker lived on in its pane")
-    all_answered(lead, [*sent, late])
+    stage.narrator.say("restarted beta's daemon; the worker kept running in its pane")
+    verify_replies(lead, [*sent, late])
 
 
 def _numbered(count: int) -> list[tuple[str, bytes]]:
-    """So many different briefs: no two have the same bytes."""
+    """Return `count` (name, body) pairs, numbered so that all bodies differ."""
     bodies: Sequence[Example] = examples()
-    some = [bodies[index % len(bodies)] for index in range(count)]
-    return [(f"{e.name} no. {n}", b"%d of %d. " % (n, count) + e.body) for n, e in enumerate(some, 1)]
+    chosen = [bodies[index % len(bodies)] for index in range(count)]
+    return [(f"{e.name} no. {n}", b"%d of %d. " % (n, count) + e.body) for n, e in enumerate(chosen, 1)]
 
 
-def _sent_again(lead: Lead, brief: Brief) -> Brief:
-    def again() -> Brief | None:
-        tried = lead.send_again(brief)
+def _retry_until_sent(lead: Lead, task: Task) -> Task:
+    def attempt() -> Task | None:
+        tried = lead.retry(task)
         return tried if tried.code == 0 else None
 
-    return lead.stage.narrator.until(f"{brief.short} is sent again", again, TURN_S)
+    return lead.stage.narrator.until(f"the retry of {task.short} to succeed", attempt, TURN_TIMEOUT_S)

@@ -1,4 +1,4 @@
-"""Messages that belong together: one to everybody, and everything that came of one over all hosts."""
+"""Stories about coordination across hosts: broadcasts, claims and traces."""
 
 from __future__ import annotations
 
@@ -6,56 +6,58 @@ from typing import Any
 
 from fleettrio.demo.lead import Lead, StoryFailed
 from fleettrio.demo.stage import CODER, LEAD, WORKER
-from fleettrio.demo.stories.common import HEARD_S, TURN_S, same, say_answered
+from fleettrio.demo.stories.common import SYNC_TIMEOUT_S, TURN_TIMEOUT_S, expect_equal, report_reply
+from fleettrio.errors import FAILED
 
 __all__ = ("broadcast", "claimed", "traced")
 
 
 def broadcast(lead: Lead) -> None:
-    """Broadcast: one message to every agent, and what became of it, counted"""
+    """Broadcast: one message reaches every agent, and the sender sees each outcome"""
     stage = lead.stage
-    sentence, briefs = lead.broadcast("to everybody", b"Who is there? Count me.\n", (WORKER, CODER), TURN_S)
-    same("who was meant", sorted(brief.to for brief in briefs), sorted([WORKER, CODER]))
-    stage.narrator.passed(f"{stage.narrator.id(briefs[0].short)} from {LEAD} to everybody: {sentence}")
-    for brief in briefs:
-        say_answered(lead, brief, lead.check(brief, lead.answer_of(brief)))
+    summary, tasks = lead.broadcast("broadcast", b"Who is there? Count me.\n", (WORKER, CODER), TURN_TIMEOUT_S)
+    expect_equal("recipients", sorted(task.to for task in tasks), sorted([WORKER, CODER]))
+    stage.narrator.passed(f"{stage.narrator.id(tasks[0].short)} from {LEAD} to all agents: {summary}")
+    for task in tasks:
+        report_reply(lead, task, lead.check(task, lead.reply_to(task)))
 
 
 def claimed(lead: Lead) -> None:
-    """Claims: two agents on two hosts want the same task, one host decides, one of them gets it"""
+    """Claims: two hosts compete for the same piece of work, and only one holds it at a time"""
     stage = lead.stage
     lead.call("claim", "beta:issue-149")
-    stage.narrator.say(f"{LEAD} claimed beta:issue-149, and beta decides about it")
+    stage.narrator.say(f"{LEAD} claimed beta:issue-149; the prefix names the host that grants the claim")
     second = stage.beta.cli("claim", "beta:issue-149")
-    if second.code != 3 or LEAD not in second.err:
-        raise StoryFailed(f"the person at beta got exit {second.code}: {second.err}")
-    stage.narrator.passed(f"the person at beta was told: {second.err.splitlines()[0].removeprefix('error: ')}")
+    if second.code != FAILED or LEAD not in second.err:
+        raise StoryFailed(f"expected the second claim to be refused, got exit code {second.code}: {second.err}")
+    stage.narrator.passed(f"the operator on beta was refused: {second.err.splitlines()[0].removeprefix('error: ')}")
     lead.call("release", "beta:issue-149")
     again = stage.beta.call("claim", "beta:issue-149", "--json").json()
-    same("the count of its grants", again["fence"], 2)
-    stage.narrator.passed("released, and given to the next one with a higher fence")
+    expect_equal("fencing token", again["fence"], 2)
+    stage.narrator.passed("after the lead released the claim, the operator acquired it with a higher fencing token")
     stage.beta.call("release", "beta:issue-149")
 
 
 def traced(lead: Lead) -> None:
-    """Trace: one flow over both hosts, seen from beta, causes before effects"""
+    """Trace: beta lists the events of a message on both hosts, in causal order"""
     stage = lead.stage
-    brief, answer = lead.ask("a brief to be followed", b"Follow me, please.\n", TURN_S)
-    number = lead.check(brief, answer)
-    lines = stage.narrator.until("all of it is in the trace", lambda: _whole(lead, brief.trace_id), HEARD_S)
-    own = [line for line in lines if line["msg_id"] == brief.msg_id]
-    steps = [(line["host"], line["what"]) for line in own]
-    wanted = [("alpha", "accepted"), ("beta", "waiting"), ("beta", "injected")]
-    same("the way of the brief", [step for step in steps if step in wanted], wanted)
-    for line in own:
+    task, reply = lead.delegate("traced task", b"Follow me, please.\n", TURN_TIMEOUT_S)
+    number = lead.check(task, reply)
+    lines = stage.narrator.until("the complete trace", lambda: _complete_trace(lead, task.trace_id), SYNC_TIMEOUT_S)
+    task_lines = [line for line in lines if line["msg_id"] == task.msg_id]
+    steps = [(line["host"], line["what"]) for line in task_lines]
+    expected = [("alpha", "accepted"), ("beta", "waiting"), ("beta", "injected")]
+    expect_equal("order of events", [step for step in steps if step in expected], expected)
+    for line in task_lines:
         stage.narrator.say(f"{line['host']:5}  {line['what']}  {line['reason']}".rstrip())
-    stage.narrator.passed(f"{len(lines)} steps on {' and '.join(sorted({line['host'] for line in lines}))}, in order")
-    say_answered(lead, brief, number)
+    hosts = " and ".join(sorted({line["host"] for line in lines}))
+    stage.narrator.passed(f"the trace of the task and its reply has {len(lines)} events from {hosts}, in order")
+    report_reply(lead, task, number)
 
 
-def _whole(lead: Lead, trace_id: str) -> list[dict[str, Any]] | None:
-    """Every step of a trace, as beta tells it after it has asked alpha; None until the answer has arrived, too."""
-    told = lead.stage.beta.call("trace", trace_id, "--json").json()
-    same("hosts that do not answer", told["silent"], [])
-    lines: list[dict[str, Any]] = told["journal"]
+def _complete_trace(lead: Lead, trace_id: str) -> list[dict[str, Any]] | None:
+    """Return the trace that beta collects from both hosts, or None until it shows that the reply was fetched."""
+    trace = lead.stage.beta.call("trace", trace_id, "--json").json()
+    expect_equal("unresponsive hosts", trace["silent"], [])
+    lines: list[dict[str, Any]] = trace["journal"]
     return lines if any(line["host"] == "alpha" and line["what"] == "drained" for line in lines) else None
