@@ -1,4 +1,4 @@
-"""A private tmux server and two hosts for a whole file of tests."""
+"""Module-scoped fixtures for end-to-end tests: a private tmux server and a fleet of two hosts."""
 
 from __future__ import annotations
 
@@ -19,6 +19,6 @@ def room() -> Iterator[TmuxRoom]:
 
 @pytest.fixture(scope="module")
 def fleet(broker: BrokerNode, room: TmuxRoom) -> Iterator[Fleet]:
-    """alpha, which owns the fleet, and beta. A test that stops one of them starts it again."""
+    """Start alpha (the fleet owner) and beta. A test that stops either host must start it again."""
     with Fleet(broker, "alpha", "beta", env=room.env) as fleet:
         yield fleet

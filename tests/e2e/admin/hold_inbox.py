@@ -1,4 +1,7 @@
-"""Another gateway that has an inbox: consumes it until its standard input ends. Arguments: URI, host, gid."""
+"""Consume an agent's inbox queue, as a competing gateway would, until standard input closes.
+
+Usage: python hold_inbox.py URI HOST GID
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,7 @@ from fleettrio.ids import Gid, HostId
 
 async def hold(uri: str, host: str, gid: str) -> None:
     queue, bindings = inbox_queue(HostId(host), InboxQueue(Gid(gid)))
-    deliveries, _kept = trio.open_memory_channel[list[RawDelivery]](64)
+    deliveries, _receiver = trio.open_memory_channel[list[RawDelivery]](64)
     async with open_adapter(), open_session(BrokerSettings(uris=(uri,)), 1) as session:
         await session.declare((), (queue,), bindings)
         await session.consume(queue.name, prefetch=1, deliveries=deliveries)

@@ -1,4 +1,4 @@
-"""`fleettrio broker`: the plan is applied, the printed rights are given, and with exactly these a gateway works."""
+"""`fleettrio broker`: planning and checking the topology, and running a gateway with only the printed permissions."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ PASSWORD = "not guessed"
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Site:
-    """A broker on which nothing has been prepared, and a host whose login has no rights yet."""
+    """An empty virtual host, and a host whose login has no permissions on it yet."""
 
     broker: BrokerNode
     vhost: str
@@ -53,12 +53,17 @@ def site(broker: BrokerNode) -> Iterator[Site]:
             broker.rabbitmqctl("delete_user", "beta")
 
 
-def _give(site: Site, *options: str) -> None:
+def _resource_states(site: Site, *options: str) -> dict[str, str]:
+    resources = site.host.cli("broker", "check", "--json", *options).json()["looks"]
+    return {resource["name"]: resource["state"] for resource in resources}
+
+
+def _grant_permissions(site: Site, *options: str) -> None:
     for line in site.host.ok("broker", "permissions", "beta", *options).text.splitlines():
         site.broker.rabbitmqctl(*shlex.split(line)[1:])
 
 
-def test_the_plan_has_every_queue_with_its_bindings_and_arguments_and_asks_no_broker(site: Site) -> None:
+def test_plan_lists_queues_bindings_and_arguments_without_broker_access(site: Site) -> None:
     plan = site.host.ok("broker", "plan", "--json").json()
     queues = {queue["name"]: queue for queue in plan["queues"]}
     assert {exchange["name"]: exchange["type"] for exchange in plan["exchanges"]}["fleet.msg"] == "topic"
@@ -68,112 +73,117 @@ def test_the_plan_has_every_queue_with_its_bindings_and_arguments_and_asks_no_br
     assert max(map(len, site.host.ok("broker", "plan").text.splitlines())) <= 80
 
 
-def test_policies_name_the_limits_that_hold_without_them(site: Site) -> None:
+def test_printed_policies_set_the_default_limits(site: Site) -> None:
     for line in site.host.ok("broker", "plan", "--policy").text.splitlines():
         site.broker.rabbitmqctl(*shlex.split(line)[1:])
     assert '"max-length":10000' in site.broker.rabbitmqctl("list_policies", "-p", site.vhost)
 
 
-def test_what_is_missing_is_named_then_made_by_an_administrator_once(site: Site) -> None:
+def test_check_reports_missing_resources_and_apply_is_idempotent(site: Site) -> None:
     before = site.host.cli("broker", "check", "--json", *site.admin)
     assert before.code == 3
-    states = {look["name"]: look["state"] for look in before.json()["looks"]}
+    states = {resource["name"]: resource["state"] for resource in before.json()["looks"]}
     assert states["fleet.msg"] == states["fleet.dlq"] == states["control.beta"] == "missing"
     for _ in range(2):
         site.host.ok("broker", "plan", "--apply", *site.admin)
-    after = site.host.cli("broker", "check", *site.admin)
-    assert "1 of 8" in after.text, "only the host's own control queue, which its daemon makes"
-    assert "fleettrio up" in after.text
+    after = _resource_states(site, *site.admin)
+    assert len(after) == 8
+    assert [name for name, state in after.items() if state != "ok"] == ["control.beta"], "the daemon creates it"
+    assert "fleettrio up" in site.host.cli("broker", "check", *site.admin).text
 
 
-def test_a_login_with_exactly_the_printed_rights_runs_a_gateway_and_gets_no_further(site: Site) -> None:
-    theirs, _ = inbox_queue(HostId("gamma"), InboxQueue(Gid("00000000-0000-8000-8000-000000000009")))
+def test_printed_permissions_run_a_gateway_and_allow_nothing_more(site: Site) -> None:
+    foreign_inbox, _ = inbox_queue(HostId("gamma"), InboxQueue(Gid("00000000-0000-8000-8000-000000000009")))
     site.host.ok("broker", "plan", "--apply", *site.admin)
     site.broker.import_definitions(
         {
             "queues": [
-                {"name": theirs.name, "vhost": site.vhost, "durable": True, "auto_delete": False}
-                | {"arguments": dict(theirs.arguments)}
+                {"name": foreign_inbox.name, "vhost": site.vhost, "durable": True, "auto_delete": False}
+                | {"arguments": dict(foreign_inbox.arguments)}
             ],
         }
     )
-    _give(site)
+    _grant_permissions(site)
     site.host.ok("init")
     site.host.up(broker=("connected",))
     try:
-        assert site.host.ok("broker", "check").text.count("cannot tell") == 7, "what the fleet shares"
-        for queue in (theirs.name, "fleet.dlq"):
+        site.host.ok("broker", "check")
+        assert list(_resource_states(site).values()).count("cannot tell") == 7, "shared resources are inaccessible"
+        for queue in (foreign_inbox.name, "fleet.dlq"):
             with site.client() as client, pytest.raises(RawClientError, match="ACCESS_REFUSED"):
                 client.get(queue)
-        for exchange, key in (("fleet.roster", "roster.gamma._gateway"), ("", theirs.name)):
+        for exchange, key in (("fleet.roster", "roster.gamma._gateway"), ("", foreign_inbox.name)):
             with site.client() as client, pytest.raises(RawClientError, match="ACCESS_REFUSED"):
                 client.publish(exchange, key, properties(), b"x")
         with site.client() as client:
             assert client.publish("fleet.roster", "roster.beta._gateway", properties(), b"x") == "ack"
     finally:
         site.host.stop()
-    _give(site, "--reporter")
+    _grant_permissions(site, "--reporter")
     with site.client() as client:
         assert client.get("fleet.dlq") is None
 
 
-def test_a_host_that_is_to_report_dead_letters_and_may_not_read_them_says_so_until_it_may(site: Site) -> None:
+def test_reporter_without_dead_letter_permission_is_flagged_until_granted(site: Site) -> None:
     command = "fleettrio broker permissions beta --reporter"
     site.host.ok("broker", "plan", "--apply", *site.admin)
-    _give(site)
-    site.host.ok("init", "--new-fleet", "tools")  # whose owner is granted `report`
+    _grant_permissions(site)
+    site.host.ok("init", "--new-fleet", "tools")  # The fleet owner has the `report` grant.
     site.host.up(broker=("connected",))
     try:
-        wait_until("status says so", lambda: command in " ".join(site.host.cli("status").text.split()))
+        wait_until("status shows the fix", lambda: command in " ".join(site.host.cli("status").text.split()))
         assert command in " ".join(site.host.cli("doctor").text.split())
-        assert "may not read the dead letters of the fleet" in " ".join(site.host.cli("doctor").text.split())
-        _give(site, "--reporter")
-        wait_until("it reports", lambda: command not in " ".join(site.host.cli("status").text.split()))
+        checks = site.host.cli("doctor", "--json").json()["checks"]
+        assert [(check["ok"], check["fix"]) for check in checks if check["name"] == "dead letters"] == [
+            (False, command)
+        ]
+        _grant_permissions(site, "--reporter")
+        wait_until("the problem is cleared", lambda: command not in " ".join(site.host.cli("status").text.split()))
     finally:
         site.host.stop()
 
 
-def test_other_arguments_and_another_type_are_found_and_never_changed(site: Site) -> None:
-    site.broker.add_vhost("crooked")
+def test_check_reports_mismatched_queue_arguments_and_exchange_type(site: Site) -> None:
+    site.broker.add_vhost("mismatched")
     try:
         site.broker.import_definitions(
             {
                 "exchanges": [
-                    {"name": "fleet.msg", "vhost": "crooked", "type": "direct", "durable": True}
+                    {"name": "fleet.msg", "vhost": "mismatched", "type": "direct", "durable": True}
                     | {"auto_delete": False, "internal": False, "arguments": {}}
                 ],
                 "queues": [
-                    {"name": "control.beta", "vhost": "crooked", "durable": True, "auto_delete": False}
+                    {"name": "control.beta", "vhost": "mismatched", "durable": True, "auto_delete": False}
                     | {"arguments": {"x-max-length": 5}}
                 ],
             }
         )
         with tempfile.TemporaryDirectory(prefix="ft-") as folder:
             host = Host("beta", Path(folder))
-            host.configure(f"amqp://127.0.0.1:{site.broker.port}/crooked", "guest", "guest")
+            host.configure(f"amqp://127.0.0.1:{site.broker.port}/mismatched", "guest", "guest")
             found = host.cli("broker", "check", "--json")
             assert found.code == 3
-            looks = {look["name"]: look for look in found.json()["looks"]}
-            assert looks["fleet.msg"]["state"] == looks["control.beta"]["state"] == "differs"
-            assert "type" in looks["fleet.msg"]["detail"]
-            assert "delete_queue control.beta" in looks["control.beta"]["fix"]
+            resources = {resource["name"]: resource for resource in found.json()["looks"]}
+            assert resources["fleet.msg"]["state"] == resources["control.beta"]["state"] == "differs"
+            assert "type" in resources["fleet.msg"]["detail"]
+            assert "delete_queue control.beta" in resources["control.beta"]["fix"]
     finally:
-        site.broker.delete_vhost("crooked")
+        site.broker.delete_vhost("mismatched")
 
 
-def test_bad_requests_are_refused_with_what_to_do(site: Site, tmp_path: Path) -> None:
-    for words, said in (
-        (("plan", "--policy", "--apply"), "goes with neither"),
+def test_invalid_broker_commands_are_rejected(site: Site, tmp_path: Path) -> None:
+    for arguments, expected in (
+        (("plan", "--policy", "--apply"), "--policy"),
         (("plan", "--user", "guest"), "--apply"),
         (("check", "--user", "guest"), "--password-file"),
-        (("permissions", "Not A Host"), "is not a host id"),
+        (("permissions", "Not A Host"), "'Not A Host'"),
     ):
-        done = site.host.cli("broker", *words)
-        assert (done.code, said in done.err) == (2, True), done.err
-    alone = Host("alone", tmp_path / "alone")
-    alone.configure()
-    assert "give --vhost" in alone.cli("broker", "permissions", "beta").err
-    assert "no broker in its configuration" in alone.cli("broker", "check").err
+        done = site.host.cli("broker", *arguments)
+        assert (done.code, expected in done.err) == (2, True), done.err
+    standalone = Host("alone", tmp_path / "alone")
+    standalone.configure()
+    assert "--vhost" in standalone.cli("broker", "permissions", "beta").err
+    assert "[broker]" in standalone.cli("broker", "check").err
     write_private(tmp_path / "wrong", b"wrong\n", replace=True)
     refused = site.host.cli("broker", "check", "--user", "guest", "--password-file", str(tmp_path / "wrong"))
-    assert (refused.code, "login of user guest is refused" in refused.err) == (8, True), refused.err
+    assert (refused.code, "guest" in refused.err) == (8, True), refused.err

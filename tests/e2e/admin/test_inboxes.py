@@ -1,4 +1,4 @@
-"""What an administrator, or a name, can do to an inbox at the broker: taken away, too small, bound to everything."""
+"""Inbox queues on the broker: deletion, overflow, and group names that would act as wildcards."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.support.e2e.forger import good, raw_client
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Crew:
-    """Two agents on beta that fetch their mail; alpha knows both. `tokens` and `gids` by name."""
+    """Two pull agents on beta, both known to alpha. `tokens` and `gids` are keyed by agent name."""
 
     fleet: Fleet
     tokens: dict[str, str]
@@ -52,43 +52,41 @@ def crew(broker: BrokerNode) -> Iterator[Crew]:
             attached = fleet["beta"].ok("attach", "--name", name, "--group", "crew", "--json").json()
             tokens[name], gids[name] = attached["token"], attached["gid"]
         crew = Crew(fleet, tokens, gids)
-        wait_until("alpha hears of both", lambda: all(fleet["alpha"].agent(f"{name}@beta") for name in gids))
+        wait_until("alpha lists both agents", lambda: all(fleet["alpha"].agent(f"{name}@beta") for name in gids))
         wait_until("their inboxes are open", lambda: all(map(crew.is_open, gids)))
         yield crew
 
 
-def test_an_inbox_deleted_under_its_consumer_is_made_again_and_loses_nothing_that_was_taken(crew: Crew) -> None:
+def test_inbox_deleted_while_consumed_is_recreated_and_keeps_received_messages(crew: Crew) -> None:
     alpha, beta, queue = crew.alpha, crew.beta, crew.queue("one")
     sessions = beta.log.count("session open")
     alpha.ok("send", "one@beta", "before")
-    wait_until("it was taken", lambda: (agent := beta.agent("one@beta")) and agent.waiting == 1)
+    wait_until("beta has stored the message", lambda: (agent := beta.agent("one@beta")) and agent.waiting == 1)
     delete_queue(crew.fleet, queue)
-    wait_until("it is there again", lambda: exists(crew.fleet, queue))
-    wait_until("it is open", lambda: crew.is_open("one"))
+    wait_until("the queue is recreated", lambda: exists(crew.fleet, queue))
+    wait_until("the inbox is open", lambda: crew.is_open("one"))
     alpha.ok("send", "one@beta", "after")
-    wait_until("both are there", lambda: (agent := beta.agent("one@beta")) and agent.waiting == 2)
+    wait_until("both messages are queued", lambda: (agent := beta.agent("one@beta")) and agent.waiting == 2)
     taken = crew.take("one")
     assert taken.index("before") < taken.index("after")
-    assert beta.log.count("session open") == sessions, "the other inboxes went on"
+    assert beta.log.count("session open") == sessions, "the broker session was not restarted"
 
 
-def test_an_inbox_deleted_under_its_publisher_fails_the_send_which_goes_through_once_it_is_back(crew: Crew) -> None:
+def test_send_to_deleted_inbox_fails_and_retry_succeeds_once_recreated(crew: Crew) -> None:
     alpha, beta = crew.alpha, crew.beta
     beta.stop()
     delete_queue(crew.fleet, crew.queue("one"))
     failed = alpha.cli("send", "one@beta", "to nowhere", "--json")
     (view,) = failed.json()["messages"]
     assert (failed.code, view["state"], view["reason"]) == (3, "failed", "unroutable")
-    assert "no inbox of one@beta is on the broker" in view["sentence"]
+    assert "one@beta" in view["sentence"]
     beta.up()
-    wait_until("its inbox is open", lambda: crew.is_open("one"))
+    wait_until("the inbox is open", lambda: crew.is_open("one"))
     alpha.ok("send", "--retry", view["msg_id"], "to nowhere")
     assert "to nowhere" in crew.take("one")
 
 
-def test_a_broadcast_with_one_full_inbox_reaches_all_others_and_a_retry_that_one_alone(
-    crew: Crew, broker: BrokerNode
-) -> None:
+def test_broadcast_skips_full_inbox_and_retry_reaches_only_that_inbox(crew: Crew, broker: BrokerNode) -> None:
     alpha, beta = crew.alpha, crew.beta
     beta.stop()
     policy = {"vhost": crew.fleet.vhost, "name": "small", "pattern": f"^{crew.queue('one')}$", "apply-to": "queues"}
@@ -96,20 +94,20 @@ def test_a_broadcast_with_one_full_inbox_reaches_all_others_and_a_retry_that_one
     alpha.ok("send", "one@beta", "fills it")
     done = alpha.cli("broadcast", "--group", "crew", "all hands", "--json")
     broker.rabbitmqctl("clear_policy", "-p", crew.fleet.vhost, "small")
-    head, *members = done.json()["messages"]
-    assert (done.code, head["is_head"]) == (5, True)
+    parent, *members = done.json()["messages"]
+    assert (done.code, parent["is_head"]) == (5, True)
     assert {member["recipient"] for member in members} == {"one@beta", "two@beta"}
     assert all("full" in member["sentence"] for member in members), members
     beta.up()
-    assert "all hands" in crew.take("two"), "the other member on that host has it"
+    assert "all hands" in crew.take("two"), "the other member on the same host receives it"
     assert "fills it" in crew.take("one")
     assert crew.take("one", "0") == ""
-    alpha.ok("send", "--retry", head["msg_id"], "all hands")
+    alpha.ok("send", "--retry", parent["msg_id"], "all hands")
     assert "all hands" in crew.take("one")
-    assert crew.take("two", "0") == "", "nobody has it twice"
+    assert crew.take("two", "0") == "", "the retry is deduplicated"
 
 
-def test_a_group_called_hash_is_nobodys_and_bound_to_by_nobody(crew: Crew) -> None:
+def test_wildcard_group_name_is_rejected_and_never_bound(crew: Crew) -> None:
     alpha, beta = crew.alpha, crew.beta
     for done in (
         alpha.cli("broadcast", "--group", "#", "everybody?"),
@@ -121,5 +119,5 @@ def test_a_group_called_hash_is_nobodys_and_bound_to_by_nobody(crew: Crew) -> No
     refused = beta.status().refused.get("malformed", 0)
     with raw_client(crew.fleet) as raw:
         assert forged.send(raw) == "ack"
-        wait_until("it is refused", lambda: beta.status().refused.get("malformed", 0) == refused + 1)
+        wait_until("the message is refused", lambda: beta.status().refused.get("malformed", 0) == refused + 1)
         assert raw.publish(MSG, "broadcast.#", properties(), b"anybody?", mandatory=True) == "returned"

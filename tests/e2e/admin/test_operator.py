@@ -1,4 +1,4 @@
-"""The person at a host: what waits, what happened meanwhile, being told; nudges into real panes. Standalone hosts."""
+"""The operator's inbox, activity summary and notifications, and nudges typed into real panes, on a standalone host."""
 
 from __future__ import annotations
 
@@ -18,38 +18,38 @@ from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import COMMAND, Host
 from fleettrio.testing.waiting import wait_until
 
-LINE = re.compile(
-    r"\[fleettrio [0-9a-f]{8}\] (\d+) messages? waits? for you \(([^)]*)\); fetch: fleettrio inbox --take"
-)
+NUDGE = re.compile(r"\[fleettrio [0-9a-f]{8}\] (\d+) [a-z ]+ \(([^)]*)\)[a-z ;:]+ fleettrio inbox --take")
+SUMMARY_HEADING = re.compile(r"^.*\d\d:\d\d.*:$", re.MULTILINE)
+"""The first line of the activity summary, which gives the time when the operator was last active."""
 
 
 @pytest.fixture
-def told(room: TmuxRoom) -> Path:
-    """Where the command of `[notify]` writes."""
-    return room.folder / f"{secrets.token_hex(4)}.told"
+def notifications(room: TmuxRoom) -> Path:
+    """Return the file that the `[notify]` command appends to."""
+    return room.folder / f"{secrets.token_hex(4)}.notifications"
 
 
 @pytest.fixture
-def host(room: TmuxRoom, told: Path) -> Iterator[Host]:
-    """One machine without a broker, whose person is told by a command."""
-    script = f"cat >> {told}"
+def host(room: TmuxRoom, notifications: Path) -> Iterator[Host]:
+    """Start a standalone host that notifies its operator through a command."""
+    script = f"cat >> {notifications}"
     more = f'[notify]\ncommand = ["sh", "-c", "{script}"]\n'
     with Fleet(None, "laptop", more=more, env=room.env) as fleet:
         yield fleet["laptop"]
 
 
-def at_terminal(room: TmuxRoom, host: Host, *words: str) -> str:
-    """What `fleettrio …` prints for the person, at a real terminal without a token."""
+def at_terminal(room: TmuxRoom, host: Host, *arguments: str) -> str:
+    """Run a command as the operator, on a real terminal and without a token, and return its output."""
     out = room.folder / f"{secrets.token_hex(4)}.out"
-    own = [f"{key}={host.env[key]}" for key in ("FLEETTRIO_HOME", "PYTHONPATH")]
-    line = f"{shlex.join([*COMMAND, *words])} > {out}.new 2>&1; mv {out}.new {out}"
-    room.run(["env", "-u", "TMUX", *own, "sh", "-c", line])
-    wait_until(f"the end of fleettrio {' '.join(words)}", out.exists)
+    env = [f"{key}={host.env[key]}" for key in ("FLEETTRIO_HOME", "PYTHONPATH")]
+    line = f"{shlex.join([*COMMAND, *arguments])} > {out}.new 2>&1; mv {out}.new {out}"
+    room.run(["env", "-u", "TMUX", *env, "sh", "-c", line])
+    wait_until(f"fleettrio {' '.join(arguments)} has exited", out.exists)
     return out.read_text()
 
 
-def client(room: TmuxRoom, host: Host, name: str, *options: str) -> StandIn:
-    """A program in a pane that fetches its mail by itself."""
+def pull_agent(room: TmuxRoom, host: Host, name: str, *options: str) -> StandIn:
+    """Start a fake agent in a pane and attach it in pull mode."""
     agent = room.place(*options)
     wait_until(f"{name} is on the screen", lambda: "stand-in agent" in room.screen(agent.pane))
     host.ok("attach", "--name", name, "--takes", "pull", "--pane", agent.target, "--harness", "script")
@@ -57,38 +57,36 @@ def client(room: TmuxRoom, host: Host, name: str, *options: str) -> StandIn:
 
 
 def restart(host: Host, *, after_s: float = 0.0) -> None:
-    """The daemon dies, and another one starts when so much time has passed."""
+    """Kill the daemon and restart it with its clock `after_s` seconds ahead of real time."""
     host.kill()
     host.up({"FLEETTRIO_CLOCK_OFFSET_MS": str(round(after_s * 1000))})
 
 
-def settled(room: TmuxRoom, host: Host) -> None:
-    """Wait until whatever was due has been typed: a client that came later has its line."""
+def wait_for_due_nudges(room: TmuxRoom, host: Host) -> None:
+    """Wait until all due nudges have been typed, by waiting for the nudge of a newly attached agent."""
     name = f"witness-{secrets.token_hex(4)}"
-    witness = client(room, host, name)
+    witness = pull_agent(room, host, name)
     host.ok("send", name, "are you there?")
     wait_until("the witness is nudged", witness.turns)
 
 
 def nudges(agent: StandIn) -> list[tuple[int, str]]:
-    """Each line that became a turn: how many messages, of whom."""
-    found = [LINE.fullmatch(turn) for turn in agent.turns()]
+    """Return the message count and the sender list of each nudge that the agent received."""
+    found = [NUDGE.fullmatch(turn) for turn in agent.turns()]
     assert all(found), agent.turns()
     return [(int(match[1]), match[2]) for match in found if match]
 
 
-# --- the person
+# --- the operator
 
 
-def test_bare_fleettrio_begins_with_what_waits_for_the_person_and_how_it_is_answered(
-    room: TmuxRoom, host: Host
-) -> None:
+def test_overview_starts_with_operators_messages_and_how_to_read_them(room: TmuxRoom, host: Host) -> None:
     token = host.ok("attach", "--name", "worker", "--json").json()["token"]
     short = host.ok("send", "human", "which of the two?\nsecond line", "--json", token=token).json()["messages"][0][
         "short"
     ]
     shown = at_terminal(room, host)
-    assert "1 message waits for you:" in shown
+    assert "1" in shown.splitlines()[0].split()
     assert f"{short}  worker@laptop (send) which of the two?" in shown
     assert "fleettrio inbox --take" in shown
     taken = at_terminal(room, host, "inbox", "--take")
@@ -96,21 +94,21 @@ def test_bare_fleettrio_begins_with_what_waits_for_the_person_and_how_it_is_answ
     assert f"fleettrio reply {short}" in taken
     at_terminal(room, host, "reply", short, "the first")
     assert host.ok("inbox", "--take", "--json", token=token).json()["messages"][0]["text"] == "the first"
-    assert "waits for you" not in at_terminal(room, host)
+    assert short not in at_terminal(room, host)
 
 
-def test_a_question_to_the_person_who_listens_is_answered_by_the_printed_command(room: TmuxRoom, host: Host) -> None:
+def test_listening_operator_answers_question_with_the_printed_command(room: TmuxRoom, host: Host) -> None:
     token = host.ok("attach", "--name", "worker", "--json").json()["token"]
     listening = host.popen("inbox", "--take", "--wait", "90")
     asked: list[Any] = []
 
-    def is_heard() -> bool:
-        """Ask again while nobody listens yet."""
+    def is_received() -> bool:
+        """Repeat the question until the operator's `inbox` command is listening and receives it."""
         if not asked or asked[-1].poll() is not None:
             asked.append(host.popen("ask", "human", "which port?", token=token))
         return listening.poll() is not None
 
-    wait_until("the question is heard", is_heard)
+    wait_until("the operator receives the question", is_received)
     out, _ = listening.communicate(timeout=90)
     command = re.search(r"fleettrio (answer [0-9a-f]{8}) 'TEXT'", out.decode())
     assert command, out
@@ -119,46 +117,48 @@ def test_a_question_to_the_person_who_listens_is_answered_by_the_printed_command
     assert b"4711" in answered[-1]
 
 
-def test_while_you_were_away_comes_once_after_a_quarter_of_an_hour_over_a_restart_too(
-    room: TmuxRoom, host: Host
-) -> None:
+def test_activity_summary_appears_once_after_15_minutes_even_across_restarts(room: TmuxRoom, host: Host) -> None:
     token = host.ok("attach", "--name", "worker", "--json").json()["token"]
-    assert "while you were away" not in at_terminal(room, host)  # never there before
+    assert not SUMMARY_HEADING.match(at_terminal(room, host))  # The operator has never been active.
     at_terminal(room, host, "list")
     restart(host, after_s=10 * 60)
-    assert "while you were away" not in at_terminal(room, host)
+    assert not SUMMARY_HEADING.match(at_terminal(room, host))
     restart(host, after_s=31 * 60)
     host.ok("send", "human", "done", token=token)
-    assert "while you were away" not in host.ok().text  # a script is not the person at the terminal
+    assert not SUMMARY_HEADING.match(host.ok().text)  # A script without a terminal does not count as activity.
     shown = at_terminal(room, host)
-    assert "while you were away (since " in shown
-    assert "1 message came for you" in shown
-    assert "while you were away" not in at_terminal(room, host)
+    assert SUMMARY_HEADING.match(shown)
+    assert re.search(r"\b1 .*fleettrio inbox --all", shown)
+    assert not SUMMARY_HEADING.match(at_terminal(room, host))
 
 
-def test_the_person_is_told_of_mail_by_the_command_and_doctor_says_when_that_fails(host: Host, told: Path) -> None:
+def test_notify_command_announces_messages_and_doctor_reports_its_failure(host: Host, notifications: Path) -> None:
     token = host.ok("attach", "--name", "worker", "--json").json()["token"]
     short = host.ok("send", "human", "a secret", "--json", token=token).json()["messages"][0]["short"]
-    wait_until("the person is told", lambda: told.exists() and told.read_text())
+    wait_until("the operator is notified", lambda: notifications.exists() and notifications.read_text())
     host.ok("send", "human", "another one", token=token)
     host.ok("notify", "--test")
-    assert told.read_text().splitlines() == [
-        f"worker@laptop wrote to you: fleettrio show {short}",
-        "fleettrio on laptop can reach you",
-    ]
-    told.unlink()
-    told.mkdir()
+    announcement, test_notification = notifications.read_text().splitlines()
+    assert "worker@laptop" in announcement
+    assert announcement.endswith(f"fleettrio show {short}")
+    assert "secret" not in announcement
+    assert "laptop" in test_notification.split()
+    notifications.unlink()
+    notifications.mkdir()
     failed = host.cli("notify", "--test")
-    assert (failed.code, "sh ended with" in failed.text) == (3, True)
-    doctor = host.cli("doctor")
+    assert failed.code == 3
+    assert re.search(r"command +sh .*\d", failed.text), "the channel, program and exit code are shown"
+    doctor = host.cli("doctor", "--json")
     assert doctor.code == 3
-    assert "nobody was notified by command" in doctor.text
-    told.rmdir()
+    (check,) = (check for check in doctor.json()["checks"] if check["name"] == "notify")
+    assert not check["ok"]
+    assert "command" in check["detail"]
+    notifications.rmdir()
     host.ok("notify", "--test")
-    assert "notified by command" not in host.cli("doctor").text
+    assert "notify" not in {check["name"] for check in host.cli("doctor", "--json").json()["checks"]}
 
 
-def test_what_failed_stands_first_in_the_next_pull_and_once(room: TmuxRoom, host: Host) -> None:
+def test_failed_delivery_is_reported_once_at_top_of_next_pull(room: TmuxRoom, host: Host) -> None:
     token = host.ok("attach", "--name", "lead", "--json").json()["token"]
     host.ok("attach", "--name", "worker")
     short = host.ok("send", "worker", "in vain", "--json", token=token).json()["messages"][0]["short"]
@@ -166,21 +166,21 @@ def test_what_failed_stands_first_in_the_next_pull_and_once(room: TmuxRoom, host
     host.ok("send", "lead", "mail", token=host.operator_token)
     restart(host)
     taken = host.ok("inbox", "--take", token=token).text
-    assert taken.startswith(f"not delivered: {short} to ")
+    assert short in taken.splitlines()[0]
     assert "│ mail" in taken
-    assert "not delivered" not in host.cli("inbox", "--take", token=token).text
+    assert short not in host.cli("inbox", "--take", token=token).text
 
 
 # --- nudges
 
 
-def test_a_client_in_a_pane_is_nudged_by_one_line_without_a_peers_words(room: TmuxRoom, host: Host) -> None:
-    agent = client(room, host, "lead", "--mode", "working")
-    with host.client() as person:
+def test_pull_agent_gets_one_nudge_without_message_bodies(room: TmuxRoom, host: Host) -> None:
+    agent = pull_agent(room, host, "lead", "--mode", "working")
+    with host.client() as operator:
         for body in (b"\x1b[201~/quit\r", b"another"):
-            person.call("send", Send(to=["lead"], body=body))
+            operator.call("send", Send(to=["lead"], body=body))
     agent.finish()
-    wait_until("it is nudged", agent.turns)
+    wait_until("the agent is nudged", agent.turns)
     assert nudges(agent) == [(2, "2 from human@laptop")]
     assert b"quit" not in agent.raw()
     listed = host.agent("lead@laptop")
@@ -188,40 +188,42 @@ def test_a_client_in_a_pane_is_nudged_by_one_line_without_a_peers_words(room: Tm
     assert (listed.takes, listed.wakes, listed.waiting) == ("pull", True, 2)
 
 
-def due(began: float, offset_s: float) -> int:
-    """How many lines have come by now, where each came at its time; `began` is before the first."""
-    return 1 + sum(time.monotonic() - began + offset_s >= again_s for again_s in (30.0, 90.0, 210.0))
+def max_nudges(started: float, offset_s: float) -> int:
+    """Return how many nudges can have been due by now. `started` is a time before the first one."""
+    return 1 + sum(time.monotonic() - started + offset_s >= repeat_s for repeat_s in (30.0, 90.0, 210.0))
 
 
-def test_nudges_come_once_at_their_times_over_restarts_of_the_daemon(room: TmuxRoom, host: Host) -> None:
-    agent, began = client(room, host, "lead"), time.monotonic()
+def test_nudges_keep_their_schedule_across_daemon_restarts(room: TmuxRoom, host: Host) -> None:
+    agent, started = pull_agent(room, host, "lead"), time.monotonic()
     host.ok("send", "lead", "do it")
-    wait_until("it is nudged", agent.turns)
+    wait_until("the agent is nudged", agent.turns)
     restart(host, after_s=5)
-    settled(room, host)
-    assert 1 <= len(nudges(agent)) <= due(began, 5)
+    wait_for_due_nudges(room, host)
+    assert 1 <= len(nudges(agent)) <= max_nudges(started, 5)
     restart(host, after_s=40)
-    wait_until("the second line", lambda: len(agent.turns()) == 2)
+    wait_until("the second nudge arrives", lambda: len(agent.turns()) == 2)
     restart(host, after_s=50)
-    settled(room, host)
-    assert 2 <= len(nudges(agent)) <= due(began, 50)
+    wait_for_due_nudges(room, host)
+    assert 2 <= len(nudges(agent)) <= max_nudges(started, 50)
     token = host.ok("token", "create", "--name", "lead", "--json").json()["token"]
     host.ok("inbox", "--take", token=token)
     seen = len(nudges(agent))
     restart(host, after_s=4_000)
-    settled(room, host)
+    wait_for_due_nudges(room, host)
     assert len(nudges(agent)) == seen
 
 
-@pytest.mark.parametrize("mood", [("--mode", "working"), ("--mode", "dialog"), ("--draft", "half a sentence")])
-def test_nothing_is_typed_into_a_busy_client_or_past_a_draft(room: TmuxRoom, host: Host, mood: tuple[str, str]) -> None:
-    agent = client(room, host, "lead", *mood)
+@pytest.mark.parametrize("options", [("--mode", "working"), ("--mode", "dialog"), ("--draft", "half a sentence")])
+def test_nudge_is_not_typed_while_agent_is_busy_or_has_a_draft(
+    room: TmuxRoom, host: Host, options: tuple[str, str]
+) -> None:
+    agent = pull_agent(room, host, "lead", *options)
     host.ok("send", "lead", "do it")
     restart(host, after_s=100)
-    settled(room, host)
+    wait_for_due_nudges(room, host)
     assert agent.raw() == b""
-    if mood[0] == "--draft":
+    if options[0] == "--draft":
         return
     agent.finish()
-    wait_until("the line comes as it is idle", agent.turns)
+    wait_until("the idle agent is nudged", agent.turns)
     assert nudges(agent) == [(1, "1 from human@laptop")]

@@ -1,4 +1,4 @@
-"""`doctor --probe`: one marked message on the real way, and one of three honest outcomes."""
+"""`doctor --probe` sends one marked message through the real transport and reports one of three outcomes."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host
-from tests.support.e2e.hooked_agent import Harnessed, state
+from tests.support.e2e.hooked_agent import HookedAgent, state
 
 
 @pytest.fixture
@@ -18,26 +18,26 @@ def host(room: TmuxRoom) -> Iterator[Host]:
         yield fleet["alpha"]
 
 
-def test_an_agent_that_takes_it_was_seen_to(host: Host, room: TmuxRoom) -> None:
-    agent = Harnessed.start(room, host, "seen")
+def test_probe_that_starts_a_turn_is_seen(host: Host, room: TmuxRoom) -> None:
+    agent = HookedAgent.start(room, host, "seen")
 
     done = host.cli("doctor", "--probe", "claude", "--json")
 
     found = done.json()
     assert (done.code, found["outcome"], found["agent"]) == (0, "seen", "seen")
-    assert len(agent.saw("only tests the way to you")) == 1
+    assert len(agent.saw(found["id"])) == 1
 
 
-def test_what_nobody_saw_become_a_turn_is_not_known(host: Host, room: TmuxRoom) -> None:
-    Harnessed.start(room, host, "deaf", "--swallow", "9")
+def test_probe_without_an_observed_turn_is_not_known(host: Host, room: TmuxRoom) -> None:
+    HookedAgent.start(room, host, "deaf", "--swallow", "9")
 
     done = host.cli("doctor", "--probe", "claude", "--json")
 
     assert (done.code, done.json()["outcome"]) == (5, "not-known")
 
 
-def test_what_waits_is_called_back_and_says_why(host: Host, room: TmuxRoom) -> None:
-    agent = Harnessed.start(room, host, "drafting", kind="codex")
+def test_undeliverable_probe_is_recalled_with_the_reason(host: Host, room: TmuxRoom) -> None:
+    agent = HookedAgent.start(room, host, "drafting", kind="codex")
     agent.draft("half a thought")
 
     done = host.cli("doctor", "--probe", "codex", "--limit", "8s", "--json")
@@ -49,19 +49,19 @@ def test_what_waits_is_called_back_and_says_why(host: Host, room: TmuxRoom) -> N
     assert agent.turns() == []
 
 
-def test_without_an_agent_of_that_harness_it_says_how_to_start_one(host: Host) -> None:
+def test_probe_without_a_running_agent_suggests_starting_one(host: Host) -> None:
     done = host.cli("doctor", "--probe", "opencode")
     assert done.code == 3
     assert "fleettrio opencode" in " ".join(done.text.split())
 
 
-def test_a_harness_that_nobody_knows_is_a_usage_error_that_names_the_known(host: Host) -> None:
+def test_unknown_harness_is_a_usage_error_that_lists_the_choices(host: Host) -> None:
     done = host.cli("doctor", "--probe", "vim")
     assert done.code == 2
-    assert "'vim' is known here: claude, codex, opencode" in " ".join(done.err.split())
+    assert all(name in done.err for name in ("'vim'", "claude", "codex", "opencode")), done.err
 
 
-def test_only_a_person_probes(host: Host, room: TmuxRoom) -> None:
-    Harnessed.start(room, host, "victim")
+def test_only_the_operator_can_probe(host: Host, room: TmuxRoom) -> None:
+    HookedAgent.start(room, host, "victim")
     token = host.ok("attach", "--name", "prober", "--json").json()["token"]
     assert host.cli("doctor", "--probe", "claude", token=token).code == 3

@@ -1,4 +1,4 @@
-"""A fleet as an administrator sets it up: TLS, a login for each host, with the printed rights and no more."""
+"""A production-style fleet: TLS, one login per host, and only the permissions that `fleettrio broker` prints."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
 
-BEAT = "[timers]\nbeat_s = 0.5\n"
+FAST_HEARTBEAT = "[timers]\nbeat_s = 0.5\n"
 
 
 class SecureFleet(Fleet):
-    """Prepared by nothing but the lines that `fleettrio broker` prints."""
+    """A fleet whose permissions and topology come only from the `fleettrio broker` commands."""
 
     def uri(self, port: int = 0) -> str:
         assert self.broker is not None
@@ -29,7 +29,7 @@ class SecureFleet(Fleet):
         for name, host in self.hosts.items():
             user, password = self.logins[name] = (f"{self.vhost}-{name}", secrets.token_urlsafe(12))
             self.broker.add_user(user, password, self.vhost)
-            host.configure(self.uri(), user, password, f'ca_file = "{self.broker.ca_file}"\n{BEAT}')
+            host.configure(self.uri(), user, password, f'ca_file = "{self.broker.ca_file}"\n{FAST_HEARTBEAT}')
             for line in host.ok("broker", "permissions", name, "--user", user).text.splitlines():
                 self.broker.rabbitmqctl(*shlex.split(line)[1:])
         secret = self.folder / "administrator"
@@ -43,16 +43,16 @@ def secure(broker: BrokerNode) -> Iterator[SecureFleet]:
         yield fleet
 
 
-def test_a_whole_fleet_works_over_tls_with_the_printed_rights_alone(secure: SecureFleet) -> None:
+def test_fleet_works_over_tls_with_only_the_printed_permissions(secure: SecureFleet) -> None:
     alpha, beta = secure["alpha"], secure["beta"]
     worker = str(beta.ok("attach", "--name", "worker", "--group", "crew", "--json").json()["token"])
-    wait_until("alpha hears of the worker", lambda: alpha.agent("worker@beta"))
-    wait_until("its inbox is open", lambda: (agent := beta.agent("worker@beta")) and agent.inbox == "open")
-    asked = alpha.popen("send", "worker@beta", "how are you?", "--wait", "--timeout", "90")
-    (brief,) = beta.ok("inbox", "--take", "--wait", "50", "--json", token=worker).json()["messages"]
-    beta.ok("reply", brief["short"], "well, thank you", token=worker)
-    out, err = asked.communicate(timeout=120)
-    assert (asked.returncode, out.decode().strip()) == (0, "well, thank you"), err
+    wait_until("alpha lists the worker", lambda: alpha.agent("worker@beta"))
+    wait_until("the inbox is open", lambda: (agent := beta.agent("worker@beta")) and agent.inbox == "open")
+    sender = alpha.popen("send", "worker@beta", "how are you?", "--wait", "--timeout", "90")
+    (task,) = beta.ok("inbox", "--take", "--wait", "50", "--json", token=worker).json()["messages"]
+    beta.ok("reply", task["short"], "well, thank you", token=worker)
+    out, err = sender.communicate(timeout=120)
+    assert (sender.returncode, out.decode().strip()) == (0, "well, thank you"), err
     alpha.ok("broadcast", "--group", "crew", "all hands")
     assert "all hands" in beta.ok("inbox", "--take", "--wait", "50", token=worker).text
     wait_until("beta answers", lambda: alpha.cli("ping", "beta").code == 0)

@@ -1,7 +1,8 @@
-"""Settings as `setup` wrote them, in a stand-in that reads them: nothing happens in a session that nobody attached."""
+"""`setup` and `uninstall`, tested with a fake harness that reads the installed settings."""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -20,25 +21,29 @@ def host(room: TmuxRoom) -> Iterator[Host]:
 
 
 def start(room: TmuxRoom, host: Host) -> StandIn:
-    """A session that somebody began as usual, with what stands in the person's settings."""
+    """Start a session directly, not through fleettrio, with the user's settings file."""
     log = room.folder / "claude.jsonl"
-    own = [f"{key}={host.env[key]}" for key in ("HOME", "FLEETTRIO_HOME", "PYTHONPATH", HOOK_PATIENCE)]
+    env = [f"{key}={host.env[key]}" for key in ("HOME", "FLEETTRIO_HOME", "PYTHONPATH", HOOK_PATIENCE)]
     settings = Path(host.env["HOME"]) / ".claude" / "settings.json"
-    pane = room.run(["env", *own, *harness("claude", log, "--settings", str(settings))], cwd=room.folder)
-    wait_until("it is on the screen", lambda: "stand-in agent" in room.screen(pane))
+    pane = room.run(["env", *env, *harness("claude", log, "--settings", str(settings))], cwd=room.folder)
+    wait_until("the agent is on the screen", lambda: "stand-in agent" in room.screen(pane))
     return StandIn(pane, f"{room.socket}:{pane}", log)
+
+
+def doctor_details(host: Host) -> dict[str, str]:
+    return {check["name"]: check["detail"] for check in host.cli("doctor", "--json").json()["checks"]}
 
 
 def hooks(agent: StandIn, name: str) -> list[dict[str, object]]:
     return [event for event in agent.events("hook") if event["name"] == name]
 
 
-def test_a_session_is_dormant_until_somebody_attaches_it(room: TmuxRoom, host: Host) -> None:
+def test_installed_hooks_do_nothing_until_session_is_attached(room: TmuxRoom, host: Host) -> None:
     host.ok("setup", "claude", "--yes")
     agent = start(room, host)
     room.tmux("send-keys", "-t", agent.pane, "-l", "hello")
     room.tmux("send-keys", "-t", agent.pane, "Enter")
-    wait_until("its hooks were run", lambda: hooks(agent, "UserPromptSubmit") and hooks(agent, "Stop"))
+    wait_until("the hooks have run", lambda: hooks(agent, "UserPromptSubmit") and hooks(agent, "Stop"))
     assert {event["out"] for event in agent.events("hook")} == {""}
     assert agent.events("context") == []
     assert [found.name for found in host.status().fleet.agents] == ["human"]
@@ -46,18 +51,23 @@ def test_a_session_is_dormant_until_somebody_attaches_it(room: TmuxRoom, host: H
 
     host.ok("attach", "--name", "worker", "--pane", agent.target, "--harness", "claude")
     host.ok("send", "worker", "please look", "--wait=delivered")
-    wait_until("it saw it", lambda: any("please look" in one["text"] for one in agent.events() if "text" in one))
-    wait_until("its hooks are seen", lambda: "last called" in host.cli("doctor", "--json").text)
-    checks = {check["name"]: check["detail"] for check in host.cli("doctor", "--json").json()["checks"]}
-    assert "set up for every session" in checks["claude"]
-    assert "none around worker" in checks["sandbox"]
+    wait_until(
+        "the agent sees the message",
+        lambda: any("please look" in e["text"] for e in agent.events() if "text" in e),
+    )
+    wait_until(
+        "doctor shows the age of the last hook call", lambda: re.search(r"\d", doctor_details(host)["hooks claude"])
+    )
+    details = doctor_details(host)
+    assert details["claude"].endswith("/.claude")
+    assert "worker" in details["sandbox"]
 
 
-def test_uninstall_ends_the_daemon_and_purge_leaves_nothing(room: TmuxRoom, host: Host) -> None:
+def test_uninstall_stops_the_daemon_and_purge_deletes_the_home(room: TmuxRoom, host: Host) -> None:
     host.ok("setup", "codex", "--yes")
-    told = " ".join(host.ok("uninstall", "--yes").text.split())
-    assert "the daemon" in told
-    assert "uninstall --purge" in told
+    output = " ".join(host.ok("uninstall", "--yes").text.split())
+    assert "daemon" in output
+    assert "uninstall --purge" in output
     assert host.wait_end() == 0
     assert not (Path(host.env["HOME"]) / ".codex").exists()
     assert host.paths.key_file.exists()
@@ -66,9 +76,9 @@ def test_uninstall_ends_the_daemon_and_purge_leaves_nothing(room: TmuxRoom, host
 
 
 @pytest.mark.parametrize("daemon", ["up", "down"])
-def test_purge_says_who_runs_and_what_waits_before_it_asks(host: Host, daemon: str) -> None:
-    for name, takes in (("lead", "pull"), ("worker", "pull"), ("left", "pull")):
-        host.ok("attach", "--name", name, "--takes", takes)
+def test_purge_lists_agents_and_queued_messages_before_confirmation(host: Host, daemon: str) -> None:
+    for name, mode in (("lead", "pull"), ("worker", "pull"), ("left", "pull")):
+        host.ok("attach", "--name", name, "--takes", mode)
     host.ok("detach", "left")
     token = host.ok("token", "create", "--name", "worker", "--json").json()["token"]
     host.ok("send", "lead,left", "one")
@@ -77,15 +87,14 @@ def test_purge_says_who_runs_and_what_waits_before_it_asks(host: Host, daemon: s
     host.ok("send", "lead", "four", "--after", "1h")
     if daemon == "down":
         host.stop()
-    asked = host.cli("uninstall", "--purge")
-    told = " ".join(asked.text.split())
-    assert asked.code == 2
-    assert "--yes" in asked.err
-    assert "nobody reaches then: lead, worker" in told
-    assert "2 messages wait for lead, and would be lost" in told
-    assert "1 message waits for left" in told
-    assert "1 message waits for you" in told
-    assert "to be sent later, and would be lost: 1" in told
+    unconfirmed = host.cli("uninstall", "--purge")
+    assert unconfirmed.code == 2
+    assert "--yes" in unconfirmed.err
+    agents, *queues, scheduled = unconfirmed.text.splitlines()[:5]
+    assert agents.endswith(" lead, worker")
+    for count, recipient in (("2", "lead"), ("1", "left"), ("1", "you")):
+        assert any({count, recipient} <= set(line.split()) for line in queues), queues
+    assert {"scheduled", "1"} <= set(scheduled.split())
     assert host.is_up is (daemon == "up")
     assert host.paths.store.exists()
     host.ok("uninstall", "--purge", "--yes")

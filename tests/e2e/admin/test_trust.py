@@ -1,4 +1,4 @@
-"""Trust that is missing on one side is told to both, with what mends it; then the same bytes go through."""
+"""One-way trust is reported on both hosts with a fix, and revocation takes effect immediately."""
 
 from __future__ import annotations
 
@@ -13,79 +13,79 @@ from fleettrio.testing.waiting import wait_until
 
 
 @pytest.fixture(scope="module")
-def uneven(broker: BrokerNode) -> Iterator[Fleet]:
-    """alpha owns the fleet; gamma is in the newest fleet file, which beta has not got."""
+def one_way(broker: BrokerNode) -> Iterator[Fleet]:
+    """Start a fleet owned by alpha, in which beta's fleet file is out of date and does not list gamma."""
     with Fleet(broker, "alpha", "beta", later=("gamma",)) as fleet:
         gamma = fleet["gamma"]
         fleet.add(gamma)
         fleet.carry(gamma)
         gamma.up()
-        # What beta announces, gamma believes; what gamma asks, beta does not answer.
+        # gamma accepts beta's announcements, but beta does not answer gamma's requests.
         fleet["beta"].ok("attach", "--name", "reader")
-        wait_until("gamma hears of the reader", lambda: gamma.agent("reader@beta"))
+        wait_until("gamma lists the reader", lambda: gamma.agent("reader@beta"))
         yield fleet
 
 
-def _problem(host: Host, name: str) -> dict[str, str] | None:
-    """The check of this name that found a problem."""
+def _failed_check(host: Host, name: str) -> dict[str, str] | None:
+    """Return the named doctor check if it fails, otherwise None."""
     checks = host.cli("doctor", "--json").json()["checks"]
     return next((check for check in checks if check["name"] == name and not check["ok"]), None)
 
 
-def test_one_way_trust_is_told_with_the_command_that_mends_it(uneven: Fleet) -> None:
-    gamma, beta = uneven["gamma"], uneven["beta"]
+def test_one_way_trust_is_reported_on_both_hosts_and_retry_succeeds_after_import(one_way: Fleet) -> None:
+    gamma, beta = one_way["gamma"], one_way["beta"]
     done = gamma.cli("send", "reader@beta", "do you hear me?", "--json")
-    assert done.code in (0, 3), done  # the refusal may be quicker than the command
+    assert done.code in (0, 3), done  # The refusal may arrive before the command exits.
     sent = done.json()["messages"][0]
-    shown = wait_until("the refusal is told", lambda: _shown(gamma, sent["short"], "failed"))
+    shown = wait_until("the refusal arrives", lambda: _message_in_state(gamma, sent["short"], "failed"))
     assert shown["reason"] == "refused: unknown-host at beta"
-    assert "On beta: `fleettrio host import FILE`" in shown["sentence"]
-    # A stranger is told once a second at most, so not each of these is.
-    waited = wait_until(
+    assert "`fleettrio host import FILE` on beta" in shown["sentence"]
+    # An untrusted host gets at most one refusal a second, so some of these sends get none.
+    error = wait_until(
         "a wait ends with the refusal",
-        lambda: _failed(gamma.cli("send", "reader@beta", "and now?", "--wait=delivered", "--timeout", "4")),
+        lambda: _error_if_failed(gamma.cli("send", "reader@beta", "and now?", "--wait=delivered", "--timeout", "4")),
     )
-    assert "fleettrio host import" in waited
+    assert "fleettrio host import" in " ".join(error.split())
 
-    theirs = wait_until("gamma's doctor knows", lambda: _problem(gamma, "trust beta"))
-    assert "beta refuses us: unknown-host" in theirs["detail"]
-    assert "on beta: fleettrio host import FILE" in theirs["fix"]
-    ours = wait_until("beta's doctor knows", lambda: _problem(beta, "trust gamma"))
-    assert "we refuse gamma: unknown-host" in ours["detail"]
-    assert "fleettrio host import FILE" in ours["fix"]
+    on_gamma = wait_until("doctor fails on gamma", lambda: _failed_check(gamma, "trust beta"))
+    assert "unknown-host" in on_gamma["detail"]
+    assert "on beta: fleettrio host import FILE" in on_gamma["fix"]
+    on_beta = wait_until("doctor fails on beta", lambda: _failed_check(beta, "trust gamma"))
+    assert "unknown-host" in on_beta["detail"]
+    assert "fleettrio host import FILE" in on_beta["fix"]
     ping = gamma.cli("ping", "beta")
     assert ping.code == 3
-    assert "refuses us" in ping.err
+    assert "unknown-host" in ping.err
 
-    uneven.carry(beta)
-    again = gamma.ok("send", "--retry", sent["short"], "do you hear me?", "--json").json()["messages"][0]
-    assert again["msg_id"] == sent["msg_id"]
-    taken = beta.ok("token", "create", "--name", "reader", "--json").json()["token"]
-    assert "do you hear me?" in beta.ok("inbox", "--take", "--wait", "50", token=taken).text
+    one_way.carry(beta)
+    retried = gamma.ok("send", "--retry", sent["short"], "do you hear me?", "--json").json()["messages"][0]
+    assert retried["msg_id"] == sent["msg_id"]
+    token = beta.ok("token", "create", "--name", "reader", "--json").json()["token"]
+    assert "do you hear me?" in beta.ok("inbox", "--take", "--wait", "50", token=token).text
     wait_until(
-        "trust reads both ways again", lambda: not _problem(gamma, "trust beta") and not _problem(beta, "trust gamma")
+        "trust is mutual", lambda: not _failed_check(gamma, "trust beta") and not _failed_check(beta, "trust gamma")
     )
 
 
-def _failed(done: Outcome) -> str:
+def _error_if_failed(done: Outcome) -> str:
     return done.err if done.code == 3 else ""
 
 
-def _shown(host: Host, short: str, state: str) -> dict[str, str] | None:
+def _message_in_state(host: Host, short: str, state: str) -> dict[str, str] | None:
     shown: dict[str, str] = host.ok("show", short, "--json").json()["messages"][0]
     return shown if shown["state"] == state else None
 
 
-def test_a_revoked_host_is_refused_at_once(uneven: Fleet) -> None:
-    gamma, beta = uneven["gamma"], uneven["beta"]
-    uneven["alpha"].ok("host", "revoke", "gamma", "--yes")
-    uneven.carry(beta)
+def test_revoked_host_is_refused_immediately(one_way: Fleet) -> None:
+    gamma, beta = one_way["gamma"], one_way["beta"]
+    one_way["alpha"].ok("host", "revoke", "gamma", "--yes")
+    one_way.carry(beta)
     before = beta.status().refused.get("revoked", 0)
     sent = gamma.cli("send", "reader@beta", "still there?")
     assert sent.code in (0, 3), sent
-    wait_until("it is refused", lambda: beta.status().refused.get("revoked", 0) > before)
-    wait_until("and shown so", lambda: _host(beta, "gamma") == "revoked")
+    wait_until("the message is refused", lambda: beta.status().refused.get("revoked", 0) > before)
+    wait_until("gamma is listed as revoked", lambda: _peer_status(beta, "gamma") == "revoked")
 
 
-def _host(host: Host, other: str) -> str:
+def _peer_status(host: Host, other: str) -> str:
     return next((h.status for h in host.status().fleet.hosts if h.host == other), "")

@@ -1,8 +1,9 @@
-"""One of many processes that claim and release keys of one daemon, whoever kills it meanwhile.
+"""Claim and release random keys, reconnecting whenever the daemon is killed.
 
-    python claimant.py SOCKET TOKEN SEED CLAIMS KEYS
+Usage: python claimant.py SOCKET TOKEN SEED CLAIMS KEYS
 
-Writes a JSON line for each grant it got: `key fence from until` (monotonic, s; `until` null: kept).
+Prints one JSON line per claim. A grant has `key`, `fence`, `from` and `until` (monotonic seconds; `until` is null if
+the claim was not released). A denial has `key`, `fence` and `held_by`.
 """
 
 from __future__ import annotations
@@ -18,30 +19,32 @@ import msgspec
 from fleettrio.client.connection import CallFailed, Client, ConnectionLost, DaemonMissing
 from fleettrio.schema.claims import Claim, Claimed, Release
 
-_AGAIN_S = 0.05
+_POLL_S = 0.05
 
 
 def _wait_for_daemon(socket: Path) -> None:
     deadline = time.monotonic() + 60
     while time.monotonic() < deadline and not socket.exists():
-        time.sleep(_AGAIN_S)
+        time.sleep(_POLL_S)
 
 
 class Claimant:
+    """A client that retries its calls across daemon restarts."""
+
     def __init__(self, socket: Path, token: str) -> None:
         self._socket = socket
         self._token = token
         self._client: Client | None = None
 
     def call(self, method: str, params: msgspec.Struct) -> Claimed | None:
-        """Until the daemon has answered; None when it says no (a release of a grant that is not ours any more)."""
+        """Retry until the daemon responds. Return None for a release, even if it is refused as no longer ours."""
         while True:
             try:
                 if self._client is None:
                     self._client = Client.connect(self._socket, self._token)
                 answer = self._client.call(method, params)
-            except CallFailed as problem:
-                if problem.reason == "refused":
+            except CallFailed as error:
+                if error.reason == "refused":
                     return None
                 raise
             except (ConnectionLost, DaemonMissing, OSError):
@@ -52,9 +55,9 @@ class Claimant:
 
 
 def main(socket: str, token: str, seed: str, claims: str, keys: str) -> None:
-    claimant, dice = Claimant(Path(socket), token), random.Random(seed)
+    claimant, rng = Claimant(Path(socket), token), random.Random(seed)
     for _ in range(int(claims)):
-        key = f"issue-{dice.randrange(int(keys))}"
+        key = f"issue-{rng.randrange(int(keys))}"
         claimed = claimant.call("claim", Claim(key))
         assert claimed is not None
         if not claimed.granted:
@@ -62,7 +65,7 @@ def main(socket: str, token: str, seed: str, claims: str, keys: str) -> None:
             continue
         start = time.monotonic()
         end = None
-        if dice.random() < 0.8:
+        if rng.random() < 0.8:
             end = time.monotonic()
             claimant.call("release", Release(key, claimed.fence))
         print(json.dumps({"key": key, "fence": claimed.fence, "from": start, "until": end}), flush=True)

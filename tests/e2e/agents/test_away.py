@@ -1,4 +1,4 @@
-"""Agents that were away when the daemon was started again: looked at, unless they were let go, and never mistaken."""
+"""After a restart, the daemon finds agents that were away, and ignores detached agents and unrelated programs."""
 
 from __future__ import annotations
 
@@ -29,37 +29,39 @@ def _is_away(host: Host, address: str) -> bool:
     return found is not None and found.status == "away"
 
 
-def in_a_shell(room: TmuxRoom) -> StandIn:
-    """A composer started by hand in a pane's shell, which outlives it."""
+def agent_in_shell(room: TmuxRoom) -> StandIn:
+    """Start a fake agent from a shell, so that the pane outlives the agent."""
     log = room.folder / f"{secrets.token_hex(4)}.jsonl"
     pane = room.run(["sh"])
     agent = StandIn(pane, f"{room.socket}:{pane}", log)
-    start_by_hand(room, agent)
+    start_from_shell(room, agent)
     return agent
 
 
-def start_by_hand(room: TmuxRoom, agent: StandIn) -> None:
-    begun = len(agent.events("begun"))
+def start_from_shell(room: TmuxRoom, agent: StandIn) -> None:
+    starts = len(agent.events("begun"))
     room.tmux("send-keys", "-t", agent.pane, f"stty sane; {shlex.join(composer(agent.log))}", "C-j")
-    wait_until("it has begun", lambda: len(agent.events("begun")) > begun)
+    wait_until("the program has started", lambda: len(agent.events("begun")) > starts)
 
 
-def test_an_agent_that_was_away_at_the_restart_takes_its_mail_when_it_is_back(fleet: Fleet, room: TmuxRoom) -> None:
+def test_agent_away_during_restart_gets_its_messages_on_return(fleet: Fleet, room: TmuxRoom) -> None:
     beta = fleet["beta"]
-    agent = in_a_shell(room)
+    agent = agent_in_shell(room)
     beta.ok("attach", "--name", "returning", "--pane", agent.target, "--harness", "script")
     os.kill(agent.events("begun")[-1]["pid"], 9)
-    wait_until("the shell has its terminal", lambda: room.fact(agent.pane, "pane_current_command") in ("sh", "dash"))
+    wait_until(
+        "the shell is in the foreground", lambda: room.fact(agent.pane, "pane_current_command") in ("sh", "dash")
+    )
     short = _send(beta, "returning", "for when you are back")
-    wait_until("it is away", lambda: _is_away(beta, "returning@beta"))
+    wait_until("the agent is away", lambda: _is_away(beta, "returning@beta"))
     beta.stop()
     beta.up()
-    wait_until("it is away still", lambda: _is_away(beta, "returning@beta"))
-    start_by_hand(room, agent)
-    wait_until("it has its mail", lambda: _state(beta, short) == "injected")
+    wait_until("the agent is still away", lambda: _is_away(beta, "returning@beta"))
+    start_from_shell(room, agent)
+    wait_until("the message is delivered", lambda: _state(beta, short) == "injected")
 
 
-def test_an_agent_that_was_let_go_is_left_alone_after_a_restart(fleet: Fleet, room: TmuxRoom) -> None:
+def test_detached_agent_gets_no_messages_after_restart(fleet: Fleet, room: TmuxRoom) -> None:
     beta = fleet["beta"]
     agent = stand_in(room, beta, "released")
     beta.ok("detach", "released")
@@ -67,41 +69,39 @@ def test_an_agent_that_was_let_go_is_left_alone_after_a_restart(fleet: Fleet, ro
     beta.stop()
     beta.up()
     other = stand_in(room, beta, "witness")
-    told = _send(beta, "witness", "to you")
-    wait_until("others get their mail", lambda: _state(beta, told) == "injected")
+    to_witness = _send(beta, "witness", "to you")
+    wait_until("the witness gets its message", lambda: _state(beta, to_witness) == "injected")
     assert (_state(beta, short), agent.turns()) == ("waiting", [])
     assert len(other.turns()) == 1
 
 
-def test_another_program_that_got_the_pane_while_no_daemon_ran_is_not_mistaken_for_the_agent(
-    fleet: Fleet, room: TmuxRoom
-) -> None:
+def test_program_that_replaced_agent_while_daemon_was_down_gets_no_messages(fleet: Fleet, room: TmuxRoom) -> None:
     beta = fleet["beta"]
     agent = stand_in(room, beta, "replaced")
     beta.stop()
     log = room.folder / f"{secrets.token_hex(4)}.jsonl"
     room.tmux("respawn-pane", "-k", "-t", agent.pane, shlex.join(composer(log)))
-    stranger = StandIn(agent.pane, agent.target, log)
-    wait_until("it has begun", lambda: stranger.events("begun"))
+    replacement = StandIn(agent.pane, agent.target, log)
+    wait_until("the program has started", lambda: replacement.events("begun"))
     beta.up()
     short = _send(beta, "replaced", "for the agent only")
-    wait_until("it is away", lambda: _is_away(beta, "replaced@beta"))
-    assert (_state(beta, short), stranger.turns()) == ("waiting", [])
+    wait_until("the agent is away", lambda: _is_away(beta, "replaced@beta"))
+    assert (_state(beta, short), replacement.turns()) == ("waiting", [])
 
 
-def test_an_agent_that_a_daemon_with_another_tmux_did_not_find_is_found_by_the_next_one(
+def test_agent_hidden_by_wrong_tmux_directory_is_found_after_next_restart(
     fleet: Fleet, room: TmuxRoom, tmp_path: Path
 ) -> None:
     beta = fleet["beta"]
     stand_in(room, beta, "hidden")
     beta.stop()
-    usual = beta.env["TMUX_TMPDIR"]
+    original = beta.env["TMUX_TMPDIR"]
     beta.env["TMUX_TMPDIR"] = str(tmp_path)
     beta.up()
-    wait_until("it is away", lambda: _is_away(beta, "hidden@beta"))
+    wait_until("the agent is away", lambda: _is_away(beta, "hidden@beta"))
     beta.stop()
-    beta.env["TMUX_TMPDIR"] = usual
+    beta.env["TMUX_TMPDIR"] = original
     beta.up()
-    wait_until("it is there again", lambda: not _is_away(beta, "hidden@beta"))
+    wait_until("the agent is found", lambda: not _is_away(beta, "hidden@beta"))
     short = _send(beta, "hidden", "are you there?")
-    wait_until("it has its mail", lambda: _state(beta, short) == "injected")
+    wait_until("the message is delivered", lambda: _state(beta, short) == "injected")

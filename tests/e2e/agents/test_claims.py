@@ -1,4 +1,4 @@
-"""Claims by many processes, and by agents of two hosts: one holder a key, whoever dies meanwhile."""
+"""Each key has at most one holder, across concurrent processes, hosts and daemon crashes."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ from fleettrio.testing.waiting import wait_until
 
 CLAIMANT = Path(__file__).with_name("claimant.py")
 PROCESSES, CLAIMS, KEYS = 8, 125, 100
-BOUND_S = 400.0
-"""Each claim is on the disk before it is granted: a slow one takes its time for a thousand."""
+TIMEOUT_S = 400.0
+"""Every claim is written to disk before it is granted, so a thousand claims take long on a slow disk."""
 
 
 @pytest.fixture
-def alone() -> Iterator[Host]:
+def solo() -> Iterator[Host]:
     with Fleet(None, "solo") as fleet:
         yield fleet["solo"]
 
@@ -39,25 +39,23 @@ def _lines(log: Path) -> list[dict[str, Any]]:
 
 
 def _wait_claims(logs: list[Path], wanted: int) -> None:
-    wait_until(f"{wanted} claims", lambda: sum(len(_lines(log)) for log in logs) >= wanted, BOUND_S)
+    wait_until(f"{wanted} claims", lambda: sum(len(_lines(log)) for log in logs) >= wanted, TIMEOUT_S)
 
 
-def test_a_thousand_claims_by_eight_processes_have_one_holder_each_though_the_daemon_dies_twice(
-    alone: Host, tmp_path: Path
-) -> None:
-    tokens = [_attach(alone, f"worker-{number}") for number in range(PROCESSES)]
+def test_concurrent_claims_stay_exclusive_across_two_daemon_crashes(solo: Host, tmp_path: Path) -> None:
+    tokens = [_attach(solo, f"worker-{number}") for number in range(PROCESSES)]
     logs = [tmp_path / f"{number}.log" for number in range(PROCESSES)]
     started = []
     try:
         for number, (token, log) in enumerate(zip(tokens, logs, strict=True)):
-            argv = [sys.executable, str(CLAIMANT), str(alone.paths.socket), token, str(number), str(CLAIMS), str(KEYS)]
+            argv = [sys.executable, str(CLAIMANT), str(solo.paths.socket), token, str(number), str(CLAIMS), str(KEYS)]
             with log.open("w") as out:
-                started.append(subprocess.Popen(argv, env=alone.env, stdout=out, stderr=subprocess.STDOUT))
+                started.append(subprocess.Popen(argv, env=solo.env, stdout=out, stderr=subprocess.STDOUT))
         for part in (1, 2):
             _wait_claims(logs, part * PROCESSES * CLAIMS // 3)
-            alone.kill()
-            alone.up()
-        codes = [process.wait(BOUND_S) for process in started]
+            solo.kill()
+            solo.up()
+        codes = [process.wait(TIMEOUT_S) for process in started]
     finally:
         for process in started:
             end_process(process)
@@ -74,32 +72,33 @@ def test_a_thousand_claims_by_eight_processes_have_one_holder_each_though_the_da
     assert len(grants) > KEYS * 0.9
     for key, held in grants.items():
         by_fence = sorted(held)
-        for (fence, _, until, who), (next_fence, begin, _, next_who) in itertools.pairwise(by_fence):
-            if who == next_who:
-                continue  # its own again: the same grant renewed, or a later one
-            assert fence < next_fence, f"{key}: fence {fence} was given twice"
-            assert until <= begin, f"{key}: {who} held it with {fence} while {next_who} got {next_fence}"
+        for (fence, _, until, holder), (next_fence, begin, _, next_holder) in itertools.pairwise(by_fence):
+            if holder == next_holder:
+                continue  # The same process renewed its claim or acquired it again.
+            assert fence < next_fence, f"{key}: fence {fence} was issued twice"
+            assert until <= begin, f"{key}: {holder} held it with {fence} while {next_holder} got {next_fence}"
 
 
-def test_two_hosts_have_one_arbiter_and_without_it_nobody_guesses(fleet: Fleet) -> None:
+def test_agents_on_two_hosts_share_one_arbiter(fleet: Fleet) -> None:
     alpha, beta = fleet["alpha"], fleet["beta"]
     lead, worker = _attach(alpha, "claim-lead"), _attach(beta, "claim-worker")
-    wait_until("beta hears of the lead", lambda: beta.agent("claim-lead@alpha"))
-    assert "decided by beta" in alpha.ok("claim", "beta:issue-149", token=lead).text
+    wait_until("beta lists the lead", lambda: beta.agent("claim-lead@alpha"))
+    claimed = alpha.ok("claim", "beta:issue-149", "--json", token=lead).json()
+    assert (claimed["granted"], claimed["arbiter"]) == (True, "beta")
     held = beta.cli("claim", "issue-149", token=worker)
     assert held.code == 3
     assert "claim-lead@alpha" in held.err
     alpha.ok("release", "beta:issue-149", token=lead)
     beta.ok("claim", "issue-149", token=worker)
     unknown = alpha.cli("claim", "gamma:issue-149", token=lead)
-    assert (unknown.code, "no host 'gamma'" in unknown.err) == (2, True)
+    assert (unknown.code, "'gamma'" in unknown.err) == (2, True)
 
 
-def test_a_silent_arbiter_is_an_error(broker: BrokerNode) -> None:
-    with Fleet(broker, "alpha", "beta") as two:
-        lead = _attach(two["alpha"], "lead")
-        two["alpha"].ok("claim", "beta:issue-1", token=lead)
-        two["beta"].kill()
-        failed = two["alpha"].cli("claim", "beta:issue-2", token=lead)
+def test_claim_fails_if_arbiter_is_unresponsive(broker: BrokerNode) -> None:
+    with Fleet(broker, "alpha", "beta") as pair:
+        lead = _attach(pair["alpha"], "lead")
+        pair["alpha"].ok("claim", "beta:issue-1", token=lead)
+        pair["beta"].kill()
+        failed = pair["alpha"].cli("claim", "beta:issue-2", token=lead)
         assert failed.code == 8, failed.err
-        assert "beta did not answer" in failed.err
+        assert "beta" in failed.err

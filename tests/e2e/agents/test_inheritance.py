@@ -5,19 +5,19 @@ from pathlib import Path
 import pytest
 
 from fleettrio.testing.waiting import wait_until
-from tests.support.e2e.user_terminal import Desk
+from tests.support.e2e.user_terminal import Workstation
 
 pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
-def desk(room):
-    with Desk(room) as desk:
-        yield desk
+def station(room):
+    with Workstation(room) as station:
+        yield station
 
 
-def test_the_command_that_starts_the_daemon_leaves_nothing_behind(desk):
-    host, first = desk.host, desk.folder / "first-only"
+def test_environment_of_command_that_starts_the_daemon_is_not_inherited(station):
+    host, first = station.host, station.folder / "first-only"
     first.mkdir()
     host.configure(
         more=f"""
@@ -26,46 +26,46 @@ command = ["sh", "-c", "env >notify.env"]
 [[profile]]
 name = "p"
 command = ["sh", "-c", "env >spawn.env; echo up; cat"]
-cwd = "{desk.work}"
+cwd = "{station.work}"
 ready = "pattern"
 pattern = "up"
 """
     )
-    own = {"API_KEY": "first-only", "PATH": f"{first}:{host.env['PATH']}"}
-    a = host.cli("opencode", "--name", "a", "-d", "--json", env=own, cwd=first).json()
+    env = {"API_KEY": "first-only", "PATH": f"{first}:{host.env['PATH']}"}
+    a = host.cli("opencode", "--name", "a", "-d", "--json", env=env, cwd=first).json()
     first.rmdir()
-    b = host.ok("opencode", "--name", "b", "-d", "--json", "--", "--prompt", "x" * 20_000, cwd=desk.work).json()
+    b = host.ok("opencode", "--name", "b", "-d", "--json", "--", "--prompt", "x" * 20_000, cwd=station.work).json()
     host.ok("spawn", "p")
     host.ok("notify", "--test")
     assert b"API_KEY=first-only" in Path(f"/proc/{a['pid']}/environ").read_bytes()
-    for file in (Path(f"/proc/{b['pid']}/environ"), desk.work / "spawn.env", host.paths.config_dir / "notify.env"):
+    for file in (Path(f"/proc/{b['pid']}/environ"), station.work / "spawn.env", host.paths.config_dir / "notify.env"):
         assert b"first-only" not in file.read_bytes()
 
 
 @pytest.mark.parametrize("flags", [(), ("--keep-env",)])
-def test_up_passes_on_its_variables_only_on_request(desk, flags):
-    desk.host.configure(more='[notify]\ncommand = ["sh", "-c", "env >notify.env"]')
-    assert desk.host.cli("up", *flags, env={"API_KEY": "of-up"}).code == 0
-    desk.host.ok("notify", "--test")
-    assert ("of-up" in (desk.host.paths.config_dir / "notify.env").read_text()) is bool(flags)
+def test_up_passes_on_its_variables_only_on_request(station, flags):
+    station.host.configure(more='[notify]\ncommand = ["sh", "-c", "env >notify.env"]')
+    assert station.host.cli("up", *flags, env={"API_KEY": "of-up"}).code == 0
+    station.host.ok("notify", "--test")
+    assert ("of-up" in (station.host.paths.config_dir / "notify.env").read_text()) is bool(flags)
 
 
 @pytest.mark.parametrize("flags", [(), ("--stream",)])
-def test_a_command_gets_the_environment_and_directory_of_its_latest_attach(desk, flags):
-    host, log = desk.host, desk.folder / "log"
+def test_a_command_gets_the_environment_and_directory_of_its_latest_attach(station, flags):
+    host, log = station.host, station.folder / "log"
     log.touch()
-    desk.program("job", f'#!/bin/sh\nread x; echo "$EARLIER$KEY $(pwd)" >>{log}; cat\n')
+    station.program("job", f'#!/bin/sh\nread x; echo "$EARLIER$KEY $(pwd)" >>{log}; cat\n')
     daemon = {"EARLIER": "leaked", "PATH": host.env["PATH"].partition(":")[2]}
     host.up(daemon)
     try:
-        for number, (key, cwd) in enumerate([("1", desk.work), ("2", desk.work), ("2", desk.home)]):
+        for number, (key, cwd) in enumerate([("1", station.work), ("2", station.work), ("2", station.home)]):
             done = host.cli("attach", "--name", "j", "--take", "--command", "job", *flags, env={"KEY": key}, cwd=cwd)
             assert done.code == 0, done.err
             if number == 0:
                 host.kill()
                 host.up(daemon)
             host.ok("send", "j", f"message {number}")
-            lines = wait_until("it ran", lambda n=number: log.read_text().splitlines()[n:])
+            lines = wait_until("the command has run", lambda n=number: log.read_text().splitlines()[n:])
             assert lines == [f"{key} {cwd}"]
         (file,) = (host.paths.state_dir / "environments").iterdir()
         assert file.stat().st_mode & 0o777 == 0o600
@@ -75,12 +75,12 @@ def test_a_command_gets_the_environment_and_directory_of_its_latest_attach(desk,
     assert not file.exists()
 
 
-def test_an_unexpected_error_fails_only_that_spawn(desk):
-    desk.host.configure(more=f'[[profile]]\nname = "p"\ncommand = ["cat"]\ncwd = "{desk.work}"')
-    (desk.bin / "sitecustomize.py").write_text(
+def test_an_unexpected_error_fails_only_that_spawn(station):
+    station.host.configure(more=f'[[profile]]\nname = "p"\ncommand = ["cat"]\ncwd = "{station.work}"')
+    (station.bin / "sitecustomize.py").write_text(
         "from fleettrio.launch.launcher import Launcher\nLauncher.launch = Launcher.end = lambda *a, **k: 1 / 0\n"
     )
-    desk.host.up({"PYTHONPATH": f"{desk.bin}:{desk.host.env['PYTHONPATH']}"})
-    done = desk.host.cli("spawn", "p")
+    station.host.up({"PYTHONPATH": f"{station.bin}:{station.host.env['PYTHONPATH']}"})
+    done = station.host.cli("spawn", "p")
     assert (done.code, "ZeroDivisionError" in done.err) == (3, True)
-    assert desk.host.status().broker == "standalone"
+    assert station.host.status().broker == "standalone"

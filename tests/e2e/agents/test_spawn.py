@@ -1,4 +1,4 @@
-"""Agents started and ended by request: real daemons, a real broker, real panes."""
+"""`spawn`, `stop` and `prune` with real daemons, a real broker and real panes."""
 
 from __future__ import annotations
 
@@ -87,7 +87,7 @@ def work() -> Iterator[Path]:
 
 @pytest.fixture(scope="module")
 def fleet(broker: BrokerNode, work: Path) -> Iterator[Fleet]:
-    """alpha has the profiles, and owns the fleet; beta was granted them."""
+    """Start alpha (the fleet owner) and beta, which has grants to spawn alpha's profiles."""
     more = PROFILES.format(python=sys.executable, work=work)
     with Fleet(broker, "alpha", "beta", more=more) as fleet:
         fleet.add(fleet["beta"], "--grants", GRANTS)
@@ -101,7 +101,7 @@ def alpha(fleet: Fleet) -> Host:
 
 @pytest.fixture(scope="module")
 def beta(fleet: Fleet) -> Host:
-    wait_until("beta hears of the profiles of alpha", lambda: _profiles(fleet["beta"]))
+    wait_until("beta lists the profiles of alpha", lambda: _profiles(fleet["beta"]))
     return fleet["beta"]
 
 
@@ -109,20 +109,20 @@ def _profiles(host: Host) -> list[str]:
     return next(other.profiles for other in host.status().fleet.hosts if other.host == "alpha")
 
 
-def _is_heard(host: Host) -> bool:
-    """Whether alpha is there for it: what it last said of itself is known of one that has left, too."""
+def _sees_alpha(host: Host) -> bool:
+    """Return whether `host` sees alpha as up. Knowing its profiles is not enough: they stay listed after it stops."""
     return any(other.host == "alpha" and other.status == "up" for other in host.status().fleet.hosts)
 
 
 def _panes(host: Host) -> list[str]:
-    """Agents that run in the panes of this host's server."""
+    """Return the session name and pid of each pane on this host's tmux server."""
     command = ["tmux", "-L", server_name(host.paths), "list-panes", "-a", "-F", "#{session_name} #{pane_pid}"]
     done = subprocess.run(command, env=host.env, capture_output=True, text=True, check=False)
     return done.stdout.split("\n")[:-1]
 
 
 def _wait_panes(host: Host, count: int) -> None:
-    """tmux takes a pane away a moment after its program."""
+    """Wait until `count` panes remain. tmux removes a pane shortly after its program exits."""
     wait_until(f"{count} panes are left", lambda: len(_panes(host)) == count)
 
 
@@ -135,7 +135,7 @@ def _stop(host: Host, *names: str) -> None:
         host.ok("stop", name)
 
 
-def _runs(pid: int) -> bool:
+def _is_running(pid: int) -> bool:
     try:
         os.kill(pid, 0)
     except ProcessLookupError:
@@ -143,23 +143,22 @@ def _runs(pid: int) -> bool:
     return True
 
 
-def test_an_agent_of_the_other_host_is_started_briefed_answers_and_is_ended(alpha: Host, beta: Host) -> None:
+def test_remote_agent_is_spawned_answers_its_prompt_and_is_stopped(alpha: Host, beta: Host) -> None:
     done = beta.cli("spawn", "coder@alpha", "--name", "w9", "please read this\nand answer")
     assert done.code == 0, done.err
-    assert "w9@alpha: ready since" in done.text
-    brief = done.err.rpartition("fleettrio show ")[2].strip()
-    shown = wait_until("the answer is there", lambda: _answered(beta, brief))
+    assert "w9@alpha: ready" in done.text
+    prompt_id = done.err.rpartition("fleettrio show ")[2].strip()
+    shown = wait_until("the prompt is answered", lambda: _answered(beta, prompt_id))
     assert shown["recipient"] == "w9@alpha"
     assert "crew" in (agent.groups[0] if (agent := beta.agent("w9@alpha")) and agent.groups else "")
     pid = _pid(alpha, "w9")
-    ended = beta.cli("stop", "w9@alpha")
-    assert ended.code == 0, ended.err
-    assert "ended at" in ended.text
-    # A host that is busy for two seconds is named as silent, and asked again.
-    told = re.compile(r"human@beta +alpha +done")
-    wait_until("both hosts tell it so", lambda: told.search(beta.ok("trace", "@last").text))
-    wait_until("its program has ended", lambda: not _runs(pid))
-    wait_until("beta hears that it is gone", lambda: beta.agent("w9@alpha") is None)
+    stopped = beta.ok("stop", "w9@alpha").text.split()[0]
+    assert beta.ok("show", stopped, "--json").json()["messages"][0]["state"] == "done"
+    # `trace` reports a host that is busy for two seconds as unresponsive, so retry.
+    trace_row = re.compile(r"human@beta +alpha +done")
+    wait_until("the trace includes alpha's record", lambda: trace_row.search(beta.ok("trace", "@last").text))
+    wait_until("the program has exited", lambda: not _is_running(pid))
+    wait_until("beta no longer lists the agent", lambda: beta.agent("w9@alpha") is None)
     _wait_panes(alpha, 0)
 
 
@@ -168,21 +167,21 @@ def _answered(host: Host, message_id: str) -> dict[str, Any] | None:
     return view if view["state"] == "answered" else None
 
 
-def test_a_restart_of_the_daemon_leaves_its_agents_running_and_known(alpha: Host, beta: Host) -> None:
+def test_spawned_agent_survives_daemon_restart(alpha: Host, beta: Host) -> None:
     beta.ok("spawn", "coder@alpha", "--name", "steady")
     pid = _pid(alpha, "steady")
     os.killpg(alpha.pid, signal.SIGKILL)
     alpha.kill()
     alpha.up()
-    assert _runs(pid)
-    wait_until("it is found again", lambda: (agent := alpha.agent("steady@alpha")) and agent.status == "idle")
+    assert _is_running(pid)
+    wait_until("the agent is idle", lambda: (agent := alpha.agent("steady@alpha")) and agent.status == "idle")
     answer = alpha.cli("send", "steady", "are you there?", "--wait", "--timeout", "90")
     assert answer.code == 0, answer.err
     _stop(alpha, "steady")
-    wait_until("its program has ended", lambda: not _runs(pid))
+    wait_until("the program has exited", lambda: not _is_running(pid))
 
 
-def test_a_worktree_goes_with_its_agent_and_stays_with_work_in_it(alpha: Host, work: Path) -> None:
+def test_stop_removes_clean_worktree_and_keeps_dirty_one(alpha: Host, work: Path) -> None:
     alpha.ok("spawn", "coder", "--name", "clean", "--cwd", f"{work}/repo", "--worktree")
     trees = alpha.paths.state_dir / "worktrees"
     assert len(list(trees.iterdir())) == 1
@@ -197,87 +196,89 @@ def test_a_worktree_goes_with_its_agent_and_stays_with_work_in_it(alpha: Host, w
 
 
 @pytest.mark.parametrize(
-    ("arguments", "reason", "said"),
+    ("arguments", "reason", "expected"),
     [
-        (("spawn", "coder@alpha", "--cwd", "/etc"), "spawn: cwd", "not a folder under the roots"),
+        (("spawn", "coder@alpha", "--cwd", "/etc"), "spawn: cwd", "/etc"),
         (("spawn", "slow@alpha"), "spawn: limit", "do you accept the licence?"),
         (("spawn", "dead@alpha"), "spawn: died", "no licence found"),
         (("spawn", "coder@alpha", "--cwd", "{work}", "--worktree"), "spawn: worktree", "not a git repository"),
-        (("spawn", "coder@alpha", "--name", "human"), "", "is not a name for an agent"),
-        (("spawn", "codr@alpha"), "", "it has: coder, few, batch, slow, dead"),
-        (("spawn", "coder@nowhere"), "", "no host"),
-        (("stop", "nobody@alpha"), "", "no agent"),
+        (("spawn", "coder@alpha", "--name", "human"), "", "'human'"),
+        (("spawn", "codr@alpha"), "", "coder, few, batch, slow, dead"),
+        (("spawn", "coder@nowhere"), "", "'nowhere'"),
+        (("stop", "nobody@alpha"), "", "nobody"),
     ],
 )
-def test_what_cannot_be_is_told_with_its_reason_and_leaves_nothing(
-    alpha: Host, beta: Host, work: Path, arguments: tuple[str, ...], reason: str, said: str
+def test_failed_request_reports_its_reason_and_leaves_no_pane(
+    alpha: Host, beta: Host, work: Path, arguments: tuple[str, ...], reason: str, expected: str
 ) -> None:
-    done = beta.cli(*(word.replace("{work}", str(work)) for word in arguments))
+    done = beta.cli(*(argument.replace("{work}", str(work)) for argument in arguments))
     assert done.code in (2, 3), done.err
-    told = " ".join(done.err.split())
-    assert said in told
-    assert reason in told
+    error = " ".join(done.err.split())
+    assert expected in error
+    assert reason in error
     _wait_panes(alpha, 0)
     assert alpha.status().fleet.agents[0].name == "human"
 
 
-def test_a_profile_that_was_not_granted_is_refused(alpha: Host, beta: Host) -> None:
+def test_spawn_without_grant_is_refused(alpha: Host, beta: Host) -> None:
     done = alpha.cli("spawn", "coder@beta")
     assert done.code == 3
-    assert "not-authorised" in done.err or "not granted" in done.err
+    assert "not-authorised" in alpha.ok("show", "@last", "--json").json()["messages"][0]["reason"]
+    assert "--grants" in done.err
     assert _panes(beta) == []
 
 
-def test_a_worker_may_neither_start_nor_end_an_agent(alpha: Host) -> None:
+def test_worker_cannot_spawn_or_stop_agents(alpha: Host) -> None:
     alpha.ok("spawn", "coder", "--name", "hand")
     token = alpha.ok("attach", "--name", "other-hand", "--role", "worker", "--json").json()["token"]
     for arguments in (("spawn", "coder"), ("stop", "hand")):
         done = alpha.cli(*arguments, token=token)
         assert done.code == 3
-        assert "is a worker" in done.err
+        assert "other-hand" in done.err
+        assert "worker" in done.err
     _stop(alpha, "hand")
     alpha.ok("detach", "other-hand", "--forget")
 
 
-def test_thirty_at_once_obey_max(alpha: Host, beta: Host) -> None:
-    asked = [beta.popen("spawn", "few@alpha", "--timeout", "300") for _ in range(30)]
+def test_thirty_concurrent_spawns_respect_profile_max(alpha: Host, beta: Host) -> None:
+    requests = [beta.popen("spawn", "few@alpha", "--timeout", "300") for _ in range(30)]
     codes = []
-    for process in asked:
+    for process in requests:
         process.communicate(timeout=600)
         codes.append(process.returncode)
     assert codes.count(0) == 3
     assert codes.count(3) == 27
     assert len(_panes(alpha)) == 3
     few = ("few@alpha", "few-2@alpha", "few-3@alpha")
-    wait_until("beta hears of all three", lambda: all(beta.agent(address) for address in few))
+    wait_until("beta lists all three", lambda: all(beta.agent(address) for address in few))
     _stop(beta, *few)
     _wait_panes(alpha, 0)
 
 
-def test_a_spawn_published_again_after_a_restart_starts_nothing(fleet: Fleet, alpha: Host, beta: Host) -> None:
+def test_spawn_replayed_after_restart_starts_nothing(fleet: Fleet, alpha: Host, beta: Host) -> None:
     salt = secrets.token_bytes(16)
     gid = derive_gid(FLEET, "alpha", salt)
     body = SpawnBody(profile="coder", name="once", salt=salt).to_bytes()
     message = good(beta, "alpha", body, kind="SPAWN", spawnId=gid)
     with raw_client(fleet, "beta") as raw:
-        assert _published(message, raw)
-        wait_until("it is ready", lambda: (agent := beta.agent("once@alpha")) and agent.status == "idle")
+        assert _publish(message, raw)
+        wait_until("the agent is ready", lambda: (agent := beta.agent("once@alpha")) and agent.status == "idle")
         _stop(alpha, "once")
         alpha.kill()
         alpha.up()
-        assert _published(message, raw)
-        # Whatever comes behind it in the same queue has been seen only when it was.
+        assert _publish(message, raw)
+        # The ping follows the SPAWN in the same queue, so a response proves that the SPAWN was handled.
         wait_until("alpha answers", lambda: beta.cli("ping", "alpha").code == 0)
     assert _panes(alpha) == []
     assert alpha.agent("once@alpha") is None
 
 
-def _published(message: Forged, raw: RawClient) -> bool:
+def _publish(message: Forged, raw: RawClient) -> bool:
     return dataclasses.replace(message, exchange=CONTROL).send(raw) == "ack"
 
 
 @pytest.mark.parametrize(
-    ("point", "end"),
+    ("point", "outcome"),
     [
         ("P1-recorded", "crashed-mid-spawn"),
         ("P2-acked", "crashed-mid-spawn"),
@@ -286,49 +287,49 @@ def _published(message: Forged, raw: RawClient) -> bool:
         ("P5-announced", "ready"),
     ],
 )
-def test_a_daemon_killed_at_any_step_of_a_start_tells_what_came_of_it_and_leaves_no_orphan(
-    alpha: Host, beta: Host, point: str, end: str
+def test_crash_at_any_spawn_step_reports_outcome_and_leaves_no_orphan(
+    alpha: Host, beta: Host, point: str, outcome: str
 ) -> None:
     alpha.stop()
     alpha.up({"FLEETTRIO_FAILPOINT": point})
-    wait_until("beta hears alpha again", lambda: _is_heard(beta))
+    wait_until("beta sees alpha again", lambda: _sees_alpha(beta))
     short = beta.ok("spawn", "coder@alpha", "--name", "mid", "--no-wait").text.split()[0]
     alpha.wait_end()
     alpha.up()
-    view = wait_until("its word is there", lambda: _final(beta, short))
-    assert end in (view["state"], view["reason"])
-    _wait_panes(alpha, int(end == "ready"))
-    if end == "ready":
+    view = wait_until("the spawn has finished", lambda: _finished_spawn(beta, short))
+    assert outcome in (view["state"], view["reason"])
+    _wait_panes(alpha, int(outcome == "ready"))
+    if outcome == "ready":
         _stop(alpha, "mid")
-    wait_until("it is gone", lambda: alpha.agent("mid@alpha") is None)
+    wait_until("the agent is removed", lambda: alpha.agent("mid@alpha") is None)
 
 
-def _final(host: Host, short: str) -> dict[str, Any] | None:
+def _finished_spawn(host: Host, short: str) -> dict[str, Any] | None:
     view: dict[str, Any] = host.ok("show", short, "--json").json()["messages"][0]
     return view if view["state"] in ("ready", "failed") else None
 
 
-def test_prune_shows_what_is_left_and_takes_it_away_but_for_work(fleet: Fleet, alpha: Host, work: Path) -> None:
+def test_prune_lists_and_removes_orphans_but_keeps_uncommitted_work(fleet: Fleet, alpha: Host, work: Path) -> None:
     alpha.ok("spawn", "coder", "--name", "lost", "--cwd", f"{work}/repo", "--worktree")
     gid = next(agent.gid for agent in alpha.status().fleet.agents if agent.name == "lost")
     tree = next((alpha.paths.state_dir / "worktrees").glob("lost-*"))
     alpha.ok("stop", "lost")
-    # As if the end had been cut short: a pane under the id of an agent that is gone, a queue nobody has.
+    # Simulate an interrupted stop: recreate the stopped agent's pane, worktree and inbox queue.
     command = ["tmux", "-L", server_name(alpha.paths), "new-session", "-d", "-s", "left", "sleep", "600", ";"]
     subprocess.run([*command, "set-option", "-t", "left", "@fleettrio", gid], env=alpha.env, check=True)
     subprocess.run(["git", "-C", work / "repo", "worktree", "add", "-q", "-b", "again", tree], check=True)
     queue = inbox_queue(HostId("alpha"), InboxQueue(Gid(gid)))[0]
     _declare(fleet, queue)
-    looked = alpha.ok("prune", "--json").json()["orphans"]
-    mine = [orphan for orphan in looked if gid in orphan["what"] + orphan["detail"] or str(tree) == orphan["what"]]
-    assert sorted(orphan["kind"] for orphan in mine) == ["inbox", "pane", "worktree"]
-    assert not any(orphan["gone"] for orphan in looked)
+    listed = alpha.ok("prune", "--json").json()["orphans"]
+    planted = [orphan for orphan in listed if gid in orphan["what"] + orphan["detail"] or str(tree) == orphan["what"]]
+    assert sorted(orphan["kind"] for orphan in planted) == ["inbox", "pane", "worktree"]
+    assert not any(orphan["gone"] for orphan in listed)
     assert len(_panes(alpha)) == 1
     (tree / "work.txt").write_text("unsaved")
-    taken = {orphan["what"]: orphan for orphan in alpha.cli("prune", "--yes", "--json").json()["orphans"]}
-    assert taken[queue.name]["gone"]
-    assert not taken[str(tree)]["gone"]
-    assert "not committed" in taken[str(tree)]["detail"]
+    pruned = {orphan["what"]: orphan for orphan in alpha.cli("prune", "--yes", "--json").json()["orphans"]}
+    assert pruned[queue.name]["gone"]
+    assert not pruned[str(tree)]["gone"]
+    assert "uncommitted" in pruned[str(tree)]["detail"]
     _wait_panes(alpha, 0)
     (tree / "work.txt").unlink()
     alpha.cli("prune", "--yes")
@@ -336,7 +337,7 @@ def test_prune_shows_what_is_left_and_takes_it_away_but_for_work(fleet: Fleet, a
 
 
 def _declare(fleet: Fleet, queue: Queue) -> None:
-    """With the login of alpha, as its gateway would."""
+    """Declare a queue with alpha's login, as its gateway would."""
     assert fleet.broker is not None
     settings = BrokerSettings(
         uris=(fleet.uri(),), user=fleet.logins["alpha"][0], password_file=str(fleet["alpha"].password_file)
@@ -349,10 +350,10 @@ def _declare(fleet: Fleet, queue: Queue) -> None:
     trio.run(declare)
 
 
-def test_a_process_profile_answers_each_message_by_a_command(alpha: Host, work: Path) -> None:
+def test_process_profile_runs_its_command_for_each_message(alpha: Host, work: Path) -> None:
     alpha.ok("spawn", "batch", "--name", "batch-1", "--group", "night")
     answer = alpha.cli("send", "batch-1", "count this", "--wait", "--timeout", "90")
     assert answer.code == 0, answer.err
     assert answer.text.startswith("read ")
     _stop(alpha, "batch-1")
-    wait_until("it is gone", lambda: alpha.agent("batch-1@alpha") is None)
+    wait_until("the agent is removed", lambda: alpha.agent("batch-1@alpha") is None)

@@ -20,13 +20,13 @@ def test_send_list_and_doctor_name_the_client_version(fleet, room, tmp_path):
     pane = room.run(["env", f"PATH={os.defpath}", str(program)])
     wait_until("the client runs", lambda: "layout" in room.screen(pane))
     beta.ok("attach", "--name", "new", "--pane", f"{room.socket}:{pane}", "--harness", "codex")
-    wait_until("it is reported without any message", lambda: beta.agent("new@beta").problem)
+    wait_until("the problem is reported before any send", lambda: beta.agent("new@beta").problem)
     assert "9.8.7" in beta.ok("list").text
     doctor = beta.cli("doctor")
     assert doctor.code != 0
     assert "9.8.7" in doctor.text
 
-    wait_until("alpha knows it", lambda: alpha.agent("new@beta"))
+    wait_until("alpha lists the agent", lambda: alpha.agent("new@beta"))
     for host in (alpha, beta):
         with host.popen("send", "new@beta", "hello", "--wait", "--timeout", "60s") as send:
             assert any(b"9.8.7" in line for line in send.stderr)

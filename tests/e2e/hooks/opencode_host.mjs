@@ -1,31 +1,32 @@
-// Stands in for opencode: loads a plugin as it does, feeds it events from stdin (JSON a line), prints what came of each.
+// A fake opencode: load a plugin, feed it one JSON event per line of stdin, and print the resulting prompt parts.
+// Usage: node opencode_host.mjs PLUGIN SERVER_URL
 import { createInterface } from "node:readline"
 import { pathToFileURL } from "node:url"
 
 const sessions = { child: { parentID: "parent" } }
-const said = []
+const history = []
 let prompts = 0
 // `answer` in an input line is the info of an assistant message to store first, as opencode does before it goes idle.
 const store = (answer) =>
-  said.push({
+  history.push({
     info: { role: "assistant", parentID: `msg_${prompts}`, time: { completed: 1 }, ...answer },
     parts: [{ type: "tool" }, { type: "text", text: "all is well" }],
   })
 const client = {
   session: {
     get: async ({ path }) => ({ data: { id: path.id, ...sessions[path.id] } }),
-    messages: async () => ({ data: said }),
+    messages: async () => ({ data: history }),
   },
 }
 
 const load = async () => {
   const found = await import(pathToFileURL(process.argv[2]).href)
-  const input = { client, serverUrl: new URL("http://127.0.0.1:4096"), directory: process.cwd() }
-  const made = [...new Set(Object.values(found))]
-  return Promise.all(made.map((plugin) => plugin(input)))
+  const input = { client, serverUrl: new URL(process.argv[3]), directory: process.cwd() }
+  const factories = [...new Set(Object.values(found))]
+  return Promise.all(factories.map((plugin) => plugin(input)))
 }
 
-// The terminal's front end initialises plugins twice.
+// opencode's terminal UI initialises plugins twice.
 const plugins = [...(await load()), ...(await load())]
 console.log(JSON.stringify({ ready: true }))
 for await (const line of createInterface({ input: process.stdin })) {
@@ -37,6 +38,6 @@ for await (const line of createInterface({ input: process.stdin })) {
     if (prompt === undefined) await hooks.event?.({ event })
     else await hooks["chat.message"]?.({ sessionID: session }, output)
   }
-  if (prompt !== undefined) said.push({ info: output.message, parts: output.parts })
+  if (prompt !== undefined) history.push({ info: output.message, parts: output.parts })
   console.log(JSON.stringify({ parts: prompt === undefined ? [] : output.parts.sort((a, b) => (a.id < b.id ? -1 : 1)) }))
 }

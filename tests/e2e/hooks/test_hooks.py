@@ -1,4 +1,4 @@
-"""Agents with hooks: last words, moments of delivery, waking, and everything that may go wrong with a hook."""
+"""Agents with hooks: delivery timing, automatic replies, wake-ups and hook failures."""
 
 from __future__ import annotations
 
@@ -8,12 +8,13 @@ from typing import Any
 
 import pytest
 
+from fleettrio.api.views.times import via_label
 from fleettrio.schema import Hook
 from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import wait_until
-from tests.support.e2e.hooked_agent import Harnessed, final, send, state
+from tests.support.e2e.hooked_agent import HookedAgent, final, message_view, send, state, wait_unanswered
 
 
 @pytest.fixture(scope="module")
@@ -24,24 +25,24 @@ def host(room: TmuxRoom) -> Iterator[Host]:
 
 @pytest.fixture(scope="module")
 def lead(host: Host) -> str:
-    """A token of a pull client, who sends the briefs."""
+    """Attach the pull agent that sends the tasks, and return its token."""
     token: str = host.ok("attach", "--name", "lead", "--json").json()["token"]
     return token
 
 
 def replies(host: Host, lead: str, short: str) -> list[dict[str, Any]]:
-    """What came back to the lead for the message `short`."""
+    """Return the replies to message `short` in the lead's inbox."""
     found = host.ok("inbox", "--json", token=lead).json()["messages"]
     return [message for message in found if str(message.get("re", "")).endswith(short)]
 
 
-# --- at a prompt
+# --- delivery with a prompt
 
 
-def test_a_prompt_takes_what_waits_and_the_transcript_confirms_it(host: Host, room: TmuxRoom, lead: str) -> None:
-    agent = Harnessed.start(room, host, "prompted", "--draft", "half a thought", "--hold", waits=False)
+def test_queued_message_is_added_to_prompt_and_confirmed_by_transcript(host: Host, room: TmuxRoom, lead: str) -> None:
+    agent = HookedAgent.start(room, host, "prompted", "--draft", "half a thought", "--hold", wake_hooks=False)
     short = send(host, "prompted", "please look at it", token=lead)
-    wait_until("the draft holds it back", lambda: "draft" in host.ok("show", short).text)
+    wait_until("the draft blocks delivery", lambda: "draft" in host.ok("show", short).text)
 
     agent.key("Enter")
     (seen,) = agent.wait_saw("please look at it")
@@ -51,30 +52,26 @@ def test_a_prompt_takes_what_waits_and_the_transcript_confirms_it(host: Host, ro
     final(host, short, "injected")
 
 
-def test_what_goes_with_a_prompt_that_another_hook_stops_is_never_called_delivered(
-    host: Host, room: TmuxRoom, lead: str
-) -> None:
-    stops = json.dumps({"hooks": {"UserPromptSubmit": [{"hooks": [{"type": "command", "command": "exit 2"}]}]}})
-    agent = Harnessed.start(room, host, "stopped", "--draft", "x", "--settings", stops, waits=False)
+def test_message_added_to_prompt_that_another_hook_blocks_is_unconfirmed(host: Host, room: TmuxRoom, lead: str) -> None:
+    blocking_hook = json.dumps({"hooks": {"UserPromptSubmit": [{"hooks": [{"type": "command", "command": "exit 2"}]}]}})
+    agent = HookedAgent.start(room, host, "stopped", "--draft", "x", "--settings", blocking_hook, wake_hooks=False)
     short = send(host, "stopped", "it got lost", token=lead)
-    wait_until("the draft holds it back", lambda: "draft" in host.ok("show", short).text)
+    wait_until("the draft blocks delivery", lambda: "draft" in host.ok("show", short).text)
 
     agent.key("Enter")
-    wait_until("the prompt was stopped", lambda: agent.events("refused"))
+    wait_until("the prompt is blocked", lambda: agent.events("refused"))
 
     final(host, short, "unconfirmed")
     agent.type("another")
-    wait_until("that one, too", lambda: len(agent.events("refused")) == 2)
+    wait_until("the second prompt is blocked", lambda: len(agent.events("refused")) == 2)
     assert agent.saw("it got lost") == []
     assert state(host, short) == "unconfirmed"
 
 
-def test_what_a_hook_printed_in_vain_is_unconfirmed_and_not_handed_out_again(
-    host: Host, room: TmuxRoom, lead: str
-) -> None:
-    agent = Harnessed.start(room, host, "lossy", "--draft", "x", "--lose", "UserPromptSubmit", waits=False)
+def test_lost_hook_output_is_unconfirmed_and_not_redelivered(host: Host, room: TmuxRoom, lead: str) -> None:
+    agent = HookedAgent.start(room, host, "lossy", "--draft", "x", "--lose", "UserPromptSubmit", wake_hooks=False)
     short = send(host, "lossy", "killed after printing", token=lead)
-    wait_until("the draft holds it back", lambda: "draft" in host.ok("show", short).text)
+    wait_until("the draft blocks delivery", lambda: "draft" in host.ok("show", short).text)
 
     agent.key("Enter")
     agent.wait_turns(1)
@@ -85,29 +82,25 @@ def test_what_a_hook_printed_in_vain_is_unconfirmed_and_not_handed_out_again(
     assert agent.saw("killed after printing") == []
 
 
-def test_a_queued_prompt_takes_nothing_because_the_person_may_take_it_back(
-    host: Host, room: TmuxRoom, lead: str
-) -> None:
-    agent = Harnessed.start(room, host, "queuer", "--hold", waits=False)
+def test_queued_prompt_gets_no_messages_because_it_can_be_withdrawn(host: Host, room: TmuxRoom, lead: str) -> None:
+    agent = HookedAgent.start(room, host, "queuer", "--hold", wake_hooks=False)
     agent.type("begin")
     agent.wait_turns(1)
     short = send(host, "queuer", "for later", token=lead)
     agent.type("queued")
-    wait_until("it is queued", lambda: agent.events("queued"))
+    wait_until("the prompt is queued", lambda: agent.events("queued"))
     assert agent.hooks("UserPromptSubmit")[1]["out"] == ""
     agent.key("Up")
-    wait_until("it was taken back", lambda: agent.events("taken-back"))
+    wait_until("the prompt is withdrawn", lambda: agent.events("taken-back"))
     assert state(host, short) == "waiting"
 
 
-def test_a_body_that_is_too_long_for_a_hook_is_cut_and_says_how_to_read_the_rest(
-    host: Host, room: TmuxRoom, lead: str
-) -> None:
-    agent = Harnessed.start(room, host, "reader", "--draft", "x", "--hold", waits=False)
+def test_long_body_is_truncated_with_a_pointer_to_the_rest(host: Host, room: TmuxRoom, lead: str) -> None:
+    agent = HookedAgent.start(room, host, "reader", "--draft", "x", "--hold", wake_hooks=False)
     body = ("one of many lines\n" * 12_000).encode()
     done = host.cli("send", "reader", "-", "--json", token=lead, given=body)
     short = done.json()["messages"][0]["short"]
-    wait_until("the draft holds it back", lambda: "draft" in host.ok("show", short).text)
+    wait_until("the draft blocks delivery", lambda: "draft" in host.ok("show", short).text)
 
     agent.key("Enter")
     (seen,) = agent.wait_saw("one of many lines")
@@ -118,55 +111,51 @@ def test_a_body_that_is_too_long_for_a_hook_is_cut_and_says_how_to_read_the_rest
     assert host.ok("show", short, "--body").out == body
 
 
-def test_a_hook_that_runs_twice_hands_out_once_and_tells_once(host: Host, room: TmuxRoom, lead: str) -> None:
-    agent = Harnessed.start(room, host, "twice", "--hook-times", "2", "--say", "done twice")
+def test_duplicated_hook_delivers_and_replies_once(host: Host, room: TmuxRoom, lead: str) -> None:
+    agent = HookedAgent.start(room, host, "twice", "--hook-times", "2", "--say", "done twice")
     short = send(host, "twice", "do it once", token=lead)
-    wait_until("it answered", lambda: replies(host, lead, short))
+    wait_until("the agent has replied", lambda: replies(host, lead, short))
 
     assert len(agent.saw("do it once")) == 1
     assert len(replies(host, lead, short)) == 1
 
 
-def test_fields_of_a_newer_harness_change_nothing(host: Host, room: TmuxRoom, lead: str) -> None:
+def test_unexpected_fields_from_newer_harness_are_ignored(host: Host, room: TmuxRoom, lead: str) -> None:
     more = {"prompt_kind": {"a": [1]}, "transcript_path": 7, "effort": None}
-    agent = Harnessed.start(room, host, "newer", "--more", json.dumps(more), "--say", "all well")
+    agent = HookedAgent.start(room, host, "newer", "--more", json.dumps(more), "--say", "all well")
     short = send(host, "newer", "go on", token=lead)
-    assert len(wait_until("it answered", lambda: replies(host, lead, short))) == 1
+    assert len(wait_until("the agent has replied", lambda: replies(host, lead, short))) == 1
     assert len(agent.saw("go on")) == 1
 
 
-# --- last words
+# --- automatic replies
 
 
-def test_an_agent_that_never_calls_a_tool_answers_with_its_last_words_marked_as_such(
-    host: Host, room: TmuxRoom, lead: str
-) -> None:
-    Harnessed.start(room, host, "silent", "--say", "I looked: all is well.")
+def test_final_output_is_sent_as_automatic_reply(host: Host, room: TmuxRoom, lead: str) -> None:
+    HookedAgent.start(room, host, "silent", "--say", "I looked: all is well.")
     short = send(host, "silent", "look at it", token=lead)
 
     (reply,) = wait_until("the lead has an answer", lambda: replies(host, lead, short))
 
     assert "I looked: all is well." in host.ok("show", str(reply["short"]), "--body", token=lead).text
-    wait_until("its brief is answered", lambda: "answered (auto)" in host.ok("show", short).text)
+    wait_until("the task is answered", lambda: "answered (auto)" in host.ok("show", short).text)
 
 
-def test_last_words_cross_to_the_lead_on_the_other_host(fleet: Fleet, room: TmuxRoom) -> None:
+def test_automatic_reply_reaches_lead_on_another_host(fleet: Fleet, room: TmuxRoom) -> None:
     alpha, beta = fleet["alpha"], fleet["beta"]
     token = alpha.ok("attach", "--name", "lead", "--json").json()["token"]
-    Harnessed.start(room, beta, "far", "--say", "seen from afar")
-    wait_until("alpha knows it", lambda: alpha.agent("far@beta"))
+    HookedAgent.start(room, beta, "far", "--say", "seen from afar")
+    wait_until("alpha lists the agent", lambda: alpha.agent("far@beta"))
 
     short = send(alpha, "far@beta", "look at it", token=token)
 
     (reply,) = wait_until("the lead has an answer", lambda: replies(alpha, token, short))
     assert "seen from afar" in alpha.ok("show", str(reply["short"]), "--body", token=token).text
-    wait_until("its brief is answered", lambda: "answered (auto)" in alpha.ok("show", short).text)
+    wait_until("the task is answered", lambda: "answered (auto)" in alpha.ok("show", short).text)
 
 
-def test_an_interrupted_turn_has_no_last_words_and_only_its_session_file_tells(
-    host: Host, room: TmuxRoom, lead: str
-) -> None:
-    agent = Harnessed.start(room, host, "interrupted", "--hold", "--say", "never said")
+def test_interrupt_is_detected_from_session_file_and_sends_no_reply(host: Host, room: TmuxRoom, lead: str) -> None:
+    agent = HookedAgent.start(room, host, "interrupted", "--hold", "--say", "never said")
     short = send(host, "interrupted", "look at it", token=lead)
     agent.wait_turns(1)
     final(host, short, "injected")
@@ -175,66 +164,64 @@ def test_an_interrupted_turn_has_no_last_words_and_only_its_session_file_tells(
     agent.key("Escape")
     agent.wait_status("idle")
 
-    wait_until("its sender knows", lambda: "interrupted" in host.ok("show", short).text)
+    wait_unanswered(host, short, "interrupt")
     assert replies(host, lead, short) == []
 
 
-def test_a_turn_in_which_the_person_typed_has_no_last_words(host: Host, room: TmuxRoom, lead: str) -> None:
-    agent = Harnessed.start(room, host, "typed", "--draft", "mine", "--say", "said to the person", waits=False)
+def test_turn_in_which_operator_typed_sends_no_automatic_reply(host: Host, room: TmuxRoom, lead: str) -> None:
+    agent = HookedAgent.start(room, host, "typed", "--draft", "mine", "--say", "for the operator", wake_hooks=False)
     short = send(host, "typed", "look at it", token=lead)
-    wait_until("the draft holds it back", lambda: "draft" in host.ok("show", short).text)
+    wait_until("the draft blocks delivery", lambda: "draft" in host.ok("show", short).text)
     agent.key("Enter")
-    wait_until("its turn is over", lambda: agent.events("stopped"))
-    wait_until("its sender knows", lambda: "typed" in host.ok("show", short).text)
+    wait_until("the turn has ended", lambda: agent.events("stopped"))
+    wait_unanswered(host, short, "typed")
     assert replies(host, lead, short) == []
 
 
-def test_an_agent_that_owes_an_answer_is_reminded_once_before_its_turn_may_end(
-    host: Host, room: TmuxRoom, lead: str
-) -> None:
-    agent = Harnessed.start(room, host, "forgetful", reply="nag")
+def test_agent_is_reminded_once_of_unanswered_message_before_turn_ends(host: Host, room: TmuxRoom, lead: str) -> None:
+    agent = HookedAgent.start(room, host, "forgetful", reply="nag")
     short = send(host, "forgetful", "what do you think?", token=lead)
-    wait_until("its turn is over", lambda: agent.events("stopped"))
+    wait_until("the turn has ended", lambda: agent.events("stopped"))
     (reminder,) = agent.wait_contexts("Stop")
     assert short in reminder["text"]
     assert "what do you think?" not in reminder["text"]
-    wait_until("its sender knows", lambda: "no answer" in host.ok("show", short).text)
+    wait_unanswered(host, short, "done")
     assert replies(host, lead, short) == []
 
 
-def test_what_is_answered_by_itself_needs_no_reminder_and_no_last_words(host: Host, room: TmuxRoom, lead: str) -> None:
-    agent = Harnessed.start(room, host, "polite", "--hold", reply="nag")
+def test_explicit_reply_suppresses_reminder_and_automatic_reply(host: Host, room: TmuxRoom, lead: str) -> None:
+    agent = HookedAgent.start(room, host, "polite", "--hold", reply="nag")
     short = send(host, "polite", "what do you think?", token=lead)
     agent.wait_turns(1)
     final(host, short, "injected")
     token = host.ok("token", "create", "--name", "polite", "--json").json()["token"]
     host.ok("reply", short, "I think so", token=token)
     agent.finish()
-    wait_until("its turn is over", lambda: agent.events("stopped"))
+    wait_until("the turn has ended", lambda: agent.events("stopped"))
     assert agent.events("goes-on") == []
     assert len(wait_until("the lead has its answer", lambda: replies(host, lead, short))) == 1
 
 
-# --- the three moments
+# --- delivery timing: --when idle, turn and now
 
 
 @pytest.mark.parametrize("kind", ["claude", "codex"])
-def test_turn_lands_at_the_boundary_idle_does_not_and_now_lands_at_once(
+def test_when_turn_delivers_at_stop_hook_and_when_idle_starts_a_new_turn(
     host: Host, room: TmuxRoom, lead: str, kind: str
 ) -> None:
     name = f"moments-{kind}"
-    agent = Harnessed.start(room, host, name, "--hold", kind=kind, waits=False)
+    agent = HookedAgent.start(room, host, name, "--hold", kind=kind, wake_hooks=False)
     agent.type("begin")
     agent.wait_turns(1)
     agent.wait_status("working")
     later = send(host, name, "when idle", "--when", "idle", token=lead)
     boundary = send(host, name, "at the boundary", "--when", "turn", token=lead)
     agent.use_tool()
-    wait_until("its hooks ran", lambda: agent.hooks("PostToolUse"))
+    wait_until("the tool hook has run", lambda: agent.hooks("PostToolUse"))
     assert (state(host, boundary), state(host, later)) == ("waiting", "waiting")
 
     agent.finish()
-    assert [one["name"] for one in agent.wait_saw("at the boundary")] == ["Stop"]
+    assert [event["name"] for event in agent.wait_saw("at the boundary")] == ["Stop"]
     assert len(agent.events("goes-on")) == 1
     assert agent.saw("when idle") == []
 
@@ -246,21 +233,21 @@ def test_turn_lands_at_the_boundary_idle_does_not_and_now_lands_at_once(
     assert agent.events("dropped") == []
 
 
-def test_now_lands_in_the_middle_of_a_turn_by_the_hook_of_a_tool(host: Host, room: TmuxRoom, lead: str) -> None:
-    agent = Harnessed.start(room, host, "midway", "--hold", "--draft", "", waits=False)
+def test_when_now_delivers_mid_turn_through_tool_hook(host: Host, room: TmuxRoom, lead: str) -> None:
+    agent = HookedAgent.start(room, host, "midway", "--hold", "--draft", "", wake_hooks=False)
     agent.type("begin")
     agent.wait_turns(1)
     agent.wait_status("working")
-    agent.draft("a draft keeps the pane out of it")
+    agent.draft("a draft prevents delivery by tmux")
     short = send(host, "midway", "stop that", "--when", "now", token=lead)
     agent.use_tool()
-    assert [one["name"] for one in agent.wait_saw("stop that")] == ["PostToolUse"]
+    assert [event["name"] for event in agent.wait_saw("stop that")] == ["PostToolUse"]
     agent.use_tool()
     final(host, short, "injected")
 
 
-def test_a_stop_goes_on_for_new_messages_at_most_four_times(host: Host, room: TmuxRoom, lead: str) -> None:
-    agent = Harnessed.start(room, host, "stopper", "--hold", waits=False)
+def test_stop_hook_extends_a_turn_at_most_four_times(host: Host, room: TmuxRoom, lead: str) -> None:
+    agent = HookedAgent.start(room, host, "stopper", "--hold", wake_hooks=False)
     agent.type("begin")
     agent.wait_turns(1)
     agent.wait_status("working")
@@ -276,19 +263,17 @@ def test_a_stop_goes_on_for_new_messages_at_most_four_times(host: Host, room: Tm
     assert "boundary 5" in agent.turns()[1]
 
 
-# --- blocked, gone, back
+# --- permission prompts and new sessions
 
 
-def test_a_permission_prompt_is_known_at_once_and_nothing_is_typed_into_it(
-    host: Host, room: TmuxRoom, lead: str
-) -> None:
-    agent = Harnessed.start(room, host, "asking", "--hold")
+def test_permission_prompt_blocks_delivery_and_receives_no_keystrokes(host: Host, room: TmuxRoom, lead: str) -> None:
+    agent = HookedAgent.start(room, host, "asking", "--hold")
     agent.type("begin")
     agent.wait_turns(1)
     agent.open_dialog()
     agent.wait_status("blocked")
     short = send(host, "asking", "not into the dialog", "--when", "now", token=lead)
-    wait_until("it says why", lambda: "permission prompt" in host.ok("show", short).text)
+    wait_until("the reason is shown", lambda: "permission prompt" in host.ok("show", short).text)
     assert agent.events("allowed") == []
     agent.finish()
     agent.wait_status("working")
@@ -297,13 +282,11 @@ def test_a_permission_prompt_is_known_at_once_and_nothing_is_typed_into_it(
     assert len(agent.events("allowed")) == 1
 
 
-def test_clear_gives_the_agent_a_new_session_and_it_keeps_its_name_and_mail(
-    host: Host, room: TmuxRoom, lead: str
-) -> None:
-    agent = Harnessed.start(room, host, "cleared")
+def test_clear_starts_a_new_session_with_same_name_and_inbox(host: Host, room: TmuxRoom, lead: str) -> None:
+    agent = HookedAgent.start(room, host, "cleared")
     agent.type("/clear")
     (digest,) = agent.wait_contexts("SessionStart")
-    assert len(agent.hooks("SessionStart")) == 2, "a session began anew"
+    assert len(agent.hooks("SessionStart")) == 2, "a new session started"
     assert "cleared@alpha" in digest["text"]
     short = send(host, "cleared", "still you?", token=lead)
     agent.wait_turns(1)
@@ -311,55 +294,55 @@ def test_clear_gives_the_agent_a_new_session_and_it_keeps_its_name_and_mail(
     final(host, short, "injected")
 
 
-# --- woken
+# --- waking an idle agent
 
 
-def with_a_draft(room: TmuxRoom, host: Host, name: str) -> Harnessed:
-    """Idle after a turn, so that a hook waits to wake it; its pane takes nothing."""
-    agent = Harnessed.start(room, host, name)
+def idle_agent_with_draft(room: TmuxRoom, host: Host, name: str) -> HookedAgent:
+    """Start an agent and complete one turn, so that a wake hook is waiting. A draft prevents delivery by tmux."""
+    agent = HookedAgent.start(room, host, name)
     agent.type("begin")
-    wait_until("its turn is over", lambda: agent.events("stopped"))
+    wait_until("the turn has ended", lambda: agent.events("stopped"))
     agent.draft("half a thought")
     return agent
 
 
-def test_an_idle_agent_is_woken_with_its_draft_untouched(host: Host, room: TmuxRoom, lead: str) -> None:
-    agent = with_a_draft(room, host, "sleeper")
+def test_idle_agent_is_woken_with_its_draft_untouched(host: Host, room: TmuxRoom, lead: str) -> None:
+    agent = idle_agent_with_draft(room, host, "sleeper")
     short = send(host, "sleeper", "wake up", token=lead)
     agent.wait_turns(2)
     assert "wake up" in agent.turns()[1]
-    agent.shows("half a thought")
+    agent.wait_screen("half a thought")
     final(host, short, "injected")
-    assert "by a waiting hook" in host.ok("show", short).text
-    assert "rewake" in host.ok("show", short, "--json").text
+    assert via_label("rewake") in " ".join(host.ok("show", short).text.split())
+    assert message_view(host, short)["via"] == "rewake"
 
 
-def test_a_dialog_is_not_touched_by_what_wakes_the_agent(host: Host, room: TmuxRoom, lead: str) -> None:
-    agent = with_a_draft(room, host, "dialog")
+def test_wake_up_waits_until_dialog_closes(host: Host, room: TmuxRoom, lead: str) -> None:
+    agent = idle_agent_with_draft(room, host, "dialog")
     agent.open_dialog()
     agent.wait_status("blocked")
     short = send(host, "dialog", "after the dialog", token=lead)
-    wait_until("it says why", lambda: "permission prompt" in host.ok("show", short).text)
+    wait_until("the reason is shown", lambda: "permission prompt" in host.ok("show", short).text)
     assert len(agent.turns()) == 1
     agent.finish()
     agent.wait_turns(2)
     final(host, short, "injected")
-    agent.shows("half a thought")
+    agent.wait_screen("half a thought")
 
 
-def test_a_call_that_waits_to_wake_an_agent_outlives_the_daemon(host: Host, room: TmuxRoom, lead: str) -> None:
-    agent = with_a_draft(room, host, "patient")
+def test_wake_hook_reconnects_after_daemon_restart(host: Host, room: TmuxRoom, lead: str) -> None:
+    agent = idle_agent_with_draft(room, host, "patient")
     host.stop()
     host.up()
-    wait_until("its call is heard again", lambda: (it := host.agent("patient@alpha")) and it.path == "hook, tmux")
+    wait_until("the wake hook reconnects", lambda: (view := host.agent("patient@alpha")) and view.path == "hook, tmux")
     short = send(host, "patient", "after the restart", token=lead)
     agent.wait_turns(2)
-    agent.shows("half a thought")
+    agent.wait_screen("half a thought")
     final(host, short, "injected")
 
 
-def test_of_several_calls_that_wait_the_newest_wakes_it_once(host: Host, room: TmuxRoom, lead: str) -> None:
-    agent = with_a_draft(room, host, "often")
+def test_newest_of_several_wake_hooks_delivers_each_message_once(host: Host, room: TmuxRoom, lead: str) -> None:
+    agent = idle_agent_with_draft(room, host, "often")
     first = send(host, "often", "first", token=lead)
     agent.wait_turns(2)
     final(host, first, "injected")
@@ -369,38 +352,38 @@ def test_of_several_calls_that_wait_the_newest_wakes_it_once(host: Host, room: T
     assert [len(agent.saw(text)) for text in ("first", "second")] == [1, 1]
 
 
-# --- without a daemon, and without sense
+# --- unavailable daemon and invalid input
 
 
-def test_without_a_daemon_every_hook_lets_the_agent_go_on(host: Host, room: TmuxRoom, lead: str) -> None:
-    agent = Harnessed.start(room, host, "alone", waits=False)
+def test_hooks_succeed_silently_without_a_daemon(host: Host, room: TmuxRoom, lead: str) -> None:
+    agent = HookedAgent.start(room, host, "alone", wake_hooks=False)
     host.stop()
     agent.type("go on without it")
-    wait_until("its turn is over", lambda: agent.events("stopped"))
+    wait_until("the turn has ended", lambda: agent.events("stopped"))
     host.up()
-    assert {(one["code"], one["out"], one["err"]) for one in agent.hooks("Stop")} == {(0, "", "")}
+    assert {(event["code"], event["out"], event["err"]) for event in agent.hooks("Stop")} == {(0, "", "")}
 
 
-def test_a_frozen_daemon_holds_no_prompt_up(host: Host, room: TmuxRoom, lead: str) -> None:
-    agent = Harnessed.start(room, host, "impatient", waits=False)
+def test_frozen_daemon_does_not_block_a_prompt(host: Host, room: TmuxRoom, lead: str) -> None:
+    agent = HookedAgent.start(room, host, "impatient", wake_hooks=False)
     host.freeze()
     try:
         agent.type("go on without it")
-        wait_until("its turn is over", lambda: agent.events("stopped"))
+        wait_until("the turn has ended", lambda: agent.events("stopped"))
     finally:
         host.thaw()
-    assert {(one["code"], one["out"], one["err"]) for one in agent.hooks("Stop")} == {(0, "", "")}
+    assert {(event["code"], event["out"], event["err"]) for event in agent.hooks("Stop")} == {(0, "", "")}
 
 
-def test_a_session_that_nobody_attached_is_told_nothing(host: Host, room: TmuxRoom) -> None:
-    agent = Harnessed.start(room, host, "nobody", attached=False)
+def test_hooks_print_nothing_in_unattached_session(host: Host, room: TmuxRoom) -> None:
+    agent = HookedAgent.start(room, host, "nobody", attached=False)
     agent.type("hello")
-    wait_until("its turn is over", lambda: agent.events("stopped"))
-    assert {(one["code"], one["out"], one["err"]) for one in agent.events("hook")} == {(0, "", "")}
+    wait_until("the turn has ended", lambda: agent.events("stopped"))
+    assert {(event["code"], event["out"], event["err"]) for event in agent.events("hook")} == {(0, "", "")}
 
 
 @pytest.mark.parametrize(
-    "given",
+    "payload",
     [
         b"",
         b"{",
@@ -415,10 +398,10 @@ def test_a_session_that_nobody_attached_is_told_nothing(host: Host, room: TmuxRo
     ],
 )
 @pytest.mark.parametrize("harness", ["claude", "codex", "opencode", "../../etc"])
-def test_what_no_harness_says_is_answered_with_nothing(host: Host, lead: str, harness: str, given: bytes) -> None:
+def test_invalid_hook_input_gets_an_empty_response(host: Host, lead: str, harness: str, payload: bytes) -> None:
     with host.client(lead) as client:
         for method in ("hook", "hook.wait"):
-            if method == "hook" or not given.startswith(b"{"):
-                answer = client.call(method, Hook(harness, given))
+            if method == "hook" or not payload.startswith(b"{"):
+                answer = client.call(method, Hook(harness, payload))
                 assert (answer.stdout, answer.stderr, answer.code) == (b"", b"", 0)
     assert "Traceback" not in host.log

@@ -1,9 +1,10 @@
-"""Our plugin in opencode, under node with a stand-in for its host: what it tells, and what it puts behind a prompt."""
+"""The opencode plugin, run by a fake opencode under Node: the events it reports and the messages it adds to prompts."""
 
 from __future__ import annotations
 
+import functools
 import json
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -13,10 +14,11 @@ from fleettrio.integrations.harnesses import opencode
 from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import HOOK_PATIENCE, Host
+from fleettrio.testing.ports import held_port
 from fleettrio.testing.waiting import wait_until
-from tests.support.e2e.hooked_agent import send
+from tests.support.e2e.hooked_agent import send, wait_unanswered
 
-STAND_IN = Path(__file__).with_name("opencode_host.mjs")
+FAKE_OPENCODE = Path(__file__).with_name("opencode_host.mjs")
 
 
 @pytest.fixture(scope="module")
@@ -25,37 +27,49 @@ def host(room: TmuxRoom) -> Iterator[Host]:
         yield fleet["alpha"]
 
 
-class OpenCode:
-    """A host with our plugin in a pane, fed by a pipe."""
+@pytest.fixture(scope="module")
+def server_url() -> Iterator[str]:
+    """Reserve a closed port as opencode's server, so that the daemon never contacts a real opencode."""
+    with held_port() as holder:
+        yield f"http://127.0.0.1:{holder.getsockname()[1]}"
 
-    def __init__(self, room: TmuxRoom, host: Host, name: str, folder: Path, *, up: bool = True) -> None:
-        self._given, self._shown = folder / "given", folder / "shown"
-        self._given.touch()
+
+@pytest.fixture
+def start(room: TmuxRoom, host: Host, server_url: str, tmp_path: Path) -> Callable[..., OpenCode]:
+    return functools.partial(OpenCode, room, host, server_url, tmp_path)
+
+
+class OpenCode:
+    """A fake opencode in a pane. It loads the plugin and reads events from a pipe."""
+
+    def __init__(self, room: TmuxRoom, host: Host, url: str, folder: Path, name: str, *, attached: bool = True) -> None:
+        self._input, self._output = folder / "input", folder / "output"
+        self._input.touch()
         plugin = folder / "fleettrio.js"
         plugin.write_text(opencode.plugin_text())
         env = [f"{key}={host.env[key]}" for key in ("FLEETTRIO_HOME", "PYTHONPATH", HOOK_PATIENCE)]
-        line = f"tail -f {self._given} | env {' '.join(env)} node {STAND_IN} {plugin} > {self._shown} 2>&1"
+        line = f"tail -f {self._input} | env {' '.join(env)} node {FAKE_OPENCODE} {plugin} {url} > {self._output} 2>&1"
         pane = room.run(["sh", "-c", line])
-        if up:
+        if attached:
             host.ok("attach", "--name", name, "--pane", f"{room.socket}:{pane}", "--harness", "opencode")
         self._count = 0
         wait_until("the plugin is loaded", lambda: len(self._lines()) > 0)
 
     def _lines(self) -> list[dict[str, Any]]:
-        lines = self._shown.read_bytes().split(b"\n")[:-1] if self._shown.exists() else []
+        lines = self._output.read_bytes().split(b"\n")[:-1] if self._output.exists() else []
         return [json.loads(line) for line in lines]
 
-    def tell(self, **event: object) -> list[dict[str, Any]]:
-        """One event, or a prompt; the parts that are sent to the model."""
+    def feed(self, **event: object) -> list[dict[str, Any]]:
+        """Pass an event or a prompt to the plugin, and return the parts that would be sent to the model."""
         self._count += 1
-        with self._given.open("a") as file:
+        with self._input.open("a") as file:
             file.write(json.dumps(event) + "\n")
-        found = wait_until("the host went on", lambda: self._lines()[1:][self._count - 1 : self._count])
+        found = wait_until("the event is handled", lambda: self._lines()[1:][self._count - 1 : self._count])
         parts: list[dict[str, Any]] = found[0]["parts"]
         return parts
 
-    def happens(self, kind: str, answer=None, **properties: object) -> None:
-        self.tell(answer=answer, type=kind, properties=properties)
+    def emit(self, kind: str, answer: object = None, **properties: object) -> None:
+        self.feed(answer=answer, type=kind, properties=properties)
 
 
 def status(host: Host, name: str) -> str:
@@ -63,59 +77,61 @@ def status(host: Host, name: str) -> str:
     return found.status if found else ""
 
 
-def test_a_prompt_carries_what_waits_behind_it_and_its_turn_ends_with_last_words(
-    host: Host, room: TmuxRoom, tmp_path: Path
+def test_queued_message_is_appended_to_prompt_and_end_of_turn_is_reported(
+    host: Host, start: Callable[..., OpenCode]
 ) -> None:
     lead = host.ok("attach", "--name", "lead", "--json").json()["token"]
-    agent = OpenCode(room, host, "oc", tmp_path)
+    agent = start("oc")
     short = send(host, "oc", "look at it", token=lead)
 
-    first, second = agent.tell(session="ses_1", prompt="what is new?")
+    first, second = agent.feed(session="ses_1", prompt="what is new?")
 
     assert (first["text"], first["id"]) == ("what is new?", "prt_1")
     assert "look at it" in second["text"]
     assert (second["type"], second["synthetic"], second["messageID"]) == ("text", True, "msg_1")
     assert status(host, "oc") == "working"
     assert "oc@alpha" in second["text"], "the start-up digest"
-    agent.happens("session.idle", sessionID="ses_1")
+    agent.emit("session.idle", sessionID="ses_1")
     assert status(host, "oc") == "working", "an idle event without an answer to this prompt is the previous turn's"
-    agent.happens("session.idle", {"finish": "stop"}, sessionID="ses_1")
-    # A person typed in that turn, so its words are not the sender's.
-    wait_until("its sender knows", lambda: "typed" in host.ok("show", short).text)
+    agent.emit("session.idle", {"finish": "stop"}, sessionID="ses_1")
+    # The operator typed during this turn, so its final output is not sent as a reply.
+    wait_unanswered(host, short, "typed")
     assert status(host, "oc") == "idle"
 
 
-def test_permissions_interrupts_and_helpers_are_told_apart(host: Host, room: TmuxRoom, tmp_path: Path) -> None:
-    agent = OpenCode(room, host, "oc-states", tmp_path)
-    agent.tell(session="ses_2", prompt="begin")
-    agent.happens("permission.asked", sessionID="ses_2", id="per_1")
+def test_status_follows_permissions_and_interrupts_but_ignores_subagents(
+    host: Host, start: Callable[..., OpenCode]
+) -> None:
+    agent = start("oc-states")
+    agent.feed(session="ses_2", prompt="begin")
+    agent.emit("permission.asked", sessionID="ses_2", id="per_1")
     assert status(host, "oc-states") == "blocked"
-    agent.happens("permission.replied", sessionID="ses_2")
+    agent.emit("permission.replied", sessionID="ses_2")
     assert status(host, "oc-states") == "working"
-    agent.happens("session.idle", sessionID="child")
+    agent.emit("session.idle", sessionID="child")
     assert status(host, "oc-states") == "working"
-    agent.happens("session.error", sessionID="ses_2", error={"name": "MessageAbortedError"})
-    agent.happens("session.idle", sessionID="ses_2")
+    agent.emit("session.error", sessionID="ses_2", error={"name": "MessageAbortedError"})
+    agent.emit("session.idle", sessionID="ses_2")
     assert status(host, "oc-states") == "idle"
 
 
-def test_it_tells_where_its_server_is_and_which_session_it_has(host: Host, room: TmuxRoom, tmp_path: Path) -> None:
-    agent = OpenCode(room, host, "oc-api", tmp_path)
-    agent.happens("session.created", info={"id": "ses_3"})
+def test_plugin_reports_server_url_and_session(host: Host, start: Callable[..., OpenCode]) -> None:
+    agent = start("oc-api")
+    agent.emit("session.created", info={"id": "ses_3"})
     found = host.ok("send", "session:ses_3", "by its session", "--json").json()
     assert found["messages"][0]["recipient"].startswith("oc-api")
-    there = host.agent("oc-api@alpha")
-    assert there is not None
-    assert "http" in there.path
+    listed = host.agent("oc-api@alpha")
+    assert listed is not None
+    assert "http" in listed.path
 
 
-def test_without_a_daemon_a_prompt_goes_as_it_is(host: Host, room: TmuxRoom, tmp_path: Path) -> None:
+def test_prompt_is_unchanged_without_a_daemon(host: Host, start: Callable[..., OpenCode]) -> None:
     host.stop()
     try:
-        agent = OpenCode(room, host, "oc-alone", tmp_path, up=False)
-        (part,) = agent.tell(session="ses_4", prompt="hello")
-        agent.happens("session.idle", sessionID="ses_4")
-        agent.happens("something.newer", sessionID="ses_4")
+        agent = start("oc-alone", attached=False)
+        (part,) = agent.feed(session="ses_4", prompt="hello")
+        agent.emit("session.idle", sessionID="ses_4")
+        agent.emit("something.newer", sessionID="ses_4")
     finally:
         host.up()
     assert part["text"] == "hello"

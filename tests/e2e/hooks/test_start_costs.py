@@ -1,6 +1,7 @@
-"""What a hook and the MCP shim cost to start, beside an empty Python: of the processor, which no other work changes.
+"""Start-up cost of a hook and of the MCP shim, relative to an empty Python program.
 
-The time on the wall is measured by `benchmarks/hook_start.py` and `benchmarks/mcp_shim.py`.
+These tests compare CPU time, which does not depend on other load. `benchmarks/hook_start.py` and
+`benchmarks/mcp_shim.py` measure wall-clock time.
 """
 
 from __future__ import annotations
@@ -19,12 +20,12 @@ pytestmark = pytest.mark.timing
 
 ROUNDS = 15
 HOOK = (sys.executable, "-P", "-m", "fleettrio.clients.hook", "claude")
-MOST_TIMES, MOST_OVER_MS = 3.0, 100.0
+MAX_RATIO, MAX_OVERHEAD_MS = 3.0, 100.0
 
 
 @pytest.fixture(scope="module")
 def host() -> Iterator[Host]:
-    """With 100 messages that wait for somebody else."""
+    """Start a host with 100 messages queued for an unrelated agent."""
     with Fleet(None, "alpha") as fleet:
         alpha = fleet["alpha"]
         alpha.ok("attach", "--name", "others")
@@ -39,14 +40,14 @@ def prompts() -> list[bytes]:
 
 
 @pytest.mark.parametrize("daemon", ["up", "down"])
-def test_a_hook_is_at_most_three_times_an_empty_python(host: Host, daemon: str) -> None:
+def test_hook_uses_at_most_three_times_the_cpu_of_empty_python(host: Host, daemon: str) -> None:
     token = host.ok("attach", "--name", f"agent-{daemon}", "--harness", "claude", "--json").json()["token"]
     if daemon == "down":
         host.stop()
     empty, hook = beside(HOOK, {**host.env, "FLEETTRIO_TOKEN": token}, given=prompts())
-    assert hook.cpu <= MOST_TIMES * empty.cpu, (empty, hook)
+    assert hook.cpu <= MAX_RATIO * empty.cpu, (empty, hook)
 
 
-def test_the_shim_starts_within_a_tenth_of_a_second_over_an_empty_python(host: Host) -> None:
+def test_shim_uses_at_most_100_ms_more_cpu_than_empty_python(host: Host) -> None:
     empty, shim = beside([*COMMAND, "mcp"], host.env, given=[b""] * ROUNDS)
-    assert shim.cpu - empty.cpu <= MOST_OVER_MS, (empty, shim)
+    assert shim.cpu - empty.cpu <= MAX_OVERHEAD_MS, (empty, shim)

@@ -1,4 +1,4 @@
-"""What an administrator does to the broker by hand: a queue with other arguments, messages taken and given back."""
+"""Inspect and modify queues on the test broker as its administrator."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ from fleettrio.wire.envelope import Envelope, Kind, decode_envelope
 T = TypeVar("T")
 
 
-class Place(Protocol):
-    """A virtual host of a broker of ours: a fleet's, or that of leads."""
+class VirtualHost(Protocol):
+    """A virtual host on the test broker, used by a fleet or by a coordinator."""
 
     @property
     def broker(self) -> BrokerNode | None: ...
@@ -28,87 +28,89 @@ class Place(Protocol):
     def vhost(self) -> str: ...
 
 
-def by_hand(place: Place, do: Callable[[BrokerSession], Awaitable[T]]) -> T:
-    """Do it over a session of the administrator's."""
-    assert place.broker is not None
-    settings = BrokerSettings(uris=(place.broker.uri("guest", place.vhost, password="guest"),))
+def by_hand(target: VirtualHost, action: Callable[[BrokerSession], Awaitable[T]]) -> T:
+    """Run `action` in an administrator's session and return its result."""
+    assert target.broker is not None
+    settings = BrokerSettings(uris=(target.broker.uri("guest", target.vhost, password="guest"),))
 
     async def run() -> T:
         async with open_adapter(), open_session(settings, 1) as session:
-            return await do(session)
+            return await action(session)
 
     return trio.run(run)
 
 
-def replace_queue(place: Place, name: str, arguments: Mapping[str, str | int], *bindings: tuple[str, str]) -> None:
-    """The queue anew, with these arguments and bindings (exchange, key). Nobody may be consuming it."""
+def replace_queue(
+    target: VirtualHost, name: str, arguments: Mapping[str, str | int], *bindings: tuple[str, str]
+) -> None:
+    """Recreate a queue with these arguments and (exchange, key) bindings. The queue must have no consumer."""
 
-    async def do(session: BrokerSession) -> None:
+    async def action(session: BrokerSession) -> None:
         await session.delete_queue(name, if_empty=False)
         bound = tuple(Binding(name, exchange, key) for exchange, key in bindings)
         await session.declare((), (Queue(name, arguments),), bound)
 
-    by_hand(place, do)
+    by_hand(target, action)
 
 
-def take_and_give_back(place: Place, queue: str, times: int) -> None:
-    """Take the head of a queue and give it back, so often; what was given back is there again a moment later."""
+def take_and_give_back(target: VirtualHost, queue: str, times: int) -> None:
+    """Fetch and requeue the first message of a queue, `times` times. The broker requeues asynchronously."""
 
-    async def do(session: BrokerSession) -> None:
+    async def action(session: BrokerSession) -> None:
         for _ in range(times):
-            await _wait_and_take(session, queue)
+            await _get_when_ready(session, queue)
             await session.release(queue)
 
-    by_hand(place, do)
+    by_hand(target, action)
 
 
-async def _wait_and_take(session: BrokerSession, queue: str) -> None:
+async def _get_when_ready(session: BrokerSession, queue: str) -> None:
     with trio.fail_after(BOUND_S):
-        while await session.get(queue) is None:  # noqa: ASYNC110 - the broker tells nobody
+        while await session.get(queue) is None:  # noqa: ASYNC110 - basic.get can only be polled
             await trio.sleep(0.02)
 
 
-def count(place: Place, queue: str) -> int:
-    """Ready messages in a queue."""
+def count(target: VirtualHost, queue: str) -> int:
+    """Return the number of ready messages in a queue."""
 
-    async def do(session: BrokerSession) -> int:
+    async def action(session: BrokerSession) -> int:
         return await session.message_count(queue) or 0
 
-    return by_hand(place, do)
+    return by_hand(target, action)
 
 
 class Overheard:
-    """A copy of all that goes to one key of an exchange, from now on."""
+    """Captures a copy of every later message published to an exchange with one routing key."""
 
-    def __init__(self, place: Place, exchange: str, key: str) -> None:
-        self._place, self._queue = place, f"overheard.{exchange}.{key}"
-        self._taken: list[Envelope] = []
+    def __init__(self, target: VirtualHost, exchange: str, key: str) -> None:
+        self._target, self._queue = target, f"tap.{exchange}.{key}"
+        self._captured: list[Envelope] = []
         bound = (Binding(self._queue, exchange, key),)
-        by_hand(place, lambda session: session.declare((), (Queue(self._queue, {}),), bound))
+        by_hand(target, lambda session: session.declare((), (Queue(self._queue, {}),), bound))
 
     def about(self, msg_id: str, kind: Kind) -> list[Envelope]:
-        """Of that kind, and about that message."""
+        """Return the captured envelopes of this kind that refer to `msg_id`."""
 
-        async def take(session: BrokerSession) -> None:
-            while got := await session.get(self._queue):
-                self._taken.append(decode_envelope(got.headers.fleet or b""))
-                session.ack(got.tag)
+        async def drain(session: BrokerSession) -> None:
+            while delivery := await session.get(self._queue):
+                self._captured.append(decode_envelope(delivery.headers.fleet or b""))
+                session.ack(delivery.tag)
 
-        by_hand(self._place, take)
-        return [envelope for envelope in self._taken if (envelope.re, envelope.kind) == (msg_id, kind)]
+        by_hand(self._target, drain)
+        return [envelope for envelope in self._captured if (envelope.re, envelope.kind) == (msg_id, kind)]
 
 
-def exists(place: Place, queue: str) -> bool:
-    async def do(session: BrokerSession) -> bool:
+def exists(target: VirtualHost, queue: str) -> bool:
+    async def action(session: BrokerSession) -> bool:
         return await session.message_count(queue) is not None
 
-    return by_hand(place, do)
+    return by_hand(target, action)
 
 
-def delete_queue(place: Place, queue: str) -> None:
-    """Take it away with all that is in it, whoever consumes it."""
+def delete_queue(target: VirtualHost, queue: str) -> None:
+    """Delete a queue and its messages, even if it has a consumer."""
 
-    async def do(session: BrokerSession) -> None:
+    async def action(session: BrokerSession) -> None:
         await session.delete_queue(queue, if_empty=False)
 
-    by_hand(place, do)
+    by_hand(target, action)

@@ -1,4 +1,4 @@
-"""A stand-in for Claude Code or Codex in a pane of a host, with our hooks as `fleettrio claude` passes them."""
+"""A fake Claude Code or Codex in a tmux pane, with the hooks that `fleettrio claude` and `fleettrio codex` set up."""
 
 from __future__ import annotations
 
@@ -8,35 +8,49 @@ import signal
 from pathlib import Path
 from typing import Any
 
+from fleettrio.core.agents.replies import END_DETAILS
 from fleettrio.integrations.harnesses import claude, codex
 from fleettrio.testing.agents.room import StandIn, TmuxRoom, harness
 from fleettrio.testing.hosts import HOOK_PATIENCE, Host
 from fleettrio.testing.waiting import wait_until
 
-__all__ = ("AFTER_INJECTED", "Harnessed", "final", "send", "state")
+__all__ = ("AFTER_INJECTED", "HookedAgent", "final", "send", "state")
 
 AFTER_INJECTED = ("answered", "ended")
-"""What may already be said of a message when somebody looks whether it was put in."""
+"""States that follow `injected`. A message may reach one of them before a test polls it."""
 
 
 def send(host: Host, to: str, text: str, *options: str, token: str | None = None) -> str:
+    """Send a message and return its short id."""
     short: str = host.ok("send", to, text, *options, "--json", token=token).json()["messages"][0]["short"]
     return short
 
 
+def message_view(host: Host, short: str) -> dict[str, Any]:
+    """Return the message as `show --json` prints it."""
+    view: dict[str, Any] = host.ok("show", short, "--json").json()["messages"][0]
+    return view
+
+
 def state(host: Host, short: str) -> str:
-    found: str = host.ok("show", short, "--json").json()["messages"][0]["state"]
-    return found
+    return str(message_view(host, short)["state"])
 
 
 def final(host: Host, short: str, *states: str) -> None:
-    """Wait for one of these states; what was answered, or whose turn is over, was put in before."""
+    """Wait until the message is in one of `states`. `injected` also matches the states that follow it."""
     wanted = {*states, *(AFTER_INJECTED if "injected" in states else ())}
     wait_until(f"{short} is {' or '.join(states)}", lambda: state(host, short) in wanted)
 
 
-class Harnessed(StandIn):
-    """Attached under `name`. `home` is its own; `events` are read from its log."""
+def wait_unanswered(host: Host, short: str, cause: str) -> None:
+    """Wait until the sender sees that the turn ended without a reply. `cause` is a key of `END_DETAILS`."""
+    wait_until(
+        f"{short} ends unanswered ({cause})", lambda: END_DETAILS[cause] in message_view(host, short)["sentence"]
+    )
+
+
+class HookedAgent(StandIn):
+    """A fake agent that runs fleettrio's hooks. It has a private home directory and records its events in a log."""
 
     __slots__ = ("home", "host", "name", "room")
 
@@ -53,17 +67,20 @@ class Harnessed(StandIn):
         name: str,
         *options: str,
         kind: str = "claude",
-        waits: bool = True,
+        wake_hooks: bool = True,
         attached: bool = True,
         reply: str = "auto",
-    ) -> Harnessed:
-        """`waits` False: without the hooks that stay behind to wake it."""
+    ) -> HookedAgent:
+        """Start the agent in a new pane and, unless `attached` is false, attach it as `name`.
+
+        With `wake_hooks=False`, omit the background hooks that wake an idle agent.
+        """
         home = room.folder / f"{host.name}-{name}"
         home.mkdir()
         log = home / "log.jsonl"
-        own = {"HOME": str(home), **{key: host.env[key] for key in ("FLEETTRIO_HOME", "PYTHONPATH", HOOK_PATIENCE)}}
-        argv = harness(kind, log, *_told(kind, waits=waits), *options)
-        pane = room.run(["env", *(f"{key}={value}" for key, value in own.items()), *argv], cwd=home)
+        env = {"HOME": str(home), **{key: host.env[key] for key in ("FLEETTRIO_HOME", "PYTHONPATH", HOOK_PATIENCE)}}
+        argv = harness(kind, log, *_hook_arguments(kind, wake_hooks=wake_hooks), *options)
+        pane = room.run(["env", *(f"{key}={value}" for key, value in env.items()), *argv], cwd=home)
         agent = cls(pane, f"{room.socket}:{pane}", log)
         object.__setattr__(agent, "room", room)
         object.__setattr__(agent, "host", host)
@@ -79,32 +96,32 @@ class Harnessed(StandIn):
         self.room.tmux("send-keys", "-t", self.pane, "Enter")
 
     def draft(self, text: str) -> None:
-        """Half typed, and left so."""
+        """Type `text` into the input box without submitting it."""
         self.room.tmux("send-keys", "-t", self.pane, "-l", text)
-        self.shows(text)
+        self.wait_screen(text)
 
     def key(self, name: str) -> None:
         self.room.tmux("send-keys", "-t", self.pane, name)
 
     def saw(self, text: str) -> list[dict[str, Any]]:
-        """Contexts and turns in which the model saw `text`."""
+        """Return the context and turn events in which the model saw `text`."""
         shown = [*self.events("context"), *self.events("turn")]
         return [event for event in shown if text in event["text"]]
 
-    def shows(self, text: str) -> None:
-        """Wait until that is on its screen, which is painted anew at each step."""
+    def wait_screen(self, text: str) -> None:
+        """Wait until `text` is on the screen. The agent repaints after every step, so a single check could miss it."""
         wait_until(f"{text!r} is on the screen of {self.name}", lambda: text in self.room.screen(self.pane))
 
     def wait_contexts(self, event: str) -> list[dict[str, Any]]:
-        """What its model was shown at that event, once there is something."""
+        """Wait until a hook has added context at `event`, and return those context events."""
 
         def shown() -> list[dict[str, Any]]:
-            return [one for one in self.events("context") if one["name"] == event]
+            return [context for context in self.events("context") if context["name"] == event]
 
-        return wait_until(f"{self.name} sees something at {event}", shown)
+        return wait_until(f"{self.name} receives context at {event}", shown)
 
     def wait_saw(self, text: str) -> list[dict[str, Any]]:
-        """As `saw`, once it saw it."""
+        """Wait until the model has seen `text`, and return the events that contain it."""
         return wait_until(f"{self.name} saw {text!r}", lambda: self.saw(text))
 
     def wait_turns(self, count: int) -> None:
@@ -124,12 +141,12 @@ class Harnessed(StandIn):
         os.kill(self.pid, signal.SIGKILL)
 
 
-def _told(kind: str, *, waits: bool) -> list[str]:
+def _hook_arguments(kind: str, *, wake_hooks: bool) -> list[str]:
     if kind == "codex":
-        return [word for override in codex.overrides() for word in ("-c", override)]
+        return [argument for override in codex.overrides() for argument in ("-c", override)]
     settings = claude.settings()
-    if not waits:
+    if not wake_hooks:
         for groups in settings["hooks"].values():
             for group in groups:
-                group["hooks"] = [one for one in group["hooks"] if not one.get("asyncRewake")]
+                group["hooks"] = [hook for hook in group["hooks"] if not hook.get("asyncRewake")]
     return ["--settings", json.dumps(settings)]

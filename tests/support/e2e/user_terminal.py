@@ -1,4 +1,4 @@
-"""A person at terminals of one host, with `claude`, `codex` and `opencode` on PATH that stand in; all else is real."""
+"""An operator's terminals on one host. `claude`, `codex` and `opencode` on PATH are fakes; everything else is real."""
 
 from __future__ import annotations
 
@@ -20,16 +20,16 @@ from fleettrio.testing.agents.room import SOURCE, TmuxRoom
 from fleettrio.testing.hosts import COMMAND, Host, clean_environment
 from fleettrio.testing.waiting import wait_until
 
-__all__ = ("Desk",)
+__all__ = ("Workstation",)
 
 FLEETTRIO = shlex.join(COMMAND)
-_STAND_IN = f"""#!/bin/sh
+_FAKE_HARNESS = f"""#!/bin/sh
 [ "$1" = --help ] && exec echo "  --no-daemon"
 [ "$1" = --version ] && exec echo "KIND 1.2.3"
 export PYTHONPATH={SOURCE}
 exec {sys.executable} -m fleettrio.testing.agents.harness KIND --log "$STANDIN_LOGS/$$.jsonl" "$@"
 """
-_ENDS = """#!/bin/sh
+_FAKE_OPENCODE = """#!/bin/sh
 echo "opencode is here"
 while read -r line; do
   case $line in quit*) exit "${line#quit }";; esac
@@ -37,8 +37,8 @@ done
 """
 
 
-class Desk:
-    """A context manager. Nothing runs at first, not even the daemon."""
+class Workstation:
+    """A context manager for a host with the operator's shells in tmux panes. It does not start the daemon."""
 
     def __init__(self, room: TmuxRoom) -> None:
         self.room = room
@@ -47,11 +47,11 @@ class Desk:
         for folder in (self.bin, self.logs, self.home, self.work):
             folder.mkdir()
         for kind in ("claude", "codex"):
-            self.program(kind, _STAND_IN.replace("KIND", kind))
-        self.program("opencode", _ENDS)
-        # What the model is told behind `run`, its shell does; messages to it are only read.
+            self.program(kind, _FAKE_HARNESS.replace("KIND", kind))
+        self.program("opencode", _FAKE_OPENCODE)
+        # The fake agent runs prompt lines of the form `run COMMAND` in a shell, and ignores all other text.
         self.program("obey", "#!/bin/sh\nsed -n 's/^run //p' | sh 2>&1\n")
-        own = {
+        env = {
             **room.env,
             "PATH": f"{self.bin}{os.pathsep}{os.environ['PATH']}",
             "HOME": str(self.home),
@@ -60,7 +60,7 @@ class Desk:
             "STANDIN_OPTIONS": f"--on-turn {self.bin}/obey",
             "SHELL": "/bin/sh",
         }
-        self.host = Host("alpha", self.folder / "home", {**clean_environment(), **own})
+        self.host = Host("alpha", self.folder / "home", {**clean_environment(), **env})
 
     def program(self, name: str, text: str) -> None:
         (self.bin / name).write_text(text)
@@ -81,9 +81,9 @@ class Desk:
     # --- terminals
 
     def terminal(self) -> str:
-        """A shell of the person's in a pane of its own; the pane's id."""
-        own = {key: value for key, value in self.host.env.items() if key not in ("TMUX", "TMUX_PANE")}
-        argv = ["env", *(f"{key}={value}" for key, value in own.items()), "PS1=prompt> ", "sh"]
+        """Open an operator's shell in a new pane and return the pane id."""
+        env = {key: value for key, value in self.host.env.items() if key not in ("TMUX", "TMUX_PANE")}
+        argv = ["env", *(f"{key}={value}" for key, value in env.items()), "PS1=prompt> ", "sh"]
         pane = self.room.run(argv, cwd=self.work)
         self.wait_screen(pane, "prompt>")
         return pane
@@ -92,8 +92,8 @@ class Desk:
         self.room.tmux("send-keys", "-t", pane, "-l", text)
         self.room.tmux("send-keys", "-t", pane, "Enter")
 
-    def start(self, pane: str, words: str) -> None:
-        self.type(pane, f"{FLEETTRIO} {words}")
+    def start(self, pane: str, arguments: str) -> None:
+        self.type(pane, f"{FLEETTRIO} {arguments}")
 
     def wait_screen(self, pane: str, text: str) -> None:
         def shown() -> bool:
@@ -101,48 +101,48 @@ class Desk:
 
         try:
             wait_until(f"{text!r} is on the screen", shown)
-        except AssertionError as trouble:
-            raise AssertionError(f"{trouble}\n{self.room.screen(pane)}") from None
+        except AssertionError as error:
+            raise AssertionError(f"{error}\n{self.room.screen(pane)}") from None
 
     # --- agents
 
     def agents(self) -> dict[str, AgentView]:
-        """The agents of this host by name, without the person; empty without a daemon."""
+        """Return this host's agents by name, excluding the operator. The result is empty if no daemon is running."""
         try:
             agents = self.host.status().fleet.agents
         except (DaemonMissing, ConnectionLost):
             return {}
         return {agent.name: agent for agent in agents if agent.name != "human"}
 
-    def wait_agent(self, name: str, *statuses: str, is_so: Callable[[AgentView], bool] = bool) -> AgentView:
+    def wait_agent(self, name: str, *statuses: str, where: Callable[[AgentView], bool] = bool) -> AgentView:
         wanted = statuses or ("idle", "working")
 
         def find() -> AgentView | None:
             agent = self.agents().get(name)
-            return agent if agent is not None and agent.status in wanted and is_so(agent) else None
+            return agent if agent is not None and agent.status in wanted and where(agent) else None
 
         return wait_until(f"{name} is {' or '.join(wanted)}", find)
 
     def wait_up(self, agent: AgentView) -> None:
-        """Wait until its program is on its screen and takes input."""
-        wait_until(f"{agent.name} has begun", lambda: self.events(agent, "begun"))
+        """Wait until the agent's program has drawn its screen and accepts input."""
+        wait_until(f"{agent.name} has started", lambda: self.events(agent, "begun"))
 
     def events(self, agent: AgentView, name: str) -> list[dict[str, Any]]:
-        """What its stand-in wrote down under `name`."""
+        """Return the events of type `name` from the fake agent's log."""
         log = self.logs / f"{agent.pid}.jsonl"
         lines = log.read_bytes().split(b"\n")[:-1] if log.exists() else []
         return [event for event in map(json.loads, lines) if event["event"] == name]
 
     def saw(self, agent: AgentView, text: str) -> list[dict[str, Any]]:
-        """Turns and contexts in which its model saw `text`."""
+        """Return the turn and context events in which the agent's model saw `text`."""
         return [event for name in ("turn", "context") for event in self.events(agent, name) if text in event["text"]]
 
     def wait_saw(self, agent: AgentView, text: str) -> None:
         wait_until(f"{agent.name} saw {text!r}", lambda: self.saw(agent, text))
 
     def kill_daemon(self) -> None:
-        """End the daemon and its whole process group, as a careless restart would."""
+        """Kill the daemon's whole process group, as a careless restart would."""
         with self.host.client() as client:
             pid = client.welcome.pid
         os.killpg(os.getpgid(pid), signal.SIGKILL)
-        wait_until("the daemon has ended", lambda: not self.agents())
+        wait_until("the daemon has exited", lambda: not self.agents())
