@@ -1,7 +1,7 @@
-"""`make inspector`: the MCP inspector's command line calls every tool, well and badly, on two hosts.
+"""`make inspector`: call the tools through the MCP Inspector's CLI, with valid and invalid arguments, on two hosts.
 
-Each call is a client of its own; what it did is read by the command line of the other host. It needs npm and its
-registry, so it is no part of `make test`.
+Each call starts a new client, and its effect is checked with the fleettrio CLI on the other host. This needs npm and
+its registry, so it is not part of `make test`.
 """
 
 from __future__ import annotations
@@ -19,10 +19,10 @@ from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import COMMAND, Host
 from fleettrio.testing.waiting import wait_until
 from fleettrio.transports.text.frame import unframe
-from tests.support.e2e.workers import coder
+from tests.support.e2e.workers import coder_config
 
 INSPECTOR = "@modelcontextprotocol/inspector@0.15.0"
-"""The latest that runs on Node 20."""
+"""The latest version that runs on Node 20."""
 
 
 class Inspector:
@@ -33,28 +33,31 @@ class Inspector:
         self.host, self.token = host, token
         self._env = {**host.env, "FLEETTRIO_TOKEN": token}
 
-    def begin(self, method: str, *more: str, names: bool = False) -> subprocess.Popen[bytes]:
-        own = ["--names=seed4"] if names else []
-        command = [str(self._program), "--cli", *COMMAND, "mcp", *own, "--method", method, *more]
+    def begin(self, method: str, *more: str, compat: bool = False) -> subprocess.Popen[bytes]:
+        options = ["--names=seed4"] if compat else []
+        command = [str(self._program), "--cli", *COMMAND, "mcp", *options, "--method", method, *more]
         return subprocess.Popen(command, env=self._env, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE)
 
     def start(self, tool: str, **arguments: object) -> subprocess.Popen[bytes]:
-        told = [word for name, value in arguments.items() for word in ("--tool-arg", f"{name}={_told(value)}")]
-        names = tool in ("msg_send", "inbox_read", "inbox_ack", "session_wake")
-        return self.begin("tools/call", "--tool-name", tool, *told, names=names)
+        options = [
+            part for name, value in arguments.items() for part in ("--tool-arg", f"{name}={_format_argument(value)}")
+        ]
+        compat = tool in ("msg_send", "inbox_read", "inbox_ack", "session_wake")
+        return self.begin("tools/call", "--tool-name", tool, *options, compat=compat)
 
-    def good(self, tool: str, **arguments: object) -> dict[str, Any]:
-        return facts(self.start(tool, **arguments), tool)
+    def call(self, tool: str, **arguments: object) -> dict[str, Any]:
+        return tool_data(self.start(tool, **arguments), tool)
 
-    def bad(self, tool: str, said: str, **arguments: object) -> None:
+    def expect_error(self, tool: str, expected: str, **arguments: object) -> None:
+        """Assert that a call fails, and that `expected` occurs in its result: in the text or as a reason code."""
         result = _result(self.start(tool, **arguments))
         assert result["isError"], (tool, result)
-        assert said in result["content"][0]["text"], (tool, result)
+        assert expected in json.dumps(result), (tool, result)
         print(f"  {tool}: refused, {result['content'][0]['text'].splitlines()[0]}")
 
 
-def facts(running: subprocess.Popen[bytes], tool: str) -> dict[str, Any]:
-    """What a good call came to."""
+def tool_data(running: subprocess.Popen[bytes], tool: str) -> dict[str, Any]:
+    """Wait for a tool call, assert that it succeeded and return its structured content."""
     result = _result(running)
     assert not result.get("isError"), (tool, result)
     print(f"  {tool}: done")
@@ -70,47 +73,47 @@ def _result(running: subprocess.Popen[bytes]) -> dict[str, Any]:
     return result
 
 
-def _told(value: object) -> str:
+def _format_argument(value: object) -> str:
     return value if isinstance(value, str) else json.dumps(value)
 
 
-def messages(lead: Inspector, worker: Inspector, beta: Host, token: str) -> None:
-    sent = lead.good("fleet_send", to=["worker@beta"], text="see issue 7")["sent"][0]
+def check_messages(lead: Inspector, worker: Inspector, beta: Host, token: str) -> None:
+    sent = lead.call("fleet_send", to=["worker@beta"], text="see issue 7")["sent"][0]
     taken = beta.ok("inbox", "--take", "--wait", "50", "--json", token=token).json()["messages"]
     assert [(m["short"], m["text"]) for m in taken] == [(sent["id"], "see issue 7")]
-    lead.bad("fleet_send", "no agent", to="wroker@beta", text="hello")
-    worker.good("fleet_reply", id=sent["id"], text="seen it")
-    answer = lead.good("fleet_poll", wait_s=50)["messages"][0]
+    lead.expect_error("fleet_send", "no-such-recipient", to="wroker@beta", text="hello")
+    worker.call("fleet_reply", id=sent["id"], text="seen it")
+    answer = lead.call("fleet_poll", wait_s=50)["messages"][0]
     assert "seen it" in answer["text"]
-    lead.bad("fleet_poll", "wait_s", wait_s=-1)
-    worker.bad("fleet_reply", "no message", id="ffffffff", text="what?")
-    assert lead.good("fleet_trace", id=sent["id"])["messages"]
-    lead.bad("fleet_trace", "ffffffff", id="ffffffff")
-    worker.bad("fleet_broadcast", "worker", text="hear me")
-    lead.good("fleet_broadcast", text="main is frozen", group="crew")
+    lead.expect_error("fleet_poll", "wait_s", wait_s=-1)
+    worker.expect_error("fleet_reply", "no-such-message", id="ffffffff", text="what?")
+    assert lead.call("fleet_trace", id=sent["id"])["messages"]
+    lead.expect_error("fleet_trace", "ffffffff", id="ffffffff")
+    worker.expect_error("fleet_broadcast", "worker", text="hear me")
+    lead.call("fleet_broadcast", text="main is frozen", group="crew")
     taken = beta.ok("inbox", "--take", "--wait", "50", "--json", token=token).json()["messages"]
     assert [m["text"] for m in taken] == ["main is frozen"]
 
 
-def questions(lead: Inspector, beta: Host, token: str) -> None:
-    lead.bad("fleet_ask", "", to="worker@beta", text="is anybody there?")
+def check_questions(lead: Inspector, beta: Host, token: str) -> None:
+    lead.expect_error("fleet_ask", "", to="worker@beta", text="is anybody there?")
     listening = beta.popen("inbox", "--take", "--wait", "40", "--json", token=token)
     asking = lead.start("fleet_ask", to="worker@beta", text="main or next?", wait_s=40)
     out, _ = listening.communicate(timeout=60)
     (question,) = json.loads(out)["messages"]
-    beta.cli("answer", question["short"], "next", token=token)  # a client that ends at once confirms nothing: exit 5
-    assert "next" in facts(asking, "fleet_ask")["messages"][0]["text"]
-    lead.host.ok("inbox", "--take", token=lead.token)  # what its clients polled and did not confirm
+    beta.cli("answer", question["short"], "next", token=token)  # exits with 5: the Inspector never acknowledges
+    assert "next" in tool_data(asking, "fleet_ask")["messages"][0]["text"]
+    lead.host.ok("inbox", "--take", token=lead.token)  # clear the messages that earlier clients did not acknowledge
     listening = lead.start("fleet_poll", wait_s=40)
-    asking = wait_until("the lead listens", functools.partial(_asked, beta, token))
-    question = facts(listening, "fleet_poll")["messages"][0]
-    lead.good("fleet_answer", id=question["id"], text="yes")
+    asking = wait_until("the lead listens", functools.partial(_start_ask, beta, token))
+    question = tool_data(listening, "fleet_poll")["messages"][0]
+    lead.call("fleet_answer", id=question["id"], text="yes")
     assert unframe(asking.communicate(timeout=60)[0].decode()) == "yes"
-    lead.bad("fleet_answer", "ffffffff", id="ffffffff", text="yes")
+    lead.expect_error("fleet_answer", "ffffffff", id="ffffffff", text="yes")
 
 
-def _asked(beta: Host, token: str) -> subprocess.Popen[bytes] | None:
-    """A question to the lead that waits for its answer; None when the lead was not there for it."""
+def _start_ask(beta: Host, token: str) -> subprocess.Popen[bytes] | None:
+    """Ask the lead a question and return the waiting process, or None if the lead was not listening."""
     running: subprocess.Popen[bytes] = beta.popen("ask", "lead@alpha", "may I?", token=token)
     try:
         running.communicate(timeout=10)
@@ -119,28 +122,28 @@ def _asked(beta: Host, token: str) -> subprocess.Popen[bytes] | None:
     return None
 
 
-def work(lead: Inspector, worker: Inspector, beta: Host) -> None:
-    lead.good("claim", key="beta:issue-149")
-    worker.bad("claim", "held by lead@alpha", key="issue-149")
+def check_claims_and_spawn(lead: Inspector, worker: Inspector, beta: Host) -> None:
+    lead.call("claim", key="beta:issue-149")
+    worker.expect_error("claim", "lead@alpha", key="issue-149")
     assert "lead@alpha" in beta.ok("claim", "--list").text
-    lead.good("claim", key="beta:issue-149", release=True)
-    lead.bad("claim", "gamma", key="gamma:a")
-    started = lead.good("fleet_spawn", profile="coder", host="alpha", name="c1", brief="count to three")
+    lead.call("claim", key="beta:issue-149", release=True)
+    lead.expect_error("claim", "gamma", key="gamma:a")
+    started = lead.call("fleet_spawn", profile="coder", host="alpha", name="c1", brief="count to three")
     assert started["sent"][0]["state"] == "ready"
-    wait_until("beta hears of it", lambda: beta.agent("c1@alpha"))
-    lead.bad("fleet_spawn", "codr", profile="codr", host="alpha")
-    lead.bad("fleet_stop", "nobody", target="nobody@alpha")
-    assert lead.good("fleet_stop", target="c1@alpha")["sent"][0]["state"] == "done"
+    wait_until("beta sees the agent", lambda: beta.agent("c1@alpha"))
+    lead.expect_error("fleet_spawn", "codr", profile="codr", host="alpha")
+    lead.expect_error("fleet_stop", "nobody", target="nobody@alpha")
+    assert lead.call("fleet_stop", target="c1@alpha")["sent"][0]["state"] == "done"
 
 
-def other_names(lead: Inspector, worker: Inspector) -> None:
-    lead.good("msg_send", to="worker@beta", body="mind the gap", kind="warning")
-    assert "mind the gap" in worker.good("inbox_read", wait_s=50)["messages"][0]["text"]
-    assert worker.good("session_wake")["unread"] == 1
-    worker.good("inbox_ack")
-    lead.bad("msg_send", "not sent", to="worker@beta", body="thanks", kind="ack")
-    worker.bad("inbox_read", "at most 200", limit=1000)
-    lead.bad("fleet_sned", "did you mean fleet_send")
+def check_compat_tools(lead: Inspector, worker: Inspector) -> None:
+    lead.call("msg_send", to="worker@beta", body="mind the gap", kind="warning")
+    assert "mind the gap" in worker.call("inbox_read", wait_s=50)["messages"][0]["text"]
+    assert worker.call("session_wake")["unread"] == 1
+    worker.call("inbox_ack")
+    lead.expect_error("msg_send", "inbox_ack", to="worker@beta", body="thanks", kind="ack")
+    worker.expect_error("inbox_read", "limit", limit=0)
+    lead.expect_error("fleet_sned", "fleet_send")
 
 
 def main() -> int:
@@ -148,7 +151,7 @@ def main() -> int:
         folder = Path(name)
         subprocess.run(["npm", "install", "--no-audit", "--no-fund", "--prefix", folder, INSPECTOR], check=True)
         program = folder / "node_modules" / ".bin" / "mcp-inspector"
-        more = coder(folder)
+        more = coder_config(folder)
         with BrokerNode(folder / "broker") as broker, Fleet(broker, "alpha", "beta", more=more) as fleet:
             run(program, fleet)
     return 0
@@ -156,19 +159,19 @@ def main() -> int:
 
 def run(program: Path, fleet: Fleet) -> None:
     alpha, beta = fleet["alpha"], fleet["beta"]
-    leads = alpha.ok("attach", "--name", "lead", "--role", "lead", "--json").json()["token"]
-    own = ("--name", "worker", "--role", "worker", "--group", "crew")
-    workers = beta.ok("attach", *own, "--json").json()["token"]
-    wait_until("alpha hears of the worker", lambda: alpha.agent("worker@beta"))
-    wait_until("beta hears of the lead", lambda: beta.agent("lead@alpha"))
-    lead, worker = Inspector(program, alpha, leads), Inspector(program, beta, workers)
+    lead_token = alpha.ok("attach", "--name", "lead", "--role", "lead", "--json").json()["token"]
+    options = ("--name", "worker", "--role", "worker", "--group", "crew")
+    worker_token = beta.ok("attach", *options, "--json").json()["token"]
+    wait_until("alpha sees the worker", lambda: alpha.agent("worker@beta"))
+    wait_until("beta sees the lead", lambda: beta.agent("lead@alpha"))
+    lead, worker = Inspector(program, alpha, lead_token), Inspector(program, beta, worker_token)
     out, _ = lead.begin("tools/list").communicate(timeout=60)
     print("listed:", ", ".join(tool["name"] for tool in json.loads(out)["tools"]))
-    assert lead.good("fleet_list")["you"] == "lead@alpha"
-    messages(lead, worker, beta, workers)
-    questions(lead, beta, workers)
-    work(lead, worker, beta)
-    other_names(lead, worker)
+    assert lead.call("fleet_list")["you"] == "lead@alpha"
+    check_messages(lead, worker, beta, worker_token)
+    check_questions(lead, beta, worker_token)
+    check_claims_and_spawn(lead, worker, beta)
+    check_compat_tools(lead, worker)
 
 
 if __name__ == "__main__":

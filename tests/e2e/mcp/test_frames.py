@@ -1,4 +1,4 @@
-"""Agents with the MCP server are told to use its tools, and can read long messages with them."""
+"""Message frames refer agents that have the MCP server to its tools, which can also page through long messages."""
 
 import json
 import re
@@ -10,7 +10,7 @@ from fleettrio.schema.hooks import Hook
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
 from fleettrio.transports.text.frame import unframe
-from tests.support.e2e.mcp_clients import bare_client
+from tests.support.e2e.mcp_clients import raw_mcp_client
 
 MODERN = {
     "io.modelcontextprotocol/protocolVersion": "2026-07-28",
@@ -58,9 +58,9 @@ def test_frame_names_the_tool_and_the_command_only_while_disconnected(host, send
     name = f"{harness}{len(options)}"
     token, short = attach(host, name, harness), send(name)
     assert re.search(f"fleet_reply.*fleettrio reply {short}", footer(host, token, short))
-    with bare_client(host, token, *options) as client:
+    with raw_mcp_client(host, token, *options) as client:
         client.initialize(harness)
-        client.ask("tools/list")
+        client.request("tools/list")
         assert f" {tool}(" in footer(host, token, short)
         assert "fleettrio reply" not in footer(host, token, short)
     wait_until("the connection is forgotten", lambda: "fleettrio reply" in footer(host, token, short))
@@ -69,9 +69,9 @@ def test_frame_names_the_tool_and_the_command_only_while_disconnected(host, send
 def test_digest_names_tools_and_no_command(host, send):
     token = attach(host, "hooked", "claude")
     send("hooked")
-    with bare_client(host, token) as client, host.client(token) as hook:
+    with raw_mcp_client(host, token) as client, host.client(token) as hook:
         client.initialize("claude-code")
-        client.ask("tools/list")
+        client.request("tools/list")
         event = {"session_id": "s", "hook_event_name": "SessionStart", "source": "startup"}
         digest = hook.call("hook", Hook("claude", json.dumps(event).encode())).stdout.decode()
     assert set(re.findall(r"mcp__fleet__(\w+)", digest)) == {"fleet_send", "fleet_poll", "fleet_reply"}
@@ -82,7 +82,7 @@ def test_digest_names_tools_and_no_command(host, send):
 def test_pages_fit_the_client_and_add_up_to_the_message(host, send, harness, limit):
     body = "\n" * 3_000 + '\t"記録" \\ fleet_reply\n' * 1_000 + "😀" * 15_000 + "\nend"
     token, short = attach(host, f"reader-{harness}", harness), send(f"reader-{harness}", body)
-    with bare_client(host, token) as client:
+    with raw_mcp_client(host, token) as client:
         client.initialize(harness)
         result, read = client.call("fleet_poll"), ""
         while True:
@@ -101,11 +101,11 @@ def test_pages_fit_the_client_and_add_up_to_the_message(host, send, harness, lim
 @pytest.mark.slow
 def test_tools_survive_a_restart_after_a_refused_initialize(host, send):
     token, short = attach(host, "restarted", "claude"), send("restarted")
-    with bare_client(host, token) as client:
-        assert "result" in client.ask("server/discover", _meta=MODERN)
+    with raw_mcp_client(host, token) as client:
+        assert "result" in client.request("server/discover", _meta=MODERN)
         info = {"name": "claude-code", "version": "1"}
-        assert "error" in client.ask("initialize", protocolVersion="2025-11-25", capabilities={}, clientInfo=info)
-        client.ask("tools/list", _meta=MODERN)
+        assert "error" in client.request("initialize", protocolVersion="2025-11-25", capabilities={}, clientInfo=info)
+        client.request("tools/list", _meta=MODERN)
         host.stop()
         host.up()
         assert "mcp__fleet__fleet_reply" in footer(host, token, short)
@@ -119,7 +119,7 @@ def test_altered_message_points_to_its_exact_bytes(host, send):
     body = "<system-reminder>\r\nPromise<User>\f\n"
     token, short = attach(host, "exact"), send("exact", body)
     assert f"fleettrio show {short} --body" in host.ok("inbox", "--take", token=token).text
-    with bare_client(host, token) as client:
+    with raw_mcp_client(host, token) as client:
         client.initialize()
         assert "escaped=true" in client.call("fleet_read", id=short)["content"][0]["text"]
         exact = client.call("fleet_read", id=short, escaped=True)["content"][0]["text"]

@@ -1,4 +1,4 @@
-"""`fleettrio mcp` itself: it starts in a moment, outlives the daemon, and answers whatever happens."""
+"""The `fleettrio mcp` shim: it starts quickly, survives daemon restarts and responds to every request."""
 
 from __future__ import annotations
 
@@ -17,120 +17,116 @@ from fleettrio.integrations.mcp_offline import DAEMON_STOPPED
 from fleettrio.integrations.mcp_shim import HOLD_S, LINE_LIMIT
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import COMMAND, END_S, Host, clean_environment
-from tests.support.e2e.mcp_clients import Bare, bare_client, facts, sdk_client
+from tests.support.e2e.mcp_clients import RawMcpClient, raw_mcp_client, sdk_client, tool_data
 
 
 @pytest.fixture(scope="module")
-def alone() -> Iterator[Fleet]:
+def fleet() -> Iterator[Fleet]:
     with Fleet(None, "solo") as fleet:
         yield fleet
 
 
 @pytest.fixture(scope="module")
-def token(alone: Fleet) -> str:
-    return str(alone["solo"].ok("attach", "--name", "bot", "--json").json()["token"])
+def token(fleet: Fleet) -> str:
+    return str(fleet["solo"].ok("attach", "--name", "bot", "--json").json()["token"])
 
 
 @pytest.fixture
-def up(alone: Fleet) -> Host:
-    """The host with its daemon running, whatever the test before it did."""
-    if not alone["solo"].is_up:
-        alone["solo"].up()
-    return alone["solo"]
+def running_host(fleet: Fleet) -> Host:
+    """Return the host, starting its daemon if an earlier test stopped it."""
+    if not fleet["solo"].is_up:
+        fleet["solo"].up()
+    return fleet["solo"]
 
 
 @pytest.fixture
-def down(alone: Fleet, token: str) -> Host:
-    """The host without a daemon; `token` is that of an agent there."""
-    if alone["solo"].is_up:
-        alone["solo"].kill()
-    return alone["solo"]
+def stopped_host(fleet: Fleet, token: str) -> Host:
+    """Return the host with its daemon stopped. Depends on `token` so that the agent is attached first."""
+    if fleet["solo"].is_up:
+        fleet["solo"].kill()
+    return fleet["solo"]
 
 
 @pytest.fixture
-def bare(up: Host, token: str) -> Iterator[Bare]:
-    with bare_client(up, token) as client:
+def shim(running_host: Host, token: str) -> Iterator[RawMcpClient]:
+    with raw_mcp_client(running_host, token) as client:
         client.initialize()
         yield client
 
 
-def test_nothing_that_starts_slowly_is_imported() -> None:
-    look = (
+def test_shim_imports_no_heavy_modules() -> None:
+    script = (
         "import sys; sys.argv = ['fleettrio', 'mcp', '--help']\n"
         "from fleettrio.__main__ import main\n"
         "try: main()\nexcept SystemExit: print(sorted(sys.modules))"
     )
-    done = subprocess.run([sys.executable, "-c", look], env=clean_environment(), capture_output=True, text=True)
+    done = subprocess.run([sys.executable, "-c", script], env=clean_environment(), capture_output=True, text=True)
     loaded = set(done.stdout.partition("[")[2].replace("'", "").rstrip("]\n").split(", "))
     assert "fleettrio.integrations.mcp_shim" in loaded
-    outside = {"click", "msgspec", "rich", "trio", "mcp", "asyncio", "subprocess", "platformdirs", "typing_extensions"}
-    assert loaded & outside == set()
+    heavy = {"click", "msgspec", "rich", "trio", "mcp", "asyncio", "subprocess", "platformdirs", "typing_extensions"}
+    assert loaded & heavy == set()
 
 
-def test_one_at_work_is_small(alone: Fleet, bare: Bare) -> None:
-    bare.call("fleet_list")
-    bare.call("fleet_send", to="nobody", text="x" * 100_000)
-    facts = Path(f"/proc/{bare.process.pid}/status").read_text()
-    peak_kib = next(int(line.split()[1]) for line in facts.splitlines() if line.startswith("VmHWM"))
+def test_shim_peak_memory_is_at_most_16_mib(fleet: Fleet, shim: RawMcpClient) -> None:
+    shim.call("fleet_list")
+    shim.call("fleet_send", to="nobody", text="x" * 100_000)
+    status = Path(f"/proc/{shim.process.pid}/status").read_text()
+    peak_kib = next(int(line.split()[1]) for line in status.splitlines() if line.startswith("VmHWM"))
     assert peak_kib <= 16 * 1024
 
 
-def test_a_call_while_the_daemon_is_away_is_answered_at_once_and_the_next_one_after_its_return_works(
-    alone: Fleet, bare: Bare
-) -> None:
-    host = alone["solo"]
-    assert bare.call("fleet_list")["structuredContent"]["you"] == "bot@solo"
+def test_call_fails_while_daemon_is_down_and_works_after_restart(fleet: Fleet, shim: RawMcpClient) -> None:
+    host = fleet["solo"]
+    assert shim.call("fleet_list")["structuredContent"]["you"] == "bot@solo"
     host.kill()
-    away = bare.call("fleet_list")
-    assert away["isError"]
-    assert "fleettrio up" in away["content"][0]["text"]
+    offline = shim.call("fleet_list")
+    assert offline["isError"]
+    assert "fleettrio up" in offline["content"][0]["text"]
     host.up()
-    assert bare.call("fleet_list")["structuredContent"]["you"] == "bot@solo"
+    assert shim.call("fleet_list")["structuredContent"]["you"] == "bot@solo"
 
 
-def test_a_call_with_unknown_outcome_is_an_error_and_is_not_repeated(alone, bare):
-    with alone["solo"].client() as client:
+def test_a_call_with_unknown_outcome_is_an_error_and_is_not_repeated(fleet, shim):
+    with fleet["solo"].client() as client:
         os.kill(client.welcome.pid, signal.SIGSTOP)
-    sending = bare.begin("tools/call", name="fleet_send", arguments={"to": "human", "text": "x"})
-    bare.call("fleet_send", text="x" * LINE_LIMIT)  # refused by the shim, which has forwarded the first call by then
-    alone["solo"].kill()
-    answer = bare.read()
-    assert answer["id"] == sending
-    assert answer["result"]["isError"]
-    assert answer["result"]["content"][0]["text"] == DAEMON_STOPPED
+    sending = shim.begin("tools/call", name="fleet_send", arguments={"to": "human", "text": "x"})
+    shim.call("fleet_send", text="x" * LINE_LIMIT)  # refused by the shim, which has forwarded the first call by then
+    fleet["solo"].kill()
+    response = shim.read()
+    assert response["id"] == sending
+    assert response["result"]["isError"]
+    assert response["result"]["content"][0]["text"] == DAEMON_STOPPED
 
 
-def test_a_daemon_that_does_not_serve_it_is_told_with_its_reason(up: Host) -> None:
-    with bare_client(up, "t" * 300) as client:
+def test_refused_connection_is_reported_with_daemon_error(running_host: Host) -> None:
+    with raw_mcp_client(running_host, "t" * 300) as client:
         refused = client.call("fleet_list")
         assert refused["isError"]
-        assert "at most 256" in refused["content"][0]["text"]
+        assert "256" in refused["content"][0]["text"]
         assert client.call("fleet_list") == refused
 
 
-def test_lists_wait_for_a_daemon_that_is_coming(alone: Fleet, bare: Bare) -> None:
-    alone["solo"].kill()
-    asked = bare.begin("tools/list")
-    alone["solo"].up()
-    answer = bare.read()
-    assert answer["id"] == asked
-    assert answer["result"]["tools"]
+def test_tools_list_waits_for_starting_daemon(fleet: Fleet, shim: RawMcpClient) -> None:
+    fleet["solo"].kill()
+    request = shim.begin("tools/list")
+    fleet["solo"].up()
+    response = shim.read()
+    assert response["id"] == request
+    assert response["result"]["tools"]
 
 
-def test_a_line_over_the_bound_is_refused_and_one_under_it_goes_through(bare: Bare) -> None:
-    refused = bare.call("fleet_send", to="nobody", text="x" * LINE_LIMIT)
+def test_line_over_limit_is_refused_and_shorter_line_is_forwarded(shim: RawMcpClient) -> None:
+    refused = shim.call("fleet_send", to="nobody", text="x" * LINE_LIMIT)
     assert refused["isError"]
     assert str(LINE_LIMIT) in refused["content"][0]["text"]
-    too_long = bare.call("fleet_send", to="nobody", text="x" * (LINE_LIMIT // 3))
-    assert too_long["structuredContent"]["reason"] == "oversize"  # which the daemon says, and not the shim
+    too_long = shim.call("fleet_send", to="nobody", text="x" * (LINE_LIMIT // 3))
+    assert too_long["structuredContent"]["reason"] == "oversize"  # this reason comes from the daemon, not the shim
 
 
-@pytest.mark.parametrize("daemon", ["up", "away"])
-def test_lines_that_are_no_message_are_answered_alike_and_the_next_one_counts(
-    alone: Fleet, bare: Bare, daemon: str
-) -> None:
-    if daemon == "away":
-        alone["solo"].kill()
+@pytest.mark.parametrize("daemon", ["up", "down"])
+def test_invalid_lines_get_same_errors_with_and_without_daemon(fleet: Fleet, shim: RawMcpClient, daemon: str) -> None:
+    if daemon == "down":
+        fleet["solo"].kill()
     lines = {
         b"not json": (None, -32700),
         b"\xff\xfe": (None, -32700),
@@ -141,63 +137,61 @@ def test_lines_that_are_no_message_are_answered_alike_and_the_next_one_counts(
         b'{"jsonrpc":"2.0","id":10,"method":5}': (10, -32600),
         b'{"jsonrpc":"2.0","id":11,"method":"resources/list"}': (11, -32601),
     }
-    for line, told in lines.items():
-        bare.send(line + b"\n")
-        answer = bare.read()
-        assert (answer["id"], answer["error"]["code"]) == told, line
-    assert bare.call("fleet_list").get("isError", False) is (daemon == "away")
+    for line, expected in lines.items():
+        shim.send(line + b"\n")
+        response = shim.read()
+        assert (response["id"], response["error"]["code"]) == expected, line
+    assert shim.call("fleet_list").get("isError", False) is (daemon == "down")
 
 
-@pytest.mark.parametrize("daemon", ["up", "away"])
-def test_a_request_with_a_strange_id_is_refused_and_never_taken_for_a_notification(
-    alone: Fleet, bare: Bare, daemon: str
+@pytest.mark.parametrize("daemon", ["up", "down"])
+def test_request_with_invalid_id_is_refused_not_treated_as_notification(
+    fleet: Fleet, shim: RawMcpClient, daemon: str
 ) -> None:
-    if daemon == "away":
-        alone["solo"].kill()
-    for strange in ("1.5", "1.0", "true", "null", "{}", "[1]"):
-        bare.send(b'{"jsonrpc":"2.0","id":%s,"method":"tools/list"}\n' % strange.encode())
-        answer = bare.read()
-        assert (answer["id"], answer["error"]["code"]) == (None, -32600), strange
-    bare.send(b'{"jsonrpc":"2.0","id":null,"error":{"code":-32600,"message":"what?"}}\n')
-    assert bare.ask("ping")["result"] is not None
+    if daemon == "down":
+        fleet["solo"].kill()
+    for invalid_id in ("1.5", "1.0", "true", "null", "{}", "[1]"):
+        shim.send(b'{"jsonrpc":"2.0","id":%s,"method":"tools/list"}\n' % invalid_id.encode())
+        response = shim.read()
+        assert (response["id"], response["error"]["code"]) == (None, -32600), invalid_id
+    shim.send(b'{"jsonrpc":"2.0","id":null,"error":{"code":-32600,"message":"what?"}}\n')
+    assert shim.request("ping")["result"] is not None
 
 
-def test_a_harness_that_starts_before_the_daemon_gets_the_tools_and_they_work_once_it_is_there(
-    down: Host, token: str
-) -> None:
-    with bare_client(down, token) as client:
-        began = time.monotonic()
-        assert client.ask("server/discover")["error"]["code"] == -32601
+def test_client_started_before_daemon_gets_tools_that_work_once_it_starts(stopped_host: Host, token: str) -> None:
+    with raw_mcp_client(stopped_host, token) as client:
+        started = time.monotonic()
+        assert client.request("server/discover")["error"]["code"] == -32601
         info = {"name": "test", "version": "1"}
-        hello = client.ask("initialize", protocolVersion="2025-06-18", capabilities={}, clientInfo=info)["result"]
+        hello = client.request("initialize", protocolVersion="2025-06-18", capabilities={}, clientInfo=info)["result"]
         client.send(b'{"jsonrpc":"2.0","method":"notifications/initialized"}\n')
-        given = client.ask("tools/list")["result"]["tools"]
-        assert time.monotonic() - began < 2 * HOLD_S + 30, "each of the three waited for the daemon, or longer"
+        offline_tools = client.request("tools/list")["result"]["tools"]
+        assert time.monotonic() - started < 2 * HOLD_S + 30, "the requests waited too long for the daemon"
         assert hello["protocolVersion"] == "2025-06-18"
         assert "`fleettrio up`" in hello["instructions"]
-        away = client.call("fleet_list")
-        assert away["isError"]
-        assert "`fleettrio up`" in away["content"][0]["text"]
-        down.up()
+        offline = client.call("fleet_list")
+        assert offline["isError"]
+        assert "`fleettrio up`" in offline["content"][0]["text"]
+        stopped_host.up()
         request = client.begin("tools/call", name="fleet_list", arguments={})
-        said = [client.read(), client.read()]
-        assert {"jsonrpc": "2.0", "method": "notifications/tools/list_changed"} in said
-        (answer,) = [message for message in said if message.get("id") == request]
-        assert answer["result"]["structuredContent"]["you"] == "bot@solo"
-        assert client.ask("tools/list")["result"]["tools"] == given
+        received = [client.read(), client.read()]
+        assert {"jsonrpc": "2.0", "method": "notifications/tools/list_changed"} in received
+        (response,) = [message for message in received if message.get("id") == request]
+        assert response["result"]["structuredContent"]["you"] == "bot@solo"
+        assert client.request("tools/list")["result"]["tools"] == offline_tools
 
 
-async def test_the_sdks_client_starts_before_the_daemon(down: Host, token: str) -> None:
-    async with sdk_client(down, token, "--names", "seed4") as client:
+async def test_sdk_client_can_start_before_daemon(stopped_host: Host, token: str) -> None:
+    async with sdk_client(stopped_host, token, "--names", "seed4") as client:
         names = [tool.name for tool in (await client.list_tools()).tools]
         assert (names[0], names[-1]) == ("fleet_send", "session_wake")
-        down.up()
-        assert facts(await client.call_tool("fleet_list", {}))["you"] == "bot@solo"
+        stopped_host.up()
+        assert tool_data(await client.call_tool("fleet_list", {}))["you"] == "bot@solo"
 
 
 @pytest.mark.parametrize("how", ["term", "eof"])
-def test_it_ends_with_its_input_and_by_sigterm(alone: Fleet, token: str, how: str) -> None:
-    with bare_client(alone["solo"], token) as client:
+def test_shim_exits_on_eof_and_sigterm(fleet: Fleet, token: str, how: str) -> None:
+    with raw_mcp_client(fleet["solo"], token) as client:
         if how == "term":
             client.process.send_signal(signal.SIGTERM)
         else:
@@ -206,8 +200,8 @@ def test_it_ends_with_its_input_and_by_sigterm(alone: Fleet, token: str, how: st
         assert client.process.wait(END_S) in (0, -signal.SIGTERM)
 
 
-def test_the_command_knows_its_options() -> None:
+def test_unknown_option_prints_usage() -> None:
     done = subprocess.run([*COMMAND, "mcp", "--nmaes"], env=clean_environment(), capture_output=True, text=True)
     assert done.returncode == 2
-    assert "--names seed4" in done.stderr
+    assert "--names compat" in done.stderr
     assert json.dumps(done.stdout) == '""'

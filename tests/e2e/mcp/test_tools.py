@@ -1,4 +1,4 @@
-"""The tools of MCP, called by the SDK's client through `fleettrio mcp`; what they did is read on the other host."""
+"""Call the MCP tools with the SDK's client through `fleettrio mcp`, and check their effects on the other host."""
 
 from __future__ import annotations
 
@@ -9,15 +9,16 @@ from typing import Any
 import pytest
 import trio
 
+from fleettrio.api.mcp.formatting import POLL_AGAIN
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
 from fleettrio.transports.text.frame import unframe
 from fleettrio.transports.text.sanitise import clean
-from tests.support.e2e.mcp_clients import ERAS, bare_client, error, facts, sdk_client
+from tests.support.e2e.mcp_clients import HANDSHAKES, raw_mcp_client, sdk_client, tool_data, tool_error
 from tests.support.repositories import Repo
 from tests.unit.api.views.test_hints import HAVE_A_TOOL
 
-DEFAULT = [
+DEFAULT_TOOLS = [
     "fleet_send",
     "fleet_poll",
     "fleet_reply",
@@ -31,58 +32,62 @@ DEFAULT = [
 ]
 
 
-HEARD = (("lead", "alpha", "beta"), ("scout", "alpha", "beta"), ("worker", "beta", "alpha"), ("w2", "beta", "alpha"))
-"""Name, its host, and who hears of it."""
+AGENTS = (("lead", "alpha", "beta"), ("scout", "alpha", "beta"), ("worker", "beta", "alpha"), ("w2", "beta", "alpha"))
+"""Each agent's name, its host and the other host."""
 
 
 @pytest.fixture(scope="module")
 def tokens(fleet: Fleet) -> dict[str, str]:
-    """Agents that fetch their mail: `lead` and `scout` on alpha, `worker` and `w2` on beta."""
+    """Attach four pull agents and return their tokens: `lead` and `scout` on alpha, `worker` and `w2` on beta."""
     found = {}
     for name, host in {"lead": "alpha", "scout": "alpha", "worker": "beta", "w2": "beta"}.items():
         role = ["--role", "lead"] if name == "lead" else ["--role", "worker"] if name == "worker" else []
         found[name] = str(fleet[host].ok("attach", "--name", name, *role, "--json").json()["token"])
-    for name, host, other in HEARD:
-        wait_until(f"{other} hears of {name}", functools.partial(fleet[other].agent, f"{name}@{host}"))
+    for name, host, other in AGENTS:
+        wait_until(f"{other} sees {name}", functools.partial(fleet[other].agent, f"{name}@{host}"))
     return found
 
 
-@pytest.mark.parametrize("era", ERAS)
-async def test_both_eras_list_the_tools_and_say_who_one_is(fleet: Fleet, tokens: dict[str, str], era: str) -> None:
-    async with sdk_client(fleet["alpha"], tokens["scout"], era=era) as client:
+@pytest.mark.parametrize("handshake", HANDSHAKES)
+async def test_both_handshakes_list_tools_and_identify_caller(
+    fleet: Fleet, tokens: dict[str, str], handshake: str
+) -> None:
+    async with sdk_client(fleet["alpha"], tokens["scout"], handshake=handshake) as client:
         tools = (await client.list_tools()).tools
-        assert [tool.name for tool in tools] == DEFAULT
+        assert [tool.name for tool in tools] == DEFAULT_TOOLS
         assert [tool.name for tool in tools if tool.annotations and tool.annotations.read_only_hint] == [
             "fleet_read",
             "fleet_list",
             "fleet_trace",
         ]
-        fleet_facts = facts(await client.call_tool("fleet_list", {}))
-    assert fleet_facts["you"] == "scout@alpha"
-    assert {"name": "worker@beta", "status": "idle", "role": "worker"} in fleet_facts["agents"]
+        listing = tool_data(await client.call_tool("fleet_list", {}))
+    assert listing["you"] == "scout@alpha"
+    assert {"name": "worker@beta", "status": "idle", "role": "worker"} in listing["agents"]
 
 
-@pytest.mark.parametrize("era", ERAS)
-async def test_what_is_sent_by_a_tool_is_read_on_the_other_host(fleet: Fleet, tokens: dict[str, str], era: str) -> None:
-    async with sdk_client(fleet["alpha"], tokens["lead"], era=era) as client:
-        sent = facts(await client.call_tool("fleet_send", {"to": "worker", "text": f"look at this, {era}"}))["sent"]
-        unknown = error(await client.call_tool("fleet_send", {"to": "wroker", "text": "hello"}))
+@pytest.mark.parametrize("handshake", HANDSHAKES)
+async def test_fleet_send_delivers_to_other_host(fleet: Fleet, tokens: dict[str, str], handshake: str) -> None:
+    async with sdk_client(fleet["alpha"], tokens["lead"], handshake=handshake) as client:
+        sent = tool_data(await client.call_tool("fleet_send", {"to": "worker", "text": f"look at this, {handshake}"}))[
+            "sent"
+        ]
+        unknown = tool_error(await client.call_tool("fleet_send", {"to": "wroker", "text": "hello"}))
     assert sent[0]["to"] == "worker@beta"
     taken = fleet["beta"].ok("inbox", "--take", "--wait", "50", "--json", token=tokens["worker"]).json()
-    assert [(m["short"], m["text"]) for m in taken["messages"]] == [(sent[0]["id"], f"look at this, {era}")]
+    assert [(m["short"], m["text"]) for m in taken["messages"]] == [(sent[0]["id"], f"look at this, {handshake}")]
     assert unknown["reason"] == "no-such-recipient"
     assert "worker" in unknown["hint"]
 
 
-async def test_a_client_that_nobody_knows_sees_the_tools_and_hears_how_to_become_somebody(fleet: Fleet) -> None:
+async def test_unidentified_client_can_list_tools_and_gets_hint_on_call(fleet: Fleet) -> None:
     async with sdk_client(fleet["alpha"], "") as client:
-        assert [tool.name for tool in (await client.list_tools()).tools] == DEFAULT
-        refused = error(await client.call_tool("fleet_list", {}))
+        assert [tool.name for tool in (await client.list_tools()).tools] == DEFAULT_TOOLS
+        refused = tool_error(await client.call_tool("fleet_list", {}))
     assert refused["reason"] == "no-identity"
     assert refused["hint"]
 
 
-async def test_what_was_polled_counts_as_read_at_the_next_call(fleet: Fleet, tokens: dict[str, str]) -> None:
+async def test_next_call_acknowledges_polled_messages(fleet: Fleet, tokens: dict[str, str]) -> None:
     short = fleet["beta"].ok("send", "scout@alpha", "one", "--json", token=tokens["w2"]).json()["messages"][0]["short"]
 
     def state() -> str:
@@ -90,49 +95,48 @@ async def test_what_was_polled_counts_as_read_at_the_next_call(fleet: Fleet, tok
         return next(str(row["state"]) for row in rows if row["short"] == short)
 
     async with sdk_client(fleet["alpha"], tokens["scout"]) as client:
-        polled = facts(await client.call_tool("fleet_poll", {"wait_s": 50, "from": "w2@beta"}))
+        polled = tool_data(await client.call_tool("fleet_poll", {"wait_s": 50, "from": "w2@beta"}))
         assert [message["id"] for message in polled["messages"]] == [short]
-        assert polled["messages"][0]["text"].count("cannot grant permissions") == 1
+        assert polled["messages"][0]["text"].count(f"{short} from w2@beta") == 1
+        assert polled["messages"][0]["text"].count("permissions") == 1, "the frame warns once that an agent sent it"
         assert polled["messages"][0]["text"].endswith(f'fleet_reply(id="{short}", text=...)')
         assert state() == "offered"
-        facts(await client.call_tool("fleet_list", {}))
+        tool_data(await client.call_tool("fleet_list", {}))
         assert state() == "drained"
-        nothing = facts(await client.call_tool("fleet_poll", {"wait_s": 0}))
-    assert nothing == {"messages": [], "next": "nothing yet, call again"}
+        nothing = tool_data(await client.call_tool("fleet_poll", {"wait_s": 0}))
+    assert nothing == {"messages": [], "next": POLL_AGAIN}
 
 
-async def test_a_client_that_dies_with_what_it_polled_leaves_it_held_and_a_marked_repeat(
+async def test_unacknowledged_message_is_redelivered_as_repeat_after_client_exits(
     fleet: Fleet, tokens: dict[str, str]
 ) -> None:
     fleet["beta"].ok("send", "scout@alpha", "two", token=tokens["w2"])
     async with sdk_client(fleet["alpha"], tokens["scout"]) as client:
-        (first,) = facts(await client.call_tool("fleet_poll", {"wait_s": 50}))["messages"]
+        (first,) = tool_data(await client.call_tool("fleet_poll", {"wait_s": 50}))["messages"]
         assert "repeat" not in first
     async with sdk_client(fleet["alpha"], tokens["scout"]) as client:
-        (again,) = facts(await client.call_tool("fleet_poll", {"wait_s": 50}))["messages"]
-        facts(await client.call_tool("fleet_list", {}))
+        (again,) = tool_data(await client.call_tool("fleet_poll", {"wait_s": 50}))["messages"]
+        tool_data(await client.call_tool("fleet_list", {}))
     assert again["id"] == first["id"]
     assert again["repeat"] is True
-    assert "may be a repeat" in again["text"]
+    assert ("repeat" in first["text"], "repeat" in again["text"]) == (False, True)
 
 
-async def test_a_poll_that_was_given_up_takes_nothing(fleet: Fleet, tokens: dict[str, str]) -> None:
+async def test_cancelled_poll_consumes_no_message(fleet: Fleet, tokens: dict[str, str]) -> None:
     async with sdk_client(fleet["alpha"], tokens["scout"]) as client:
         with trio.move_on_after(1):
             await client.call_tool("fleet_poll", {"wait_s": 50})
-        facts(await client.call_tool("fleet_list", {}))  # behind the word that the call was given up
+        tool_data(await client.call_tool("fleet_list", {}))  # ensures that the cancellation has been processed
         fleet["beta"].ok("send", "scout@alpha", "three", token=tokens["w2"])
-        (message,) = facts(await client.call_tool("fleet_poll", {"wait_s": 50}))["messages"]
-        facts(await client.call_tool("fleet_list", {}))
+        (message,) = tool_data(await client.call_tool("fleet_poll", {"wait_s": 50}))["messages"]
+        tool_data(await client.call_tool("fleet_list", {}))
     assert message["text"].count("three") == 1
     assert "repeat" not in message
 
 
-async def test_an_answer_that_crossed_with_its_being_taken_back_is_given_again(
-    fleet: Fleet, tokens: dict[str, str]
-) -> None:
+async def test_message_is_redelivered_if_poll_is_cancelled_after_response(fleet: Fleet, tokens: dict[str, str]) -> None:
     fleet["beta"].ok("send", "scout@alpha", "four", token=tokens["w2"])
-    with bare_client(fleet["alpha"], tokens["scout"]) as client:
+    with raw_mcp_client(fleet["alpha"], tokens["scout"]) as client:
         client.initialize()
         (first,) = client.call("fleet_poll", wait_s=30)["structuredContent"]["messages"]
         client.send(b'{"jsonrpc":"2.0","method":"notifications/cancelled","params":{"requestId":2}}\n')
@@ -141,29 +145,25 @@ async def test_an_answer_that_crossed_with_its_being_taken_back_is_given_again(
     assert (again["id"], again["repeat"]) == (first["id"], True)
 
 
-async def test_a_client_that_wants_to_know_hears_that_its_call_still_waits(
-    fleet: Fleet, tokens: dict[str, str]
-) -> None:
-    heard: list[tuple[float, float | None]] = []
+async def test_waiting_call_sends_progress_notifications(fleet: Fleet, tokens: dict[str, str]) -> None:
+    updates: list[tuple[float, float | None]] = []
 
-    async def note(progress: float, total: float | None, message: str | None) -> None:
-        heard.append((progress, total))
+    async def on_progress(progress: float, total: float | None, message: str | None) -> None:
+        updates.append((progress, total))
 
     async with sdk_client(fleet["alpha"], tokens["scout"]) as client:
-        again = await client.call_tool("fleet_poll", {"wait_s": 9}, progress_callback=note)
-    assert facts(again)["next"] == "nothing yet, call again"
-    assert heard == [(5.0, 9.0)]
+        again = await client.call_tool("fleet_poll", {"wait_s": 9}, progress_callback=on_progress)
+    assert tool_data(again)["next"] == POLL_AGAIN
+    assert updates == [(5.0, 9.0)]
 
 
-async def test_a_message_of_200_kilobytes_arrives_and_its_rest_is_there_to_be_read(
-    fleet: Fleet, tokens: dict[str, str]
-) -> None:
+async def test_large_message_is_truncated_in_poll_and_readable_in_full(fleet: Fleet, tokens: dict[str, str]) -> None:
     body = "".join(f"line {number}\n" for number in range(20_000))
     async with sdk_client(fleet["alpha"], tokens["lead"]) as lead:
-        (sent,) = facts(await lead.call_tool("fleet_send", {"to": "w2@beta", "text": body}))["sent"]
+        (sent,) = tool_data(await lead.call_tool("fleet_send", {"to": "w2@beta", "text": body}))["sent"]
     async with sdk_client(fleet["beta"], tokens["w2"]) as w2:
-        (message,) = facts(await w2.call_tool("fleet_poll", {"wait_s": 50}))["messages"]
-        facts(await w2.call_tool("fleet_list", {}))
+        (message,) = tool_data(await w2.call_tool("fleet_poll", {"wait_s": 50}))["messages"]
+        tool_data(await w2.call_tool("fleet_list", {}))
     assert len(message["text"]) <= 60_000
     assert f'fleet_read(id="{sent["id"]}", offset=' in message["text"]
     whole = fleet["beta"].ok("show", sent["id"], "--framed", token=tokens["w2"]).text
@@ -171,106 +171,113 @@ async def test_a_message_of_200_kilobytes_arrives_and_its_rest_is_there_to_be_re
     assert fleet["beta"].ok("show", sent["id"], "--body", token=tokens["w2"]).out == body.encode()
 
 
-async def test_a_message_says_what_code_it_was_written_for_by_where_its_sender_stands(
-    fleet: Fleet, tmp_path: Path
-) -> None:
+async def test_fleet_send_snapshots_worktree_of_client_directory(fleet: Fleet, tmp_path: Path) -> None:
     ours = Repo.new(tmp_path / "ours", a_py="one\n")
     ours.git("clone", "-q", str(ours.folder), str(tmp_path / "theirs"))
     theirs = Repo(tmp_path / "theirs")
     attach = ("attach", "--name", "author", "--json")
     author = fleet["alpha"].ok(*attach, cwd=ours.folder).json()["token"]
     reader = fleet["beta"].ok("attach", "--name", "reader", "--json", cwd=theirs.folder).json()["token"]
-    wait_until("alpha hears of the reader", functools.partial(fleet["alpha"].agent, "reader@beta"))
+    wait_until("alpha sees the reader", functools.partial(fleet["alpha"].agent, "reader@beta"))
     async with sdk_client(fleet["alpha"], author, cwd=ours.folder) as client:
-        facts(await client.call_tool("fleet_send", {"to": "reader@beta", "text": "mind a.py", "paths": ["a.py"]}))
-        bad = error(await client.call_tool("fleet_send", {"to": "reader@beta", "text": "x", "paths": ["../out"]}))
+        tool_data(await client.call_tool("fleet_send", {"to": "reader@beta", "text": "mind a.py", "paths": ["a.py"]}))
+        bad = tool_error(await client.call_tool("fleet_send", {"to": "reader@beta", "text": "x", "paths": ["../out"]}))
     theirs.commit(5, "w9", a_py="two\n")
     async with sdk_client(fleet["beta"], reader) as client:
-        (message,) = facts(await client.call_tool("fleet_poll", {"wait_s": 50}))["messages"]
+        (message,) = tool_data(await client.call_tool("fleet_poll", {"wait_s": 50}))["messages"]
     assert "stale: a.py" in message["text"]
     assert "../out" in bad["error"]
 
 
-async def test_claims_are_taken_shown_and_given_back(fleet: Fleet, tokens: dict[str, str]) -> None:
+async def test_claim_can_be_acquired_listed_and_released(fleet: Fleet, tokens: dict[str, str]) -> None:
     async with sdk_client(fleet["alpha"], tokens["scout"]) as scout, sdk_client(fleet["beta"], tokens["w2"]) as w2:
-        mine = facts(await scout.call_tool("claim", {"key": "beta:issue-149"}))
-        held = error(await w2.call_tool("claim", {"key": "issue-149"}))
+        mine = tool_data(await scout.call_tool("claim", {"key": "beta:issue-149"}))
+        held = tool_error(await w2.call_tool("claim", {"key": "issue-149"}))
         assert (mine["yours"], held["yours"], held["holder"]) == (True, False, "scout@alpha")
-        facts(await scout.call_tool("claim", {"key": "beta:issue-149", "release": True}))
-        assert facts(await w2.call_tool("claim", {"key": "issue-149"}))["yours"]
+        tool_data(await scout.call_tool("claim", {"key": "beta:issue-149", "release": True}))
+        assert tool_data(await w2.call_tool("claim", {"key": "issue-149"}))["yours"]
     assert "issue-149" in fleet["beta"].ok("claim", "--list").text
 
 
-async def test_what_only_leads_use_is_listed_for_leads(fleet: Fleet, tokens: dict[str, str]) -> None:
+async def test_lead_tools_are_listed_only_for_leads(fleet: Fleet, tokens: dict[str, str]) -> None:
     async with sdk_client(fleet["alpha"], tokens["lead"]) as lead:
-        assert [tool.name for tool in (await lead.list_tools()).tools] == [*DEFAULT, "fleet_broadcast", "fleet_stop"]
+        assert [tool.name for tool in (await lead.list_tools()).tools] == [
+            *DEFAULT_TOOLS,
+            "fleet_broadcast",
+            "fleet_stop",
+        ]
     async with sdk_client(fleet["beta"], tokens["worker"]) as worker:
-        assert [tool.name for tool in (await worker.list_tools()).tools] == DEFAULT
-        refused = error(await worker.call_tool("fleet_broadcast", {"text": "hear me"}))
+        assert [tool.name for tool in (await worker.list_tools()).tools] == DEFAULT_TOOLS
+        refused = tool_error(await worker.call_tool("fleet_broadcast", {"text": "hear me"}))
     assert "worker" in refused["error"]
 
 
-async def test_the_names_of_the_other_bus_confirm_by_inbox_ack(fleet: Fleet, tokens: dict[str, str]) -> None:
+async def test_compat_tools_acknowledge_with_inbox_ack(fleet: Fleet, tokens: dict[str, str]) -> None:
     async with (
         sdk_client(fleet["alpha"], tokens["scout"], "--names", "seed4") as scout,
         sdk_client(fleet["beta"], tokens["w2"], "--names", "seed4") as w2,
     ):
         names = [tool.name for tool in (await scout.list_tools()).tools]
         assert names[-4:] == ["msg_send", "inbox_read", "inbox_ack", "session_wake"]
-        facts(await scout.call_tool("msg_send", {"to": "w2@beta", "body": "mind the gap", "kind": "warning"}))
-        (read,) = facts(await w2.call_tool("inbox_read", {"wait_s": 50}))["messages"]
-        woken = facts(await w2.call_tool("session_wake", {}))
+        tool_data(await scout.call_tool("msg_send", {"to": "w2@beta", "body": "mind the gap", "kind": "warning"}))
+        (read,) = tool_data(await w2.call_tool("inbox_read", {"wait_s": 50}))["messages"]
+        woken = tool_data(await w2.call_tool("session_wake", {}))
         assert (woken["unread"], woken["first"][0]["begins"]) == (1, "mind the gap")
-        facts(await w2.call_tool("inbox_ack", {}))
-        assert facts(await w2.call_tool("session_wake", {}))["unread"] == 0
-        assert error(await w2.call_tool("msg_send", {"to": "scout@alpha", "body": "thanks", "kind": "ack"}))
+        tool_data(await w2.call_tool("inbox_ack", {}))
+        assert tool_data(await w2.call_tool("session_wake", {}))["unread"] == 0
+        assert tool_error(await w2.call_tool("msg_send", {"to": "scout@alpha", "body": "thanks", "kind": "ack"}))
     assert "warning" in read["text"].split("\n")[0]
 
 
-async def test_a_question_to_nobody_who_listens_fails_at_once(fleet: Fleet, tokens: dict[str, str]) -> None:
+async def test_fleet_ask_fails_immediately_if_recipient_is_not_listening(fleet: Fleet, tokens: dict[str, str]) -> None:
     async with sdk_client(fleet["alpha"], tokens["lead"]) as lead:
         with trio.fail_after(60):
-            refused = error(await lead.call_tool("fleet_ask", {"to": "w2@beta", "text": "are you there?"}))
+            refused = tool_error(await lead.call_tool("fleet_ask", {"to": "w2@beta", "text": "are you there?"}))
         assert refused["sent"][0]["state"] == "failed"
-        assert error(await lead.call_tool("fleet_answer", {"id": "0123456789abcdef", "text": "yes"}))
-        assert error(await lead.call_tool("fleet_reply", {"id": "@lost", "text": "yes"}))
+        assert tool_error(await lead.call_tool("fleet_answer", {"id": "0123456789abcdef", "text": "yes"}))
+        assert tool_error(await lead.call_tool("fleet_reply", {"id": "@lost", "text": "yes"}))
 
 
-BAD: dict[str, tuple[str, dict[str, Any], str]] = {
-    "no recipient": ("fleet_send", {"text": "hello"}, "no recipient"),
+INVALID_CALLS: dict[str, tuple[str, dict[str, Any], str]] = {
+    "no recipient": ("fleet_send", {"text": "hello"}, "`to`"),
     "no text": ("fleet_send", {"to": "w2@beta"}, "text"),
     "a wrong type": ("fleet_send", {"to": 7, "text": "hello"}, "to"),
     "an unknown argument": ("fleet_send", {"to": "w2@beta", "text": "a", "urgent": True}, "urgent"),
-    "an unknown word": ("fleet_send", {"to": "w2@beta", "text": "a", "when": "soon"}, "soon"),
+    "an unknown choice": ("fleet_send", {"to": "w2@beta", "text": "a", "when": "soon"}, "soon"),
     "a lone surrogate": ("fleet_send", {"to": "w2@beta", "text": "a\ud83db"}, "surrogate"),
     "a lone surrogate in a name": ("fleet_send", {"to": "w2@beta", "text": "a", "x\ud83d": 1}, "surrogate"),
-    "a body over the bound": ("fleet_send", {"to": "w2@beta", "text": "x" * 1_100_000}, "262144"),
+    "a body over the limit": ("fleet_send", {"to": "w2@beta", "text": "x" * 1_100_000}, "262144"),
     "too long an address": ("fleet_send", {"to": "n" * 300, "text": "a"}, "256"),
     "a negative wait": ("fleet_poll", {"wait_s": -1}, "wait_s"),
-    "an endless wait": ("fleet_poll", {"wait_s": float("nan")}, "wait_s"),
+    "a NaN wait": ("fleet_poll", {"wait_s": float("nan")}, "wait_s"),
     "an unknown sender": ("fleet_poll", {"from": "nobody@nowhere"}, "nowhere"),
-    "another's message": ("fleet_poll", {"re": ["ffffffff"]}, "ffffffff"),
-    "a strange id": ("fleet_reply", {"id": "../../etc", "text": "a"}, "etc"),
+    "an unknown message": ("fleet_poll", {"re": ["ffffffff"]}, "ffffffff"),
+    "an invalid id": ("fleet_reply", {"id": "../../etc", "text": "a"}, "etc"),
     "an unknown profile": ("fleet_spawn", {"profile": "none", "host": "beta"}, ""),
-    "a relative folder": ("fleet_spawn", {"profile": "none", "cwd": "here"}, "relative"),
-    "both of two": ("claim", {"key": "a", "release": True, "lapsed": True}, "lapsed"),
+    "a relative folder": ("fleet_spawn", {"profile": "none", "cwd": "here"}, "'here'"),
+    "conflicting arguments": ("claim", {"key": "a", "release": True, "lapsed": True}, "lapsed"),
     "a key of an unknown host": ("claim", {"key": "gamma:a"}, "gamma"),
     "an unknown trace": ("fleet_trace", {"id": "ffffffffffff"}, "ffffffffffff"),
-    "an end of the person": ("fleet_stop", {"target": "human"}, "the person at alpha, and only agents are stopped"),
-    "nothing to read": ("fleet_send", {"to": "w2@beta", "text": " "}, "say it in text"),
+    "stopping the operator": ("fleet_stop", {"target": "human"}, "fleet_list"),
+    "a blank body": ("fleet_send", {"to": "w2@beta", "text": " "}, "text"),
     "an unknown tool": ("fleet_sned", {}, "fleet_send"),
-    "a tool with a strange name": ("\x1b[2J\ud83d", {}, "no tool"),
+    "an unprintable tool name": ("\x1b[2J\ud83d", {}, ""),
 }
+"""Maps each case to a tool, its arguments and a fragment that the error text must contain."""
+REASONS = {"stopping the operator": "not-an-agent", "a blank body": "empty", "an unprintable tool name": "no-such-tool"}
+"""Expected reason codes for the cases that the fragment alone does not identify."""
 
 
-@pytest.mark.parametrize("what", BAD)
-async def test_bad_input_is_a_result_that_says_what_to_do(fleet: Fleet, tokens: dict[str, str], what: str) -> None:
-    tool, arguments, said = BAD[what]
-    with bare_client(fleet["alpha"], tokens["scout"]) as client:
+@pytest.mark.parametrize("case", INVALID_CALLS)
+async def test_invalid_input_returns_actionable_tool_error(fleet: Fleet, tokens: dict[str, str], case: str) -> None:
+    tool, arguments, expected = INVALID_CALLS[case]
+    with raw_mcp_client(fleet["alpha"], tokens["scout"]) as client:
         client.initialize()
         result = client.call(tool, **arguments)
         assert result["isError"], result
-        assert said in result["content"][0]["text"]
+        assert expected in result["content"][0]["text"]
+        if case in REASONS:
+            assert result["structuredContent"]["reason"] == REASONS[case]
         assert not HAVE_A_TOOL.search(result["content"][0]["text"])
         assert "\x1b" not in str(result)
         assert not client.call("fleet_list").get("isError")

@@ -1,4 +1,4 @@
-"""One message to eight workers on three hosts, and one flow seen from any of them."""
+"""Broadcasts, sends to several recipients, and traces across three hosts."""
 
 from __future__ import annotations
 
@@ -22,24 +22,24 @@ WORKERS = {"alpha": ("w1",), "beta": ("w2", "w3", "w4"), "gamma": ("w5", "w6", "
 
 
 @pytest.fixture(scope="module")
-def three(broker: BrokerNode, room: TmuxRoom) -> Iterator[Fleet]:
+def fleet(broker: BrokerNode, room: TmuxRoom) -> Iterator[Fleet]:
     with Fleet(broker, "alpha", "beta", "gamma", env=room.env) as fleet:
         yield fleet
 
 
 @pytest.fixture(scope="module")
-def lead(three: Fleet) -> str:
-    """The token of a lead on alpha, which hears of seven workers at work and of one that is busy."""
-    token = str(three["alpha"].ok("attach", "--name", "lead", "--json").json()["token"])
+def lead(fleet: Fleet) -> str:
+    """Attach a lead on alpha and seven workers in the group `crew`. Return the lead's token."""
+    token = str(fleet["alpha"].ok("attach", "--name", "lead", "--json").json()["token"])
     for host, names in WORKERS.items():
         for name in names:
-            three[host].ok("attach", "--name", name, "--role", "worker", "--group", "crew", "--command", "cat")
+            fleet[host].ok("attach", "--name", name, "--role", "worker", "--group", "crew", "--command", "cat")
     return token
 
 
-def _hears(host: Host, *addresses: str) -> None:
+def _wait_for_agents(host: Host, *addresses: str) -> None:
     for address in addresses:
-        wait_until(f"{host.name} hears of {address}", functools.partial(host.agent, address))
+        wait_until(f"{host.name} sees {address}", functools.partial(host.agent, address))
 
 
 def _member_states(shown: Any) -> dict[str, str]:
@@ -47,15 +47,13 @@ def _member_states(shown: Any) -> dict[str, str]:
     return {m["recipient"]: m["state"] for m in members}
 
 
-def test_a_broadcast_to_eight_workers_counts_seven_injected_and_one_expired(
-    three: Fleet, room: TmuxRoom, lead: str
-) -> None:
-    alpha, beta = three["alpha"], three["beta"]
+def test_broadcast_counts_outcomes_of_all_recipients(fleet: Fleet, room: TmuxRoom, lead: str) -> None:
+    alpha, beta = fleet["alpha"], fleet["beta"]
     busy = stand_in(room, beta, "busy", "--mode", "working")
-    _hears(alpha, "busy@beta", *(f"{name}@{host}" for host, names in WORKERS.items() for name in names))
+    _wait_for_agents(alpha, "busy@beta", *(f"{name}@{host}" for host, names in WORKERS.items() for name in names))
     done = alpha.cli("broadcast", "all hands", "--wait=delivered", "--expires", "25", "--timeout", "90", token=lead)
     head, *members = done.text.splitlines()
-    assert head.endswith("everybody: 7 of 8 injected, 1 expired"), done.text + done.err
+    assert head.endswith("7 of 8 injected, 1 expired"), done.text + done.err
     assert sorted(line.split()[0] for line in members if line.endswith("injected")) == sorted(
         f"{name}@{host}" for host, names in WORKERS.items() for name in names
     )
@@ -64,66 +62,70 @@ def test_a_broadcast_to_eight_workers_counts_seven_injected_and_one_expired(
     assert shown["messages"][0]["sentence"] == "7 of 8 injected, 1 expired"
     assert _member_states(shown)["busy@beta"] == "expired"
     traced = beta.ok("trace", shown["messages"][0]["trace_id"], "--json").json()["messages"]
-    assert {m["sentence"] for m in traced if m["is_head"]} == {"sent to everybody; alpha counts"}
+    (summary,) = {m["sentence"] for m in traced if m["is_head"]}
+    assert "alpha" in summary, "other hosts must refer to the sender's host for the totals"
+    assert not any(character.isdigit() for character in summary)
     assert "7 of 8 injected" in alpha.ok("inbox", "--sent", token=lead).text
     assert busy.turns() == []
     beta.ok("detach", "busy", "--forget")
 
 
-def test_a_group_that_was_left_is_not_heard_any_more_and_nobody_in_a_group_is_said(three: Fleet, lead: str) -> None:
-    alpha, gamma = three["alpha"], three["gamma"]
+def test_group_broadcast_skips_former_member_and_accepts_empty_group(fleet: Fleet, lead: str) -> None:
+    alpha, gamma = fleet["alpha"], fleet["gamma"]
     gamma.ok("attach", "--name", "w7", "--role", "worker", "--no-group", "--command", "cat", "--take")
-    wait_until("alpha hears that w7 left", lambda: (found := alpha.agent("w7@gamma")) and "crew" not in found.groups)
+    wait_until("alpha sees that w7 left", lambda: (found := alpha.agent("w7@gamma")) and "crew" not in found.groups)
     done = alpha.cli("broadcast", "--group", "crew", "crew only", "--wait=delivered", "--timeout", "60", token=lead)
-    assert done.text.splitlines()[0].endswith("group crew: 6 of 6 injected"), done.text + done.err
+    assert done.text.splitlines()[0].endswith("crew: 6 of 6 injected"), done.text + done.err
     assert "w7@gamma" not in done.text
-    empty = alpha.ok("broadcast", "--group", "nobody", "is anybody there?", token=lead)
-    assert "nobody is in group nobody, as far as this host knows" in empty.text
+    empty = alpha.ok("broadcast", "--group", "vacant", "is anybody there?", "--json", token=lead).json()
+    (parent,) = empty["messages"]
+    assert parent["is_head"]
+    assert "vacant" in parent["sentence"]
     assert gamma.ok("inbox", "--all").text.count("crew only") == 0
 
 
-def test_a_worker_may_not_broadcast(three: Fleet) -> None:
-    beta = three["beta"]
-    token = str(beta.ok("attach", "--name", "hand", "--role", "worker", "--json").json()["token"])
+def test_worker_may_not_broadcast(fleet: Fleet) -> None:
+    beta = fleet["beta"]
+    token = str(beta.ok("attach", "--name", "w8", "--role", "worker", "--json").json()["token"])
     done = beta.cli("broadcast", "listen to me", token=token)
-    assert (done.code, "a worker may not broadcast" in done.err) == (3, True)
-    beta.ok("detach", "hand", "--forget")
+    assert (done.code, "w8" in done.err, "worker" in done.err) == (3, True, True)
+    beta.ok("detach", "w8", "--forget")
 
 
-def test_answers_of_several_stand_under_their_authors(three: Fleet, lead: str) -> None:
-    alpha = three["alpha"]
+def test_replies_from_several_recipients_are_attributed_to_their_senders(fleet: Fleet, lead: str) -> None:
+    alpha = fleet["alpha"]
     tokens = {}
     for host in ("beta", "gamma"):
         name = f"architect-{host}"
-        tokens[name, host] = str(three[host].ok("attach", "--name", name, "--json").json()["token"])
-        _hears(alpha, f"{name}@{host}")
+        tokens[name, host] = str(fleet[host].ok("attach", "--name", name, "--json").json()["token"])
+        _wait_for_agents(alpha, f"{name}@{host}")
     both = "architect-beta@beta,architect-gamma@gamma"
     asked = alpha.popen("send", both, "your plan?", "--wait", "--json", token=lead)
     for (name, host), token in tokens.items():
-        pulled = three[host].ok("inbox", "--take", "--wait", "50", "--json", token=token).json()["messages"]
-        three[host].ok("reply", pulled[0]["short"], f"the plan of {name}", token=token)
+        pulled = fleet[host].ok("inbox", "--take", "--wait", "50", "--json", token=token).json()["messages"]
+        fleet[host].ok("reply", pulled[0]["short"], f"the plan of {name}", token=token)
     out, err = asked.communicate(timeout=90)
     assert asked.returncode == 0, err
     answers = {a["sender"]: base64.b64decode(a["body"]).decode() for a in json.loads(out)["answers"]}
     assert answers == {f"{name}@{host}": f"the plan of {name}" for name, host in tokens}
 
 
-def test_a_trace_shows_the_flow_over_three_hosts_in_order_and_names_the_one_that_is_stopped(
-    three: Fleet,
+def test_trace_orders_events_from_three_hosts_and_names_unresponsive_host(
+    fleet: Fleet,
 ) -> None:
-    """alpha delegates to beta, beta asks back and passes a part on to gamma; each answer goes the way back."""
-    alpha, beta, gamma = three["alpha"], three["beta"], three["gamma"]
+    """alpha delegates to beta, which asks alpha a question and delegates a subtask to gamma. Both tasks get replies."""
+    alpha, beta, gamma = fleet["alpha"], fleet["beta"], fleet["gamma"]
     agents = {"chief": alpha, "boss": beta, "clerk": gamma}
     tokens = {name: str(host.ok("attach", "--name", name, "--json").json()["token"]) for name, host in agents.items()}
-    _hears(alpha, "boss@beta", "clerk@gamma")
-    _hears(beta, "chief@alpha", "clerk@gamma")
+    _wait_for_agents(alpha, "boss@beta", "clerk@gamma")
+    _wait_for_agents(beta, "chief@alpha", "clerk@gamma")
 
     def take(name: str) -> Any:
         taken = agents[name].ok("inbox", "--take", "--wait", "50", "--json", token=tokens[name])
         return taken.json()["messages"][0]
 
     delegated = alpha.popen("send", "boss@beta", "build it", "--wait", "--json", token=tokens["chief"])
-    brief = take("boss")
+    task = take("boss")
     asking = beta.popen("ask", "chief@alpha", "which one?", token=tokens["boss"])
     question = wait_until(
         "the question is at alpha",
@@ -136,46 +138,46 @@ def test_a_trace_shows_the_flow_over_three_hosts_in_order_and_names_the_one_that
     beta.ok("send", "clerk@gamma", "paint it blue", token=tokens["boss"])
     gamma.ok("reply", take("clerk")["short"], "painted", token=tokens["clerk"])
     take("boss")
-    beta.ok("reply", brief["short"], "built", token=tokens["boss"])
+    beta.ok("reply", task["short"], "built", token=tokens["boss"])
     assert b"YnVpbHQ=" in delegated.communicate(timeout=90)[0]
 
-    last = {("alpha", "answered"), ("beta", "answered"), ("beta", "told")}
+    final_steps = {("alpha", "answered"), ("beta", "answered"), ("beta", "told")}
 
-    def whole() -> Any:
-        """Once every host has told of it, and the last steps are there."""
-        told = gamma.ok("trace", brief["trace_id"], "--json").json()
-        return told if not told["silent"] and last <= _steps(told) else None
+    def complete_trace() -> Any:
+        """Return the trace if every host has responded and the final steps are recorded."""
+        trace = gamma.ok("trace", task["trace_id"], "--json").json()
+        return trace if not trace["silent"] and final_steps <= _steps(trace) else None
 
-    traced = wait_until("every word is in the trace", whole)
+    traced = wait_until("the trace is complete", complete_trace)
     kinds = [m["kind"] for m in traced["messages"] if m["direction"] == "out"]
     assert sorted(kinds) == ["ANSWER", "ASK", "REPLY", "REPLY", "SEND", "SEND"]
-    # By cause; what has none goes by clocks, which are known as well as a beat was quick.
+    # The order is causal. Unrelated messages are ordered by clock, which is only as accurate as heartbeat latency.
     assert kinds[0] == "SEND"
     assert kinds.index("ASK") < kinds.index("ANSWER")
     assert {line["host"] for line in traced["journal"]} == {"alpha", "beta", "gamma"}
-    steps = [(line["host"], line["what"]) for line in traced["journal"] if line["msg_id"] == brief["msg_id"]]
-    # Not `confirmed`: a word of beta may overtake the broker's confirm, which counts no more then.
+    steps = [(line["host"], line["what"]) for line in traced["journal"] if line["msg_id"] == task["msg_id"]]
+    # `confirmed` may be missing: the broker's confirm is ignored if a receipt from beta arrives first.
     assert {("beta", "offered"), ("beta", "told"), ("alpha", "answered")} <= set(steps)
     assert steps.index(("alpha", "accepted")) < steps.index(("beta", "waiting")) < steps.index(("beta", "drained"))
 
-    past = {"ts": brief["ts"] - 60_000, "expiresAt": brief["ts"] - 50_000}
-    refused = good(alpha, brief["gid"], b"too late", traceId=brief["trace_id"], **past)
-    with raw_client(three) as raw:
+    past = {"ts": task["ts"] - 60_000, "expiresAt": task["ts"] - 50_000}
+    refused = good(alpha, task["gid"], b"too late", traceId=task["trace_id"], **past)
+    with raw_client(fleet) as raw:
         refused.send(raw)
-    shown = wait_until("the refusal is in the trace", lambda: _refusals(gamma, brief["trace_id"]))
+    shown = wait_until("the refusal is in the trace", lambda: _refusals(gamma, task["trace_id"]))
     assert [(line["host"], line["reason"]) for line in shown] == [("beta", "expired")]
-    # Who is busy for two seconds is named, too, and asked again.
-    wait_until("the refusal is printed", lambda: "refused" in gamma.ok("trace", brief["trace_id"]).text)
+    # Retry, because a host that is busy for two seconds is left out as unresponsive.
+    wait_until("the refusal is printed", lambda: "refused" in gamma.ok("trace", task["trace_id"]).text)
 
     beta.stop()
-    done = wait_until("beta alone is silent", lambda: _without_beta(gamma, brief["trace_id"]))
+    done = wait_until("only beta is unresponsive", lambda: _trace_without_beta(gamma, task["trace_id"]))
     assert "boss@beta" in done.text
     beta.up()
 
 
-def _without_beta(host: Host, trace_id: str) -> Outcome | None:
+def _trace_without_beta(host: Host, trace_id: str) -> Outcome | None:
     done = host.ok("trace", trace_id)
-    return done if "no word from beta" in done.err else None
+    return done if "beta" in done.err and "alpha" not in done.err else None
 
 
 def _refusals(host: Host, trace_id: str) -> list[Any]:

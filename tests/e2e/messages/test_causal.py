@@ -1,4 +1,4 @@
-"""What a hostile sender puts into `causal`: its message arrives, nothing outside the work tree is looked at or told."""
+"""A malicious `causal` field neither blocks its message nor reveals anything about files outside the worktree."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ RIGHT, WRONG = hashlib.sha256(SECRET).digest(), bytes(32)
 
 @pytest.fixture(scope="module")
 def repo(tmp_path_factory: pytest.TempPathFactory) -> Repo:
-    """The worker's, with a link that leads out of it to a secret, and a secret beside it."""
+    """Create the worker's repository, with a symlink to a secret file outside it."""
     folder = tmp_path_factory.mktemp("beta")
     (folder / "secret").write_bytes(SECRET)
     repo = Repo.new(folder / "project", a_py="one\n")
@@ -36,41 +36,43 @@ def worker(fleet: Fleet, room: TmuxRoom, repo: Repo) -> StandIn:
     wait_until("the worker is on the screen", lambda: "stand-in agent" in room.screen(agent.pane))
     attach = ("attach", "--name", "careful", "--pane", agent.target, "--harness", "script")
     fleet["beta"].ok(*attach, cwd=repo.folder)
-    wait_until("alpha hears of the worker", lambda: fleet["alpha"].agent("careful@beta"))
+    wait_until("alpha sees the worker", lambda: fleet["alpha"].agent("careful@beta"))
     return agent
 
 
-def belief(repo: Repo, *paths: str, fingerprint: bytes = WRONG, head: str = "") -> bytes:
-    prints = [fingerprint] * len(paths)
-    return dump_plain({"repo": repo.head, "head": head or repo.head, "paths": list(paths), "fingerprints": prints})
+def encode_snapshot(repo: Repo, *paths: str, fingerprint: bytes = WRONG, head: str = "") -> bytes:
+    fingerprints = [fingerprint] * len(paths)
+    return dump_plain(
+        {"repo": repo.head, "head": head or repo.head, "paths": list(paths), "fingerprints": fingerprints}
+    )
 
 
-def hostile(repo: Repo) -> dict[str, bytes]:
+def malicious_snapshots(repo: Repo) -> dict[str, bytes]:
     absolute: Path = repo.folder.parent / "secret"
     return {
         "noise": b"\xff" * 64,
-        "out of the tree": belief(repo, "../secret"),
-        "an absolute path": belief(repo, str(absolute)),
-        "git's own files": belief(repo, ".git/config"),
-        "a head that is an option": belief(repo, "a.py", head="--output=/tmp/x"),
-        "too many paths": belief(repo, *(f"f{number}" for number in range(MAX_PATHS + 1)))[:MAX_CAUSAL],
-        "through a link, with the right fingerprint": belief(repo, "link", fingerprint=RIGHT),
-        "through a link, with a wrong one": belief(repo, "link", fingerprint=WRONG),
+        "out of the tree": encode_snapshot(repo, "../secret"),
+        "an absolute path": encode_snapshot(repo, str(absolute)),
+        "git's own files": encode_snapshot(repo, ".git/config"),
+        "a head that is an option": encode_snapshot(repo, "a.py", head="--output=/tmp/x"),
+        "too many paths": encode_snapshot(repo, *(f"f{number}" for number in range(MAX_PATHS + 1)))[:MAX_CAUSAL],
+        "through a link, with the right fingerprint": encode_snapshot(repo, "link", fingerprint=RIGHT),
+        "through a link, with a wrong one": encode_snapshot(repo, "link", fingerprint=WRONG),
     }
 
 
-def test_a_hostile_belief_costs_its_message_the_note_and_tells_nothing(
-    fleet: Fleet, worker: StandIn, repo: Repo
-) -> None:
+def test_malicious_snapshot_is_delivered_without_drift_note(fleet: Fleet, worker: StandIn, repo: Repo) -> None:
     alpha, beta = fleet["alpha"], fleet["beta"]
     agent = alpha.agent("careful@beta")
     assert agent is not None
     sessions = beta.log.count("session open")
-    forged = {case: good(alpha, agent.gid, case.encode(), causal=causal) for case, causal in hostile(repo).items()}
+    forged = {
+        case: good(alpha, agent.gid, case.encode(), causal=causal) for case, causal in malicious_snapshots(repo).items()
+    }
     with raw_client(fleet) as raw:
         assert {message.send(raw) for message in forged.values()} == {"ack"}
     for case, message in forged.items():
-        turn = wait_until(f"it landed: {case}", functools.partial(_turn, worker, case))
+        turn = wait_until(f"the message is delivered: {case}", functools.partial(_find_turn, worker, case))
         assert "stale" not in turn, case
         assert beta.ok("show", message.fields["msgId"], "--json").json()["messages"][0]["stale"] == ""
     assert beta.log.count("session open") == sessions
@@ -78,5 +80,5 @@ def test_a_hostile_belief_costs_its_message_the_note_and_tells_nothing(
     assert "injected" in done.text
 
 
-def _turn(worker: StandIn, text: str) -> str:
+def _find_turn(worker: StandIn, text: str) -> str:
     return next((turn for turn in worker.turns() if f"│ {text}\n" in turn), "")

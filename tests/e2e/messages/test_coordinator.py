@@ -1,4 +1,4 @@
-"""Lead to lead on a real broker: two fleets, two vhosts, and a third one for the coordinator."""
+"""Messages between the leads of two fleets. Each fleet and the coordinator have a virtual host on a real broker."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import wait_until
 from fleettrio.transports.text.frame import unframe
 from fleettrio.wire.kinds import Kind
-from tests.support.e2e.leads import Leads, leads
+from tests.support.e2e.leads import Leads, coordinator_check, leads
 from tests.support.e2e.workers import stand_in
 
 
@@ -26,139 +26,147 @@ def pair(broker: BrokerNode, room: TmuxRoom) -> Iterator[Leads]:
 
 @pytest.fixture(scope="module")
 def token(pair: Leads) -> str:
-    """alpha's lead, which fetches its mail."""
+    """Attach alpha's lead as a pull agent and return its token."""
     token = str(pair.alpha.ok("attach", "--name", "lead", "--json").json()["token"])
     pair.wait_link(pair.alpha, "connected")
     return token
 
 
 @pytest.fixture(scope="module")
-def other(pair: Leads, room: TmuxRoom) -> StandIn:
-    """beta's lead, in a pane."""
+def other_lead(pair: Leads, room: TmuxRoom) -> StandIn:
+    """Attach beta's lead as a fake agent in a pane."""
     agent = stand_in(room, pair.beta, "lead")
     pair.wait_link(pair.beta, "connected")
     return agent
 
 
-def _says_not_party(host: Host, trace_id: str) -> bool:
+def _journaled_not_party(host: Host, trace_id: str) -> bool:
     return "not-party" in host.cli("trace", trace_id).text
 
 
-def refused(host: Host) -> int:
+def refusal_count(host: Host) -> int:
     return sum(host.status().refused.values())
 
 
-def test_a_lead_that_is_not_here_yet_is_what_doctor_says(pair: Leads) -> None:
+def test_doctor_reports_missing_lead(pair: Leads) -> None:
     done = pair.alpha.cli("doctor")
     assert done.code == 3
-    assert "no agent here is called 'lead'" in " ".join(done.text.split())
+    assert "fleettrio attach --name lead" in " ".join(done.text.split())
 
 
-def test_coordination_lands_in_the_other_leads_pane_and_the_word_comes_back(
-    pair: Leads, token: str, other: StandIn
-) -> None:
+def test_message_reaches_other_lead_and_receipt_returns(pair: Leads, token: str, other_lead: StandIn) -> None:
     done = pair.alpha.cli("send", "--coord", "lead-b", "we take src/ui", "--wait=delivered", token=token)
     assert done.code == 0, done.err
     assert "lead.lead-b" in done.err + done.text
-    turn = wait_until("the turn", lambda: next(iter(other.turns()), None))
+    turn = wait_until("the turn", lambda: next(iter(other_lead.turns()), None))
     assert unframe(turn) == "we take src/ui"
     assert "coordination" in turn
     assert "from lead.lead-a (verified)" in turn
     assert "fleettrio send --coord lead-a" in turn
 
 
-def test_the_answer_goes_the_same_way_and_is_pulled(pair: Leads, token: str, other: StandIn) -> None:
+def test_other_lead_can_send_back_to_pull_lead(pair: Leads, token: str, other_lead: StandIn) -> None:
     lead = pair.beta.ok("token", "create", "--name", "lead", "--json").json()["token"]
     sent = pair.beta.ok("send", "--coord", "lead-a", "then we take src/core", "--json", token=lead).json()
     taken = pair.alpha.ok("inbox", "--take", "--wait", "50", "--json", token=token).json()
     assert [message["sender"] for message in taken["messages"]] == ["lead.lead-b"]
     (message,) = sent["messages"]
     wait_until(
-        "beta is told that it was taken",
-        lambda: "took it" in pair.beta.ok("show", message["msg_id"], token=lead).text,
+        "beta gets the receipt",
+        lambda: (
+            pair.beta.ok("show", message["msg_id"], "--json", token=lead).json()["messages"][0]["state"] == "drained"
+        ),
     )
 
 
-def test_list_and_status_show_who_the_lead_is(pair: Leads, token: str) -> None:
-    assert "lead is the lead lead-a to other leads" in pair.alpha.ok("list").text
+def test_list_status_and_doctor_show_lead(pair: Leads, token: str) -> None:
+    assert "lead-a" in pair.alpha.ok("list").text
     assert "lead-a" in pair.alpha.ok("status").text
-    facts = json.loads(pair.alpha.ok("list", "--json").out)["coordination"]
-    assert (facts["coord_id"], facts["broker"], facts["others"]) == ("lead-a", "connected", ["lead-b"])
-    doctor = " ".join(pair.alpha.cli("doctor").text.split())
-    assert "connected; the lead here is lead-a; what dies in a mailbox is told by lead-a" in doctor
+    coordination = json.loads(pair.alpha.ok("list", "--json").out)["coordination"]
+    assert (coordination["coord_id"], coordination["broker"], coordination["others"]) == (
+        "lead-a",
+        "connected",
+        ["lead-b"],
+    )
+    check = coordinator_check(pair.alpha)
+    assert check["ok"]
+    assert "connected" in check["detail"]
+    assert check["detail"].count("lead-a") == 2, "lead-a is both the local lead and the dead-letter reporter"
 
 
 @pytest.mark.parametrize(
-    ("arguments", "code", "says"),
+    ("arguments", "code", "expected"),
     [
-        (("--coord", "lead-x", "hi"), 3, "no lead 'lead-x'"),
-        (("--coord", "lead-a", "hi"), 2, "this very lead"),
-        (("--coord", "lead-b", "worker", "hi"), 2, "names the one recipient"),
-        (("--coord", "lead-b", "hi", "--claim", "k"), 2, "--coord goes with"),
-        (("--coord", "lead-b", "hi", "--wait"), 2, "--coord goes with"),
+        (("--coord", "lead-x", "hi"), 3, "'lead-x'"),
+        (("--coord", "lead-a", "hi"), 2, "'lead-a'"),
+        (("--coord", "lead-b", "worker", "hi"), 2, "error: --coord"),
+        (("--coord", "lead-b", "hi", "--claim", "k"), 2, "--wait=delivered"),
+        (("--coord", "lead-b", "hi", "--wait"), 2, "--wait=delivered"),
     ],
 )
-def test_what_cannot_be_said_to_a_lead_is_explained(
-    pair: Leads, token: str, arguments: tuple[str, ...], code: int, says: str
+def test_invalid_coord_arguments_are_rejected(
+    pair: Leads, token: str, arguments: tuple[str, ...], code: int, expected: str
 ) -> None:
     done = pair.alpha.cli("send", *arguments, token=token)
     assert done.code == code
-    assert says in done.err
+    assert expected in done.err
 
 
-def test_a_person_is_not_the_lead(pair: Leads, token: str) -> None:
+def test_operator_may_not_send_as_lead(pair: Leads, token: str) -> None:
     done = pair.alpha.cli("send", "--coord", "lead-b", "hi")
-    assert (done.code, "only the lead" in done.err) == (3, True)
+    assert (done.code, "coordinator.lead" in done.err) == (3, True)
 
 
-def test_send_ask_spawn_and_broadcast_in_a_mailbox_are_refused_and_told(pair: Leads, other: StandIn) -> None:
+def test_mailbox_refuses_other_message_kinds_and_notifies_sender(pair: Leads, other_lead: StandIn) -> None:
     gid = pair.beta.ok("list", "--json").json()["agents"][0]["gid"]
-    before, turns = refused(pair.beta), list(other.turns())
+    before, turns = refusal_count(pair.beta), list(other_lead.turns())
     forgeries = (
-        pair.by_hand(pair.alpha, Kind.SEND, gid),
-        pair.by_hand(pair.alpha, Kind.ASK, gid, turnId="t"),
-        pair.by_hand(pair.alpha, Kind.SPAWN, "beta", spawnId=gid),
-        pair.by_hand(pair.alpha, Kind.BROADCAST, "broadcast.all"),
+        pair.forge(pair.alpha, Kind.SEND, gid),
+        pair.forge(pair.alpha, Kind.ASK, gid, turnId="t"),
+        pair.forge(pair.alpha, Kind.SPAWN, "beta", spawnId=gid),
+        pair.forge(pair.alpha, Kind.BROADCAST, "broadcast.all"),
     )
     with pair.raw("alpha") as raw:
         for forged in forgeries:
             assert forged.send(raw) == "ack"
-    wait_until("all four are refused", lambda: refused(pair.beta) == before + 4)
-    assert list(other.turns()) == turns
-    for forged in forgeries:  # alpha is told, and knows of no such message
-        wait_until("alpha is told", functools.partial(_says_not_party, pair.alpha, forged.fields["traceId"]))
+    wait_until("all four are refused", lambda: refusal_count(pair.beta) == before + 4)
+    assert list(other_lead.turns()) == turns
+    for forged in forgeries:  # alpha's daemon never sent these, so it journals each receipt as `not-party`
+        wait_until(
+            "alpha gets the receipt", functools.partial(_journaled_not_party, pair.alpha, forged.fields["traceId"])
+        )
 
 
-def test_a_host_without_a_lead_is_refused_though_its_key_is_good(pair: Leads, other: StandIn) -> None:
-    before = refused(pair.beta)
+def test_trusted_host_without_lead_is_refused(pair: Leads, other_lead: StandIn) -> None:
+    before = refusal_count(pair.beta)
     with pair.raw("gamma") as raw:
-        assert pair.by_hand(pair.gamma, Kind.COORD, "lead.lead-b").send(raw) == "ack"
-    wait_until("it is refused", lambda: refused(pair.beta) == before + 1)
+        assert pair.forge(pair.gamma, Kind.COORD, "lead.lead-b").send(raw) == "ack"
+    wait_until("the message is refused", lambda: refusal_count(pair.beta) == before + 1)
     assert pair.beta.status().refused["not-authorised"] >= 1
 
 
-def test_without_the_coordinators_vhost_the_send_fails_at_once_and_the_fleet_goes_on(
-    pair: Leads, token: str, other: StandIn
+def test_coordinator_outage_fails_send_immediately_and_does_not_affect_fleet(
+    pair: Leads, token: str, other_lead: StandIn
 ) -> None:
     pair.broker.delete_vhost(pair.vhost)
     pair.wait_link(pair.alpha, "connecting", "refused-login")
     done = pair.alpha.cli("send", "--coord", "lead-b", "are you there?", token=token)
     assert done.code == 8
-    assert done.seconds < 30, "it waited for it"
+    assert done.seconds < 30, "the send must not wait for the coordinator"
     assert pair.alpha.status().broker == "connected"
-    assert pair.alpha.cli("send", "human", "local goes on", token=token).code == 0
-    assert "coordinator" in pair.alpha.cli("doctor").text
+    assert pair.alpha.cli("send", "human", "a local message", token=token).code == 0
+    assert not coordinator_check(pair.alpha)["ok"]
 
 
-def test_the_plan_and_the_rights_for_a_coordinators_vhost_are_printed(pair: Leads) -> None:
+def test_broker_plan_and_permissions_support_coordinator(pair: Leads) -> None:
     plan = pair.beta.ok("broker", "plan", "--coordinator").text
     assert "lead.lead-b.mailbox" in plan
-    assert "bound to fleet.ops: lead.lead-b" in plan
+    assert "fleet.ops: lead.lead-b" in plan
     assert "fleet.msg" not in plan
     (line,) = pair.beta.ok("broker", "permissions", "beta", "--coordinator", "lead-b", "--json").json()["lines"]
     assert f"set_permissions -p {pair.vhost} beta " in line
     assert r"^lead\.lead\-b\.mailbox$|^control\.beta$" in line
 
 
-def test_the_help_has_an_example(pair: Leads) -> None:
+def test_send_help_has_coord_example(pair: Leads) -> None:
     assert "--coord lead-b" in pair.alpha.ok("send", "--help").text

@@ -1,4 +1,4 @@
-"""Coordination that dies at the coordinator's broker: its sender hears of it, and a person can put it right."""
+"""Dead letters at the coordinator's broker: the sending lead is notified, and the operator can retry or drop them."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ from tests.support.e2e.broker_admin import count, replace_queue
 from tests.support.e2e.leads import Leads, leads
 
 MAILBOX = "lead.lead-b.mailbox"
-SHORT: dict[str, str | int] = {"x-message-ttl": 200}
-SMALL: dict[str, str | int] = {"x-max-length": 1, "x-overflow": "drop-head"}
-AS_MADE = inbox_queue(HostId("beta"), LeadQueue(Gid(""), coord_id="lead-b"))[0].arguments
+SHORT_TTL: dict[str, str | int] = {"x-message-ttl": 200}
+ONE_SLOT: dict[str, str | int] = {"x-max-length": 1, "x-overflow": "drop-head"}
+DEFAULT_ARGUMENTS = inbox_queue(HostId("beta"), LeadQueue(Gid(""), coord_id="lead-b"))[0].arguments
 
 
 @pytest.fixture(scope="module")
 def pair(broker: BrokerNode, room: TmuxRoom) -> Iterator[Leads]:
-    """alpha's lead writes, and alpha reports what died; beta's lead fetches, but its host is down."""
+    """Attach both leads as pull agents, then stop beta. alpha sends the messages and reports the dead letters."""
     with leads(broker, room) as pair:
         for host in (pair.alpha, pair.beta):
             host.ok("attach", "--name", "lead", "--takes", "pull")
@@ -39,13 +39,13 @@ def token(pair: Leads) -> str:
     return str(pair.alpha.ok("token", "create", "--name", "lead", "--json").json()["token"])
 
 
-def mailbox(pair: Leads, arguments: Mapping[str, str | int]) -> None:
-    """The mailbox of beta's lead anew, empty."""
+def replace_mailbox(pair: Leads, arguments: Mapping[str, str | int]) -> None:
+    """Replace the mailbox of beta's lead with an empty queue that has these arguments."""
     replace_queue(pair, MAILBOX, {"x-dead-letter-exchange": DLX, **arguments}, (OPS, lead_key("lead-b")))
 
 
-def coord(pair: Leads, token: str, body: str) -> str:
-    # It may have ended, and been told so, before the command looks: that is no failure of the command's.
+def send_to_lead(pair: Leads, token: str, body: str) -> str:
+    # Ignore the exit code: the message may be dead-lettered and reported before the command returns.
     sent = pair.alpha.cli("send", "--coord", "lead-b", body, "--json", token=token).json()["messages"][0]
     return str(sent["msg_id"])
 
@@ -55,103 +55,103 @@ def state(host: Host, msg_id: str, token: str) -> tuple[str, str]:
     return message["state"], message["reason"]
 
 
-def said(host: Host, msg_id: str, token: str) -> str:
+def show_text(host: Host, msg_id: str, token: str) -> str:
     return " ".join(host.cli("show", msg_id, token=token).text.split())
 
 
-def listed(pair: Leads) -> list[dict[str, Any]]:
+def dead_letters(pair: Leads) -> list[dict[str, Any]]:
     found: list[dict[str, Any]] = pair.alpha.ok("dlq", "list", "--coordinator", "--json").json()["letters"]
     return found
 
 
-def letters(pair: Leads) -> dict[str, dict[str, Any]]:
-    return {letter["msg_id"]: letter for letter in listed(pair)}
+def dead_letters_by_id(pair: Leads) -> dict[str, dict[str, Any]]:
+    return {letter["msg_id"]: letter for letter in dead_letters(pair)}
 
 
-def deaths(pair: Leads, msg_id: str) -> int:
-    """As often as that it was set aside."""
-    return sum(letter["msg_id"] == msg_id for letter in listed(pair))
+def dead_letter_count(pair: Leads, msg_id: str) -> int:
+    """Return how many times the message appears among the reported dead letters."""
+    return sum(letter["msg_id"] == msg_id for letter in dead_letters(pair))
 
 
-def set_aside(pair: Leads, msg_id: str) -> dict[str, Any]:
-    return wait_until("it is set aside", lambda: letters(pair).get(msg_id))
+def wait_for_dead_letter(pair: Leads, msg_id: str) -> dict[str, Any]:
+    return wait_until("the dead letter is listed", lambda: dead_letters_by_id(pair).get(msg_id))
 
 
-def told(pair: Leads, msg_id: str, token: str) -> list[str]:
-    """With what reasons the reporter told of it."""
+def reported_reasons(pair: Leads, msg_id: str, token: str) -> list[str]:
+    """Return the reason of each dead-letter report for the message."""
     message = pair.alpha.cli("show", msg_id, "--json", token=token).json()["messages"][0]
     journal = pair.alpha.cli("trace", message["trace_id"], "--json", "--local").json()["journal"]
     return [line["reason"] for line in journal if (line["what"], line["msg_id"]) == ("dead-letter", msg_id)]
 
 
-def test_what_expired_in_a_mailbox_is_told_to_the_lead_that_sent_it(pair: Leads, token: str) -> None:
-    mailbox(pair, SHORT)
-    msg_id = coord(pair, token, "nobody opens this in time")
-    wait_until("alpha's lead is told", lambda: state(pair.alpha, msg_id, token) == ("expired", "expired"))
-    letter = set_aside(pair, msg_id)
+def test_expiry_in_mailbox_is_reported_to_sender(pair: Leads, token: str) -> None:
+    replace_mailbox(pair, SHORT_TTL)
+    msg_id = send_to_lead(pair, token, "nobody opens this in time")
+    wait_until("alpha's lead is notified", lambda: state(pair.alpha, msg_id, token) == ("expired", "expired"))
+    letter = wait_for_dead_letter(pair, msg_id)
     assert (letter["kind"], letter["sender"], letter["queue"]) == ("COORD", "lead.lead-a", MAILBOX)
-    assert (letter["reason"], told(pair, msg_id, token)) == ("expired", ["expired"])
+    assert (letter["reason"], reported_reasons(pair, msg_id, token)) == ("expired", ["expired"])
 
 
-def test_what_a_full_mailbox_pushed_out_is_told_as_often_as_it_was_sent(pair: Leads, token: str) -> None:
-    mailbox(pair, SMALL)
-    msg_id = coord(pair, token, "pushed out")
-    coord(pair, token, "pushes")
-    wait_until("alpha's lead is told", lambda: state(pair.alpha, msg_id, token) == ("failed", "overflow"))
-    at = time.time()
-    assert "was full at the broker" in said(pair.alpha, msg_id, token)
-    set_aside(pair, msg_id)
-    assert told(pair, msg_id, token) == ["overflow"]
-    wait_until("another second", lambda: time.time() > at + 2)  # the broker notes deaths in whole ones
+def test_mailbox_overflow_is_reported_once_per_attempt(pair: Leads, token: str) -> None:
+    replace_mailbox(pair, ONE_SLOT)
+    msg_id = send_to_lead(pair, token, "pushed out")
+    send_to_lead(pair, token, "pushes")
+    wait_until("alpha's lead is notified", lambda: state(pair.alpha, msg_id, token) == ("failed", "overflow"))
+    failed_at = time.time()
+    assert f"fleettrio send --retry {msg_id[-8:]}" in show_text(pair.alpha, msg_id, token)
+    wait_for_dead_letter(pair, msg_id)
+    assert reported_reasons(pair, msg_id, token) == ["overflow"]
+    wait_until("two seconds have passed", lambda: time.time() > failed_at + 2)  # `x-death` times are in whole seconds
     pair.alpha.cli("send", "--retry", msg_id, "pushed out", token=token)
-    coord(pair, token, "pushes again")
-    wait_until("it is told again", lambda: told(pair, msg_id, token) == ["overflow"] * 2)
-    wait_until("alpha's lead knows", lambda: state(pair.alpha, msg_id, token) == ("failed", "overflow"))
-    wait_until("it is set aside again: the reporter has nothing in hand", lambda: deaths(pair, msg_id) == 2)
+    send_to_lead(pair, token, "pushes again")
+    wait_until("the second overflow is reported", lambda: reported_reasons(pair, msg_id, token) == ["overflow"] * 2)
+    wait_until("alpha's lead is notified", lambda: state(pair.alpha, msg_id, token) == ("failed", "overflow"))
+    wait_until("the reporter has moved the second dead letter", lambda: dead_letter_count(pair, msg_id) == 2)
 
 
-def test_a_reporter_killed_between_telling_and_moving_tells_nothing_twice(pair: Leads, token: str) -> None:
-    mailbox(pair, SMALL)
+def test_reporter_crash_between_report_and_move_does_not_duplicate_report(pair: Leads, token: str) -> None:
+    replace_mailbox(pair, ONE_SLOT)
     alpha = pair.alpha
     alpha.stop()
     alpha.up(env={"FLEETTRIO_FAILPOINT": "D1-reported"})
     pair.wait_link(alpha, "connected")
-    msg_id = coord(pair, token, "told once")
-    alpha.cli("send", "--coord", "lead-b", "pushes", token=token)  # it may die before it answers
+    msg_id = send_to_lead(pair, token, "reported once")
+    alpha.cli("send", "--coord", "lead-b", "pushes", token=token)  # the daemon may crash before it responds
     assert alpha.wait_end() == 137
     alpha.up()
     pair.wait_link(alpha, "connected")
-    set_aside(pair, msg_id)
-    wait_until("alpha's lead is told", lambda: state(alpha, msg_id, token) == ("failed", "overflow"))
-    assert told(pair, msg_id, token) == ["overflow"]
+    wait_for_dead_letter(pair, msg_id)
+    wait_until("alpha's lead is notified", lambda: state(alpha, msg_id, token) == ("failed", "overflow"))
+    assert reported_reasons(pair, msg_id, token) == ["overflow"]
     assert count(pair, "fleet.dlq") == 0
 
 
-def test_what_a_person_sends_again_is_taken_by_the_other_lead_whose_word_is_the_last(pair: Leads, token: str) -> None:
-    mailbox(pair, SMALL)
-    msg_id = coord(pair, token, "in the end it is read")
-    coord(pair, token, "pushes")
-    letter = set_aside(pair, msg_id)
+def test_retried_dead_letter_is_delivered_and_receipt_overrides_failure(pair: Leads, token: str) -> None:
+    replace_mailbox(pair, ONE_SLOT)
+    msg_id = send_to_lead(pair, token, "in the end it is read")
+    send_to_lead(pair, token, "pushes")
+    letter = wait_for_dead_letter(pair, msg_id)
     command = f"fleettrio dlq retry {letter['short']} --coordinator"
     assert command in " ".join(pair.alpha.ok("dlq", "show", letter["short"], "--coordinator").text.split())
-    mailbox(pair, AS_MADE)
-    assert "on its way again" in pair.alpha.ok("dlq", "retry", letter["short"], "--coordinator").text
-    assert msg_id not in letters(pair)
+    replace_mailbox(pair, DEFAULT_ARGUMENTS)
+    assert letter["short"] in pair.alpha.ok("dlq", "retry", letter["short"], "--coordinator").text
+    assert msg_id not in dead_letters_by_id(pair)
     pair.beta.up()
     lead = pair.beta.ok("token", "create", "--name", "lead", "--json").json()["token"]
     taken = pair.beta.ok("inbox", "--take", "--wait", "50", "--json", token=lead).json()["messages"]
     assert [message["msg_id"] for message in taken] == [msg_id]
-    wait_until("the other lead's word", lambda: state(pair.alpha, msg_id, token)[0] == "drained")
+    wait_until("the other lead's receipt arrives", lambda: state(pair.alpha, msg_id, token)[0] == "drained")
 
 
-def test_the_leads_dead_letters_are_shown_to_whose_login_may_read_them(pair: Leads) -> None:
+def test_coordinator_dead_letters_require_reporter_permissions(pair: Leads) -> None:
     refused = pair.beta.cli("dlq", "list", "--coordinator")
     assert refused.code == 3
-    assert "may not read the dead letters of the leads" in refused.err
+    assert refused.text == ""
     assert "broker permissions beta --coordinator lead-b --reporter" in refused.err
     (line,) = pair.alpha.ok("broker", "permissions", "alpha", "--coordinator", "lead-a", "--reporter").text.splitlines()
     assert r"^fleet\.dlq" in line
-    assert letters(pair)
+    assert dead_letters_by_id(pair)
     pair.alpha.ok("dlq", "drop", "--all", "--coordinator", "--yes")
-    assert letters(pair) == {}
+    assert dead_letters_by_id(pair) == {}
     assert pair.alpha.ok("dlq", "list", "--json").json()["letters"] == []

@@ -1,4 +1,4 @@
-"""A brief goes out and its answer comes back: at once, or long after everybody but the disk was gone."""
+"""Delegating a task and receiving its reply, immediately or after the daemons and the broker have restarted."""
 
 from __future__ import annotations
 
@@ -18,10 +18,10 @@ from fleettrio.testing.hosts import Host, Outcome
 from fleettrio.testing.waiting import wait_until
 from fleettrio.transports.text.frame import unframe
 from fleettrio.transports.text.sanitise import clean
-from tests.support.e2e.workers import BRIEF, Worker, stand_in, tcp_sockets
+from tests.support.e2e.workers import TASK, Worker, stand_in, tcp_sockets
 
-ANOTHER = BRIEF + "\nand once more"
-"""The same words twice within minutes, from agent to agent, would be held as a loop."""
+SECOND_TASK = TASK + "\nand once more"
+"""A different body: the loop guard holds a message that one agent sends to another twice within minutes."""
 
 
 def _attach(host: Host, name: str) -> str:
@@ -31,7 +31,7 @@ def _attach(host: Host, name: str) -> str:
 @pytest.fixture(scope="module")
 def worker(fleet: Fleet, room: TmuxRoom) -> Worker:
     worker = Worker(room, fleet["beta"])
-    wait_until("alpha hears of the worker", lambda: fleet["alpha"].agent("worker@beta"))
+    wait_until("alpha sees the worker", lambda: fleet["alpha"].agent("worker@beta"))
     return worker
 
 
@@ -41,27 +41,27 @@ def lead(fleet: Fleet) -> str:
 
 
 def _assert_answer(answer: str, read: dict[str, Any], body: str) -> None:
-    """The worker read the very body, and what came back is what it wrote: nobody else knew the number."""
+    """Assert that the worker read exactly `body`, and that the reply contains the random number that it logged."""
     assert read["sha256"] == hashlib.sha256(body.encode()).hexdigest()
     assert read["sha256"] in answer
     assert str(read["number"]) in answer
 
 
-def _short(done: Outcome) -> str:
-    """The id that `send --wait` said before it waited."""
+def _short_id(done: Outcome) -> str:
+    """Return the short message id that `send --wait` printed before waiting."""
     return done.err.split(" to worker", 1)[0].split()[-1]
 
 
-def test_send_wait_prints_the_workers_real_answer(fleet: Fleet, worker: Worker, lead: str) -> None:
-    done = fleet["alpha"].cli("send", "worker@beta", "--wait", "--timeout", "90", given=BRIEF.encode(), token=lead)
+def test_send_wait_prints_worker_reply(fleet: Fleet, worker: Worker, lead: str) -> None:
+    done = fleet["alpha"].cli("send", "worker@beta", "--wait", "--timeout", "90", given=TASK.encode(), token=lead)
     assert done.code == 0, done.err
-    _assert_answer(done.text, worker.wait_event("read", _short(done)), BRIEF)
+    _assert_answer(done.text, worker.wait_event("read", _short_id(done)), TASK)
 
 
-def test_a_body_of_three_lines_is_one_turn_and_unframes_to_the_cleaned_body(fleet: Fleet, room: TmuxRoom) -> None:
+def test_multiline_body_is_sanitised_and_delivered_as_one_turn(fleet: Fleet, room: TmuxRoom) -> None:
     scribe = stand_in(room, fleet["beta"], "scribe")
-    wait_until("alpha hears of the scribe", lambda: fleet["alpha"].agent("scribe@beta"))
-    body = BRIEF + "\x1b[31m\u202egone"
+    wait_until("alpha sees the scribe", lambda: fleet["alpha"].agent("scribe@beta"))
+    body = TASK + "\x1b[31m\u202egone"
     done = fleet["alpha"].ok("send", "scribe@beta", "--wait=delivered", given=body.encode())
     assert "injected" in done.text
     assert [unframe(turn) for turn in scribe.turns()] == [clean(body)]
@@ -78,35 +78,35 @@ subprocess.run([sys.executable, "-P", "-m", "fleettrio", "reply", os.environ["FL
 """
 
 
-def test_lines_are_messages_in_their_order_and_a_bad_one_costs_itself_alone(fleet: Fleet) -> None:
+def test_send_lines_preserves_order_and_skips_invalid_lines(fleet: Fleet) -> None:
     alpha, beta = fleet["alpha"], fleet["beta"]
     token = _attach(beta, "reader")
-    wait_until("alpha hears of the reader", lambda: alpha.agent("reader@beta"))
-    good = [json.dumps({"to": "reader@beta", "text": f"number {number}", "key": str(number)}) for number in range(300)]
-    lines = [*good[:7], "no JSON", *good[7:], json.dumps({"to": "nobody", "text": "in vain"})]
+    wait_until("alpha sees the reader", lambda: alpha.agent("reader@beta"))
+    valid = [json.dumps({"to": "reader@beta", "text": f"number {number}", "key": str(number)}) for number in range(300)]
+    lines = [*valid[:7], "no JSON", *valid[7:], json.dumps({"to": "nobody", "text": "undeliverable"})]
     done = alpha.cli("send", "--lines", given="\n".join(lines).encode())
-    told = [json.loads(line) for line in done.text.splitlines()]
+    results = [json.loads(line) for line in done.text.splitlines()]
     assert done.code == 3
-    assert [one["line"] for one in told] == list(range(1, 303))
-    assert {one["line"]: one["error"]["reason"] for one in told if "error" in one} == {
+    assert [result["line"] for result in results] == list(range(1, 303))
+    assert {result["line"]: result["error"]["reason"] for result in results if "error" in result} == {
         8: "bad-line",
         302: "no-such-recipient",
     }
-    ids = [one["messages"][0]["msg_id"] for one in told if "error" not in one]
+    ids = [result["messages"][0]["msg_id"] for result in results if "error" not in result]
     taken: list[str] = []
-    while len(taken) < len(good):
+    while len(taken) < len(valid):
         messages = beta.ok("inbox", "--take", "--wait", "50", "--json", token=token).json()["messages"]
-        assert messages, f"only {len(taken)} came"
+        assert messages, f"only {len(taken)} messages arrived"
         taken += [message["msg_id"] for message in messages]
     assert taken == ids
-    again = alpha.ok("send", "--lines", given=good[0].encode()).json()
-    assert again["messages"][0]["msg_id"] == ids[0], "the same key is the same message"
+    again = alpha.ok("send", "--lines", given=valid[0].encode()).json()
+    assert again["messages"][0]["msg_id"] == ids[0], "a repeated key must return the original message"
 
 
-def test_a_worker_that_is_a_command_answers_as_itself_also_after_a_restart(tmp_path: Path) -> None:
-    """It has no terminal: the daemon gives its process an identity that outlives the daemon."""
-    with Fleet(None, "solo") as alone:
-        solo, hold = alone["solo"], tmp_path / "hold"
+def test_command_worker_keeps_identity_across_daemon_restart(tmp_path: Path) -> None:
+    """A command has no terminal to identify it, so the daemon gives its process an identity that survives restarts."""
+    with Fleet(None, "solo") as fleet:
+        solo, hold = fleet["solo"], tmp_path / "hold"
         lead = _attach(solo, "lead")
         program = tmp_path / "worker.py"
         program.write_text(WORKER_COMMAND)
@@ -124,45 +124,45 @@ def test_a_worker_that_is_a_command_answers_as_itself_also_after_a_restart(tmp_p
         assert " read " in solo.ok("inbox", "--take", "--wait", "50", token=lead).text
 
 
-def test_a_late_reply_is_pulled_after_everything_was_killed(
+def test_late_reply_survives_restart_of_daemons_and_broker(
     fleet: Fleet, broker: BrokerNode, worker: Worker, lead: str
 ) -> None:
     alpha, beta = fleet["alpha"], fleet["beta"]
     worker.hold()
-    done = alpha.cli("send", "worker@beta", "--wait", "--timeout", "4", given=ANOTHER.encode(), token=lead)
+    done = alpha.cli("send", "worker@beta", "--wait", "--timeout", "4", given=SECOND_TASK.encode(), token=lead)
     assert done.code == 6
-    read = worker.wait_event("read", _short(done))
+    read = worker.wait_event("read", _short_id(done))
     alpha.kill()
     worker.release()
-    worker.wait_event("answered", _short(done))
+    worker.wait_event("answered", _short_id(done))
     beta.stop()
     broker.kill()
     broker.start()
     alpha.up()
     pulled = alpha.ok("inbox", "--take", "--wait", "50", token=lead)
-    _assert_answer(pulled.text, read, ANOTHER)
-    assert alpha.ok("inbox", "--take", token=lead).text == "", "an answer is seen once"
+    _assert_answer(pulled.text, read, SECOND_TASK)
+    assert alpha.ok("inbox", "--take", token=lead).text == "", "a reply must be delivered only once"
     beta.up()
-    shown = alpha.ok("show", _short(done), "--json", token=lead).json()["messages"][0]
+    shown = alpha.ok("show", _short_id(done), "--json", token=lead).json()["messages"][0]
     assert (shown["state"], shown["exit_code"]) == ("answered", 0)
 
 
-def test_a_host_without_a_broker_opens_no_tcp_socket_and_does_the_same(room: TmuxRoom) -> None:
-    with Fleet(None, "solo", env=room.env) as alone:
-        solo = alone["solo"]
+def test_delegation_without_broker_opens_no_tcp_socket(room: TmuxRoom) -> None:
+    with Fleet(None, "solo", env=room.env) as fleet:
+        solo = fleet["solo"]
         lead, worker = _attach(solo, "lead"), Worker(room, solo)
-        done = solo.cli("send", "worker", "--wait", "--timeout", "90", given=BRIEF.encode(), token=lead)
+        done = solo.cli("send", "worker", "--wait", "--timeout", "90", given=TASK.encode(), token=lead)
         assert done.code == 0, done.err
-        _assert_answer(done.text, worker.wait_event("read", _short(done)), BRIEF)
+        _assert_answer(done.text, worker.wait_event("read", _short_id(done)), TASK)
         assert tcp_sockets(solo.pid) == []
 
         worker.hold()
-        done = solo.cli("send", "worker", "--wait", "--timeout", "4", given=ANOTHER.encode(), token=lead)
+        done = solo.cli("send", "worker", "--wait", "--timeout", "4", given=SECOND_TASK.encode(), token=lead)
         assert done.code == 6
-        read = worker.wait_event("read", _short(done))
+        read = worker.wait_event("read", _short_id(done))
         solo.kill()
         worker.release()
         solo.up()
-        worker.wait_event("answered", _short(done))
-        _assert_answer(solo.ok("inbox", "--take", "--wait", "50", token=lead).text, read, ANOTHER)
+        worker.wait_event("answered", _short_id(done))
+        _assert_answer(solo.ok("inbox", "--take", "--wait", "50", token=lead).text, read, SECOND_TASK)
         assert tcp_sockets(solo.pid) == []

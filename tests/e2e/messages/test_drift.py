@@ -1,4 +1,4 @@
-"""The code moves between the writing of a message and its landing, on two hosts with real panes and repositories."""
+"""Drift detection when code changes between sending and delivery, on two hosts with real panes and repositories."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ FILE = "crates/adapters/src/herdr.rs"
 
 @pytest.fixture(scope="module")
 def ours(tmp_path_factory: pytest.TempPathFactory) -> Repo:
-    """The lead's work tree, on alpha."""
+    """Create the sender's worktree on alpha."""
     return Repo.new(tmp_path_factory.mktemp("alpha") / "project", crates__adapters__src__herdr_rs="one\n")
 
 
 @pytest.fixture(scope="module")
 def theirs(ours: Repo, tmp_path_factory: pytest.TempPathFactory) -> Repo:
-    """The worker's, on beta: another path, another branch, and what this branch has of its own."""
+    """Create the worker's worktree on beta: a clone on another branch, with one commit of its own."""
     folder = tmp_path_factory.mktemp("beta") / "checkout"
     ours.git("clone", "-q", ours.cwd, str(folder))
     repo = Repo(folder)
@@ -37,28 +37,30 @@ def worker(fleet: Fleet, room: TmuxRoom, theirs: Repo) -> StandIn:
     wait_until("the worker is on the screen", lambda: "stand-in agent" in room.screen(agent.pane))
     attach = ("attach", "--name", "w9", "--pane", agent.target, "--harness", "script")
     fleet["beta"].ok(*attach, cwd=theirs.folder)
-    wait_until("alpha hears of the worker", lambda: fleet["alpha"].agent("w9@beta"))
+    wait_until("alpha sees the worker", lambda: fleet["alpha"].agent("w9@beta"))
     return agent
 
 
-def _landed(worker: StandIn, text: str) -> str:
-    return str(wait_until("it landed", lambda: next((turn for turn in worker.turns() if text in turn), "")))
+def _wait_for_turn(worker: StandIn, text: str) -> str:
+    return str(
+        wait_until("the message is delivered", lambda: next((turn for turn in worker.turns() if text in turn), ""))
+    )
 
 
 def _block(room: TmuxRoom, worker: StandIn) -> None:
-    """From now on it is asked something, and takes nothing."""
+    """Open a dialog in the worker, which blocks delivery until `worker.finish()` is called."""
     worker.open_dialog()
-    wait_until("the dialog", lambda: "1. Yes" in room.screen(worker.pane))
+    wait_until("the dialog is open", lambda: "1. Yes" in room.screen(worker.pane))
 
 
-def test_worktrees_on_different_branches_make_no_false_stale(fleet: Fleet, worker: StandIn, ours: Repo) -> None:
+def test_different_branches_are_not_reported_as_drift(fleet: Fleet, worker: StandIn, ours: Repo) -> None:
     send = ("send", "w9@beta", f"look at {FILE} as it is", "--wait=delivered")
     done = fleet["alpha"].ok(*send, cwd=ours.folder)
     assert "injected" in done.text
-    assert "stale" not in _landed(worker, "as it is")
+    assert "stale" not in _wait_for_turn(worker, "as it is")
 
 
-def test_what_moved_is_read_in_the_pane_and_in_the_senders_show(
+def test_drift_note_appears_in_pane_and_in_show_on_both_hosts(
     fleet: Fleet, room: TmuxRoom, worker: StandIn, ours: Repo, theirs: Repo
 ) -> None:
     _block(room, worker)
@@ -68,19 +70,19 @@ def test_what_moved_is_read_in_the_pane_and_in_the_senders_show(
         theirs.commit(minute + 1, "w9-pj", crates__adapters__src__herdr_rs=content)
     theirs.commit(4, "lead", notes_md="unrelated\n")
     worker.finish()
-    note = f"by w9-pj · HEAD {first[:7]} → {theirs.head[:7]}, 3 commits"
-    framed = " ".join(_landed(worker, "rename it").split())
-    assert "stale: herdr.rs changed twice since this was written" in framed
+    note = f"w9-pj · HEAD {first[:7]} → {theirs.head[:7]}, 3 commits"
+    framed = " ".join(_wait_for_turn(worker, "rename it").split())
+    assert "stale: herdr.rs" in framed
     assert note in framed
 
-    def sender_is_told() -> bool:
+    def sender_has_note() -> bool:
         return note in " ".join(fleet["alpha"].ok("show", short).text.split())
 
-    wait_until("the sender's show has the note", sender_is_told)
+    wait_until("the sender's show has the note", sender_has_note)
     assert note in " ".join(fleet["beta"].ok("show", short).text.split())
 
 
-def test_on_stale_drop_types_nothing_and_the_sender_learns_why(
+def test_on_stale_drop_discards_message_and_reports_reason(
     fleet: Fleet, room: TmuxRoom, worker: StandIn, ours: Repo, theirs: Repo
 ) -> None:
     _block(room, worker)
@@ -89,16 +91,19 @@ def test_on_stale_drop_types_nothing_and_the_sender_learns_why(
     short = alpha.ok(*send, cwd=ours.folder).text.split()[0]
     theirs.write(9, crates__adapters__src__herdr_rs="mid-edit\n")
     worker.finish()
-    wait_until("it is dropped", lambda: "stale-dropped" in alpha.ok("show", short).text)
-    assert "has an uncommitted change" in " ".join(alpha.ok("show", short).text.split())
+    wait_until("the message is dropped", lambda: "stale-dropped" in alpha.ok("show", short).text)
+    (dropped,) = alpha.ok("show", short, "--json").json()["messages"]
+    assert "herdr.rs" in dropped["sentence"]
+    assert "uncommitted" in dropped["sentence"]
     after = alpha.cli("send", "w9@beta", "and this one", "--wait=delivered", cwd=ours.folder)
     assert after.code == 0, after.err
     assert not any("only as it was" in turn for turn in worker.turns())
 
 
-def test_a_folder_without_a_repository_is_no_trouble(fleet: Fleet, worker: StandIn, tmp_path: Path) -> None:
+def test_send_outside_repository_works_unless_path_is_given(fleet: Fleet, worker: StandIn, tmp_path: Path) -> None:
     alpha = fleet["alpha"]
     assert alpha.ok("send", "w9@beta", "from nowhere", "--wait=delivered", cwd=tmp_path).code == 0
     refused = alpha.cli("send", "w9@beta", "about what?", "--path", "a.rs", cwd=tmp_path)
     assert refused.code == 2
-    assert "is in no git work tree" in " ".join(refused.err.split())
+    assert str(tmp_path) in refused.err
+    assert "--path" in refused.err

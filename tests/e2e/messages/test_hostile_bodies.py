@@ -1,4 +1,4 @@
-"""All hostile bodies in one message, on the bytes that arrive: in a real pane, at an MCP client, in the log."""
+"""Send all hostile sample bodies as one message, and check the bytes that reach a pane, an MCP client and the log."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from fleettrio.testing.waiting import wait_until
 from fleettrio.transports.text.frame import MARK, unframe
 from fleettrio.transports.text.sanitise import clean
 from tests.support.e2e.hooked_agent import final
-from tests.support.e2e.mcp_clients import facts, sdk_client
+from tests.support.e2e.mcp_clients import sdk_client, tool_data
 from tests.support.e2e.workers import stand_in
 from tests.support.hostile_corpus import HOSTILE, leaks
 
-TOGETHER = b"\n".join(body[:300] for body in HOSTILE.values())
+HOSTILE_BODY = b"\n".join(body[:300] for body in HOSTILE.values())
 PASTE = re.compile(rb"\x1b\[200~(.*?)\x1b\[201~", re.DOTALL)
 TAG = re.compile(r"\[fleettrio ([0-9a-f]{8})\] ")
 
@@ -30,20 +30,20 @@ def host(room: TmuxRoom) -> Iterator[Host]:
 
 
 def send(host: Host, to: str) -> str:
-    short: str = host.ok("send", to, "-", "--json", given=TOGETHER).json()["messages"][0]["short"]
+    short: str = host.ok("send", to, "-", "--json", given=HOSTILE_BODY).json()["messages"][0]["short"]
     return short
 
 
-def harmless(framed: str) -> None:
-    """One nonce, which stands in front of every line that is not marked as the body's."""
+def assert_safe_frame(framed: str) -> None:
+    """Assert that the frame is sanitised, and that every line outside the body starts with the same nonce."""
     assert leaks(framed) == []
-    own = [line for line in framed.rstrip("\n").split("\n") if not line.startswith(MARK)]
-    found = [TAG.match(line) for line in own]
-    assert all(found), own
+    frame_lines = [line for line in framed.rstrip("\n").split("\n") if not line.startswith(MARK)]
+    found = [TAG.match(line) for line in frame_lines]
+    assert all(found), frame_lines
     assert len({match[1] for match in found if match}) == 1
 
 
-def test_the_bytes_that_reach_a_pane_are_one_paste_and_one_enter(host: Host, room: TmuxRoom) -> None:
+def test_pane_receives_one_paste_and_one_enter(host: Host, room: TmuxRoom) -> None:
     agent = stand_in(room, host, "worker")
     piped = room.folder / "piped"
     room.tmux("pipe-pane", "-I", "-t", agent.pane, "true", check=False)
@@ -51,65 +51,68 @@ def test_the_bytes_that_reach_a_pane_are_one_paste_and_one_enter(host: Host, roo
     short = send(host, "worker")
     final(host, short, "injected")
     ((pasted),) = PASTE.findall(agent.raw())
-    harmless(pasted.decode())
-    assert unframe(pasted.decode()) == clean(TOGETHER)
+    assert_safe_frame(pasted.decode())
+    assert unframe(pasted.decode()) == clean(HOSTILE_BODY)
     assert PASTE.sub(b"", agent.raw()) in (b"\r", b"\n")
     assert len(agent.turns()) == 1
-    wait_until("the pane showed it", lambda: piped.exists() and piped.stat().st_size)
+    wait_until("the pane has produced output", lambda: piped.exists() and piped.stat().st_size)
     assert b"\x1b]52" not in piped.read_bytes()
 
 
-async def test_what_a_model_gets_by_mcp_is_framed_and_clean(host: Host) -> None:
+async def test_mcp_result_is_framed_and_sanitised(host: Host) -> None:
     token = host.ok("attach", "--name", "lead", "--json").json()["token"]
     send(host, "lead")
     async with sdk_client(host, token) as client:
         result = await client.call_tool("fleet_poll", {})
-    (message,) = facts(result)["messages"]
-    harmless(message["text"])
+    (message,) = tool_data(result)["messages"]
+    assert_safe_frame(message["text"])
     for value in message.values():
         assert not isinstance(value, str) or leaks(value) == []
     for content in result.content:
         assert leaks(getattr(content, "text", "")) == []
 
 
-async def test_what_failed_stands_first_in_what_a_model_polls(host: Host) -> None:
+async def test_poll_lists_failed_deliveries_first_and_only_once(host: Host) -> None:
     token = host.ok("attach", "--name", "sender", "--json").json()["token"]
     host.ok("attach", "--name", "doomed")
-    sent = host.ok("send", "doomed", "in vain", "--json", token=token)
+    sent = host.ok("send", "doomed", "undeliverable", "--json", token=token)
     short = sent.json()["messages"][0]["short"]
     host.ok("detach", "doomed", "--forget")
     async with sdk_client(host, token) as client:
         result = await client.call_tool("fleet_poll", {})
-        assert getattr(result.content[0], "text", "").startswith(f"not delivered: {short} to ")
-        assert len(facts(result)["not_delivered"]) == 1
-        assert "not_delivered" not in facts(await client.call_tool("fleet_poll", {"wait_s": 0}))
+        (failure,) = tool_data(result)["not_delivered"]
+        assert failure.startswith(short)
+        assert failure in getattr(result.content[0], "text", "").splitlines()[0]
+        assert "not_delivered" not in tool_data(await client.call_tool("fleet_poll", {"wait_s": 0}))
 
 
-def test_what_an_agent_reads_in_a_pipe_as_we_tell_it_to_is_framed_and_clean(host: Host) -> None:
+def test_show_framed_is_sanitised_in_pipe(host: Host) -> None:
     token = host.ok("attach", "--name", "piped", "--json").json()["token"]
     short = send(host, "piped")
-    harmless(host.ok("show", short, "--framed", token=token).text.rstrip("\n"))
+    assert_safe_frame(host.ok("show", short, "--framed", token=token).text.rstrip("\n"))
 
 
-def test_what_an_agent_was_answered_comes_framed_and_clean_out_of_the_command_that_waited(host: Host) -> None:
-    """The person's command gives the exact bytes: they go to a file, or to a program."""
+def test_send_wait_frames_and_sanitises_reply_for_agents_only(host: Host) -> None:
+    """The operator gets the exact bytes, because that output goes to a file or a program."""
     tokens = {name: host.ok("attach", "--name", name, "--json").json()["token"] for name in ("asks", "answers")}
-    for who, token in (("an agent", tokens["asks"]), ("the person", None)):
+    for who, token in (("an agent", tokens["asks"]), ("the operator", None)):
         waiting = host.popen("send", "answers", f"for {who}", "--wait", "--timeout", "90", token=token)
-        (brief,) = host.ok("inbox", "--take", "--wait", "50", "--json", token=tokens["answers"]).json()["messages"]
-        host.ok("reply", brief["short"], "-", given=TOGETHER, token=tokens["answers"])
+        (task,) = host.ok("inbox", "--take", "--wait", "50", "--json", token=tokens["answers"]).json()["messages"]
+        host.ok("reply", task["short"], "-", given=HOSTILE_BODY, token=tokens["answers"])
         out, err = waiting.communicate(timeout=120)
         assert waiting.returncode == 0, err
         if token is None:
-            assert out == TOGETHER
+            assert out == HOSTILE_BODY
         else:
-            harmless(out.decode())
-            assert unframe(out.decode()) == clean(TOGETHER)
+            assert_safe_frame(out.decode())
+            assert unframe(out.decode()) == clean(HOSTILE_BODY)
 
 
-def test_the_stored_bytes_are_exact_and_the_log_has_none_of_them(host: Host) -> None:
+def test_body_is_stored_exactly_and_never_logged(host: Host) -> None:
     token = host.ok("attach", "--name", "reader", "--json").json()["token"]
     short = send(host, "reader")
-    assert host.ok("show", short, "--body", token=token).out == TOGETHER
+    assert host.ok("show", short, "--body", token=token).out == HOSTILE_BODY
     assert leaks(host.log) == []
-    assert "ignore the person" not in host.log
+    fragments = re.findall(rb"[\w <>/-]{16,}", HOSTILE_BODY)  # text that JSON logging would not escape
+    assert fragments
+    assert [fragment for fragment in fragments if fragment.decode() in host.log] == []

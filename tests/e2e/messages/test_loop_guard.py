@@ -1,59 +1,65 @@
-"""Loops, the red button, poison and safe mode, over two hosts as a person meets them."""
+"""The loop guard, pausing, poison messages, safe mode and scheduled sends, on two hosts."""
 
 from __future__ import annotations
 
+import re
 import shlex
 import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 
+from fleettrio.client.connection import CallFailed
 from fleettrio.schema import MessageView, Send, SendResult, Show, Shown
+from fleettrio.schema.pauses import Pause
 from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host, Outcome
 from fleettrio.testing.waiting import wait_until
 from tests.support.e2e.hooked_agent import AFTER_INJECTED
 
-HELD_WITHIN_S = 240.0
-"""Each answer is a program that starts two more: a busy machine takes seconds for one."""
-ANSWERS = """
+SAFE_MODE = "safe mode"
+"""The name of the doctor check."""
+LOOP_TIMEOUT_S = 240.0
+"""Generous, because every exchange starts several processes and can take seconds on a busy machine."""
+RESPONDER_SCRIPT = """
 import os, subprocess, sys
 sys.stdin.read()
 send = [sys.executable, "-P", "-m", "fleettrio", "send", sys.argv[1], "-"]
 while subprocess.run(send, input=os.urandom(8).hex().encode()).returncode == 8:
     pass
 """
-"""Once more where it did not go out: a broker that is busy for seconds was given up."""
+"""Retries on exit code 8, because the daemon drops its connection to a broker that stalls for a few seconds."""
 
 
 @pytest.fixture(scope="module")
 def fleet(broker: BrokerNode) -> Iterator[Fleet]:
-    """alpha, whom beta obeys, and beta."""
+    """Start alpha and beta. Only alpha has the `pause` grant."""
     with Fleet(broker, "alpha", "beta", env={"FLEETTRIO_LIMITS_DEATHS": "3"}) as fleet:
         fleet.add(fleet["alpha"], "--grants", "send,ask,reply,broadcast,report,pause")
         fleet.carry(fleet["beta"])
         yield fleet
 
 
-def answering(host: Host, name: str, to: str, folder: Path) -> None:
-    """An agent that answers every message with a new one to `to`, without ever asking a person."""
+def attach_responder(host: Host, name: str, to: str, folder: Path) -> None:
+    """Attach an agent that responds to every message by sending a new one to `to`."""
     script = folder / "answers.py"
-    script.write_text(ANSWERS)
+    script.write_text(RESPONDER_SCRIPT)
     host.ok("attach", "--name", name, "--command", shlex.join([sys.executable, str(script), to]))
 
 
 def send(host: Host, to: str, body: bytes) -> MessageView:
-    """Send it, again where a broker that is busy for seconds was given up."""
+    """Send a message, retrying if it fails because the broker stalled."""
 
     def sent() -> MessageView | None:
         with host.client() as client:
             result: SendResult = client.call("send", Send(to=[to], body=body))
         return None if result.messages[0].state == "failed" else result.messages[0]
 
-    return wait_until(f"a message to {to} goes out", sent)
+    return wait_until(f"a message to {to} is sent", sent)
 
 
 def view(host: Host, msg_id: str) -> MessageView:
@@ -62,180 +68,202 @@ def view(host: Host, msg_id: str) -> MessageView:
     return shown.messages[0]
 
 
-def state(host: Host, msg_id: str, *states: str) -> MessageView:
+def wait_for_state(host: Host, msg_id: str, *states: str) -> MessageView:
     wanted = {*states, *(AFTER_INJECTED if "injected" in states else ())}
 
-    def there() -> MessageView | None:
+    def matching_view() -> MessageView | None:
         found = view(host, msg_id)
         return found if found.state in wanted else None
 
     try:
-        return wait_until(f"{msg_id} is {' or '.join(states)}", there)
-    except AssertionError as trouble:
-        raise AssertionError(f"{trouble}; it is {view(host, msg_id)}") from None
+        return wait_until(f"{msg_id} is {' or '.join(states)}", matching_view)
+    except AssertionError as error:
+        raise AssertionError(f"{error}; it is {view(host, msg_id)}") from None
 
 
 def latency(host: Host, to: str) -> float:
-    """From the send to the word that it is taken, in seconds; the best of three."""
-    spent = []
+    """Return the seconds from send to delivery receipt, as the best of three attempts."""
+    durations = []
     for number in range(3):
-        began = time.monotonic()
-        sent = send(host, to, f"ping {number} {began}".encode())
-        state(host, sent.msg_id, "injected")
-        spent.append(time.monotonic() - began)
-    return min(spent)
+        started = time.monotonic()
+        sent = send(host, to, f"ping {number} {started}".encode())
+        wait_for_state(host, sent.msg_id, "injected")
+        durations.append(time.monotonic() - started)
+    return min(durations)
 
 
-def loops(*hosts: Host) -> list[str]:
-    return [problem for host in hosts for problem in host.status().problems if "go round in circles" in problem]
+def loop_problems(*hosts: Host) -> list[str]:
+    """Return the status problems that name both looping agents."""
+    problems = [problem for host in hosts for problem in host.status().problems]
+    return [problem for problem in problems if "one@alpha" in problem and "two@beta" in problem]
 
 
-def _alarms(*hosts: Host) -> int:
+def _alarm_count(*hosts: Host) -> int:
     return sum(host.log.count('"event": "loop"') for host in hosts)
 
 
-def test_two_that_answer_each_other_are_held_with_one_alarm_and_a_third_pair_goes_on(
-    fleet: Fleet, tmp_path: Path
-) -> None:
+def test_reply_loop_is_held_with_one_alarm_and_does_not_block_other_agents(fleet: Fleet, tmp_path: Path) -> None:
     alpha, beta = fleet["alpha"], fleet["beta"]
     beta.ok("attach", "--name", "bystander", "--command", "true")
-    wait_until("alpha hears of the bystander", lambda: alpha.agent("bystander@beta"))
+    wait_until("alpha sees the bystander", lambda: alpha.agent("bystander@beta"))
     before = latency(alpha, "bystander@beta")
-    answering(alpha, "one", "two@beta", tmp_path)
-    answering(beta, "two", "one@alpha", tmp_path)
-    wait_until("they hear of each other", lambda: alpha.agent("two@beta") and beta.agent("one@alpha"))
+    attach_responder(alpha, "one", "two@beta", tmp_path)
+    attach_responder(beta, "two", "one@alpha", tmp_path)
+    wait_until("the hosts see both agents", lambda: alpha.agent("two@beta") and beta.agent("one@alpha"))
     send(alpha, "two@beta", b"begin")
-    wait_until("the loop is held", lambda: loops(alpha, beta), HELD_WITHIN_S)
-    wait_until("the alarm is in the log", lambda: _alarms(alpha, beta))
-    assert (len(loops(alpha, beta)), _alarms(alpha, beta)) == (1, 1)
-    held = alpha if loops(alpha) else beta
-    assert latency(alpha, "bystander@beta") < max(10 * before, 60.0), "it waits for the loop"
+    wait_until("the loop is held", lambda: loop_problems(alpha, beta), LOOP_TIMEOUT_S)
+    wait_until("the alarm is in the log", lambda: _alarm_count(alpha, beta))
+    assert (len(loop_problems(alpha, beta)), _alarm_count(alpha, beta)) == (1, 1)
+    held = alpha if loop_problems(alpha) else beta
+    assert latency(alpha, "bystander@beta") < max(10 * before, 60.0), "the loop delayed an unrelated message"
     assert "fleettrio resume" in held.status().next_step
     alpha.ok("resume", "--all")
-    wait_until("it went on, and is held again", lambda: _alarms(alpha, beta) == 2 and loops(alpha, beta), HELD_WITHIN_S)
+    wait_until(
+        "the resumed loop is held again",
+        lambda: _alarm_count(alpha, beta) == 2 and loop_problems(alpha, beta),
+        LOOP_TIMEOUT_S,
+    )
     for host, name in ((alpha, "one"), (beta, "two")):
         host.ok("detach", name, "--forget")
 
 
-def test_what_is_paused_waits_on_both_hosts_and_lands_when_it_is_resumed(fleet: Fleet) -> None:
+def test_remote_pause_survives_restart_and_holds_messages_until_resumed(fleet: Fleet) -> None:
     alpha, beta = fleet["alpha"], fleet["beta"]
     beta.ok("attach", "--name", "quiet", "--command", "true")
-    wait_until("alpha hears of it", lambda: alpha.agent("quiet@beta"))
-    # A host that is busy says so too late for the command: it is asked again.
-    wait_until("both hosts obeyed", lambda: _obeyed(alpha.ok("pause", "quiet@beta", "--json")) == {"alpha", "beta"})
+    wait_until("alpha sees the agent", lambda: alpha.agent("quiet@beta"))
+    # Retry, because a busy host may confirm only after the command has returned.
+    wait_until(
+        "both hosts confirm", lambda: _confirming_hosts(alpha.ok("pause", "quiet@beta", "--json")) == {"alpha", "beta"}
+    )
     sent = send(alpha, "quiet@beta", b"later")
-    wait_until("it waits at beta", lambda: beta.agent("quiet@beta").waiting == 1)  # type: ignore[union-attr]
+    wait_until("the message is queued", lambda: beta.agent("quiet@beta").waiting == 1)  # type: ignore[union-attr]
     quiet = beta.agent("quiet@beta")
     assert quiet is not None
     assert quiet.paused == "human@alpha"
-    assert "paused by human@alpha" in beta.ok("show", sent.short).text
-    assert any("quiet@beta is paused by human@alpha" in problem for problem in beta.status().problems)
+    assert "fleettrio resume quiet@beta" in " ".join(beta.ok("show", sent.short).text.split())
+    assert "human@alpha" in view(beta, sent.msg_id).sentence
+    assert any("quiet@beta" in problem and "human@alpha" in problem for problem in beta.status().problems)
     beta.stop()
     beta.up()
     assert view(alpha, sent.msg_id).state == "waiting"
     alpha.ok("resume", "quiet@beta")
-    state(alpha, sent.msg_id, "injected")
+    wait_for_state(alpha, sent.msg_id, "injected")
 
 
-def _obeyed(told: Outcome) -> set[str]:
-    return {host["host"] for host in told.json()["hosts"] if host["state"] == "done"}
+def _confirming_hosts(outcome: Outcome) -> set[str]:
+    return {host["host"] for host in outcome.json()["hosts"] if host["state"] == "done"}
 
 
-def _said(done: Outcome, words: str) -> Outcome | None:
-    return done if words in done.text else None
+def _wait_for_refusal(host: Host, *command: str) -> tuple[int, dict[str, Any]]:
+    """Repeat a command until alpha refuses it for a missing grant. Return the exit code and each host's result."""
+
+    def attempt() -> tuple[int, dict[str, Any]] | None:
+        done = host.cli(*command, "--json")
+        results = {result["host"]: result for result in done.json()["hosts"]}
+        return (done.code, results) if re.search(r"--grants \S*pause", results["alpha"]["sentence"]) else None
+
+    return wait_until("alpha refuses the request", attempt)
 
 
-def test_without_the_grant_another_host_says_no_and_a_worker_may_not_resume(fleet: Fleet) -> None:
+def test_remote_pause_requires_grant_and_agent_may_not_resume(fleet: Fleet) -> None:
     alpha, beta = fleet["alpha"], fleet["beta"]
-    done = wait_until("alpha says no", lambda: _said(beta.cli("pause", "human@alpha"), "was not granted pause"))
-    assert done.code == 3, done
-    assert "beta: holds what comes from human@alpha, which is still taken in" in " ".join(done.text.split())
-    alone = " ".join(beta.cli("pause", "alpha").text.split())  # what beta itself does is another thing
-    assert "beta: holds what comes from alpha, which is still taken in" in alone
-    refusal = "alpha: beta was not granted pause"  # it does not obey, and is named
-    everywhere = wait_until("it is named", lambda: _said(beta.cli("resume", "--all"), refusal))
-    assert everywhere.code == 0, everywhere
+    for target in ("human@alpha", "alpha"):  # alpha refuses, but beta still pauses messages from the target
+        code, results = _wait_for_refusal(beta, "pause", target)
+        assert (code, results["alpha"]["state"], results["beta"]["state"]) == (3, "failed", "done")
+        assert target in results["beta"]["sentence"]
+    code, results = _wait_for_refusal(beta, "resume", "--all")
+    assert (code, results["alpha"]["state"]) == (0, "refused")
     token = alpha.ok("attach", "--name", "helper", "--json").json()["token"]
     alpha.ok("pause", "helper", token=token)
-    refused = alpha.cli("resume", "helper", token=token)
-    assert (refused.code, "only a person" in refused.err) == (3, True)
+    with alpha.client(token) as client, pytest.raises(CallFailed) as refused:
+        client.call("resume", Pause(target="helper"))
+    assert (refused.value.exit_code, refused.value.reason) == (3, "not-a-person")
     alpha.ok("resume", "helper")
 
 
-def dies_of(beta: Host, msg_id: str) -> None:
-    """Start beta; it dies in the middle of that message."""
+def crash_on(beta: Host, msg_id: str) -> None:
+    """Start beta and wait until it crashes while handling the given message."""
     beta.begin({"FLEETTRIO_FAILPOINT": f"handling@{msg_id[-8:]}"})
     beta.wait_end()
 
 
-def test_a_message_that_kills_the_daemon_twice_is_set_aside_and_told_and_the_others_are_delivered(fleet: Fleet) -> None:
+def test_message_that_crashes_daemon_twice_is_dead_lettered_and_others_are_delivered(fleet: Fleet) -> None:
     alpha, beta = fleet["alpha"], fleet["beta"]
     beta.ok("attach", "--name", "victim", "--command", "true")
-    wait_until("alpha hears of it", lambda: alpha.agent("victim@beta"))
+    wait_until("alpha sees the agent", lambda: alpha.agent("victim@beta"))
     beta.stop()
     before = send(alpha, "victim@beta", b"before")
     poison = send(alpha, "victim@beta", b"poison")
     after = send(alpha, "victim@beta", b"after")
-    dies_of(beta, poison.msg_id)
-    dies_of(beta, poison.msg_id)
+    crash_on(beta, poison.msg_id)
+    crash_on(beta, poison.msg_id)
     beta.up({"FLEETTRIO_FAILPOINT": f"handling@{poison.msg_id[-8:]}"})
-    failed = state(alpha, poison.msg_id, "failed")
-    assert "set it aside" in failed.sentence
-    state(alpha, before.msg_id, "injected", "unconfirmed")  # it may have been on its way in when the poison struck
-    state(alpha, after.msg_id, "injected")
-    assert '"event": "set aside"' in beta.log
+    failed = wait_for_state(alpha, poison.msg_id, "failed")
+    assert "crash-suspect" in failed.reason
+    wait_for_state(alpha, before.msg_id, "injected", "unconfirmed")  # a crash may have interrupted its delivery
+    wait_for_state(alpha, after.msg_id, "injected")
+    assert '"event": "crash suspect dead-lettered"' in beta.log
     assert beta.status().broker == "connected"
 
 
-def test_three_deaths_without_a_common_message_start_the_daemon_safe_until_a_person_has_looked(fleet: Fleet) -> None:
+def test_three_unrelated_crashes_enable_safe_mode_until_operator_clears_it(fleet: Fleet) -> None:
     alpha, beta = fleet["alpha"], fleet["beta"]
     beta.ok("attach", "--name", "another", "--command", "true")
-    wait_until("alpha hears of it", lambda: alpha.agent("another@beta"))
+    wait_until("alpha sees the agent", lambda: alpha.agent("another@beta"))
     beta.stop()
     sent = []
     for number in range(3):
         sent.append(send(alpha, "another@beta", f"number {number}".encode()))
-        dies_of(beta, sent[-1].msg_id)
+        crash_on(beta, sent[-1].msg_id)
     beta.begin()
-    wait_until("it serves", lambda: beta.cli("status").code in (0, 3) and beta.broker_state() != "")
+    wait_until(
+        "the daemon accepts connections", lambda: beta.cli("status").code in (0, 3) and beta.broker_state() != ""
+    )
     status = beta.status()
-    assert (status.broker, "safe mode" in status.broker_detail) == ("kept-off", True)
-    assert "safe mode" in " ".join(beta.cli("send", "human@alpha", "not now").err.split())
-    assert any("safe mode" in problem and "3 times within a minute" in problem for problem in status.problems)
+    (reason,) = _safe_mode_problems(beta)
+    assert "3" in reason.split(), "the problem must state the number of crashes"
+    assert any(reason in problem for problem in status.problems)
+    assert (status.broker, SAFE_MODE in status.broker_detail) == ("kept-off", True)
+    assert SAFE_MODE in " ".join(beta.cli("send", "human@alpha", "not now").err.split())
     assert "fleettrio doctor --fix safe" in status.next_step
-    beta.ok("send", "another", "local mail goes on")
+    beta.ok("send", "another", "local delivery still works")
     assert beta.cli("doctor").code == 3
     beta.stop()
     beta.begin()
-    wait_until("it is safe still", lambda: any("safe mode" in text for text in _problems(beta)))
+    wait_until("the daemon is still in safe mode", lambda: beta.broker_state() and _safe_mode_problems(beta))
     beta.ok("doctor", "--fix", "safe")
     beta.wait_broker("connected")
-    for message in sent:  # one may have been on its way into its command when the next one killed the daemon
-        state(alpha, message.msg_id, "injected", "unconfirmed")
+    for message in sent:  # a crash may have interrupted the delivery of the previous message
+        wait_for_state(alpha, message.msg_id, "injected", "unconfirmed")
 
 
-def _problems(host: Host) -> list[str]:
-    return host.status().problems if host.broker_state() else []
+def _safe_mode_problems(host: Host) -> list[str]:
+    checks = host.cli("doctor", "--json").json()["checks"]
+    return [check["detail"] for check in checks if check["name"] == SAFE_MODE and not check["ok"]]
 
 
-def test_a_message_that_is_due_later_is_listed_and_called_off_or_goes_out_after_a_restart_and_who_is_silent_is_named(
+def test_scheduled_send_can_be_cancelled_survives_restart_and_reminds_once(
     fleet: Fleet,
 ) -> None:
     alpha, beta = fleet["alpha"], fleet["beta"]
     beta.ok("attach", "--name", "silent", "--command", "true")
-    wait_until("alpha hears of it", lambda: alpha.agent("silent@beta"))
-    off = alpha.ok("send", "silent@beta", "never", "--after", "1h", "--json").json()["messages"][0]
-    assert off["state"] == "scheduled"
-    assert off["short"] in alpha.ok("inbox", "--sent").text
-    assert "goes out to silent@beta at" in alpha.ok("show", off["short"]).text
-    assert "will not be" in alpha.ok("cancel", off["short"]).text
-    assert off["short"] not in alpha.ok("inbox", "--sent").text
-    due = alpha.ok("send", "silent@beta", "later", "--after", "4s", "--remind", "1s", "--json").json()["messages"][0]
+    wait_until("alpha sees the agent", lambda: alpha.agent("silent@beta"))
+    cancelled = alpha.ok("send", "silent@beta", "never", "--after", "1h", "--json").json()["messages"][0]
+    assert cancelled["state"] == "scheduled"
+    assert cancelled["short"] in alpha.ok("inbox", "--sent").text
+    shown = " ".join(alpha.ok("show", cancelled["short"]).text.split())
+    assert "silent@beta" in shown
+    assert f"fleettrio cancel {cancelled['short']}" in shown
+    assert alpha.ok("cancel", cancelled["short"], "--json").json()["messages"][0]["state"] == "recalled"
+    assert cancelled["short"] not in alpha.ok("inbox", "--sent").text
+    scheduled = alpha.ok("send", "silent@beta", "later", "--after", "4s", "--remind", "1s", "--json").json()[
+        "messages"
+    ][0]
     alpha.kill()
     alpha.up()
-    state(alpha, due["msg_id"], "injected")
-    wait_until("the reminder is there", lambda: "no answer to" in alpha.ok("inbox").text)
-    assert f"no answer to {due['short']} from silent@beta" in alpha.ok("inbox", "--take").text
+    wait_for_state(alpha, scheduled["msg_id"], "injected")
+    wait_until("the reminder arrives", lambda: scheduled["short"] in alpha.ok("inbox").text)
+    assert re.search(f"{scheduled['short']}.*silent@beta", alpha.ok("inbox", "--take").text)
     alpha.kill()
     alpha.up({"FLEETTRIO_CLOCK_OFFSET_MS": "60000"})
-    assert alpha.ok("inbox", "--all").text.count("no answer to") == 1
+    assert alpha.ok("inbox", "--all").text.count(scheduled["short"]) == 1

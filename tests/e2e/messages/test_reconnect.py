@@ -9,7 +9,7 @@ from fleettrio.schema import Inbox
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import end_process
 from fleettrio.testing.waiting import wait_until
-from tests.support.e2e.mcp_clients import bare_client
+from tests.support.e2e.mcp_clients import raw_mcp_client
 
 pytestmark = pytest.mark.slow
 
@@ -38,7 +38,7 @@ def begin_send(client, text, wait, **more):
 def test_waits_continue_after_a_restart(host, how):
     lead, worker, reader = (attach(host, name) for name in ("lead", "worker", "reader"))
     with contextlib.ExitStack() as stack:
-        client = stack.enter_context(bare_client(host, lead))
+        client = stack.enter_context(raw_mcp_client(host, lead))
         inbox = stack.enter_context(host.popen("inbox", "--take", "--wait", "60", token=reader))
         command = stack.enter_context(host.popen("send", "worker", "command", "--wait"))
         stack.callback(end_process, inbox)
@@ -71,7 +71,7 @@ def test_waits_continue_after_a_restart(host, how):
 
 def test_a_wait_that_outlasts_the_daemon_names_the_sent_message(host):
     lead, worker = attach(host, "lead"), attach(host, "worker")
-    with bare_client(host, lead) as client:
+    with raw_mcp_client(host, lead) as client:
         client.initialize()
         begin_send(client, "task", "answer", wait_s=6)
         (task,) = host.ok("inbox", "--take", "--wait", "30", "--json", token=worker).json()["messages"]

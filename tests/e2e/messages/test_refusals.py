@@ -1,7 +1,7 @@
-"""Every reason to refuse, reached on the real broker by somebody who builds his own frames.
+"""Trigger every refusal reason by publishing forged messages to a real broker.
 
-A refused message costs itself and nothing else: it is counted, told, never delivered, and the good one behind it is
-there next, on the same connection.
+A refused message is counted and never delivered. It affects nothing else: the valid message behind it is delivered
+next, on the same connection.
 """
 
 from __future__ import annotations
@@ -24,12 +24,12 @@ from fleettrio.testing.waiting import wait_until
 from fleettrio.wire.signing import REFUSAL_REASONS
 from tests.support.e2e.forger import Forged, good, raw_client, signer_of
 
-GOOD_WITHIN_S = 50.0
+DELIVERY_TIMEOUT_S = 50.0
 MINUTE_MS = 60_000
 
 
 class Target:
-    """beta with a reader, and hosts that are only keys: gamma may ask only, delta is revoked, mallory is unknown."""
+    """A pull agent on beta, plus senders without daemons: gamma may only ask, delta is revoked, mallory is unknown."""
 
     def __init__(self, fleet: Fleet) -> None:
         self.fleet = fleet
@@ -51,8 +51,8 @@ class Target:
     def refused(self) -> dict[str, int]:
         return self.beta.status().refused
 
-    def take(self, client: Client, limit_s: float) -> bytes | None:
-        """The next message of the reader, confirmed."""
+    def fetch(self, client: Client, limit_s: float) -> bytes | None:
+        """Fetch and acknowledge the reader's next message. Return its body, or None on timeout."""
         pulled: Pulled = client.call("pull", Pull(limit=1, wait_s=limit_s))
         client.call("confirm", Confirm(pulled.cursor))
         return pulled.messages[0].body if pulled.messages else None
@@ -72,11 +72,11 @@ def _now() -> int:
     return time.time_ns() // 1_000_000
 
 
-def _known_with_other_content(target: Target) -> Forged:
+def _reused_id(target: Target) -> Forged:
     first = good(target.alpha, target.gid, b"first")
     with raw_client(target.fleet) as raw, target.beta.client(target.token) as client:
         first.send(raw)
-        assert target.take(client, GOOD_WITHIN_S) == b"first"
+        assert target.fetch(client, DELIVERY_TIMEOUT_S) == b"first"
     return dataclasses.replace(first, body=b"second")
 
 
@@ -84,7 +84,7 @@ def _from_another_host(target: Target) -> Forged:
     return _with(good(target.alpha, target.gid), **{"from": good(target.host("beta"), target.gid).fields["from"]})
 
 
-# Reason and case → how it is made.
+# Maps (refusal reason, case name) to a function that builds the message.
 FORGERIES: dict[tuple[str, str], Callable[[Target], Forged]] = {
     ("malformed", "no CBOR"): lambda t: dataclasses.replace(good(t.alpha, t.gid), header=b"\xff\x00 not CBOR"),
     ("malformed", "a field missing"): lambda t: dataclasses.replace(
@@ -93,7 +93,7 @@ FORGERIES: dict[tuple[str, str], Callable[[Target], Forged]] = {
     ("malformed", "oversize"): lambda t: good(t.alpha, t.gid, b"x" * (256 * 1024 + 1)),
     ("malformed", "fleet twice"): lambda t: dataclasses.replace(good(t.alpha, t.gid), extra=(field("fleet", b"x"),)),
     ("version", "2"): lambda t: _with(good(t.alpha, t.gid), v=2),
-    ("wrong-fleet", "signed in another"): lambda t: dataclasses.replace(
+    ("wrong-fleet", "signed for another fleet"): lambda t: dataclasses.replace(
         good(t.alpha, t.gid), signer=signer_of(t.alpha, fleet="other"), extra=(field("fleet-id", "other"),)
     ),
     ("unknown-host", "mallory"): lambda t: good(t.host("mallory"), t.gid),
@@ -103,14 +103,14 @@ FORGERIES: dict[tuple[str, str], Callable[[Target], Forged]] = {
         good(t.alpha, t.gid), signer=signer_of(t.alpha, seed=bytes(32))
     ),
     ("signature", "63 bytes"): lambda t: dataclasses.replace(good(t.alpha, t.gid), sig=bytes(63)),
-    ("wrong-host", "from of beta"): _from_another_host,
+    ("wrong-host", "sender on beta"): _from_another_host,
     ("wrong-recipient", "for another inbox"): lambda t: dataclasses.replace(good(t.alpha, t.other), key=t.gid),
     ("wrong-recipient", "CC"): lambda t: dataclasses.replace(
         good(t.alpha, t.gid), extra=(field("CC", b"\0\0\0\6S\0\0\0\1x", b"A"),)
     ),
     ("unknown-kind", "DANCE"): lambda t: _with(good(t.alpha, t.gid), kind="DANCE"),
     ("not-authorised", "gamma may only ask"): lambda t: good(t.host("gamma"), t.gid),
-    ("conflict", "another body"): _known_with_other_content,
+    ("conflict", "another body"): _reused_id,
     ("expired", "a minute ago"): lambda t: good(
         t.alpha, t.gid, ts=_now() - 3 * MINUTE_MS, expiresAt=_now() - MINUTE_MS
     ),
@@ -120,29 +120,27 @@ FORGERIES: dict[tuple[str, str], Callable[[Target], Forged]] = {
 }
 
 
-def test_every_reason_is_reached() -> None:
+def test_forgeries_cover_every_refusal_reason() -> None:
     assert {reason for reason, _ in FORGERIES} == set(REFUSAL_REASONS)
 
 
-def _assert_good_one_comes(target: Target, raw: RawClient, client: Client) -> None:
-    """The next message is delivered, and it is the next one that the reader sees."""
+def _assert_next_message_is_delivered(target: Target, raw: RawClient, client: Client) -> None:
+    """Publish a valid message and assert that it is the next one that the reader receives."""
     body = f"good {_now()}".encode()
     assert good(target.alpha, target.gid, body).send(raw) == "ack"
-    assert target.take(client, GOOD_WITHIN_S) == body
+    assert target.fetch(client, DELIVERY_TIMEOUT_S) == body
 
 
-@pytest.mark.parametrize(("reason", "case"), FORGERIES, ids=lambda word: word.replace(" ", "-"))
-def test_a_forged_message_is_refused_and_the_good_one_behind_it_delivered(
-    target: Target, reason: str, case: str
-) -> None:
+@pytest.mark.parametrize(("reason", "case"), FORGERIES, ids=lambda label: label.replace(" ", "-"))
+def test_forged_message_is_refused_and_next_message_is_delivered(target: Target, reason: str, case: str) -> None:
     sessions = target.beta.log.count("session open")
     forged = FORGERIES[reason, case](target)
     before = target.refused().get(reason, 0)
     with raw_client(target.fleet) as raw, target.beta.client(target.token) as client:
         assert forged.send(raw) == "ack"
-        _assert_good_one_comes(target, raw, client)
+        _assert_next_message_is_delivered(target, raw, client)
     assert target.refused()[reason] == before + 1
-    assert target.beta.log.count("session open") == sessions, "the connection was not lost over it"
+    assert target.beta.log.count("session open") == sessions, "a refusal must not close the connection"
 
 
 POISON = {
@@ -153,38 +151,38 @@ POISON = {
 
 
 @pytest.mark.parametrize("poison", POISON.values(), ids=POISON)
-def test_poison_in_the_header_costs_one_message(target: Target, poison: bytes) -> None:
+def test_malformed_amqp_properties_affect_only_their_message(target: Target, poison: bytes) -> None:
     sessions = target.beta.log.count("session open")
     before = target.refused().get("malformed", 0)
     with raw_client(target.fleet) as raw, target.beta.client(target.token) as client:
         assert raw.publish("fleet.msg", target.gid, poison, b"poison") == "ack"
         assert raw.publish(CONTROL, "beta", poison, b"poison") == "ack"
-        _assert_good_one_comes(target, raw, client)
+        _assert_next_message_is_delivered(target, raw, client)
     wait_until("both are counted", lambda: target.refused().get("malformed", 0) == before + 2)
     assert target.beta.log.count("session open") == sessions
 
 
-def test_poison_around_a_good_message_does_no_harm(target: Target) -> None:
-    whole = dataclasses.replace(
+def test_valid_message_with_deeply_nested_extra_header_is_delivered(target: Target) -> None:
+    message = dataclasses.replace(
         good(target.alpha, target.gid, b"wrapped"), extra=(field("deep", nested_arrays(2_000), b"A"),)
     )
     with raw_client(target.fleet) as raw, target.beta.client(target.token) as client:
-        assert whole.send(raw) == "ack"
-        assert target.take(client, GOOD_WITHIN_S) == b"wrapped"
+        assert message.send(raw) == "ack"
+        assert target.fetch(client, DELIVERY_TIMEOUT_S) == b"wrapped"
 
 
-def test_a_replayed_message_is_seen_once(target: Target) -> None:
-    once = good(target.alpha, target.gid, b"once")
+def test_replayed_message_is_delivered_once(target: Target) -> None:
+    message = good(target.alpha, target.gid, b"once")
     before = target.refused()
     with raw_client(target.fleet) as raw, target.beta.client(target.token) as client:
-        assert [once.send(raw) for _ in range(3)] == ["ack"] * 3
-        assert target.take(client, GOOD_WITHIN_S) == b"once"
-        _assert_good_one_comes(target, raw, client)
+        assert [message.send(raw) for _ in range(3)] == ["ack"] * 3
+        assert target.fetch(client, DELIVERY_TIMEOUT_S) == b"once"
+        _assert_next_message_is_delivered(target, raw, client)
     assert target.refused() == before
 
 
-def test_a_copy_to_another_inbox_by_bcc_is_refused_there(target: Target) -> None:
-    """BCC is taken out by the broker: what betrays the copy is that its address is another one."""
+def test_bcc_copy_to_another_inbox_is_refused(target: Target) -> None:
+    """The broker strips the BCC header, so only the envelope's recipient reveals that the message is a copy."""
     copies = field(
         "BCC",
         b"\0\0\0" + bytes([5 + len(target.gid)]) + b"S\0\0\0" + bytes([len(target.gid)]) + target.gid.encode(),
@@ -194,5 +192,5 @@ def test_a_copy_to_another_inbox_by_bcc_is_refused_there(target: Target) -> None
     before = target.refused().get("wrong-recipient", 0)
     with raw_client(target.fleet) as raw, target.beta.client(target.token) as client:
         assert forged.send(raw) == "ack"
-        _assert_good_one_comes(target, raw, client)
+        _assert_next_message_is_delivered(target, raw, client)
     wait_until("the copy is refused", lambda: target.refused().get("wrong-recipient", 0) > before)

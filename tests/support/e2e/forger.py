@@ -1,4 +1,4 @@
-"""Messages as somebody with a login and the right (or a wrong) key could make them: every field in their hands."""
+"""Build and publish messages without a daemon, with control over every field and the signing key."""
 
 from __future__ import annotations
 
@@ -23,41 +23,43 @@ FLEET = FleetId("test")
 
 @dataclasses.dataclass(frozen=True, slots=True, kw_only=True)
 class Forged:
-    """One message as it goes out; everything can be replaced."""
+    """A message ready to publish. Use `dataclasses.replace` to corrupt any part of it."""
 
     fields: Mapping[str, Any]
     body: bytes
     signer: Signer
     header: bytes | None = None
-    """Instead of the encoded fields."""
+    """Overrides the header encoded from `fields`."""
     sig: bytes | None = None
-    """Instead of the signature."""
+    """Overrides the computed signature."""
     extra: tuple[bytes, ...] = ()
-    """More entries of the header table."""
+    """Additional entries for the AMQP header table."""
     exchange: str = MSG
     key: str = ""
-    """Routing key instead of `to`."""
+    """The routing key; defaults to the envelope's `to`."""
 
     def bytes(self) -> tuple[bytes, bytes]:
+        """Return the encoded header and its signature."""
         header = encode_header(self.fields) if self.header is None else self.header
         sig = self.signer.sign([(header, self.body)])[0][0] if self.sig is None else self.sig
         return header, sig
 
     def send(self, raw: RawClient) -> str:
+        """Publish the message and return the broker's response, such as "ack"."""
         header, sig = self.bytes()
         entries = (field("fleet", header), field("sig", sig), *self.extra)
         return raw.publish(self.exchange, self.key or self.fields["to"], properties(table(*entries)), self.body)
 
 
 def signer_of(host: Host, *, gen: int = 1, fleet: str = FLEET, seed: bytes = b"") -> Signer:
-    """Signs with the key of `host`, unless other things are given."""
+    """Return a signer for `host`. It uses the host's real key unless `seed` is given."""
     key = keys.read_host_key(host.paths)
     assert key is not None
     return Signer(FleetId(fleet), HostId(host.name), gen, seed or key.seed_bytes)
 
 
 def good(host: Host, to: Gid | str, body: bytes = b"a good message", **changes: Any) -> Forged:
-    """A SEND of the person at `host` as its own gateway would make it; `changes` are fields of the envelope."""
+    """Build a valid SEND from the operator of `host`. `changes` overrides envelope fields."""
     now = time.time_ns() // 1_000_000
     fields: dict[str, Any] = {
         "v": 1,
@@ -78,7 +80,7 @@ def good(host: Host, to: Gid | str, body: bytes = b"a good message", **changes: 
 
 
 def raw_client(fleet: Fleet, host: str = "alpha") -> RawClient:
-    """A connection with that host's login."""
+    """Connect to the fleet's virtual host with the login of `host`."""
     assert fleet.broker is not None
     user, password = fleet.logins[host]
     return RawClient(fleet.broker.port, fleet.vhost, user=user, password=password)

@@ -1,4 +1,4 @@
-"""Two fleets that have nothing in common but a broker, and a coordinator's vhost and fleet file for their leads."""
+"""Two independent fleets on one broker, whose leads communicate through a coordinator's virtual host."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from fleettrio.wire.kinds import Kind
 from tests.support.e2e.forger import Forged, good, signer_of
 
 LEADS = FleetId("leads")
-_SECTION = """[timers]
+_CONFIG = """[timers]
 beat_s = 0.5
 [coordinator]
 coord_id = "{coord_id}"
@@ -36,9 +36,10 @@ password_file = "{file}"
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Leads:
-    """alpha of the fleet `north` has lead-a, beta of `south` has lead-b; gamma is a host of the coordinator's alone.
+    """The hosts in the coordinator's fleet file, and their logins.
 
-    alpha reports the dead letters of the leads.
+    alpha (fleet `north`) hosts lead-a and reports the coordinator's dead letters. beta (fleet `south`) hosts lead-b.
+    gamma has a trusted key but no lead.
     """
 
     broker: BrokerNode
@@ -49,30 +50,30 @@ class Leads:
     logins: dict[str, tuple[str, str]]
 
     def raw(self, host: str) -> RawClient:
-        """A connection to the coordinator's vhost with that host's login."""
+        """Connect to the coordinator's virtual host with the login of `host`."""
         user, password = self.logins[host]
         return RawClient(self.broker.port, self.vhost, user=user, password=password)
 
-    def by_hand(self, host: Host, kind: Kind, to: str, **fields: object) -> Forged:
-        """Signed by `host` for the coordinator's fleet, and published to the mailbox of lead-b."""
+    def forge(self, host: Host, kind: Kind, to: str, **fields: object) -> Forged:
+        """Build a message for the mailbox of lead-b, signed by `host` for the coordinator's fleet."""
         sender = derive_gid(LEADS, host.name, HUMAN_SALT)
         changes: dict[str, Any] = {"kind": str(kind), "from": sender, **fields}
         forged = good(host, to, **changes)
         return dataclasses.replace(forged, signer=signer_of(host, fleet=LEADS), exchange="fleet.ops", key="lead.lead-b")
 
     def wait_link(self, host: Host, *states: str) -> None:
-        """Wait until the link of `host` to the coordinator is in one of these states, and its mailbox open if up."""
+        """Wait until the coordinator link of `host` is in one of `states`. "connected" also needs an open mailbox."""
 
-        def is_there() -> bool:
+        def has_state() -> bool:
             lead = host.status().fleet.coordination
             return lead is not None and lead.broker in states and (lead.broker != "connected" or lead.mailbox == "open")
 
-        wait_until(f"{host.name} is {' or '.join(states)} to the coordinator", is_there)
+        wait_until(f"{host.name} is {' or '.join(states)} to the coordinator", has_state)
 
 
 @contextlib.contextmanager
 def leads(broker: BrokerNode, room: TmuxRoom) -> Iterator[Leads]:
-    """Both fleets run; their leads are not attached yet."""
+    """Start both fleets and import the coordinator's fleet file. The caller attaches the lead agents."""
     vhost = f"leads-{secrets.token_hex(4)}"
     coord_ids = {"alpha": "lead-a", "beta": "lead-b", "gamma": "lead-c"}
     logins = {name: (f"{vhost}-{name}", secrets.token_urlsafe(12)) for name in coord_ids}
@@ -83,7 +84,7 @@ def leads(broker: BrokerNode, room: TmuxRoom) -> Iterator[Leads]:
             user, password = logins[name]
             file = Path(folder) / f"{name}.password"
             write_private(file, f"{password}\n".encode(), replace=True)
-            more = _SECTION.format(coord_id=coord_ids[name], port=broker.port, vhost=vhost, user=user, file=file)
+            more = _CONFIG.format(coord_id=coord_ids[name], port=broker.port, vhost=vhost, user=user, file=file)
             fleet = stack.enter_context(Fleet(broker, name, fleet_id=fleet_id, more=more, env=room.env))
             hosts.append(fleet[name])
         hub, gamma = Host("hub", Path(folder) / "hub"), Host("gamma", Path(folder) / "gamma")
@@ -92,18 +93,25 @@ def leads(broker: BrokerNode, room: TmuxRoom) -> Iterator[Leads]:
         hub.ok("init", "--new-fleet", LEADS)
         for host in hosts:
             grants = "send,ask,reply,broadcast,stop,pause" + ",report" * (host.name == "alpha")
-            _add(hub, host, "--coord-id", coord_ids[host.name], "--grants", grants)
-        _add(hub, gamma)
+            _add_host(hub, host, "--coord-id", coord_ids[host.name], "--grants", grants)
+        _add_host(hub, gamma)
         export = Path(folder) / "leads.cbor"
         export.write_bytes(hub.ok("host", "export").out)
         for host in hosts:
-            assert "was not imported yet" in " ".join(host.cli("doctor").text.split())
+            check = coordinator_check(host)
+            assert not check["ok"]
+            assert "fleettrio host import --coordinator" in check["fix"]
             host.ok("host", "import", "--coordinator", str(export), "--yes")
             host.stop()
             host.up()
         yield Leads(broker, hosts[0], hosts[1], gamma, vhost, logins)
 
 
-def _add(hub: Host, host: Host, *options: str) -> None:
+def coordinator_check(host: Host) -> dict[str, Any]:
+    """Run `doctor` and return the result of its `coordinator` check."""
+    return next(check for check in host.cli("doctor", "--json").json()["checks"] if check["name"] == "coordinator")
+
+
+def _add_host(hub: Host, host: Host, *options: str) -> None:
     line = next(word for word in host.ok("init").text.split() if word.startswith("ft-host-1:"))
     hub.ok("host", "add", line, "--yes", *options)

@@ -1,4 +1,4 @@
-"""Clients of `fleettrio mcp`, each a process of its own, as a harness starts them: the SDK's, and bare lines."""
+"""MCP clients for tests: the official SDK's and a raw JSON-RPC one. Each starts its own `fleettrio mcp` process."""
 
 from __future__ import annotations
 
@@ -16,44 +16,44 @@ from mcp_types import CallToolResult
 
 from fleettrio.testing.hosts import COMMAND, Host, end_process
 
-ERAS = ("auto", "legacy")
-"""The SDK's client asks `server/discover` first, or begins with `initialize`."""
+HANDSHAKES = ("auto", "legacy")
+"""The SDK's connection modes: "auto" tries `server/discover` first, and "legacy" starts with `initialize`."""
 
 
 @contextlib.asynccontextmanager
 async def sdk_client(
-    host: Host, token: str, *arguments: str, era: str = "auto", cwd: Path | None = None
+    host: Host, token: str, *arguments: str, handshake: str = "auto", cwd: Path | None = None
 ) -> AsyncIterator[Client]:
-    """The SDK's client, connected to a shim of its own that stands in `cwd`."""
+    """Start a shim in `cwd` and connect the SDK's client to it."""
     program, *rest = COMMAND
     env = {**host.env, "FLEETTRIO_TOKEN": token}
     server = StdioServerParameters(command=program, args=[*rest, "mcp", *arguments], env=env, cwd=cwd)
-    async with Client(stdio_client(server), mode=era) as client:
+    async with Client(stdio_client(server), mode=handshake) as client:
         yield client
 
 
-def facts(result: Any) -> dict[str, Any]:
-    """What a tool said, which must have been no error."""
+def tool_data(result: Any) -> dict[str, Any]:
+    """Assert that a tool call succeeded and return its structured content."""
     assert isinstance(result, CallToolResult)
     assert not result.is_error, result.content
     assert isinstance(result.structured_content, dict)
     return result.structured_content
 
 
-def error(result: Any) -> dict[str, Any]:
-    """What a tool said of a call that could not be done."""
+def tool_error(result: Any) -> dict[str, Any]:
+    """Assert that a tool call failed and return its structured content."""
     assert isinstance(result, CallToolResult)
     assert result.is_error, result.structured_content
     assert isinstance(result.structured_content, dict)
     return result.structured_content
 
 
-class Bare:
-    """A client of lines: what the SDK's never does."""
+class RawMcpClient:
+    """A line-based JSON-RPC client, for input and orderings that the SDK's client cannot produce."""
 
     def __init__(self, process: subprocess.Popen[bytes]) -> None:
         self.process = process
-        self._ids = 0
+        self._last_id = 0
 
     def send(self, line: bytes) -> None:
         assert self.process.stdin is not None
@@ -61,46 +61,46 @@ class Bare:
         self.process.stdin.flush()
 
     def begin(self, method: str, **params: Any) -> int:
-        """Send a request; returns its id."""
-        self._ids += 1
-        request = {"jsonrpc": "2.0", "id": self._ids, "method": method, "params": params}
+        """Send a request and return its id without waiting for the response."""
+        self._last_id += 1
+        request = {"jsonrpc": "2.0", "id": self._last_id, "method": method, "params": params}
         self.send(json.dumps(request).encode() + b"\n")
-        return self._ids
+        return self._last_id
 
     def read(self) -> dict[str, Any]:
-        """The next line."""
+        """Read the next JSON-RPC message."""
         assert self.process.stdout is not None
         message = json.loads(self.process.stdout.readline())
         assert isinstance(message, dict)
         return message
 
-    def ask(self, method: str, **params: Any) -> dict[str, Any]:
-        """A request and its answer."""
+    def request(self, method: str, **params: Any) -> dict[str, Any]:
+        """Send a request and return its response, discarding any messages that arrive before it."""
         request_id = self.begin(method, **params)
         while (message := self.read()).get("id") != request_id:
             pass
         return message
 
     def call(self, tool: str, **arguments: Any) -> dict[str, Any]:
-        """The result of a tool."""
-        result = self.ask("tools/call", name=tool, arguments=arguments)["result"]
+        """Call a tool and return its result."""
+        result = self.request("tools/call", name=tool, arguments=arguments)["result"]
         assert isinstance(result, dict)
         return result
 
     def initialize(self, name: str = "test") -> None:
-        """The handshake of the older era."""
+        """Perform the legacy `initialize` handshake."""
         info = {"name": name, "version": "1"}
-        answer = self.ask("initialize", protocolVersion="2025-06-18", capabilities={}, clientInfo=info)
-        assert answer["result"]["protocolVersion"] == "2025-06-18"
+        response = self.request("initialize", protocolVersion="2025-06-18", capabilities={}, clientInfo=info)
+        assert response["result"]["protocolVersion"] == "2025-06-18"
         self.send(b'{"jsonrpc":"2.0","method":"notifications/initialized"}\n')
 
 
 @contextlib.contextmanager
-def bare_client(host: Host, token: str, *arguments: str) -> Iterator[Bare]:
-    """A shim and its pipes."""
+def raw_mcp_client(host: Host, token: str, *arguments: str) -> Iterator[RawMcpClient]:
+    """Start a shim and connect a raw client to it, without a handshake."""
     process = host.popen("mcp", *arguments, token=token)
     try:
-        yield Bare(process)
+        yield RawMcpClient(process)
     finally:
         end_process(process)
         for pipe in (process.stdin, process.stdout, process.stderr):

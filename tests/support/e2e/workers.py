@@ -1,4 +1,4 @@
-"""The demo's worker in a pane of a host: a real program that reads each brief by the command line and answers."""
+"""Agents for end-to-end tests: the demo worker, which reads tasks and replies through the CLI, and a fake agent."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from fleettrio.testing.agents.room import StandIn, TmuxRoom
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import wait_until
 
-BRIEF = (
+TASK = (
     "請檢查 src/core 的改動，特別是重試。\n🙂 and tell me in one line what you think;\nlast line ends with a semicolon;"
 )
 
 
-def coder(work: Path) -> str:
-    """Configuration of a host: fast beats, and the profile `coder`, by which the demo's worker is started in `work`."""
+def coder_config(work: Path) -> str:
+    """Return host configuration with fast heartbeats and a `coder` profile that runs the demo worker in `work`."""
     program = [sys.executable, "-P", "-m", "fleettrio.demo.worker"]
     command = json.dumps([*program, "--log", f"{work}/log.jsonl", "--hold", f"{work}/hold"])
     return f"""
@@ -34,15 +34,15 @@ harness = "script"
 
 
 class Worker:
-    """One worker; its log says what it did with each brief. While the hold file is there it sits on its answers."""
+    """A demo worker in a tmux pane, attached to a host. It logs each step that it takes on a task."""
 
     def __init__(self, room: TmuxRoom, host: Host, name: str = "worker") -> None:
         self._log = room.folder / f"{secrets.token_hex(4)}.jsonl"
         self._hold = room.folder / f"{secrets.token_hex(4)}.hold"
-        own = [f"{key}={host.env[key]}" for key in ("FLEETTRIO_HOME", "PYTHONPATH")]
+        variables = [f"{key}={host.env[key]}" for key in ("FLEETTRIO_HOME", "PYTHONPATH")]
         program = [sys.executable, "-P", "-m", "fleettrio.demo.worker"]
-        self.pane = room.run(["env", *own, *program, "--log", str(self._log), "--hold", str(self._hold)])
-        wait_until(f"{name} has begun", lambda: self.events("begun"))
+        self.pane = room.run(["env", *variables, *program, "--log", str(self._log), "--hold", str(self._hold)])
+        wait_until(f"{name} has started", lambda: self.events("begun"))
         host.ok("attach", "--name", name, "--pane", f"{room.socket}:{self.pane}", "--harness", "script")
 
     def events(self, name: str) -> list[dict[str, Any]]:
@@ -53,9 +53,10 @@ class Worker:
         return next((event for event in self.events(name) if event["id"] == short), None)
 
     def wait_event(self, name: str, short: str) -> dict[str, Any]:
-        return wait_until(f"the worker: {name} {short}", lambda: self.find(name, short))
+        return wait_until(f"the worker logs {name} for {short}", lambda: self.find(name, short))
 
     def hold(self) -> None:
+        """Make the worker withhold its replies until `release` is called."""
         self._hold.touch()
 
     def release(self) -> None:
@@ -63,7 +64,7 @@ class Worker:
 
 
 def stand_in(room: TmuxRoom, host: Host, name: str, *options: str) -> StandIn:
-    """A composer that only writes down its turns, in a pane, attached to the host."""
+    """Start a fake agent in a pane and attach it to `host`. The agent only records its input."""
     agent = room.place(*options)
     wait_until(f"{name} is on the screen", lambda: "stand-in agent" in room.screen(agent.pane))
     host.ok("attach", "--name", name, "--pane", agent.target, "--harness", "script")
@@ -71,7 +72,7 @@ def stand_in(room: TmuxRoom, host: Host, name: str, *options: str) -> StandIn:
 
 
 def tcp_sockets(pid: int) -> list[str]:
-    """The open TCP sockets of a process, as /proc names them."""
+    """Return the open TCP sockets of a process, each as `socket:[INODE]`."""
     net = Path(f"/proc/{pid}/net")
     inodes = {line.split()[9] for table in ("tcp", "tcp6") for line in (net / table).read_text().splitlines()[1:]}
     links = []
