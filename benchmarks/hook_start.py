@@ -1,8 +1,9 @@
-"""What a hook costs from start to exit, against `python -c pass`: `python benchmarks/hook_start.py [--rounds 30]`.
+"""Compare a hook's run time with `python -c pass`: `python benchmarks/hook_start.py [--rounds 30]`.
 
-The daemon is up with nothing for the agent, up with 100 messages held for others, down, and deaf (it accepts and never
-answers). Prints the median of each in milliseconds and how many times `python -c pass` that is; a deaf daemon has a
-bound in milliseconds instead. Exit 1 when one is over its bound.
+The daemon is in turn running with no queued messages, running with 100 messages queued for another agent, unresponsive
+(it accepts connections but never replies) and stopped. Each case prints its median in milliseconds and its ratio to
+`python -c pass`. The unresponsive case has a limit in milliseconds; the others limit the ratio. The exit code is 1 if
+any case exceeds its limit.
 """
 
 from __future__ import annotations
@@ -17,9 +18,9 @@ from fleettrio.testing.costs import beside
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host
 
-MOST_TIMES = 3.0
-DEAF_MOST_MS = 300.0
-HELD = 100
+MAX_RATIO = 3.0
+UNRESPONSIVE_MAX_MS = 300.0
+QUEUED = 100
 HOOK = [sys.executable, "-P", "-m", "fleettrio.clients.hook", "claude"]
 
 
@@ -29,23 +30,23 @@ def prompt() -> bytes:
 
 
 def compare(name: str, rounds: int, env: Mapping[str, str], *, bound_ms: float = 0.0) -> bool:
-    """One line of the table."""
+    """Measure one case, print its table row and return whether it is within its limit."""
     empty, hook = beside(HOOK, env, given=[prompt() for _ in range(rounds)])
     base, spent = empty.wall, hook.wall
-    is_good = spent < bound_ms if bound_ms else spent <= MOST_TIMES * base
-    bound = f"{bound_ms:.0f} ms" if bound_ms else f"{MOST_TIMES:.0f}x"
-    print(f"{name:24} {base:8.1f} {spent:8.1f} {spent / base:7.2f}x  at most {bound:7} {'ok' if is_good else 'OVER'}")
-    return is_good
+    passed = spent < bound_ms if bound_ms else spent <= MAX_RATIO * base
+    bound = f"{bound_ms:.0f} ms" if bound_ms else f"{MAX_RATIO:.0f}x"
+    print(f"{name:24} {base:8.1f} {spent:8.1f} {spent / base:7.2f}x  at most {bound:7} {'ok' if passed else 'OVER'}")
+    return passed
 
 
 def fill(host: Host) -> None:
     token = json.loads(host.ok("attach", "--name", "others", "--json").out)["token"]
-    for number in range(HELD):
+    for number in range(QUEUED):
         host.ok("send", "others", f"message {number}", token=host.operator_token)
     assert token
 
 
-def end(host: Host) -> None:
+def stop(host: Host) -> None:
     host.thaw()
     host.stop()
 
@@ -60,10 +61,10 @@ def main() -> int:
         env = {**host.env, "FLEETTRIO_TOKEN": attached["token"]}
         print(f"{'daemon':24} {'pass ms':>8} {'hook ms':>8}   ratio  (median of {rounds})")
         cases: list[tuple[str, Callable[[], object], float]] = [
-            ("up, nothing waits", lambda: None, 0.0),
-            (f"up, {HELD} held for others", lambda: fill(host), 0.0),
-            ("deaf", host.freeze, DEAF_MOST_MS),
-            ("down", lambda: end(host), 0.0),
+            ("up, nothing queued", lambda: None, 0.0),
+            (f"up, {QUEUED} in other inbox", lambda: fill(host), 0.0),
+            ("unresponsive", host.freeze, UNRESPONSIVE_MAX_MS),
+            ("down", lambda: stop(host), 0.0),
         ]
         results = []
         for name, prepare, bound_ms in cases:

@@ -1,6 +1,6 @@
-"""What `fleettrio mcp` costs: its start over that of an empty Python, and the memory of one that is at work.
+"""Measure the start-up time, call latency and peak memory of `fleettrio mcp`.
 
-python benchmarks/mcp_shim.py [ROUNDS]    with fleettrio importable; prints milliseconds (medians) and MiB
+Run `python benchmarks/mcp_shim.py [ROUNDS]` with fleettrio importable. Times are medians in milliseconds.
 """
 
 from __future__ import annotations
@@ -24,14 +24,14 @@ CALL = b'{"jsonrpc":"2.0","id":2,"method":"tools/call","params":{"name":"fleet_l
 
 def measure_start(env: dict[str, str], rounds: int) -> None:
     empties, shims = beside(SHIM, env, given=[b""] * rounds)
-    for what, empty, shim in zip(("on the wall", "of the processor"), empties, shims, strict=True):
+    for clock, empty, shim in zip(("wall time", "CPU time"), empties, shims, strict=True):
         print(
-            f"start {what}: python -c pass {empty:.0f} ms, fleettrio mcp {shim:.0f} ms, over it {shim - empty:.0f} ms"
+            f"start {clock}: python -c pass {empty:.0f} ms, fleettrio mcp {shim:.0f} ms, overhead {shim - empty:.0f} ms"
         )
 
 
-def measure_work(host: Host) -> None:
-    """A shim in the middle of a session: memory, and the round trip of a call."""
+def measure_session(host: Host) -> None:
+    """Print the call latency and peak memory of a shim with an open session."""
     process = host.popen("mcp")
     assert process.stdin is not None
     assert process.stdout is not None
@@ -39,7 +39,7 @@ def measure_work(host: Host) -> None:
     process.stdin.flush()
     began = time.perf_counter()
     process.stdout.readline()
-    print(f"initialize, with the SDK loaded for it: {(time.perf_counter() - began) * 1000:.0f} ms")
+    print(f"initialize, including the SDK import: {(time.perf_counter() - began) * 1000:.0f} ms")
     times = []
     for _ in range(30):
         began = time.perf_counter()
@@ -47,9 +47,9 @@ def measure_work(host: Host) -> None:
         process.stdin.flush()
         process.stdout.readline()
         times.append((time.perf_counter() - began) * 1000)
-    facts = Path(f"/proc/{process.pid}/status").read_text()
-    peak = next(int(line.split()[1]) for line in facts.splitlines() if line.startswith("VmHWM"))
-    print(f"a call of fleet_list: {statistics.median(times):.1f} ms; memory at its highest: {peak / 1024:.1f} MiB")
+    status = Path(f"/proc/{process.pid}/status").read_text()
+    peak = next(int(line.split()[1]) for line in status.splitlines() if line.startswith("VmHWM"))
+    print(f"fleet_list call: {statistics.median(times):.1f} ms; peak memory: {peak / 1024:.1f} MiB")
     process.communicate()
 
 
@@ -57,7 +57,7 @@ def main() -> None:
     rounds = int(sys.argv[1]) if len(sys.argv) > 1 else 30
     with Fleet(None, "alpha") as fleet:
         measure_start(fleet["alpha"].env, rounds)
-        measure_work(fleet["alpha"])
+        measure_session(fleet["alpha"])
 
 
 if __name__ == "__main__":

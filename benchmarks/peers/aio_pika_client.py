@@ -1,4 +1,4 @@
-"""aio-pika as its documentation shows it, with many publishes in flight; `--uvloop` runs it on uvloop."""
+"""Baseline: aio-pika used as documented, with many publishes in flight. `--uvloop` runs it on uvloop."""
 
 from __future__ import annotations
 
@@ -31,54 +31,54 @@ async def publish() -> None:
 
 
 async def consume() -> None:
-    got, over = job.Got(), asyncio.Event()
+    received, done = job.Received(), asyncio.Event()
 
-    async def delivered(found: AbstractIncomingMessage) -> None:
-        await found.ack()
-        if got.note(found.body):
-            over.set()
+    async def delivered(incoming: AbstractIncomingMessage) -> None:
+        await incoming.ack()
+        if received.record(incoming.body):
+            done.set()
 
     async with connected() as (channel, _):
         await (await channel.get_queue(job.HOP)).consume(delivered)
         job.ready()
-        await over.wait()
-        got.tell()
+        await done.wait()
+        received.report()
 
 
 async def serve() -> None:
-    answered, over = 0, asyncio.Event()
+    answered, done = 0, asyncio.Event()
 
     async with connected() as (channel, exchange):
 
-        async def delivered(found: AbstractIncomingMessage) -> None:
+        async def delivered(incoming: AbstractIncomingMessage) -> None:
             nonlocal answered
-            await exchange.publish(message(found.body), job.ANSWER, mandatory=True)
-            await found.ack()
+            await exchange.publish(message(incoming.body), job.ANSWER, mandatory=True)
+            await incoming.ack()
             answered += 1
-            if answered == job.COUNT + job.WARM:
-                over.set()
+            if answered == job.COUNT + job.WARMUP:
+                done.set()
 
         await (await channel.get_queue(job.ASK)).consume(delivered)
         job.ready()
-        await over.wait()
+        await done.wait()
 
 
 async def call() -> None:
-    trips, answers = job.Trips(), asyncio.Queue[int]()
+    trips, answers = job.RoundTrips(), asyncio.Queue[int]()
 
-    async def delivered(found: AbstractIncomingMessage) -> None:
-        await found.ack()
-        answers.put_nowait(job.number_of(found.body))
+    async def delivered(incoming: AbstractIncomingMessage) -> None:
+        await incoming.ack()
+        answers.put_nowait(job.number_of(incoming.body))
 
     async with connected() as (channel, exchange):
         await (await channel.get_queue(job.ANSWER)).consume(delivered)
-        is_over = False
-        while not is_over:
+        is_done = False
+        while not is_done:
             number = trips.begin()
             await exchange.publish(message(job.body(number)), job.ASK, mandatory=True)
             assert await answers.get() == number
-            is_over = trips.end()
-        trips.tell()
+            is_done = trips.end()
+        trips.report()
 
 
 job.run({"publish": publish, "consume": consume, "serve": serve, "call": call})

@@ -1,4 +1,4 @@
-"""FastStream on RabbitMQ: decorated subscribers that acknowledge by hand, persistent and confirmed publishes."""
+"""Baseline: FastStream on RabbitMQ, with manual acknowledgements and persistent, confirmed publishes."""
 
 from __future__ import annotations
 
@@ -14,19 +14,19 @@ EXCHANGE = RabbitExchange(job.EXCHANGE, type=ExchangeType.TOPIC, durable=True, d
 BROKER = RabbitBroker(job.URL, default_channel=Channel(prefetch_count=job.WINDOW), logger=None)
 
 
-def subscribe(name: str, take: Callable[[bytes], Awaitable[bool]]) -> asyncio.Event:
-    """Call `take` for each delivery, then acknowledge it; the event is set behind the one for which it said True."""
-    over = asyncio.Event()
+def subscribe(name: str, handle: Callable[[bytes], Awaitable[bool]]) -> asyncio.Event:
+    """Pass each delivery to `handle` and acknowledge it. Return an event that is set once `handle` returns True."""
+    done = asyncio.Event()
     queue = RabbitQueue(name, durable=True, declare=False, routing_key=name)
 
     @BROKER.subscriber(queue, EXCHANGE, ack_policy=AckPolicy.MANUAL)
-    async def delivered(content: bytes, found: RabbitMessage) -> None:
-        is_over = await take(content)
-        await found.ack()
-        if is_over:
-            over.set()
+    async def delivered(content: bytes, incoming: RabbitMessage) -> None:
+        is_done = await handle(content)
+        await incoming.ack()
+        if is_done:
+            done.set()
 
-    return over
+    return done
 
 
 async def send(key: str, content: bytes) -> Any:
@@ -43,52 +43,52 @@ async def publish() -> None:
 
 
 async def consume() -> None:
-    got = job.Got()
+    received = job.Received()
 
-    async def take(content: bytes) -> bool:
-        return got.note(content)
+    async def handle(content: bytes) -> bool:
+        return received.record(content)
 
-    over = subscribe(job.HOP, take)
+    done = subscribe(job.HOP, handle)
     async with BROKER:
         await BROKER.start()
         job.ready()
-        await over.wait()
-        got.tell()
+        await done.wait()
+        received.report()
 
 
 async def serve() -> None:
     answered = 0
 
-    async def take(content: bytes) -> bool:
+    async def handle(content: bytes) -> bool:
         nonlocal answered
         await send(job.ANSWER, content)
         answered += 1
-        return answered == job.COUNT + job.WARM
+        return answered == job.COUNT + job.WARMUP
 
-    over = subscribe(job.ASK, take)
+    done = subscribe(job.ASK, handle)
     async with BROKER:
         await BROKER.start()
         job.ready()
-        await over.wait()
+        await done.wait()
 
 
 async def call() -> None:
-    trips, answers = job.Trips(), asyncio.Queue[int]()
+    trips, answers = job.RoundTrips(), asyncio.Queue[int]()
 
-    async def take(content: bytes) -> bool:
+    async def handle(content: bytes) -> bool:
         answers.put_nowait(job.number_of(content))
         return False
 
-    subscribe(job.ANSWER, take)
+    subscribe(job.ANSWER, handle)
     async with BROKER:
         await BROKER.start()
-        is_over = False
-        while not is_over:
+        is_done = False
+        while not is_done:
             number = trips.begin()
             await send(job.ASK, job.body(number))
             assert await answers.get() == number
-            is_over = trips.end()
-        trips.tell()
+            is_done = trips.end()
+        trips.report()
 
 
 job.run({"publish": publish, "consume": consume, "serve": serve, "call": call})

@@ -1,6 +1,6 @@
-"""What the peers share: the job they are given, the messages they send, how they time it and what they tell.
+"""Code shared by the baseline clients: job parameters, message bodies, timing and reporting.
 
-Messages carry their number in their first eight bytes, so that a consumer can say which ones it got, and how often.
+The first eight bytes of a message hold its sequence number, so a consumer can detect losses and duplicates.
 """
 
 from __future__ import annotations
@@ -20,10 +20,10 @@ USER, PASSWORD = "guest", "guest"
 COUNT, WINDOW = JOB["count"], JOB["window"]
 URL = f"amqp://{USER}:{PASSWORD}@{HOST}:{PORT}/{VHOST}"
 EXCHANGE, HOP, ASK, ANSWER = "peers", "hop", "ask", "answer"
-WARM = 20
-"""Calls before those that count."""
+WARMUP = 20
+"""Number of initial calls that are excluded from the results."""
 
-_REST = os.urandom(JOB["body"] - 8)
+_PADDING = os.urandom(JOB["body"] - 8)
 HEADERS: dict[str, Any] = {
     "kind": "brief",
     "version": 1,
@@ -35,11 +35,11 @@ HEADERS: dict[str, Any] = {
     "until": 1_750_000_600_000,
     "mark": bytearray(os.urandom(64)),
 }
-"""As many fields, of the kinds and sizes, that a signed message has."""
+"""Headers that match a signed fleettrio message in number, type and size."""
 
 
 def body(number: int) -> bytes:
-    return number.to_bytes(8, "big") + _REST
+    return number.to_bytes(8, "big") + _PADDING
 
 
 def number_of(data: bytes) -> int:
@@ -51,7 +51,7 @@ def ready() -> None:
 
 
 class Meter:
-    """Seconds by the machine's clock and CPU seconds of this process, from `begin` to `end`; told as JSON."""
+    """Measures wall time and this process's CPU time from `begin` to `end`, and prints them as JSON."""
 
     def __init__(self) -> None:
         self.begin()
@@ -59,63 +59,63 @@ class Meter:
     def begin(self) -> None:
         self._began, self._cpu = time.monotonic(), time.process_time()
 
-    def end(self, **more: Any) -> None:
-        told = {"began": self._began, "ended": time.monotonic(), "cpu": time.process_time() - self._cpu}
-        print(json.dumps({**told, **more}), flush=True)
+    def end(self, **extra: Any) -> None:
+        timings = {"began": self._began, "ended": time.monotonic(), "cpu": time.process_time() - self._cpu}
+        print(json.dumps({**timings, **extra}), flush=True)
 
 
-class Got:
-    """Which numbers came."""
+class Received:
+    """The sequence numbers that a consumer has received."""
 
     def __init__(self) -> None:
         self.numbers: list[int] = []
         self._meter = Meter()
 
-    def note(self, data: bytes) -> bool:
-        """True when it was the last one."""
+    def record(self, data: bytes) -> bool:
+        """Record a message and return True if it is the last one expected."""
         if not self.numbers:
             self._meter.begin()
         self.numbers.append(number_of(data))
         return len(self.numbers) == COUNT
 
-    def tell(self) -> None:
+    def report(self) -> None:
         self._meter.end(got=len(self.numbers), distinct=len(set(self.numbers) & set(range(COUNT))))
 
 
-class Trips:
-    """Round trips one after the other; the first few do not count."""
+class RoundTrips:
+    """Times sequential round trips, excluding the warm-up calls."""
 
     def __init__(self) -> None:
         self._seconds: list[float] = []
         self._since = 0.0
 
     def begin(self) -> int:
-        """The number of the call that begins."""
+        """Start timing a call and return its sequence number."""
         self._since = time.perf_counter()
         return len(self._seconds)
 
     def end(self) -> bool:
-        """True when it was the last one."""
+        """Stop timing the current call and return True if it was the last one."""
         self._seconds.append(time.perf_counter() - self._since)
-        return len(self._seconds) == COUNT + WARM
+        return len(self._seconds) == COUNT + WARMUP
 
-    def tell(self) -> None:
-        print(json.dumps({"seconds": self._seconds[WARM:]}), flush=True)
+    def report(self) -> None:
+        print(json.dumps({"seconds": self._seconds[WARMUP:]}), flush=True)
 
 
 async def keep_in_flight(send: Callable[[int], Awaitable[object]]) -> None:
-    """`send(number)` for every message, at most WINDOW at the same time."""
+    """Call `send(number)` for every message, with at most WINDOW calls running concurrently."""
     numbers = iter(range(COUNT))
 
-    async def lane() -> None:
+    async def worker() -> None:
         for number in numbers:
             await send(number)
 
-    await asyncio.gather(*(lane() for _ in range(min(WINDOW, COUNT))))
+    await asyncio.gather(*(worker() for _ in range(min(WINDOW, COUNT))))
 
 
 def run(modes: dict[str, Callable[[], Any]]) -> None:
-    """The function of the mode asked for; a coroutine runs on asyncio's own loop, or on uvloop with `--uvloop`."""
+    """Run the function for the requested mode. Coroutines run on asyncio, or on uvloop with `--uvloop`."""
     work = modes[MODE]()
     if not asyncio.iscoroutine(work):
         return

@@ -1,4 +1,4 @@
-"""pika's callback client: many publishes in flight, confirms and deliveries as callbacks."""
+"""Baseline: pika's callback-based `SelectConnection`, with many publishes in flight."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ PROPERTIES = pika.BasicProperties(headers=HEADERS, delivery_mode=2)
 
 
 def with_channel(use: Callable[[Any, Callable[[], None]], None]) -> None:
-    """Connect, call `use(channel, close)` and run until `close` was called."""
+    """Connect, call `use(channel, close)` and run the I/O loop until `close` is called."""
 
     def opened(connection: Any) -> None:
         connection.channel(on_open_callback=lambda channel: use(channel, connection.close))
@@ -22,10 +22,10 @@ def with_channel(use: Callable[[Any, Callable[[], None]], None]) -> None:
         connection.ioloop.stop()
 
     def refused(_connection: Any, reason: object) -> None:
-        raise SystemExit(f"no connection: {reason}")
+        raise SystemExit(f"cannot connect to the broker: {reason}")
 
-    place = pika.ConnectionParameters(job.HOST, job.PORT, job.VHOST, pika.PlainCredentials(job.USER, job.PASSWORD))
-    pika.SelectConnection(place, opened, refused, closed).ioloop.start()
+    parameters = pika.ConnectionParameters(job.HOST, job.PORT, job.VHOST, pika.PlainCredentials(job.USER, job.PASSWORD))
+    pika.SelectConnection(parameters, opened, refused, closed).ioloop.start()
 
 
 def send(channel: Any, key: str, content: bytes) -> None:
@@ -33,6 +33,8 @@ def send(channel: Any, key: str, content: bytes) -> None:
 
 
 class Publisher:
+    """Publishes all messages, keeping at most `job.WINDOW` of them unconfirmed."""
+
     def __init__(self, channel: Any, close: Callable[[], None]) -> None:
         self._channel, self._close = channel, close
         self._sent = self._done = 0
@@ -47,8 +49,8 @@ class Publisher:
             send(self._channel, job.HOP, job.body(self._sent))
             self._sent += 1
 
-    def _confirmed(self, word: Any) -> None:
-        self._done = word.method.delivery_tag if word.method.multiple else self._done + 1
+    def _confirmed(self, frame: Any) -> None:
+        self._done = frame.method.delivery_tag if frame.method.multiple else self._done + 1
         if self._done < job.COUNT:
             self._fill()
         else:
@@ -57,13 +59,13 @@ class Publisher:
 
 
 def consume() -> None:
-    got = job.Got()
+    received = job.Received()
 
     def use(channel: Any, close: Callable[[], None]) -> None:
         def delivered(_channel: Any, method: Any, _properties: Any, content: bytes) -> None:
             channel.basic_ack(method.delivery_tag)
-            if got.note(content):
-                got.tell()
+            if received.record(content):
+                received.report()
                 close()
 
         channel.basic_qos(prefetch_count=job.WINDOW)
@@ -73,7 +75,7 @@ def consume() -> None:
 
 
 def serve() -> None:
-    """Each request is acknowledged once its answer is confirmed."""
+    """Answer requests, acknowledging each one once its answer is confirmed."""
     open_requests: dict[int, int] = {}
     answered = 0
 
@@ -84,11 +86,11 @@ def serve() -> None:
             open_requests[answered] = method.delivery_tag
             send(channel, job.ANSWER, content)
 
-        def confirmed(word: Any) -> None:
+        def confirmed(frame: Any) -> None:
             for tag in sorted(open_requests):
-                if tag == word.method.delivery_tag or (word.method.multiple and tag < word.method.delivery_tag):
+                if tag == frame.method.delivery_tag or (frame.method.multiple and tag < frame.method.delivery_tag):
                     channel.basic_ack(open_requests.pop(tag))
-            if answered == job.COUNT + job.WARM and not open_requests:
+            if answered == job.COUNT + job.WARMUP and not open_requests:
                 close()
 
         channel.confirm_delivery(confirmed)
@@ -98,11 +100,13 @@ def serve() -> None:
 
 
 class Caller:
+    """Makes sequential calls, waiting for both the publisher confirm and the answer of each."""
+
     def __init__(self, channel: Any, close: Callable[[], None]) -> None:
         self._channel, self._close = channel, close
-        self._trips = job.Trips()
+        self._trips = job.RoundTrips()
         self._waiting: set[str] = set()
-        channel.confirm_delivery(lambda _word: self._came("confirm"))
+        channel.confirm_delivery(lambda _frame: self._on_event("confirm"))
         channel.basic_consume(job.ANSWER, self._answered, callback=lambda _ok: self._ask())
 
     def _ask(self) -> None:
@@ -111,14 +115,14 @@ class Caller:
 
     def _answered(self, _channel: Any, method: Any, _properties: Any, _content: bytes) -> None:
         self._channel.basic_ack(method.delivery_tag)
-        self._came("answer")
+        self._on_event("answer")
 
-    def _came(self, what: str) -> None:
-        self._waiting.discard(what)
+    def _on_event(self, event: str) -> None:
+        self._waiting.discard(event)
         if self._waiting:
             return
         if self._trips.end():
-            self._trips.tell()
+            self._trips.report()
             self._close()
         else:
             self._ask()

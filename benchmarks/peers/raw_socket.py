@@ -1,4 +1,4 @@
-"""The ceiling: a socket, frames that were encoded before, and as little else as AMQP allows."""
+"""Baseline for the upper bound: a plain socket, pre-encoded frames and the minimum that AMQP requires."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ METHOD, BODY = 1, 3
 DELIVER, ACK = (60).to_bytes(2, "big") + (60).to_bytes(2, "big"), (60).to_bytes(2, "big") + (80).to_bytes(2, "big")
 
 
-class Wire:
-    """One connection with one channel, confirms on."""
+class Connection:
+    """An AMQP connection with one channel in confirm mode."""
 
     def __init__(self) -> None:
         self._socket = socket.create_connection((job.HOST, job.PORT))
@@ -32,10 +32,10 @@ class Wire:
         self._socket.sendall(data)
 
     def read(self) -> Iterator[tuple[int, bytes]]:
-        """Type and content of the frames that one read completes."""
+        """Read once and yield the type and payload of each completed frame."""
         chunk = self._socket.recv(1 << 20)
         if not chunk:
-            raise SystemExit("the broker hung up")
+            raise SystemExit("the broker closed the connection")
         data, at = self._rest + chunk, 0
         while len(data) - at >= 8:
             after = at + 8 + int.from_bytes(data[at + 3 : at + 7], "big")
@@ -59,20 +59,20 @@ class Wire:
 
 
 class Message:
-    """A whole publish as bytes; only the number in it changes."""
+    """The pre-encoded frames of a publish, in which only the sequence number varies."""
 
     def __init__(self, key: str) -> None:
         content = job.body(0)
         properties = commands.Basic.Properties(headers=job.HEADERS, delivery_mode=2)
         method = commands.Basic.Publish(exchange=job.EXCHANGE, routing_key=key, mandatory=True)
         payload = frame.marshal(body.ContentBody(content), 1)
-        self._before = (
+        self._prefix = (
             frame.marshal(method, 1) + frame.marshal(header.ContentHeader(0, len(content), properties), 1) + payload[:7]
         )
-        self._behind = payload[15:]
+        self._suffix = payload[15:]
 
     def numbered(self, numbers: range) -> bytes:
-        return b"".join(self._before + number.to_bytes(8, "big") + self._behind for number in numbers)
+        return b"".join(self._prefix + number.to_bytes(8, "big") + self._suffix for number in numbers)
 
 
 def ack_up_to(tag: int) -> bytes:
@@ -85,79 +85,79 @@ def delivery_tag(method: bytes) -> int:
 
 
 def confirmed(method: bytes, before: int) -> int:
-    """How many publishes are confirmed behind this Basic.Ack; the broker confirms ours in their order."""
+    """Return the number of confirmed publishes after this Basic.Ack. The broker confirms them in order."""
     tag, is_multiple = int.from_bytes(method[4:12], "big"), method[12] & 1
     return tag if is_multiple else before + 1
 
 
 def publish() -> None:
-    wire, message = Wire(), Message(job.HOP)
+    connection, message = Connection(), Message(job.HOP)
     sent = done = 0
     meter = job.Meter()
     while done < job.COUNT:
-        room = min(job.WINDOW - (sent - done), job.COUNT - sent)
-        if room:
-            wire.write(message.numbered(range(sent, sent + room)))
-            sent += room
-        for kind, content in wire.read():
+        free = min(job.WINDOW - (sent - done), job.COUNT - sent)
+        if free:
+            connection.write(message.numbered(range(sent, sent + free)))
+            sent += free
+        for kind, content in connection.read():
             if kind == METHOD and content.startswith(ACK):
                 done = confirmed(content, done)
     meter.end()
-    wire.close()
+    connection.close()
 
 
 def consume() -> None:
-    wire, got = Wire(), job.Got()
-    wire.write(frame.marshal(commands.Basic.Consume(queue=job.HOP), 1))
+    connection, received = Connection(), job.Received()
+    connection.write(frame.marshal(commands.Basic.Consume(queue=job.HOP), 1))
     job.ready()
-    tag, is_over = 0, False
-    while not is_over:
+    tag, is_done = 0, False
+    while not is_done:
         acked = tag
-        for kind, content in wire.read():
+        for kind, content in connection.read():
             if kind == METHOD and content.startswith(DELIVER):
-                coming = delivery_tag(content)
+                next_tag = delivery_tag(content)
             elif kind == BODY:
-                tag, is_over = coming, got.note(content)
+                tag, is_done = next_tag, received.record(content)
         if tag > acked:
-            wire.write(ack_up_to(tag))
-    got.tell()
-    wire.close()
+            connection.write(ack_up_to(tag))
+    received.report()
+    connection.close()
 
 
 def serve() -> None:
-    wire, message, answered = Wire(), Message(job.ANSWER), 0
-    wire.write(frame.marshal(commands.Basic.Consume(queue=job.ASK), 1))
+    connection, message, answered = Connection(), Message(job.ANSWER), 0
+    connection.write(frame.marshal(commands.Basic.Consume(queue=job.ASK), 1))
     job.ready()
-    while answered < job.COUNT + job.WARM:
-        for kind, content in wire.read():
+    while answered < job.COUNT + job.WARMUP:
+        for kind, content in connection.read():
             if kind == BODY:
                 number = job.number_of(content)
-                wire.write(message.numbered(range(number, number + 1)))
+                connection.write(message.numbered(range(number, number + 1)))
             elif kind == METHOD and content.startswith(ACK):
                 answered = confirmed(content, answered)
-                wire.write(ack_up_to(answered))
-    wire.close()
+                connection.write(ack_up_to(answered))
+    connection.close()
 
 
 def call() -> None:
-    wire, message, trips = Wire(), Message(job.ASK), job.Trips()
-    wire.ask(commands.Basic.Consume(queue=job.ANSWER))
-    is_over = False
-    while not is_over:
+    connection, message, trips = Connection(), Message(job.ASK), job.RoundTrips()
+    connection.ask(commands.Basic.Consume(queue=job.ANSWER))
+    is_done = False
+    while not is_done:
         number = trips.begin()
-        wire.write(message.numbered(range(number, number + 1)))
+        connection.write(message.numbered(range(number, number + 1)))
         waiting = {"confirm", "answer"}
         while waiting:
-            for kind, content in wire.read():
+            for kind, content in connection.read():
                 if kind == BODY:
                     assert job.number_of(content) == number
-                    wire.write(ack_up_to(number + 1))
+                    connection.write(ack_up_to(number + 1))
                     waiting.discard("answer")
                 elif kind == METHOD and content.startswith(ACK):
                     waiting.discard("confirm")
-        is_over = trips.end()
-    trips.tell()
-    wire.close()
+        is_done = trips.end()
+    trips.report()
+    connection.close()
 
 
 job.run({"publish": publish, "consume": consume, "serve": serve, "call": call})

@@ -1,6 +1,6 @@
-"""The figures on `docs/performance.md`: its text is written by hand, each table comes from `benchmarks/results`.
+"""Generate the tables in `docs/performance.md` from `benchmarks/results`.
 
-`make docs` draws them anew; what nobody recorded is said to be missing.
+`make docs` replaces the text between each pair of markers. The rest of the page is edited directly.
 """
 
 from __future__ import annotations
@@ -10,29 +10,31 @@ from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 
 from fleettrio.bench.recorded import Recorded, newest, read_csv
-from fleettrio.bench.report import deciding, figure, verdicts
+from fleettrio.bench.report import format_value, goal_summary
 from fleettrio.bench.results import Row
 
-__all__ = ("PAGE", "RESULTS", "TABLES", "draw", "recorded", "tables_on_page")
+__all__ = ("IDLE_NOTE", "NO_RESULTS", "PAGE", "RESULTS", "TABLES", "draw", "recorded", "tables_on_page")
 
 ROOT = Path(__file__).parents[2]
 PAGE, RESULTS = ROOT / "docs" / "performance.md", ROOT / "benchmarks" / "results"
 _MARKED = re.compile(r"<!-- figures: ([a-z-]+) -->\n(.*?)<!-- end -->\n", re.DOTALL)
-_NOTHING = "Nothing of it is recorded.\n"
-_AXES = {"in flight": "in flight", "body": "bytes", "inboxes": "inboxes"}
-_IDLE = 0.5
-_USERS = ("G5", "G5.aio-pika", "G6", "G7", "G7.taking", "G8", "G8.p99")
+NO_RESULTS = "No results are recorded.\n"
+IDLE_NOTE = "The machine was idle at the start of every run.\n"
+_AXES = {"in flight": "in flight", "body": "body bytes", "inboxes": "inboxes"}
+_MAX_IDLE_LOAD_PER_CORE = 0.5
 
 
 def recorded(folder: Path = RESULTS) -> list[Recorded]:
-    """Of each figure the newest."""
-    return list(newest(one for file in sorted(folder.glob("*.csv")) for one in read_csv(file)).values())
+    """Return the newest recorded result for each row."""
+    return list(newest(record for file in sorted(folder.glob("*.csv")) for record in read_csv(file)).values())
 
 
 def draw(page: Path = PAGE, folder: Path = RESULTS) -> None:
-    """Write every table anew."""
-    found = recorded(folder)
-    text = _MARKED.sub(lambda mark: f"<!-- figures: {mark[1]} -->\n{TABLES[mark[1]](found)}<!-- end -->\n", _text(page))
+    """Regenerate every table on the page."""
+    records = recorded(folder)
+    text = _MARKED.sub(
+        lambda mark: f"<!-- figures: {mark[1]} -->\n{TABLES[mark[1]](records)}<!-- end -->\n", _text(page)
+    )
     page.write_text(text, encoding="utf-8")
 
 
@@ -44,149 +46,135 @@ def _text(page: Path) -> str:
     return page.read_text(encoding="utf-8")
 
 
-# --- the tables
+# --- tables
 
 
-def _made_on(found: Sequence[Recorded]) -> str:
+def _environment(records: Sequence[Recorded]) -> str:
     times: dict[tuple[str, str, str, str], list[str]] = {}
-    for one in found:
-        times.setdefault((one.commit, one.machine, one.python, one.load), []).append(one.when)
+    for record in records:
+        times.setdefault((record.commit, record.machine, record.python, record.load), []).append(record.when)
     rows = [
         (f"`{commit}`", *others, min(at) if min(at) == max(at) else f"{min(at)} to {max(at)}")
         for (commit, *others), at in times.items()
     ]
-    return _table(("commit", "machine", "Python", "load before it", "recorded"), rows)
+    return _table(("commit", "machine", "Python", "load average at start", "recorded"), rows)
 
 
-def _load(found: Sequence[Recorded]) -> str:
-    """Whether the machine had anything else to do when the runs began, by its average of the minute before."""
-    busy = [one for one in found if float(one.load.partition(" ")[0] or 0) > _IDLE * int(one.machine.split()[0])]
-    if not found:
-        return _NOTHING
+def _load(records: Sequence[Recorded]) -> str:
+    """Report whether the one-minute load average was high at the start of any run."""
+    if not records:
+        return NO_RESULTS
+    loads = [(float(record.load.partition(" ")[0] or 0), int(record.machine.split()[0])) for record in records]
+    busy = [load for load, cores in loads if load > _MAX_IDLE_LOAD_PER_CORE * cores]
     if not busy:
-        return "The machine had nothing else to do when this was measured.\n"
-    most = max((one.load.partition(" ")[0] for one in busy), key=float)
+        return IDLE_NOTE
     return (
-        f"**The machine was busy** when {len(busy)} of these {len(found)} figures were measured: up to {most}\n"
-        "programs at a time wanted to run. Throughput and milliseconds are far from what an idle one gives;\n"
-        "CPU of a message and ratios are nearer.\n"
+        f"{len(busy)} of the {len(records)} recorded results come from a run that started on a busy machine "
+        f"(load average up to {max(busy)}).\n"
     )
 
 
-def _goals(found: Sequence[Recorded]) -> str:
-    rows = [one.row for one in found]
-    table = _figures(deciding(rows))
-    return table if table == _NOTHING else f"{table}\n{'. '.join(verdicts(rows))}.\n"
+def _goals(records: Sequence[Recorded]) -> str:
+    return "; ".join(goal_summary(record.row for record in records)) + ".\n"
 
 
-def _users(found: Sequence[Recorded]) -> str:
-    by_id = {one.row.id: one.row for one in found if one.row.implementation == "compiled"}
-    return _figures([by_id[name] for name in _USERS if name in by_id])
+def _section(ids: str) -> Callable[[Sequence[Recorded]], str]:
+    """Return a renderer for the rows whose id matches the regular expression `ids`."""
 
-
-def _pure(found: Sequence[Recorded]) -> str:
-    """What was measured of both, each beside the same peer in the same run."""
-    by_key = {one.row.key: one.row for one in found}
-    pairs = [
-        (row, by_key[f"{row.id} compiled"])
-        for row in by_key.values()
-        if row.implementation == "pure" and f"{row.id} compiled" in by_key and not row.at
-    ]
-    return _table(
-        ("row", "what", "pure", "compiled", "beside", "pure is", "compiled is"),
-        [
-            (pure.id, pure.title, _figure(pure), _figure(compiled), _peer(pure), _ratio(pure), _ratio(compiled))
-            for pure, compiled in pairs
-        ],
-    )
-
-
-def _of(prefix: str, *, implementation: str = "") -> Callable[[Sequence[Recorded]], str]:
-    def table(found: Sequence[Recorded]) -> str:
-        rows = [one.row for one in found if one.row.id.split(".")[0] == prefix]
-        return _figures([row for row in rows if not implementation or row.implementation in ("", implementation)])
+    def table(records: Sequence[Recorded]) -> str:
+        rows = [record.row for record in records if re.fullmatch(ids, record.row.id)]
+        pure = {row.id: _value(row) for row in rows if row.implementation == "pure"}
+        headers = ("row", "measurement", "result", "peer", "ratio", "±", "goal", "pure Python")
+        lines = [
+            (row.id, row.title, _value(row), _peer(row), _ratio(row), _spread(row), _goal(row), pure.get(row.id, "–"))
+            for row in rows
+            if row.implementation != "pure"
+        ]
+        used = [index for index in range(len(headers)) if any(line[index] != "–" for line in lines)]
+        return _table([headers[index] for index in used], [[line[index] for index in used] for line in lines])
 
     return table
 
 
-def _parts(found: Sequence[Recorded]) -> str:
+def _profile(records: Sequence[Recorded]) -> str:
+    """Tabulate only the latest profile, because earlier ones may list different packages."""
+    profiled = [record for record in records if record.row.goal_id == "profile"]
+    latest = max((record.when for record in profiled), default="")
     shares: dict[str, dict[str, str]] = {}
-    for one in found:
-        kind, _, rest = one.row.id.partition(".")
-        if kind == "profile":
-            end, _, part = rest.partition(".")
-            shares.setdefault(part, {})[end] = _figure(one.row)
-    rows = [(f"`{part}`", ends.get("sending", "–"), ends.get("receiving", "–")) for part, ends in shares.items()]
-    return _table(("part", "sending daemon", "receiving daemon"), rows)
+    for record in profiled:
+        if record.when == latest:
+            _, side, package = record.row.id.split(".")
+            shares.setdefault(package, {})[side] = _value(record.row)
+    rows = [(f"`{name}`", sides.get("sending", "–"), sides.get("receiving", "–")) for name, sides in shares.items()]
+    return _table(("package", "sending daemon", "receiving daemon"), rows)
 
 
-def _curves(found: Sequence[Recorded]) -> str:
-    by_key = {one.row.key: one.row for one in found}
+def _curves(records: Sequence[Recorded]) -> str:
+    by_key = {record.row.key: record.row for record in records}
     lines = []
     for row in by_key.values():
         if row.goal_id != "curve" or row.implementation != "compiled" or row.unit != "msg/s":
             continue
         ((axis, size),) = row.at.items()
         others = (f"{row.id} pure", f"{row.id}.p50 compiled", f"{row.id}.p99 compiled")
-        pure, middle, most = (_figure(by_key[key]) if key in by_key else "–" for key in others)
-        lines.append((f"{size:,.0f} {_AXES[axis]}".replace(",", " "), _figure(row), pure, _peer(row), middle, most))
-    return _table(("with", "compiled", "pure", "beside", "on the way: median", "99 %"), lines)
+        pure, median, p99 = (_value(by_key[key]) if key in by_key else "–" for key in others)
+        lines.append((f"{_AXES[axis]}: {size:,.0f}".replace(",", " "), _value(row), pure, _peer(row), median, p99))
+    return _table(("parameter", "compiled", "pure Python", "peer", "median latency", "p99 latency"), lines)
 
 
-def _paths(found: Sequence[Recorded]) -> str:
-    by_id = {one.row.id: one.row for one in found if one.row.goal_id == "G14"}
+def _paths(records: Sequence[Recorded]) -> str:
+    by_id = {record.row.id: record.row for record in records if record.row.goal_id == "G14"}
     lines = []
     for path in dict.fromkeys(name.split(".")[-1] for name in by_id if not name.endswith(".p99")):
-        rows = [by_id.get(f"G14.{place}{path}{end}") for place in ("here.", "") for end in ("", ".p99")]
+        rows = [by_id.get(f"G14.{origin}{path}{suffix}") for origin in ("here.", "") for suffix in ("", ".p99")]
         goal = next((row.goal for row in rows if row and row.goal), "–")
-        judged = dict.fromkeys(row.verdict for row in rows if row and row.verdict)
-        lines.append((path, *(_figure(row) if row else "–" for row in rows), goal, ", ".join(judged)))
-    return _table(("way", "here: median", "99 %", "from another host: median", "99 %", "goal", "verdict"), lines)
+        statuses = dict.fromkeys(row.status for row in rows if row and row.status)
+        lines.append((path, *(_value(row) if row else "–" for row in rows), goal, ", ".join(statuses)))
+    return _table(("path", "local median", "local p99", "remote median", "remote p99", "goal", "status"), lines)
 
 
 TABLES: dict[str, Callable[[Sequence[Recorded]], str]] = {
-    "load": _load,
-    "made-on": _made_on,
-    "users": _users,
     "goals": _goals,
-    "parts": _parts,
-    "peers": _of("hop"),
-    "growth": _of("G13"),
-    "paths": _paths,
-    "room": _of("room"),
-    "wire": _of("wire", implementation="compiled"),
+    "environment": _environment,
+    "load": _load,
+    "throughput": _section(r"G[567](\..+)?|room\.(broker|programs|hop)"),
     "curves": _curves,
-    "pure": _pure,
+    "latency": _section(r"G8(\.p99|\.pika)?|room\.commits"),
+    "paths": _paths,
+    "scale": _section(r"G(9|1[0-3])(\..+)?"),
+    "micro": _section(r"G[1-4](\..+)?|send|receive"),
+    "wire": _section(r"wire\..+"),
+    "profile": _profile,
 }
-
-
-def _figures(rows: Iterable[Row]) -> str:
-    return _table(
-        ("row", "what", "measured", "±", "beside", "ratio", "goal", "verdict"),
-        [
-            (
-                row.id, row.title, _figure(row), f"{row.spread:.0%}" if row.measured is not None else "–",
-                _peer(row), _ratio(row), row.goal or "–", row.verdict or "–",
-            )
-            for row in rows
-        ],
-    )  # fmt: skip
+"""Marker name → function that renders the Markdown for that marker."""
 
 
 def _table(headers: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
     lines = [f"| {' | '.join(cell.replace('|', '/') for cell in row)} |" for row in rows]
     if not lines:
-        return _NOTHING
+        return NO_RESULTS
     return "\n".join((f"| {' | '.join(headers)} |", f"|{'---|' * len(headers)}", *lines, ""))
 
 
-def _figure(row: Row) -> str:
-    return figure(row.measured, row.unit) if row.measured is not None else "–"
+def _value(row: Row) -> str:
+    return format_value(row.measured, row.unit) if row.measured is not None else "–"
+
+
+def _spread(row: Row) -> str:
+    return f"{row.spread:.0%}" if row.spread else "–"
+
+
+def _goal(row: Row) -> str:
+    return f"{row.goal}: {row.status}" if row.goal else "–"
 
 
 def _peer(row: Row) -> str:
-    return f"{row.peer_name} {figure(row.peer, row.unit)}" if row.peer is not None else "–"
+    if row.peer is None:
+        return "–"
+    # The `growth` rows use the smallest size of their own series as the peer.
+    name = f"N = {row.peer_name}:" if row.peer_name.isdigit() else row.peer_name
+    return f"{name} {format_value(row.peer, row.unit)}"
 
 
 def _ratio(row: Row) -> str:
-    return f"{figure(row.ratio)} ×" if row.ratio is not None else "–"
+    return f"{format_value(row.ratio)} ×" if row.ratio is not None else "–"

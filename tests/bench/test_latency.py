@@ -1,4 +1,4 @@
-"""The ways into an agent as the benchmark takes them: each stand-in reads message after message, and tells when."""
+"""The fake agent of each delivery path reads consecutive messages and logs the time."""
 
 from __future__ import annotations
 
@@ -7,14 +7,14 @@ from collections.abc import Iterator
 
 import pytest
 
-from fleettrio.bench.latency import read
-from fleettrio.bench.paths import PATHS, agent_on
+from fleettrio.bench.delivery_paths import PATHS, run_agent
+from fleettrio.bench.latency import time_delivery
 from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host
 
 READS = {"hook": 12}
-"""Of a turn after the other something may go wrong between two: a figure needs sixty of them."""
+"""Extra messages for paths that can fail between consecutive turns; the benchmark needs sixty in a row."""
 
 
 @pytest.fixture(scope="module")
@@ -29,8 +29,8 @@ def host(room: TmuxRoom) -> Iterator[Host]:
         yield fleet["alpha"]
 
 
-@pytest.mark.parametrize("way", PATHS)
-def test_an_agent_reads_message_after_message_by(way: str, host: Host, room: TmuxRoom, tmp_path: pathlib.Path) -> None:
-    with agent_on(host, PATHS[way], tmp_path, room=room) as agent, host.client() as client:
-        seconds = [read(client, agent) for _ in range(READS.get(way, 2))]
+@pytest.mark.parametrize("path", PATHS)
+def test_agent_reads_consecutive_messages(path: str, host: Host, room: TmuxRoom, tmp_path: pathlib.Path) -> None:
+    with run_agent(host, PATHS[path], tmp_path, room=room) as agent, host.client() as client:
+        seconds = [time_delivery(client, agent) for _ in range(READS.get(path, 2))]
     assert all(0 < one < 30 for one in seconds)

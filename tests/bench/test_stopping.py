@@ -1,4 +1,4 @@
-"""What a run of `fleettrio bench` leaves behind when it does not come to its end."""
+"""Clean-up after a failed or interrupted benchmark run."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ from fleettrio.testing.stopping import run_until_stopped, stopped_by_signals
 
 
 @pytest.fixture
-def fails(monkeypatch: pytest.MonkeyPatch) -> str:
-    """The name of a benchmark that cannot run here."""
+def failing(monkeypatch: pytest.MonkeyPatch) -> str:
+    """Register a benchmark that always fails and return its name."""
 
     class Failing(types.ModuleType):
         @staticmethod
@@ -37,21 +37,21 @@ def fails(monkeypatch: pytest.MonkeyPatch) -> str:
     return "failing"
 
 
-def test_a_run_that_fails_leaves_no_empty_file_and_an_earlier_one_as_it_was(tmp_path: pathlib.Path, fails: str) -> None:
+def test_failed_run_neither_creates_nor_changes_json_file(tmp_path: pathlib.Path, failing: str) -> None:
     new, earlier = tmp_path / "new.json", tmp_path / "earlier.json"
     earlier.write_text("{}", "utf-8")
     for file in (new, earlier):
         with pytest.raises(FleetTrioError, match="cannot run here"):
-            run_bench([fails], rounds=1, json=file)
+            run_bench([failing], rounds=1, json=file)
     assert not new.exists()
     assert earlier.read_text("utf-8") == "{}"
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_what_runs_under_trio_is_ended_in_order_before_the_run_stops(number: signal.Signals) -> None:
+def test_signal_lets_trio_tasks_clean_up(number: signal.Signals) -> None:
     ended: list[str] = []
 
-    async def stays() -> None:
+    async def run_forever() -> None:
         try:
             await trio.sleep_forever()
         finally:
@@ -61,7 +61,7 @@ def test_what_runs_under_trio_is_ended_in_order_before_the_run_stops(number: sig
 
     async def main() -> None:
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(stays)
+            nursery.start_soon(run_forever)
             await trio.testing.wait_all_tasks_blocked()
             threading.Thread(target=os.kill, args=(os.getpid(), number)).start()
 
@@ -70,7 +70,7 @@ def test_what_runs_under_trio_is_ended_in_order_before_the_run_stops(number: sig
     assert ended == ["in order"]
 
 
-def test_what_goes_wrong_under_trio_comes_as_it_is() -> None:
+def test_error_under_trio_propagates_unwrapped() -> None:
     async def main() -> None:
         async with trio.open_nursery():
             raise FleetTrioError("the counts do not match")

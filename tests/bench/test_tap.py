@@ -1,4 +1,4 @@
-"""What the wire benchmark counts: frames however they are cut, and the signed messages among them."""
+"""Frame and message counting for the wire benchmark, and start-up patches."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from fleettrio.bench.tap import FrameTap
 from fleettrio.testing.hosts import clean_environment
 from fleettrio.testing.raw_client import properties
 
-GREETING = b"AMQP\x00\x00\x09\x01"
+PROTOCOL_HEADER = b"AMQP\x00\x00\x09\x01"
 
 
 def frame(kind: int, payload: bytes) -> bytes:
@@ -22,25 +22,25 @@ def frame(kind: int, payload: bytes) -> bytes:
 
 
 @pytest.mark.parametrize("step", [1, 7, 10_000])
-def test_frames_are_counted_wherever_they_are_cut(step: int) -> None:
+def test_frames_are_counted_across_chunk_boundaries(step: int) -> None:
     tap = FrameTap()
-    heard = tap(True)
-    data = GREETING + frame(1, b"method") + frame(3, os.urandom(300)) + frame(8, b"")
+    feed = tap(True)
+    data = PROTOCOL_HEADER + frame(1, b"method") + frame(3, os.urandom(300)) + frame(8, b"")
     for start in range(0, len(data), step):
-        heard(data[start : start + step])
+        feed(data[start : start + step])
     assert (tap.size, tap.frames) == (len(data), 3)
     tap.reset()
     assert (tap.size, tap.frames) == (0, 0)
 
 
-def test_a_message_without_a_signature_is_counted_and_no_message_of_ours() -> None:
+def test_unsigned_message_counts_as_frames_only() -> None:
     tap = FrameTap()
     header = b"\x00\x3c\x00\x00" + (4).to_bytes(8, "big") + properties()
-    tap(True)(GREETING + frame(1, b"publish") + frame(2, header) + frame(3, b"body"))
+    tap(True)(PROTOCOL_HEADER + frame(1, b"publish") + frame(2, header) + frame(3, b"body"))
     assert (tap.frames, tap.published) == (3, [])
 
 
-def test_a_patch_that_breaks_ends_the_program_instead_of_changing_nothing(tmp_path: pathlib.Path) -> None:
+def test_failing_patch_exits_the_process(tmp_path: pathlib.Path) -> None:
     for code, exit_code in (("import no_such_module", 70), ("x = 1", 0)):
         env = {**clean_environment(), **patched(tmp_path, code)}
         assert subprocess.run([sys.executable, "-c", "pass"], env=env, check=False).returncode == exit_code

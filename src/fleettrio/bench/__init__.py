@@ -1,4 +1,15 @@
-"""`fleettrio bench`: what it costs and how fast it is, beside peers that do the same work in the same run."""
+"""Benchmarks behind `fleettrio bench` and `make gate`.
+
+Most measurements alternate with a *peer*: another library or client that does comparable work in the same run. A *hop*
+is one message sent between two hosts through the broker. G1 to G14 are the goals in `docs/performance.md`.
+
+- Benchmarks: the modules in `BENCHMARKS`. `scale` combines `many_agents`, `many_hosts`, `recovery` and `growth`; `wire`
+  includes `single_message`; `micro` runs `cases`.
+- Fixtures: `context`, `host_pair`, `in_process`, `delivery_paths`, `peers`, `patches`, `sample_data` and `tap`.
+- Load generators, started through `processes`: `traffic`, `readers` and `beats`.
+- Results: `samples`, `hop_result`, `results`, `environment`, `recorded`, `report` and `plot`.
+- Profiler: `profiling` and `flamegraph`. Regression gate: `gate` and `instructions`.
+"""
 
 from __future__ import annotations
 
@@ -13,4 +24,4 @@ BENCHMARKS = {
     "scale": "fleettrio.bench.scale",
     "curve": "fleettrio.bench.curve",
 }
-"""Name → the module with `measure(context) -> Iterator[Row]`, in the order of `all`."""
+"""Benchmark name → module that defines `measure(context) -> Iterator[Row]`, in the order that `all` runs them."""

@@ -1,7 +1,8 @@
-"""Many hosts in one program, as others hear them: each beats under a key of its own, and tells its roster when asked.
+"""Simulate many hosts in one process. Each signs heartbeats with its own key and answers roster requests.
 
-`python -m fleettrio.bench.beats`, with a `Task` as JSON on standard input. It prints READY once all of them can be
-asked, and beats until it is ended. Nobody lives on them: what is measured is who listens.
+Run `python -m fleettrio.bench.beats` with a `Task` as JSON on standard input. It prints READY once every host can
+answer requests, then sends heartbeats until it is killed. The agents in the rosters are fake: the subject of the
+measurement is the daemon that receives the heartbeats.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ from fleettrio.wire.signing import Parsed, Signer, parse_delivery
 
 __all__ = ("Task", "seed_of")
 
-_LIMIT = 65_536
+_BODY_LIMIT = 65_536
 _PREFETCH = 16
 _CAPACITY = 1_024
 _REV = 1
@@ -39,7 +40,7 @@ _KINDS = tuple(map(str, (Kind.SEND, Kind.REPLY, Kind.PRESENCE, Kind.ROSTER_ASK, 
 
 
 class Task(msgspec.Struct, kw_only=True):
-    """Each of `hosts` has `entities` agents, which never change."""
+    """Broker credentials and the hosts to simulate. Each host has a fixed roster of `entities` agents."""
 
     uri: str
     user: str
@@ -50,7 +51,7 @@ class Task(msgspec.Struct, kw_only=True):
 
 
 def seed_of(host: str) -> bytes:
-    """The seed of its key: whoever gives out the fleet file knows it, too."""
+    """Derive a host's key seed from its name, so that the benchmark can add the public key to the fleet file."""
     return hashlib.blake2b(host.encode(), digest_size=32).digest()
 
 
@@ -76,7 +77,7 @@ class _Host:
             for number, salt in enumerate(salts)
         )
 
-    def beat(self, now: Now) -> tuple[Envelope, bytes]:
+    def heartbeat(self, now: Now) -> tuple[Envelope, bytes]:
         self._seq += 1
         body = GatewayPresence(
             epoch=self._epoch,
@@ -90,18 +91,18 @@ class _Host:
         )
         return presence(self.me, None, trace_id=self._trace_id, now=now), body.to_bytes()
 
-    def roster(self, asker: HostId, now: Now) -> tuple[Envelope, bytes]:
+    def roster(self, requester: HostId, now: Now) -> tuple[Envelope, bytes]:
         body = RosterPart(roster_rev=_REV, part=0, parts=1, entities=self._entities)
-        return control(self.me, Kind.ROSTER, asker, trace_id=self._trace_id, now=now), body.to_bytes()
+        return control(self.me, Kind.ROSTER, requester, trace_id=self._trace_id, now=now), body.to_bytes()
 
 
-class _Speaker:
+class _Publisher:
     def __init__(self, broker: BrokerSession) -> None:
         self._broker = broker
         self._ids = itertools.count(1)
 
-    def say(self, host: _Host, said: tuple[Envelope, bytes], now: Now) -> None:
-        envelope, body = said
+    def publish(self, host: _Host, message: tuple[Envelope, bytes], now: Now) -> None:
+        envelope, body = message
         envelope = msgspec.structs.replace(envelope, msg_id=new_msg_id(now.wall, os.urandom(10)))
         header = encode_envelope(envelope)
         ((sig, proof),) = host.signer.sign([(header, body)])
@@ -123,51 +124,53 @@ def _now() -> Now:
     return Now(WallMs(int(time.time() * 1000)), Seconds(time.monotonic()))
 
 
-async def _beat(hosts: Sequence[_Host], speaker: _Speaker) -> None:
-    """Every host once in each beat, evenly spread."""
+async def _send_heartbeats(hosts: Sequence[_Host], publisher: _Publisher) -> None:
+    """Publish one heartbeat per host per interval, spread evenly over the interval."""
     started = trio.current_time()
     for number, host in enumerate(itertools.cycle(hosts)):
         await trio.sleep_until(started + number * HEARTBEAT_INTERVAL_S / len(hosts))
         now = _now()
-        speaker.say(host, host.beat(now), now)
+        publisher.publish(host, host.heartbeat(now), now)
 
 
-async def _answer(
+async def _answer_roster_requests(
     hosts: dict[str, _Host],
     deliveries: trio.MemoryReceiveChannel[list[RawDelivery]],
-    speaker: _Speaker,
+    publisher: _Publisher,
     broker: BrokerSession,
 ) -> None:
     async for batch in deliveries:
         for raw in batch:
-            parsed = parse_delivery(raw.headers, raw.body, body_limit=_LIMIT)
+            parsed = parse_delivery(raw.headers, raw.body, body_limit=_BODY_LIMIT)
             if isinstance(parsed, Parsed) and parsed.envelope.kind == Kind.ROSTER_ASK:
                 now, host = _now(), hosts[raw.queue]
-                speaker.say(host, host.roster(parsed.envelope.host, now), now)
+                publisher.publish(host, host.roster(parsed.envelope.host, now), now)
             broker.ack(raw.tag)
 
 
 async def _drain(broker: BrokerSession) -> None:
-    """What becomes of a beat is nobody's question."""
+    """Discard publish results, which do not matter for heartbeats."""
     async for _ in broker.results:
         pass
 
 
 async def run(task: Task) -> None:
-    """Cancelled, the hosts fall silent. Raises `SessionLost`."""
+    """Run the simulated hosts until cancelled. Raises `SessionLost`."""
     hosts = [_Host(name, task) for name in task.hosts]
     settings = BrokerSettings(uris=(task.uri,), user=task.user, password_file=task.password_file)
     send, deliveries = trio.open_memory_channel[list[RawDelivery]](_CAPACITY)
     async with open_adapter(), open_session(settings, 1) as broker, trio.open_nursery() as nursery:
-        speaker = _Speaker(broker)
+        publisher = _Publisher(broker)
         nursery.start_soon(broker.run_until_lost)
         nursery.start_soon(_drain, broker)
-        nursery.start_soon(_answer, {host.queue.name: host for host in hosts}, deliveries, speaker, broker)
+        nursery.start_soon(
+            _answer_roster_requests, {host.queue.name: host for host in hosts}, deliveries, publisher, broker
+        )
         for host in hosts:
             await broker.declare((), (host.queue,), host.bindings)
             await broker.consume(host.queue.name, prefetch=_PREFETCH, deliveries=send)
         print("READY", flush=True)
-        nursery.start_soon(_beat, hosts, speaker)
+        nursery.start_soon(_send_heartbeats, hosts, publisher)
 
 
 if __name__ == "__main__":

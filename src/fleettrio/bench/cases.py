@@ -1,9 +1,11 @@
-"""The small things that every message costs, one by one: each as a program that does it n times.
+"""Microbenchmark cases for the operations that every message goes through.
 
-Cases of a twin can be had of either implementation in one process. The ways of a whole message use the one that this
-process chose. `python -m fleettrio.bench.cases CASE N` runs one N times and says nothing, for whoever counts
-instructions; without N it prints the CPU seconds of one item. What a few need is imported by them: the start of the
-program would be most of what is counted.
+`CASES` take the implementation (compiled or pure Python) as an argument, so one process can measure both. `PIPELINES`
+handle whole messages and use the implementation that this process selected at import.
+
+`python -m fleettrio.bench.cases CASE N` runs a case N times without output, for instruction counting. Without N, it
+prints the CPU seconds per item. Dependencies of individual cases are imported lazily, because start-up would otherwise
+dominate the count.
 """
 
 from __future__ import annotations
@@ -16,34 +18,34 @@ from types import ModuleType
 from typing import NamedTuple
 
 from fleettrio import _accel, _pure
-from fleettrio.bench import materials
-from fleettrio.bench.materials import BATCH, CHANNEL, FRAME_MAX, NOW
+from fleettrio.bench import sample_data
+from fleettrio.bench.sample_data import BATCH, CHANNEL, FRAME_MAX, NOW
 from fleettrio.bench.samples import cpu_per_item
 from fleettrio.ids import Tag
 from fleettrio.wire.envelope import decode_envelope, encode_envelope
 from fleettrio.wire.headers import MAX_TABLE
 from fleettrio.wire.signing import Parsed, VerifiedEnvelope, Verifier, parse_many
 
-__all__ = ("CASES", "PEERS", "WAYS", "Case", "cost", "made")
+__all__ = ("CASES", "PEERS", "PIPELINES", "Case", "build_case", "cost")
 
-_MANY, _SOME = 1_000_000, 20_000
-"""Ids: what a large host keeps, and what the instructions are counted for."""
+_LARGE_ID_COUNT, _SMALL_ID_COUNT = 1_000_000, 20_000
+"""Numbers of message ids: as many as a large host keeps, and a smaller set for instruction counting."""
 
 
 class Case(NamedTuple):
-    """`run(n)` does n times `items`."""
+    """A repeatable operation: `run(n)` processes `n * items` items."""
 
     run: Callable[[int], object]
     items: int = 1
 
 
 def cost(case: Case) -> float:
-    """CPU seconds of one item."""
+    """Measure the CPU seconds per item."""
     return cpu_per_item(case.run) / case.items
 
 
 def _repeated(once: Callable[[], object], items: int = BATCH) -> Case:
-    once()  # what only the first time costs, imports above all, is no cost of an item
+    once()  # Warm up, so that one-off costs such as imports are not measured.
 
     def run(count: int) -> None:
         for _ in range(count):
@@ -52,74 +54,74 @@ def _repeated(once: Callable[[], object], items: int = BATCH) -> Case:
     return Case(run, items)
 
 
-# --- of a twin ----------------------------------------------------------------------------------
+# --- primitives, compiled or pure
 
 
 def _headers() -> list[bytes]:
-    return [encode_envelope(envelope) for envelope in materials.envelopes()]
+    return [encode_envelope(envelope) for envelope in sample_data.envelopes()]
 
 
-def _encode(twin: ModuleType) -> Case:
+def _encode(implementation: ModuleType) -> Case:
     fields = [_accel.decode_header(header) for header in _headers()]
-    encode = twin.encode_header
+    encode = implementation.encode_header
     return _repeated(lambda: [encode(each) for each in fields])
 
 
-def _decode(twin: ModuleType) -> Case:
-    headers, decode = _headers(), twin.decode_header
+def _decode(implementation: ModuleType) -> Case:
+    headers, decode = _headers(), implementation.decode_header
     return _repeated(lambda: [decode(header) for header in headers])
 
 
-def _verify(twin: ModuleType) -> Case:
-    """Messages of one host, signed as one batch: their leaves, the way to the root, one signature."""
-    batch, signer = materials.signed_batch(), materials.signer()
+def _verify(implementation: ModuleType) -> Case:
+    """Verify one host's signed batch: hash the leaves, follow the proofs to the root and check one signature."""
+    batch, signer = sample_data.signed_batch(), sample_data.signer()
     messages = [(header, body, proof) for header, body, _, proof in batch]
     signature = batch[0][2]
 
     def once() -> None:
-        roots = twin.roots_of(messages)
+        roots = implementation.roots_of(messages)
         signed = b"\0".join((b"fleettrio/1 root", signer.fleet_id.encode(), BATCH.to_bytes(2, "big") + roots[0][1]))
-        assert twin.verify_many([(signer.public_key, signature, signed)]) == [True]
+        assert implementation.verify_many([(signer.public_key, signature, signed)]) == [True]
         assert all(found[1:] == roots[0][1:] for found in roots)
 
     return _repeated(once)
 
 
-def _verify_one(twin: ModuleType) -> Case:
-    [(key, _, message)] = materials.signed_alone()[:1]
-    sig = materials.signer().sign([(message, b"")])[0][0]
-    fleet_id = materials.signer().fleet_id.encode()
+def _verify_one(implementation: ModuleType) -> Case:
+    [(key, _, message)] = sample_data.signed_individually()[:1]
+    sig = sample_data.signer().sign([(message, b"")])[0][0]
+    fleet_id = sample_data.signer().fleet_id.encode()
 
     def once() -> None:
-        [(_, root, count)] = twin.roots_of([(message, b"", b"")])
+        [(_, root, count)] = implementation.roots_of([(message, b"", b"")])
         signed = b"\0".join((b"fleettrio/1 root", fleet_id, count.to_bytes(2, "big") + root))
-        assert twin.verify_many([(key, sig, signed)]) == [True]
+        assert implementation.verify_many([(key, sig, signed)]) == [True]
 
     return _repeated(once, 1)
 
 
-def _seen(twin: ModuleType, count: int = _MANY) -> Case:
-    """Ids that are new, in batches as they come; then all of them again."""
+def _seen(implementation: ModuleType, count: int = _LARGE_ID_COUNT) -> Case:
+    """Add new ids in batches, then add them all again as duplicates."""
     batches = _id_batches(count)
 
     def once() -> None:
-        seen = twin.SeenSet(count)
+        seen = implementation.SeenSet(count)
         assert all(all(seen.add_many(batch)) for batch in batches)
         assert not any(any(seen.add_many(batch)) for batch in batches)
 
     return _repeated(once, 2 * count)
 
 
-def _publish(twin: ModuleType) -> Case:
-    sent = materials.publishes(materials.envelopes(), materials.signer())
-    return _repeated(lambda: twin.encode_publishes(CHANNEL, FRAME_MAX, MAX_TABLE, sent))
+def _publish(implementation: ModuleType) -> Case:
+    sent = sample_data.publishes(sample_data.envelopes(), sample_data.signer())
+    return _repeated(lambda: implementation.encode_publishes(CHANNEL, FRAME_MAX, MAX_TABLE, sent))
 
 
-def _read(twin: ModuleType) -> Case:
+def _read(implementation: ModuleType) -> Case:
     data = _delivered()
 
     def once() -> None:
-        reader = twin.FrameReader(FRAME_MAX)
+        reader = implementation.FrameReader(FRAME_MAX)
         reader.take(CHANNEL)
         assert len(reader.feed(data)) == BATCH
 
@@ -132,13 +134,13 @@ CASES: Mapping[str, Callable[[ModuleType], Case]] = {
     "verify": _verify,
     "verify-one": _verify_one,
     "seen": _seen,
-    "seen-few": lambda twin: _seen(twin, _SOME),
+    "seen-few": lambda implementation: _seen(implementation, _SMALL_ID_COUNT),
     "publish": _publish,
     "read": _read,
 }
 
 
-# --- of whoever does the same -------------------------------------------------------------------
+# --- the same work in other libraries
 
 
 def _encode_cbor2() -> Case:
@@ -165,24 +167,26 @@ def _decode_cbor2() -> Case:
 def _verify_pynacl(count: int = BATCH) -> Case:
     from nacl.signing import VerifyKey
 
-    items = [(VerifyKey(key), signature, message) for key, signature, message in materials.signed_alone()[:count]]
+    items = [
+        (VerifyKey(key), signature, message) for key, signature, message in sample_data.signed_individually()[:count]
+    ]
     return _repeated(lambda: [key.verify(message, signature) for key, signature, message in items], count)
 
 
 def _seen_ordered() -> Case:
-    batches = _id_batches(_MANY)
+    batches = _id_batches(_LARGE_ID_COUNT)
 
     def once() -> None:
         seen: OrderedDict[bytes, None] = OrderedDict()
         for batch in batches:
             for key in batch:
                 if key not in seen:
-                    if len(seen) == _MANY:
+                    if len(seen) == _LARGE_ID_COUNT:
                         seen.popitem(last=False)
                     seen[key] = None
         assert all(key in seen for batch in batches for key in batch)
 
-    return _repeated(once, 2 * _MANY)
+    return _repeated(once, 2 * _LARGE_ID_COUNT)
 
 
 PEERS: Mapping[str, Callable[[], Case]] = {
@@ -199,26 +203,26 @@ def _id_batches(count: int) -> list[list[bytes]]:
     return [ids[at : at + BATCH] for at in range(0, count, BATCH)]
 
 
-# --- the ways of a whole message ----------------------------------------------------------------
+# --- whole-message pipelines
 
 
 def _send() -> Case:
-    """From envelopes to the bytes that are written: encoded, signed, with their tables, in frames."""
-    sent, signer = materials.envelopes(), materials.signer()
+    """Turn envelopes into wire bytes: encode, sign, build the header tables and frame."""
+    sent, signer = sample_data.envelopes(), sample_data.signer()
 
     def once() -> None:
-        data, left_out = _accel.encode_publishes(CHANNEL, FRAME_MAX, MAX_TABLE, materials.publishes(sent, signer))
+        data, skipped = _accel.encode_publishes(CHANNEL, FRAME_MAX, MAX_TABLE, sample_data.publishes(sent, signer))
         assert data
-        assert not left_out
+        assert not skipped
 
     return _repeated(once)
 
 
 def _receive() -> Case:
-    """From the bytes that were read to verified envelopes; each batch's signature is a new one."""
+    """Turn wire bytes into verified envelopes. Each batch gets a new verifier, so no signature is cached."""
     from fleettrio.broker.port import RawDelivery
 
-    data, fleet, queue = _delivered(), materials.fleet(), materials.Queue()
+    data, fleet, queue = _delivered(), sample_data.fleet(), sample_data.Queue()
 
     def once() -> None:
         reader = _accel.FrameReader(FRAME_MAX)
@@ -238,14 +242,14 @@ def _receive() -> Case:
         ]
         read = parse_many([(each.headers, each.body) for each in raw], body_limit=1 << 20)
         parsed = [each for each in read if isinstance(each, Parsed)]
-        judged = Verifier(fleet).judge(parsed, [queue] * BATCH, [None] * BATCH, NOW)
-        assert all(isinstance(each, VerifiedEnvelope) for each in judged)
+        verified = Verifier(fleet).judge(parsed, [queue] * BATCH, [None] * BATCH, NOW)
+        assert all(isinstance(each, VerifiedEnvelope) for each in verified)
 
     return _repeated(once)
 
 
 def _envelope_out() -> Case:
-    sent = materials.envelopes()
+    sent = sample_data.envelopes()
     return _repeated(lambda: [encode_envelope(envelope) for envelope in sent])
 
 
@@ -254,7 +258,7 @@ def _envelope_in() -> Case:
     return _repeated(lambda: [decode_envelope(header) for header in headers])
 
 
-WAYS: Mapping[str, Callable[[], Case]] = {
+PIPELINES: Mapping[str, Callable[[], Case]] = {
     "send": _send,
     "receive": _receive,
     "envelope-out": _envelope_out,
@@ -263,17 +267,17 @@ WAYS: Mapping[str, Callable[[], Case]] = {
 
 
 def _delivered() -> bytes:
-    sent = materials.publishes(materials.envelopes(), materials.signer())
-    return materials.delivered_bytes(_accel.encode_publishes(CHANNEL, FRAME_MAX, MAX_TABLE, sent)[0])
+    sent = sample_data.publishes(sample_data.envelopes(), sample_data.signer())
+    return sample_data.delivered_bytes(_accel.encode_publishes(CHANNEL, FRAME_MAX, MAX_TABLE, sent)[0])
 
 
-def made(name: str, *, is_pure: bool = False) -> Case:
-    """The case of that name, of this process's implementation or the pure one."""
-    return WAYS[name]() if name in WAYS else CASES[name](_pure if is_pure else _accel)
+def build_case(name: str, *, is_pure: bool = False) -> Case:
+    """Build the named case with this process's implementation, or with the pure one if `is_pure`."""
+    return PIPELINES[name]() if name in PIPELINES else CASES[name](_pure if is_pure else _accel)
 
 
 def main(arguments: list[str]) -> None:
-    case = made(arguments[0])
+    case = build_case(arguments[0])
     if len(arguments) > 1:
         case.run(int(arguments[1]))
     else:

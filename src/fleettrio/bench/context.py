@@ -1,4 +1,4 @@
-"""What every benchmark of one call is given: how many rounds, whom to tell, and a private broker when it wants one."""
+"""State shared by the benchmarks of one run: round count, progress output, scratch folder and private broker."""
 
 from __future__ import annotations
 
@@ -20,44 +20,44 @@ ROUNDS = 7
 
 
 class Progress:
-    """Says on standard error what runs now: one line that is written over on a terminal, a line for each in a pipe."""
+    """Reports the current step on standard error, rewriting one line on a terminal and appending lines otherwise."""
 
     def __init__(self) -> None:
         self._began = time.monotonic()
-        self._is_live = sys.stderr.isatty()
+        self._is_tty = sys.stderr.isatty()
         self._name = ""
 
     def begin(self, name: str) -> None:
-        """`name` is the benchmark whose steps are told from now on."""
+        """Prefix subsequent steps with the benchmark `name`."""
         self._name = name
 
-    def step(self, what: str, done: int = 0, of: int = 0) -> None:
-        far = f" {done}/{of}" if of else ""
-        text = f"[{time.monotonic() - self._began:4.0f} s] {self._name}: {what}{far}"
-        print(f"\r\x1b[2K{text[:79]}" if self._is_live else text, end="" if self._is_live else "\n", file=sys.stderr)
+    def step(self, label: str, done: int = 0, total: int = 0) -> None:
+        counter = f" {done}/{total}" if total else ""
+        text = f"[{time.monotonic() - self._began:4.0f} s] {self._name}: {label}{counter}"
+        print(f"\r\x1b[2K{text[:79]}" if self._is_tty else text, end="" if self._is_tty else "\n", file=sys.stderr)
         sys.stderr.flush()
 
     def end(self) -> None:
-        if self._is_live:
+        if self._is_tty:
             print("\r\x1b[2K", end="", file=sys.stderr, flush=True)
 
 
 class Context:
-    """A context manager: whatever it started has ended behind it, and its folder is gone."""
+    """Resources for one run. Leaving the context manager stops the broker and deletes the scratch folder."""
 
     def __init__(self, *, rounds: int = ROUNDS, profile: pathlib.Path | None = None) -> None:
-        """`profile`: the hop is to be looked into instead of being measured, and drawn into this folder."""
+        """Create the scratch folder. If `profile` is set, `hop` writes flame graphs there instead of measuring."""
         self.rounds = rounds
         self.profile = profile
         self.progress = Progress()
-        # A short path: sockets below it must fit into 100 bytes.
-        self.folder = pathlib.Path(tempfile.mkdtemp(prefix="ft-bench-", dir=_short_place()))
+        # Keep the path short: socket paths under it must fit in 100 bytes.
+        self.folder = pathlib.Path(tempfile.mkdtemp(prefix="ft-bench-", dir=_short_temp_dir()))
         self._stack = contextlib.ExitStack()
         self._stack.callback(shutil.rmtree, self.folder, ignore_errors=True)
         self._broker: BrokerNode | None = None
 
     def broker(self) -> BrokerNode:
-        """The private broker of this call; started when it is first asked for."""
+        """Return the private broker, starting it on first use."""
         if self._broker is None:
             self.progress.step("starting a private broker")
             self._broker = self._stack.enter_context(BrokerNode(self.folder / "broker"))
@@ -65,24 +65,24 @@ class Context:
 
     @property
     def started_broker(self) -> BrokerNode | None:
-        """The private broker, when a benchmark wanted one."""
+        """The private broker, or None if no benchmark has needed it."""
         return self._broker
 
     def __enter__(self) -> Self:
         return self
 
     def __exit__(
-        self, kind: type[BaseException] | None, problem: BaseException | None, traceback: TracebackType | None
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
         self._stack.close()
 
 
 def checkout() -> pathlib.Path | None:
-    """The folder of the sources that this runs from; None when it was installed without them."""
+    """Return the root of the source checkout, or None if fleettrio is not running from one."""
     root = pathlib.Path(__file__).resolve().parents[3]
     return root if (root / "benchmarks" / "results").is_dir() else None
 
 
-def _short_place() -> str:
-    usual = tempfile.gettempdir()
-    return usual if len(os.fsencode(usual)) <= 50 else "/tmp"  # noqa: S108 - the folder in it has a random name
+def _short_temp_dir() -> str:
+    default = tempfile.gettempdir()
+    return default if len(os.fsencode(default)) <= 50 else "/tmp"  # noqa: S108 - the folder in it has a random name

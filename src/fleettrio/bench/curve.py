@@ -1,7 +1,7 @@
-"""Messages a second, and how long each is on its way, as there is more: in flight, in a body, inboxes on a host.
+"""Throughput and latency as a function of messages in flight, body size and inbox count.
 
-They go as in the benchmark `hop`: between two hosts with shipped settings, through the broker. Beside them, where that
-is possible, stands pika, which signs and stores nothing. `fleettrio bench plot` draws the lines.
+The set-up is that of `hop`: two hosts with default settings, connected through the broker. Where it applies, the peer
+is pika, which neither signs nor stores messages. `fleettrio bench plot` draws the curves.
 """
 
 from __future__ import annotations
@@ -13,48 +13,48 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 from fleettrio.bench.context import Context
-from fleettrio.bench.crowd import open_inboxes
-from fleettrio.bench.figures import Hop
 from fleettrio.bench.hop import implementations
-from fleettrio.bench.pair import BODY, Pair
+from fleettrio.bench.hop_result import HopResult
+from fleettrio.bench.host_pair import BODY, HostPair
+from fleettrio.bench.many_agents import open_inboxes
 from fleettrio.bench.peers import PEERS, PeerMissing, Peers
-from fleettrio.bench.programs import CountsDiffer
-from fleettrio.bench.results import Row, no_figure, row
-from fleettrio.bench.samples import Samples, in_turn, quantile
-from fleettrio.bench.traffic import Way
+from fleettrio.bench.processes import MeasurementFailed
+from fleettrio.bench.results import Row, failed_row, row
+from fleettrio.bench.samples import Samples, alternate, quantile
+from fleettrio.bench.traffic import SendPattern
 from fleettrio.testing.waiting import wait_until
 
 __all__ = ("measure",)
 
-_ROUNDS = 3
-"""At most: a line has several points, and its shape is what counts."""
-_WARM = 500
-_USUAL = Way(4, 64)
-_READERS = 100
-"""So many inboxes take turns at most: each has a connection to the daemon, which takes 256."""
-_LIMIT_S = 120.0
+_MAX_ROUNDS = 3
+"""A few rounds suffice, because the shape of a curve matters more than any single point."""
+_WARMUP = 500
+_DEFAULT_PATTERN = SendPattern(4, 64)
+_MAX_READERS = 100
+"""Maximum number of inboxes that receive messages. Each needs a connection, and the daemon accepts 256."""
+_TIMEOUT_S = 120.0
 _PEER = PEERS["pika"]
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Point:
-    """`count` messages in a round: what takes a second or two, or is enough to be counted."""
+    """One point on a curve. `count` is the number of messages per round, chosen to take a second or two."""
 
     size: int
     count: int
     body: int = BODY
-    way: Way = _USUAL
+    pattern: SendPattern = _DEFAULT_PATTERN
 
     @property
     def in_flight(self) -> int:
-        return self.way.connections * self.way.in_flight * self.way.group
+        return self.pattern.connections * self.pattern.in_flight * self.pattern.group
 
 
 _LOAD = (
-    Point(1, 60, way=Way(1, 1)),
-    Point(8, 400, way=Way(1, 8)),
-    Point(64, 2_000, way=Way(1, 64)),
-    Point(256, 4_000, way=_USUAL),
+    Point(1, 60, pattern=SendPattern(1, 1)),
+    Point(8, 400, pattern=SendPattern(1, 8)),
+    Point(64, 2_000, pattern=SendPattern(1, 64)),
+    Point(256, 4_000, pattern=_DEFAULT_PATTERN),
 )
 _BODIES = (
     Point(100, 4_000, 100),
@@ -66,100 +66,102 @@ _INBOXES = tuple(Point(size, 3_000) for size in (1, 10, 100, 1_000))
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
-class Line:
-    """What is varied, as `Row.at` names it, and the words for it."""
+class Curve:
+    """A series of points. `at` is the varied parameter's key in `Row.at`."""
 
     at: str
     title: str
     points: tuple[Point, ...]
 
 
-LOAD = Line("in flight", "hop of 1 KiB, N messages in flight", _LOAD)
-BODY_SIZE = Line("body", "hop of N bytes, 256 in flight", _BODIES)
-INBOXES = Line("inboxes", "hop of 1 KiB to a host with N inboxes, 256 in flight", _INBOXES)
+LOAD = Curve("in flight", "1 KiB, N messages in flight", _LOAD)
+BODY_SIZE = Curve("body", "N bytes, 256 in flight", _BODIES)
+INBOXES = Curve("inboxes", "1 KiB, N inboxes, 256 in flight", _INBOXES)
 
 
 def measure(context: Context) -> Iterator[Row]:
     with contextlib.ExitStack() as stack:
-        pairs = {way: stack.enter_context(Pair(context, way)) for way in implementations()}
+        pairs = {name: stack.enter_context(HostPair(context, name)) for name in implementations()}
         for pair in pairs.values():
-            pair.hop(_WARM)
-        for line in (LOAD, BODY_SIZE):
-            yield from _together(context, line, pairs)
-    yield from _as_it_fills(context)
+            pair.hop(_WARMUP)
+        for curve in (LOAD, BODY_SIZE):
+            yield from _measure_curve(context, curve, pairs)
+    yield from _measure_inboxes(context)
 
 
-def _together(context: Context, line: Line, pairs: Mapping[str, Pair]) -> Iterator[Row]:
-    """Every point of every one, once a round."""
+def _measure_curve(context: Context, curve: Curve, pairs: Mapping[str, HostPair]) -> Iterator[Row]:
+    """Measure every point once per round, for each implementation and for the peer."""
     peers = Peers(context)
-    cases: dict[tuple[str, int], Callable[[], Hop]] = {}
-    for point in line.points:
+    cases: dict[tuple[str, int], Callable[[], HopResult]] = {}
+    for point in curve.points:
         for name, pair in pairs.items():
-            cases[name, point.size] = functools.partial(pair.hop, point.count, body=point.body, way=point.way)
+            cases[name, point.size] = functools.partial(pair.hop, point.count, body=point.body, pattern=point.pattern)
         cases[_PEER.name, point.size] = functools.partial(
             peers.hop, _PEER, point.count, min(point.in_flight, point.count), point.body
         )
-    found = _hops(context, line, cases)
-    for point in line.points:
+    results = _hops(context, curve, cases)
+    for point in curve.points:
         for name, pair in pairs.items():
-            yield from _rows(line, point, pair, found[name, point.size], found[_PEER.name, point.size])
+            yield from _rows(curve, point, pair, results[name, point.size], results[_PEER.name, point.size])
 
 
-def _as_it_fills(context: Context) -> Iterator[Row]:
-    """One host that gets more and more inboxes."""
-    with Pair(context, implementations()[0], agents=0) as pair:
+def _measure_inboxes(context: Context) -> Iterator[Row]:
+    """Measure one pair of hosts while adding inboxes to the receiver."""
+    with HostPair(context, implementations()[0], agents=0) as pair:
         for point in INBOXES.points:
             context.progress.step(f"{point.size} inboxes")
             pair.grow(point.size)
-            wait_until(f"{point.size} open inboxes", functools.partial(_are_open, pair, point.size), _LIMIT_S)
+            wait_until(f"{point.size} open inboxes", functools.partial(_are_open, pair, point.size), _TIMEOUT_S)
             run = functools.partial(
-                pair.hop, point.count, body=point.body, way=point.way, readers=min(point.size, _READERS)
+                pair.hop, point.count, body=point.body, pattern=point.pattern, readers=min(point.size, _MAX_READERS)
             )
             key = (pair.implementation, point.size)
             yield from _rows(INBOXES, point, pair, _hops(context, INBOXES, {key: run})[key], "")
 
 
-def _are_open(pair: Pair, inboxes: int) -> bool:
-    """The person has an inbox, too."""
+def _are_open(pair: HostPair, inboxes: int) -> bool:
+    """Check whether `inboxes` agent inboxes are open, in addition to the operator's."""
     return open_inboxes(pair.beta) > inboxes
 
 
 def _hops(
-    context: Context, line: Line, cases: Mapping[tuple[str, int], Callable[[], Hop]]
-) -> dict[tuple[str, int], list[Hop] | str]:
-    """The rounds of each case, or why it has no figure."""
-    rounds = min(context.rounds, _ROUNDS)
-    found: dict[tuple[str, int], list[Hop] | str] = {case: [] for case in cases}
-    names = {f"{name}, {size} {line.at}": (name, size) for name, size in cases}
+    context: Context, curve: Curve, cases: Mapping[tuple[str, int], Callable[[], HopResult]]
+) -> dict[tuple[str, int], list[HopResult] | str]:
+    """Return each case's results per round, or an error message if it failed."""
+    rounds = min(context.rounds, _MAX_ROUNDS)
+    results: dict[tuple[str, int], list[HopResult] | str] = {case: [] for case in cases}
+    names = {f"{name}, {size} {curve.at}": (name, size) for name, size in cases}
 
-    def guarded(name: str) -> Hop | str:
-        done = sum(len(hops) for hops in found.values() if not isinstance(hops, str))
+    def guarded(name: str) -> HopResult | str:
+        done = sum(len(hops) for hops in results.values() if not isinstance(hops, str))
         context.progress.step(name, done, len(cases) * rounds)
         try:
             return cases[names[name]]()
-        except (CountsDiffer, PeerMissing) as problem:
-            return str(problem)
+        except (MeasurementFailed, PeerMissing) as error:
+            return str(error)
 
-    for _, name, hop in in_turn({name: functools.partial(guarded, name) for name in names}, rounds):
-        hops = found[names[name]]
+    for _, name, hop in alternate({name: functools.partial(guarded, name) for name in names}, rounds):
+        hops = results[names[name]]
         if isinstance(hop, str):
-            found[names[name]] = hop
+            results[names[name]] = hop
         elif not isinstance(hops, str):
             hops.append(hop)
-    return found
+    return results
 
 
-def _rows(line: Line, point: Point, pair: Pair, ours: list[Hop] | str, theirs: list[Hop] | str) -> Iterator[Row]:
-    """Without a figure of the peer there is still ours."""
-    about: dict[str, Any] = {"implementation": pair.implementation, "lane": pair.lane, "fsync": "FULL"}
-    about["at"] = {line.at: float(point.size)}
-    row_id = f"curve.{line.at.replace(' ', '-')}.{point.size}"
+def _rows(
+    curve: Curve, point: Point, pair: HostPair, ours: list[HopResult] | str, theirs: list[HopResult] | str
+) -> Iterator[Row]:
+    """Yield the throughput and latency rows of one point, even if the peer failed."""
+    labels: dict[str, Any] = {"implementation": pair.implementation, "lane": pair.lane, "fsync": "FULL"}
+    labels["at"] = {curve.at: float(point.size)}
+    row_id = f"curve.{curve.at.replace(' ', '-')}.{point.size}"
     if isinstance(ours, str):
-        yield no_figure(row_id, line.title, "msg/s", ours, **about)
+        yield failed_row(row_id, curve.title, "msg/s", ours, **labels)
         return
     peer = None if isinstance(theirs, str) else Samples(tuple(hop.rate for hop in theirs))
     rates = Samples(tuple(hop.rate for hop in ours))
-    yield row(row_id, line.title, "msg/s", rates, peer, peer_name=_PEER.name if peer else "", **about)
-    for name, share, words in (("p50", 0.5, "median"), ("p99", 0.99, "99 %")):
-        waits = Samples(tuple(1e3 * quantile(hop.waits, share) for hop in ours))
-        yield row(f"{row_id}.{name}", f"{line.title}, on the way: {words}", "ms", waits, **about)
+    yield row(row_id, curve.title, "msg/s", rates, peer, peer_name=_PEER.name if peer else "", **labels)
+    for name, share, label in (("p50", 0.5, "median"), ("p99", 0.99, "p99")):
+        latencies = Samples(tuple(1e3 * quantile(hop.latencies, share) for hop in ours))
+        yield row(f"{row_id}.{name}", f"{curve.title}, latency: {label}", "ms", latencies, **labels)

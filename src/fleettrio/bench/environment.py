@@ -1,4 +1,4 @@
-"""The machine and the versions that figures were made on; every result and every CSV line names them."""
+"""Describe the machine and software versions that are recorded with every result."""
 
 from __future__ import annotations
 
@@ -20,9 +20,9 @@ _LIBRARIES = ("aio-pika", "aiormq", "pamqp", "trio", "pynacl", "cbor2", "pika", 
 
 
 def environment(broker: BrokerNode | None = None, load_before: str = "") -> dict[str, str]:
-    """By name: what a reader must know before two figures are compared.
+    """Return the details needed to decide whether two runs are comparable.
 
-    `load_before` is what the machine had to do when the run began; without it, what it has to do now.
+    `load_before` is the load average at the start of the run; it defaults to the current load.
     """
     return {
         "commit": commit(),
@@ -37,7 +37,7 @@ def environment(broker: BrokerNode | None = None, load_before: str = "") -> dict
 
 
 def commit() -> str:
-    """The commit of the sources, with a `+` when they differ from it; empty when they are not in a checkout."""
+    """Return the short commit hash, with `+` appended if `src` is modified, or "" outside a checkout."""
     root = checkout()
     if root is None:
         return ""
@@ -49,23 +49,23 @@ def commit() -> str:
 
 
 def cores() -> int:
-    """How many this process may run on."""
+    """Return the number of cores that this process may run on."""
     return len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
 
 
 def load() -> str:
-    """Programs that wanted to run: on average of the last minute, of five, of fifteen."""
+    """Return the 1, 5 and 15 minute load averages."""
     return " ".join(f"{average:.1f}" for average in os.getloadavg())
 
 
 def machine() -> str:
-    """Cores, processor and system in one line, without a name of the machine."""
+    """Describe the core count, processor and operating system, omitting the host name."""
     return f"{os.cpu_count()} × {_processor()}, {platform.system()} {platform.machine()}"
 
 
 def python() -> str:
-    """The interpreter and where it is from: one built without a profile of itself is slower in everything."""
-    origin = "the system's" if sys.base_prefix == "/usr" else "not the system's"
+    """Describe the interpreter. Its origin matters because builds without profile-guided optimisation are slower."""
+    origin = "system build" if sys.base_prefix == "/usr" else "custom build"
     return f"{platform.python_implementation()} {platform.python_version()}, {origin}"
 
 
@@ -80,7 +80,7 @@ def _processor() -> str:
 def _broker_version(broker: BrokerNode) -> str:
     try:
         return broker.evaluate("rabbit_misc:version().").removeprefix("{ok, ").removesuffix("}").strip('"')
-    except BrokerNodeError:  # too busy to say; no reason to lose what was measured
+    except BrokerNodeError:  # A busy broker must not cause the results to be lost.
         return "of unknown version"
 
 

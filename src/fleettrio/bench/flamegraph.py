@@ -1,6 +1,7 @@
-"""Flame graphs as small pictures: a box is a function, as wide as its share of the samples, on top of who called it.
+"""Render py-spy samples as compact SVG flame graphs.
 
-No script, no path of a machine: such a picture can be kept beside the sources.
+Each box is a function, drawn above its caller with a width proportional to its samples. The output contains no scripts
+or machine-specific paths, so it can be committed.
 """
 
 from __future__ import annotations
@@ -10,41 +11,41 @@ import html
 import re
 from collections.abc import Iterator, Mapping
 
-__all__ = ("WAITS", "Stacks", "flame_svg", "part_of", "parts_of", "read_stacks", "working")
+__all__ = ("IDLE_FUNCTIONS", "Stacks", "flame_svg", "package_of", "package_shares", "read_stacks", "without_idle")
 
 Stacks = Mapping[tuple[str, ...], int]
-"""Frames from the outermost to the innermost, each `function (file:line)`, and how many samples found them."""
+"""Call stack → sample count. Frames run from outermost to innermost, each as `function (file:line)`."""
 
-WAITS = ("Writer._next_group", "WorkerThread._work", "EpollIOManager.get_events", "KqueueIOManager.get_events")
-"""Where the threads of a daemon are while they have nothing to do. On some systems these pass for running."""
+IDLE_FUNCTIONS = ("Writer._next_group", "WorkerThread._work", "EpollIOManager.get_events", "KqueueIOManager.get_events")
+"""Functions in which idle daemon threads block. Some systems report these threads as running."""
 _WIDTH, _ROW, _CHAR = 1200, 15, 6.6
-_LEAST = 0.004
-"""What is narrower is left out; its caller shows its width all the same."""
+_MIN_SHARE = 0.004
+"""Boxes with a smaller share are omitted, but still count towards their caller's width."""
 _FRAME = re.compile(r"(?P<name>.*) \((?P<file>[^()]*?)(?::(?P<line>\d+))?\)")
 _ROOTS = re.compile(r".*/(?:site-packages|dist-packages|lib/python3\.\d+|src)/")
 _LIBRARIES = ("trio", "trio_asyncio", "asyncio", "aiormq", "aio_pika", "pamqp")
 _COLOURS = {"core": "#f6a86b", "store": "#8fb7e0", "broker": "#a5d49a", "wire": "#e8d36f", "api": "#c9a3dc"}
-_OURS, _THEIRS = "#f3c9b1", "#d9d9d9"
+_FLEETTRIO_COLOUR, _LIBRARY_COLOUR = "#f3c9b1", "#d9d9d9"
 
 
 def read_stacks(raw: str) -> Stacks:
-    """What py-spy writes in its raw format: a line for each stack, `outer;inner count`. Other lines are left out."""
+    """Parse py-spy's raw format, one `outer;inner count` line per stack, ignoring other lines."""
     found: dict[tuple[str, ...], int] = {}
     for line in raw.splitlines():
         frames, _, count = line.rpartition(" ")
         if frames and count.isdigit():
-            stack = tuple(_without_place(frame) for frame in frames.split(";"))
+            stack = tuple(_shorten_path(frame) for frame in frames.split(";"))
             found[stack] = found.get(stack, 0) + int(count)
     return found
 
 
-def working(stacks: Stacks) -> Stacks:
-    """Without the samples of threads that waited for something to do."""
-    return {stack: count for stack, count in stacks.items() if stack[-1].partition(" (")[0] not in WAITS}
+def without_idle(stacks: Stacks) -> Stacks:
+    """Drop the samples of idle threads."""
+    return {stack: count for stack, count in stacks.items() if stack[-1].partition(" (")[0] not in IDLE_FUNCTIONS}
 
 
-def part_of(frame: str) -> str:
-    """The part of fleettrio that a frame is in (`core`, `store`), or the library (`trio`); empty for anything else."""
+def package_of(frame: str) -> str:
+    """Return the fleettrio package (`core`, `store`) or known library (`trio`) of a frame, or "" for any other."""
     found = _FRAME.fullmatch(frame)
     folders = found["file"].split("/") if found else []
     if len(folders) < 2:
@@ -54,18 +55,18 @@ def part_of(frame: str) -> str:
     return folders[0] if folders[0] in _LIBRARIES else ""
 
 
-def parts_of(stacks: Stacks) -> dict[str, float]:
-    """Part → its share of all samples, the largest first: a sample is of the innermost part on its stack."""
+def package_shares(stacks: Stacks) -> dict[str, float]:
+    """Return each package's share of the samples, largest first. A sample counts for its innermost known package."""
     counts: dict[str, int] = {}
     for stack, count in stacks.items():
-        part = next(filter(None, map(part_of, reversed(stack))), "other")
-        counts[part] = counts.get(part, 0) + count
+        package = next(filter(None, map(package_of, reversed(stack))), "other")
+        counts[package] = counts.get(package, 0) + count
     total = sum(counts.values())
-    return {part: count / total for part, count in sorted(counts.items(), key=lambda one: -one[1])}
+    return {package: count / total for package, count in sorted(counts.items(), key=lambda one: -one[1])}
 
 
 def flame_svg(stacks: Stacks, title: str) -> str:
-    """The picture. Raises ValueError when there is no sample."""
+    """Render a flame graph as SVG. Raises ValueError if there are no samples."""
     root = _Box(title)
     for stack, count in stacks.items():
         root.add(stack, count)
@@ -73,7 +74,7 @@ def flame_svg(stacks: Stacks, title: str) -> str:
         raise ValueError("no samples")
     boxes = list(root.boxes(root.count))
     height = (max(depth for _, depth, _ in boxes) + 1) * _ROW
-    drawn = "\n".join(_drawn(box, height - (depth + 1) * _ROW, left, root.count) for box, depth, left in boxes)
+    drawn = "\n".join(_render_box(box, height - (depth + 1) * _ROW, left, root.count) for box, depth, left in boxes)
     return (
         f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {_WIDTH} {height}" font-family="monospace" '
         f'font-size="11">\n<rect width="100%" height="100%" fill="#fff"/>\n{drawn}\n</svg>\n'
@@ -84,46 +85,46 @@ def flame_svg(stacks: Stacks, title: str) -> str:
 class _Box:
     frame: str
     count: int = 0
-    above: dict[str, _Box] = dataclasses.field(default_factory=dict)
+    callees: dict[str, _Box] = dataclasses.field(default_factory=dict)
 
     def add(self, stack: tuple[str, ...], count: int) -> None:
         self.count += count
         if stack:
-            box = self.above.setdefault(stack[0], _Box(stack[0]))
+            box = self.callees.setdefault(stack[0], _Box(stack[0]))
             box.add(stack[1:], count)
 
     def boxes(self, total: int, depth: int = 0, left: int = 0) -> Iterator[tuple[_Box, int, int]]:
-        """Each box that is wide enough, its row, and the samples to its left."""
+        """Yield each box that is wide enough to draw, with its depth and the number of samples to its left."""
         yield self, depth, left
-        for frame in sorted(self.above):
-            box = self.above[frame]
-            if box.count >= _LEAST * total:
+        for frame in sorted(self.callees):
+            box = self.callees[frame]
+            if box.count >= _MIN_SHARE * total:
                 yield from box.boxes(total, depth + 1, left)
             left += box.count
 
 
-def _drawn(box: _Box, top: int, left: int, total: int) -> str:
+def _render_box(box: _Box, top: int, left: int, total: int) -> str:
     x, width = _WIDTH * left / total, _WIDTH * box.count / total
-    room = int((width - 4) / _CHAR)
+    max_chars = int((width - 4) / _CHAR)
     name = box.frame.partition(" (")[0]
-    text = "" if room < 3 else name if len(name) <= room else f"{name[: room - 1]}…"
+    text = "" if max_chars < 3 else name if len(name) <= max_chars else f"{name[: max_chars - 1]}…"
     shown = f'<text x="{x + 2:.0f}" y="{top + 11}">{html.escape(text)}</text>' if text else ""
-    words = html.escape(f"{box.frame}, {box.count / total:.1%}")
+    tooltip = html.escape(f"{box.frame}, {box.count / total:.1%}")
     rect = (
         f'<rect x="{x:.1f}" y="{top}" width="{max(width - 0.5, 0.5):.1f}" height="{_ROW - 1}" fill="{_colour(box)}"/>'
     )
-    return f"<g><title>{words}</title>{rect}{shown}</g>"
+    return f"<g><title>{tooltip}</title>{rect}{shown}</g>"
 
 
 def _colour(box: _Box) -> str:
-    return _COLOURS.get(part_of(box.frame), _OURS if "(fleettrio/" in box.frame else _THEIRS)
+    return _COLOURS.get(package_of(box.frame), _FLEETTRIO_COLOUR if "(fleettrio/" in box.frame else _LIBRARY_COLOUR)
 
 
-def _without_place(frame: str) -> str:
-    """Files by their name in the package they belong to; of one that is nowhere known, the last part."""
+def _shorten_path(frame: str) -> str:
+    """Make a frame's path relative to its import root, or reduce it to the file name if the root is unknown."""
     found = _FRAME.fullmatch(frame)
     if found is None:
         return frame
     file = _ROOTS.sub("", found["file"])
-    place = file.rpartition("/")[2] if file.startswith("/") else file
-    return f"{found['name']} ({place}:{found['line']})" if found["line"] else f"{found['name']} ({place})"
+    path = file.rpartition("/")[2] if file.startswith("/") else file
+    return f"{found['name']} ({path}:{found['line']})" if found["line"] else f"{found['name']} ({path})"

@@ -1,7 +1,7 @@
-"""What a message costs as work grows: more of it held, more inboxes, longer bodies (G13).
+"""CPU cost per message as queue depth, inbox count and body size grow (G13).
 
-Each point is the CPU time of a host without socket and broker, from send to confirmed, store included; it is compared
-with the smallest point of its line. The cost of a message stays the same, or grows by its bytes alone.
+Each point measures an in-process host, including its store, from send to acknowledgement, and is compared with the
+smallest point of its series. The cost should stay constant, except that it may grow linearly with body size.
 """
 
 from __future__ import annotations
@@ -16,37 +16,37 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 from fleettrio import _accel
-from fleettrio.bench.bus import Bus, bus
 from fleettrio.bench.context import Context
-from fleettrio.bench.programs import CountsDiffer
-from fleettrio.bench.results import Row, no_figure, row, times_as_good
+from fleettrio.bench.in_process import InProcessHost, open_host
+from fleettrio.bench.processes import MeasurementFailed
+from fleettrio.bench.results import Row, failed_row, ratio_at_least, row
 from fleettrio.bench.samples import interleaved
 from fleettrio.core.model.settings import InboxLimits
 from fleettrio.ids import MsgId
 from fleettrio.testing.stopping import run_until_stopped
 
-__all__ = ("growth",)
+__all__ = ("measure_growth",)
 
 IN_FLIGHT = 64
-AT_A_TIME = 10
-SMALL = 1_024
-HELD, INBOXES, BODIES = (10, 1_000, 10_000), (10, 100, 1_000), (100, 1_024, 16_384, 262_144)
-_MESSAGES, _LEAST = 1_280, 128
-_BYTES_A_ROUND = 16 * 1024 * 1024
-_FLAT = times_as_good(0.67)
-"""At most half as much again as the smallest point: caches and trees get deeper."""
-_ROOMY = InboxLimits(messages=100_000, bytes=1 << 32)
+ACTIVE_INBOXES = 10
+SMALL_BODY = 1_024
+QUEUE_DEPTHS, INBOXES, BODIES = (10, 1_000, 10_000), (10, 100, 1_000), (100, 1_024, 16_384, 262_144)
+_MESSAGES, _MIN_MESSAGES = 1_280, 128
+_BYTES_PER_ROUND = 16 * 1024 * 1024
+_FLAT = ratio_at_least(0.67)
+"""Allow 1.5 times the cost of the smallest point, for cache misses and deeper trees."""
+_HIGH_LIMITS = InboxLimits(messages=100_000, bytes=1 << 32)
 
 Point = Callable[[pathlib.Path], float]
 
 
-def growth(context: Context) -> Iterator[Row]:
-    yield from _line(context, "held", "while N wait in its inbox", HELD, _while_held)
-    yield from _line(context, "inboxes", "with N inboxes, ten of which take turns at a time", INBOXES, _among_inboxes)
-    yield from _line(context, "body", "with a body of N bytes", BODIES, _of_bytes)
+def measure_growth(context: Context) -> Iterator[Row]:
+    yield from _series(context, "held", "with N messages queued", QUEUE_DEPTHS, _cost_by_depth)
+    yield from _series(context, "inboxes", "with N inboxes, ten active at a time", INBOXES, _cost_by_inboxes)
+    yield from _series(context, "body", "with a body of N bytes", BODIES, _cost_by_body)
 
 
-def _line(
+def _series(
     context: Context, name: str, title: str, sizes: Sequence[int], measure: Callable[[int, pathlib.Path], float]
 ) -> Iterator[Row]:
     def point(size: int) -> float:
@@ -55,82 +55,82 @@ def _line(
             return measure(size, pathlib.Path(folder))
 
     first = sizes[0]
-    way: dict[str, Any] = {"implementation": _accel.IMPLEMENTATION, "fsync": "FULL"}
+    labels: dict[str, Any] = {"implementation": _accel.IMPLEMENTATION, "fsync": "FULL"}
     try:
-        found = interleaved({str(size): functools.partial(point, size) for size in sizes}, context.rounds)
-    except CountsDiffer as problem:
-        yield no_figure(f"G13.{name}", f"a message {title}", "µs", str(problem), **way)
+        samples = interleaved({str(size): functools.partial(point, size) for size in sizes}, context.rounds)
+    except MeasurementFailed as error:
+        yield failed_row(f"G13.{name}", f"CPU per message {title}", "µs", str(error), **labels)
         return
     for size in sizes:
         is_first = size == first
         yield row(
             f"G13.{name}.{size}",
-            f"a message {title}",
+            f"CPU per message {title}",
             "µs",
-            found[str(size)],
-            None if is_first else found[str(first)],
+            samples[str(size)],
+            None if is_first else samples[str(first)],
             peer_name="" if is_first else f"{first:,}",
-            # A body's bytes are written, read and hashed: that line is to be linear, and its figures are there to see.
-            goal=None if is_first or measure is _of_bytes else _FLAT,
+            # Bodies are written, read and hashed, so their cost is expected to grow and has no goal.
+            goal=None if is_first or measure is _cost_by_body else _FLAT,
             at={name: float(size)},
-            **way,
+            **labels,
         )
 
 
-def _while_held(size: int, folder: pathlib.Path) -> float:
+def _cost_by_depth(size: int, folder: pathlib.Path) -> float:
     async def run() -> float:
-        async with bus(folder, "worker", limits=_ROOMY) as host:
+        async with open_host(folder, "worker", limits=_HIGH_LIMITS) as host:
             await _fill(host, ["worker"], size)
-            return await _turn_over(host, ["worker"], os.urandom(SMALL), _MESSAGES, held=size)
+            return await _cycle_messages(host, ["worker"], os.urandom(SMALL_BODY), _MESSAGES, depth=size)
 
     return run_until_stopped(run)
 
 
-def _among_inboxes(size: int, folder: pathlib.Path) -> float:
+def _cost_by_inboxes(size: int, folder: pathlib.Path) -> float:
     async def run() -> float:
         names = [f"worker{number}" for number in range(size)]
-        async with bus(folder, *names, limits=_ROOMY) as host:
-            return await _turn_over(host, names, os.urandom(SMALL), _MESSAGES)
+        async with open_host(folder, *names, limits=_HIGH_LIMITS) as host:
+            return await _cycle_messages(host, names, os.urandom(SMALL_BODY), _MESSAGES)
 
     return run_until_stopped(run)
 
 
-def _of_bytes(size: int, folder: pathlib.Path) -> float:
-    count = max(_LEAST, min(_MESSAGES, _BYTES_A_ROUND // size))
+def _cost_by_body(size: int, folder: pathlib.Path) -> float:
+    count = max(_MIN_MESSAGES, min(_MESSAGES, _BYTES_PER_ROUND // size))
 
     async def run() -> float:
-        async with bus(folder, "worker", limits=_ROOMY) as host:
-            return await _turn_over(host, ["worker"], os.urandom(size), count)
+        async with open_host(folder, "worker", limits=_HIGH_LIMITS) as host:
+            return await _cycle_messages(host, ["worker"], os.urandom(size), count)
 
     return run_until_stopped(run)
 
 
-async def _fill(host: Bus, names: list[str], count: int) -> None:
-    body = os.urandom(SMALL)
+async def _fill(host: InProcessHost, names: list[str], count: int) -> None:
+    body = os.urandom(SMALL_BODY)
     for first in range(0, count, 256):
         await host.send(*itertools.islice(itertools.cycle(names), min(256, count - first)), body=body)
 
 
-async def _turn_over(host: Bus, names: list[str], body: bytes, count: int, held: int = 0) -> float:
-    """Microseconds of CPU a message: groups are sent, taken and confirmed, so that as many are held as before.
+async def _cycle_messages(host: InProcessHost, names: list[str], body: bytes, count: int, depth: int = 0) -> float:
+    """Return the CPU microseconds per message to send, pull and acknowledge batches at a constant queue depth.
 
-    Raises `CountsDiffer`.
+    Raises `MeasurementFailed`.
     """
-    in_turn = itertools.cycle(names)
-    sent = taken = 0
+    recipients = itertools.cycle(names)
+    sent = received = 0
     began = time.process_time()
     while sent < count:
-        some = list(itertools.islice(in_turn, min(AT_A_TIME, len(names))))
-        group = list(itertools.islice(itertools.cycle(some), min(IN_FLIGHT, count - sent)))
+        active = list(itertools.islice(recipients, min(ACTIVE_INBOXES, len(names))))
+        group = list(itertools.islice(itertools.cycle(active), min(IN_FLIGHT, count - sent)))
         sent += len(await host.send(*group, body=body))
         for name in dict.fromkeys(group):
             ids: list[MsgId] = []
             while len(ids) < group.count(name):
-                got, _, cursor = await host.pull(name, most=group.count(name) - len(ids))
-                ids += got
+                pulled, _, cursor = await host.pull(name, limit=group.count(name) - len(ids))
+                ids += pulled
                 await host.confirm(cursor)
-            taken += len(ids)
+            received += len(ids)
     spent = time.process_time() - began
-    if taken != sent:
-        raise CountsDiffer(f"{taken} of {sent} messages were taken, {held} were held before")
+    if received != sent:
+        raise MeasurementFailed(f"received {received} of {sent} messages at a queue depth of {depth}")
     return 1e6 * spent / count

@@ -1,8 +1,8 @@
-"""How many instructions the small cases take, counted by callgrind: the same on a machine that is busy with other work.
+"""Count the instructions of the microbenchmark cases with callgrind, independently of machine load.
 
-One program makes every case and runs it N times, between two calls of `getppid`; callgrind begins a new count at each.
-So what the start of a program costs, fifty times as much under callgrind, is paid once and counted nowhere.
-`python -m fleettrio.bench.instructions [--pure] [CASE…]` prints them.
+A single process builds each case and runs it between two `getppid` calls, at which callgrind starts a new count.
+Process start-up, which is about fifty times slower under callgrind, therefore happens once and is not counted. `python
+-m fleettrio.bench.instructions [--pure] [CASE…]` prints the counts.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ import sys
 import tempfile
 from collections.abc import Iterable, Mapping
 
-from fleettrio.bench.cases import made
+from fleettrio.bench.cases import build_case
 from fleettrio.errors import FleetTrioError
 
 __all__ = ("COUNTED", "CountingFailed", "count_all")
@@ -33,27 +33,27 @@ COUNTED: Mapping[str, int] = {
     "send": 8,
     "receive": 4,
 }
-"""Case → N of the compiled twin; the pure one, which takes ten times as many, does an eighth of it."""
-_LIMIT_S = 600.0
+"""Case → iterations when compiled. The pure implementation is about ten times slower and runs an eighth as many."""
+_TIMEOUT_S = 600.0
 _MARK = "getppid"
 
 
 class CountingFailed(FleetTrioError):
-    """Valgrind is not there, or the program under it broke down."""
+    """Valgrind is missing, or the process under it failed."""
 
 
 def count_all(cases: Iterable[str] = COUNTED, *, is_pure: bool = False) -> dict[str, float]:
-    """Instructions of one item of each case. Raises `CountingFailed`."""
+    """Return the instructions per item for each case. Raises `CountingFailed`."""
     if shutil.which("valgrind") is None:
         raise CountingFailed("valgrind is not on PATH", hint="install it: apt-get install valgrind")
     names = list(cases)
     with tempfile.TemporaryDirectory(prefix="ft-count-") as folder:
         out = pathlib.Path(folder) / "count"
         _run_counted(names, out, is_pure=is_pure)
-        # One part for what was before the first mark, then one for each case and one for each pause behind it.
-        counts = [_total(out.with_name(f"count.{2 * place}")) for place in range(1, len(names) + 1)]
+        # The first dump covers start-up. After it, dumps alternate between a case and the set-up of the next.
+        counts = [_total(out.with_name(f"count.{2 * index}")) for index in range(1, len(names) + 1)]
     return {
-        name: count / _times(name, is_pure=is_pure) / made(name).items
+        name: count / _iterations(name, is_pure=is_pure) / build_case(name).items
         for name, count in zip(names, counts, strict=True)
     }
 
@@ -61,34 +61,34 @@ def count_all(cases: Iterable[str] = COUNTED, *, is_pure: bool = False) -> dict[
 def _run_counted(names: list[str], out: pathlib.Path, *, is_pure: bool) -> None:
     command = ["valgrind", "--tool=callgrind", f"--dump-before={_MARK}", f"--callgrind-out-file={out}"]
     command += [sys.executable, "-m", "fleettrio.bench.instructions", "--run", *(["--pure"] if is_pure else []), *names]
-    # The order of hash tables, and with it their collisions, must not differ from one run to the next.
+    # Fix the hash seed so that hash collisions are the same in every run.
     environment = {**os.environ, "PYTHONHASHSEED": "0", "FLEETTRIO_NO_EXTENSIONS": "1" if is_pure else ""}
     try:
-        done = subprocess.run(command, check=False, env=environment, capture_output=True, text=True, timeout=_LIMIT_S)
+        done = subprocess.run(command, check=False, env=environment, capture_output=True, text=True, timeout=_TIMEOUT_S)
     except subprocess.TimeoutExpired:
-        raise CountingFailed(f"the cases are not done within {_LIMIT_S:g} s under valgrind") from None
+        raise CountingFailed(f"the cases did not finish within {_TIMEOUT_S:g} s under valgrind") from None
     if done.returncode != 0:
-        words = done.stderr.strip().splitlines()[-1:]
-        raise CountingFailed(f"the program that is counted ended with {done.returncode}: {' '.join(words)}")
+        last_error = done.stderr.strip().splitlines()[-1:]
+        raise CountingFailed(f"the process under valgrind exited with {done.returncode}: {' '.join(last_error)}")
 
 
-def _total(part: pathlib.Path) -> int:
-    found = re.search(r"^totals: (\d+)", part.read_text(), re.MULTILINE) if part.exists() else None
+def _total(dump: pathlib.Path) -> int:
+    found = re.search(r"^totals: (\d+)", dump.read_text(), re.MULTILINE) if dump.exists() else None
     if found is None:
-        raise CountingFailed(f"valgrind did not count from {_MARK} to {_MARK}: {part.name} is missing or empty")
+        raise CountingFailed(f"valgrind produced no count between {_MARK} calls: {dump.name} is missing or empty")
     return int(found[1])
 
 
-def _times(name: str, *, is_pure: bool) -> int:
+def _iterations(name: str, *, is_pure: bool) -> int:
     return max(1, COUNTED[name] // 8) if is_pure else COUNTED[name]
 
 
 def _run(names: list[str], *, is_pure: bool) -> None:
-    """The program that is counted. A case is run before it is counted, so that what it makes once is there."""
+    """Run the cases under callgrind. Building a case warms it up, so one-off costs are not counted."""
     for name in names:
-        case = made(name)
+        case = build_case(name)
         os.getppid()
-        case.run(_times(name, is_pure=is_pure))
+        case.run(_iterations(name, is_pure=is_pure))
         os.getppid()
 
 

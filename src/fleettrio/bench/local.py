@@ -1,8 +1,8 @@
-"""Messages between agents of one host, beside SQLite alone, doing the least that a bus must do (G11).
+"""Cost of messages between agents on one host, compared with a minimal SQLite queue (G11).
 
-Ours is the bus of a daemon, its socket and its broker left away. 64 messages are in flight: a sender's next ones go out
-together when as many have reached their recipient, whose pulls are confirmed. The peer inserts a message and its row
-under a random key and reads the message back, 64 to a commit. Both commit with fsync.
+fleettrio runs in process, without its socket or a broker. The sender keeps 64 messages in flight, refilling in batches
+as the recipient pulls and acknowledges them. The peer inserts a body and a status row under a random key and reads the
+body back, with 64 messages per commit. Both commit with fsync.
 """
 
 from __future__ import annotations
@@ -22,10 +22,10 @@ from typing import Any
 import trio
 
 from fleettrio import _accel
-from fleettrio.bench.bus import bus
 from fleettrio.bench.context import Context
-from fleettrio.bench.programs import CountsDiffer
-from fleettrio.bench.results import Row, no_figure, row, times_as_good
+from fleettrio.bench.in_process import open_host
+from fleettrio.bench.processes import MeasurementFailed
+from fleettrio.bench.results import Row, failed_row, ratio_at_least, row
 from fleettrio.bench.samples import interleaved
 from fleettrio.ids import MsgId
 from fleettrio.testing.stopping import run_until_stopped
@@ -35,9 +35,9 @@ __all__ = ("measure",)
 IN_FLIGHT = 64
 _COUNT = 6_400
 _BODY = os.urandom(1024)
-_TITLE = "a message to a neighbour, from send to hand, 1 KiB"
-_PEER = "SQLite alone"
-_GOAL = times_as_good(0.5)
+_TITLE = "time per same-host message, send to pull, 1 KiB"
+_PEER = "plain SQLite"
+_GOAL = ratio_at_least(0.5)
 
 
 def measure(context: Context) -> Iterator[Row]:
@@ -46,52 +46,57 @@ def measure(context: Context) -> Iterator[Row]:
         with tempfile.TemporaryDirectory(dir=context.folder) as folder:
             return run(pathlib.Path(folder))
 
-    cases = {name: functools.partial(round_of, run, name) for name, run in (("ours", _ours), (_PEER, _alone))}
-    way: dict[str, Any] = {"implementation": _accel.IMPLEMENTATION, "fsync": "FULL"}
+    cases = {
+        name: functools.partial(round_of, run, name)
+        for name, run in (("fleettrio", _measure_fleettrio), (_PEER, _measure_sqlite))
+    }
+    labels: dict[str, Any] = {"implementation": _accel.IMPLEMENTATION, "fsync": "FULL"}
     try:
-        found = interleaved(cases, context.rounds)
-    except CountsDiffer as problem:
-        yield no_figure("G11", _TITLE, "µs", str(problem), goal=_GOAL, **way)
+        samples = interleaved(cases, context.rounds)
+    except MeasurementFailed as error:
+        yield failed_row("G11", _TITLE, "µs", str(error), goal=_GOAL, **labels)
         return
-    yield row("G11", _TITLE, "µs", found["ours"], found[_PEER], peer_name=_PEER, goal=_GOAL, **way)
+    yield row("G11", _TITLE, "µs", samples["fleettrio"], samples[_PEER], peer_name=_PEER, goal=_GOAL, **labels)
 
 
-def _ours(folder: pathlib.Path) -> float:
-    return run_until_stopped(functools.partial(_through_the_bus, folder))
+def _measure_fleettrio(folder: pathlib.Path) -> float:
+    return run_until_stopped(functools.partial(_send_and_pull, folder))
 
 
-async def _through_the_bus(folder: pathlib.Path) -> float:
-    """Microseconds a message. Raises `CountsDiffer`."""
-    async with bus(folder, "worker") as host, trio.open_nursery() as nursery:
+async def _send_and_pull(folder: pathlib.Path) -> float:
+    """Return the elapsed microseconds per message. Raises `MeasurementFailed`."""
+    async with open_host(folder, "worker") as host, trio.open_nursery() as nursery:
         sent: list[MsgId] = []
-        taken: list[MsgId] = []
-        free, room = IN_FLIGHT, trio.Event()
+        received: list[MsgId] = []
+        free, has_capacity = IN_FLIGHT, trio.Event()
 
         async def send() -> None:
-            nonlocal free, room
+            nonlocal free, has_capacity
             while len(sent) < _COUNT:
-                await room.wait() if not free else None
-                number, free, room = min(free, _COUNT - len(sent)), 0, trio.Event()
+                await has_capacity.wait() if not free else None
+                number, free, has_capacity = min(free, _COUNT - len(sent)), 0, trio.Event()
                 sent.extend(await host.send(*itertools.repeat("worker", number), body=_BODY))
 
         began = time.perf_counter()
         nursery.start_soon(send)
         cursor = 0
-        while len(taken) < _COUNT:
+        while len(received) < _COUNT:
             ids, bodies, cursor = await host.pull("worker", confirmed=cursor)
             if any(body != _BODY for body in bodies) or len(bodies) != len(ids):
-                raise CountsDiffer("a message came without its body")
-            taken += ids
+                raise MeasurementFailed("a message arrived with a missing or altered body")
+            received += ids
             free += len(ids)
-            room.set()
+            has_capacity.set()
         await host.confirm(cursor)
         spent = time.perf_counter() - began
-    if sorted(taken) != sorted(sent):
-        raise CountsDiffer(f"{len(set(taken) & set(sent))} of {len(sent)} messages were taken once each")
+    if sorted(received) != sorted(sent):
+        raise MeasurementFailed(
+            f"expected {len(sent)} messages once each, got {len(received)} ({len(set(received))} distinct)"
+        )
     return 1e6 * spent / _COUNT
 
 
-def _alone(folder: pathlib.Path) -> float:
+def _measure_sqlite(folder: pathlib.Path) -> float:
     with contextlib.closing(sqlite3.connect(folder / "alone.db", isolation_level=None)) as connection:
         for statement in ("PRAGMA journal_mode = WAL", "PRAGMA synchronous = FULL", *_SCHEMA):
             connection.execute(statement)
@@ -108,7 +113,7 @@ def _alone(folder: pathlib.Path) -> float:
                 connection.execute("SELECT body FROM body WHERE id = ?", (name,)).fetchone() != (_BODY,)
                 for name in group
             ):
-                raise CountsDiffer("SQLite lost a body")
+                raise MeasurementFailed("SQLite lost a body")
             connection.execute("COMMIT")
         return 1e6 * (time.perf_counter() - began) / _COUNT
 

@@ -1,4 +1,4 @@
-"""`fleettrio bench`: which benchmarks there are, run one after the other, and what is done with their rows."""
+"""Run the selected benchmarks in sequence, then print, record and compare their results."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from fleettrio.bench import BENCHMARKS, report
 from fleettrio.bench.context import ROUNDS, Context
 from fleettrio.bench.environment import environment, load
 from fleettrio.bench.recorded import append_csv, results_folder
-from fleettrio.bench.results import ResultsUnreadable, Row, Run, fallen, read_results
+from fleettrio.bench.results import ResultsUnreadable, Row, Run, read_results, regressions
 from fleettrio.cli.common.output import note, print_error
 from fleettrio.errors import STOPPED, FleetTrioError
 from fleettrio.testing.stopping import stopped_by_signals
 
 __all__ = ("run_bench",)
 
-_FELL = 3
+_EXIT_REGRESSION = 3
 
 Measure = Callable[[Context], Iterator[Row]]
 
@@ -34,18 +34,18 @@ def run_bench(
     is_recorded: bool = False,
     profile: pathlib.Path | None = None,
 ) -> int:
-    """Run these benchmarks. 0 done, 3 when a ratio fell below that of `compare`, 130 when it was stopped.
+    """Run the named benchmarks and return the exit code: 0, 3 for a regression against `compare`, 130 if interrupted.
 
-    `profile`: the hop is looked into instead of being measured, and drawn into this folder.
-    What was found before it was stopped, or before one failed, is still printed and written; what was started has
-    ended. Raises FleetTrioError when a benchmark cannot run, or one of the files is of no use.
+    If `profile` is set, `hop` writes flame graphs to that folder instead of measuring. After an interruption or
+    failure, the results so far are still printed and recorded, and all started processes are stopped. Raises
+    FleetTrioError if a benchmark cannot run or a file is unusable.
     """
     earlier = read_results(compare) if compare else None
     if json is not None:
         _check_writable(json)
     folder = _results_folder() if is_recorded else None
     rows: list[Row] = []
-    facts: dict[str, str] = {}
+    metadata: dict[str, str] = {}
     load_before = load()
     try:
         with stopped_by_signals(), Context(rounds=rounds, profile=profile) as context:
@@ -54,18 +54,18 @@ def run_bench(
                     _measure(name, context, rows, folder, load_before)
             finally:
                 context.progress.end()
-                facts.update(environment(context.started_broker, load_before))
+                metadata.update(environment(context.started_broker, load_before))
     except KeyboardInterrupt:
-        note("stopped; everything that was started has ended")
-        _show(names, rows, facts)
+        note("interrupted; all benchmark processes have been stopped")
+        _show(names, rows, metadata)
         return STOPPED
     except FleetTrioError:
-        _show(names, rows, facts)
+        _show(names, rows, metadata)
         raise
-    _show(names, rows, facts)
+    _show(names, rows, metadata)
     if json is not None:
-        json.write_bytes(msgspec.json.format(msgspec.json.encode(Run(results=rows, environment=facts)), indent=1))
-    return _compared(rows, earlier.results) if earlier else 0
+        json.write_bytes(msgspec.json.format(msgspec.json.encode(Run(results=rows, environment=metadata)), indent=1))
+    return _report_regressions(rows, earlier.results) if earlier else 0
 
 
 def _measure(name: str, context: Context, rows: list[Row], folder: pathlib.Path | None, load_before: str) -> None:
@@ -81,38 +81,38 @@ def _measure(name: str, context: Context, rows: list[Row], folder: pathlib.Path 
             append_csv(folder / f"{name}.csv", found, environment(context.started_broker, load_before))
 
 
-def _show(names: Sequence[str], rows: Sequence[Row], facts: dict[str, str]) -> None:
+def _show(names: Sequence[str], rows: Sequence[Row], metadata: dict[str, str]) -> None:
     if not rows:
         return
     report.print_rows(rows)
-    report.print_environment(facts)
+    report.print_environment(metadata)
     if len(names) > 1:
         report.print_goals(rows)
 
 
-def _compared(rows: Sequence[Row], earlier: Sequence[Row]) -> int:
-    sentences = fallen(rows, earlier)
-    for sentence in sentences:
-        print_error(sentence)
-    return _FELL if sentences else 0
+def _report_regressions(rows: Sequence[Row], earlier: Sequence[Row]) -> int:
+    messages = regressions(rows, earlier)
+    for message in messages:
+        print_error(message)
+    return _EXIT_REGRESSION if messages else 0
 
 
 def _check_writable(file: pathlib.Path) -> None:
-    """Minutes of measuring must not end at a file that cannot be written. Leaves no empty one behind."""
+    """Fail before measuring if `file` cannot be written, without leaving an empty file behind."""
     is_new = not file.exists() and not file.is_symlink()
     try:
         file.open("ab").close()
         if is_new:
             file.unlink()
-    except OSError as problem:
-        raise ResultsUnreadable(f"{file} cannot be written: {problem.strerror}", hint="name another file") from None
+    except OSError as error:
+        raise ResultsUnreadable(f"cannot write {file}: {error.strerror}", hint="choose another file") from None
 
 
 def _results_folder() -> pathlib.Path:
     folder = results_folder()
     if folder is None:
         raise ResultsUnreadable(
-            "there is no benchmarks/results to record into: fleettrio does not run from a checkout",
-            hint="leave --record out, or run it in a checkout",
+            "cannot record to benchmarks/results: fleettrio is not running from a source checkout",
+            hint="omit --record, or run from a checkout",
         )
     return folder

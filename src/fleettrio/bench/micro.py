@@ -1,4 +1,4 @@
-"""The hot path by itself, beside libraries that do the same and beside its pure twin (G1 to G4)."""
+"""Microbenchmarks of the hot path against other libraries and the pure-Python implementation (G1 to G4)."""
 
 from __future__ import annotations
 
@@ -12,28 +12,28 @@ import time
 from collections.abc import Callable, Iterator
 
 from fleettrio import _accel, _pure
-from fleettrio.bench import materials
-from fleettrio.bench.cases import CASES, PEERS, WAYS, cost
+from fleettrio.bench import sample_data
+from fleettrio.bench.cases import CASES, PEERS, PIPELINES, cost
 from fleettrio.bench.context import Context
 from fleettrio.bench.environment import cores
-from fleettrio.bench.results import Goal, Row, at_least, at_most, no_figure, row, times_as_good
+from fleettrio.bench.results import Goal, Row, at_least, at_most, failed_row, ratio_at_least, row
 from fleettrio.bench.samples import Samples, interleaved, ratios, wall_per_item
 
-__all__ = ("measure", "twin_ratio")
+__all__ = ("measure",)
 
 _COMPILED, _PURE = "compiled", "pure"
 _TITLES = {
-    "encode": "canonical header encoded",
-    "decode": "canonical header decoded, strictly",
-    "verify": "64 signed messages of a host verified, one of them",
-    "verify-one": "one signed message verified alone",
-    "seen": "an id added to 1 000 000 seen ones, or found there",
-    "publish": "a publish encoded in AMQP frames, 64 at once",
-    "read": "a delivery read out of AMQP frames, 64 at once",
-    "send": "a message from envelope to bytes on the wire, 64 at once",
-    "receive": "a message from bytes on the wire to verified, 64 at once",
-    "envelope-out": "an envelope encoded and checked",
-    "envelope-in": "an envelope decoded and checked",
+    "encode": "encode a canonical header",
+    "decode": "decode and validate a canonical header",
+    "verify": "verify a message in a signed batch of 64",
+    "verify-one": "verify an individually signed message",
+    "seen": "insert or look up an id in a set of 1 000 000",
+    "publish": "encode a publish as AMQP frames, in a batch of 64",
+    "read": "decode a delivery from AMQP frames, in a batch of 64",
+    "send": "envelope to wire bytes, in a batch of 64",
+    "receive": "wire bytes to verified envelope, in a batch of 64",
+    "envelope-out": "encode and validate an envelope",
+    "envelope-in": "decode and validate an envelope",
 }
 _PEER_NAMES = {
     "encode": "cbor2",
@@ -43,137 +43,132 @@ _PEER_NAMES = {
     "seen": "OrderedDict",
 }
 _GOALS: dict[str, tuple[str, Goal]] = {
-    "encode": ("G1", times_as_good(10)),
-    "decode": ("G2", times_as_good(10)),
-    "verify": ("G3", times_as_good(20)),
-    "verify-one": ("G3.one", times_as_good(0.953)),
-    "seen": ("G4", times_as_good(3)),
+    "encode": ("G1", ratio_at_least(10)),
+    "decode": ("G2", ratio_at_least(10)),
+    "verify": ("G3", ratio_at_least(20)),
+    "verify-one": ("G3.one", ratio_at_least(0.953)),
+    "seen": ("G4", ratio_at_least(3)),
 }
-_TWIN_GOALS = {"encode": ("G1.pure", times_as_good(15))}
-_WAY_GOALS = {"send": at_most(10), "receive": at_most(10)}
+_SPEEDUP_GOALS = {"encode": ("G1.pure", ratio_at_least(15))}
+_PIPELINE_GOALS = {"send": at_most(10), "receive": at_most(10)}
 _UNIT = "µs"
-_MANY = 1_000_000
+_ID_COUNT = 1_000_000
 
 
 def measure(context: Context) -> Iterator[Row]:
-    """Every case of both implementations and of its peer in turn; then what is no time of one item."""
+    """Time each case for both implementations and its peer, then measure thread scaling, memory and pauses."""
     is_compiled = _accel.IMPLEMENTATION == _COMPILED
     for name in filter(_TITLES.__contains__, CASES):
         context.progress.step(_TITLES[name])
-        yield from _twins(name, context.rounds, is_compiled=is_compiled)
-    for name in WAYS:
+        yield from _case_rows(name, context.rounds, is_compiled=is_compiled)
+    for name in PIPELINES:
         context.progress.step(_TITLES[name])
-        yield from _way(name, context.rounds, is_compiled=is_compiled)
+        yield from _pipeline_rows(name, context.rounds, is_compiled=is_compiled)
     if is_compiled:
-        context.progress.step("signatures in threads")
+        context.progress.step("multithreaded signature verification")
         yield from _threads(context.rounds)
-        context.progress.step("memory and pauses of the seen ids")
+        context.progress.step("deduplication memory and pauses")
         yield from _memory(context.rounds)
 
 
-def twin_ratio(name: str, rounds: int) -> float:
-    """How many times as fast the compiled twin does a case of `CASES` as the pure one: the middle of these rounds."""
-    ours, pure = CASES[name](_accel), CASES[name](_pure)
-    found = interleaved({_COMPILED: lambda: cost(ours), _PURE: lambda: cost(pure)}, rounds)
-    return ratios(found[_PURE], found[_COMPILED]).median
-
-
-def _micro(case: Callable[[], float]) -> Callable[[], float]:
+def _in_microseconds(case: Callable[[], float]) -> Callable[[], float]:
     return lambda: 1e6 * case()
 
 
-def _twins(name: str, rounds: int, *, is_compiled: bool) -> Iterator[Row]:
+def _case_rows(name: str, rounds: int, *, is_compiled: bool) -> Iterator[Row]:
     cases: dict[str, Callable[[], float]] = {}
     pure = CASES[name](_pure)
-    cases[_PURE] = _micro(lambda: cost(pure))
+    cases[_PURE] = _in_microseconds(lambda: cost(pure))
     if is_compiled:
         ours = CASES[name](_accel)
-        cases[_COMPILED] = _micro(lambda: cost(ours))
+        cases[_COMPILED] = _in_microseconds(lambda: cost(ours))
     if name in PEERS:
         peer = PEERS[name]()
-        cases["peer"] = _micro(lambda: cost(peer))
-    found = interleaved(cases, rounds)
+        cases["peer"] = _in_microseconds(lambda: cost(peer))
+    samples = interleaved(cases, rounds)
     goal_id, goal = _GOALS.get(name, (name, None))
     for implementation in (_COMPILED, _PURE):
-        if implementation in found and "peer" in found:
+        if implementation in samples and "peer" in samples:
             yield row(
                 goal_id,
                 _TITLES[name],
                 _UNIT,
-                found[implementation],
-                found["peer"],
+                samples[implementation],
+                samples["peer"],
                 peer_name=_PEER_NAMES[name],
                 goal=goal if implementation == _COMPILED else None,
                 implementation=implementation,
             )
     if is_compiled:
-        twin_id, twin_goal = _TWIN_GOALS.get(name, (f"{name}.pure", None))
+        speedup_id, speedup_goal = _SPEEDUP_GOALS.get(name, (f"{name}.pure", None))
         yield row(
-            twin_id,
+            speedup_id,
             _TITLES[name],
             _UNIT,
-            found[_COMPILED],
-            found[_PURE],
-            peer_name="pure twin",
-            goal=twin_goal,
+            samples[_COMPILED],
+            samples[_PURE],
+            peer_name="pure Python",
+            goal=speedup_goal,
             implementation=_COMPILED,
         )
-    elif "peer" not in found:
-        yield row(goal_id, _TITLES[name], _UNIT, found[_PURE], implementation=_PURE)
+    elif "peer" not in samples:
+        yield row(goal_id, _TITLES[name], _UNIT, samples[_PURE], implementation=_PURE)
 
 
-def _way(name: str, rounds: int, *, is_compiled: bool) -> Iterator[Row]:
-    """The pure build in a process of its own: these use the implementation that was chosen at the start."""
-    ours = WAYS[name]()
-    cases = {_accel.IMPLEMENTATION: _micro(lambda: cost(ours))}
+def _pipeline_rows(name: str, rounds: int, *, is_compiled: bool) -> Iterator[Row]:
+    """Measure a pipeline. The pure version needs a subprocess, because the implementation is selected at import."""
+    ours = PIPELINES[name]()
+    cases = {_accel.IMPLEMENTATION: _in_microseconds(lambda: cost(ours))}
     if is_compiled:
-        cases[_PURE] = _micro(lambda: _cost_elsewhere(name))
-    found = interleaved(cases, rounds)
+        cases[_PURE] = _in_microseconds(lambda: _pure_cost(name))
+    samples = interleaved(cases, rounds)
     yield row(
         name,
         _TITLES[name],
         _UNIT,
-        found[_accel.IMPLEMENTATION],
-        found[_PURE] if is_compiled else None,
-        peer_name="pure twin" if is_compiled else "",
-        goal=_WAY_GOALS.get(name) if is_compiled else None,
+        samples[_accel.IMPLEMENTATION],
+        samples[_PURE] if is_compiled else None,
+        peer_name="pure Python" if is_compiled else "",
+        goal=_PIPELINE_GOALS.get(name) if is_compiled else None,
         implementation=_accel.IMPLEMENTATION,
     )
 
 
-def _cost_elsewhere(name: str) -> float:
+def _pure_cost(name: str) -> float:
     environment = {**os.environ, "FLEETTRIO_NO_EXTENSIONS": "1"}
     command = [sys.executable, "-m", "fleettrio.bench.cases", name]
     return float(subprocess.run(command, env=environment, capture_output=True, text=True, check=True).stdout)
 
 
-# --- threads ------------------------------------------------------------------------------------
+# --- threads
 
 
 def _threads(rounds: int) -> Iterator[Row]:
-    """By the clock: two threads that verify, beside one; one call that has many signatures, beside one by one."""
-    title = "signatures verified on two cores, as many times as on one"
+    """Measure the wall-time speed-up of two threads over one, and of a batched call over individual calls."""
+    title = "verification speed-up with two threads"
     goal = at_least(1.7)
     if (number := cores()) < 2:
-        yield no_figure("G3.threads", title, "×", f"{number} core here", goal=goal, implementation=_COMPILED)
+        yield failed_row(
+            "G3.threads", title, "×", f"requires 2 cores, found {number}", goal=goal, implementation=_COMPILED
+        )
         return
-    busy_before = _others_s()
-    found = interleaved(_threaded_cases(), rounds)
-    busy = _others_s() - busy_before
-    notes = [f"other processes used {busy:.1f} s of the cores meanwhile"] if busy > 0.2 else []
+    busy_before = _other_cpu_s()
+    samples = interleaved(_threaded_cases(), rounds)
+    busy = _other_cpu_s() - busy_before
+    notes = [f"other processes used {busy:.1f} s of CPU during the measurement"] if busy > 0.2 else []
     yield row(
-        "G3.threads", title, "×", ratios(found["one"], found["two"]), goal=goal, implementation=_COMPILED,
+        "G3.threads", title, "×", ratios(samples["one"], samples["two"]), goal=goal, implementation=_COMPILED,
         notes=notes, suspect=bool(notes),
     )  # fmt: skip
-    title = "64 signatures in one call, as many times as one by one"
-    gain = ratios(found["singly"], found["together"])
+    title = "verification speed-up with 64 signatures per call"
+    gain = ratios(samples["singly"], samples["together"])
     yield row("G3.split", title, "×", gain, implementation=_COMPILED, notes=notes)
 
 
 def _threaded_cases() -> dict[str, Callable[[], float]]:
-    """Seconds of the clock for the same work."""
-    items = materials.signed_alone()
-    share = items[:8]  # so few that the call stays on its own core
+    """Return pairs of cases that each measure the wall time of the same work."""
+    items = sample_data.signed_individually()
+    share = items[:8]  # Few enough that `verify_many` does not split the work across cores.
 
     def one(count: int) -> None:
         for _ in range(count):
@@ -202,8 +197,8 @@ def _threaded_cases() -> dict[str, Callable[[], float]]:
     }
 
 
-def _others_s() -> float:
-    """CPU seconds that other processes of this machine have used; 0 where the system does not tell."""
+def _other_cpu_s() -> float:
+    """Return the CPU seconds used by all other processes, or 0 if the system does not report them."""
     with contextlib.suppress(OSError, ValueError):
         fields = pathlib.Path("/proc/stat").read_text().split("\n", 1)[0].split()[1:]
         used = sum(map(int, (*fields[:3], *fields[5:8])))
@@ -211,33 +206,33 @@ def _others_s() -> float:
     return 0.0
 
 
-# --- memory and pauses --------------------------------------------------------------------------
+# --- memory and pauses
 
 
 def _memory(rounds: int) -> Iterator[Row]:
-    ids = [os.urandom(16) for _ in range(_MANY)]
-    new = [os.urandom(16) for _ in range(_MANY // 10)]
+    ids = [os.urandom(16) for _ in range(_ID_COUNT)]
+    new = [os.urandom(16) for _ in range(_ID_COUNT // 10)]
     sizes, pauses = [], []
     for _ in range(min(rounds, 3)):
         before = _resident()
-        seen = _accel.SeenSet(_MANY)
-        for at in range(0, _MANY, materials.BATCH):
-            seen.add_many(ids[at : at + materials.BATCH])
-        sizes.append((_resident() - before) / _MANY)
+        seen = _accel.SeenSet(_ID_COUNT)
+        for at in range(0, _ID_COUNT, sample_data.BATCH):
+            seen.add_many(ids[at : at + sample_data.BATCH])
+        sizes.append((_resident() - before) / _ID_COUNT)
         pauses.append(1e3 * _longest(seen.add, new))
         del seen
-    title = "1 000 000 seen ids"
-    for row_id, what, unit, values, most in (
-        ("G4.memory", "memory of one", "bytes", sizes, 48),
-        ("G4.pause", "longest add, where the oldest is forgotten", "ms", pauses, 1),
+    title = "set of 1 000 000 ids"
+    for row_id, label, unit, values, maximum in (
+        ("G4.memory", "memory per id", "bytes", sizes, 48),
+        ("G4.pause", "slowest insert with eviction", "ms", pauses, 1),
     ):
         yield row(
-            row_id, f"{title}: {what}", unit, Samples(tuple(values)), goal=at_most(most), implementation=_COMPILED
+            row_id, f"{title}: {label}", unit, Samples(tuple(values)), goal=at_most(maximum), implementation=_COMPILED
         )
 
 
 def _longest(add: Callable[[bytes], bool], ids: list[bytes]) -> float:
-    """CPU seconds of the slowest; what the system does to this process meanwhile is not its doing."""
+    """Return the CPU seconds of the slowest insertion. Thread time excludes pre-emption by the scheduler."""
     longest = 0.0
     for key in ids:
         began = time.thread_time()
@@ -247,5 +242,5 @@ def _longest(add: Callable[[bytes], bool], ids: list[bytes]) -> float:
 
 
 def _resident() -> int:
-    """Bytes of this process in memory."""
+    """Return the resident memory of this process in bytes."""
     return int(pathlib.Path("/proc/self/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")

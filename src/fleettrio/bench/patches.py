@@ -1,6 +1,7 @@
-"""Hosts that run something else than what ships: to measure what a mechanism is worth, and to see a gate fail.
+"""Patch the code that benchmark hosts run, to measure the effect of a mechanism or to make the gate fail.
 
-Python imports `sitecustomize` at its start; a folder with one, first in `PYTHONPATH`, changes every program of a host.
+Python imports `sitecustomize` at start-up, so a folder with that module at the front of `PYTHONPATH` affects every
+process of a host.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from fleettrio.testing.hosts import clean_environment
 __all__ = ("UNBATCHED", "patched")
 
 UNBATCHED = "from fleettrio.runtime.tasks import publish\nassert publish.MAX_BATCH == 256\npublish.MAX_BATCH = 1\n"
-"""Each message is a batch of its own: signed, committed and published alone."""
+"""Disable batching, so that each message is signed, committed and published individually."""
 
 
 _GUARDED = """\
@@ -25,13 +26,13 @@ except BaseException as problem:
     print("patch:", repr(problem), flush=True)
     os._exit(70)
 """
-"""A patch that fails must not pass for one that changes nothing: Python itself only warns of it."""
+"""Exit if the patch raises. Python would only warn, and the patch would appear to have no effect."""
 
 
 def patched(folder: pathlib.Path, code: str) -> dict[str, str]:
-    """What to add to the environment of programs that are to run `code` first; `folder` keeps the file."""
-    place = folder / f"patch-{secrets.token_hex(4)}"
-    place.mkdir()
+    """Write `code` under `folder` and return the environment variables that make Python run it at start-up."""
+    patch_dir = folder / f"patch-{secrets.token_hex(4)}"
+    patch_dir.mkdir()
     body = "\n".join(f"    {line}" for line in code.splitlines())
-    (place / "sitecustomize.py").write_text(_GUARDED.format(body=body), "utf-8")
-    return {"PYTHONPATH": os.pathsep.join([str(place), clean_environment()["PYTHONPATH"]])}
+    (patch_dir / "sitecustomize.py").write_text(_GUARDED.format(body=body), "utf-8")
+    return {"PYTHONPATH": os.pathsep.join([str(patch_dir), clean_environment()["PYTHONPATH"]])}

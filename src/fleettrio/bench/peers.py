@@ -1,4 +1,4 @@
-"""Other AMQP clients that do the same work: the programs in `benchmarks/peers`, at the window that suits each best."""
+"""Run the baseline AMQP clients in `benchmarks/peers`, each at its fastest window size."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from typing import Any
 import msgspec
 
 from fleettrio.bench.context import Context, checkout
-from fleettrio.bench.figures import Hop, cpu_s
-from fleettrio.bench.programs import CountsDiffer, Program, last_line, program, wait_ready
+from fleettrio.bench.hop_result import HopResult, cpu_s
+from fleettrio.bench.processes import MeasurementFailed, Process, last_line, run_process, wait_ready
 from fleettrio.errors import FleetTrioError
 from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.definitions import definitions
@@ -30,20 +30,22 @@ SUSPECT_BELOW = 0.8
 
 
 class PeerMissing(FleetTrioError):
-    """This peer cannot run here; the message says why."""
+    """A peer cannot run because its program or library is not available."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Peer:
-    """`known` is the share of the raw socket's hops to expect: far below it, something is wrong with the comparison.
+    """A baseline client and the library that it needs.
 
-    The shares are about half of those seen on two busy cores: on idle ones the raw socket gains more than the others.
+    `expected_share` is its expected throughput as a fraction of the raw socket's; a far lower result makes the
+    comparison unreliable. The values are about half of those observed on two busy cores, because the raw socket gains
+    more than the other clients from idle cores.
     """
 
     name: str
     file: str
-    needs: str
-    known: float
+    library: str
+    expected_share: float
     options: tuple[str, ...] = ()
     venv: str = ".venv"
 
@@ -61,11 +63,11 @@ PEERS = {
 
 
 def suspect(peer: Peer, share_of_raw: float) -> bool:
-    """Whether it did so much worse than it is known to that no verdict should stand on it."""
-    return share_of_raw < SUSPECT_BELOW * peer.known
+    """Return whether the peer ran so far below expectation that it cannot decide a goal."""
+    return share_of_raw < SUSPECT_BELOW * peer.expected_share
 
 
-class _Told(msgspec.Struct):
+class _Report(msgspec.Struct):
     began: float = 0.0
     ended: float = 0.0
     cpu: float = 0.0
@@ -75,34 +77,36 @@ class _Told(msgspec.Struct):
 
 
 class Peers:
-    """Runs peers on a virtual host of their own."""
+    """Runs peers in a dedicated virtual host."""
 
     def __init__(self, context: Context, port: int = 0) -> None:
-        """They find the broker at `port`, if given."""
+        """Use the run's private broker, connecting through `port` if given."""
         self._broker: BrokerNode = context.broker()
         self._port = port or self._broker.port
         self._vhost = ""
         self._windows: dict[str, int] = {}
 
-    def hop(self, peer: Peer, count: int, window: int, body: int = BODY) -> Hop:
-        """One process publishes `count` messages of `body` bytes while another takes them."""
+    def hop(self, peer: Peer, count: int, window: int, body: int = BODY) -> HopResult:
+        """Publish `count` messages of `body` bytes from one process while another consumes them."""
         with self._queues():
             return self._hop(peer, count, self._job(count, window, body))
 
-    def _hop(self, peer: Peer, count: int, job: bytes) -> Hop:
-        with self._run(peer, "consume", job) as taking:
-            wait_ready(taking)
+    def _hop(self, peer: Peer, count: int, job: bytes) -> HopResult:
+        with self._run(peer, "consume", job) as consumer:
+            wait_ready(consumer)
             before = cpu_s(self._broker.pid)
-            with self._run(peer, "publish", job) as sending:
-                sent = msgspec.json.decode(last_line(sending), type=_Told)
-            got = msgspec.json.decode(last_line(taking), type=_Told)
+            with self._run(peer, "publish", job) as publisher:
+                sent = msgspec.json.decode(last_line(publisher), type=_Report)
+            received = msgspec.json.decode(last_line(consumer), type=_Report)
         broker = cpu_s(self._broker.pid) - before
-        if not got.got == got.distinct == count:
-            raise CountsDiffer(f"{peer.name}: of {count} messages {got.got} came, {got.distinct} of them different")
-        return Hop(count, got.ended - sent.began, sent.cpu, got.cpu, broker)
+        if not received.got == received.distinct == count:
+            raise MeasurementFailed(
+                f"{peer.name}: received {received.got} of {count} messages, {received.distinct} distinct"
+            )
+        return HopResult(count, received.ended - sent.began, sent.cpu, received.cpu, broker)
 
     def trips(self, peer: Peer, count: int) -> list[float]:
-        """Seconds of `count` calls, each sent when the one before was answered."""
+        """Return the round-trip times of `count` sequential calls, in seconds."""
         with self._queues():
             return self._trips(peer, self._job(count, 1))
 
@@ -110,10 +114,10 @@ class Peers:
         with self._run(peer, "serve", job) as serving:
             wait_ready(serving)
             with self._run(peer, "call", job) as calling:
-                return msgspec.json.decode(last_line(calling), type=_Told).seconds
+                return msgspec.json.decode(last_line(calling), type=_Report).seconds
 
     def best_window(self, peer: Peer, count: int) -> int:
-        """The window at which it is quickest here, found once with `count` messages at each."""
+        """Return the peer's fastest window size, trying each with `count` messages on first use."""
         if peer.name not in self._windows:
             rates = {window: self.hop(peer, count, window).rate for window in WINDOWS}
             self._windows[peer.name] = max(rates, key=rates.__getitem__)
@@ -121,7 +125,7 @@ class Peers:
 
     @contextlib.contextmanager
     def _queues(self) -> Iterator[None]:
-        """Empty queues; after a round that broke off new ones, so that nothing it left is counted."""
+        """Provide empty queues. After a failed round, use a new virtual host so that leftovers are not counted."""
         if not self._vhost:
             vhost = f"peers-{secrets.token_hex(4)}"
             self._broker.import_definitions(_topology(vhost))
@@ -135,30 +139,30 @@ class Peers:
             raise
 
     def _job(self, count: int, window: int, body: int = BODY) -> bytes:
-        place = {"host": "127.0.0.1", "port": self._port, "vhost": self._vhost}
-        return msgspec.json.encode({**place, "count": count, "window": window, "body": body})
+        address = {"host": "127.0.0.1", "port": self._port, "vhost": self._vhost}
+        return msgspec.json.encode({**address, "count": count, "window": window, "body": body})
 
-    def _run(self, peer: Peer, mode: str, job: bytes) -> contextlib.AbstractContextManager[Program]:
+    def _run(self, peer: Peer, mode: str, job: bytes) -> contextlib.AbstractContextManager[Process]:
         command = [*command_of(peer), mode, *peer.options]
-        return program(command, job, {**clean_environment(), "PYTHONDONTWRITEBYTECODE": "1"})
+        return run_process(command, job, {**clean_environment(), "PYTHONDONTWRITEBYTECODE": "1"})
 
 
 def command_of(peer: Peer) -> list[str]:
-    """The Python that has what it needs, and its program. Raises `PeerMissing`."""
+    """Return the interpreter and script that run `peer`. Raises `PeerMissing`."""
     root = checkout()
     if root is None:
-        raise PeerMissing(f"{peer.name}: fleettrio does not run from a checkout, where benchmarks/peers is")
+        raise PeerMissing(f"{peer.name}: benchmarks/peers is available only in a source checkout")
     file = root / "benchmarks" / "peers" / peer.file
     python = root / peer.venv / "bin" / "python"
     if peer.venv != ".venv" and python.exists():
         return [str(python), str(file)]
-    if importlib.util.find_spec(peer.needs) is None:
-        raise PeerMissing(f"{peer.name}: {peer.needs} is not installed (make peers)")
+    if importlib.util.find_spec(peer.library) is None:
+        raise PeerMissing(f"{peer.name}: {peer.library} is not installed (make peers)")
     return [sys.executable, str(file)]
 
 
 def _topology(vhost: str) -> dict[str, Any]:
-    """Durable classic queues on a topic exchange, each bound by its own name."""
+    """Define durable classic queues on a topic exchange, each bound by its own name."""
     plain: dict[str, Any] = {"vhost": vhost, "durable": True, "auto_delete": False, "arguments": {}}
     route = {"source": "peers", "vhost": vhost, "destination_type": "queue", "arguments": {}}
     return {

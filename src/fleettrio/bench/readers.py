@@ -1,10 +1,10 @@
-"""Agents that read at once and note when: `python -m fleettrio.bench.readers WAY LOG`, a line of the log for each turn.
+"""Fake agents that read messages immediately and log the time: `python -m fleettrio.bench.readers MODE LOG`.
 
-    pull     a client that waits for what comes; with `--answer` it answers it
-    stream   a program that stays and is fed a line; with `--answer` it answers over the socket
-    mcp      a client of `fleettrio mcp` that polls
+    pull     a client that waits for messages; with `--answer` it replies to each
+    stream   a long-running process that reads one line per message; with `--answer` it replies over the socket
+    mcp      a client that polls through `fleettrio mcp`
 
-A line is `{"event": "turn", "at": SECONDS}` by the machine's wall clock.
+Each message appends `{"event": "turn", "at": SECONDS}` to LOG, with the wall-clock time.
 """
 
 from __future__ import annotations
@@ -33,36 +33,36 @@ def _connect() -> Client:
     return Client.connect(pathlib.Path(socket_path(os.environ)), os.environ.get("FLEETTRIO_TOKEN", ""))
 
 
-def pull(note: Callable[[], None], *, answers: bool) -> None:
-    """A reply is the word that what it answers was taken; without one, a confirmation is."""
+def pull(log_turn: Callable[[], None], *, answers: bool) -> None:
+    """Pull messages forever. A reply acknowledges its message; otherwise acknowledge explicitly."""
     with _connect() as client:
         print("READY", flush=True)
         while True:
-            found = client.call("pull", Pull(limit=1, wait_s=_WAIT_S))
-            for message in found.messages:
-                note()
+            pulled = client.call("pull", Pull(limit=1, wait_s=_WAIT_S))
+            for message in pulled.messages:
+                log_turn()
                 if answers:
                     client.call("reply", Reply(re=message.msg_id, body=ANSWER))
-            if found.messages and not answers:
-                client.call("confirm", Confirm(found.cursor))
+            if pulled.messages and not answers:
+                client.call("confirm", Confirm(pulled.cursor))
 
 
-def stream(note: Callable[[], None], *, answers: bool) -> None:
+def stream(log_turn: Callable[[], None], *, answers: bool) -> None:
     client = _connect() if answers else None
     for line in sys.stdin.buffer:
-        note()
+        log_turn()
         if client is not None:
             client.call("reply", Reply(re=json.loads(line)["id"], body=ANSWER))
         print(json.dumps({"type": "result", "text": ""}), flush=True)
 
 
-def mcp(note: Callable[[], None], *, answers: bool) -> None:
+def mcp(log_turn: Callable[[], None], *, answers: bool) -> None:
     del answers
     shim = subprocess.Popen([*COMMAND, "mcp"], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
     assert shim.stdin is not None
     assert shim.stdout is not None
 
-    def ask(number: int, method: str, params: dict[str, Any]) -> dict[str, Any]:
+    def request(number: int, method: str, params: dict[str, Any]) -> dict[str, Any]:
         assert shim.stdin is not None
         assert shim.stdout is not None
         call = {"jsonrpc": "2.0", "id": number, "method": method, "params": params}
@@ -73,28 +73,28 @@ def mcp(note: Callable[[], None], *, answers: bool) -> None:
             if answer.get("id") == number:
                 return answer
 
-    me = {"name": "bench", "version": "1"}
-    ask(1, "initialize", {"protocolVersion": "2025-06-18", "capabilities": {}, "clientInfo": me})
+    client_info = {"name": "bench", "version": "1"}
+    request(1, "initialize", {"protocolVersion": "2025-06-18", "capabilities": {}, "clientInfo": client_info})
     shim.stdin.write(b'{"jsonrpc":"2.0","method":"notifications/initialized"}\n')
     print("READY", flush=True)
     number = 1
     while True:
         number += 1
         poll = {"name": "fleet_poll", "arguments": {"wait_s": 20}}
-        answer = ask(number, "tools/call", poll)["result"]
+        answer = request(number, "tools/call", poll)["result"]
         if answer.get("structuredContent", {}).get("messages"):
-            note()
+            log_turn()
 
 
 def main() -> None:
-    way, file, *options = sys.argv[1:]
+    mode, file, *options = sys.argv[1:]
     with open(file, "ab") as log:
 
-        def note() -> None:
+        def log_turn() -> None:
             log.write(json.dumps({"event": "turn", "at": time.time()}).encode() + b"\n")
             log.flush()
 
-        {"pull": pull, "stream": stream, "mcp": mcp}[way](note, answers="--answer" in options)
+        {"pull": pull, "stream": stream, "mcp": mcp}[mode](log_turn, answers="--answer" in options)
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
-"""Figures that are kept: lines of CSV files that name commit, machine and load, added by `fleettrio bench --record`.
+"""Read and write the CSV files of `fleettrio bench --record`. Each line includes the commit, machine and load.
 
-The plots and the tables of `docs/performance.md` are drawn from them, and from nothing else.
+These files are the only source for the charts and tables in `docs/performance.md`.
 """
 
 from __future__ import annotations
@@ -17,17 +17,17 @@ from fleettrio.bench.results import ResultsUnreadable, Row
 
 __all__ = ("Recorded", "append_csv", "newest", "read_csv", "results_folder")
 
-_FACTS = ("commit", "machine", "load", "python", "compiled", "broker")
+_ENVIRONMENT_COLUMNS = ("commit", "machine", "load", "python", "compiled", "broker")
 _COLUMNS = (
-    "when", *_FACTS, "id", "implementation", "lane", "fsync", "title", "at",
+    "when", *_ENVIRONMENT_COLUMNS, "id", "implementation", "lane", "fsync", "title", "at",
     "unit", "measured", "peer", "peer_name", "ratio", "spread", "goal", "met", "suspect",
 )  # fmt: skip
-_OF_ROW = tuple(name for name in _COLUMNS if name in Row.__struct_fields__)
-_HINT = "record some: fleettrio bench all --record"
+_ROW_COLUMNS = tuple(name for name in _COLUMNS if name in Row.__struct_fields__)
+_HINT = "record results: fleettrio bench all --record"
 
 
 class Recorded(msgspec.Struct, frozen=True, kw_only=True):
-    """A row, and what it was measured on. `load` is the machine's as the run began; `when` is UTC."""
+    """A result and its environment. `load` is the load average at the start of the run, and `when` is in UTC."""
 
     when: str
     commit: str
@@ -38,16 +38,16 @@ class Recorded(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def results_folder() -> pathlib.Path | None:
-    """`benchmarks/results` of the sources that this runs from; None when it was installed without them."""
+    """Return the checkout's `benchmarks/results` folder, or None outside a checkout."""
     root = checkout()
     return None if root is None else root / "benchmarks" / "results"
 
 
-def append_csv(file: pathlib.Path, rows: Iterable[Row], facts: Mapping[str, str]) -> None:
-    """Add the rows to `file`, which is made with its heading when it is not there."""
+def append_csv(file: pathlib.Path, rows: Iterable[Row], metadata: Mapping[str, str]) -> None:
+    """Append rows to `file`, creating it with a header line if needed."""
     is_new = not file.exists()
     when = time.strftime("%Y-%m-%dT%H:%MZ", time.gmtime())
-    shown = {name: facts.get(name, "") for name in _FACTS}
+    shown = {name: metadata.get(name, "") for name in _ENVIRONMENT_COLUMNS}
     with open(file, "a", encoding="utf-8", newline="") as stream:
         writer = csv.DictWriter(stream, _COLUMNS, lineterminator="\n")
         if is_new:
@@ -57,41 +57,41 @@ def append_csv(file: pathlib.Path, rows: Iterable[Row], facts: Mapping[str, str]
 
 
 def read_csv(file: pathlib.Path) -> list[Recorded]:
-    """Every line, oldest first. Raises `ResultsUnreadable`, which names the file, and the line that says nothing."""
+    """Read all results, oldest first. Raises `ResultsUnreadable` with the file name and any invalid line's number."""
     try:
         lines = list(csv.DictReader(file.read_text("utf-8").splitlines()))
-    except (OSError, UnicodeDecodeError, csv.Error) as problem:
-        why = problem.strerror if isinstance(problem, OSError) else str(problem)
-        raise ResultsUnreadable(f"{file}: {why}", hint=_HINT) from None
-    found = []
+    except (OSError, UnicodeDecodeError, csv.Error) as error:
+        reason = error.strerror if isinstance(error, OSError) else str(error)
+        raise ResultsUnreadable(f"{file}: {reason}", hint=_HINT) from None
+    records = []
     for number, line in enumerate(lines, 2):
         try:
-            found.append(_recorded(line))
-        except (KeyError, ValueError, msgspec.ValidationError) as problem:
-            what = f"there is no column {problem}" if isinstance(problem, KeyError) else str(problem)
-            raise ResultsUnreadable(f"{file}, line {number}, is no figure of a benchmark: {what}", hint=_HINT) from None
-    return found
+            records.append(_parse_line(line))
+        except (KeyError, ValueError, msgspec.ValidationError) as error:
+            reason = f"missing column {error}" if isinstance(error, KeyError) else str(error)
+            raise ResultsUnreadable(f"{file}, line {number}: invalid benchmark result: {reason}", hint=_HINT) from None
+    return records
 
 
-def newest(found: Iterable[Recorded]) -> dict[str, Recorded]:
-    """By key of the row, in the order in which they first came: what was recorded last."""
+def newest(records: Iterable[Recorded]) -> dict[str, Recorded]:
+    """Return the latest result for each row key, in order of first appearance."""
     last: dict[str, Recorded] = {}
-    for one in found:
-        before = last.get(one.row.key)
-        if before is None or one.when >= before.when:
-            last[one.row.key] = one
+    for record in records:
+        before = last.get(record.row.key)
+        if before is None or record.when >= before.when:
+            last[record.row.key] = record
     return last
 
 
 def _cells(row: Row) -> dict[str, str]:
-    plain = {name: getattr(row, name) for name in _OF_ROW if name != "at"}
+    plain = {name: getattr(row, name) for name in _ROW_COLUMNS if name != "at"}
     cells = {name: f"{value:.6g}" if isinstance(value, float) else value for name, value in plain.items()}
-    place = ";".join(f"{name}={value:g}" for name, value in row.at.items())
-    return {**{name: "" if value is None else str(value) for name, value in cells.items()}, "at": place}
+    parameters = ";".join(f"{name}={value:g}" for name, value in row.at.items())
+    return {**{name: "" if value is None else str(value) for name, value in cells.items()}, "at": parameters}
 
 
-def _recorded(line: Mapping[str, str]) -> Recorded:
-    cells: dict[str, object] = {name: line[name] or None for name in _OF_ROW}
+def _parse_line(line: Mapping[str, str]) -> Recorded:
+    cells: dict[str, object] = {name: line[name] or None for name in _ROW_COLUMNS}
     pairs = (pair.partition("=") for pair in line["at"].split(";") if pair)
     given = {name: cell for name, cell in cells.items() if cell is not None}
     for name in ("met", "suspect"):

@@ -1,7 +1,7 @@
-"""A row of a benchmark: a figure, its peer's figure, and what is to be thought of it. Whole runs are read and written.
+"""Benchmark result rows, their goals, and comparison between runs.
 
-A ratio says how many times as good as its peer we are, whatever the unit: above 1 is better, and more is better. It is
-the middle of the ratios of single rounds. A goal is a bound of the ratio, or of the figure itself.
+A ratio compares fleettrio with a peer and is oriented so that higher is better for every unit; above 1, fleettrio wins.
+It is the median of the per-round ratios. A goal bounds either the ratio or the measured value.
 """
 
 from __future__ import annotations
@@ -22,84 +22,87 @@ __all__ = (
     "Run",
     "at_least",
     "at_most",
-    "fallen",
-    "no_figure",
-    "once",
+    "failed_row",
+    "ratio_at_least",
     "read_results",
+    "regressions",
     "row",
-    "times_as_good",
+    "single_round",
 )
 
 MORE_IS_BETTER = frozenset({"msg/s", "ids/s", "×", "MB/s"})
-"""Units; of every other one less is better."""
+"""Units for which higher values are better. For all other units, lower is better."""
 TOLERANCE = 0.2
-"""A ratio may be so much lower than in the run it is compared with: two runs see two machines."""
+"""The fraction by which a ratio may drop between runs, to allow for differences in machine conditions."""
 
 
 class ResultsUnreadable(FleetTrioError):
-    """A file that was given as results of an earlier run is none."""
+    """A results file is missing, invalid or cannot be written."""
 
     exit_code = 2
 
 
 class Goal(msgspec.Struct, frozen=True):
+    """An upper or lower bound on a row's ratio or measured value."""
+
     bound: float
-    of: str
+    metric: str
     """`ratio` or `measured`."""
-    is_most: bool = False
+    is_upper_bound: bool = False
 
     def text(self, unit: str) -> str:
-        return f"{'≤' if self.is_most else '≥'} {self.bound:.3g} {'×' if self.of == 'ratio' else unit}"
+        return f"{'≤' if self.is_upper_bound else '≥'} {self.bound:.3g} {'×' if self.metric == 'ratio' else unit}"
 
     def is_met(self, measured: float, ratio: float | None) -> bool | None:
-        """None when the figure that it is about is not there."""
-        figure = ratio if self.of == "ratio" else measured
-        if figure is None:
+        """Return whether the bound holds, or None if the bounded value is unavailable."""
+        value = ratio if self.metric == "ratio" else measured
+        if value is None:
             return None
-        return figure <= self.bound if self.is_most else figure >= self.bound
+        return value <= self.bound if self.is_upper_bound else value >= self.bound
 
 
-def times_as_good(bound: float) -> Goal:
-    """The ratio is at least `bound`: 10 for ten times as fast, 0.5 for at most twice the time."""
+def ratio_at_least(bound: float) -> Goal:
+    """Require a ratio of at least `bound`: 10 means ten times as fast, 0.5 at most twice as slow."""
     return Goal(bound, "ratio")
 
 
 def at_most(bound: float) -> Goal:
-    """The figure itself is at most `bound`, in its unit."""
-    return Goal(bound, "measured", is_most=True)
+    """Require a measured value of at most `bound`, in the row's unit."""
+    return Goal(bound, "measured", is_upper_bound=True)
 
 
 def at_least(bound: float) -> Goal:
+    """Require a measured value of at least `bound`, in the row's unit."""
     return Goal(bound, "measured")
 
 
 class Row(msgspec.Struct, frozen=True, kw_only=True):
-    """Without `measured` there is no figure, and `notes` say why."""
+    """One benchmark result. If the measurement failed, `measured` is None and `notes` gives the reason."""
 
     id: str
-    """`G1`, or `G1.pure` for another row of the same goal; with `implementation` it names the row for ever."""
+    """For example `G1`, or `G1.pure` for a second row of that goal. With `implementation`, a stable key across runs."""
     title: str
     unit: str
     measured: float | None
     peer: float | None = None
-    """In the same unit."""
+    """The peer's value, in the same unit."""
     peer_name: str = ""
     ratio: float | None = None
     goal: str = ""
     met: bool | None = None
     suspect: bool = False
-    """The peer did far worse than it should: no verdict stands on it."""
+    """True if the comparison is unreliable (the peer ran far below expectation), so the goal is not evaluated."""
     spread: float = 0.0
-    """Of the ratio, else of the figure: 0.05 is ± 5 %."""
+    """Relative spread of the ratio, or of the value if there is no ratio: 0.05 is ± 5 %."""
     implementation: str = ""
     """`compiled` or `pure`."""
     lane: str = ""
-    """`fast` or `stock`: how messages go to the broker and come from it."""
+    """The path to and from the broker: `fast`, or `stock` for the standard path."""
     fsync: str = ""
-    """What of it is on the disk before it counts: `FULL`, or empty where nothing is stored."""
+    """SQLite's `synchronous` mode: `FULL`, or empty if nothing is stored."""
     notes: tuple[str, ...] = ()
     at: dict[str, float] = {}
-    """What was varied, for the plots: `{"body": 1024, "in flight": 64}`."""
+    """The varied parameters, used for plotting: `{"body": 1024, "in flight": 64}`."""
 
     @property
     def key(self) -> str:
@@ -107,20 +110,20 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def goal_id(self) -> str:
-        """The goal that it is about: `G1` of `G1.pure`."""
+        """The goal that this row belongs to, such as `G1` for `G1.pure`."""
         return self.id.partition(".")[0]
 
     @property
-    def verdict(self) -> str:
+    def status(self) -> str:
         if self.measured is None:
-            return "no figure"
+            return "no result"
         if self.suspect:
             return "suspect"
         return {True: "met", False: "missed", None: ""}[self.met]
 
 
 def row(
-    id: str,  # noqa: A002 - what it is called in the results
+    id: str,  # noqa: A002 - matches the field name
     title: str,
     unit: str,
     ours: Samples,
@@ -135,12 +138,12 @@ def row(
     notes: Iterable[str] = (),
     at: Mapping[str, float] | None = None,
 ) -> Row:
-    """The row of what was measured, with its peer's rounds beside ours. `suspect` takes the verdict away."""
+    """Build a row from fleettrio's and the peer's samples. If `suspect` is set, the goal is not evaluated."""
     ratio = None
     if peer is not None:
         ratio = ratios(ours, peer) if unit in MORE_IS_BETTER else ratios(peer, ours)
-    times = None if ratio is None else ratio.median
-    met = goal.is_met(ours.median, times) if goal and not suspect else None
+    median_ratio = None if ratio is None else ratio.median
+    met = goal.is_met(ours.median, median_ratio) if goal and not suspect else None
     return Row(
         id=id,
         title=title,
@@ -148,7 +151,7 @@ def row(
         measured=ours.median,
         peer=None if peer is None else peer.median,
         peer_name=peer_name,
-        ratio=times,
+        ratio=median_ratio,
         goal=goal.text(unit) if goal else "",
         met=met,
         suspect=suspect,
@@ -161,57 +164,65 @@ def row(
     )
 
 
-def no_figure(id: str, title: str, unit: str, why: str, *, goal: Goal | None = None, **more: Any) -> Row:  # noqa: A002
-    """The row of what could not be measured, or was counted wrong; `why` is the sentence that says so."""
-    return Row(id=id, title=title, unit=unit, measured=None, goal=goal.text(unit) if goal else "", notes=(why,), **more)
+def failed_row(id: str, title: str, unit: str, reason: str, *, goal: Goal | None = None, **labels: Any) -> Row:  # noqa: A002
+    """Build the row for a measurement that failed for `reason`."""
+    return Row(
+        id=id, title=title, unit=unit, measured=None, goal=goal.text(unit) if goal else "", notes=(reason,), **labels
+    )
 
 
-def once(rows: Sequence[tuple[str, str, str, Goal]], measure: Callable[[], Sequence[float]]) -> Iterator[Row]:
-    """Rows (id, title, unit, goal) of what one round is enough for: it is far from its goal, or far from missing it."""
+def single_round(rows: Sequence[tuple[str, str, str, Goal]], measure: Callable[[], Sequence[float]]) -> Iterator[Row]:
+    """Call `measure` once and yield a row for each `(id, title, unit, goal)`.
+
+    Use this for values that are so far from their bound that noise cannot change the outcome.
+    """
     try:
-        figures = measure()
-    except FleetTrioError as problem:
+        values = measure()
+    except FleetTrioError as error:
         for case, title, unit, goal in rows:
-            yield no_figure(case, title, unit, str(problem), goal=goal)
+            yield failed_row(case, title, unit, str(error), goal=goal)
         return
-    for (case, title, unit, goal), figure in zip(rows, figures, strict=True):
-        yield row(case, title, unit, Samples((figure,)), goal=goal, fsync="FULL")
+    for (case, title, unit, goal), value in zip(rows, values, strict=True):
+        yield row(case, title, unit, Samples((value,)), goal=goal, fsync="FULL")
 
 
 class Run(msgspec.Struct, frozen=True, kw_only=True):
-    """What one call of the benchmark found: the rows, and on what."""
+    """The results and environment of one run, as written by `--json`."""
 
     results: list[Row]
     environment: dict[str, str]
 
 
 def read_results(file: pathlib.Path) -> Run:
-    """An earlier run's JSON. Raises `ResultsUnreadable`, which names the file and what is wrong with it."""
+    """Load an earlier run's JSON file. Raises `ResultsUnreadable` with the file name and the cause."""
     try:
         return msgspec.json.decode(file.read_bytes(), type=Run)
-    except OSError as problem:
+    except OSError as error:
         raise ResultsUnreadable(
-            f"{file}: {problem.strerror}", hint="write one: fleettrio bench all --json FILE"
+            f"{file}: {error.strerror}", hint="write one: fleettrio bench all --json FILE"
         ) from None
-    except msgspec.DecodeError as problem:
+    except msgspec.DecodeError as error:
         raise ResultsUnreadable(
-            f"{file} is not the JSON of a benchmark: {problem}", hint="write one: fleettrio bench all --json FILE"
+            f"{file} is not a benchmark results file: {error}", hint="write one: fleettrio bench all --json FILE"
         ) from None
 
 
-def fallen(results: Iterable[Row], earlier: Iterable[Row], tolerance: float = TOLERANCE) -> list[str]:
-    """A sentence for each row whose ratio fell below its floor: the earlier ratio less `tolerance`.
+def regressions(results: Iterable[Row], earlier: Iterable[Row], tolerance: float = TOLERANCE) -> list[str]:
+    """Return a message for each row whose ratio dropped by more than the fraction `tolerance`.
 
-    A row that had a ratio and has no figure now fell, too. Rows of other benchmarks than these are not looked at.
+    A row that used to have a ratio and now has none is also a regression. Earlier rows that are absent from `results`
+    are ignored.
     """
     floors = {old.key: old.ratio * (1 - tolerance) for old in earlier if old.ratio is not None and not old.suspect}
-    sentences = []
+    messages = []
     for new in results:
         floor = floors.get(new.key)
         if floor is None or new.suspect:
             continue
         if new.ratio is None:
-            sentences.append(f"{new.key}: no ratio any more, at least {floor:.2f} × before ({'; '.join(new.notes)})")
+            messages.append(f"{new.key}: no ratio, expected at least {floor:.2f} × ({'; '.join(new.notes)})")
         elif new.ratio < floor:
-            sentences.append(f"{new.key}: {new.ratio:.2f} × as good as {new.peer_name}, at least {floor:.2f} × before")
-    return sentences
+            messages.append(
+                f"{new.key}: ratio to {new.peer_name} is {new.ratio:.2f} ×, expected at least {floor:.2f} ×"
+            )
+    return messages

@@ -1,4 +1,4 @@
-"""Repeated measurements: taken in turn with those of a peer, so that both see the same machine, and their middle."""
+"""Sampling and statistics. Cases run in alternation so that all of them see the same machine conditions."""
 
 from __future__ import annotations
 
@@ -8,16 +8,16 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TypeVar
 
-__all__ = ("Samples", "cpu_per_item", "in_turn", "interleaved", "quantile", "ratios", "wall_per_item")
+__all__ = ("Samples", "alternate", "cpu_per_item", "interleaved", "quantile", "ratios", "wall_per_item")
 
-_LEAST_S = 0.05
+_MIN_S = 0.05
 
 T = TypeVar("T")
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Samples:
-    """One figure for each round, in the order of the rounds."""
+    """One value per round, in round order."""
 
     values: tuple[float, ...]
 
@@ -27,15 +27,15 @@ class Samples:
 
     @property
     def spread(self) -> float:
-        """Half the distance between the quartiles, as a share of the median: 0.05 is ± 5 %."""
+        """Half the interquartile range as a fraction of the median: 0.05 is ± 5 %."""
         if len(self.values) < 2 or not self.median:
             return 0.0
         low, _, high = statistics.quantiles(self.values, n=4, method="inclusive")
         return (high - low) / 2 / abs(self.median)
 
 
-def in_turn(cases: Mapping[str, Callable[[], T]], rounds: int) -> Iterator[tuple[int, str, T]]:
-    """Round, name and result of every case, once a round; every other round goes through them backwards."""
+def alternate(cases: Mapping[str, Callable[[], T]], rounds: int) -> Iterator[tuple[int, str, T]]:
+    """Run each case once per round and yield `(round, name, result)`, reversing the order in every second round."""
     for number in range(rounds):
         names = list(cases)
         for name in reversed(names) if number % 2 else names:
@@ -43,44 +43,44 @@ def in_turn(cases: Mapping[str, Callable[[], T]], rounds: int) -> Iterator[tuple
 
 
 def interleaved(cases: Mapping[str, Callable[[], float]], rounds: int) -> dict[str, Samples]:
-    """The figures of every case, taken in turn."""
+    """Run the cases in alternation and return the samples of each."""
     values: dict[str, list[float]] = {name: [] for name in cases}
-    for _, name, value in in_turn(cases, rounds):
+    for _, name, value in alternate(cases, rounds):
         values[name].append(value)
     return {name: Samples(tuple(found)) for name, found in values.items()}
 
 
-def ratios(over: Samples, under: Samples) -> Samples:
-    """`over / under`, round by round: what the machine did to both in one round is left out of it."""
-    return Samples(tuple(one / other for one, other in zip(over.values, under.values, strict=True)))
+def ratios(numerator: Samples, denominator: Samples) -> Samples:
+    """Divide round by round, which cancels noise that affected both values in a round."""
+    return Samples(tuple(one / other for one, other in zip(numerator.values, denominator.values, strict=True)))
 
 
-def cpu_per_item(run: Callable[[int], object], *, least_s: float = _LEAST_S) -> float:
-    """CPU seconds of this process for one item; `run(n)` does n of them.
+def cpu_per_item(run: Callable[[int], object], *, min_s: float = _MIN_S) -> float:
+    """Return this process's CPU seconds per item, where `run(n)` processes n items.
 
-    n grows until a run takes `least_s`. What other processes do hardly shows in it.
+    n grows until a run takes at least `min_s`. Other processes have little effect on the result.
     """
-    return _per_item(run, time.process_time, least_s)
+    return _per_item(run, time.process_time, min_s)
 
 
-def wall_per_item(run: Callable[[int], object], *, least_s: float = _LEAST_S) -> float:
-    """As `cpu_per_item`, in seconds of the clock: for what uses more than one core."""
-    return _per_item(run, time.perf_counter, least_s)
+def wall_per_item(run: Callable[[int], object], *, min_s: float = _MIN_S) -> float:
+    """Return the wall-clock seconds per item. Use this instead of `cpu_per_item` for multithreaded work."""
+    return _per_item(run, time.perf_counter, min_s)
 
 
-def _per_item(run: Callable[[int], object], clock: Callable[[], float], least_s: float) -> float:
+def _per_item(run: Callable[[int], object], clock: Callable[[], float], min_s: float) -> float:
     count = 1
     while True:
         began = clock()
         run(count)
         spent = clock() - began
-        if spent >= least_s:
+        if spent >= min_s:
             return spent / count
-        count = max(count * 2, int(count * least_s * 1.2 / spent)) if spent > least_s / 100 else count * 10
+        count = max(count * 2, int(count * min_s * 1.2 / spent)) if spent > min_s / 100 else count * 10
 
 
 def quantile(values: Sequence[float], share: float) -> float:
-    """The value that `share` of them do not exceed: 0.5 is the median. Raises ValueError when there are none."""
+    """Return the quantile at `share`, where 0.5 is the median. Raises ValueError if `values` is empty."""
     if not values:
         raise ValueError("no values")
     ordered = sorted(values)

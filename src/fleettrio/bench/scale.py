@@ -1,21 +1,21 @@
-"""What becomes of it as there is more: agents, hosts, messages; and how soon all is well again (G9, G10, G12, G13)."""
+"""Scaling with agents, hosts and queued messages, and recovery from a broker restart (G9, G10, G12, G13)."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
 from fleettrio.bench.context import Context
-from fleettrio.bench.crowd import crowd
-from fleettrio.bench.growth import growth
-from fleettrio.bench.outage import outage
-from fleettrio.bench.peer_hosts import neighbours
+from fleettrio.bench.growth import measure_growth
+from fleettrio.bench.many_agents import measure_many_agents
+from fleettrio.bench.many_hosts import measure_many_hosts
+from fleettrio.bench.recovery import measure_recovery
 from fleettrio.bench.results import Row
 
 __all__ = ("measure",)
 
 
 def measure(context: Context) -> Iterator[Row]:
-    yield from crowd(context)
-    yield from neighbours(context)
-    yield from outage(context)
-    yield from growth(context)
+    yield from measure_many_agents(context)
+    yield from measure_many_hosts(context)
+    yield from measure_recovery(context)
+    yield from measure_growth(context)

@@ -1,4 +1,4 @@
-"""What passes a proxy between clients and the broker: bytes, AMQP frames, and the messages that were published."""
+"""Count the bytes, AMQP frames and published messages that pass through a proxy in front of the broker."""
 
 from __future__ import annotations
 
@@ -11,19 +11,19 @@ from fleettrio.wire.parsed import Parsed, parse_delivery
 
 __all__ = ("FrameTap",)
 
-_GREETING = 8
+_PROTOCOL_HEADER_SIZE = 8
 _HEADER, _BODY = 2, 3
-_LARGEST = 64 * 1024 * 1024
+_MAX_BODY = 64 * 1024 * 1024
 
 
 @dataclasses.dataclass
 class FrameTap:
-    """Counts, over all connections and both ways. A `proxy.Tap`."""
+    """A `fleettrio.testing.proxy.Tap` that totals traffic over all connections, in both directions."""
 
     size: int = 0
     frames: int = 0
     published: list[Parsed] = dataclasses.field(default_factory=list)
-    """Signed messages on their way to the broker, in the order in which they passed; unsigned ones are left out."""
+    """The signed messages sent to the broker, in order. Unsigned messages are omitted."""
     _lock: threading.Lock = dataclasses.field(default_factory=threading.Lock)
 
     def reset(self) -> None:
@@ -33,7 +33,7 @@ class FrameTap:
 
     def __call__(self, to_broker: bool) -> Callable[[bytes], None]:
         stream = _Stream(self, to_broker)
-        return stream.heard
+        return stream.feed
 
     def add(self, size: int, frames: list[tuple[int, bytes]], messages: list[Parsed]) -> None:
         with self._lock:
@@ -43,35 +43,35 @@ class FrameTap:
 
 
 class _Stream:
-    """One way of one connection, cut into frames."""
+    """Splits one direction of one connection into frames."""
 
     def __init__(self, tap: FrameTap, to_broker: bool) -> None:
         self._tap, self._to_broker = tap, to_broker
-        self._rest = b""
-        self._skip = _GREETING if to_broker else 0
+        self._buffer = b""
+        self._skip = _PROTOCOL_HEADER_SIZE if to_broker else 0
         self._header, self._body, self._size = b"", bytearray(), 0
 
-    def heard(self, data: bytes) -> None:
-        frames = self._cut(data)
+    def feed(self, data: bytes) -> None:
+        frames = self._split_frames(data)
         messages = [found for kind, payload in frames if (found := self._message(kind, payload))] * self._to_broker
         self._tap.add(len(data), frames, messages)
 
-    def _cut(self, data: bytes) -> list[tuple[int, bytes]]:
-        self._rest += data
-        greeted = min(self._skip, len(self._rest))
-        self._skip -= greeted
-        at, frames = greeted, list[tuple[int, bytes]]()
-        while len(self._rest) - at >= 8:
-            after = at + 8 + int.from_bytes(self._rest[at + 3 : at + 7], "big")
-            if after > len(self._rest):
+    def _split_frames(self, data: bytes) -> list[tuple[int, bytes]]:
+        self._buffer += data
+        skipped = min(self._skip, len(self._buffer))
+        self._skip -= skipped
+        offset, frames = skipped, list[tuple[int, bytes]]()
+        while len(self._buffer) - offset >= 8:
+            after = offset + 8 + int.from_bytes(self._buffer[offset + 3 : offset + 7], "big")
+            if after > len(self._buffer):
                 break
-            frames.append((self._rest[at], self._rest[at + 7 : after - 1]))
-            at = after
-        self._rest = self._rest[at:]
+            frames.append((self._buffer[offset], self._buffer[offset + 7 : after - 1]))
+            offset = after
+        self._buffer = self._buffer[offset:]
         return frames
 
     def _message(self, kind: int, payload: bytes) -> Parsed | None:
-        """The signed message that this frame completes."""
+        """Return the signed message that this frame completes, if any."""
         if kind == _HEADER:
             self._header, self._size = payload, read_content_header(payload).body_size
             self._body.clear()
@@ -80,5 +80,5 @@ class _Stream:
         if not self._header or len(self._body) < self._size:
             return None
         headers, self._header = read_content_header(self._header).headers, b""
-        found = parse_delivery(headers, bytes(self._body), body_limit=_LARGEST)
+        found = parse_delivery(headers, bytes(self._body), body_limit=_MAX_BODY)
         return found if isinstance(found, Parsed) else None

@@ -1,8 +1,8 @@
-"""The two ends of a hop as programs of their own: a source that keeps sends in flight, a sink that notes what comes.
+"""Traffic generators: a source that keeps sends in flight and a sink that records the messages it receives.
 
-`python -m fleettrio.bench.traffic source|sink`, with a `Task` as JSON on standard input. A sink prints READY when it is
-there. Each prints a `Told` as JSON at its end. They speak the local socket as any client does, in as few steps as they
-can: the daemons are what is measured, on a machine that both share.
+Run `python -m fleettrio.bench.traffic source|sink` with a `Task` as JSON on standard input. The sink prints READY once
+it is connected, and both print a `Report` as JSON when they finish. They use the ordinary socket API with as little
+work as possible, because they share the machine with the daemons being measured.
 """
 
 from __future__ import annotations
@@ -22,39 +22,40 @@ import msgspec
 from fleettrio.errors import FleetTrioError
 from fleettrio.schema import Confirm, Hello, Pull
 
-__all__ = ("IN_FLIGHT", "Task", "Told", "TrafficFailed", "Way")
+__all__ = ("IN_FLIGHT", "Report", "SendPattern", "Task", "TrafficFailed")
 
 IN_FLIGHT = 60
-"""Open requests of one connection; the daemon takes 64."""
+"""Outstanding requests per connection. The daemon allows 64."""
 _CHUNK = 1 << 20
-_SILENT_S = 90.0
+_IDLE_TIMEOUT_S = 90.0
 _WAIT_S = 50.0
-_PULL = 200
+_PULL_LIMIT = 200
 _LOST = frozenset({"failed", "expired", "unknown"})
 
 
 class TrafficFailed(FleetTrioError):
-    """A source or a sink could not do its work."""
+    """The daemon disconnected from a source or sink, or stopped responding."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
-class Way:
-    """How a source goes about it: connections, open requests on each, messages of a request."""
+class SendPattern:
+    """A source's number of connections, outstanding requests per connection and messages per request."""
 
     connections: int
     in_flight: int
     group: int = 1
 
     def __str__(self) -> str:
-        method = "a send" if self.group == 1 else f"a send_many of {self.group}"
+        method = "send requests" if self.group == 1 else f"send_many requests of {self.group} messages"
         links = "one connection" if self.connections == 1 else f"{self.connections} connections"
-        return f"{links}, {self.in_flight} times {method} open on each"
+        return f"{links}, {self.in_flight} {method} in flight per connection"
 
 
 class Task(msgspec.Struct, kw_only=True):
-    """A source sends `count` messages of `body` random bytes to `to` in turn, on a connection for each token.
+    """Parameters for a source or sink, which opens one connection per token.
 
-    A sink takes what comes to its tokens' agents until it has `count` messages, or nothing comes for 20 s.
+    A source sends `count` messages of `body` random bytes round-robin to `to`. A sink pulls messages for its tokens'
+    agents until it has `count` of them or none arrives for 90 s.
     """
 
     socket: str
@@ -66,18 +67,18 @@ class Task(msgspec.Struct, kw_only=True):
     group: int = 1
 
 
-class Told(msgspec.Struct, kw_only=True):
-    """`ids` of accepted or received messages, repeats included; times by the monotonic clock of the machine."""
+class Report(msgspec.Struct, kw_only=True):
+    """The ids of the accepted or received messages, including duplicates. Times use the monotonic clock."""
 
     ids: list[str]
     began: float
     ended: float
     cpu: float
-    """Seconds of the program itself."""
+    """CPU seconds used by the source or sink itself."""
     at: list[float] = []
     """When each of `ids` was written to the daemon's socket, or read from it."""
     refused: dict[str, int] = {}
-    """What was not accepted, by the daemon's own word."""
+    """The number of refusals for each state or error message that the daemon returned."""
 
 
 class _View(msgspec.Struct):
@@ -100,25 +101,25 @@ class _Result(msgspec.Struct):
     cursor: int = 0
 
 
-class _Answer(msgspec.Struct):
+class _Response(msgspec.Struct):
     id: int | None = None
     result: _Result | None = None
     error: _Error | None = None
 
 
-_ANSWERS = msgspec.json.Decoder(_Answer)
+_RESPONSE_DECODER = msgspec.json.Decoder(_Response)
 
 
-class _Line:
-    """One connection: requests out, answers in, none of them waited for."""
+class _Connection:
+    """A pipelined connection to the daemon: sending a request does not wait for its response."""
 
-    def __init__(self, place: str, token: str) -> None:
+    def __init__(self, path: str, token: str) -> None:
         self.socket = socket.socket(socket.AF_UNIX)
-        self.socket.settimeout(_SILENT_S)
-        self.socket.connect(place)
+        self.socket.settimeout(_IDLE_TIMEOUT_S)
+        self.socket.connect(path)
         self._buffer = bytearray()
         self.send(0, "hello", Hello(token, "bench"))
-        while not self.answers():
+        while not self.responses():
             pass
 
     def send(self, number: int, method: str, params: Any) -> None:
@@ -127,15 +128,15 @@ class _Line:
     def write(self, lines: bytes) -> None:
         self.socket.sendall(lines)
 
-    def answers(self) -> list[_Answer]:
-        """What one read brings."""
+    def responses(self) -> list[_Response]:
+        """Read once and return the completed responses."""
         chunk = self.socket.recv(_CHUNK)
         if not chunk:
-            raise TrafficFailed("the daemon hung up on the benchmark's client")
+            raise TrafficFailed("the daemon closed the benchmark's connection")
         self._buffer += chunk
         *lines, rest = self._buffer.split(b"\n")
         self._buffer = bytearray(rest)
-        return [_ANSWERS.decode(line) for line in lines]
+        return [_RESPONSE_DECODER.decode(line) for line in lines]
 
 
 def request(number: int, method: str, params: Any) -> bytes:
@@ -143,27 +144,27 @@ def request(number: int, method: str, params: Any) -> bytes:
     return msgspec.json.encode(call) + b"\n"
 
 
-def source(task: Task) -> Told:
-    """Send everything; the window of each connection is filled again as answers come."""
+def source(task: Task) -> Report:
+    """Send all messages, refilling each connection's window as responses arrive."""
     requests = _Requests(task)
-    lines = [_Line(task.socket, token) for token in task.tokens]
-    told = Told(ids=[], began=time.monotonic(), ended=0.0, cpu=time.process_time())
-    for line in lines:
-        line.write(requests.next(task.in_flight))
+    connections = [_Connection(task.socket, token) for token in task.tokens]
+    report = Report(ids=[], began=time.monotonic(), ended=0.0, cpu=time.process_time())
+    for connection in connections:
+        connection.write(requests.next(task.in_flight))
     done = 0
     with selectors.DefaultSelector() as ready:
-        for line in lines:
-            ready.register(line.socket, selectors.EVENT_READ, line)
+        for connection in connections:
+            ready.register(connection.socket, selectors.EVENT_READ, connection)
         while done < task.count:
-            for key, _ in ready.select(_SILENT_S) or _silence(done, task.count):
-                answers = key.data.answers()
-                key.data.write(requests.next(len(answers)))
-                done += sum(_note(answer, told, task.group, requests.written) for answer in answers)
-    return _ended(told)
+            for key, _ in ready.select(_IDLE_TIMEOUT_S) or _raise_timeout(done, task.count):
+                responses = key.data.responses()
+                key.data.write(requests.next(len(responses)))
+                done += sum(_record(response, report, task.group, requests.written) for response in responses)
+    return _finish(report)
 
 
 class _Requests:
-    """The requests of a source, with a place for their ids: encoding a body for each is no work of the hop."""
+    """Pre-encoded requests with a placeholder for the id, which keeps body encoding out of the measurement."""
 
     def __init__(self, task: Task) -> None:
         body = base64.b64encode(os.urandom(task.body))
@@ -175,88 +176,89 @@ class _Requests:
         ]
         self._group, self._left = task.group, task.count
         self.written: list[float] = []
-        """When the requests 1, 2, 3… were made up."""
+        """The creation time of each request, indexed by its id minus one."""
 
     def next(self, free: int) -> bytes:
-        """As many as there is room for; the last messages go one by one where they fill no group."""
+        """Return up to `free` requests. Final messages that do not fill a group are sent individually."""
         lines = []
         now = time.monotonic()
         while free > 0 and self._left > 0:
-            is_whole = 1 < self._group <= self._left
-            form = self._many if is_whole else self._one
+            is_full_group = 1 < self._group <= self._left
+            templates = self._many if is_full_group else self._one
             number = len(self.written)
-            lines.append(form[number % len(form)] % (number + 1))
+            lines.append(templates[number % len(templates)] % (number + 1))
             self.written.append(now)
-            self._left -= self._group if is_whole else 1
+            self._left -= self._group if is_full_group else 1
             free -= 1
         return b"".join(lines)
 
 
-def _note(answer: _Answer, told: Told, group: int, written: Sequence[float]) -> int:
-    """Note what became of each message of a request; how many these are."""
-    result = answer.result
+def _record(response: _Response, report: Report, group: int, written: Sequence[float]) -> int:
+    """Record the outcome of each message in a response and return the number of messages."""
+    result = response.result
     if result is None:
-        word = answer.error.message if answer.error else "no result"
-        told.refused[word] = told.refused.get(word, 0) + 1
+        reason = response.error.message if response.error else "no result"
+        report.refused[reason] = report.refused.get(reason, 0) + 1
         return group
     sent = result.results or [_Sent(result.messages)]
     for one in sent:
         view = one.messages[0] if one.messages else None
         if view is not None and view.state not in _LOST:
-            told.ids.append(view.msg_id)
-            told.at.append(written[(answer.id or 0) - 1])
+            report.ids.append(view.msg_id)
+            report.at.append(written[(response.id or 0) - 1])
         else:
-            word = view.state if view else one.error.message if one.error else "no result"
-            told.refused[word] = told.refused.get(word, 0) + 1
+            reason = view.state if view else one.error.message if one.error else "no result"
+            report.refused[reason] = report.refused.get(reason, 0) + 1
     return len(sent)
 
 
-def sink(task: Task) -> Told:
-    """Pull and confirm in turn on each connection until everything is there."""
-    lines = [_Line(task.socket, token) for token in task.tokens]
-    told = Told(ids=[], began=time.monotonic(), ended=0.0, cpu=time.process_time())
-    pull = request(1, "pull", Pull(limit=_PULL, wait_s=_WAIT_S))
-    heard = time.monotonic()
+def sink(task: Task) -> Report:
+    """Pull and acknowledge on each connection until all messages have arrived."""
+    connections = [_Connection(task.socket, token) for token in task.tokens]
+    report = Report(ids=[], began=time.monotonic(), ended=0.0, cpu=time.process_time())
+    pull = request(1, "pull", Pull(limit=_PULL_LIMIT, wait_s=_WAIT_S))
+    received_at = time.monotonic()
     with selectors.DefaultSelector() as ready:
-        for line in lines:
-            ready.register(line.socket, selectors.EVENT_READ, line)
-            line.write(pull)
+        for connection in connections:
+            ready.register(connection.socket, selectors.EVENT_READ, connection)
+            connection.write(pull)
         print("READY", flush=True)
-        while len(told.ids) < task.count and time.monotonic() - heard < _SILENT_S:
-            for key, _ in ready.select(_SILENT_S):
-                for answer in key.data.answers():
-                    if answer.id != 1 or answer.result is None:
+        while len(report.ids) < task.count and time.monotonic() - received_at < _IDLE_TIMEOUT_S:
+            for key, _ in ready.select(_IDLE_TIMEOUT_S):
+                for response in key.data.responses():
+                    if response.id != 1 or response.result is None:
                         continue
-                    found = answer.result.messages
-                    if found:
-                        heard = time.monotonic()
-                        told.ids += [view.msg_id for view in found]
-                        told.at += [heard] * len(found)
-                        key.data.send(2, "confirm", Confirm(answer.result.cursor))
+                    messages = response.result.messages
+                    if messages:
+                        received_at = time.monotonic()
+                        report.ids += [view.msg_id for view in messages]
+                        report.at += [received_at] * len(messages)
+                        key.data.send(2, "confirm", Confirm(response.result.cursor))
                     key.data.write(pull)
-    # What was confirmed last is read to its answer: hanging up before it would offer it to the next sink.
-    told = _ended(told)
-    for line, token in zip(lines, task.tokens, strict=True):
-        line.send(3, "hello", Hello(token, "bench"))
-        while not any(answer.id == 3 for answer in line.answers()):
+    # Wait until the last acknowledgement is processed. Disconnecting earlier would redeliver those messages to the next
+    # sink.
+    report = _finish(report)
+    for connection, token in zip(connections, task.tokens, strict=True):
+        connection.send(3, "hello", Hello(token, "bench"))
+        while not any(response.id == 3 for response in connection.responses()):
             pass
-    return told
+    return report
 
 
-def _silence(done: int, count: int) -> Any:
-    raise TrafficFailed(f"the daemon answered {done} of {count} sends and then nothing for {_SILENT_S:g} s")
+def _raise_timeout(done: int, count: int) -> Any:
+    raise TrafficFailed(f"the daemon answered {done} of {count} sends, then did not respond for {_IDLE_TIMEOUT_S:g} s")
 
 
-def _ended(told: Told) -> Told:
-    told.ended = time.monotonic()
-    told.cpu = time.process_time() - told.cpu
-    return told
+def _finish(report: Report) -> Report:
+    report.ended = time.monotonic()
+    report.cpu = time.process_time() - report.cpu
+    return report
 
 
 def main() -> None:
     task = msgspec.json.decode(sys.stdin.buffer.read(), type=Task)
-    told = {"source": source, "sink": sink}[sys.argv[1]](task)
-    sys.stdout.buffer.write(msgspec.json.encode(told) + b"\n")
+    report = {"source": source, "sink": sink}[sys.argv[1]](task)
+    sys.stdout.buffer.write(msgspec.json.encode(report) + b"\n")
 
 
 if __name__ == "__main__":

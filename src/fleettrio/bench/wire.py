@@ -1,4 +1,4 @@
-"""What messages look like on the wire: bytes, frames, signatures; and that a lone message does not wait for others."""
+"""Wire overhead in bytes and frames per message, batch signature checks, and the latency cost of batching."""
 
 from __future__ import annotations
 
@@ -9,23 +9,23 @@ from typing import Any
 
 from fleettrio.bench.context import Context
 from fleettrio.bench.hop import implementations
-from fleettrio.bench.lone import measure_lone
-from fleettrio.bench.pair import Pair
+from fleettrio.bench.host_pair import HostPair
 from fleettrio.bench.peers import PEERS, PeerMissing, Peers
-from fleettrio.bench.programs import CountsDiffer
+from fleettrio.bench.processes import MeasurementFailed
 from fleettrio.bench.results import Row, at_least, row
 from fleettrio.bench.samples import Samples
+from fleettrio.bench.single_message import measure_single_message
 from fleettrio.bench.tap import FrameTap
-from fleettrio.bench.traffic import Way
+from fleettrio.bench.traffic import SendPattern
 from fleettrio.schema import Send, SendMany
 from fleettrio.testing.proxy import Proxy
 
 __all__ = ("SIZES", "measure")
 
 SIZES = (1, 2, 3, 255, 256)
-"""Of batches: the smallest, the first uneven tree, the largest and the one beside it."""
+"""Batch sizes to check: the smallest two, the first unbalanced tree and the largest two."""
 _COUNT = 1024
-_ALONE = 64
+_SEQUENTIAL_COUNT = 64
 _TRIES = 20
 _PEER_COUNT = 500
 
@@ -33,44 +33,49 @@ _PEER_COUNT = 500
 def measure(context: Context) -> Iterator[Row]:
     for implementation in implementations():
         tap = FrameTap()
-        with Proxy(context.broker().port, tap) as proxy, Pair(context, implementation, port=proxy.port) as pair:
-            about: dict[str, Any] = {"implementation": implementation, "lane": pair.lane, "fsync": "FULL"}
-            yield from _sizes_of_hops(context, pair, Peers(context, proxy.port), tap, about)
+        with Proxy(context.broker().port, tap) as proxy, HostPair(context, implementation, port=proxy.port) as pair:
+            labels: dict[str, Any] = {"implementation": implementation, "lane": pair.lane, "fsync": "FULL"}
+            yield from _traffic_rows(context, pair, Peers(context, proxy.port), tap, labels)
             context.progress.step(f"{implementation}: batches of {', '.join(map(str, SIZES))}")
-            yield _batches(pair, tap, about)
-    yield from measure_lone(context)
+            yield _batches(pair, tap, labels)
+    yield from measure_single_message(context)
 
 
 # --- bytes and frames
 
 
-def _sizes_of_hops(context: Context, pair: Pair, peers: Peers, tap: FrameTap, about: dict[str, Any]) -> Iterator[Row]:
-    """Both hosts together, with the words that go back, and nothing of the beats: those go on all the time."""
-    pair.hop(_ALONE)
-    for name, count, way, window in (("", _COUNT, Way(1, 4, 64), 256), (".alone", _ALONE, Way(1, 1), 1)):
+def _traffic_rows(
+    context: Context, pair: HostPair, peers: Peers, tap: FrameTap, labels: dict[str, Any]
+) -> Iterator[Row]:
+    """Measure the traffic of both hosts per message, including delivery receipts."""
+    pair.hop(_SEQUENTIAL_COUNT)
+    for name, count, pattern, window in (
+        ("", _COUNT, SendPattern(1, 4, 64), 256),
+        (".alone", _SEQUENTIAL_COUNT, SendPattern(1, 1), 1),
+    ):
         title = "one at a time" if name else "256 in flight"
         context.progress.step(f"{pair.implementation}: bytes of {count} messages, {title}")
         tap.reset()
-        pair.hop(count, way=way)
+        pair.hop(count, pattern=pattern)
         ours = tap.size / count, tap.frames / count
-        theirs = _of_pika(peers, tap, window)
-        for place, (what, unit) in enumerate((("bytes", "B"), ("frames", "frames"))):
+        theirs = _pika_traffic(peers, tap, window)
+        for index, (metric, unit) in enumerate((("bytes", "B"), ("frames", "frames"))):
             yield row(
-                f"wire.{what}{name}",
-                f"{what} on the wire for a message of 1 KiB, {title}",
+                f"wire.{metric}{name}",
+                f"{metric} on the wire per 1 KiB message, {title}",
                 unit,
-                Samples((ours[place],)),
-                Samples((theirs[place],)) if theirs else None,
+                Samples((ours[index],)),
+                Samples((theirs[index],)) if theirs else None,
                 peer_name="pika" if theirs else "",
-                **about,
+                **labels,
             )
 
 
-def _of_pika(peers: Peers, tap: FrameTap, window: int) -> tuple[float, float] | None:
+def _pika_traffic(peers: Peers, tap: FrameTap, window: int) -> tuple[float, float] | None:
     tap.reset()
     try:
         peers.hop(PEERS["pika"], _PEER_COUNT, window)
-    except (CountsDiffer, PeerMissing):
+    except (MeasurementFailed, PeerMissing):
         return None
     return tap.size / _PEER_COUNT, tap.frames / _PEER_COUNT
 
@@ -78,8 +83,8 @@ def _of_pika(peers: Peers, tap: FrameTap, window: int) -> tuple[float, float] | 
 # --- signatures
 
 
-def _batches(pair: Pair, tap: FrameTap, about: dict[str, Any]) -> Row:
-    """Requests of so many messages; a batch counts when each of its proofs passed, all of one tree."""
+def _batches(pair: HostPair, tap: FrameTap, labels: dict[str, Any]) -> Row:
+    """Send a batch of each size and check that all of its proofs appear on the wire with the same Merkle root."""
     seen: set[int] = set()
     with pair.alpha.client() as client:
         for size in SIZES:
@@ -87,18 +92,18 @@ def _batches(pair: Pair, tap: FrameTap, about: dict[str, Any]) -> Row:
                 tap.reset()
                 send = Send(to=[pair.addresses[0]], body=os.urandom(64))
                 client.call("send_many", SendMany([send] * size))
-                seen |= _whole_batches(tap)
+                seen |= _complete_batches(tap)
                 if size in seen:
                     break
-    title = f"batches of {', '.join(map(str, SIZES))} whose proofs were all seen on the wire"
+    title = f"batches of {', '.join(map(str, SIZES))} with complete proofs on the wire"
     missing = [size for size in SIZES if size not in seen]
     notes = [f"not seen: {', '.join(map(str, missing))}"] if missing else []
     found = Samples((float(len(SIZES) - len(missing)),))
-    return row("wire.batches", title, "sizes", found, goal=at_least(len(SIZES)), notes=notes, **about)
+    return row("wire.batches", title, "sizes", found, goal=at_least(len(SIZES)), notes=notes, **labels)
 
 
-def _whole_batches(tap: FrameTap) -> set[int]:
-    """Sizes of the batches of which every leaf passed."""
+def _complete_batches(tap: FrameTap) -> set[int]:
+    """Return the sizes of the batches for which the tap saw every leaf."""
     leaves: dict[tuple[bytes, int], set[bytes]] = collections.defaultdict(set)
     for message in tap.published:
         leaves[message.root, message.count].add(message.leaf)

@@ -1,4 +1,4 @@
-"""A host without socket and broker: what is asked is decided, recorded and handed out as always."""
+"""An in-process host with the real gateway, executor and store, but no local socket or broker."""
 
 from __future__ import annotations
 
@@ -26,17 +26,17 @@ from fleettrio.wire.fleet import HostKey, solo_fleet
 from fleettrio.wire.gids import HUMAN_SALT, derive_gid, new_msg_id
 from fleettrio.wire.signing import Signer
 
-__all__ = ("Bus", "bus")
+__all__ = ("InProcessHost", "open_host")
 
 HUMAN = "human"
-THERE = HostId("there")
-_PULL = 200
+REMOTE_HOST = HostId("there")
+_PULL_LIMIT = 200
 _SESSION = "bench"
 _CAPACITY = 64
 
 
-class Bus:
-    """A running host without socket and broker. Made by `bus`."""
+class InProcessHost:
+    """A running host that is driven directly through its executor. Create one with `open_host`."""
 
     def __init__(self, executor: Executor, store: Store, gids: dict[str, Gid]) -> None:
         self.executor = executor
@@ -44,16 +44,16 @@ class Bus:
         self.gids = gids
 
     async def send(self, *to: str, body: bytes) -> list[MsgId]:
-        """One message to each of `to`, asked for together, from the person here; returns when all are accepted."""
-        asked = await self.ask(*to, body=body)
-        for one in asked:
-            await self.executor.calls.result(one.call)
-        return [one.msg_ids[0] for one in asked]
+        """Send one message from the operator to each recipient, as one batch, and wait until all are accepted."""
+        requests = await self.submit(*to, body=body)
+        for request in requests:
+            await self.executor.calls.result(request.call)
+        return [request.msg_ids[0] for request in requests]
 
-    async def ask(self, *to: str, body: bytes) -> list[SendRequested]:
-        """The same, but what comes of their calls is not waited for."""
+    async def submit(self, *to: str, body: bytes) -> list[SendRequested]:
+        """Submit the same requests as `send`, without waiting for their results."""
         executor, wall = self.executor, self.executor.clock.now().wall
-        asked = [
+        requests = [
             SendRequested(
                 call=executor.calls.new(),
                 sender=self.gids[HUMAN],
@@ -64,20 +64,24 @@ class Bus:
             )
             for name in to
         ]
-        await executor.handle(*asked)
-        return asked
+        await executor.handle(*requests)
+        return requests
 
-    async def pull(self, name: str, most: int = _PULL, confirmed: int = 0) -> tuple[list[MsgId], list[bytes], int]:
-        """What waits for `name`, as soon as something does: ids, bodies, and the cursor to confirm it by. `confirmed`:
-        the cursor of what is there; that is said together with asking for more."""
+    async def pull(
+        self, name: str, limit: int = _PULL_LIMIT, confirmed: int = 0
+    ) -> tuple[list[MsgId], list[bytes], int]:
+        """Wait for messages for `name` and return their ids, their bodies and the cursor that acknowledges them.
+
+        If `confirmed` is the cursor of an earlier pull, acknowledge that pull in the same event batch.
+        """
         call = self.executor.calls.new()
-        asked = PullRequested(call, _SESSION, self.gids[name], most, True)
+        request = PullRequested(call, _SESSION, self.gids[name], limit, True)
         if confirmed:
-            said = self.executor.calls.new()
-            await self.executor.handle(Confirmed(said, _SESSION, confirmed), asked)
-            await self.executor.calls.result(said)
+            confirm_call = self.executor.calls.new()
+            await self.executor.handle(Confirmed(confirm_call, _SESSION, confirmed), request)
+            await self.executor.calls.result(confirm_call)
         else:
-            await self.executor.handle(asked)
+            await self.executor.handle(request)
         offered = await self.executor.calls.result(call)
         assert isinstance(offered, Offered)
         stored = await self.store.messages(offered.keys)
@@ -90,11 +94,14 @@ class Bus:
 
 
 @contextlib.asynccontextmanager
-async def bus(
-    folder: pathlib.Path, *names: str, elsewhere: Sequence[str] = (), limits: InboxLimits | None = None
-) -> AsyncIterator[Bus]:
-    """A host whose agents `names` take messages by a call; its store is in `folder`. It knows of agents `elsewhere`, on
-    another host, whom nothing reaches while there is no session with a broker."""
+async def open_host(
+    folder: pathlib.Path, *names: str, remote_names: Sequence[str] = (), limits: InboxLimits | None = None
+) -> AsyncIterator[InProcessHost]:
+    """Run a host with the pull agents `names` and a store in `folder`.
+
+    `remote_names` are agents that the roster lists on another host. They are unreachable until the caller installs a
+    broker session.
+    """
     fleet_id, host, clock = FleetId("bench"), HostId("here"), SystemClock({})
     me = GatewayIdentity(host, fleet_id, gateway_of(fleet_id, host), human_of(fleet_id, host), 1)
     key = HostKey(host, 1, Signer(fleet_id, host, 1, bytes(32)).public_key)
@@ -102,9 +109,9 @@ async def bus(
     for name in names:
         salt = name.encode().ljust(16)
         entities.append(Entity(gid=derive_gid(fleet_id, host, salt), name=name, salt=salt, takes="pull"))
-    others = tuple(
-        PeerEntity(gid=derive_gid(fleet_id, THERE, name.encode().ljust(16)), host=THERE, name=name)
-        for name in elsewhere
+    remote_entities = tuple(
+        PeerEntity(gid=derive_gid(fleet_id, REMOTE_HOST, name.encode().ljust(16)), host=REMOTE_HOST, name=name)
+        for name in remote_names
     )
     async with open_store(folder / "store.db", at=WallMs(clock.wall() - 1_000)) as store:
         contents = await store.load(clock.wall())
@@ -112,19 +119,19 @@ async def bus(
             me=me,
             fleet=solo_fleet(fleet_id, key),
             version="bench",
-            standalone=not elsewhere,
+            standalone=not remote_names,
             epoch=clock.wall(),
             trace_id=TraceId(os.urandom(16).hex()),
             store_created_at=contents.created_at,
             limits=limits or InboxLimits(),
         )
-        gateway = Gateway(settings, RestoredState(entities=tuple(entities), remote_entities=others))
+        gateway = Gateway(settings, RestoredState(entities=tuple(entities), remote_entities=remote_entities))
         watches, _watched = trio.open_memory_channel[WatchEntity](len(entities))
-        reads, asked = trio.open_memory_channel[StoreRequest](_CAPACITY)
+        reads, read_requests = trio.open_memory_channel[StoreRequest](_CAPACITY)
         executor = Executor(gateway, store, clock, watches, reads)
         await executor.start()
         async with trio.open_nursery() as nursery:
             await nursery.start(run_sweep, executor)
-            await nursery.start(run_reads, asked, executor)
-            yield Bus(executor, store, {one.name: one.gid for one in entities})
+            await nursery.start(run_reads, read_requests, executor)
+            yield InProcessHost(executor, store, {one.name: one.gid for one in entities})
             nursery.cancel_scope.cancel()

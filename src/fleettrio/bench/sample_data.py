@@ -1,4 +1,4 @@
-"""What the small benchmarks work on: messages of one host as they are in life, 1 KiB each, the same in every run."""
+"""Deterministic input for the microbenchmarks: a batch of realistic 1 KiB messages from one host."""
 
 from __future__ import annotations
 
@@ -24,14 +24,14 @@ __all__ = (
     "CHANNEL",
     "FRAME_MAX",
     "NOW",
-    "OTHER",
+    "RECIPIENT",
     "Queue",
     "delivered_bytes",
     "envelopes",
     "fleet",
     "publishes",
-    "signed_alone",
     "signed_batch",
+    "signed_individually",
     "signer",
 )
 
@@ -40,20 +40,20 @@ CHANNEL, FRAME_MAX = 1, 131_072
 NOW = WallMs(1_800_000_000_000)
 _FLEET_ID, _HOST = FleetId("bench"), HostId("alpha")
 _BODY_BYTES = 1024
-_chosen = random.Random(80)  # noqa: S311 - the same bytes in every run
-_SALT = _chosen.randbytes(16)
+_random = random.Random(80)  # noqa: S311 - the same bytes in every run
+_SALT = _random.randbytes(16)
 _SENDER = derive_gid(_FLEET_ID, _HOST, _SALT)
-OTHER = derive_gid(_FLEET_ID, HostId("beta"), _chosen.randbytes(16))
-_BODIES = [_chosen.randbytes(_BODY_BYTES) for _ in range(BATCH)]
-_IDS = [(new_msg_id(NOW, _chosen.randbytes(10)), TraceId(_chosen.randbytes(16).hex())) for _ in range(BATCH)]
+RECIPIENT = derive_gid(_FLEET_ID, HostId("beta"), _random.randbytes(16))
+_BODIES = [_random.randbytes(_BODY_BYTES) for _ in range(BATCH)]
+_IDS = [(new_msg_id(NOW, _random.randbytes(10)), TraceId(_random.randbytes(16).hex())) for _ in range(BATCH)]
 _SEED = bytes(range(32))
 
 
 class Queue:
-    """The queue of one inbox."""
+    """A queue owner that accepts only messages addressed to `RECIPIENT`."""
 
     def takes(self, to: str) -> bool:
-        return to == OTHER
+        return to == RECIPIENT
 
 
 def envelopes() -> list[Envelope]:
@@ -64,7 +64,7 @@ def envelopes() -> list[Envelope]:
             trace_id=trace_id,
             sender=_SENDER,
             sender_salt=_SALT,
-            to=OTHER,
+            to=RECIPIENT,
             host=_HOST,
             key_gen=1,
             ts=NOW,
@@ -87,26 +87,26 @@ def fleet() -> Fleet:
     return Fleet(_FLEET_ID, 1, WallMs(0), {_HOST: FleetHost(_HOST, (key,))}, frozenset(), bytes(32))
 
 
-def signed_alone() -> list[tuple[bytes, bytes, bytes]]:
-    """`(public key, signature, message)`: each of the messages signed by itself, without a tree."""
+def signed_individually() -> list[tuple[bytes, bytes, bytes]]:
+    """Return `(public key, signature, message)` for each message, signed individually without a Merkle tree."""
     public_key, secret_key = crypto_sign_seed_keypair(_SEED)
     messages = [encode_envelope(envelope) + body for envelope, body in zip(envelopes(), _BODIES, strict=True)]
     return [(public_key, crypto_sign(message, secret_key)[:64], message) for message in messages]
 
 
 def signed_batch() -> list[tuple[bytes, bytes, bytes, bytes]]:
-    """`(header, body, signature, proof)` of the messages, signed as one batch."""
+    """Return `(header, body, signature, proof)` for each message, signed as one batch."""
     messages = [(encode_envelope(envelope), body) for envelope, body in zip(envelopes(), _BODIES, strict=True)]
     return [(*message, *signed) for message, signed in zip(messages, signer().sign(messages), strict=True)]
 
 
-def publishes(sent: Sequence[Envelope], by: Signer) -> list[RawPublish]:
-    """The messages encoded, signed as one batch, with their header tables: as the publisher hands them over."""
-    # Here, since it brings Trio with it, whose import would be most of the instructions that are counted.
+def publishes(sent: Sequence[Envelope], host_signer: Signer) -> list[RawPublish]:
+    """Encode and batch-sign the messages and add their header tables, as the publisher does."""
+    # Imported lazily because it imports Trio, which would dominate the instruction count.
     from fleettrio.broker.port import CONTENT_TYPE, RawPublish
 
     messages = [(encode_envelope(envelope), body) for envelope, body in zip(sent, _BODIES, strict=True)]
-    signed = by.sign(messages)
+    signed = host_signer.sign(messages)
     return [
         RawPublish(
             number,
@@ -121,7 +121,7 @@ def publishes(sent: Sequence[Envelope], by: Signer) -> list[RawPublish]:
                 sig,
                 proof,
                 hints={
-                    "fleet-id": by.fleet_id,
+                    "fleet-id": host_signer.fleet_id,
                     "kind": envelope.kind,
                     "msgId": envelope.msg_id,
                     "traceId": envelope.trace_id,
@@ -136,16 +136,16 @@ def publishes(sent: Sequence[Envelope], by: Signer) -> list[RawPublish]:
 
 
 def delivered_bytes(published: bytes) -> bytes:
-    """What the broker makes of published frames: the same contents, with a Basic.Deliver before each."""
-    frames, at, tag = [], 0, 0
-    while at < len(published):
-        end = at + 8 + int.from_bytes(published[at + 3 : at + 7], "big")
-        frame = published[at:end]
+    """Convert published frames to delivered frames by replacing each method frame with Basic.Deliver."""
+    frames, offset, tag = [], 0, 0
+    while offset < len(published):
+        end = offset + 8 + int.from_bytes(published[offset + 3 : offset + 7], "big")
+        frame = published[offset:end]
         if frame[0] == 1:
             tag += 1
-            names = b"".join(bytes((len(name),)) + name for name in (b"fleet.direct", OTHER.encode()))
+            names = b"".join(bytes((len(name),)) + name for name in (b"fleet.direct", RECIPIENT.encode()))
             method = struct.pack(">HH", 60, 60) + b"\6ctag-1" + struct.pack(">QB", tag, 0) + names
             frame = struct.pack(">BHI", 1, CHANNEL, len(method)) + method + b"\xce"
         frames.append(frame)
-        at = end
+        offset = end
     return b"".join(frames)

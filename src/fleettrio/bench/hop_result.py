@@ -1,4 +1,4 @@
-"""What one round of a hop came to, ours or a peer's; and CPU seconds as the system counts them."""
+"""The result of one round of a throughput benchmark, and per-process CPU accounting."""
 
 from __future__ import annotations
 
@@ -7,17 +7,17 @@ import os
 import pathlib
 from collections.abc import Sequence
 
-__all__ = ("TICK_S", "Hop", "cpu_s")
+__all__ = ("TICK_S", "HopResult", "cpu_s")
 
 TICK_S = 1 / os.sysconf("SC_CLK_TCK")
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
-class Hop:
-    """`seconds` from the first send to the last message taken; CPU seconds of all that took part in between.
+class HopResult:
+    """Elapsed and CPU time for sending `count` messages through the broker.
 
-    `sending_s` and `receiving_s` are those of the two daemons, or of a peer's two programs; `programs_s` those of what
-    fed the daemons and counted behind them.
+    `seconds` runs from the first send to the last message received. `sending_s` and `receiving_s` are the CPU time of
+    the two daemons, or of a peer's two processes. `programs_s` is the CPU time of the traffic source and sink.
     """
 
     count: int
@@ -26,8 +26,8 @@ class Hop:
     receiving_s: float
     broker_s: float
     programs_s: float = 0.0
-    waits: Sequence[float] = ()
-    """Seconds of each message from the sender's socket to the reader's; a peer does not tell."""
+    latencies: Sequence[float] = ()
+    """Seconds that each message took from the sender's socket to the reader's. Empty for peers."""
 
     @property
     def rate(self) -> float:
@@ -51,6 +51,6 @@ class Hop:
 
 
 def cpu_s(pid: int) -> float:
-    """CPU seconds of a process with all its threads, to a hundredth."""
+    """Return the CPU seconds used by all threads of a process, at a resolution of `TICK_S`."""
     fields = pathlib.Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
     return (int(fields[11]) + int(fields[12])) * TICK_S

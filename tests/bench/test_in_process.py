@@ -1,0 +1,24 @@
+"""Smoke tests for the in-process benchmarks, which assemble daemon components directly."""
+
+from __future__ import annotations
+
+import pytest
+
+from fleettrio.bench import local, single_message
+from fleettrio.bench.context import Context
+
+
+def test_single_message_benchmark_produces_a_result(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(single_message, "_PAIRS", 2)
+    monkeypatch.setattr(single_message, "_WARMUP", 1)
+    with Context(rounds=1) as context:
+        (row,) = single_message.measure_single_message(context)
+    assert None not in (row.measured, row.peer), row
+
+
+def test_local_benchmark_produces_a_result(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(local, "_COUNT", 128)
+    with Context(rounds=1) as context:
+        rows = list(local.measure(context))
+    assert rows
+    assert all(None not in (row.measured, row.peer) for row in rows), rows
