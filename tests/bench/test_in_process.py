@@ -6,6 +6,7 @@ import pytest
 
 from fleettrio.bench import local, single_message
 from fleettrio.bench.context import Context
+from fleettrio.broker.port import BrokerSession
 
 
 def test_single_message_benchmark_produces_a_result(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -22,3 +23,8 @@ def test_local_benchmark_produces_a_result(monkeypatch: pytest.MonkeyPatch) -> N
         rows = list(local.measure(context))
     assert rows
     assert all(None not in (row.measured, row.peer) for row in rows), rows
+
+
+def test_fake_broker_session_uses_the_protocol_names() -> None:
+    # The fake is cast to the protocol, and a short run ends before the periodic sweep reads `last_received`.
+    assert {name for name in vars(single_message._Socket) if not name.startswith("_")} <= set(dir(BrokerSession))

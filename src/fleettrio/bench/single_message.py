@@ -71,7 +71,7 @@ class _Socket:
         self._publisher = self._fast_path.publisher(_CHANNEL, self._on_results)
 
     @property
-    def last_heard(self) -> Seconds:
+    def last_received(self) -> Seconds:
         return Seconds(trio.current_time())
 
     def publish(self, messages: Sequence[RawPublish]) -> None:
@@ -111,7 +111,7 @@ async def _session(host: InProcessHost, socket: _Socket, max_batch: int | None, 
     signer = Signer(identity.fleet_id, identity.host, 1, bytes(32))
     requests = PublishQueue(MAX_BATCH)
     inboxes, _ = trio.open_memory_channel[InboxRequest](MAX_BATCH)
-    broker = cast(BrokerSession, socket)  # The publisher uses no other part of the protocol.
+    broker = cast(BrokerSession, socket)  # Only `publish` and `last_received` are used here.
     await nursery.start(functools.partial(run_publish, max_batch=max_batch), requests, broker, host.executor, signer)
     return SessionPorts(broker, requests, inboxes, lambda _: None)
 
