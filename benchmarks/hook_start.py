@@ -59,6 +59,7 @@ def main() -> int:
         host = fleet["alpha"]
         attached = host.ok("attach", "--name", "agent", "--harness", "claude", "--json").json()
         env = {**host.env, "FLEETTRIO_TOKEN": attached["token"]}
+        env.pop("FLEETTRIO_HOOK_ALIVE_S", None)  # Test hosts raise this timeout; measure the default.
         print(f"{'daemon':24} {'pass ms':>8} {'hook ms':>8}   ratio  (median of {rounds})")
         cases: list[tuple[str, Callable[[], object], float]] = [
             ("up, nothing queued", lambda: None, 0.0),
