@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Sets up what `make demo` and `make test` need: system packages, .venv from the lock file, fleettrio in place.
+# Installs the system packages, the locked Python packages and an editable fleettrio for `make demo` and `make test`.
 #
-# On Debian and its relatives missing packages are installed (as root, or through sudo); elsewhere a message names them.
+# On Debian and its derivatives, missing packages are installed as root or with sudo. Elsewhere they are listed.
 # PYTHON=/path/to/python3 chooses the interpreter; FLEETTRIO_EXTENSIONS=no leaves the compiled extension out.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -32,16 +32,16 @@ missing=()
 if [ -z "$python" ] || ! "$python" -c 'import ensurepip, venv' 2> /dev/null; then missing+=(python3-venv); fi
 has_broker || missing+=(rabbitmq-server)
 command -v tmux > /dev/null || missing+=(tmux)
-command -v screen > /dev/null || missing+=(screen) # the example of a transport is tested with it
-command -v node > /dev/null || missing+=(nodejs) # …and so is the plugin for opencode
-if [ -e /etc/debian_version ]; then command -v valgrind > /dev/null || missing+=(valgrind); fi # `make gate` counts with it
+command -v screen > /dev/null || missing+=(screen) # for the tests of the example transport
+command -v node > /dev/null || missing+=(nodejs) # for the tests of the opencode plugin
+if [ -e /etc/debian_version ]; then command -v valgrind > /dev/null || missing+=(valgrind); fi # for `make gate`
 if [ "${FLEETTRIO_EXTENSIONS:-}" != no ]; then
     has_compiler || missing+=(gcc libc6-dev)
     if [ -z "$python" ] || ! has_headers "$python"; then missing+=(python3-dev); fi
 fi
 
-# Debian starts a service when its package is installed. The broker that fleettrio's demo and tests use is a private one,
-# so a system-wide one is not wanted: for the time of the installation a policy says so to every package.
+# Debian starts a service when its package is installed. The demo and the tests run a private broker, so a temporary
+# policy-rc.d keeps the system-wide one from starting.
 install_debian() {
     local root=() policy=/usr/sbin/policy-rc.d status=0
     if [ "$(id -u)" -ne 0 ]; then
@@ -50,9 +50,9 @@ install_debian() {
     fi
     say "installing the Debian packages: $*"
     if [ ! -e "$policy" ]; then
-        # Taken away again however this ends.
+        # Remove the policy on any exit.
         trap "${root[*]} rm -f $policy" EXIT
-        say "no system-wide service is started by them ($policy stands in the way until they are installed)"
+        say "creating a temporary $policy so that no system service starts"
         printf '#!/bin/sh\nexit 101\n' | "${root[@]}" tee "$policy" > /dev/null
         "${root[@]}" chmod 755 "$policy"
     fi
@@ -67,14 +67,14 @@ if [ ${#missing[@]} -gt 0 ]; then
     if [ -e /etc/debian_version ] && command -v apt-get > /dev/null; then
         install_debian "${missing[@]}"
         python=$(find_python)
-        [ -n "$python" ] || fail "no Python 3.11, 3.12 or 3.13 here; set PYTHON=/path/to/python3"
+        [ -n "$python" ] || fail "Python 3.11, 3.12 or 3.13 not found; set PYTHON=/path/to/python3"
     else
-        # Other systems: the compiler is a wish, the rest is needed.
+        # On other systems, only the compiler is optional.
         say "this is not Debian, so nothing is installed for you. Missing here (Debian's names): ${missing[*]}"
         case "$(uname -s)" in
             Darwin) say "on macOS: brew install python@3.13 rabbitmq tmux; a compiler: xcode-select --install" ;;
         esac
-        [ -n "$python" ] || fail "Python 3.11, 3.12 or 3.13 is needed to go on"
+        [ -n "$python" ] || fail "Python 3.11, 3.12 or 3.13 is required"
         has_broker && command -v tmux > /dev/null || fail "RabbitMQ and tmux are needed for the demo and the tests"
     fi
 fi
@@ -82,12 +82,12 @@ fi
 # --- the environment ----------------------------------------------------------------------------
 export PIP_DISABLE_PIP_VERSION_CHECK=1
 if [ ! -x .venv/bin/python ]; then
-    say "making .venv with $("$python" --version)"
+    say "creating .venv with $("$python" --version)"
     "$python" -m venv .venv
 fi
 say "installing the locked packages (requirements.lock, checked by hash)"
 .venv/bin/python -m pip install --quiet --require-hashes -r requirements.lock
-say "installing fleettrio in place"
+say "installing fleettrio in editable mode"
 .venv/bin/python -m pip install --quiet --no-deps --no-build-isolation --editable .
 .venv/bin/python - << 'PYTHON'
 from fleettrio import _accel

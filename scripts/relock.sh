@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Makes requirements.lock anew from the ranges in pyproject.toml, with the hash of every file of each release.
-# Run it on the oldest Python that is supported: what only that one needs is then in the lock for all.
+# Regenerates requirements.lock, with hashes, from the version ranges in pyproject.toml.
+# Run it on the oldest supported Python, so that the lock includes the packages that only that version needs.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 

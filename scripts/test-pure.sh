@@ -4,7 +4,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 pure=${1:-.venv-pure}
 
-# A PATH with everything that this one has, but no compiler.
+# Build a copy of PATH without compilers.
 rm -rf "$pure"
 python_of_dev=$(.venv/bin/python -c 'import sys; print(sys._base_executable)')
 "$python_of_dev" -m venv "$pure"
@@ -25,7 +25,7 @@ export PATH=$tools
 unset CC CXX FLEETTRIO_EXTENSIONS FLEETTRIO_NO_EXTENSIONS
 ! command -v cc gcc clang || { echo "there is still a compiler on PATH" >&2; exit 1; }
 
-# The sources alone: nothing that an earlier build left beside them.
+# Copy the sources without the output of earlier builds.
 source=$pure/source
 mkdir "$source"
 cp -R pyproject.toml setup.py README.md LICENSE src "$source"
@@ -51,6 +51,6 @@ assert _accel.IMPLEMENTATION == "pure", _accel.IMPLEMENTATION
 print(f"pure-Python installation in {folder}")
 PYTHON
 export FLEETTRIO_EXPECT=pure
-"$pure/bin/python" -m pytest -p tests.support.plugins.layers -n 2 --dist loadfile -m 'not slow and not timing' \
+"$pure/bin/python" -m pytest -p tests.support.plugins.suites -n 2 --dist loadfile -m 'not slow and not timing' \
     tests/unit/accel tests/unit/wire tests/integration/broker/amqp/test_{fast_path,headers,publish}.py \
     tests/e2e/messages/test_delegate.py::test_send_wait_prints_the_workers_real_answer

@@ -23,7 +23,7 @@ pytest_plugins = ["tests.support.plugins.tiers"]
 os.environ["TZ"] = f"TEST{time.gmtime().tm_hour - 12:+d}"
 time.tzset()
 
-# A busy machine takes its time for an example; and what one run found no fault with, the next one must not.
+# No deadlines, because CI machines are busy. Fixed seeds, so that runs are repeatable.
 hypothesis.settings.register_profile(
     "fleettrio", deadline=None, derandomize=True, suppress_health_check=[hypothesis.HealthCheck.too_slow]
 )
@@ -32,7 +32,7 @@ hypothesis.settings.load_profile("fleettrio")
 _VHOSTS = itertools.count(1)
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
-    # A shell starts background jobs deaf to Ctrl-C, and what they start inherits it; some tests press Ctrl-C.
+    # A shell's background jobs ignore SIGINT and their children inherit that, but some tests send it.
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
@@ -44,8 +44,8 @@ def _freeze_older_objects() -> None:
 
 
 @pytest.fixture(autouse=True)
-def _log_as_it_was() -> Iterator[None]:
-    """A test that sets up the log must not leave its stream, closed by then, to the tests after it."""
+def _reset_logging() -> Iterator[None]:
+    """Keep later tests from logging to a stream that this test has closed."""
     yield
     structlog.reset_defaults()
 

@@ -1,4 +1,4 @@
-"""The rules of the house, read out of the source: each says what it guards, and a named list holds the exceptions."""
+"""Structural rules that the linters cannot express, checked on the syntax tree."""
 
 from __future__ import annotations
 
@@ -11,24 +11,24 @@ import pytest
 from tests.architecture.sources import called, imported, package
 
 NURSERY_OWNERS = {"daemon.py", "runtime/session.py", "api/server/listener.py", "broker/amqp.py"}
-APART = ("bench/", "demo/", "testing/")
-"""They use the rest as a person would, and own their tasks themselves."""
+TOOLS = ("bench/", "demo/", "testing/")
+"""Packages outside the daemon, which manage their own tasks."""
 BOUNDARIES = {
-    "api/server/connection.py": "the handling of one request: whatever breaks in it is told, answered, and costs that one",
-    "runtime/tasks/consume.py": "the handling of one delivery: whatever breaks in it is told and costs that one",
+    "api/server/connection.py": "one request: a failure is logged and returned to the caller",
+    "runtime/tasks/consume.py": "one delivery: a failure is logged and the message is refused",
     "runtime/tasks/isolation.py": "the work for one agent: a failure is logged and affects only that agent",
 }
-"""File → why it may catch what nobody foresaw, once."""
+"""The modules that may have one catch-all handler, and the unit of work that it isolates."""
 
 
 def test_nurseries_open_only_where_tasks_are_owned() -> None:
     owners = {name for name, tree in package().items() if any(called(tree, "open_nursery"))}
-    assert {name for name in owners if not name.startswith(APART)} <= NURSERY_OWNERS
+    assert {name for name in owners if not name.startswith(TOOLS)} <= NURSERY_OWNERS
 
 
 def test_no_nursery_leaves_its_owners_file() -> None:
-    strangers = {name for name in package() if name not in NURSERY_OWNERS and not name.startswith(APART)}
-    assert [name for name in strangers if "Nursery" in ast.unparse(package()[name])] == []
+    others = {name for name in package() if name not in NURSERY_OWNERS and not name.startswith(TOOLS)}
+    assert [name for name in others if "Nursery" in ast.unparse(package()[name])] == []
 
 
 def test_the_model_broker_itself_has_no_tasks_and_no_clock() -> None:
@@ -41,11 +41,11 @@ def test_the_model_broker_itself_has_no_tasks_and_no_clock() -> None:
     assert {name for name, modules in model.items() if modules & {"trio", "time", "random"}} == set()
 
 
-def test_only_the_chooser_knows_the_compiled_twin() -> None:
+def test_only_accel_imports_the_extension() -> None:
     assert {name for name, tree in package().items() if "fleettrio._fast" in set(imported(tree))} <= {"_accel.py"}
 
 
-def test_no_fault_is_swallowed_whole() -> None:
+def test_catch_all_handlers_exist_only_at_isolation_boundaries() -> None:
     broad = [
         f"{name}:{node.lineno}"
         for name, tree in package().items()

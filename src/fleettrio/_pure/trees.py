@@ -1,4 +1,7 @@
-"""Merkle trees and signatures (`docs/reference/wire.md`). A leaf is a message's hash; a proof links it to the signed root."""
+"""Merkle trees and signatures (`docs/reference/wire.md`).
+
+A leaf is a message's hash; a proof links it to the signed root.
+"""
 
 from __future__ import annotations
 

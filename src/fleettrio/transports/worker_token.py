@@ -1,6 +1,6 @@
 """Tokens that authenticate the processes of command agents and spawned agents.
 
-A command agent has no terminal to identify it, and the token printed by `attach` went to whoever attached it. A spawned
+A command agent has no terminal to identify it, and the token printed by `attach` went to its caller. A spawned
 agent has no user to give it a token. The daemon therefore derives one from the operator's token and the agent's gid,
 and passes it in the environment. Nothing is stored, and the token stays valid across daemon restarts.
 

@@ -153,7 +153,7 @@ def hash_token(token: str) -> bytes:
 
 
 class TokenUse:
-    """Records in memory when each agent last used its token, the only sign of life without a pane or process."""
+    """Records in memory when each agent last used its token, the only liveness signal without a pane or process."""
 
     def __init__(self, now: Callable[[], float] = time.monotonic) -> None:
         self._now = now

@@ -1,6 +1,6 @@
 """Claims: exclusive leases on work keys, so that two agents do not do the same work.
 
-The first entity to claim a key holds it. Later claimants are told who the holder is.
+The first entity to claim a key holds it. Later claimants learn who the holder is.
 
     free ──claim──► held ──release, holder gone──► free
                      │ ▲

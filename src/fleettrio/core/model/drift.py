@@ -214,7 +214,9 @@ def _times(count: int) -> str:
 
 def _authors(names: Iterable[str]) -> str:
     """List distinct authors, newest first. The names are untrusted, so they are sanitised and truncated."""
-    cleaned = ("".join(c for c in name if c.isprintable()).strip()[:_MAX_NAME_LENGTH] or "somebody" for name in names)
+    cleaned = (
+        "".join(c for c in name if c.isprintable()).strip()[:_MAX_NAME_LENGTH] or "unknown author" for name in names
+    )
     known = list(dict.fromkeys(cleaned))
     if len(known) > _MAX_AUTHORS:
         known[_MAX_AUTHORS:] = ["others"]

@@ -114,7 +114,8 @@ class Recipients:
         max_ms = longest_lifetime_ms(event.kind, event.when)
         if 0 < event.expires_in_ms <= max_ms:
             return None
-        text = f"the maximum lifetime of a {event.kind} with when={event.when} to {targets[0].name} is {format_duration_ms(max_ms)}"
+        limit = format_duration_ms(max_ms)
+        text = f"the maximum lifetime of a {event.kind} with when={event.when} to {targets[0].name} is {limit}"
         return Fail(event.call, USAGE, "lifetime", text, "use a shorter --expires", tool_hint="use a shorter expires_s")
 
 

@@ -1,15 +1,15 @@
-// The plugin of fleettrio in opencode: it tells the daemon what happens in a session, by the same hook that other
-// harnesses run, and puts what waits for the agent behind the prompt that it is sent with.
+// The fleettrio plugin for opencode. It reports session events to the daemon through the same hook program that other
+// harnesses run, and appends the agent's queued messages to each prompt.
 //
-// Rules: without a daemon nothing happens and nothing is said; opencode never waits for it longer than LIMIT_MS; a plugin
-// that is loaded twice is one. Events are reported one at a time, in order. A turn lasts from a prompt until the session is
-// idle, and is named by the id of its first prompt.
+// Without a daemon it does nothing. opencode never waits for it longer than LIMIT_MS, and loading it twice is harmless.
+// Events are reported one at a time, in order. A turn lasts from a prompt until the session is idle, and is identified by
+// its first prompt.
 
 import { spawn } from "node:child_process"
 
 const HOOK = JSON.parse(process.env.FLEETTRIO_HOOK || '["fleettrio-hook"]')
 const LIMIT_MS = 8000
-const MOST = 262144 // characters of a prompt, or of last words, that are passed on
+const MAX_CHARS = 262144 // limit on a reported prompt or final output
 
 // opencode can load the plugin from two places and initialise it again, after which only some instances get events.
 const shared = (globalThis[Symbol.for("fleettrio.state")] ??= {
@@ -104,7 +104,7 @@ export const Fleettrio = async ({ client, serverUrl }) => {
 
 export default Fleettrio
 
-// Parts are shown in the order of their ids: this one goes behind the person's own.
+// Parts are shown in the order of their ids: this one sorts after the user's.
 const behind = (output, sessionID, context) => {
   const ids = output.parts.map((part) => part.id ?? "").sort()
   return {
@@ -122,7 +122,7 @@ const text = (parts) =>
     .filter((part) => part.type === "text" && !part.synthetic)
     .map((part) => part.text)
     .join("\n")
-    .slice(0, MOST)
+    .slice(0, MAX_CHARS)
 
 // Run the hook and collect its output. Never rejects. Without a limit, it does not keep opencode from exiting.
 const run = (words, input, limitMs) =>
