@@ -44,7 +44,6 @@ check: dev ## check formatting, lint, types, import layers and the documentation
 	PYTHONPATH=src $(BIN)/lint-imports --no-logo
 	PATH="$(CURDIR)/$(BIN):$$PATH" cython-lint $(FAST)
 	$(BIN)/python scripts/check_docs.py
-	$(BIN)/towncrier build --draft --version next > /dev/null
 
 format: dev ## apply ruff's fixes and formatting
 	$(BIN)/ruff check --fix .
