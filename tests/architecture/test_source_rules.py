@@ -5,6 +5,7 @@ from __future__ import annotations
 import ast
 import importlib
 import math
+import re
 
 import pytest
 
@@ -76,3 +77,25 @@ def test_every_memory_channel_is_bounded() -> None:
 def test_an_unbounded_memory_channel_is_detected(function, capacity):
     (call,) = called(ast.parse(f"{function}({capacity})"), "open_memory_channel")
     assert not is_bounded(call, {"math": math, "LIMIT": math.inf})
+
+
+def foreign_assignments(tree):
+    """Yield assignments to an attribute of a collaborator: `self.other.x`, or `other.x` in a constructor."""
+    for function in ast.walk(tree):
+        if isinstance(function, ast.FunctionDef | ast.AsyncFunctionDef):
+            owner = r"self\.\w+|executor|gateway|realm" + (r"|(?!self\b)\w+" if function.name == "__init__" else "")
+            for node in ast.walk(function):
+                is_target = isinstance(getattr(node, "ctx", None), ast.Store | ast.Del)
+                if is_target and re.match(rf"({owner})\.", ast.unparse(node)):
+                    yield ast.unparse(node)
+
+
+def test_no_component_assigns_to_attributes_of_another():
+    modules = {name: tree for name, tree in package().items() if name.startswith(("core/", "runtime/", "daemon.py"))}
+    assert [(name, target) for name, tree in modules.items() for target in foreign_assignments(tree)] == []
+
+
+@pytest.mark.parametrize("target", ["self._inbox.hook", "self._roster.entities[gid]", "inbox.hook"])
+def test_a_foreign_assignment_is_detected(target):
+    tree = ast.parse(f"def __init__(self, inbox): self.own, {target} = 1, 2")
+    assert list(foreign_assignments(tree)) == [target]

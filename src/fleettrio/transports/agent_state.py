@@ -60,6 +60,13 @@ class AgentStateTracker:
         """The diagnosis for each agent whose screen is not recognised."""
         self.tools_wait_s = tools_wait_s
 
+    def set_screen_problem(self, gid: Gid, problem: str) -> None:
+        """Record why the agent's screen is not recognised, or clear the entry if `problem` is empty."""
+        if problem:
+            self.screen_problems[gid] = problem
+        else:
+            self.screen_problems.pop(gid, None)
+
     def record_hook(self, gid: Gid, state: AgentState, at: WallMs) -> None:
         """Record the state that a hook reported."""
         self._agent(gid).hook = Report(state, at)

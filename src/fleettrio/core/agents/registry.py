@@ -87,7 +87,7 @@ class AgentRegistry:
         if entity is None or not keys:
             return []
         left = tuple(key for key in entity.left if key not in keys)
-        self._roster.entities[gid] = msgspec.structs.replace(entity, left=left)  # not announced to peers
+        self._roster.put_unannounced(msgspec.structs.replace(entity, left=left))
         return [RecordEntity(self._roster.entities[gid])]
 
     def detach(self, event: DetachRequested, now: Now) -> list[Action]:
@@ -123,7 +123,7 @@ class AgentRegistry:
         gid, status = event.gid, event.status
         entity = self._roster.entities.get(gid)
         if gid in self._roster.starting:
-            self._roster.seen_starting.add(gid)
+            self._roster.mark_seen_starting(gid)
         # A write or hook that was in flight when the agent was detached must not revive it.
         if entity is None or entity.status in ("stopping", "gone") or entity.is_detached:
             return []
@@ -136,7 +136,7 @@ class AgentRegistry:
             self._presence.changed(gid, now)
             actions.append(RecordEntity(entity))
         elif event.observed and not entity.shown:
-            entity = self._roster.entities[gid] = msgspec.structs.replace(entity, shown=True)  # not announced
+            entity = self._roster.put_unannounced(msgspec.structs.replace(entity, shown=True))
             actions.append(RecordEntity(entity))
         return [*actions, *(self._inbox.push_delivery.pump(gid, now) if status == "idle" else [])]
 
@@ -163,7 +163,7 @@ class AgentRegistry:
         seen = msgspec.structs.replace(entity, session=event.session or entity.session, api=event.api or entity.api)
         if seen == entity:
             return []
-        self._roster.entities[event.gid] = seen
+        self._roster.put_unannounced(seen)
         return [RecordEntity(seen), WatchEntity(seen, present=True)]  # another transport may be available now
 
     def not_ready(self, event: AgentNotReady, now: Now) -> list[Action]:

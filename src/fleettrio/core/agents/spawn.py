@@ -241,7 +241,8 @@ class Spawns:
             cwd=body.cwd,
             wakes=True,
         )
-        self.rows[spawn_id], self._roster.starting[spawn_id] = spawn, entity
+        self.rows[spawn_id] = spawn
+        self._roster.put_starting(entity)
         return [RecordSpawn(spawn), RecordEntity(entity), Launch(spawn, entity)]
 
     # --- launcher events
@@ -253,7 +254,7 @@ class Spawns:
         entity = msgspec.structs.replace(
             entity, target=event.target, cwd=event.cwd, tty=event.tty, pid=event.pid, since=now.wall
         )
-        self._roster.starting[event.spawn_id] = entity
+        self._roster.put_starting(entity)
         return [*self._change(event.spawn_id, now, tree=event.tree, started=event.started), RecordEntity(entity)]
 
     def _ready(self, event: SpawnReady, now: Now) -> list[Action]:
@@ -261,7 +262,7 @@ class Spawns:
         entity = self._roster.starting.get(gid)
         if entity is None or self.rows[gid].state is not SpawnState.STARTING:
             return []
-        del self._roster.starting[gid]
+        self._roster.drop_starting(gid)
         entity = self._roster.put(msgspec.structs.replace(entity, status="idle", since=now.wall))
         self._set_depth(gid, self.rows[gid].depth)
         recorded = [*self._change(gid, now, state=SpawnState.READY), RecordEntity(entity)]
@@ -284,7 +285,7 @@ class Spawns:
         spawn = self.rows.get(gid)
         if spawn is None or spawn.state is not SpawnState.STARTING:
             return []
-        self._roster.starting.pop(gid, None)
+        self._roster.drop_starting(gid)
         reason = event.reason if event.reason == CRASHED else _REASON_PREFIX + event.reason
         return [
             *self._change(gid, now, state=SpawnState.ENDED, reason=reason, detail=event.detail),
@@ -333,7 +334,7 @@ class Spawns:
         """
         if action.before is None:
             self.rows.pop(action.row.spawn_id, None)
-            self._roster.starting.pop(action.row.spawn_id, None)
+            self._roster.drop_starting(action.row.spawn_id)
 
     def recovered(self, now: Now) -> list[Action]:
         """Store and report the spawn outcomes that occurred while the store was failing."""

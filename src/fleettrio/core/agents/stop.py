@@ -147,7 +147,7 @@ class Stops:
 
     def _remove(self, gid: Gid, detail: str, now: Now) -> list[Action]:
         actions = self._spawns.change(gid, now, state=SpawnState.ENDED, reason=STOPPED, detail=detail)
-        if self._roster.starting.pop(gid, None) is not None:
+        if self._roster.drop_starting(gid) is not None:
             actions.append(DropEntity(gid))
         elif entity := self._roster.entities.get(gid):
             closed = self._inbox.close(gid, GONE, now)

@@ -72,7 +72,7 @@ class ControlServer:
         actions: list[Action] = []
         for row in rows:
             if row.state.is_open:
-                self._ledger.rows[row.key] = row
+                self._ledger.open_request(row)
                 actions += (
                     self._handlers[row.kind].resume(row, now)
                     if row.kind in self._handlers
@@ -93,11 +93,11 @@ class ControlServer:
         commit = StoreMessage(row, message.header, message.body, message.sig, message.proof)
         if row.repeat:  # the request predates this store, so it may already have been executed
             return [commit, *self._ledger.finish(row, now, InboxState.UNCONFIRMED, reason=LEDGER_LOST)]
-        self._ledger.rows[key] = row
+        self._ledger.open_request(row)
         try:
             actions = self._handlers[envelope.kind].execute(message, row, now)
         except (Refused, MalformedEnvelope):
-            self._ledger.rows.pop(key, None)
+            self._ledger.discard_request(key)
             raise
         return [commit, *actions]
 

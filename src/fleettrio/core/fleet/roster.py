@@ -390,6 +390,23 @@ class Roster:
         self.entities[entity.gid] = entity
         return entity
 
+    def put_unannounced(self, entity: Entity) -> Entity:
+        """Update fields of a local entity that peers do not see, without a new roster revision."""
+        self.entities[entity.gid] = entity
+        return entity
+
+    def put_starting(self, entity: Entity) -> None:
+        """Reserve the name of an agent that is starting, or update its entry."""
+        self.starting[entity.gid] = entity
+
+    def drop_starting(self, gid: Gid) -> Entity | None:
+        """Remove and return a starting agent, if there is one."""
+        return self.starting.pop(gid, None)
+
+    def mark_seen_starting(self, gid: Gid) -> None:
+        """Record that a starting agent has reported its state."""
+        self.seen_starting.add(gid)
+
     def delivery_mode(self, gid: Gid) -> str:
         """Return a local agent's delivery mode, `push` or `pull`. A removed agent counts as `push`."""
         entity = self.entities.get(gid)

@@ -148,6 +148,14 @@ class Ledger:
         """Iterate over the queued messages of all entities."""
         return (row for queue in self._queues.values() for row in queue)
 
+    def open_request(self, row: InboxRow) -> None:
+        """Track a control request, which is open until `finish` but is in no recipient's queue."""
+        self.rows[row.key] = row
+
+    def discard_request(self, key: Key) -> None:
+        """Forget a control request that was refused before it was stored."""
+        self.rows.pop(key, None)
+
     def get(self, key: Key) -> InboxRow | None:
         """Return an open or recently finished row, which may be newer than the stored one."""
         return self.rows.get(key) or self.recent.get(key)

@@ -83,7 +83,7 @@ class ClientTransport:
         return msgspec.structs.replace(done, via=done.via or self._chosen.name)
 
     async def close(self) -> None:
-        self._states.screen_problems.pop(self._entity.gid, None)
+        self._states.set_screen_problem(self._entity.gid, "")
         await self._terminal.close()
 
     async def _check_screen(self, when: str) -> Reserved | NotReady:
@@ -91,12 +91,14 @@ class ClientTransport:
         found = await self._terminal.reserve(when)
         if isinstance(found, Reserved) or not found.no_composer:
             self._no_composer_since = None
-            problems.pop(gid, None)
+            self._states.set_screen_problem(gid, "")
         elif self._no_composer_since is None or self._states.not_ready(gid, "idle"):
             self._no_composer_since = trio.current_time()
         elif gid not in problems and trio.current_time() - self._no_composer_since >= UNRECOGNISED_S:
             client = f"{self._entity.harness} {await client_version(self._entity, self._env) or '(unknown version)'}"
-            problems[gid] = f"the screen of {client} is not recognised: its composer is not on the screen"
+            self._states.set_screen_problem(
+                gid, f"the screen of {client} is not recognised: its composer is not on the screen"
+            )
         return found
 
     async def _reserve_queue(self) -> Reserved | None:
