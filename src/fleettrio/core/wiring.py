@@ -180,7 +180,14 @@ class Components:
             rows=restored.spawns,
         )
         self.stops = Stops(
-            me, self.roster, self.inbox, self.presence, self.control_server, self.spawns, grants=self.trust.grants
+            me,
+            self.roster,
+            self.inbox,
+            self.presence,
+            self.control_server,
+            self.spawns,
+            self.agents,
+            grants=self.trust.grants,
         )
         self.auto_replier = AutoReplier(
             me, self.roster, self.link, self.outbox, self.inbox, self.depths, settings.body_limit

@@ -98,25 +98,28 @@ class AgentRegistry:
             raise ProtocolMisuse(f"detach of {gid}, which is not on this host")
         if entity.status == "stopping":
             return [_stopping_error(call, entity)]
-        observed = self._notify_observers(entity, AgentSeen(gid, "gone" if event.forget else "away"), now)
         if not event.forget:
+            observed = self._callbacks.agent_seen(entity, AgentSeen(gid, "away"), now)
             # `wakes=False`: a detached agent is not watched for its return, even after a restart.
             away = self._roster.put(msgspec.structs.replace(entity, status="away", since=now.wall, wakes=False))
             self._presence.changed(gid, now)
             return [*observed, RecordEntity(away), WatchEntity(away, present=False), Resolve(call, AttachedAs(away))]
-        ended = self._inbox.close(gid, "recipient-gone", now)
-        self._roster.drop(gid)
-        self._depths.forget(gid)
-        ended += self._on_gone(gid, now)
         return [
-            *observed,
-            *ended,
-            DropEntity(gid),
+            *self.remove(entity, now),
             WatchEntity(entity, present=False),
             CloseInbox(queue_owner(entity)),
             *self._presence.announce_removal(entity, now),
             Resolve(call, AttachedAs(msgspec.structs.replace(entity, status="gone"))),
         ]
+
+    def remove(self, entity: Entity, now: Now) -> list[Action]:
+        """Drop an agent from the roster, end its tasks, asks and queued messages, and release its claims."""
+        gid = entity.gid
+        ended = self._callbacks.agent_seen(entity, AgentSeen(gid, "gone"), now)
+        ended += self._inbox.close(gid, "recipient-gone", now)
+        self._roster.drop(gid)
+        self._depths.forget(gid)
+        return [*ended, *self._on_gone(gid, now), DropEntity(gid)]
 
     def on_agent_seen(self, event: AgentSeen, now: Now) -> list[Action]:
         """Apply a reported or observed status. If the agent is idle, try to deliver its next message."""
@@ -127,7 +130,7 @@ class AgentRegistry:
         # A write or hook that was in flight when the agent was detached must not revive it.
         if entity is None or entity.status in ("stopping", "gone") or entity.is_detached:
             return []
-        actions = self._notify_observers(entity, event, now)
+        actions = self._callbacks.agent_seen(entity, event, now)
         if entity.status != status:
             self._depths.status_changed(gid, status)
             entity = self._roster.put(
@@ -139,9 +142,6 @@ class AgentRegistry:
             entity = self._roster.put_unannounced(msgspec.structs.replace(entity, shown=True))
             actions.append(RecordEntity(entity))
         return [*actions, *(self._inbox.push_delivery.pump(gid, now) if status == "idle" else [])]
-
-    def _notify_observers(self, before: Entity, event: AgentSeen, now: Now) -> list[Action]:
-        return self._callbacks.agent_seen(before, event, now)
 
     def tree_moved(self, event: TreeMoved, now: Now) -> list[Action]:
         """Announce the agent's new repository and commit, which peers use for drift detection."""

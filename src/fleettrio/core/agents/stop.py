@@ -17,6 +17,7 @@ from collections.abc import Callable
 
 import msgspec
 
+from fleettrio.core.agents.registry import AgentRegistry
 from fleettrio.core.agents.spawn import Spawns
 from fleettrio.core.control.server import ControlServer
 from fleettrio.core.fleet.presence import HeartbeatSender
@@ -57,6 +58,7 @@ class Stops:
         presence: HeartbeatSender,
         control_server: ControlServer,
         spawns: Spawns,
+        registry: AgentRegistry,
         *,
         grants: Callable[[HostId], frozenset[str]],
     ) -> None:
@@ -66,6 +68,7 @@ class Stops:
         self._presence = presence
         self._control_server = control_server
         self._spawns = spawns
+        self._registry = registry
         self._grants = grants
         control_server.register(Kind.STOP, self._on_request, self._resume_request)
         self.handlers: Handlers = {AgentEnded: self._ended}
@@ -150,11 +153,8 @@ class Stops:
         if self._roster.drop_starting(gid) is not None:
             actions.append(DropEntity(gid))
         elif entity := self._roster.entities.get(gid):
-            closed = self._inbox.close(gid, GONE, now)
-            self._roster.drop(gid)
             actions += [
-                *closed,
-                DropEntity(gid),
+                *self._registry.remove(entity, now),
                 CloseInbox(queue_owner(entity)),
                 *self._presence.announce_removal(entity, now),
             ]

@@ -237,3 +237,25 @@ def test_stopping_agent_rejects_attach_and_detach_and_still_stops(how: str) -> N
     assert "more" in refused.message
     beta.finish_write(msg_id, "more")
     assert (beta.sent_state(stopped), beta.sent_state(msg_id), gid in beta.entities) == ("done", "injected", False)
+
+
+@pytest.mark.parametrize("is_spawned", [True, False])
+def test_stop_ends_open_tasks_and_releases_claims(is_spawned):
+    world, alpha, beta = running("stop", "spawn:coder")
+    name, gid = ("coder", spawned(beta)) if is_spawned else ("worker", beta.gid("worker"))
+    task = alpha.send(f"{name}@beta", sender="lead", claim="beta:key")
+    world.settle()
+    beta.inject(task, name)
+    world.settle()
+    call, claims = alpha.await_answer(task, "lead"), beta.gateway.components.claims.rows
+    assert claims["key"].holder == gid
+
+    stop(alpha, gid)
+    world.settle()
+    if is_spawned:
+        assert claims["key"].holder == gid  # its program is still running
+        beta.run(ev.AgentEnded(gid))
+        world.settle()
+
+    assert [row.answer for row in alpha.results[call].rows] == ["ended"]
+    assert not claims["key"].holder
