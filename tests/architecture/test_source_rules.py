@@ -86,7 +86,7 @@ def foreign_assignments(tree):
             owner = r"self\.\w+|executor|gateway|realm" + (r"|(?!self\b)\w+" if function.name == "__init__" else "")
             for node in ast.walk(function):
                 is_target = isinstance(getattr(node, "ctx", None), ast.Store | ast.Del)
-                if is_target and re.match(rf"({owner})\.", ast.unparse(node)):
+                if is_target and re.match(rf"({owner})\.\w+\b(?!\()", ast.unparse(node)):
                     yield ast.unparse(node)
 
 

@@ -103,7 +103,9 @@ class Claims:
             if known.holder == gid:
                 return self._record(msgspec.structs.replace(known, lease=_lease(now)), known)
         elif known is None and len(self.rows) >= MAX_CLAIMS:
-            raise ProcedureError(f"{self._me.host} has reached its limit of {MAX_CLAIMS} claims; release some first")
+            raise ProcedureError(
+                f"{self._me.host} has reached its limit of {MAX_CLAIMS} claim keys; reuse a released key"
+            )
         self._fence += 1
         granted = Claim(key=key, holder=gid, host=host, fence=self._fence, at=now.wall, lease=_lease(now))
         return self._record(granted, known)

@@ -96,9 +96,7 @@ class ClientTransport:
             self._no_composer_since = trio.current_time()
         elif gid not in problems and trio.current_time() - self._no_composer_since >= UNRECOGNISED_S:
             client = f"{self._entity.harness} {await client_version(self._entity, self._env) or '(unknown version)'}"
-            self._states.set_screen_problem(
-                gid, f"the screen of {client} is not recognised: its composer is not on the screen"
-            )
+            self._states.set_screen_problem(gid, f"the screen of {client} is not recognised: no input box was found")
         return found
 
     async def _reserve_queue(self) -> Reserved | None:

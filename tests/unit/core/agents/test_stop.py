@@ -245,7 +245,7 @@ def test_stop_ends_open_tasks_and_releases_claims(is_spawned):
     name, gid = ("coder", spawned(beta)) if is_spawned else ("worker", beta.gid("worker"))
     task = alpha.send(f"{name}@beta", sender="lead", claim="beta:key")
     world.settle()
-    beta.inject(task, name)
+    beta.inject(task, "new" if is_spawned else name)
     world.settle()
     call, claims = alpha.await_answer(task, "lead"), beta.gateway.components.claims.rows
     assert claims["key"].holder == gid
