@@ -138,7 +138,9 @@ def run(arguments: list[str]) -> int:
         return _fail(problem.format_message(), "", USAGE)
     except FleetTrioError as problem:
         return _fail(str(problem), problem.hint, problem.exit_code)
-    except (BrokenPipeError, SystemExit):  # click converts a broken pipe to SystemExit(1)
+    except (BrokenPipeError, SystemExit) as problem:  # click converts a broken pipe to SystemExit(1)
+        if isinstance(problem, SystemExit) and not problem.code:  # shell completion
+            return 0
         _drop_output()
         return FAILED
     except OSError as problem:

@@ -72,3 +72,14 @@ def test_mcp_accepts_both_spellings_of_names(cli: Cli, monkeypatch: pytest.Monke
     monkeypatch.setattr("fleettrio.cli.agents.mcp.main", calls.append)
     assert cli("mcp", "--names", names).code == 0
     assert calls == [["--names", names]]
+
+
+def test_shell_completion_succeeds(monkeypatch):
+    for name, value in {
+        "_FLEETTRIO_COMPLETE": "bash_complete",
+        "COMP_WORDS": "fleettrio sen",
+        "COMP_CWORD": "1",
+    }.items():
+        monkeypatch.setenv(name, value)
+    done = subprocess.run([sys.executable, "-m", "fleettrio"], capture_output=True, text=True)
+    assert (done.returncode, done.stdout) == (0, "plain,send\n")
