@@ -53,14 +53,13 @@ def add_host(paths: Paths, added: HostKey, grants: frozenset[str], now: WallMs, 
     """
     owner, fleet = _owned_fleet(paths)
     known = fleet.hosts.get(added.host)
+    new_id = "the machine needs another host id: run `fleettrio init --host ID` there with a new FLEETTRIO_HOME"
     if (added.host, added.gen) in fleet.revoked:
-        raise ConfigError(
-            [f"host {added.host!r} was revoked"], hint="give the machine another host id: fleettrio init --host ID"
-        )
+        raise ConfigError([f"host {added.host!r} was revoked"], hint=new_id)
     if known is not None and added not in known.keys:
         raise ConfigError(
             [f"host {added.host!r} is already in the fleet with a different key"],
-            hint=f"choose another host id, or first run `fleettrio host revoke {added.host}`",
+            hint=new_id,
         )
     entry = FleetHost(
         host=added.host,

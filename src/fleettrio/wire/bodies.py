@@ -199,7 +199,7 @@ class PingBody(Body, frozen=True, kw_only=True):
 
 
 class PongBody(Body, frozen=True, kw_only=True):
-    """The body of PONG: the responder's clock, version, key generation and fleet file revision."""
+    """The body of PONG: the PING's timestamp and the responder's version, key generation and fleet file revision."""
 
     at: Annotated[WallMs, a_number]
     version: Annotated[str, a_word]

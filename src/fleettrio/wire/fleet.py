@@ -115,7 +115,7 @@ class Fleet(msgspec.Struct, frozen=True):
     def is_expired(self, now: WallMs | int) -> bool:
         """Return whether this revision has expired.
 
-        Expiry causes a warning and blocks anything new from being accepted, but existing hosts stay trusted.
+        Expiry only causes a warning; the hosts stay trusted.
         """
         return bool(self.not_after) and now > self.not_after
 

@@ -95,9 +95,9 @@ def _control_request(row: SentRow, _recipient: str) -> str:
         case SentState.CONFIRMED:
             return f"{row.to_host} is {'starting' if row.kind == Kind.SPAWN else 'stopping'} the agent"
         case SentState.READY:
-            return f"ready since {clock(row.at)}: its address is {row.detail}@{row.to_host}"
+            return f"ready since {clock(row.at)} as {row.detail}@{row.to_host}"
         case SentState.DONE:
-            return f"stopped at {clock(row.at)}" + (f"; {row.detail}" if row.detail else "")
+            return f"agent stopped at {clock(row.at)}" + (f"; {row.detail}" if row.detail else "")
         case SentState.FAILED if row.reason == "recipient-gone":
             return f"failed: {row.detail or 'the agent no longer exists'}"
     return ""

@@ -126,7 +126,11 @@ def _print_next_steps(client: Client, result: ControlResult, *, is_ready: bool) 
     """Print the status of the initial prompt and the command that opens the agent's pane."""
     if result.brief:
         short = result.brief[-8:]
-        when = "is on its way" if is_ready else "will be sent when the agent is ready, if this daemon is still running"
+        when = (
+            "is being delivered"
+            if is_ready
+            else "will be sent when the agent is ready, if this daemon is still running"
+        )
         note(f"the prompt {when}: fleettrio show {short}")
     if is_ready:
         fleet: Fleet = client.call("list", Empty())
