@@ -76,7 +76,7 @@ class Epochs:
         is_ours = epoch in self._issued and (epoch != self.epoch or seq <= self.seq)
         if is_ours or self.clone_error or sent_at <= self._ignore_until:
             return []
-        self.clone_error = f"another machine uses this host's key (heartbeat {format_number(epoch, seq)})"
+        self.clone_error = f"another machine uses this host's key (its number is {format_number(epoch, seq)})"
         return [self._alarm(self._settings.me.host, "clone", self.clone_error)]
 
     def clear_clone(self, now: Now) -> list[Action]:

@@ -122,7 +122,7 @@ class HeartbeatSender:
         if not self._link.is_open or self._is_leaving or self._epochs.clone_error:
             return []
         if self._link.state is LinkState.UP and now.mono - self._last_echo_at > ECHO_TIMEOUT_S:
-            return [EndSession(f"the broker has not echoed this host's heartbeat for {ECHO_TIMEOUT_S:.0f} s")]
+            return [EndSession(f"own heartbeat not heard for {ECHO_TIMEOUT_S:.0f} s")]
         return self._publish_heartbeat(now)
 
     def _probe_for_clone(self, now: Now) -> list[Action]:
