@@ -248,7 +248,7 @@ def test_grants_change_with_the_same_key_and_another_key_is_refused(home: Path) 
     stranger = read_host_line(host_line("beta", 1, other.seed))
     with pytest.raises(ConfigError) as caught:
         add_host(alpha.paths, stranger, DEFAULT_GRANTS, NOW)
-    assert "fleettrio host revoke beta" in caught.value.hint
+    assert "fleettrio init --host" in caught.value.hint
 
 
 def test_a_revoked_host_stays_revoked(home: Path) -> None:
