@@ -42,7 +42,10 @@ _Check = Callable[..., Awaitable[None]]
 
 
 def _case(start: Situation = Situation.IDLE, *become: Situation) -> Callable[[_Check], _Check]:
-    """Register a check as one case, or as one case for each situation in `become`."""
+    """Register a check as one case, or as one case for each situation in `become`.
+
+    The function's name becomes `Case.name`. Other packages select cases by it, so it must not change.
+    """
 
     def register(check: _Check) -> _Check:
         promise = " ".join((check.__doc__ or "").split())
@@ -68,7 +71,7 @@ async def _an_idle_agent_is_ready(agent: Agent, _: Any) -> None:
 
 
 @_case()
-async def _reserving_has_no_side_effects(agent: Agent, _: Any) -> None:
+async def _looking_changes_nothing(agent: Agent, _: Any) -> None:
     """Reading the state and reserving are repeatable and do not affect the agent."""
     transport, before = agent.open(), agent.trace()
     assert await transport.state() is await transport.state()
@@ -85,7 +88,7 @@ async def _a_message_is_one_turn(agent: Agent, _: Any) -> None:
 
 
 @_case()
-async def _messages_arrive_in_order(agent: Agent, _: Any) -> None:
+async def _messages_follow_each_other(agent: Agent, _: Any) -> None:
     """Each message becomes exactly one turn, in order."""
     transport = agent.open()
     texts = [framed(f"task {n}\nof three", f"0000000{n}", f"nonce-{n}") for n in range(3)]
@@ -114,7 +117,7 @@ async def _a_hostile_message_stays_text(agent: Agent, _: Any) -> None:
 
 
 @_case()
-async def _invalid_utf8_is_replaced(agent: Agent, _: Any) -> None:
+async def _lone_surrogates_are_no_accident(agent: Agent, _: Any) -> None:
     """Invalid UTF-8, including lone surrogates, is delivered with replacement characters."""
     body = b"caf\xe9 \xed\xa0\x80 \xc0\xaf end"
     await submit(agent.open(), framed(body))
@@ -123,7 +126,7 @@ async def _invalid_utf8_is_replaced(agent: Agent, _: Any) -> None:
 
 
 @_case(Situation.LINES)
-async def _a_line_reader_gets_one_line(agent: Agent, _: Any) -> None:
+async def _who_reads_lines_gets_one_line(agent: Agent, _: Any) -> None:
     """A program without bracketed paste receives a one-line pointer to the inbox instead of the body."""
     text = framed()
     await submit(agent.open(), text)
@@ -152,7 +155,7 @@ async def _two_transports_do_not_mix_their_texts(agent: Agent, _: Any) -> None:
 
 
 @_case()
-async def _closing_leaves_the_agent_unchanged(agent: Agent, _: Any) -> None:
+async def _letting_go_leaves_the_agent(agent: Agent, _: Any) -> None:
     """Closing a transport does not affect the agent, and a new transport can deliver to it."""
     first, before = agent.open(), agent.trace()
     await reserve(first)
@@ -167,7 +170,7 @@ async def _closing_leaves_the_agent_unchanged(agent: Agent, _: Any) -> None:
 
 
 @_case(Situation.WORKING)
-async def _a_running_turn_is_not_interrupted(agent: Agent, _: Any) -> None:
+async def _a_running_turn_is_not_broken_into(agent: Agent, _: Any) -> None:
     """A working agent cannot be reserved for `idle` or `turn`."""
     for when in ("idle", "turn"):
         await refuses(agent, when, AgentState.WORKING)
@@ -208,7 +211,7 @@ async def _no_turn_seen_is_unconfirmed(agent: Agent, _: Any) -> None:
 
 
 @_case(Situation.IDLE, Situation.WORKING, Situation.DRAFT, Situation.DIALOG, Situation.HIDDEN)
-async def _a_change_after_reserving_is_detected(agent: Agent, become: Any) -> None:
+async def _what_changed_after_the_look_is_noticed(agent: Agent, become: Any) -> None:
     """If the agent stops being ready between reservation and delivery, the outcome is `nothing-written`."""
     transport = agent.open()
     reserved = await reserve(transport)
@@ -221,7 +224,7 @@ async def _a_change_after_reserving_is_detected(agent: Agent, become: Any) -> No
 
 
 @_case(Situation.IDLE, Situation.HIDDEN)
-async def _an_unreachable_agent_is_not_ready(agent: Agent, become: Any) -> None:
+async def _who_cannot_hear_is_waited_for(agent: Agent, become: Any) -> None:
     """While keystrokes cannot reach the agent, the transport types nothing and reports a reason."""
     await agent.become(become)
     for when in ALL_WHENS:
@@ -229,7 +232,7 @@ async def _an_unreachable_agent_is_not_ready(agent: Agent, become: Any) -> None:
 
 
 @_case(Situation.IDLE, Situation.DEAD)
-async def _an_exited_agent_is_gone(agent: Agent, become: Any) -> None:
+async def _the_dead_are_gone(agent: Agent, become: Any) -> None:
     """An agent that has exited is reported as gone, and an earlier reservation writes nothing."""
     transport = agent.open()
     reserved = await reserve(transport)
@@ -242,7 +245,7 @@ async def _an_exited_agent_is_gone(agent: Agent, become: Any) -> None:
 
 
 @_case(Situation.IDLE, Situation.REPLACED)
-async def _a_replacement_does_not_inherit_a_reservation(agent: Agent, become: Any) -> None:
+async def _nobody_inherits_a_reservation(agent: Agent, become: Any) -> None:
     """A program that replaces the agent receives nothing through the agent's reservation."""
     transport = agent.open()
     reserved = await reserve(transport)
@@ -256,7 +259,7 @@ async def _a_replacement_does_not_inherit_a_reservation(agent: Agent, become: An
 
 
 @_case()
-async def _cancelling_before_the_first_byte_leaves_no_partial_text(agent: Agent, _: Any) -> None:
+async def _cancelled_before_the_first_byte_it_is_whole_or_not_there(agent: Agent, _: Any) -> None:
     """A delivery that is cancelled immediately leaves no partial text, and the transport remains usable."""
     transport, text = agent.open(), framed()
     reserved = await reserve(transport)
@@ -268,7 +271,7 @@ async def _cancelling_before_the_first_byte_leaves_no_partial_text(agent: Agent,
 
 
 @_case()
-async def _cancelling_after_the_first_byte_causes_no_duplicate(agent: Agent, _: Any) -> None:
+async def _cancelled_after_the_first_byte_it_is_never_doubled(agent: Agent, _: Any) -> None:
     """A delivery that is cancelled midway produces at most one turn, with the whole text, and holds no locks."""
     transport, text = agent.open(), framed("x" * 90 + "\n" + "a longer body\n" * 200)
     before = agent.trace()

@@ -25,7 +25,7 @@ class Interface(msgspec.Struct, frozen=True, kw_only=True):
     tools: bool = True
     commands: bool = False
     harness: str = ""
-    seed4: bool = False
+    compat_names: bool = False
 
     def qualify(self, text: str) -> str:
         """Spell the tool names in `text` as the client shows them. Never pass a message body."""
@@ -39,14 +39,16 @@ class Interface(msgspec.Struct, frozen=True, kw_only=True):
         return self.qualify(call) + (f" or, only if you lack that tool, fleettrio {command}" if self.commands else "")
 
     def reply(self, short_id: str) -> str:
-        call = 'msg_send(kind="reply", reply_to="{}", body=...)' if self.seed4 else 'fleet_reply(id="{}", text=...)'
+        call = (
+            'msg_send(kind="reply", reply_to="{}", body=...)' if self.compat_names else 'fleet_reply(id="{}", text=...)'
+        )
         return self.phrase(call.format(short_id), f"reply {short_id} 'your answer' (or --file FILE)")
 
     def send(self) -> str:
-        return self.phrase("msg_send" if self.seed4 else "fleet_send", "send NAME 'text'")
+        return self.phrase("msg_send" if self.compat_names else "fleet_send", "send NAME 'text'")
 
     def fetch(self) -> str:
-        return self.phrase("inbox_read" if self.seed4 else "fleet_poll", "inbox --take")
+        return self.phrase("inbox_read" if self.compat_names else "fleet_poll", "inbox --take")
 
     def read(self, short_id: str, offset: int = 0, *, escaped: bool = False) -> str:
         more = (f", offset={offset}" if offset else "") + (", escaped=true" if escaped else "")
@@ -98,7 +100,9 @@ class ToolRegistry:
         client = self._find(gid)
         if harness in MCP_HARNESSES:
             return Interface(
-                commands=client is None, harness=harness, seed4=client is not None and client.interface.seed4
+                commands=client is None,
+                harness=harness,
+                compat_names=client is not None and client.interface.compat_names,
             )
         return msgspec.structs.replace(client.interface, commands=True) if client else SHELL
 

@@ -1,4 +1,4 @@
-"""Compatibility tools (`--names seed4`) for agents written for another message bus.
+"""Compatibility tools (`--names compat`) for agents written for another message bus.
 
 Unlike the standard tools, these require an explicit acknowledgement with `inbox_ack`.
 """

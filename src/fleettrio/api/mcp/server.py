@@ -117,7 +117,7 @@ class _Client:
     def _register(self, ctx: _Context) -> Caller:
         """Identify the caller and record that it has the tools."""
         caller = self._caller(ctx)
-        self.registered.interface = Interface(harness=_harness_of(ctx), seed4=self._params.names == "seed4")
+        self.registered.interface = Interface(harness=_harness_of(ctx), compat_names=self._params.names == "seed4")
         if gid := self._agent_gid(caller):
             self.registered.gids.add(gid)
         return caller

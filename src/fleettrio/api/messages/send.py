@@ -199,7 +199,7 @@ class SendMethods:
             live=params.live,
             supersedes=supersedes,
             on_stale="drop" if params.on_stale == "drop" else None,
-            belief=snapshot,
+            worktree=snapshot,
             shared=shared,
             claim=params.claim,
             remind_ms=delay_ms(params.remind_s, "--remind") or None,

@@ -205,12 +205,12 @@ def stop_daemon() -> str:
 )
 @click.option("--keep", is_flag=True, help="Keep the demo directory, with its host state, logs and broker data.")
 @click.option(
-    "--without-beta", is_flag=True, help="Stop the second host first, so that some scenarios fail (exit code 1)."
+    "--without-beta", is_flag=True, help="Do not start the second host, so that some stories fail (exit code 1)."
 )
 def demo(keep: bool, without_beta: bool) -> int:
     """Run a demo fleet on this machine.
 
-    Starts two hosts, a broker and a worker, then runs a scenario for each guarantee.
+    Starts two hosts, a broker and a worker, then runs a short story for each guarantee.
     """
     from fleettrio.demo.main import run_demo
 

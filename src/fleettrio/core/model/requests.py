@@ -76,7 +76,7 @@ class SendRequested(Request, frozen=True, kw_only=True):
     live: bool = False
     supersedes: MsgId | None = None
     on_stale: str | None = None
-    belief: WorktreeSnapshot | None = None
+    worktree: WorktreeSnapshot | None = None
     """A snapshot of the sender's worktree, or None to send without one."""
     shared: frozenset[Gid] = frozenset()
     """The local entities that share the sender's worktree."""

@@ -196,7 +196,7 @@ class Sender:
             supersedes=event.supersedes,
             claim=event.claim or None,
         )
-        return self._with_snapshot(envelope, event.belief, event) if event.belief else envelope
+        return self._with_snapshot(envelope, event.worktree, event) if event.worktree else envelope
 
     def _with_snapshot(self, envelope: Envelope, snapshot: WorktreeSnapshot, event: SendRequested) -> Envelope:
         """Attach the data for drift detection, including the commit that the recipient last announced."""

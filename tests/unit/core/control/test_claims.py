@@ -412,7 +412,7 @@ def test_claim_is_enforced_on_message_with_drift_check() -> None:
     beta.gateway.roster.put(msgspec.structs.replace(worker, cwd="/work/worker"))
     worktree = WorktreeSnapshot("/work/lead", "a" * 40, "b" * 40, ("src/herdr.rs",), (b"\1" * 32,))
     call(alpha, "alpha", "claim", "lead")
-    sent = alpha.send("worker@beta", claim="issue-149", belief=worktree)
+    sent = alpha.send("worker@beta", claim="issue-149", worktree=worktree)
     world.settle()
     assert beta.row(sent, "worker").has_causal
     beta.ready(sent, "worker")

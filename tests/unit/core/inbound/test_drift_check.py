@@ -47,7 +47,7 @@ def send_to_lead(world: World, sender: Host, body: bytes = b"look", **fields: ob
 
 def test_message_carries_head_announced_by_recipient() -> None:
     _, alpha, _ = pair_with_worktrees()
-    alpha.send("worker@beta", belief=SNAPSHOT, on_stale="drop")
+    alpha.send("worker@beta", worktree=SNAPSHOT, on_stale="drop")
     (publish,) = alpha.pop_publishes()
     assert causal_of(publish) == Causal(repo=REPO, head=HEAD, paths=SNAPSHOT.paths, fingerprints=SNAPSHOT.fingerprints)
     assert publish.envelope.on_stale == "drop"
@@ -55,16 +55,16 @@ def test_message_carries_head_announced_by_recipient() -> None:
 
 def test_shared_worktree_uses_senders_head() -> None:
     _, alpha, _ = pair_with_worktrees()
-    alpha.send("worker@beta", belief=SNAPSHOT, shared=frozenset({alpha.gateway.roster.by_name("lead").gid}))  # type: ignore[union-attr]
+    alpha.send("worker@beta", worktree=SNAPSHOT, shared=frozenset({alpha.gateway.roster.by_name("lead").gid}))  # type: ignore[union-attr]
     (publish,) = alpha.pop_publishes()
     assert (causal_of(publish) or Causal(repo="")).head == HEAD  # the worker does not share the worktree
-    msg_id = alpha.send("lead", belief=SNAPSHOT, shared=frozenset({alpha.gid("lead")}))
+    msg_id = alpha.send("lead", worktree=SNAPSHOT, shared=frozenset({alpha.gid("lead")}))
     assert alpha.row(msg_id, "lead").has_causal
 
 
 def test_no_snapshot_is_sent_to_agent_in_another_repository() -> None:
     _, alpha, _ = pair_with_worktrees()
-    alpha.send("worker@beta", belief=msgspec.structs.replace(SNAPSHOT, repo="e" * 40), on_stale="drop")
+    alpha.send("worker@beta", worktree=msgspec.structs.replace(SNAPSHOT, repo="e" * 40), on_stale="drop")
     (publish,) = alpha.pop_publishes()
     assert (publish.envelope.causal, publish.envelope.on_stale) == (None, None)
 
@@ -75,7 +75,7 @@ def test_invalid_announced_head_is_not_echoed(announced: str) -> None:
     beta.run(ev.TreeMoved(beta.gid("worker"), REPO, announced))
     beta.wait(1)
     world.settle()
-    alpha.send("worker@beta", belief=SNAPSHOT)
+    alpha.send("worker@beta", worktree=SNAPSHOT)
     (publish,) = alpha.pop_publishes()
     assert (causal_of(publish) or Causal(repo="", head="?")).head == ""
 
@@ -95,7 +95,7 @@ def test_head_is_announced_only_when_it_changes() -> None:
 
 def test_drift_note_reaches_recipient_and_sender() -> None:
     world, alpha, beta = pair_with_worktrees()
-    msg_id, _ = send_task(alpha, beta, belief=SNAPSHOT)
+    msg_id, _ = send_task(alpha, beta, worktree=SNAPSHOT)
     beta.ready(msg_id, "worker", STALE)
     assert beta.row(msg_id, "worker").stale == NOTE
     beta.finish_write(msg_id, "worker")
@@ -105,7 +105,7 @@ def test_drift_note_reaches_recipient_and_sender() -> None:
 
 def test_batched_receipt_includes_drift_note() -> None:
     world, alpha, beta = pair_with_worktrees()
-    first, _ = send_task(alpha, beta, belief=SNAPSHOT)
+    first, _ = send_task(alpha, beta, worktree=SNAPSHOT)
     second, _ = send_task(alpha, beta)
     beta.run(ev.SessionClosed(1, "lost"))
     beta.ready(first, "worker", STALE)
@@ -119,7 +119,7 @@ def test_batched_receipt_includes_drift_note() -> None:
 
 def test_drift_note_is_kept_when_reply_overtakes_receipt() -> None:
     world, alpha, beta = pair_with_worktrees()
-    msg_id, _ = send_task(alpha, beta, belief=SNAPSHOT, sender="lead")
+    msg_id, _ = send_task(alpha, beta, worktree=SNAPSHOT, sender="lead")
     beta.ready(msg_id, "worker", STALE)
     beta.finish_write(msg_id, "worker")
     (injected,) = [p for p in beta.pop_publishes() if p.envelope.kind == "INJECTED"]
@@ -132,7 +132,7 @@ def test_drift_note_is_kept_when_reply_overtakes_receipt() -> None:
 
 def test_on_stale_drop_fails_message_and_delivers_the_next() -> None:
     world, alpha, beta = pair_with_worktrees()
-    msg_id, _ = send_task(alpha, beta, belief=SNAPSHOT, on_stale="drop")
+    msg_id, _ = send_task(alpha, beta, worktree=SNAPSHOT, on_stale="drop")
     after, _ = send_task(alpha, beta)
     assert summarise(beta.ready(msg_id, "worker", STALE)) == [
         "record failed(stale-dropped) owed",
@@ -147,14 +147,14 @@ def test_on_stale_drop_fails_message_and_delivers_the_next() -> None:
 
 def test_informational_drift_does_not_drop_message() -> None:
     _, alpha, beta = pair_with_worktrees()
-    msg_id, _ = send_task(alpha, beta, belief=SNAPSHOT, on_stale="drop")
+    msg_id, _ = send_task(alpha, beta, worktree=SNAPSHOT, on_stale="drop")
     beta.ready(msg_id, "worker", INFORMATIONAL)
     assert (beta.state(msg_id, "worker"), beta.row(msg_id, "worker").stale) == ("injecting", INFORMATIONAL.note)
 
 
 def test_each_delivery_attempt_has_its_own_drift_check() -> None:
     _, alpha, beta = pair_with_worktrees()
-    msg_id, _ = send_task(alpha, beta, belief=SNAPSHOT)
+    msg_id, _ = send_task(alpha, beta, worktree=SNAPSHOT)
     beta.ready(msg_id, "worker", STALE)
     beta.finish_write(msg_id, "worker", "nothing-written")
     beta.wait(5)
@@ -179,7 +179,7 @@ def test_malformed_snapshot_is_journaled_and_message_is_delivered() -> None:
 
 def test_drift_is_checked_before_message_is_offered() -> None:
     world, alpha, beta = pair_with_worktrees()
-    msg_id = beta.send("lead@alpha", sender="worker", belief=SNAPSHOT)
+    msg_id = beta.send("lead@alpha", sender="worker", worktree=SNAPSHOT)
     world.settle()
     assert alpha.drift_checks == []  # no client is pulling yet
     assert alpha.pull("lead") is None
@@ -194,7 +194,7 @@ def test_drift_is_checked_before_message_is_offered() -> None:
 def test_blocking_pull_receives_message_after_drift_check() -> None:
     world, alpha, beta = pair_with_worktrees()
     assert alpha.pull("lead", wait=True) is None
-    send_to_lead(world, beta, belief=SNAPSHOT)
+    send_to_lead(world, beta, worktree=SNAPSHOT)
     assert len(alpha.drift_checks) == 1
     alpha.finish_drift_check()
     assert [type(result) for result in alpha.results.values()].count(Offered) == 1
@@ -202,9 +202,9 @@ def test_blocking_pull_receives_message_after_drift_check() -> None:
 
 def test_message_arriving_during_drift_check_waits_for_the_next() -> None:
     world, alpha, beta = pair_with_worktrees()
-    first = send_to_lead(world, beta, belief=SNAPSHOT)
+    first = send_to_lead(world, beta, worktree=SNAPSHOT)
     alpha.pull("lead", wait=True)
-    second = send_to_lead(world, beta, body=b"more", belief=SNAPSHOT)
+    second = send_to_lead(world, beta, body=b"more", worktree=SNAPSHOT)
     alpha.pull("lead", "other", wait=True)
     assert len(alpha.drift_checks) == 1
     alpha.finish_drift_check()
@@ -217,7 +217,7 @@ def test_message_arriving_during_drift_check_waits_for_the_next() -> None:
 
 def test_pull_returns_empty_when_stale_message_is_dropped() -> None:
     world, alpha, beta = pair_with_worktrees()
-    msg_id = beta.send("lead@alpha", sender="worker", belief=SNAPSHOT, on_stale="drop")
+    msg_id = beta.send("lead@alpha", sender="worker", worktree=SNAPSHOT, on_stale="drop")
     world.settle()
     assert alpha.pull("lead") is None
     alpha.finish_drift_check(STALE)
@@ -235,7 +235,7 @@ def test_message_without_snapshot_skips_drift_check() -> None:
 
 def test_disconnect_during_drift_check_loses_no_message() -> None:
     world, alpha, beta = pair_with_worktrees()
-    msg_id = send_to_lead(world, beta, belief=SNAPSHOT)
+    msg_id = send_to_lead(world, beta, worktree=SNAPSHOT)
     alpha.pull("lead", "gone")
     alpha.run(ask.CallEnded(None, "gone", True))
     alpha.finish_drift_check(STALE)
@@ -260,7 +260,7 @@ def test_awaited_reply_skips_drift_check() -> None:
 
 def test_full_disk_does_not_repeat_drift_check_endlessly() -> None:
     world, alpha, beta = pair_with_worktrees()
-    send_to_lead(world, beta, belief=SNAPSHOT)
+    send_to_lead(world, beta, worktree=SNAPSHOT)
     alpha.pull("lead")
     alpha.store_broken = True
     alpha.finish_drift_check(STALE)

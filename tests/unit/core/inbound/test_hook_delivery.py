@@ -342,7 +342,7 @@ def test_no_hook_delivery_while_clock_is_behind(fleet: Fleet) -> None:
 def test_drift_is_checked_before_hook_delivery() -> None:
     world, alpha, beta = pair_with_worktrees()
     client = HookClient(beta)
-    msg_id = alpha.send("worker@beta", belief=SNAPSHOT)
+    msg_id = alpha.send("worker@beta", worktree=SNAPSHOT)
     world.settle()
     call = client.hook()
     assert (client.received(call), summarise(client.last)) == (None, ["checkdrift"])
@@ -353,7 +353,7 @@ def test_drift_is_checked_before_hook_delivery() -> None:
 def test_on_stale_drop_applies_to_hook_delivery() -> None:
     world, alpha, beta = pair_with_worktrees()
     client = HookClient(beta)
-    msg_id = alpha.send("worker@beta", belief=SNAPSHOT, on_stale="drop")
+    msg_id = alpha.send("worker@beta", worktree=SNAPSHOT, on_stale="drop")
     world.settle()
     call = client.hook()
     beta.finish_drift_check(STALE)

@@ -72,7 +72,7 @@ def test_readiness_applies_to_one_message_in_one_batch() -> None:
 
 def test_readiness_does_not_skip_drift_check() -> None:
     _, alpha, beta = pair_with_worktrees()
-    alpha.send("worker@beta", belief=SNAPSHOT)
+    alpha.send("worker@beta", worktree=SNAPSHOT)
     (publish,) = alpha.pop_publishes()
     assert receive_when_ready(beta, alpha.signed(publish)) == ["commit waiting", "ack", "reserve"]
 
