@@ -53,4 +53,4 @@ PYTHON
 export FLEETTRIO_EXPECT=pure
 "$pure/bin/python" -m pytest -p tests.support.plugins.suites -n 2 --dist loadfile -m 'not slow and not timing' \
     tests/unit/accel tests/unit/wire tests/integration/broker/amqp/test_{fast_path,headers,publish}.py \
-    tests/e2e/messages/test_delegate.py::test_send_wait_prints_the_workers_real_answer
+    tests/e2e/messages/test_delegate.py::test_send_wait_prints_worker_reply

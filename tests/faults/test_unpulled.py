@@ -20,7 +20,7 @@ from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.raw_client import RawClient, properties
 from fleettrio.testing.waiting import wait_until
 from tests.faults.pair import ROUNDS, attach
-from tests.support.e2e.broker_admin import by_hand
+from tests.support.e2e.broker_admin import run_as_admin
 
 IS_LONG = ROUNDS >= 20
 TIMEOUT_MS, CHECK_EVERY_MS, WAIT_S = (60_000, 5_000, 200.0) if IS_LONG else (5_000, 500, 12.0)
@@ -54,7 +54,7 @@ def wait_for_witness(fleet: Fleet) -> None:
                 await trio.sleep(0.1)
         await session.delete_queue("witness", if_empty=False)
 
-    by_hand(fleet, hold)
+    run_as_admin(fleet, hold)
 
 
 def test_unpulled_replies_survive_consumer_timeout_and_crash_in_order(fleet: Fleet) -> None:

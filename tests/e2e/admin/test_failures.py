@@ -18,7 +18,7 @@ from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host, Outcome
 from fleettrio.testing.waiting import wait_until
 from fleettrio.transports.text.frame import unframe
-from tests.support.e2e.workers import stand_in
+from tests.support.e2e.workers import attach_fake_agent
 
 HOLD_INBOX = Path(__file__).with_name("hold_inbox.py")
 
@@ -177,7 +177,7 @@ def _inbox_state(host: Host, address: str) -> str:
 
 def test_delivery_waits_until_pane_leaves_copy_mode(fleet: Fleet, room: TmuxRoom) -> None:
     alpha, beta = fleet["alpha"], fleet["beta"]
-    agent = stand_in(room, beta, "reading")
+    agent = attach_fake_agent(room, beta, "reading")
     wait_until("alpha lists the agent", lambda: alpha.agent("reading@beta"))
     room.tmux("copy-mode", "-t", agent.pane)
     short = _send(alpha, "reading@beta", "when you are done reading")
@@ -190,8 +190,8 @@ def test_delivery_waits_until_pane_leaves_copy_mode(fleet: Fleet, room: TmuxRoom
 
 def test_message_for_dead_pane_stays_queued_without_blocking_other_agents(fleet: Fleet, room: TmuxRoom) -> None:
     alpha, beta = fleet["alpha"], fleet["beta"]
-    agent = stand_in(room, beta, "mortal")
-    stand_in(room, beta, "neighbour")
+    agent = attach_fake_agent(room, beta, "mortal")
+    attach_fake_agent(room, beta, "neighbour")
     wait_until("alpha lists both agents", lambda: alpha.agent("mortal@beta") and alpha.agent("neighbour@beta"))
     os.kill(agent.pid, 9)
     wait_until("the pane is dead", lambda: room.fact(agent.pane, "pane_dead") == "1")
@@ -200,6 +200,6 @@ def test_message_for_dead_pane_stays_queued_without_blocking_other_agents(fleet:
     assert _state(alpha, short) in ("waiting", "held")
     other = _send(alpha, "neighbour@beta", "and you?")
     wait_until("the other agent gets its message", lambda: _state(alpha, other) == "injected")
-    restarted = stand_in(room, beta, "mortal")
+    restarted = attach_fake_agent(room, beta, "mortal")
     wait_until("the restarted agent gets the message", lambda: _state(alpha, short) == "injected")
     assert [unframe(turn) for turn in restarted.turns()] == ["are you there?"]

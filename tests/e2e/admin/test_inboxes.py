@@ -13,8 +13,8 @@ from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.raw_client import properties
 from fleettrio.testing.waiting import wait_until
-from tests.support.e2e.broker_admin import delete_queue, exists
-from tests.support.e2e.forger import good, raw_client
+from tests.support.e2e.broker_admin import delete_queue, queue_exists
+from tests.support.e2e.forger import raw_client, valid_message
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -63,7 +63,7 @@ def test_inbox_deleted_while_consumed_is_recreated_and_keeps_received_messages(c
     alpha.ok("send", "one@beta", "before")
     wait_until("beta has stored the message", lambda: (agent := beta.agent("one@beta")) and agent.waiting == 1)
     delete_queue(crew.fleet, queue)
-    wait_until("the queue is recreated", lambda: exists(crew.fleet, queue))
+    wait_until("the queue is recreated", lambda: queue_exists(crew.fleet, queue))
     wait_until("the inbox is open", lambda: crew.is_open("one"))
     alpha.ok("send", "one@beta", "after")
     wait_until("both messages are queued", lambda: (agent := beta.agent("one@beta")) and agent.waiting == 2)
@@ -115,7 +115,7 @@ def test_wildcard_group_name_is_rejected_and_never_bound(crew: Crew) -> None:
     ):
         assert done.code in (2, 3)
         assert "group" in done.err
-    forged = dataclasses.replace(good(alpha, "broadcast.#", kind="BROADCAST"), key=crew.gids["one"])
+    forged = dataclasses.replace(valid_message(alpha, "broadcast.#", kind="BROADCAST"), key=crew.gids["one"])
     refused = beta.status().refused.get("malformed", 0)
     with raw_client(crew.fleet) as raw:
         assert forged.send(raw) == "ack"

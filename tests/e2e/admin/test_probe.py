@@ -9,7 +9,7 @@ import pytest
 from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host
-from tests.support.e2e.hooked_agent import HookedAgent, state
+from tests.support.e2e.hooked_agent import HookedAgent, message_state
 
 
 @pytest.fixture
@@ -45,7 +45,7 @@ def test_undeliverable_probe_is_recalled_with_the_reason(host: Host, room: TmuxR
     found = done.json()
     assert (done.code, found["outcome"]) == (3, "not-delivered")
     assert "draft" in found["detail"]
-    assert state(host, found["id"]) == "recalled"
+    assert message_state(host, found["id"]) == "recalled"
     assert agent.turns() == []
 
 

@@ -11,7 +11,7 @@ from fleettrio.testing.agents.room import StandIn, TmuxRoom, composer
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import wait_until
-from tests.support.e2e.workers import stand_in
+from tests.support.e2e.workers import attach_fake_agent
 
 
 def _send(host: Host, to: str, text: str) -> str:
@@ -63,12 +63,12 @@ def test_agent_away_during_restart_gets_its_messages_on_return(fleet: Fleet, roo
 
 def test_detached_agent_gets_no_messages_after_restart(fleet: Fleet, room: TmuxRoom) -> None:
     beta = fleet["beta"]
-    agent = stand_in(room, beta, "released")
+    agent = attach_fake_agent(room, beta, "released")
     beta.ok("detach", "released")
     short = _send(beta, "released", "not now")
     beta.stop()
     beta.up()
-    other = stand_in(room, beta, "witness")
+    other = attach_fake_agent(room, beta, "witness")
     to_witness = _send(beta, "witness", "to you")
     wait_until("the witness gets its message", lambda: _state(beta, to_witness) == "injected")
     assert (_state(beta, short), agent.turns()) == ("waiting", [])
@@ -77,7 +77,7 @@ def test_detached_agent_gets_no_messages_after_restart(fleet: Fleet, room: TmuxR
 
 def test_program_that_replaced_agent_while_daemon_was_down_gets_no_messages(fleet: Fleet, room: TmuxRoom) -> None:
     beta = fleet["beta"]
-    agent = stand_in(room, beta, "replaced")
+    agent = attach_fake_agent(room, beta, "replaced")
     beta.stop()
     log = room.folder / f"{secrets.token_hex(4)}.jsonl"
     room.tmux("respawn-pane", "-k", "-t", agent.pane, shlex.join(composer(log)))
@@ -93,7 +93,7 @@ def test_agent_hidden_by_wrong_tmux_directory_is_found_after_next_restart(
     fleet: Fleet, room: TmuxRoom, tmp_path: Path
 ) -> None:
     beta = fleet["beta"]
-    stand_in(room, beta, "hidden")
+    attach_fake_agent(room, beta, "hidden")
     beta.stop()
     original = beta.env["TMUX_TMPDIR"]
     beta.env["TMUX_TMPDIR"] = str(tmp_path)

@@ -18,7 +18,7 @@ from fleettrio.testing.agents.room import SOURCE, StandIn, TmuxRoom
 from fleettrio.testing.herdr_server import HerdrAgentStandIn, HerdrServer
 from fleettrio.testing.hosts import Host, clean_environment
 from fleettrio.testing.waiting import wait_until
-from tests.support.e2e.hooked_agent import final
+from tests.support.e2e.hooked_agent import wait_state
 
 PROFILE = """
 [[profile]]
@@ -80,7 +80,7 @@ def test_herdr_delivery_waits_until_agent_is_idle_and_reports_why(host: Host, se
     assert agent.raw == b""
     server.move(agent)
     agent.composer.mode = "idle"
-    final(host, short, "injected")
+    wait_state(host, short, "injected")
     (turn,) = agent.turns()
     assert "\n│ please read it\n│ all of it\n" in turn
 
@@ -93,7 +93,7 @@ def test_unobserved_herdr_delivery_is_unconfirmed_and_never_repeated(host: Host,
     host.stop()
     host.up()
     other = send(host, "deaf", "and this?")
-    final(host, other, "injected")
+    wait_state(host, other, "injected")
     assert (state(host, short), agent.raw.count(PASTE_BEGIN)) == ("unconfirmed", 2)
 
 
@@ -134,7 +134,7 @@ def test_attach_detects_running_harness_and_rejects_a_different_one(host: Host, 
     done = host.ok("attach", "--name", "adopted", "--pane", f"{room.socket}:{pane}")
     assert re.search(f"claude .*{pane}", " ".join(done.err.split()))
     short = send(host, "adopted", "welcome")
-    final(host, short, "injected")
+    wait_state(host, short, "injected")
     wrong = host.cli("attach", "--name", "adopted", "--pane", f"{room.socket}:{pane}", "--harness", "codex")
     assert wrong.code == 3
     assert pane in wrong.err

@@ -30,7 +30,7 @@ from fleettrio.testing.raw_client import RawClient
 from fleettrio.testing.waiting import wait_until
 from fleettrio.wire.bodies import SpawnBody
 from fleettrio.wire.gids import derive_gid
-from tests.support.e2e.forger import FLEET, Forged, good, raw_client
+from tests.support.e2e.forger import FLEET, ForgedMessage, raw_client, valid_message
 
 AUTHOR = ("-c", "user.name=a", "-c", "user.email=a@example.org")
 BATCH = f"""
@@ -259,7 +259,7 @@ def test_spawn_replayed_after_restart_starts_nothing(fleet: Fleet, alpha: Host, 
     salt = secrets.token_bytes(16)
     gid = derive_gid(FLEET, "alpha", salt)
     body = SpawnBody(profile="coder", name="once", salt=salt).to_bytes()
-    message = good(beta, "alpha", body, kind="SPAWN", spawnId=gid)
+    message = valid_message(beta, "alpha", body, kind="SPAWN", spawnId=gid)
     with raw_client(fleet, "beta") as raw:
         assert _publish(message, raw)
         wait_until("the agent is ready", lambda: (agent := beta.agent("once@alpha")) and agent.status == "idle")
@@ -273,7 +273,7 @@ def test_spawn_replayed_after_restart_starts_nothing(fleet: Fleet, alpha: Host, 
     assert alpha.agent("once@alpha") is None
 
 
-def _publish(message: Forged, raw: RawClient) -> bool:
+def _publish(message: ForgedMessage, raw: RawClient) -> bool:
     return dataclasses.replace(message, exchange=CONTROL).send(raw) == "ack"
 
 

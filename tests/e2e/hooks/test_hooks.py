@@ -14,7 +14,7 @@ from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import wait_until
-from tests.support.e2e.hooked_agent import HookedAgent, final, message_view, send, state, wait_unanswered
+from tests.support.e2e.hooked_agent import HookedAgent, message_state, message_view, send, wait_state, wait_unanswered
 
 
 @pytest.fixture(scope="module")
@@ -49,7 +49,7 @@ def test_queued_message_is_added_to_prompt_and_confirmed_by_transcript(host: Hos
     agent.wait_turns(1)
     assert seen["name"] == "UserPromptSubmit"
     assert agent.turns() == ["half a thought"]
-    final(host, short, "injected")
+    wait_state(host, short, "injected")
 
 
 def test_message_added_to_prompt_that_another_hook_blocks_is_unconfirmed(host: Host, room: TmuxRoom, lead: str) -> None:
@@ -61,11 +61,11 @@ def test_message_added_to_prompt_that_another_hook_blocks_is_unconfirmed(host: H
     agent.key("Enter")
     wait_until("the prompt is blocked", lambda: agent.events("refused"))
 
-    final(host, short, "unconfirmed")
+    wait_state(host, short, "unconfirmed")
     agent.type("another")
     wait_until("the second prompt is blocked", lambda: len(agent.events("refused")) == 2)
     assert agent.saw("it got lost") == []
-    assert state(host, short) == "unconfirmed"
+    assert message_state(host, short) == "unconfirmed"
 
 
 def test_lost_hook_output_is_unconfirmed_and_not_redelivered(host: Host, room: TmuxRoom, lead: str) -> None:
@@ -76,7 +76,7 @@ def test_lost_hook_output_is_unconfirmed_and_not_redelivered(host: Host, room: T
     agent.key("Enter")
     agent.wait_turns(1)
 
-    final(host, short, "unconfirmed")
+    wait_state(host, short, "unconfirmed")
     agent.type("next")
     agent.wait_turns(2)
     assert agent.saw("killed after printing") == []
@@ -92,7 +92,7 @@ def test_queued_prompt_gets_no_messages_because_it_can_be_withdrawn(host: Host, 
     assert agent.hooks("UserPromptSubmit")[1]["out"] == ""
     agent.key("Up")
     wait_until("the prompt is withdrawn", lambda: agent.events("taken-back"))
-    assert state(host, short) == "waiting"
+    assert message_state(host, short) == "waiting"
 
 
 def test_long_body_is_truncated_with_a_pointer_to_the_rest(host: Host, room: TmuxRoom, lead: str) -> None:
@@ -107,7 +107,7 @@ def test_long_body_is_truncated_with_a_pointer_to_the_rest(host: Host, room: Tmu
     agent.wait_turns(1)
     assert len(seen["text"]) <= 9_000
     assert f'fleet_read(id="{short}", offset=' in seen["text"]
-    final(host, short, "injected")
+    wait_state(host, short, "injected")
     assert host.ok("show", short, "--body").out == body
 
 
@@ -158,7 +158,7 @@ def test_interrupt_is_detected_from_session_file_and_sends_no_reply(host: Host, 
     agent = HookedAgent.start(room, host, "interrupted", "--hold", "--say", "never said")
     short = send(host, "interrupted", "look at it", token=lead)
     agent.wait_turns(1)
-    final(host, short, "injected")
+    wait_state(host, short, "injected")
     agent.wait_status("working")
 
     agent.key("Escape")
@@ -193,7 +193,7 @@ def test_explicit_reply_suppresses_reminder_and_automatic_reply(host: Host, room
     agent = HookedAgent.start(room, host, "polite", "--hold", reply="nag")
     short = send(host, "polite", "what do you think?", token=lead)
     agent.wait_turns(1)
-    final(host, short, "injected")
+    wait_state(host, short, "injected")
     token = host.ok("token", "create", "--name", "polite", "--json").json()["token"]
     host.ok("reply", short, "I think so", token=token)
     agent.finish()
@@ -218,7 +218,7 @@ def test_when_turn_delivers_at_stop_hook_and_when_idle_starts_a_new_turn(
     boundary = send(host, name, "at the boundary", "--when", "turn", token=lead)
     agent.use_tool()
     wait_until("the tool hook has run", lambda: agent.hooks("PostToolUse"))
-    assert (state(host, boundary), state(host, later)) == ("waiting", "waiting")
+    assert (message_state(host, boundary), message_state(host, later)) == ("waiting", "waiting")
 
     agent.finish()
     assert [event["name"] for event in agent.wait_saw("at the boundary")] == ["Stop"]
@@ -227,8 +227,8 @@ def test_when_turn_delivers_at_stop_hook_and_when_idle_starts_a_new_turn(
 
     agent.finish()
     agent.wait_turns(2)
-    final(host, boundary, "injected")
-    final(host, later, "injected")
+    wait_state(host, boundary, "injected")
+    wait_state(host, later, "injected")
     assert "when idle" in agent.turns()[1]
     assert agent.events("dropped") == []
 
@@ -243,7 +243,7 @@ def test_when_now_delivers_mid_turn_through_tool_hook(host: Host, room: TmuxRoom
     agent.use_tool()
     assert [event["name"] for event in agent.wait_saw("stop that")] == ["PostToolUse"]
     agent.use_tool()
-    final(host, short, "injected")
+    wait_state(host, short, "injected")
 
 
 def test_stop_hook_extends_a_turn_at_most_four_times(host: Host, room: TmuxRoom, lead: str) -> None:
@@ -278,7 +278,7 @@ def test_permission_prompt_blocks_delivery_and_receives_no_keystrokes(host: Host
     agent.finish()
     agent.wait_status("working")
     agent.finish()
-    final(host, short, "injected")
+    wait_state(host, short, "injected")
     assert len(agent.events("allowed")) == 1
 
 
@@ -291,7 +291,7 @@ def test_clear_starts_a_new_session_with_same_name_and_inbox(host: Host, room: T
     short = send(host, "cleared", "still you?", token=lead)
     agent.wait_turns(1)
     assert "still you?" in agent.turns()[0]
-    final(host, short, "injected")
+    wait_state(host, short, "injected")
 
 
 # --- waking an idle agent
@@ -312,7 +312,7 @@ def test_idle_agent_is_woken_with_its_draft_untouched(host: Host, room: TmuxRoom
     agent.wait_turns(2)
     assert "wake up" in agent.turns()[1]
     agent.wait_screen("half a thought")
-    final(host, short, "injected")
+    wait_state(host, short, "injected")
     assert via_label("rewake") in " ".join(host.ok("show", short).text.split())
     assert message_view(host, short)["via"] == "rewake"
 
@@ -326,7 +326,7 @@ def test_wake_up_waits_until_dialog_closes(host: Host, room: TmuxRoom, lead: str
     assert len(agent.turns()) == 1
     agent.finish()
     agent.wait_turns(2)
-    final(host, short, "injected")
+    wait_state(host, short, "injected")
     agent.wait_screen("half a thought")
 
 
@@ -338,17 +338,17 @@ def test_wake_hook_reconnects_after_daemon_restart(host: Host, room: TmuxRoom, l
     short = send(host, "patient", "after the restart", token=lead)
     agent.wait_turns(2)
     agent.wait_screen("half a thought")
-    final(host, short, "injected")
+    wait_state(host, short, "injected")
 
 
 def test_newest_of_several_wake_hooks_delivers_each_message_once(host: Host, room: TmuxRoom, lead: str) -> None:
     agent = idle_agent_with_draft(room, host, "often")
     first = send(host, "often", "first", token=lead)
     agent.wait_turns(2)
-    final(host, first, "injected")
+    wait_state(host, first, "injected")
     second = send(host, "often", "second", token=lead)
     agent.wait_turns(3)
-    final(host, second, "injected")
+    wait_state(host, second, "injected")
     assert [len(agent.saw(text)) for text in ("first", "second")] == [1, 1]
 
 

@@ -12,9 +12,9 @@ from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import wait_until
-from tests.support.e2e.hooked_agent import final, send
+from tests.support.e2e.hooked_agent import send, wait_state
 from tests.support.e2e.mcp_clients import RawMcpClient, raw_mcp_client
-from tests.support.e2e.workers import stand_in
+from tests.support.e2e.workers import attach_fake_agent
 
 THREAD = "019f0000-0000-7000-8000-00000000c0de"
 
@@ -60,7 +60,7 @@ def test_call_does_not_acknowledge_messages_of_another_session(host: Host) -> No
         shown = host.ok("show", message["id"], "--json").json()["messages"]
         assert [view["state"] for view in shown if view["direction"] == "in"] == ["offered"]
         _list(client, **meta)
-        final(host, message["id"], "drained")
+        wait_state(host, message["id"], "drained")
 
 
 def test_nested_harness_does_not_inherit_agent_identity(host: Host) -> None:
@@ -74,7 +74,7 @@ def test_nested_harness_does_not_inherit_agent_identity(host: Host) -> None:
 
 
 def test_pane_agent_can_poll_message_blocked_by_draft(host: Host, room: TmuxRoom) -> None:
-    agent = stand_in(room, host, "busy")
+    agent = attach_fake_agent(room, host, "busy")
     room.tmux("send-keys", "-t", agent.pane, "half", "typed")
     wait_until("the draft is on the screen", lambda: "half" in room.screen(agent.pane))
     short = send(host, "busy", "behind the draft")
@@ -86,5 +86,5 @@ def test_pane_agent_can_poll_message_blocked_by_draft(host: Host, room: TmuxRoom
         assert message["id"] == short
         assert "behind the draft" in message["text"]
         client.call("fleet_list")
-        final(host, short, "injected")
+        wait_state(host, short, "injected")
     assert agent.turns() == []

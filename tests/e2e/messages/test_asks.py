@@ -20,7 +20,7 @@ from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import COMMAND, Host
 from fleettrio.testing.waiting import BOUND_S, wait_until
 from fleettrio.transports.text.frame import unframe
-from tests.support.e2e.workers import stand_in
+from tests.support.e2e.workers import attach_fake_agent
 
 QUESTION_ID = re.compile(r"\(([0-9a-f]{8})\b(?s:.*?)fleettrio answer \1\b")
 
@@ -54,7 +54,7 @@ class BackgroundCommand:
 
 @pytest.fixture(scope="module")
 def asker(fleet: Fleet, room: TmuxRoom) -> Asker:
-    agent = stand_in(room, fleet["beta"], "asker")
+    agent = attach_fake_agent(room, fleet["beta"], "asker")
     wait_until("alpha sees the asker", lambda: fleet["alpha"].agent("asker@beta"))
     token = fleet["beta"].ok("token", "create", "--name", "asker", "--json").json()["token"]
     return Asker(agent, token)

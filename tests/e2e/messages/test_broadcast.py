@@ -15,8 +15,8 @@ from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host, Outcome
 from fleettrio.testing.waiting import wait_until
-from tests.support.e2e.forger import good, raw_client
-from tests.support.e2e.workers import stand_in
+from tests.support.e2e.forger import raw_client, valid_message
+from tests.support.e2e.workers import attach_fake_agent
 
 WORKERS = {"alpha": ("w1",), "beta": ("w2", "w3", "w4"), "gamma": ("w5", "w6", "w7")}
 
@@ -49,7 +49,7 @@ def _member_states(shown: Any) -> dict[str, str]:
 
 def test_broadcast_counts_outcomes_of_all_recipients(fleet: Fleet, room: TmuxRoom, lead: str) -> None:
     alpha, beta = fleet["alpha"], fleet["beta"]
-    busy = stand_in(room, beta, "busy", "--mode", "working")
+    busy = attach_fake_agent(room, beta, "busy", "--mode", "working")
     _wait_for_agents(alpha, "busy@beta", *(f"{name}@{host}" for host, names in WORKERS.items() for name in names))
     done = alpha.cli("broadcast", "all hands", "--wait=delivered", "--expires", "25", "--timeout", "90", token=lead)
     head, *members = done.text.splitlines()
@@ -161,7 +161,7 @@ def test_trace_orders_events_from_three_hosts_and_names_unresponsive_host(
     assert steps.index(("alpha", "accepted")) < steps.index(("beta", "waiting")) < steps.index(("beta", "drained"))
 
     past = {"ts": task["ts"] - 60_000, "expiresAt": task["ts"] - 50_000}
-    refused = good(alpha, task["gid"], b"too late", traceId=task["trace_id"], **past)
+    refused = valid_message(alpha, task["gid"], b"too late", traceId=task["trace_id"], **past)
     with raw_client(fleet) as raw:
         refused.send(raw)
     shown = wait_until("the refusal is in the trace", lambda: _refusals(gamma, task["trace_id"]))

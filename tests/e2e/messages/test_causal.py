@@ -13,7 +13,7 @@ from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
 from fleettrio.wire.causal import MAX_CAUSAL, MAX_PATHS
 from fleettrio.wire.plain import dump_plain
-from tests.support.e2e.forger import good, raw_client
+from tests.support.e2e.forger import raw_client, valid_message
 from tests.support.repositories import Repo
 
 SECRET = b"the code for the door\n"
@@ -67,7 +67,8 @@ def test_malicious_snapshot_is_delivered_without_drift_note(fleet: Fleet, worker
     assert agent is not None
     sessions = beta.log.count("session open")
     forged = {
-        case: good(alpha, agent.gid, case.encode(), causal=causal) for case, causal in malicious_snapshots(repo).items()
+        case: valid_message(alpha, agent.gid, case.encode(), causal=causal)
+        for case, causal in malicious_snapshots(repo).items()
     }
     with raw_client(fleet) as raw:
         assert {message.send(raw) for message in forged.values()} == {"ack"}

@@ -15,7 +15,7 @@ from fleettrio.testing.waiting import wait_until
 from fleettrio.transports.text.frame import unframe
 from fleettrio.wire.kinds import Kind
 from tests.support.e2e.leads import Leads, coordinator_check, leads
-from tests.support.e2e.workers import stand_in
+from tests.support.e2e.workers import attach_fake_agent
 
 
 @pytest.fixture(scope="module")
@@ -35,7 +35,7 @@ def token(pair: Leads) -> str:
 @pytest.fixture(scope="module")
 def other_lead(pair: Leads, room: TmuxRoom) -> StandIn:
     """Attach beta's lead as a fake agent in a pane."""
-    agent = stand_in(room, pair.beta, "lead")
+    agent = attach_fake_agent(room, pair.beta, "lead")
     pair.wait_link(pair.beta, "connected")
     return agent
 

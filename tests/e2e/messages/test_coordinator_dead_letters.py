@@ -14,7 +14,7 @@ from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import wait_until
-from tests.support.e2e.broker_admin import count, replace_queue
+from tests.support.e2e.broker_admin import message_count, replace_queue
 from tests.support.e2e.leads import Leads, leads
 
 MAILBOX = "lead.lead-b.mailbox"
@@ -124,7 +124,7 @@ def test_reporter_crash_between_report_and_move_does_not_duplicate_report(pair: 
     wait_for_dead_letter(pair, msg_id)
     wait_until("alpha's lead is notified", lambda: state(alpha, msg_id, token) == ("failed", "overflow"))
     assert reported_reasons(pair, msg_id, token) == ["overflow"]
-    assert count(pair, "fleet.dlq") == 0
+    assert message_count(pair, "fleet.dlq") == 0
 
 
 def test_retried_dead_letter_is_delivered_and_receipt_overrides_failure(pair: Leads, token: str) -> None:

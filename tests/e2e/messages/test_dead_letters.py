@@ -17,8 +17,8 @@ from fleettrio.testing.hosts import Host
 from fleettrio.testing.raw_client import RawClient, field, properties, table
 from fleettrio.testing.waiting import wait_until
 from fleettrio.wire.envelope import Kind
-from tests.support.e2e.broker_admin import Overheard, count, replace_queue, take_and_give_back
-from tests.support.e2e.forger import good
+from tests.support.e2e.broker_admin import ExchangeTap, fetch_and_requeue, message_count, replace_queue
+from tests.support.e2e.forger import valid_message
 
 TO_DLX: dict[str, str | int] = {"x-dead-letter-exchange": DLX}
 
@@ -35,9 +35,9 @@ def fleet(broker: BrokerNode) -> Iterator[Fleet]:
 
 
 @pytest.fixture(scope="module")
-def receipts(fleet: Fleet) -> Overheard:
+def receipts(fleet: Fleet) -> ExchangeTap:
     """Record every receipt sent to beta."""
-    return Overheard(fleet, CONTROL, "beta")
+    return ExchangeTap(fleet, CONTROL, "beta")
 
 
 @pytest.fixture(scope="module")
@@ -70,13 +70,13 @@ def _state(host: Host, msg_id: str) -> tuple[str, str]:
     return message["state"], message["reason"]
 
 
-def _reported_reasons(fleet: Fleet, receipts: Overheard, msg_id: str) -> list[str]:
+def _reported_reasons(fleet: Fleet, receipts: ExchangeTap, msg_id: str) -> list[str]:
     """Return the reason of each dead-letter report for the message, and assert that each produced one receipt."""
     lines = fleet["alpha"].cli("trace", _show(fleet["beta"], msg_id)["messages"][0]["trace_id"], "--json", "--local")
     if lines.code:
         return []
     reasons = [x["reason"] for x in lines.json()["journal"] if x["what"] == "dead-letter" and x["msg_id"] == msg_id]
-    assert [receipt.host for receipt in receipts.about(msg_id, Kind.FAILED)] == ["alpha"] * len(reasons)
+    assert [receipt.host for receipt in receipts.referring_to(msg_id, Kind.FAILED)] == ["alpha"] * len(reasons)
     return reasons
 
 
@@ -104,7 +104,7 @@ def _raw_client(fleet: Fleet) -> RawClient:
     return RawClient(fleet.broker.port, vhost=fleet.vhost)
 
 
-def test_expiry_in_queue_is_reported_once(fleet: Fleet, receipts: Overheard, inbox: tuple[str, str]) -> None:
+def test_expiry_in_queue_is_reported_once(fleet: Fleet, receipts: ExchangeTap, inbox: tuple[str, str]) -> None:
     queue, gid = inbox
     replace_queue(fleet, queue, {**TO_DLX, "x-message-ttl": 200}, (MSG, gid))
     msg_id = _send(fleet, "nobody reads this in time")
@@ -114,7 +114,7 @@ def test_expiry_in_queue_is_reported_once(fleet: Fleet, receipts: Overheard, inb
 
 
 def test_overflow_is_reported_once_and_can_be_retried(
-    fleet: Fleet, receipts: Overheard, inbox: tuple[str, str]
+    fleet: Fleet, receipts: ExchangeTap, inbox: tuple[str, str]
 ) -> None:
     queue, gid = inbox
     replace_queue(fleet, queue, {**TO_DLX, "x-max-length": 1, "x-overflow": "drop-head"}, (MSG, gid))
@@ -131,29 +131,29 @@ def test_overflow_is_reported_once_and_can_be_retried(
     replace_queue(fleet, queue, TO_DLX, (MSG, gid))
     assert letter["short"] in fleet["alpha"].ok("dlq", "retry", letter["short"]).text
     assert msg_id not in _dead_letters(fleet)
-    wait_until("the message is back in its queue", lambda: count(fleet, queue) == 1)
+    wait_until("the message is back in its queue", lambda: message_count(fleet, queue) == 1)
 
 
-def test_delivery_limit_is_reported_once(fleet: Fleet, receipts: Overheard, inbox: tuple[str, str]) -> None:
+def test_delivery_limit_is_reported_once(fleet: Fleet, receipts: ExchangeTap, inbox: tuple[str, str]) -> None:
     queue, gid = inbox
     replace_queue(fleet, queue, {**TO_DLX, "x-queue-type": "quorum", "x-delivery-limit": 1}, (MSG, gid))
     msg_id = _send(fleet, "comes back")
-    take_and_give_back(fleet, queue, 2)
+    fetch_and_requeue(fleet, queue, 2)
     wait_until("beta is notified", lambda: _state(fleet["beta"], msg_id) == ("failed", "delivery-limit"))
     assert _wait_for_dead_letter(fleet, msg_id)["reason"] == "delivery_limit"
     assert _reported_reasons(fleet, receipts, msg_id) == ["delivery-limit"]
 
 
-def test_refused_message_is_not_reported_again_as_dead_letter(fleet: Fleet, receipts: Overheard) -> None:
+def test_refused_message_is_not_reported_again_as_dead_letter(fleet: Fleet, receipts: ExchangeTap) -> None:
     reader = fleet["alpha"].status().fleet.agents[0]
     past = time.time_ns() // 1_000_000 - 600_000
-    late = good(fleet["beta"], reader.gid, ts=past, expiresAt=past + 1_000)
+    late = valid_message(fleet["beta"], reader.gid, ts=past, expiresAt=past + 1_000)
     with _raw_client(fleet) as raw:
         late.send(raw)
     assert _wait_for_dead_letter(fleet, late.fields["msgId"])["reason"] == "rejected"
     traced = fleet["alpha"].ok("trace", late.fields["traceId"], "--json", "--local").json()
     assert [line["what"] for line in traced["journal"]] == ["refused"]
-    assert len(receipts.about(late.fields["msgId"], Kind.FAILED)) == 1
+    assert len(receipts.referring_to(late.fields["msgId"], Kind.FAILED)) == 1
 
 
 def test_malformed_dead_letter_does_not_block_later_reports(fleet: Fleet, inbox: tuple[str, str]) -> None:
@@ -191,7 +191,7 @@ def test_unreachable_sender_does_not_block_reports_to_others(fleet: Fleet, inbox
     full: dict[str, str | int] = {"x-max-length": 1, "x-overflow": "reject-publish"}
     replace_queue(fleet, "control.gamma", full, (CONTROL, "gamma"))
     replace_queue(fleet, queue, {**TO_DLX, "x-message-ttl": 200}, (MSG, gid))
-    from_gamma = good(fleet["gamma"], gid)
+    from_gamma = valid_message(fleet["gamma"], gid)
     with _raw_client(fleet) as raw:
         while raw.publish(CONTROL, "gamma", properties(table())) == "ack":
             pass
@@ -202,7 +202,7 @@ def test_unreachable_sender_does_not_block_reports_to_others(fleet: Fleet, inbox
 
 
 def test_reporter_crash_between_report_and_move_does_not_duplicate_report(
-    fleet: Fleet, receipts: Overheard, inbox: tuple[str, str]
+    fleet: Fleet, receipts: ExchangeTap, inbox: tuple[str, str]
 ) -> None:
     queue, gid = inbox
     replace_queue(fleet, queue, {**TO_DLX, "x-message-ttl": 200}, (MSG, gid))
@@ -215,7 +215,7 @@ def test_reporter_crash_between_report_and_move_does_not_duplicate_report(
     alpha.up()
     _wait_for_dead_letter(fleet, msg_id)
     assert _reported_reasons(fleet, receipts, msg_id) == ["expired"]
-    assert count(fleet, "fleet.dlq") == 0
+    assert message_count(fleet, "fleet.dlq") == 0
 
 
 def test_operator_can_drop_dead_letters_and_agent_may_not_list_them(fleet: Fleet) -> None:

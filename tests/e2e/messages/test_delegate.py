@@ -18,7 +18,7 @@ from fleettrio.testing.hosts import Host, Outcome
 from fleettrio.testing.waiting import wait_until
 from fleettrio.transports.text.frame import unframe
 from fleettrio.transports.text.sanitise import clean
-from tests.support.e2e.workers import TASK, Worker, stand_in, tcp_sockets
+from tests.support.e2e.workers import TASK, Worker, attach_fake_agent, tcp_sockets
 
 SECOND_TASK = TASK + "\nand once more"
 """A different body: the loop guard holds a message that one agent sends to another twice within minutes."""
@@ -59,7 +59,7 @@ def test_send_wait_prints_worker_reply(fleet: Fleet, worker: Worker, lead: str) 
 
 
 def test_multiline_body_is_sanitised_and_delivered_as_one_turn(fleet: Fleet, room: TmuxRoom) -> None:
-    scribe = stand_in(room, fleet["beta"], "scribe")
+    scribe = attach_fake_agent(room, fleet["beta"], "scribe")
     wait_until("alpha sees the scribe", lambda: fleet["alpha"].agent("scribe@beta"))
     body = TASK + "\x1b[31m\u202egone"
     done = fleet["alpha"].ok("send", "scribe@beta", "--wait=delivered", given=body.encode())

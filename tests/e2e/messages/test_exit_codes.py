@@ -10,7 +10,7 @@ from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import wait_until
-from tests.support.e2e.workers import stand_in
+from tests.support.e2e.workers import attach_fake_agent
 
 
 @pytest.fixture(scope="module")
@@ -56,7 +56,7 @@ def test_expiry_exits_4_and_wait_timeout_exits_6(fleet: Fleet, room: TmuxRoom, b
     waiting = alpha.cli("send", "reader@beta", "take your time", "--wait", "--timeout", "4")
     assert waiting.code == 6
     assert "fleettrio inbox --take" in waiting.err
-    busy = stand_in(room, fleet["beta"], "busy")
+    busy = attach_fake_agent(room, fleet["beta"], "busy")
     wait_until("alpha sees the agent", lambda: alpha.agent("busy@beta"))
     room.tmux("send-keys", "-t", busy.pane, "half", "typed")
     wait_until("the draft is on the screen", lambda: "half" in room.screen(busy.pane))

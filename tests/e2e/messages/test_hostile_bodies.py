@@ -13,9 +13,9 @@ from fleettrio.testing.hosts import Host
 from fleettrio.testing.waiting import wait_until
 from fleettrio.transports.text.frame import MARK, unframe
 from fleettrio.transports.text.sanitise import clean
-from tests.support.e2e.hooked_agent import final
+from tests.support.e2e.hooked_agent import wait_state
 from tests.support.e2e.mcp_clients import sdk_client, tool_data
-from tests.support.e2e.workers import stand_in
+from tests.support.e2e.workers import attach_fake_agent
 from tests.support.hostile_corpus import HOSTILE, leaks
 
 HOSTILE_BODY = b"\n".join(body[:300] for body in HOSTILE.values())
@@ -44,12 +44,12 @@ def assert_safe_frame(framed: str) -> None:
 
 
 def test_pane_receives_one_paste_and_one_enter(host: Host, room: TmuxRoom) -> None:
-    agent = stand_in(room, host, "worker")
+    agent = attach_fake_agent(room, host, "worker")
     piped = room.folder / "piped"
     room.tmux("pipe-pane", "-I", "-t", agent.pane, "true", check=False)
     room.tmux("pipe-pane", "-O", "-t", agent.pane, f"cat > {piped}")
     short = send(host, "worker")
-    final(host, short, "injected")
+    wait_state(host, short, "injected")
     ((pasted),) = PASTE.findall(agent.raw())
     assert_safe_frame(pasted.decode())
     assert unframe(pasted.decode()) == clean(HOSTILE_BODY)

@@ -22,7 +22,7 @@ from fleettrio.testing.hosts import Host
 from fleettrio.testing.raw_client import RawClient, field, nested_arrays, properties, table
 from fleettrio.testing.waiting import wait_until
 from fleettrio.wire.signing import REFUSAL_REASONS
-from tests.support.e2e.forger import Forged, good, raw_client, signer_of
+from tests.support.e2e.forger import ForgedMessage, raw_client, signer_of, valid_message
 
 DELIVERY_TIMEOUT_S = 50.0
 MINUTE_MS = 60_000
@@ -64,7 +64,7 @@ def target(broker: BrokerNode) -> Iterator[Target]:
         yield Target(fleet)
 
 
-def _with(forged: Forged, **fields: object) -> Forged:
+def _with(forged: ForgedMessage, **fields: object) -> ForgedMessage:
     return dataclasses.replace(forged, fields={**forged.fields, **fields})
 
 
@@ -72,49 +72,54 @@ def _now() -> int:
     return time.time_ns() // 1_000_000
 
 
-def _reused_id(target: Target) -> Forged:
-    first = good(target.alpha, target.gid, b"first")
+def _reused_id(target: Target) -> ForgedMessage:
+    first = valid_message(target.alpha, target.gid, b"first")
     with raw_client(target.fleet) as raw, target.beta.client(target.token) as client:
         first.send(raw)
         assert target.fetch(client, DELIVERY_TIMEOUT_S) == b"first"
     return dataclasses.replace(first, body=b"second")
 
 
-def _from_another_host(target: Target) -> Forged:
-    return _with(good(target.alpha, target.gid), **{"from": good(target.host("beta"), target.gid).fields["from"]})
+def _from_another_host(target: Target) -> ForgedMessage:
+    return _with(
+        valid_message(target.alpha, target.gid),
+        **{"from": valid_message(target.host("beta"), target.gid).fields["from"]},
+    )
 
 
 # Maps (refusal reason, case name) to a function that builds the message.
-FORGERIES: dict[tuple[str, str], Callable[[Target], Forged]] = {
-    ("malformed", "no CBOR"): lambda t: dataclasses.replace(good(t.alpha, t.gid), header=b"\xff\x00 not CBOR"),
+FORGERIES: dict[tuple[str, str], Callable[[Target], ForgedMessage]] = {
+    ("malformed", "no CBOR"): lambda t: dataclasses.replace(valid_message(t.alpha, t.gid), header=b"\xff\x00 not CBOR"),
     ("malformed", "a field missing"): lambda t: dataclasses.replace(
-        good(t.alpha, t.gid), header=encode_header({"v": 1, "kind": "SEND"})
+        valid_message(t.alpha, t.gid), header=encode_header({"v": 1, "kind": "SEND"})
     ),
-    ("malformed", "oversize"): lambda t: good(t.alpha, t.gid, b"x" * (256 * 1024 + 1)),
-    ("malformed", "fleet twice"): lambda t: dataclasses.replace(good(t.alpha, t.gid), extra=(field("fleet", b"x"),)),
-    ("version", "2"): lambda t: _with(good(t.alpha, t.gid), v=2),
+    ("malformed", "oversize"): lambda t: valid_message(t.alpha, t.gid, b"x" * (256 * 1024 + 1)),
+    ("malformed", "fleet twice"): lambda t: dataclasses.replace(
+        valid_message(t.alpha, t.gid), extra=(field("fleet", b"x"),)
+    ),
+    ("version", "2"): lambda t: _with(valid_message(t.alpha, t.gid), v=2),
     ("wrong-fleet", "signed for another fleet"): lambda t: dataclasses.replace(
-        good(t.alpha, t.gid), signer=signer_of(t.alpha, fleet="other"), extra=(field("fleet-id", "other"),)
+        valid_message(t.alpha, t.gid), signer=signer_of(t.alpha, fleet="other"), extra=(field("fleet-id", "other"),)
     ),
-    ("unknown-host", "mallory"): lambda t: good(t.host("mallory"), t.gid),
-    ("revoked", "delta"): lambda t: good(t.host("delta"), t.gid),
-    ("key-generation", "7"): lambda t: _with(good(t.alpha, t.gid), keyGen=7),
+    ("unknown-host", "mallory"): lambda t: valid_message(t.host("mallory"), t.gid),
+    ("revoked", "delta"): lambda t: valid_message(t.host("delta"), t.gid),
+    ("key-generation", "7"): lambda t: _with(valid_message(t.alpha, t.gid), keyGen=7),
     ("signature", "another key"): lambda t: dataclasses.replace(
-        good(t.alpha, t.gid), signer=signer_of(t.alpha, seed=bytes(32))
+        valid_message(t.alpha, t.gid), signer=signer_of(t.alpha, seed=bytes(32))
     ),
-    ("signature", "63 bytes"): lambda t: dataclasses.replace(good(t.alpha, t.gid), sig=bytes(63)),
+    ("signature", "63 bytes"): lambda t: dataclasses.replace(valid_message(t.alpha, t.gid), sig=bytes(63)),
     ("wrong-host", "sender on beta"): _from_another_host,
-    ("wrong-recipient", "for another inbox"): lambda t: dataclasses.replace(good(t.alpha, t.other), key=t.gid),
+    ("wrong-recipient", "for another inbox"): lambda t: dataclasses.replace(valid_message(t.alpha, t.other), key=t.gid),
     ("wrong-recipient", "CC"): lambda t: dataclasses.replace(
-        good(t.alpha, t.gid), extra=(field("CC", b"\0\0\0\6S\0\0\0\1x", b"A"),)
+        valid_message(t.alpha, t.gid), extra=(field("CC", b"\0\0\0\6S\0\0\0\1x", b"A"),)
     ),
-    ("unknown-kind", "DANCE"): lambda t: _with(good(t.alpha, t.gid), kind="DANCE"),
-    ("not-authorised", "gamma may only ask"): lambda t: good(t.host("gamma"), t.gid),
+    ("unknown-kind", "DANCE"): lambda t: _with(valid_message(t.alpha, t.gid), kind="DANCE"),
+    ("not-authorised", "gamma may only ask"): lambda t: valid_message(t.host("gamma"), t.gid),
     ("conflict", "another body"): _reused_id,
-    ("expired", "a minute ago"): lambda t: good(
+    ("expired", "a minute ago"): lambda t: valid_message(
         t.alpha, t.gid, ts=_now() - 3 * MINUTE_MS, expiresAt=_now() - MINUTE_MS
     ),
-    ("future", "a skew of 2 min"): lambda t: good(
+    ("future", "a skew of 2 min"): lambda t: valid_message(
         t.alpha, t.gid, ts=_now() + 2 * MINUTE_MS, expiresAt=_now() + 3 * MINUTE_MS
     ),
 }
@@ -127,7 +132,7 @@ def test_forgeries_cover_every_refusal_reason() -> None:
 def _assert_next_message_is_delivered(target: Target, raw: RawClient, client: Client) -> None:
     """Publish a valid message and assert that it is the next one that the reader receives."""
     body = f"good {_now()}".encode()
-    assert good(target.alpha, target.gid, body).send(raw) == "ack"
+    assert valid_message(target.alpha, target.gid, body).send(raw) == "ack"
     assert target.fetch(client, DELIVERY_TIMEOUT_S) == body
 
 
@@ -164,7 +169,7 @@ def test_malformed_amqp_properties_affect_only_their_message(target: Target, poi
 
 def test_valid_message_with_deeply_nested_extra_header_is_delivered(target: Target) -> None:
     message = dataclasses.replace(
-        good(target.alpha, target.gid, b"wrapped"), extra=(field("deep", nested_arrays(2_000), b"A"),)
+        valid_message(target.alpha, target.gid, b"wrapped"), extra=(field("deep", nested_arrays(2_000), b"A"),)
     )
     with raw_client(target.fleet) as raw, target.beta.client(target.token) as client:
         assert message.send(raw) == "ack"
@@ -172,7 +177,7 @@ def test_valid_message_with_deeply_nested_extra_header_is_delivered(target: Targ
 
 
 def test_replayed_message_is_delivered_once(target: Target) -> None:
-    message = good(target.alpha, target.gid, b"once")
+    message = valid_message(target.alpha, target.gid, b"once")
     before = target.refused()
     with raw_client(target.fleet) as raw, target.beta.client(target.token) as client:
         assert [message.send(raw) for _ in range(3)] == ["ack"] * 3
@@ -188,7 +193,7 @@ def test_bcc_copy_to_another_inbox_is_refused(target: Target) -> None:
         b"\0\0\0" + bytes([5 + len(target.gid)]) + b"S\0\0\0" + bytes([len(target.gid)]) + target.gid.encode(),
         b"A",
     )
-    forged = dataclasses.replace(good(target.alpha, target.other, b"copied"), extra=(copies,))
+    forged = dataclasses.replace(valid_message(target.alpha, target.other, b"copied"), extra=(copies,))
     before = target.refused().get("wrong-recipient", 0)
     with raw_client(target.fleet) as raw, target.beta.client(target.token) as client:
         assert forged.send(raw) == "ack"

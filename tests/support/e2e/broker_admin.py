@@ -28,7 +28,7 @@ class VirtualHost(Protocol):
     def vhost(self) -> str: ...
 
 
-def by_hand(target: VirtualHost, action: Callable[[BrokerSession], Awaitable[T]]) -> T:
+def run_as_admin(target: VirtualHost, action: Callable[[BrokerSession], Awaitable[T]]) -> T:
     """Run `action` in an administrator's session and return its result."""
     assert target.broker is not None
     settings = BrokerSettings(uris=(target.broker.uri("guest", target.vhost, password="guest"),))
@@ -50,10 +50,10 @@ def replace_queue(
         bound = tuple(Binding(name, exchange, key) for exchange, key in bindings)
         await session.declare((), (Queue(name, arguments),), bound)
 
-    by_hand(target, action)
+    run_as_admin(target, action)
 
 
-def take_and_give_back(target: VirtualHost, queue: str, times: int) -> None:
+def fetch_and_requeue(target: VirtualHost, queue: str, times: int) -> None:
     """Fetch and requeue the first message of a queue, `times` times. The broker requeues asynchronously."""
 
     async def action(session: BrokerSession) -> None:
@@ -61,7 +61,7 @@ def take_and_give_back(target: VirtualHost, queue: str, times: int) -> None:
             await _get_when_ready(session, queue)
             await session.release(queue)
 
-    by_hand(target, action)
+    run_as_admin(target, action)
 
 
 async def _get_when_ready(session: BrokerSession, queue: str) -> None:
@@ -70,25 +70,25 @@ async def _get_when_ready(session: BrokerSession, queue: str) -> None:
             await trio.sleep(0.02)
 
 
-def count(target: VirtualHost, queue: str) -> int:
+def message_count(target: VirtualHost, queue: str) -> int:
     """Return the number of ready messages in a queue."""
 
     async def action(session: BrokerSession) -> int:
         return await session.message_count(queue) or 0
 
-    return by_hand(target, action)
+    return run_as_admin(target, action)
 
 
-class Overheard:
+class ExchangeTap:
     """Captures a copy of every later message published to an exchange with one routing key."""
 
     def __init__(self, target: VirtualHost, exchange: str, key: str) -> None:
         self._target, self._queue = target, f"tap.{exchange}.{key}"
         self._captured: list[Envelope] = []
         bound = (Binding(self._queue, exchange, key),)
-        by_hand(target, lambda session: session.declare((), (Queue(self._queue, {}),), bound))
+        run_as_admin(target, lambda session: session.declare((), (Queue(self._queue, {}),), bound))
 
-    def about(self, msg_id: str, kind: Kind) -> list[Envelope]:
+    def referring_to(self, msg_id: str, kind: Kind) -> list[Envelope]:
         """Return the captured envelopes of this kind that refer to `msg_id`."""
 
         async def drain(session: BrokerSession) -> None:
@@ -96,15 +96,15 @@ class Overheard:
                 self._captured.append(decode_envelope(delivery.headers.fleet or b""))
                 session.ack(delivery.tag)
 
-        by_hand(self._target, drain)
+        run_as_admin(self._target, drain)
         return [envelope for envelope in self._captured if (envelope.re, envelope.kind) == (msg_id, kind)]
 
 
-def exists(target: VirtualHost, queue: str) -> bool:
+def queue_exists(target: VirtualHost, queue: str) -> bool:
     async def action(session: BrokerSession) -> bool:
         return await session.message_count(queue) is not None
 
-    return by_hand(target, action)
+    return run_as_admin(target, action)
 
 
 def delete_queue(target: VirtualHost, queue: str) -> None:
@@ -113,4 +113,4 @@ def delete_queue(target: VirtualHost, queue: str) -> None:
     async def action(session: BrokerSession) -> None:
         await session.delete_queue(queue, if_empty=False)
 
-    by_hand(target, action)
+    run_as_admin(target, action)

@@ -22,7 +22,7 @@ FLEET = FleetId("test")
 
 
 @dataclasses.dataclass(frozen=True, slots=True, kw_only=True)
-class Forged:
+class ForgedMessage:
     """A message ready to publish. Use `dataclasses.replace` to corrupt any part of it."""
 
     fields: Mapping[str, Any]
@@ -38,7 +38,7 @@ class Forged:
     key: str = ""
     """The routing key; defaults to the envelope's `to`."""
 
-    def bytes(self) -> tuple[bytes, bytes]:
+    def encode(self) -> tuple[bytes, bytes]:
         """Return the encoded header and its signature."""
         header = encode_header(self.fields) if self.header is None else self.header
         sig = self.signer.sign([(header, self.body)])[0][0] if self.sig is None else self.sig
@@ -46,7 +46,7 @@ class Forged:
 
     def send(self, raw: RawClient) -> str:
         """Publish the message and return the broker's response, such as "ack"."""
-        header, sig = self.bytes()
+        header, sig = self.encode()
         entries = (field("fleet", header), field("sig", sig), *self.extra)
         return raw.publish(self.exchange, self.key or self.fields["to"], properties(table(*entries)), self.body)
 
@@ -58,7 +58,7 @@ def signer_of(host: Host, *, gen: int = 1, fleet: str = FLEET, seed: bytes = b""
     return Signer(FleetId(fleet), HostId(host.name), gen, seed or key.seed_bytes)
 
 
-def good(host: Host, to: Gid | str, body: bytes = b"a good message", **changes: Any) -> Forged:
+def valid_message(host: Host, to: Gid | str, body: bytes = b"a good message", **changes: Any) -> ForgedMessage:
     """Build a valid SEND from the operator of `host`. `changes` overrides envelope fields."""
     now = time.time_ns() // 1_000_000
     fields: dict[str, Any] = {
@@ -76,7 +76,7 @@ def good(host: Host, to: Gid | str, body: bytes = b"a good message", **changes: 
         "depth": 0,
         **changes,
     }
-    return Forged(fields=fields, body=body, signer=signer_of(host))
+    return ForgedMessage(fields=fields, body=body, signer=signer_of(host))
 
 
 def raw_client(fleet: Fleet, host: str = "alpha") -> RawClient:
@@ -86,4 +86,4 @@ def raw_client(fleet: Fleet, host: str = "alpha") -> RawClient:
     return RawClient(fleet.broker.port, fleet.vhost, user=user, password=password)
 
 
-__all__ = ("CONTROL", "FLEET", "Forged", "good", "raw_client", "signer_of")
+__all__ = ("CONTROL", "FLEET", "ForgedMessage", "raw_client", "signer_of", "valid_message")

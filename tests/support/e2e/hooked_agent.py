@@ -14,7 +14,7 @@ from fleettrio.testing.agents.room import StandIn, TmuxRoom, harness
 from fleettrio.testing.hosts import HOOK_PATIENCE, Host
 from fleettrio.testing.waiting import wait_until
 
-__all__ = ("AFTER_INJECTED", "HookedAgent", "final", "send", "state")
+__all__ = ("AFTER_INJECTED", "HookedAgent", "message_state", "send", "wait_state")
 
 AFTER_INJECTED = ("answered", "ended")
 """States that follow `injected`. A message may reach one of them before a test polls it."""
@@ -32,14 +32,14 @@ def message_view(host: Host, short: str) -> dict[str, Any]:
     return view
 
 
-def state(host: Host, short: str) -> str:
+def message_state(host: Host, short: str) -> str:
     return str(message_view(host, short)["state"])
 
 
-def final(host: Host, short: str, *states: str) -> None:
+def wait_state(host: Host, short: str, *states: str) -> None:
     """Wait until the message is in one of `states`. `injected` also matches the states that follow it."""
     wanted = {*states, *(AFTER_INJECTED if "injected" in states else ())}
-    wait_until(f"{short} is {' or '.join(states)}", lambda: state(host, short) in wanted)
+    wait_until(f"{short} is {' or '.join(states)}", lambda: message_state(host, short) in wanted)
 
 
 def wait_unanswered(host: Host, short: str, cause: str) -> None:

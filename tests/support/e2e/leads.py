@@ -21,7 +21,7 @@ from fleettrio.testing.raw_client import RawClient
 from fleettrio.testing.waiting import wait_until
 from fleettrio.wire.gids import HUMAN_SALT, derive_gid
 from fleettrio.wire.kinds import Kind
-from tests.support.e2e.forger import Forged, good, signer_of
+from tests.support.e2e.forger import ForgedMessage, signer_of, valid_message
 
 LEADS = FleetId("leads")
 _CONFIG = """[timers]
@@ -54,11 +54,11 @@ class Leads:
         user, password = self.logins[host]
         return RawClient(self.broker.port, self.vhost, user=user, password=password)
 
-    def forge(self, host: Host, kind: Kind, to: str, **fields: object) -> Forged:
+    def forge(self, host: Host, kind: Kind, to: str, **fields: object) -> ForgedMessage:
         """Build a message for the mailbox of lead-b, signed by `host` for the coordinator's fleet."""
         sender = derive_gid(LEADS, host.name, HUMAN_SALT)
         changes: dict[str, Any] = {"kind": str(kind), "from": sender, **fields}
-        forged = good(host, to, **changes)
+        forged = valid_message(host, to, **changes)
         return dataclasses.replace(forged, signer=signer_of(host, fleet=LEADS), exchange="fleet.ops", key="lead.lead-b")
 
     def wait_link(self, host: Host, *states: str) -> None:

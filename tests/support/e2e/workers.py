@@ -63,7 +63,7 @@ class Worker:
         self._hold.unlink(missing_ok=True)
 
 
-def stand_in(room: TmuxRoom, host: Host, name: str, *options: str) -> StandIn:
+def attach_fake_agent(room: TmuxRoom, host: Host, name: str, *options: str) -> StandIn:
     """Start a fake agent in a pane and attach it to `host`. The agent only records its input."""
     agent = room.place(*options)
     wait_until(f"{name} is on the screen", lambda: "stand-in agent" in room.screen(agent.pane))

@@ -21,7 +21,7 @@ MAY_SKIP: frozenset[str] = frozenset()
 if sys.platform != "linux" or os.geteuid() != 0:
     MAY_SKIP |= {  # they mount a small disk
         "tests/unit/store/test_file.py::test_store_reports_full_disk_and_recovers",
-        "tests/e2e/admin/test_failures.py::test_a_full_disk_fails_sends_loudly_and_gets_over",
+        "tests/e2e/admin/test_failures.py::test_sends_fail_on_a_full_disk_and_recover",
     }
 if sys.platform != "linux":
     MAY_SKIP |= {"tests/unit/store/test_file.py::test_filesystem_of"}  # reads Linux's table of mounts
