@@ -62,7 +62,8 @@ class Suites:
 
     @property
     def empty(self) -> list[str]:
-        return sorted(suite for suite in self.expected if not self.ran[suite])
+        active = {name for suite in self.ran for name in (suite, suite.partition("/")[0])}
+        return sorted(self.expected - active)
 
     @pytest.hookimpl(trylast=True)
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
