@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 import pytest
+import trio
 
 from fleettrio.cli.common import panes
 from fleettrio.cli.common.panes import NewPane
@@ -28,6 +29,7 @@ class _SlowServer(PrivateTmuxServer):
 @pytest.mark.parametrize("server", [PrivateTmuxServer, _SlowServer])
 def test_exit_code_and_output_are_reported_even_if_tmux_notices_the_exit_late(
     host: LaunchHost,
+    tmp_path,
     monkeypatch: pytest.MonkeyPatch,
     capfd: pytest.CaptureFixture[str],
     server: type[PrivateTmuxServer],
@@ -35,7 +37,11 @@ def test_exit_code_and_output_are_reported_even_if_tmux_notices_the_exit_late(
     for variable, value in host.env.items():
         monkeypatch.setenv(variable, value)
     monkeypatch.setattr(panes, PrivateTmuxServer.__name__, server)
-    pane = NewPane("o", [host.script("echo final output; exit 7")])
+    # tmux can discard output that is written just before the exit, so exit only once it is on the screen.
+    release = tmp_path / "release"
+    pane = NewPane("o", [host.script(f"echo final output; until [ -e {release} ]; do sleep 0.02; done; exit 7")])
+    wait_until("tmux has read the output", lambda: trio.run(pane._server.last_lines, pane._pane.pane, 1))
+    release.touch()
     wait_until("the process has exited", lambda: pane.has_exited)
     assert pane.show() == 7
     stderr = capfd.readouterr().err
