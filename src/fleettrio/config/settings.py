@@ -105,6 +105,18 @@ class HostSection(msgspec.Struct, frozen=True):
     """The host's name in the fleet. If empty, it is derived from the machine's host name."""
 
 
+class BridgeSection(msgspec.Struct, frozen=True):
+    """`[bridge]`: hosts that are reached through `fleettrio-bridge`, which also writes this section."""
+
+    root: str = ""
+    """The folder shared with `fleettrio-bridge`, relative to the configuration folder.
+
+    If empty, it is `amq` in the state folder.
+    """
+    hosts: tuple[str, ...] = ()
+    """The fleet hosts that are reached only through the bridge. `[broker]` may serve the others."""
+
+
 class LimitsSection(msgspec.Struct, frozen=True):
     """`[limits]`: limits on message size, queue size and crashes."""
 
@@ -158,6 +170,7 @@ SECTIONS: Mapping[str, type[msgspec.Struct]] = {
     "host": HostSection,
     "broker": BrokerSection,
     "coordinator": CoordinatorSection,
+    "bridge": BridgeSection,
     "limits": LimitsSection,
     "timers": TimersSection,
     "clients": ClientsSection,
@@ -182,6 +195,12 @@ class Config(msgspec.Struct, frozen=True):
     profiles: tuple[Profile, ...] = ()
     """The spawn profiles (`[[profile]]`)."""
     clients: ClientsSection = ClientsSection()
+    bridge: BridgeSection = BridgeSection()
+
+    @property
+    def bridge_root(self) -> Path:
+        """The folder that the daemon shares with `fleettrio-bridge`."""
+        return Path(_resolve(self.paths, self.bridge.root) or self.paths.state_dir / "amq")
 
     @property
     def host_id(self) -> HostId:
@@ -223,6 +242,7 @@ def load_config(env: Mapping[str, str] | None = None) -> Config:
     host = decode_section(HostSection, "host", tables.get("host", {}), problems)
     broker = decode_section(BrokerSection, "broker", tables.get("broker", {}), problems)
     coordinator = decode_section(CoordinatorSection, "coordinator", tables.get("coordinator", {}), problems)
+    bridge = decode_section(BridgeSection, "bridge", tables.get("bridge", {}), problems)
     limits = decode_section(LimitsSection, "limits", tables.get("limits", {}), problems)
     timers = decode_section(TimersSection, "timers", tables.get("timers", {}), problems)
     clients = decode_section(ClientsSection, "clients", tables.get("clients", {}), problems)
@@ -230,6 +250,7 @@ def load_config(env: Mapping[str, str] | None = None) -> Config:
     log = decode_section(LogSection, "log", tables.get("log", {}), problems)
     if host.id and not is_name(host.id):
         problems.append(f"host.id: {host.id!r} is not a valid host id ({NAME_RULE})")
+    problems.extend(f"bridge.hosts: {h!r} is not a valid host id ({NAME_RULE})" for h in bridge.hosts if not is_name(h))
     problems.extend(broker_problems(broker, "broker", given="broker" in tables))
     problems.extend(coordinator_problems(coordinator, given="coordinator" in tables))
     problems.extend(notify_problems(notify))
@@ -245,6 +266,7 @@ def load_config(env: Mapping[str, str] | None = None) -> Config:
         host=host,
         broker_section=broker,
         coordinator=coordinator,
+        bridge=bridge,
         limits=limits,
         timers=timers,
         clients=clients,

@@ -1,0 +1,70 @@
+"""Durable file operations for Maildirs and spools. Folders have mode 0700 and files 0600. Failures raise `OSError`."""
+
+from __future__ import annotations
+
+import errno
+import os
+import secrets
+import stat
+from pathlib import Path
+
+__all__ = ("list_messages", "make_folder", "publish", "read_regular", "sync_folder")
+
+
+def make_folder(folder: Path) -> None:
+    """Durably create `folder` and its missing parents."""
+    if not folder.is_dir():
+        make_folder(folder.parent)
+        folder.mkdir(mode=0o700, exist_ok=True)
+        sync_folder(folder.parent)
+
+
+def sync_folder(folder: Path) -> None:
+    """Flush the folder's entries to the disk."""
+    handle = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        os.fsync(handle)
+    finally:
+        os.close(handle)
+
+
+def publish(path: Path, data: bytes, *, tmp: Path) -> None:
+    """Write and fsync a file in the folder `tmp`, then give it the name `path`, or raise `FileExistsError`.
+
+    Readers never see a partial file. The new name is durable only after `sync_folder`, which a batch can share.
+    """
+    temporary = tmp / f".tmp-{secrets.token_hex(8)}"
+    try:
+        with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+            file.write(data)
+            file.flush()
+            os.fsync(file.fileno())
+        os.link(temporary, path)
+    finally:
+        temporary.unlink(missing_ok=True)
+
+
+def read_regular(path: Path, limit: int) -> bytes:
+    """Read a regular file of at most `limit` bytes.
+
+    The `errno` of the error is ELOOP for a symlink, EINVAL for another kind of file and EFBIG for a larger file.
+    """
+    handle = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)  # opening a FIFO must not block
+    try:
+        found = os.fstat(handle)
+        if not stat.S_ISREG(found.st_mode):
+            raise OSError(errno.EINVAL, "not a regular file", str(path))
+        if found.st_size > limit:
+            raise OSError(errno.EFBIG, f"{found.st_size} bytes, the limit is {limit}", str(path))
+        with open(handle, "rb", closefd=False) as file:
+            return file.read(found.st_size)
+    finally:
+        os.close(handle)
+
+
+def list_messages(folder: Path) -> list[str]:
+    """Return the sorted names of the message files in `folder`, which may be missing."""
+    try:
+        return sorted(name for name in os.listdir(folder) if name.endswith(".md") and not name.startswith("."))
+    except FileNotFoundError:
+        return []
