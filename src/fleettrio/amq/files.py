@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import contextlib
 import errno
+import fcntl
 import os
 import secrets
 import stat
+from collections.abc import Iterator
 from pathlib import Path
 
-__all__ = ("list_messages", "make_folder", "publish", "read_regular", "sync_folder")
+__all__ = ("list_messages", "list_names", "locked", "make_folder", "publish", "read_regular", "sync_folder")
 
 
 def make_folder(folder: Path) -> None:
@@ -62,9 +65,26 @@ def read_regular(path: Path, limit: int) -> bytes:
         os.close(handle)
 
 
-def list_messages(folder: Path) -> list[str]:
-    """Return the sorted names of the message files in `folder`, which may be missing."""
+def list_names(folder: Path) -> list[str]:
+    """Return the sorted names in `folder`, which may be missing. Hidden files are omitted."""
     try:
-        return sorted(name for name in os.listdir(folder) if name.endswith(".md") and not name.startswith("."))
+        return sorted(name for name in os.listdir(folder) if not name.startswith("."))
     except FileNotFoundError:
         return []
+
+
+def list_messages(folder: Path) -> list[str]:
+    """Return the sorted names of the message files in `folder`, which may be missing."""
+    return [name for name in list_names(folder) if name.endswith(".md")]
+
+
+@contextlib.contextmanager
+def locked(folder: Path) -> Iterator[None]:
+    """Create `folder` if it is missing, and hold an exclusive lock on it. The lock ends if the process dies."""
+    make_folder(folder)
+    handle = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        fcntl.flock(handle, fcntl.LOCK_EX)
+        yield
+    finally:
+        os.close(handle)

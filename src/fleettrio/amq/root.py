@@ -50,12 +50,42 @@ class Root(msgspec.Struct, frozen=True):
         """The file that `fleettrio-bridge run` touches after each successful poll."""
         return self.bridge / "alive"
 
+    @property
+    def settings_file(self) -> Path:
+        return self.bridge / "bridge.toml"
+
+    @property
+    def tmp(self) -> Path:
+        return self.bridge / "tmp"
+
+    @property
+    def staged(self) -> Path:
+        """The folder of verified messages that are about to be moved into a Maildir."""
+        return self.bridge / "staged"
+
+    @property
+    def uncertain(self) -> Path:
+        """The folder of transfers that have been accepted but not acknowledged."""
+        return self.bridge / "uncertain"
+
+    @property
+    def receipts(self) -> Path:
+        return self.bridge / "receipts"
+
+    @property
+    def outboxes(self) -> Path:
+        return self.bridge / "outbox"
+
+    def seen(self, source_host: str, transfer_id: str) -> Path:
+        """Return the permanent record that keeps a transfer from being delivered twice."""
+        return self.path.joinpath("bridge", "seen", source_host, transfer_id)
+
     def receipt(self, transfer_id: str, stage: str) -> Path:
-        return self.bridge / "receipts" / f"{transfer_id}__{stage}.json"
+        return self.receipts / f"{transfer_id}__{stage}.json"
 
     def outbox(self, handle: str) -> Path:
         """Return the outgoing spool of `handle`, which contains `tmp`, `new` and `sent`."""
-        return self.bridge / "outbox" / handle
+        return self.outboxes / handle
 
     def inbox(self, handle: str) -> Path:
         """Return the Maildir of `handle`, which contains `tmp`, `new` and `cur`."""
@@ -64,3 +94,6 @@ class Root(msgspec.Struct, frozen=True):
     def dead_letters(self, handle: str) -> Path:
         """Return the Maildir of the messages that `handle` rejected."""
         return self.path / "agents" / handle / "dlq"
+
+    def consumer_receipts(self, handle: str) -> Path:
+        return self.path / "agents" / handle / "receipts"

@@ -1,0 +1,110 @@
+"""Read the outgoing spools, sign their messages and archive them.
+
+The daemon prunes its spool, and another command may be sending too, so any file can vanish at any time.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Iterator
+from pathlib import Path
+
+import msgspec
+
+from fleettrio.amq.files import list_messages, list_names, make_folder
+from fleettrio.amq.message import MAX_MESSAGE_BYTES, parse_message
+from fleettrio.amq.parcel import is_expired
+from fleettrio.amq.root import FLEET_HANDLE, TRANSPORT_ACCEPTED, Root
+from fleettrio.amq.spool import read_destination
+from fleettrio.bridge.envelope import Envelope, sign
+from fleettrio.bridge.keys import Identity, read_identity
+from fleettrio.bridge.names import is_name
+from fleettrio.bridge.receipts import now_ms, receipt_for, write_record
+from fleettrio.bridge.refusals import Refusal, Refused, read_item
+from fleettrio.bridge.settings import Bridge
+from fleettrio.errors import MalformedEnvelope
+
+__all__ = ("Outgoing", "archive", "outgoing", "record_accepted", "spool_handles")
+
+
+class Outgoing(msgspec.Struct, frozen=True):
+    """A spooled message and its signed envelope."""
+
+    path: Path
+    envelope: Envelope
+
+
+def spool_handles(root: Root) -> list[str]:
+    return [name for name in list_names(root.outboxes) if is_name(name) and root.outbox(name).is_dir()]
+
+
+def outgoing(bridge: Bridge, *, host: str = "", again: bool = False) -> Iterator[Outgoing | Refusal]:
+    """Yield the unexpired messages for `host`, or for all hosts, in id order for each handle.
+
+    Each spool is listed once, and messages are read one at a time. `again` includes those already sent. A message that
+    cannot be sent yields a refusal and stays in the spool.
+    """
+    identity = read_identity(bridge.root)
+    parts = ("sent", "new") if again else ("new",)
+    for handle in spool_handles(bridge.root):
+        outbox = bridge.root.outbox(handle)
+        for name, folder in sorted((name, part) for part in parts for name in list_messages(outbox / part)):
+            path = outbox.joinpath(folder, name)
+            try:
+                envelope = _wrap(bridge, identity, handle, path, host)
+            except FileNotFoundError:
+                continue
+            except Refused as error:
+                if os.path.lexists(path):
+                    yield error.of(path)
+            else:
+                if envelope is not None:
+                    yield Outgoing(path, envelope)
+
+
+def _wrap(bridge: Bridge, identity: Identity, handle: str, path: Path, only_host: str) -> Envelope | None:
+    try:
+        destination = read_destination(path)
+    except OSError as error:
+        raise Refused("unreadable", f"its .dest file cannot be read: {error.strerror}") from None
+    host, _, recipient = destination.partition("/")
+    if not (is_name(host) and is_name(recipient)):
+        raise Refused("malformed", f"the destination {destination!r} is not HOST/HANDLE")
+    if only_host and host != only_host:
+        return None
+    if (handle == FLEET_HANDLE) != (recipient == FLEET_HANDLE):
+        raise Refused("malformed", f"the handle {FLEET_HANDLE} is reserved for messages between daemons")
+    if host not in bridge.settings.peers:
+        raise Refused("host-not-allowed", f"{host} is not a peer")
+    message = read_item(path, MAX_MESSAGE_BYTES)
+    try:
+        header = parse_message(message)[0]
+    except MalformedEnvelope as error:
+        raise Refused("malformed", str(error)) from None
+    if is_expired(header, now_ms()):
+        return None
+    return sign(identity, bridge.settings.peers[host].wire, handle, destination, header, message)
+
+
+def record_accepted(root: Root, item: Outgoing) -> None:
+    """Record that the rendezvous has stored a message, then archive it."""
+    receipt = receipt_for(item.envelope, TRANSPORT_ACCEPTED)
+    write_record(root, root.receipt(receipt.transfer_id, TRANSPORT_ACCEPTED), receipt)
+    archive(item.path)
+
+
+def archive(path: Path) -> None:
+    """Move a message to `sent`. It has a `.dest` file beside it at every step.
+
+    Nothing is synced: if a power failure undoes the move, the receiver sees a replay.
+    """
+    sent, destination = path.parent.with_name("sent"), path.with_suffix(".dest")
+    if path.parent == sent:
+        return
+    make_folder(sent)
+    with contextlib.suppress(FileNotFoundError):
+        with contextlib.suppress(FileExistsError):
+            os.link(destination, sent / destination.name)
+        path.rename(sent / path.name)
+        destination.unlink()
