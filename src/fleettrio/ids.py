@@ -11,6 +11,7 @@ from typing import NewType
 import msgspec
 
 __all__ = (
+    "BRIDGE_EPOCH",
     "FleetId",
     "Gid",
     "HostId",
@@ -57,6 +58,10 @@ class Tag(msgspec.Struct, frozen=True, order=True, gc=False):
     epoch: int
     channel: int
     delivery: int
+
+
+BRIDGE_EPOCH = -1
+"""The `Tag.epoch` of deliveries from the bridge, which has no sessions."""
 
 
 def short_id(msg_id: str) -> str:

@@ -25,6 +25,7 @@ from collections.abc import Sequence
 import msgspec
 
 from fleettrio.core.fleet.link import BrokerLink
+from fleettrio.core.fleet.links import Links
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.deduplication import is_duplicate
 from fleettrio.core.inbound.inbox import Inbox
@@ -230,7 +231,7 @@ class Coordination:
         self._calls = calls
         self.mailbox = Mailbox(leads, self.link, self._ledger, roster)
         self.confirms = confirms
-        self.refusals = Refusals(self._leads.me, self.link, None, None)
+        self.refusals = Refusals(self._leads.me, Links(self.link), None, None)
         self.receipts = receipts
         self.handlers: Handlers = {CoordRequested: self._send, FromCoordinator: self._from_coordinator}
         self.timer_handlers: TimerHandlers = {

@@ -38,8 +38,8 @@ TaggedHandler = Callable[[Tag, VerifiedEnvelope, Now], list[Action]]
 """Handles presence or a receipt, and must acknowledge or reject the delivery itself."""
 
 
-SUPPORTED_KINDS = tuple(str(kind) for kind in Kind if kind is not Kind.COORD)
-"""The kinds announced in this host's heartbeat. COORD uses the coordinator's broker (`core.coordinator`)."""
+SUPPORTED_KINDS = tuple(str(kind) for kind in Kind if kind not in (Kind.COORD, Kind.DIRECTORY))
+"""The kinds announced in this host's heartbeat. COORD uses the coordinator's broker, and DIRECTORY the bridge."""
 
 
 class Dispatcher:

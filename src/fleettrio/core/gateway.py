@@ -28,7 +28,7 @@ from fleettrio.core.receipts.reconcile import LIVE_KINDS
 from fleettrio.core.state.ledger import queue_owner
 from fleettrio.core.wiring import Components
 from fleettrio.errors import ProtocolMisuse
-from fleettrio.ids import Gid, HostId, Now, Seconds, WallMs
+from fleettrio.ids import BRIDGE_EPOCH, Gid, HostId, Now, Seconds, WallMs
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.fleet import Fleet
 
@@ -44,6 +44,7 @@ class Gateway:
         """Internal to the core. Other layers read the attributes below and call the query methods."""
         self.roster = components.roster
         self.link = components.link
+        self.links = components.links
         self.ledger = components.ledger
         self.outbox = components.outbox
         self.leads = components.leads
@@ -79,7 +80,7 @@ class Gateway:
         actions += self.components.control_server.start([row for row in restored.inbox if row.gid == gateway_gid], now)
         actions += [*self.spawns.start(now), *self.components.stops.start(now), *self.scheduler.start(now)]
         self.components.alerts.start(now)
-        actions += self.components.nudges.start(now)
+        actions += [*self.components.nudges.start(now), *self.components.bridge.start(now)]
         self._restored = RestoredState()
         return self.settle(actions, now)
 
@@ -98,7 +99,8 @@ class Gateway:
 
     def settle(self, decided: Sequence[Action], now: Now) -> list[Action]:
         """Finish a batch: add deliveries, call results, receipts and notifications, and put store actions first."""
-        actions = [*self.clock_guard.observe(now), *decided]
+        directories = self.components.directories.flush(now) if self.roster.bridged else ()
+        actions = [*self.clock_guard.observe(now), *directories, *decided]
         actions += [
             *self.components.inbox.intake.end_batch(now),
             *self.components.calls.settle(),
@@ -229,6 +231,7 @@ class Gateway:
             self.components.presence.handlers,
             self.components.peer_tracker.handlers,
             self.link.handlers,
+            self.components.bridge.handlers,
             self.components.broadcasts.handlers,
             self.coordination.handlers,
             self.components.loader.handlers,
@@ -271,6 +274,8 @@ class Gateway:
             self.components.replies.timer_handlers,
             self.components.store_failure.timer_handlers,
             self.components.rpc.timer_handlers,
+            self.components.bridge.timer_handlers,
+            self.components.directories.timer_handlers,
             self.components.traces.timer_handlers,
             self.coordination.timer_handlers,
             self.components.claim_gate.timer_handlers,
@@ -280,10 +285,13 @@ class Gateway:
         )
 
     def _with_link_activity(self, handler: Handler) -> Handler:
-        """Wrap a delivery handler so that each delivery also counts as broker activity."""
+        """Wrap a delivery handler so that each delivery also counts as activity of the broker or the bridged host."""
 
-        def wrapper(event: ev.Event, now: Now) -> list[Action]:
-            self.link.record_activity(now.mono)
+        def wrapper(event: ev.Arrived | ev.DuplicateArrived | ev.RefusedArrival, now: Now) -> list[Action]:
+            if event.tag.epoch != BRIDGE_EPOCH:
+                self.link.record_activity(now.mono)
+            elif isinstance(event, ev.Arrived):
+                return [*handler(event, now), *self.components.directories.on_message(event.message.envelope, now)]
             return handler(event, now)
 
         return wrapper

@@ -17,6 +17,7 @@ from fleettrio.core.agents.stop import Stops
 from fleettrio.core.asks.asker import Asker, PendingAsks
 from fleettrio.core.asks.long_poll import LongPolls
 from fleettrio.core.asks.responder import Responder
+from fleettrio.core.bridge import Bridge
 from fleettrio.core.control.claims import ClaimGate, Claims
 from fleettrio.core.control.client import ControlClient, ImmediateSender
 from fleettrio.core.control.pause import Pauses
@@ -25,8 +26,10 @@ from fleettrio.core.control.server import ControlServer
 from fleettrio.core.control.trace import Traces
 from fleettrio.core.coordinator import Coordination, CoordinatorReceiptQueue, LeadDirectory
 from fleettrio.core.dispatch import SUPPORTED_KINDS, Dispatcher
+from fleettrio.core.fleet.directory import Directories
 from fleettrio.core.fleet.epochs import Epochs
 from fleettrio.core.fleet.link import BrokerLink
+from fleettrio.core.fleet.links import Links
 from fleettrio.core.fleet.peers import PeerTracker
 from fleettrio.core.fleet.ping import Pings
 from fleettrio.core.fleet.presence import HeartbeatSender
@@ -78,6 +81,7 @@ class Components:
         self._build_outbound(settings, restored)
         self._build_asks(settings)
         self._build_receipts(settings)
+        self._build_bridge(settings)
         self._build_coordinator()
         self._build_notify(settings, restored)
         self.store_failure = self._store_failure_handler()
@@ -98,17 +102,24 @@ class Components:
         self.calls = CallRegistry()
         self.clock_guard = ClockGuard(settings.highest_wall, settings.store_created_at)
         self.roster = Roster(
-            me, restored.entities, restored.peers, restored.remote_entities, settings.epoch, settings.fleet.hosts
+            me,
+            restored.entities,
+            restored.peers,
+            restored.remote_entities,
+            settings.epoch,
+            settings.fleet.hosts,
+            settings.bridged,
         )
         self.leads = LeadDirectory(settings, self.roster)
         self.link = BrokerLink(self.timers, standalone=settings.standalone)
         self.coordinator_link = BrokerLink(self.timers, standalone=not self.leads.is_configured, is_coordinator=True)
+        self.links = Links(self.link, self.coordinator_link, settings.bridged)
         self.outbox = Outbox(restored.sent, self.roster, self.calls, self.timers, callbacks=self)
         self.coordinator_receipts = CoordinatorReceiptQueue(
-            self.leads.me, self.coordinator_link, self.timers, self.roster, by_kind={}, callbacks=self
+            self.leads.me, Links(self.coordinator_link), self.timers, self.roster, by_kind={}, callbacks=self
         )
         self.receipts = ReceiptQueue(
-            me, self.link, self.timers, self.roster, by_kind={Kind.COORD: self.coordinator_receipts}, callbacks=self
+            me, self.links, self.timers, self.roster, by_kind={Kind.COORD: self.coordinator_receipts}, callbacks=self
         )
         self.ledger = Ledger(self.roster, self.receipts, self.timers, settings.limits)
         self.loader = RowLoader(self.ledger, self.outbox)
@@ -134,7 +145,7 @@ class Components:
 
     def _build_fleet(self, settings: Settings) -> None:
         me = settings.me
-        self.pings = Pings(me, self.link, self.roster, version=settings.version)
+        self.pings = Pings(me, self.links, self.roster, version=settings.version)
         self.epochs = Epochs(settings, self.roster)
         self.presence = HeartbeatSender(
             me,
@@ -151,15 +162,15 @@ class Components:
     def _build_control(self, settings: Settings, restored: RestoredState) -> None:
         me = settings.me
         self.control_server = ControlServer(me, self.inbox, self.receipts, self.loader)
-        self.immediate = ImmediateSender(me, self.roster, self.link, self.outbox, self.calls)
+        self.immediate = ImmediateSender(me, self.roster, self.links, self.outbox, self.calls)
         self.control_client = ControlClient(me, self.immediate, self.control_server)
-        self.rpc = Rpc(me, self.link, self.immediate, self.timers, self.control_server)
+        self.rpc = Rpc(me, self.links, self.immediate, self.timers, self.control_server)
         self.claims = Claims(me, self.roster, self.rpc, restored.claims)
         self.claim_gate = ClaimGate(me, self.roster, self.inbox, self.claims, self.rpc, self.timers)
         self.pauses = Pauses(
             me, self.roster, self.inbox, self.loop_guard, self.control_server, self.control_client, settings.paused
         )
-        self.traces = Traces(me, self.roster, self.link, self.timers)
+        self.traces = Traces(me, self.roster, self.links, self.timers)
 
     def _build_agents(self, settings: Settings, restored: RestoredState) -> None:
         me = settings.me
@@ -190,7 +201,7 @@ class Components:
             grants=self.trust.grants,
         )
         self.auto_replier = AutoReplier(
-            me, self.roster, self.link, self.outbox, self.inbox, self.depths, settings.body_limit
+            me, self.roster, self.links, self.outbox, self.inbox, self.depths, settings.body_limit
         )
         self.replies = ReplyTracker(
             self.ledger,
@@ -205,7 +216,7 @@ class Components:
         me = settings.me
         self.reconciler = Reconciler(
             me,
-            self.link,
+            self.links,
             self.roster,
             self.inbox,
             self.outbox,
@@ -225,7 +236,7 @@ class Components:
         self.outbound = Sender(
             me,
             self.roster,
-            self.link,
+            self.links,
             self.inbox,
             self.outbox,
             self.reconciler,
@@ -233,10 +244,18 @@ class Components:
             self.depths,
             self.loop_guard,
             settings.body_limit,
-            coordinator_link=self.coordinator_link,
             on_reply=self.replies.replied,
         )
-        self.broadcasts = Broadcasts(me, self.roster, self.link, self.inbox, self.outbox, self.outbound, self.calls)
+        self.broadcasts = Broadcasts(
+            me,
+            self.roster,
+            self.links,
+            self.inbox,
+            self.outbox,
+            self.outbound,
+            self.calls,
+            bridged_hosts=self.trust.bridged_hosts,
+        )
         self.spawn_client = SpawnClient(me, self.roster, self.control_client, self.outbox, self.outbound)
         jobs = [job for job in restored.jobs if job.what != NUDGE]
         self.scheduler = Scheduler(
@@ -245,7 +264,7 @@ class Components:
 
     def _build_asks(self, settings: Settings) -> None:
         me = settings.me
-        self.abandon_notifier = AbandonNotifier(me, self.link, self.outbox, callbacks=self)
+        self.abandon_notifier = AbandonNotifier(me, self.links, self.outbox, callbacks=self)
         self.pending_asks = PendingAsks(
             me, self.roster, self.outbox, self.inbox, self.calls, self.timers, self.abandon_notifier
         )
@@ -295,8 +314,33 @@ class Components:
         )
         self.local_receipts = LocalReceipts(self.outbox, self.loader)
         self.confirms = self._confirm_handler(self.link)
-        self.refusals = Refusals(me, self.link, self.roster, self.presence.reannounce)
+        self.refusals = Refusals(me, self.links, self.roster, self.presence.reannounce)
         self.dead_letters = DeadLetterReporter(me, self.link)
+
+    def _build_bridge(self, settings: Settings) -> None:
+        self.directories = Directories(
+            settings,
+            self.roster,
+            self.links,
+            self.timers,
+            self.epochs,
+            kinds=SUPPORTED_KINDS,
+            recipients=self.trust.bridged_hosts,
+        )
+        self.bridge = Bridge(
+            self.links.bridge,
+            self.confirms,
+            self.outbox,
+            self.timers,
+            resend={
+                Kind.DIRECTORY: self.directories.resend,
+                Kind.OUTCOME: self.receipts.retry,
+                Kind.REPLY: self.auto_replier.resend,
+                Kind.ABANDONED: self.abandon_notifier.resend,
+                Kind.RECALL: self.reconciler.recall_again,
+            },
+            on_live=self.reconciler.query,
+        )
 
     def _build_coordinator(self) -> None:
         self.coordination = Coordination(
@@ -343,7 +387,7 @@ class Components:
                 RecordJob: self._undo_job,
                 DropJob: self.scheduler.undo_drop,
             },
-            on_recovered=(self.spawns.recovered, self.stops.recovered),
+            on_recovered=(self.spawns.recovered, self.stops.recovered, self.bridge.start),
         )
 
     def _undo_job(self, action: RecordJob, now: Now) -> None:
@@ -366,6 +410,7 @@ class Components:
                 Kind.PONG: self.pings.on_pong,
                 Kind.ROSTER_ASK: self.presence.on_roster_ask,
                 Kind.ROSTER: self.peer_tracker.on_roster,
+                Kind.DIRECTORY: self.directories.on_directory,
                 Kind.RPC: self.rpc.arrive,
                 Kind.TRACE: self.traces.on_trace,
                 Kind.TRACED: self.traces.on_traced,

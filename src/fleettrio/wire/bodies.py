@@ -39,6 +39,7 @@ from fleettrio.wire.records import (
 __all__ = (
     "MAX_FATES",
     "MAX_OUTCOMES",
+    "Directory",
     "EntityPresence",
     "Failed",
     "Fate",
@@ -113,6 +114,19 @@ class RosterPart(Body, frozen=True, kw_only=True):
     part: Annotated[int, a_number]
     parts: Annotated[int, a_number]
     entities: Annotated[tuple[EntityPresence, ...], list_of()]
+
+
+class Directory(Body, frozen=True, kw_only=True):
+    """The body of DIRECTORY, which replaces PRESENCE and ROSTER between bridged hosts."""
+
+    epoch: Annotated[int, a_number]
+    roster_rev: Annotated[int, a_number]
+    version: Annotated[str, a_word]
+    kinds: Words
+    profiles: Words = ()
+    entities: Annotated[tuple[EntityPresence, ...], list_of()]
+    wants_reply: Annotated[bool, a_flag] = False
+    """The sender has no directory of the recipient."""
 
 
 # --- delivery receipts --------------------------------------------------------------------------

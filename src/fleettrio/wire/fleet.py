@@ -26,6 +26,7 @@ _UNRESTRICTED_KINDS = RECEIPT_KINDS | {
     Kind.PONG,
     Kind.ROSTER_ASK,
     Kind.ROSTER,
+    Kind.DIRECTORY,
     Kind.TRACE,
     Kind.TRACED,
     Kind.QUERY,

@@ -41,6 +41,7 @@ class Kind(enum.StrEnum):
     PONG = "PONG"
     RPC = "RPC"
     PAUSE = "PAUSE"
+    DIRECTORY = "DIRECTORY"
     # Receipts: to the host that sent an earlier message.
     INJECTED = "INJECTED"
     FAILED = "FAILED"

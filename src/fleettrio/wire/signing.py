@@ -290,8 +290,8 @@ class Verifier:
         if now_ms > envelope.expires_at + SKEW_MS:
             return "expired", f"{now_ms - envelope.expires_at} ms ago"
         # Receipts are exempt: they are idempotent and true whatever the local time is, and a host whose clock is behind
-        # would otherwise never learn the outcome of its messages.
-        if envelope.ts > now_ms + SKEW_MS and envelope.kind not in RECEIPT_KINDS:
+        # would otherwise never learn the outcome of its messages. A directory is exempt because it is rarely repeated.
+        if envelope.ts > now_ms + SKEW_MS and envelope.kind not in RECEIPT_KINDS and envelope.kind != Kind.DIRECTORY:
             return "future", f"timestamp is {envelope.ts - now_ms} ms in the future; check both hosts' clocks"
         return None
 

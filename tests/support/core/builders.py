@@ -38,7 +38,7 @@ from fleettrio.core.model.rows import (
 from fleettrio.core.model.settings import CoordinatorSettings, InboxLimits
 from fleettrio.core.model.topology import ControlQueue, InboxQueue, QueueOwner, RosterQueue
 from fleettrio.core.state.ledger import queue_owner
-from fleettrio.ids import FleetId, Gid, HostId, MsgId, Now, Seconds, Tag, TraceId, WallMs
+from fleettrio.ids import BRIDGE_EPOCH, FleetId, Gid, HostId, MsgId, Now, Seconds, Tag, TraceId, WallMs
 from fleettrio.wire.bodies import Outcome
 from fleettrio.wire.envelope import Envelope, Kind, encode_envelope
 from fleettrio.wire.fleet import ALL_GRANTS, DEFAULT_GRANTS, Fleet, FleetHost, HostKey
@@ -129,7 +129,9 @@ class Host:
         standalone: bool = False,
         profiles: Sequence[Spawnable] = (),
         notify_on: Sequence[str] = (),
+        bridged: Iterable[str] = (),
     ) -> None:
+        self.bridged = frozenset(bridged) - {name}
         self.name, self.clock, self.fleet = HostId(name), clock, fleet
         self.signer = Signer(FLEET, self.name, 1, seed_of(name))
         self.verifier = Verifier(fleet)
@@ -184,6 +186,7 @@ class Host:
             highest_wall=WallMs(int(self.settings.get("highest-wall", "0"))),
             paused=self.settings.get("paused", ""),
             limits=self.limits,
+            bridged=self.bridged,
             profiles=self.profiles,
             coordinator=self.coordinator,
             notify_on=self.notify_on,
@@ -461,6 +464,17 @@ class Host:
             self._record(publish.key_record)
         return self.run(ev.PublishWritten((publish.id,)))
 
+    def spool(self, result: str = "confirmed") -> list[Parsed]:
+        """Give every pending publish to a bridged host this result, and return the signed messages."""
+        parcels = []
+        while publish := next((publish for publish in self.out if publish.bridge_to), None):
+            self.out.remove(publish)
+            for row in publish.sent:
+                self._record(do.RecordSent(row))
+            parcels.append(self.signed(publish))
+            self.run(ev.Spooled(publish.id, result))
+        return parcels
+
     def settle_publish(self, publish: do.Publish, result: str = "confirmed") -> list[do.Action]:
         """Report the broker's result for a publish."""
         return self.run(ev.PublishSettled(publish.id, result, ""))
@@ -503,7 +517,7 @@ class Host:
         is_control = self.gateway.is_control_request(parsed.envelope.kind)
         gid = owner.gid if isinstance(owner, InboxQueue) else self.gateway.settings.me.gid if is_control else None
         known = self.ledger.get((parsed.envelope.msg_id, gid)) if gid else None
-        tag = Tag(1, 1, next(self._tags))
+        tag = Tag(BRIDGE_EPOCH if parsed.envelope.host in self.bridged else 1, 1, next(self._tags))
         leaf = None if known is None else known_leaf(known, parsed.envelope.host)
         (verified,) = self.verifier.judge([parsed], [owner], [leaf], self.clock.now.wall)
         if isinstance(verified, Duplicate):
@@ -529,6 +543,8 @@ def _is_unanswered(row: InboxRow) -> bool:
 def _skipped_events(action: do.Action) -> list[ev.Event]:
     """Return the events that the core gets for a side effect that was skipped because its batch was not stored."""
     match action:
+        case do.Publish() if action.bridge_to:
+            return [ev.Spooled(action.id, "store", FULL)]
         case do.Publish():
             return [ev.PublishNotWritten(action.id, "store", FULL)]
         case do.AtCoordinator(do.Publish(id=publish_id)):

@@ -38,7 +38,18 @@ def with_grants(*grants: str) -> Any:
     ],
 )
 def test_each_grant_allows_its_kinds_and_no_others(grant: str, kinds: str) -> None:
-    free = RECEIPT_KINDS | {"PRESENCE", "PING", "PONG", "ROSTER_ASK", "ROSTER", "TRACE", "TRACED", "QUERY", "RECALL"}
+    free = RECEIPT_KINDS | {
+        "PRESENCE",
+        "PING",
+        "PONG",
+        "ROSTER_ASK",
+        "ROSTER",
+        "TRACE",
+        "TRACED",
+        "QUERY",
+        "RECALL",
+        "DIRECTORY",
+    }
     granted = with_grants(grant)
     assert is_grant(grant)
     assert {kind for kind in Kind if granted.allows("alpha", kind)} == free | set(kinds.split())

@@ -25,7 +25,7 @@ from collections.abc import Callable, Iterable, Mapping
 
 import msgspec
 
-from fleettrio.core.fleet.link import BrokerLink
+from fleettrio.core.fleet.links import Links
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.model.actions import Action, DropBody, KeepBody, RecordInbox, RecordSent, Resolve
@@ -41,7 +41,7 @@ from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.core.state.receipt_queue import ReceiptQueue
 from fleettrio.core.state.recent import Recent
-from fleettrio.ids import Gid, MsgId, Now, Seconds
+from fleettrio.ids import Gid, HostId, MsgId, Now, Seconds
 from fleettrio.wire.envelope import Kind, decode_envelope, default_lifetime_ms, encode_envelope
 from fleettrio.wire.signing import VerifiedEnvelope
 
@@ -322,7 +322,7 @@ class AutoReplier:
         self,
         me: GatewayIdentity,
         roster: Roster,
-        link: BrokerLink,
+        links: Links,
         outbox: Outbox,
         inbox: Inbox,
         depths: Depths,
@@ -330,7 +330,7 @@ class AutoReplier:
     ) -> None:
         self._me = me
         self._roster = roster
-        self._link = link
+        self._links = links
         self._outbox = outbox
         self._inbox = inbox
         self._depths = depths
@@ -379,9 +379,19 @@ class AutoReplier:
         return [RecordSent(row), KeepBody(msg_id, task.sender, body), *self._publish(row, body)]
 
     def session_opened(self, now: Now) -> list[Action]:
-        """Republish the unconfirmed replies, and drop those that have expired or have an outcome."""
+        """Resend the unconfirmed replies that go through the broker."""
+        return self._resend(lambda host: host not in self._roster.bridged, now)
+
+    def resend(self, host: HostId, now: Now) -> list[Action]:
+        """Resend the unconfirmed replies to one host."""
+        return self._resend(lambda other: other == host, now)
+
+    def _resend(self, is_selected: Callable[[HostId], bool], now: Now) -> list[Action]:
+        """Republish unconfirmed replies, and drop those that have expired or have an outcome."""
         actions: list[Action] = []
         for key, (stored, body) in list(self._pending.items()):
+            if not is_selected(stored.to_host):
+                continue
             row = self._outbox.get(key) or stored
             is_unsent = row.state in _UNCONFIRMED_STATES or (row.state is SentState.FAILED and row.said_by == "own")
             if row.expires_at <= now.wall or not is_unsent:
@@ -401,9 +411,8 @@ class AutoReplier:
         return [action for key in keys if key in self._pending for action in self._settle(key, now)]
 
     def _publish(self, row: SentRow, body: bytes) -> list[Action]:
-        if not self._link.is_open:
-            return []
-        return [self._link.publish_sent((row,), decode_envelope(row.header), body)]
+        link = self._links.link_for(row.to_host, row.kind)
+        return [link.publish_sent((row,), decode_envelope(row.header), body)] if link.is_open else []
 
     def _settle(self, key: Key, now: Now) -> list[Action]:
         stored, _ = self._pending.pop(key)

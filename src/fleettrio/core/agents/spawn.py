@@ -270,8 +270,9 @@ class Spawns:
         if self._standalone:
             return [*actions, *self._report_ready(gid, now)]
         self._unannounced.add(gid)
-        local = [row for row in self._open_requests(gid) if row.from_host == self._me.host]
-        return [*actions, *self._finish(local, InboxState.READY, now, detail=entity.name)]
+        brokerless = {self._me.host, *self._roster.bridged}
+        requests = [row for row in self._open_requests(gid) if row.from_host in brokerless]
+        return [*actions, *self._finish(requests, InboxState.READY, now, detail=entity.name)]
 
     def inbox_open(self, gid: Gid, now: Now) -> list[Action]:
         """Announce a new agent and report it ready, now that the broker can route messages to its inbox."""

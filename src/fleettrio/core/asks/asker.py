@@ -221,10 +221,10 @@ class PendingAsks:
         return actions
 
     def session_closed(self) -> None:
-        """Mark all open questions and answers to other hosts as possibly lost."""
-        kinds = (Kind.ASK, Kind.ANSWER)
+        """Mark all open questions and answers that went through the broker as possibly lost."""
+        kinds, unaffected = (Kind.ASK, Kind.ANSWER), {self._me.host, *self._roster.bridged}
         self._maybe_lost = {
-            row.key for row in self._outbox.open_rows() if row.kind in kinds and row.to_host != self._me.host
+            row.key for row in self._outbox.open_rows() if row.kind in kinds and row.to_host not in unaffected
         }
 
     def on_agent_seen(self, before: Entity, event: AgentSeen, now: Now) -> list[Action]:

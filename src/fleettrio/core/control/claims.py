@@ -165,6 +165,8 @@ class Claims:
         """
         if claim.host == self._me.host:
             return claim.holder not in self._roster.entities
+        if claim.host in self._roster.bridged:
+            return False  # its latest directory may have been lost, so the claim can only lapse
         peer = self._roster.peers.get(claim.host)
         if peer is None or peer.roster_rev < 0 or claim.holder in self._roster.remote_entities:
             return False

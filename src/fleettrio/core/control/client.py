@@ -14,7 +14,7 @@ from collections.abc import Callable
 import msgspec
 
 from fleettrio.core.control.server import ControlServer
-from fleettrio.core.fleet.link import BrokerLink
+from fleettrio.core.fleet.links import NOT_LIVE_HINT, Links
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.control_summary import summarise_request
 from fleettrio.core.model.actions import Action, Fail, RecordSent
@@ -38,12 +38,10 @@ LocalHandler = Callable[[VerifiedEnvelope, Now], list[Action]]
 class ImmediateSender:
     """Publishes a fail-fast message, or passes it straight to a handler if its recipient is local."""
 
-    def __init__(
-        self, me: GatewayIdentity, roster: Roster, link: BrokerLink, outbox: Outbox, calls: CallRegistry
-    ) -> None:
+    def __init__(self, me: GatewayIdentity, roster: Roster, links: Links, outbox: Outbox, calls: CallRegistry) -> None:
         self._me = me
         self._roster = roster
-        self._link = link
+        self._links = links
         self._outbox = outbox
         self._calls = calls
 
@@ -54,11 +52,12 @@ class ImmediateSender:
         """
         if host == self._me.host:
             return None
-        if problem := self._link.send_error():
-            return Fail(
-                call, NO_BROKER, problem[0], problem[1], "run `fleettrio status` to check the broker connection"
-            )
-        if is_live and not self._link.is_settling(now) and self._roster.is_offline(host, now.wall):
+        is_bridged = host in self._roster.bridged
+        if problem := self._links.link_for(host, kind).send_error():
+            hint = NOT_LIVE_HINT if is_bridged else "run `fleettrio status` to check the broker connection"
+            return Fail(call, NO_BROKER, problem[0], problem[1], hint)
+        knows_presence = not is_bridged and not self._links.broker.is_settling(now)
+        if is_live and knows_presence and self._roster.is_offline(host, now.wall):
             text = f"{host} is not responding, and {kind} cannot be queued for an offline host"
             return Fail(call, NO_BROKER, "host-silent", text, f"`fleettrio ping {host}`")
         if text := self._roster.unsupported_kind_error(host, kind):
@@ -82,7 +81,7 @@ class ImmediateSender:
             row = msgspec.structs.replace(row, about=summary)
         if host != self._me.host:
             self._outbox.accept(row, now)
-            publish = self._link.publish_sent((row,), envelope, body)
+            publish = self._links.link_for(host, envelope.kind).publish_sent((row,), envelope, body)
             self._calls.add_send(SendCall(call, {key: row}))
             return [publish]
         row = msgspec.structs.replace(row, state=SentState.CONFIRMED)

@@ -25,7 +25,8 @@ import msgspec
 
 from fleettrio.core.control.client import ImmediateSender
 from fleettrio.core.control.server import ControlServer
-from fleettrio.core.fleet.link import BrokerLink, ForControl
+from fleettrio.core.fleet.link import ForControl
+from fleettrio.core.fleet.links import NOT_LIVE, NOT_LIVE_HINT, Links
 from fleettrio.core.model.actions import Action, Fail, Resolve
 from fleettrio.core.model.envelopes import GatewayIdentity, control
 from fleettrio.core.model.handlers import Handlers, TimerHandlers
@@ -91,13 +92,13 @@ class Rpc:
     def __init__(
         self,
         me: GatewayIdentity,
-        link: BrokerLink,
+        links: Links,
         immediate: ImmediateSender,
         timers: Timers,
         control_server: ControlServer,
     ) -> None:
         self._me = me
-        self._link = link
+        self._links = links
         self._immediate = immediate
         self._timers = timers
         self._control_server = control_server
@@ -147,7 +148,7 @@ class Rpc:
         envelope = control(self._me, Kind.RPC, host, trace_id=trace_id, now=now)
         envelope = msgspec.structs.replace(envelope, msg_id=msg_id)
         body = RpcBody(call=RpcCall(name=name, args=args)).to_bytes()
-        return [self._link.publish(ForControl(), envelope, body)]
+        return [self._links.publish(ForControl(), envelope, body)]
 
     def call_ended(self, event: CallEnded, now: Now) -> list[Action]:
         """Cancel the remote calls made for a client call that has ended."""
@@ -164,6 +165,9 @@ class Rpc:
                 return [Fail(event.call, code, reason, response.error, hint)]
             return [Resolve(event.call, RpcResult(response.value))]
 
+        problem = self._links.link_for(event.host, Kind.RPC).send_error()
+        if problem and problem[0] == NOT_LIVE:
+            return [Fail(event.call, NO_BROKER, *problem, NOT_LIVE_HINT)]
         return self.call(
             event.host,
             event.name,
@@ -189,7 +193,7 @@ class Rpc:
     def _cancel(self, msg_id: MsgId, now: Now) -> list[Action]:
         entry = self._pending.pop(msg_id)
         self._timers.cancel(("rpc", msg_id))
-        if not self._link.is_open:
+        if not self._links.link_for(entry.host, Kind.RPC).is_open:
             return []
         return [self._publish(entry.host, msg_id, entry.trace_id, RpcBody(cancel=True), now)]
 
@@ -258,7 +262,7 @@ class Rpc:
 
     def _publish(self, host: HostId, re: MsgId, trace_id: TraceId, body: RpcBody, now: Now) -> Action:
         envelope = control(self._me, Kind.RPC, host, trace_id=trace_id, now=now, re=re)
-        return self._link.publish(ForControl(), envelope, body.to_bytes())
+        return self._links.publish(ForControl(), envelope, body.to_bytes())
 
 
 def _cache(cache: OrderedDict[K, V], key: K, value: V) -> None:

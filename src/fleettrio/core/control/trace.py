@@ -18,7 +18,8 @@ from typing import Any
 
 import msgspec
 
-from fleettrio.core.fleet.link import BrokerLink, ForControl
+from fleettrio.core.fleet.link import ForControl
+from fleettrio.core.fleet.links import Links
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Action, LoadTrace, Resolve
 from fleettrio.core.model.calls import TraceCollected
@@ -38,6 +39,8 @@ from fleettrio.wire.signing import VerifiedEnvelope
 __all__ = ("MAX_ROWS", "Traces", "describe_journal_entry", "describe_received", "describe_sent")
 
 WAIT_S = 2.0
+BRIDGE_WAIT_S = 5.0
+"""Allows for the polling intervals of both couriers."""
 MAX_ROWS = 200
 MAX_READS = 64
 """Maximum number of TRACE requests waiting for the store. Further requests are ignored."""
@@ -58,10 +61,10 @@ class _Call(msgspec.Struct):
 class Traces:
     """Sends TRACE requests, gathers their responses, and answers the TRACE requests of other hosts."""
 
-    def __init__(self, me: GatewayIdentity, roster: Roster, link: BrokerLink, timers: Timers) -> None:
+    def __init__(self, me: GatewayIdentity, roster: Roster, links: Links, timers: Timers) -> None:
         self._me = me
         self._roster = roster
-        self._link = link
+        self._links = links
         self._timers = timers
         self._calls: dict[int, _Call] = {}
         self._reads: dict[int, tuple[HostId, MsgId, TraceId]] = {}
@@ -79,19 +82,22 @@ class Traces:
 
     def _on_client_call(self, event: TraceRequested, now: Now) -> list[Action]:
         others = sorted(self._roster.fleet_hosts - {self._me.host})
-        queried = [host for host in others if self._link.is_open and self._can_answer(host, now)]
+        queried = [host for host in others if self._can_answer(host, now)]
         call = _Call(event.trace_id, set(queried), [host for host in others if host not in queried])
         self._calls[event.call] = call
         if not queried:
             return self._complete(event.call)
-        self._timers.set(("trace", str(event.call)), Seconds(now.mono + WAIT_S))
+        wait_s = WAIT_S if self._roster.bridged.isdisjoint(queried) else BRIDGE_WAIT_S
+        self._timers.set(("trace", str(event.call)), Seconds(now.mono + wait_s))
         requests = [control(self._me, Kind.TRACE, host, trace_id=event.trace_id, now=now) for host in queried]
-        return [self._link.publish(ForControl(), envelope, b"") for envelope in requests]
+        return [self._links.publish(ForControl(), envelope, b"") for envelope in requests]
 
     def _can_answer(self, host: HostId, now: Now) -> bool:
         peer = self._roster.peers.get(host)
         is_supported = peer is None or not peer.kinds or Kind.TRACE in peer.kinds
-        return is_supported and (self._link.is_settling(now) or not self._roster.is_offline(host, now.wall))
+        knows_presence = host not in self._roster.bridged and not self._links.broker.is_settling(now)
+        is_offline = knows_presence and self._roster.is_offline(host, now.wall)
+        return is_supported and not is_offline and self._links.link_for(host, Kind.TRACE).is_open
 
     def on_traced(self, message: VerifiedEnvelope, _: Now) -> list[Action]:
         """Add a host's response to the calls that wait for it, and complete those that have all responses."""
@@ -129,7 +135,7 @@ class Traces:
 
     def _read(self, event: TraceRead, now: Now) -> list[Action]:
         request = self._reads.pop(event.load_id, None)
-        if request is None or not self._link.is_open:
+        if request is None or not self._links.link_for(request[0], Kind.TRACED).is_open:
             return []
         host, msg_id, trace_id = request
         rows = [
@@ -138,7 +144,7 @@ class Traces:
             *(describe_journal_entry(step, self._roster) for step in event.steps),
         ]
         envelope = control(self._me, Kind.TRACED, host, trace_id=trace_id, now=now, re=msg_id)
-        return [self._link.publish(ForControl(), envelope, _encode_response(rows))]
+        return [self._links.publish(ForControl(), envelope, _encode_response(rows))]
 
 
 def _encode_response(rows: Sequence[TraceRow]) -> bytes:

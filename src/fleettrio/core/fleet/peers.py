@@ -6,14 +6,14 @@ Invariants:
 2. If a heartbeat's `rosterRev` differs from the known one, the host's roster is requested after up to 3 s of jitter.
    The request is repeated while the response is missing and the host is online.
 3. A host and its agents are forgotten after 31 days without a heartbeat, or at the operator's request. Its next
-   heartbeat adds it again.
+   heartbeat adds it again. A bridged host is forgotten only on request.
 4. A host can announce only its own gids. An entry for any other gid is acknowledged and ignored.
 """
 
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 from fleettrio.core.fleet.epochs import STALE_EPOCH, format_number
 from fleettrio.core.fleet.link import BrokerLink, ForControl
@@ -26,13 +26,13 @@ from fleettrio.core.model.requests import ForgetRequested
 from fleettrio.core.model.rows import Peer, PeerEntity
 from fleettrio.core.model.timers import Timers, at_wall
 from fleettrio.errors import FAILED
-from fleettrio.ids import Gid, HostId, Now, Seconds, Tag, TraceId, WallMs
+from fleettrio.ids import FleetId, Gid, HostId, Now, Seconds, Tag, TraceId, WallMs
 from fleettrio.wire.bodies import EntityPresence, GatewayPresence, RosterPart
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.gids import HUMAN_SALT, is_name
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("PeerTracker",)
+__all__ = ("PeerTracker", "check_epoch", "valid_entities")
 
 ROSTER_JITTER_S = 3.0
 ROSTER_RETRY_S = 6.0
@@ -97,7 +97,7 @@ class PeerTracker:
         return [*self._on_entry(host, EntityPresence.from_bytes(message.body)), Ack(tag)]
 
     def _on_entry(self, host: HostId, entry: EntityPresence) -> list[Action]:
-        if not self._is_valid_entry(entry, host):
+        if not _is_valid_entry(entry, self._me.fleet_id, host):
             return []
         entity = _peer_entity(host, entry)
         changed, peer = self._roster.apply_entry(entity)
@@ -144,8 +144,7 @@ class PeerTracker:
     def _check_number(self, host: HostId, body: GatewayPresence, now: Now) -> None:
         """Enforce invariant 1. A stored epoch that is too far ahead was accepted under a wrong clock and is ignored."""
         max_epoch = now.wall + MAX_EPOCH_AHEAD_MS
-        if body.epoch > max_epoch:
-            raise Refused(FUTURE_EPOCH, "the sender's epoch is more than a day ahead of this host's clock")
+        check_epoch(body.epoch, now)
         known = self._roster.peers.get(host)
         if known and known.epoch <= max_epoch and (body.epoch, body.seq) < (known.epoch, known.seq):
             raise Refused(STALE_EPOCH, format_number(known.epoch, known.seq))
@@ -153,7 +152,8 @@ class PeerTracker:
     # --- forgetting hosts
 
     def _forget_old(self, now: Now) -> list[Action]:
-        last_seen = {peer.host: peer.heard_at for peer in self._roster.peers.values() if peer.heard_at}
+        peers = (peer for peer in self._roster.peers.values() if peer.host not in self._roster.bridged)
+        last_seen = {peer.host: peer.heard_at for peer in peers if peer.heard_at}
         old = [host for host, at in last_seen.items() if now.wall - at >= FORGET_AFTER_S * 1000]
         if rest := [at for host, at in last_seen.items() if host not in old]:
             self._timers.set(("forget",), Seconds(at_wall(min(rest), now) + FORGET_AFTER_S))
@@ -175,7 +175,7 @@ class PeerTracker:
 
     def request_roster(self, host: HostId, now: Now) -> list[Action]:
         """Send ROSTER_ASK, and schedule a retry in case the host stays online but does not respond."""
-        if not self._link.is_open:
+        if not self._link.is_open or host in self._roster.bridged:
             return []
         self._timers.set(("roster-again", host), Seconds(now.mono + ROSTER_RETRY_S))
         envelope = control(self._me, Kind.ROSTER_ASK, host, trace_id=self._trace_id, now=now)
@@ -198,7 +198,7 @@ class PeerTracker:
         if not is_first and self._next_part.get(host) != (body.roster_rev, body.part):
             return []
         self._next_part[host] = (body.roster_rev, body.part + 1)
-        entities = tuple(_peer_entity(host, entry) for entry in body.entities if self._is_valid_entry(entry, host))
+        entities = valid_entities(body.entities, self._me.fleet_id, host)
         if is_last:
             del self._next_part[host]
             self._timers.cancel(("roster-again", host))
@@ -207,16 +207,23 @@ class PeerTracker:
         actions: list[Action] = [RecordPeerEntities(host, accepted, replace=is_first)]
         return [*actions, RecordPeer(peer)] if peer else actions
 
-    def _is_valid_entry(self, entry: EntityPresence, host: HostId) -> bool:
-        """Return whether the entry's gid belongs to `host` and its name is valid.
 
-        Only the operator is named `human`.
-        """
-        if not entry.lives_on(self._me.fleet_id, host):
-            return False
-        if entry.name == "human":
-            return entry.salt == HUMAN_SALT
-        return is_name(entry.name)
+def check_epoch(epoch: int, now: Now) -> None:
+    """Refuse an epoch that is more than a day ahead of this host's clock."""
+    if epoch > now.wall + MAX_EPOCH_AHEAD_MS:
+        raise Refused(FUTURE_EPOCH, "the sender's epoch is more than a day ahead of this host's clock")
+
+
+def valid_entities(entries: Iterable[EntityPresence], fleet_id: FleetId, host: HostId) -> tuple[PeerEntity, ...]:
+    """Convert the entries that `host` may announce, and ignore the others."""
+    return tuple(_peer_entity(host, entry) for entry in entries if _is_valid_entry(entry, fleet_id, host))
+
+
+def _is_valid_entry(entry: EntityPresence, fleet_id: FleetId, host: HostId) -> bool:
+    """Return whether the entry's gid belongs to `host` and its name is valid. Only the operator is named `human`."""
+    if not entry.lives_on(fleet_id, host):
+        return False
+    return entry.salt == HUMAN_SALT if entry.name == "human" else is_name(entry.name)
 
 
 def _peer_entity(host: HostId, entry: EntityPresence) -> PeerEntity:

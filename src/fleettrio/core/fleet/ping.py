@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import msgspec
 
-from fleettrio.core.fleet.link import BrokerLink, ForControl
+from fleettrio.core.fleet.link import ForControl
+from fleettrio.core.fleet.links import Links
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Action, Fail, RecordPeer, Resolve
 from fleettrio.core.model.calls import PongReceived
@@ -29,22 +30,22 @@ class _Ping(msgspec.Struct, frozen=True):
 class Pings:
     """Sends PINGs for local clients and answers those from other hosts."""
 
-    def __init__(self, me: GatewayIdentity, link: BrokerLink, roster: Roster, *, version: str) -> None:
+    def __init__(self, me: GatewayIdentity, links: Links, roster: Roster, *, version: str) -> None:
         self._me = me
-        self._link = link
+        self._links = links
         self._roster = roster
         self._version = version
         self._pings: dict[int, _Ping] = {}
         self.handlers: Handlers = {PingRequested: self._requested}
 
     def _requested(self, event: PingRequested, now: Now) -> list[Action]:
-        if error := self._link.send_error():
+        if error := self._links.link_for(event.host, Kind.PING).send_error():
             return [Fail(event.call, NO_BROKER, error[0], error[1])]
         at = max([now.wall - 1, *self._pings]) + 1
         self._pings[at] = _Ping(event.call, event.host, now.mono)
         trace_id = TraceId(event.msg_id.replace("-", ""))
         envelope = control(self._me, Kind.PING, event.host, trace_id=trace_id, now=now)
-        return [self._link.publish(ForControl(), envelope, PingBody(at=WallMs(at)).to_bytes())]
+        return [self._links.publish(ForControl(), envelope, PingBody(at=WallMs(at)).to_bytes())]
 
     def on_ping(self, message: VerifiedEnvelope, now: Now) -> list[Action]:
         envelope = message.envelope
@@ -56,7 +57,7 @@ class Pings:
             trust_rev=self._roster.trust_rev,
         )
         answer = control(self._me, Kind.PONG, envelope.host, trace_id=envelope.trace_id, now=now)
-        return [self._link.publish(ForControl(), answer, body.to_bytes())]
+        return [self._links.publish(ForControl(), answer, body.to_bytes())]
 
     def on_pong(self, message: VerifiedEnvelope, now: Now) -> list[Action]:
         body = PongBody.from_bytes(message.body)

@@ -25,7 +25,7 @@ from fleettrio.wire.bodies import EntityPresence, GatewayPresence, RosterPart
 from fleettrio.wire.envelope import Envelope, Kind
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("HeartbeatSender",)
+__all__ = ("HeartbeatSender", "entry_of", "is_encodable")
 
 DEBOUNCE_S = 1.0
 REANNOUNCE_INTERVAL_S = 60.0
@@ -195,7 +195,7 @@ class HeartbeatSender:
         return [self._link.publish(ForHeartbeat(), envelope, data)]
 
     def on_roster_ask(self, message: VerifiedEnvelope, now: Now) -> list[Action]:
-        entities = [entry for e in self._roster.entities.values() if _is_encodable(entry := entry_of(e))]
+        entities = [entry for e in self._roster.entities.values() if is_encodable(entry := entry_of(e))]
         parts = max(1, -(-len(entities) // ENTITIES_PER_PART))
         actions: list[Action] = []
         for part in range(parts):
@@ -232,7 +232,7 @@ def entry_of(entity: Entity) -> EntityPresence:
     )
 
 
-def _is_encodable(entry: EntityPresence) -> bool:
+def is_encodable(entry: EntityPresence) -> bool:
     """Return whether the wire format can encode the entry. `announce` journals those that it cannot."""
     try:
         entry.to_bytes()

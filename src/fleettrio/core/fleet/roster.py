@@ -28,6 +28,7 @@ from fleettrio.core.model.topology import inbox_of
 from fleettrio.ids import Gid, HostId, WallMs
 
 __all__ = (
+    "BRIDGED",
     "HEARTBEAT_INTERVAL_S",
     "MAX_EPOCH_AHEAD_MS",
     "OFFLINE_AFTER_MS",
@@ -43,6 +44,8 @@ E = TypeVar("E", bound=Entity | PeerEntity)
 HEARTBEAT_INTERVAL_S = 5.0
 OFFLINE_AFTER_MS = int(3 * HEARTBEAT_INTERVAL_S * 1000)
 
+BRIDGED = "bridged"
+"""The status shown for a bridged host and its agents, whose real status is not known."""
 MAX_ENTITIES = 4_096
 """Limit per remote host, so that a hostile peer cannot exhaust memory."""
 MAX_REMOVED_NAMES = 4_096
@@ -160,8 +163,11 @@ class Roster:
         remote_entities: Iterable[PeerEntity],
         rev: int,
         fleet_hosts: Iterable[HostId] = (),
+        bridged: frozenset[HostId] = frozenset(),
     ) -> None:
         self._me = me
+        self.bridged = bridged
+        """The hosts that send directories instead of presence (`core.fleet.directory`)."""
         self.fleet_hosts = frozenset(fleet_hosts)
         """The hosts listed in the fleet file, whether or not they have been seen."""
         self.trust_rev = 0
@@ -206,10 +212,10 @@ class Roster:
         return host == self._me.host
 
     def is_offline(self, host: HostId, wall: WallMs) -> bool:
-        """Return whether a remote host has shut down, missed three heartbeats or never been seen."""
+        """Return whether a remote host has shut down, missed three heartbeats, never been seen or is bridged."""
         peer = self.peers.get(host)
         is_online = peer is not None and not peer.has_left and wall - peer.heard_at <= OFFLINE_AFTER_MS
-        return host != self._me.host and not is_online
+        return host in self.bridged or (host != self._me.host and not is_online)
 
     def unsupported_kind_error(self, host: HostId, kind: str) -> str:
         """Return error text if `host` is known not to support this message kind, otherwise an empty string."""
@@ -303,17 +309,28 @@ class Roster:
             choices = ", ".join(sorted(f"{t.name}@{t.host}" for t in found))
             return UnknownRecipient(f"{address!r} matches more than one agent: {choices}", "choose one as NAME@HOST")
         if host in self.unseen_hosts():
-            text = f"cannot resolve {address}: {host} is in the fleet, but no heartbeat has arrived from it yet"
-            return UnknownRecipient(text, f"`fleettrio ping {host}`, or wait a few seconds after `up`")
+            return self._not_seen_yet(address, host)
         suggestions = self._suggest(address, name)
         if host and host not in {self._me.host, *self.fleet_hosts, *self.peers}:
             hosts = ", ".join(sorted({self._me.host, *self.fleet_hosts, *self.peers}))
             hint = f"did you mean {' or '.join(suggestions)}?" if suggestions else f"known hosts: {hosts}"
             return UnknownRecipient(f"unknown host {host!r}", hint)
-        text = f"unknown agent {address!r}"
+        text = f"unknown agent {address!r}" + (f" in the latest directory from {host}" if host in self.bridged else "")
         if suggestions:
             return UnknownRecipient(text, f"did you mean {' or '.join(suggestions)}?")
         return UnknownRecipient(text, "`fleettrio list` shows the known agents", "fleet_list shows the known agents")
+
+    def _not_seen_yet(self, address: str, host: str) -> UnknownRecipient:
+        if host in self.bridged:
+            text = f"cannot resolve {address}: {host} is bridged, and its directory of agents has not arrived yet"
+            return UnknownRecipient(text, self.directory_hint(host))
+        text = f"cannot resolve {address}: {host} is in the fleet, but no heartbeat has arrived from it yet"
+        return UnknownRecipient(text, f"`fleettrio ping {host}`, or wait a few seconds after `up`")
+
+    def directory_hint(self, host: str) -> str:
+        """Say how to obtain the directory of a bridged host."""
+        export = f"`fleettrio-bridge export {self._me.host} --out DIR` on {host}"
+        return f"run `fleettrio-bridge run` on both hosts, or run {export} and apply the files here"
 
     def resolve_local(self, address: str) -> Target | UnknownRecipient:
         """Resolve an address where a wrong guess is harmful, so that a bare name matches only a local entity."""
@@ -443,6 +460,9 @@ class Roster:
         is_first = peer.host not in self._seen_this_session
         self._seen_this_session.add(peer.host)
         return merged, is_first, rev_differs
+
+    def put_peer(self, peer: Peer) -> None:
+        self.peers[peer.host] = peer
 
     def note_refusal(self, host: HostId, *, by_us: str | None = None, by_them: str | None = None) -> Peer:
         peer = self.peers.get(host, Peer(host=host))

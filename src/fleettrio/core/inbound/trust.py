@@ -17,6 +17,7 @@ class Trust:
     """Holds the current fleet file, which lists the trusted hosts and their grants."""
 
     def __init__(self, fleet: Fleet, roster: Roster, inbox: Inbox) -> None:
+        self._fleet_id = fleet.fleet_id
         self.fleet = fleet
         self._roster = roster
         self._inbox = inbox
@@ -25,6 +26,11 @@ class Trust:
 
     def grants(self, host: HostId) -> frozenset[str]:
         return self.fleet.grants(host)
+
+    def bridged_hosts(self) -> list[HostId]:
+        """Return the trusted bridged hosts. There are none if this host joined the fleet after the daemon started."""
+        has_joined = self.fleet.fleet_id == self._fleet_id
+        return [host for host in sorted(self._roster.bridged) if has_joined and _is_trusted(self.fleet, host)]
 
     def changed(self, event: TrustChanged, now: Now) -> list[Action]:
         """Adopt a new fleet file: fail queued messages from revoked hosts and clear outdated refusals.

@@ -264,6 +264,8 @@ class Publish(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     body: bytes
     sent: tuple[SentRow, ...] = ()
     key_record: RecordKey | None = None
+    bridge_to: HostId = HostId("")
+    """If set, the message is spooled as a parcel for this host instead, and the result is `Spooled`."""
 
 
 class Republish(msgspec.Struct, frozen=True):

@@ -6,15 +6,16 @@ event that a peer can cause is legal in every state. Requests from local clients
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Literal
 
 import msgspec
 
 from fleettrio.core.model.actions import StoreAction
 from fleettrio.core.model.drift import Drift
-from fleettrio.core.model.rows import InboxRow, JournalRow, SentRow
+from fleettrio.core.model.rows import BridgeStage, InboxRow, JournalRow, Key, SentRow
 from fleettrio.core.model.topology import QueueOwner
-from fleettrio.ids import Gid, MsgId, Seconds, Tag
+from fleettrio.ids import Gid, HostId, MsgId, Seconds, Tag
 from fleettrio.wire.fleet import Fleet
 from fleettrio.wire.signing import Refusal, VerifiedEnvelope
 
@@ -26,6 +27,8 @@ __all__ = (
     "AgentReserved",
     "AgentSeen",
     "Arrived",
+    "Backlog",
+    "BridgeStatus",
     "ClockAccepted",
     "CloseCause",
     "ControlLocked",
@@ -45,6 +48,7 @@ __all__ = (
     "LinkUnblocked",
     "LoadFailed",
     "Loaded",
+    "ParcelsSeen",
     "ProcessStalled",
     "PromptTyped",
     "PublishNotWritten",
@@ -56,6 +60,7 @@ __all__ = (
     "SessionSeen",
     "SpawnFailed",
     "SpawnReady",
+    "Spooled",
     "StoreFailed",
     "StoreRecovered",
     "TraceRead",
@@ -172,6 +177,42 @@ class FromCoordinator(Event, frozen=True):
     """Wraps an event from the coordinator's broker session, to distinguish it from the fleet's."""
 
     event: Event
+
+
+# --- the bridge ---------------------------------------------------------------------------------
+
+
+class Spooled(Event, frozen=True):
+    """A publish to a bridged host has a result: `confirmed`, `outcome-unknown`, or the reason why it failed."""
+
+    id: int
+    result: str
+    detail: str = ""
+
+
+class ParcelsSeen(Event, frozen=True):
+    """The parcels of these sent messages were found at these stages."""
+
+    stages: tuple[tuple[Key, BridgeStage], ...]
+
+
+class Backlog(msgspec.Struct, frozen=True):
+    """The parcels for one host that have been neither pushed nor exported."""
+
+    count: int = 0
+    bytes: int = 0
+
+
+class BridgeStatus(Event, frozen=True, kw_only=True):
+    """The state of the bridge root changed."""
+
+    is_live: bool = False
+    """The courier has polled the rendezvous within the last 15 s. The other host may still be down."""
+    backlog: Mapping[HostId, Backlog] = msgspec.field(default_factory=dict)
+    unknown_senders: tuple[str, ...] = ()
+    """The hosts whose parcels are left unread until they are in both the fleet file and `[bridge] hosts`."""
+    error: str = ""
+    """The reason why the root cannot be read or written."""
 
 
 # --- trust and time -----------------------------------------------------------------------------

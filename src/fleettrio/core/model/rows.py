@@ -18,6 +18,7 @@ __all__ = (
     "CALL",
     "DEFERRED",
     "ENDED",
+    "BridgeStage",
     "Claim",
     "Entity",
     "InboxRow",
@@ -169,6 +170,15 @@ class SentState(enum.StrEnum):
     FAILED = "failed"
     READY = "ready"
     DONE = "done"
+
+
+class BridgeStage(enum.StrEnum):
+    """How far a message to a bridged host is known to have travelled. None of these implies delivery."""
+
+    SPOOLED = "spooled"
+    EXPORTED = "exported"
+    ACCEPTED = "accepted"
+    """Stored by the rendezvous."""
 
 
 class SentRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):

@@ -19,7 +19,7 @@ from fleettrio.core.model.rows import (
     Spawnable,
     SpawnRow,
 )
-from fleettrio.ids import TraceId, WallMs
+from fleettrio.ids import HostId, TraceId, WallMs
 from fleettrio.wire.fleet import Fleet
 
 __all__ = ("CoordinatorSettings", "InboxLimits", "RestoredState", "Settings")
@@ -69,6 +69,8 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     """When the operator was last active (`core.notify.operator`)."""
     notify_on: tuple[str, ...] = ()
     """The events that the operator wants to be notified of (`core.notify.operator`)."""
+    bridged: frozenset[HostId] = frozenset()
+    """The hosts that are reached through the bridge instead of the broker."""
     coordinator: CoordinatorSettings | None = None
     coordinator_error: str = ""
     """The reason why a configured coordinator cannot be used."""

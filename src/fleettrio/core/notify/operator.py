@@ -175,7 +175,8 @@ class OperatorAlerts:
         self._expect_heartbeat(peer.host, peer.heard_at, now)
 
     def _expect_heartbeat(self, host: HostId, heard_at: WallMs, now: Now) -> None:
-        self._timers.set(("silent", host), at_wall(WallMs(heard_at + OFFLINE_AFTER_MS + 1), now))
+        if host not in self._roster.bridged:
+            self._timers.set(("silent", host), at_wall(WallMs(heard_at + OFFLINE_AFTER_MS + 1), now))
 
     def _on_timeout(self, host: HostId, now: Now) -> list[Action]:
         peer = self._roster.peers.get(host)

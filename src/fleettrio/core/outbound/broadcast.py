@@ -15,14 +15,17 @@ Invariants:
 4. One publish result applies to all remote rows. A nack is partial: one inbox was full, but the others have the
    message. No row fails; the members' hosts are queried, and a retry sends identical bytes.
 5. A worker may not broadcast. Each receiving host decides whether the sending host may (the `broadcast` grant).
+6. Each bridged host gets one parcel, which it delivers to its own members. That result applies only to their rows.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable, Sequence
+
 import msgspec
 
 from fleettrio._accel import leaf_of
-from fleettrio.core.fleet.link import BrokerLink, LinkState
+from fleettrio.core.fleet.links import Links
 from fleettrio.core.fleet.roster import Roster, Target
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.model.actions import Action, Fail, RecordSent
@@ -61,19 +64,22 @@ class Broadcasts:
         self,
         me: GatewayIdentity,
         roster: Roster,
-        link: BrokerLink,
+        links: Links,
         inbox: Inbox,
         outbox: Outbox,
         outbound: Sender,
         calls: CallRegistry,
+        *,
+        bridged_hosts: Callable[[], Sequence[HostId]],
     ) -> None:
         self._me = me
         self._roster = roster
-        self._link = link
+        self._links = links
         self._inbox = inbox
         self._outbox = outbox
         self._outbound = outbound
         self._calls = calls
+        self._bridged_hosts = bridged_hosts
         self.handlers: Handlers = {BroadcastRequested: self.send, BroadcastRetryRequested: self.retry}
 
     def send(self, event: BroadcastRequested, now: Now) -> list[Action]:
@@ -200,23 +206,33 @@ class Broadcasts:
 
     def _publish(self, rows: tuple[SentRow, ...], envelope: Envelope, body: bytes, now: Now) -> list[Action]:
         """Record the parent and remote rows, in the same transaction as the local rows, and then publish."""
-        if unavailable := self._link.send_error():
-            is_local_only = self._link.state is LinkState.STANDALONE and len(rows) == 1
-            if is_local_only:  # no broker is configured and there are no remote members
+        bridged, trusted = self._roster.bridged, self._bridged_hosts()
+        actions = self._to_broker(tuple(row for row in rows if row.to_host not in bridged), envelope, body, now)
+        for host in sorted(bridged):
+            members = tuple(row for row in rows if row.to_host == host)
+            if host in trusted:
+                actions += [self._record(row, now) for row in members]
+                actions.append(self._links.link_for(host, envelope.kind).publish_sent(members, envelope, body))
+            else:
+                actions += [a for row in members for a in self._fail(row, "recipient-gone", now, f"{host} is revoked")]
+        return actions
+
+    def _to_broker(self, rows: tuple[SentRow, ...], envelope: Envelope, body: bytes, now: Now) -> list[Action]:
+        broker = self._links.broker
+        if unavailable := broker.send_error():
+            if broker.is_standalone and len(rows) == 1:  # no member needs a broker
                 done = msgspec.structs.replace(rows[0], state=SentState.DONE, said_by="own", at=now.wall)
-                return [self._record_final(done, now)]
+                return [self._record(done, now)]
             return [action for row in rows for action in self._fail(row, unavailable[0], now, unavailable[1])]
-        for row in rows:
-            self._outbox.accept(row, now)
-        return [*(RecordSent(row) for row in rows), self._link.publish_sent(rows, envelope, body)]
+        return [*(self._record(row, now) for row in rows), broker.publish_sent(rows, envelope, body)]
 
     def _fail(self, row: SentRow, reason: str, now: Now, detail: str = "") -> list[Action]:
         failed = msgspec.structs.replace(
             row, state=SentState.FAILED, reason=reason, detail=detail, said_by="own", at=now.wall
         )
-        return [self._record_final(failed, now)]
+        return [self._record(failed, now)]
 
-    def _record_final(self, row: SentRow, now: Now) -> RecordSent:
+    def _record(self, row: SentRow, now: Now) -> RecordSent:
         self._outbox.accept(row, now)
         return RecordSent(row)
 

@@ -1,8 +1,8 @@
-"""Route each outgoing message to a local inbox or to a broker.
+"""Route each outgoing message to a local inbox, a broker or the bridge.
 
 Invariants:
 1. A local recipient receives the message directly, without a broker. For any other recipient, the message is published
-   with the recipient's gid as routing key, to the broker that carries its kind.
+   with the recipient's gid as routing key, on the link that `core.fleet.links` selects.
 2. If no route is available, the message is recorded as failed immediately. It is not queued for later.
 3. An idempotency key is recorded in the same transaction as its messages.
 """
@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import msgspec
 
-from fleettrio.core.fleet.link import BrokerLink
+from fleettrio.core.fleet.links import Links
 from fleettrio.core.fleet.roster import Roster, Target
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.inbound.loop_guard import LoopGuard
@@ -22,7 +22,7 @@ from fleettrio.core.model.rows import Key, SentRow, SentState
 from fleettrio.core.outbound.idempotency import IdempotencyKeys
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.ids import Now
-from fleettrio.wire.envelope import Envelope, Kind, encode_envelope
+from fleettrio.wire.envelope import Envelope, encode_envelope
 from fleettrio.wire.signing import VerifiedEnvelope
 
 __all__ = ("Router",)
@@ -35,28 +35,21 @@ class Router:
         self,
         me: GatewayIdentity,
         roster: Roster,
-        link: BrokerLink,
+        links: Links,
         inbox: Inbox,
         outbox: Outbox,
         calls: CallRegistry,
         loop_guard: LoopGuard,
         keys: IdempotencyKeys,
-        *,
-        coordinator_link: BrokerLink,
     ) -> None:
         self._me = me
         self._roster = roster
-        self._link = link
+        self._links = links
         self._inbox = inbox
         self._outbox = outbox
         self._calls = calls
         self._loop_guard = loop_guard
         self._keys = keys
-        self._coordinator_link = coordinator_link
-
-    def link_for(self, kind: str) -> BrokerLink:
-        """Return the link to the broker that carries messages of `kind`."""
-        return self._coordinator_link if kind == Kind.COORD else self._link
 
     def dispatch(
         self, call: int, messages: list[tuple[Target, Envelope]], body: bytes, keyed: RecordKey | None, now: Now
@@ -91,7 +84,7 @@ class Router:
         self, row: SentRow, envelope: Envelope, body: bytes, keyed: RecordKey | None, now: Now
     ) -> tuple[SentRow, list[Action]]:
         """Publish the message, or record it as failed if its broker is unavailable."""
-        link = self.link_for(row.kind)
+        link = self._links.link_for(row.to_host, row.kind)
         if unavailable := link.send_error():
             return _failed(row, unavailable[0], now, unavailable[1])
         self._outbox.accept(row, now)

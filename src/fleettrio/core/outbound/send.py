@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable
 import msgspec
 
 from fleettrio.core.control.claims import no_such_arbiter, split_key
-from fleettrio.core.fleet.link import BrokerLink
+from fleettrio.core.fleet.links import NOT_LIVE, NOT_LIVE_HINT, Links
 from fleettrio.core.fleet.roster import Roster, Target, UnknownRecipient
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.inbound.loop_guard import LoopGuard
@@ -60,9 +60,9 @@ def _recipient_gone(call: int, text: str) -> Fail:
 class Recipients:
     """Validates send requests and resolves their addresses."""
 
-    def __init__(self, roster: Roster, link: BrokerLink, body_limit: int) -> None:
+    def __init__(self, roster: Roster, links: Links, body_limit: int) -> None:
         self._roster = roster
-        self._link = link
+        self._links = links
         self._body_limit = body_limit
 
     def resolve(self, event: SendRequested) -> list[Target] | Fail:
@@ -89,13 +89,25 @@ class Recipients:
 
         The check is skipped early in a broker session, when presence is not yet known.
         """
-        if self._link.is_settling(now):
+        if bridged := next((target.host for target in targets if target.host in self._roster.bridged), None):
+            text = f"{bridged} is bridged, so it is never known to be online"
+            return Fail(call, NO_BROKER, NOT_LIVE, text, "omit --live to queue the message for the bridge")
+        if self._links.broker.is_settling(now):
             return None
         host = next((target.host for target in targets if self._roster.is_offline(target.host, now.wall)), None)
         if host is None:
             return None
         text = f"host {host} is not responding, and a live send requires it to be online"
         return Fail(call, NO_BROKER, "host-silent", text, "omit --live to queue the message until the host is back")
+
+    def check_claim(self, event: SendRequested, targets: list[Target]) -> Fail | None:
+        """Return an error if a bridged recipient would need the courier to acquire the claim, and none is connected."""
+        arbiter, _ = split_key(event.claim)
+        for target in targets:
+            problem = self._links.link_for(target.host, Kind.RPC).send_error()
+            if problem and problem[0] == NOT_LIVE and target.host != arbiter:
+                return Fail(event.call, NO_BROKER, *problem, NOT_LIVE_HINT)
+        return None
 
     def check_body(self, call: int, body: bytes) -> Fail | None:
         """Return an error if `body` cannot be sent, for example because it is empty or too large."""
@@ -126,7 +138,7 @@ class Sender:
         self,
         me: GatewayIdentity,
         roster: Roster,
-        link: BrokerLink,
+        links: Links,
         inbox: Inbox,
         outbox: Outbox,
         reconciler: Reconciler,
@@ -135,23 +147,20 @@ class Sender:
         loop_guard: LoopGuard,
         body_limit: int,
         *,
-        coordinator_link: BrokerLink,
         on_reply: Callable[[InboxRow, Now], list[Action]],
     ) -> None:
         self._me = me
         self._calls = calls
         self._roster = roster
-        self._link = link
+        self._links = links
         self._inbox = inbox
         self._outbox = outbox
         self._reconciler = reconciler
         self._depths = depths
-        self.recipients = Recipients(roster, link, body_limit)
+        self.recipients = Recipients(roster, links, body_limit)
         self._on_reply = on_reply
         self.keys = IdempotencyKeys(roster, outbox, calls)
-        self.router = Router(
-            me, roster, link, inbox, outbox, calls, loop_guard, self.keys, coordinator_link=coordinator_link
-        )
+        self.router = Router(me, roster, links, inbox, outbox, calls, loop_guard, self.keys)
 
     # --- client requests
 
@@ -164,6 +173,8 @@ class Sender:
             return [targets]
         sender = self._roster.entities[event.sender]
         if event.live and (error := self.recipients.check_online(event.call, targets, now)):
+            return [error]
+        if event.claim and (error := self.recipients.check_claim(event, targets)):
             return [error]
         keyed = RecordKey(event.key, event.sender, event.msg_ids) if event.key else None
         step = event.step or self.next_hop(sender)
@@ -266,7 +277,7 @@ class Sender:
             latest, actions = self.router.deliver_locally(reopened, envelope, row.header, event.body, now)
             self._calls.add_send(SendCall(event.call, {key: self._outbox.get(key) or latest}))
             return actions
-        link = self.router.link_for(row.kind)
+        link = self._links.link_for(row.to_host, row.kind)
         if problem := link.send_error():
             return [Fail(event.call, NO_BROKER, problem[0], problem[1], "run `fleettrio status` to check the broker")]
         self._outbox.accept(reopened, now)
@@ -339,6 +350,6 @@ class Sender:
         row = self._outbox.get(key) or row
         if not row.is_deferred:
             return []
-        if target.host != self._me.host and (problem := self._link.send_error()):
+        if target.host != self._me.host and (problem := self._links.link_for(target.host, row.kind).send_error()):
             return self._outbox.fail(key, problem[0], problem[1], now)
         return self.router.dispatch(NO_CALL, [(target, decode_envelope(row.header))], body, None, now)

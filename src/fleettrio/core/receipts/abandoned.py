@@ -11,13 +11,14 @@ from __future__ import annotations
 
 import msgspec
 
-from fleettrio.core.fleet.link import BrokerLink, ForAbandon
+from fleettrio.core.fleet.link import ForAbandon
+from fleettrio.core.fleet.links import Links
 from fleettrio.core.model.actions import Action
 from fleettrio.core.model.envelopes import GatewayIdentity, control
 from fleettrio.core.model.handlers import CoreCallbacks
 from fleettrio.core.model.rows import Key, SentRow
 from fleettrio.core.state.outbox import Outbox
-from fleettrio.ids import Now, TurnId
+from fleettrio.ids import HostId, Now, TurnId
 from fleettrio.wire.bodies import TurnNotice
 from fleettrio.wire.envelope import Kind
 
@@ -27,9 +28,9 @@ __all__ = ("AbandonNotifier",)
 class AbandonNotifier:
     """Sends ABANDONED notices until the broker confirms them."""
 
-    def __init__(self, me: GatewayIdentity, link: BrokerLink, outbox: Outbox, *, callbacks: CoreCallbacks) -> None:
+    def __init__(self, me: GatewayIdentity, links: Links, outbox: Outbox, *, callbacks: CoreCallbacks) -> None:
         self._me = me
-        self._link = link
+        self._links = links
         self._outbox = outbox
         self._pending: dict[Key, SentRow] = {}
         self._callbacks = callbacks
@@ -45,6 +46,11 @@ class AbandonNotifier:
         """Resend all unconfirmed notices."""
         return [action for row in list(self._pending.values()) for action in self._send(row, now)]
 
+    def resend(self, host: HostId, now: Now) -> list[Action]:
+        """Resend the unconfirmed notices for one host."""
+        rows = [row for row in self._pending.values() if row.to_host == host]
+        return [action for row in rows for action in self._send(row, now)]
+
     def on_publish_result(self, purpose: ForAbandon, result: str, now: Now) -> list[Action]:
         """Clear a pending notice if the broker confirmed it. Otherwise it is resent in the next session."""
         row = self._pending.pop(purpose.key, None) if result == "confirmed" else None
@@ -55,9 +61,9 @@ class AbandonNotifier:
         if row.expires_at <= now.wall:
             del self._pending[key]
             return self._outbox.abandon_confirmed(row, now)
-        if not self._link.is_open:
+        if not self._links.link_for(row.to_host, Kind.ABANDONED).is_open:
             return []
         envelope = control(self._me, Kind.ABANDONED, row.to_host, trace_id=row.trace_id, now=now, re=row.msg_id)
         body = TurnNotice(gid=row.gid, reason=row.reason, at=row.at)
         envelope = msgspec.structs.replace(envelope, turn_id=TurnId(row.turn_id))
-        return [self._link.publish(ForAbandon(key), envelope, body.to_bytes())]
+        return [self._links.publish(ForAbandon(key), envelope, body.to_bytes())]

@@ -58,14 +58,17 @@ class ConfirmHandler:
 
     def on_not_written(self, event: PublishNotWritten, now: Now) -> list[Action]:
         """Fail a publish that was never written to the broker connection."""
-        purpose = self._link.complete(event.id)
-        if event.reason == STORE:
+        return self.not_written(self._link.complete(event.id), event.reason, event.detail, now)
+
+    def not_written(self, purpose: Purpose | None, reason: str, detail: str, now: Now) -> list[Action]:
+        """Fail a publish that never left this host."""
+        if reason == STORE:
             keys = purpose.keys if isinstance(purpose, ForSent) else ()
-            actions = self._callbacks.publish_not_recorded(keys, event.detail, now)
-            return actions if keys else [*actions, *self.apply_result(purpose, event.reason, "", now)]
+            actions = self._callbacks.publish_not_recorded(keys, detail, now)
+            return actions if keys else [*actions, *self.apply_result(purpose, reason, "", now)]
         if isinstance(purpose, ForSent):
-            return self._fail(purpose, event.reason, event.detail, now)
-        return self.apply_result(purpose, event.reason, "", now)
+            return self._fail(purpose, reason, detail, now)
+        return self.apply_result(purpose, reason, "", now)
 
     def on_settled(self, event: PublishSettled, now: Now) -> list[Action]:
         """Apply the result of a publish."""

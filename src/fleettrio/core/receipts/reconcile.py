@@ -5,6 +5,8 @@ QUERY asks a host for the status of messages, RECALL asks it to cancel them, and
 A RECALL that is unresolved after a minute is repeated with exponential backoff, because the request or its answer may
 have hit a full queue and a session can last for weeks. A QUERY about an open question or answer is repeated too: after
 a connection failure, it is the only way for the waiting caller to learn that the message was lost.
+
+A RECALL to a bridged host is spooled once, because its answer may take days.
 """
 
 from __future__ import annotations
@@ -13,7 +15,8 @@ from collections.abc import Callable, Sequence
 
 import msgspec
 
-from fleettrio.core.fleet.link import BrokerLink, ForControl
+from fleettrio.core.fleet.link import ForControl
+from fleettrio.core.fleet.links import Links
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.inbound.intake import LEDGER_LOST
@@ -29,7 +32,7 @@ from fleettrio.core.inbound.tombstones import (
 from fleettrio.core.model.actions import Action, AppendJournal, RecordInbox
 from fleettrio.core.model.envelopes import GatewayIdentity, control
 from fleettrio.core.model.handlers import TimerHandlers
-from fleettrio.core.model.rows import InboxRow, InboxState, SentRow
+from fleettrio.core.model.rows import InboxRow, InboxState, Key, SentRow
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.state.loader import RowLoader
 from fleettrio.core.state.outbox import PARTLY, Outbox
@@ -38,11 +41,13 @@ from fleettrio.ids import Gid, HostId, Leaf, MsgId, Now, Seconds, TraceId, WallM
 from fleettrio.wire.bodies import Outcome, OutcomeEntry, Question, QuestionItem
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.gids import msg_id_wall_ms
-from fleettrio.wire.signing import VerifiedEnvelope
+from fleettrio.wire.signing import SKEW_MS, VerifiedEnvelope
 
 __all__ = ("LIVE_KINDS", "Reconciler")
 
 RECALL_FIRST_S, LIVE_FIRST_S, MAX_RETRY_S = 60.0, 5.0, 3_600.0
+LEDGER_KEPT_MS = 48 * 60 * 60 * 1000
+"""The minimum time for which the store keeps a ledger row."""
 LIVE_KINDS = frozenset({Kind.ASK, Kind.ANSWER})
 """Message kinds for which a caller is blocked waiting."""
 
@@ -53,7 +58,7 @@ class Reconciler:
     def __init__(
         self,
         me: GatewayIdentity,
-        link: BrokerLink,
+        links: Links,
         roster: Roster,
         inbox: Inbox,
         outbox: Outbox,
@@ -65,8 +70,9 @@ class Reconciler:
         self._timers = timers
         self._retry_delays: dict[tuple[str, HostId], float] = {}
         """The next retry delay for each timer name and host."""
+        self._spooled_recalls: dict[HostId, set[Key]] = {}
         self._me = me
-        self._link = link
+        self._links = links
         self._roster = roster
         self._inbox = inbox
         self._outbox = outbox
@@ -103,8 +109,17 @@ class Reconciler:
 
     def recall(self, host: HostId, now: Now) -> list[Action]:
         """Send a RECALL for the messages to `host` that are marked for recall."""
+        if host in self._roster.bridged:
+            rows, spooled = self._outbox.to_recall(host), self._spooled_recalls.get(host, set())
+            self._spooled_recalls[host] = {row.key for row in rows}
+            return self._send_request(Kind.RECALL, host, [row for row in rows if row.key not in spooled], now)
         self._retry_delays["recall", host] = RECALL_FIRST_S
         return self._recall(host, now)
+
+    def recall_again(self, host: HostId, now: Now) -> list[Action]:
+        """Spool every outstanding recall for a bridged host, because an earlier attempt may have failed."""
+        self._spooled_recalls.pop(host, None)
+        return self.recall(host, now)
 
     def _recall(self, host: HostId, now: Now) -> list[Action]:
         actions = self._send_request(Kind.RECALL, host, self._outbox.to_recall(host), now)
@@ -134,14 +149,14 @@ class Reconciler:
         return self._send_request(Kind.QUERY, row.to_host, [row], now) if row and row.reason == PARTLY else []
 
     def _send_request(self, kind: Kind, host: HostId, rows: list[SentRow], now: Now) -> list[Action]:
-        if host == self._me.host or not self._link.is_open:
+        if host == self._me.host or not self._links.link_for(host, kind).is_open:
             return []
         actions: list[Action] = []
         for start in range(0, len(rows), MAX_RECEIPTS_PER_BATCH):
             batch = rows[start : start + MAX_RECEIPTS_PER_BATCH]
             items = tuple(QuestionItem(msg_id=r.msg_id, gid=r.gid, leaf=r.leaf, expires_at=r.expires_at) for r in batch)
             envelope = control(self._me, kind, host, trace_id=batch[0].trace_id, now=now)
-            actions.append(self._link.publish(ForControl(), envelope, Question(items=items).to_bytes()))
+            actions.append(self._links.publish(ForControl(), envelope, Question(items=items).to_bytes()))
         return actions
 
     # --- answering requests
@@ -172,7 +187,7 @@ class Reconciler:
                 found = self._inbox.ledger.get((MsgId(item.msg_id), Gid(item.gid))) or loaded  # a list may repeat an id
                 row = self._visible_row(item, found, host)
                 can_mark = found is None or (row is None and _may_be_marked(found, host))
-                if can_mark and not self._predates_store(item, host):
+                if can_mark and not self._predates_store(item, host) and not self._may_be_pruned(item, host, now):
                     if not self._recall_limiter.try_consume(host, now.wall):
                         outcomes.append(self._outcome(item, None, host, now, RECALL_LIMIT))
                         continue
@@ -203,6 +218,11 @@ class Reconciler:
     def _predates_store(self, item: QuestionItem, host: HostId) -> bool:
         return self._inbox.intake.predates_store(msg_id_wall_ms(MsgId(item.msg_id)), host)
 
+    def _may_be_pruned(self, item: QuestionItem, host: HostId, now: Now) -> bool:
+        """Return whether a recall took so long to cross the bridge that a missing row proves nothing."""
+        kept_until = max(item.expires_at, msg_id_wall_ms(MsgId(item.msg_id)) + LEDGER_KEPT_MS)
+        return host in self._roster.bridged and now.wall > kept_until + SKEW_MS
+
     def _outcome(
         self, item: QuestionItem, row: InboxRow | None, host: HostId, now: Now, absent_reason: str = ""
     ) -> OutcomeEntry:
@@ -225,7 +245,7 @@ class Reconciler:
         if not outcomes:
             return []
         envelope = control(self._me, Kind.OUTCOME, host, trace_id=trace_id, now=now, re=MsgId(outcomes[0].msg_id))
-        return [self._link.publish(ForControl(), envelope, Outcome(fates=tuple(outcomes)).to_bytes())]
+        return [self._links.publish(ForControl(), envelope, Outcome(fates=tuple(outcomes)).to_bytes())]
 
 
 def _may_be_marked(row: InboxRow, host: HostId) -> bool:

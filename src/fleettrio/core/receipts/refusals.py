@@ -19,7 +19,8 @@ from collections import Counter
 from collections.abc import Callable
 
 from fleettrio.core.fleet.epochs import STALE_EPOCH
-from fleettrio.core.fleet.link import BrokerLink, ForControl
+from fleettrio.core.fleet.link import ForControl
+from fleettrio.core.fleet.links import Links
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Ack, Action, AppendJournal, RecordPeer, Reject
 from fleettrio.core.model.envelopes import GatewayIdentity, control
@@ -27,14 +28,14 @@ from fleettrio.core.model.events import RefusedArrival
 from fleettrio.core.model.topology import InboxQueue, QueueOwner, RosterQueue
 from fleettrio.core.receipts.incoming import TRUST_REASONS
 from fleettrio.core.state.outcomes import REFUSED
-from fleettrio.ids import Gid, HostId, Leaf, Now, Seconds, Tag, TraceId
+from fleettrio.ids import BRIDGE_EPOCH, Gid, HostId, Leaf, Now, Seconds, Tag, TraceId
 from fleettrio.wire.bodies import Failed
 from fleettrio.wire.envelope import RECEIPT_KINDS, Envelope, Kind
 from fleettrio.wire.signing import Refusal
 
 __all__ = ("Refusals",)
 
-_NEVER_REPORTED = RECEIPT_KINDS | {Kind.PRESENCE, Kind.PONG, Kind.TRACED, Kind.ROSTER, Kind.ROSTER_ASK}
+_NEVER_REPORTED = RECEIPT_KINDS | {Kind.PRESENCE, Kind.PONG, Kind.TRACED, Kind.ROSTER, Kind.ROSTER_ASK, Kind.DIRECTORY}
 UNTRUSTED_INTERVAL_S = 1.0
 MAX_UNKNOWN_HOSTS = 64
 """Maximum number of peers known only through refusals. Anyone with a broker login can invent host names."""
@@ -50,13 +51,13 @@ class Refusals:
     def __init__(
         self,
         me: GatewayIdentity,
-        link: BrokerLink,
+        links: Links,
         roster: Roster | None,
         on_untrusted_request: Callable[[Now], None] | None,
     ) -> None:
         self._on_untrusted_request = on_untrusted_request
         self._me = me
-        self._link = link
+        self._links = links
         self._roster = roster
         self._last_reported: dict[str, Seconds] = {}
         self.by_reason: Counter[str] = Counter()
@@ -81,7 +82,7 @@ class Refusals:
         is_untrusted = envelope is not None and envelope.kind == Kind.ROSTER_ASK and refusal.reason in TRUST_REASONS
         if is_untrusted and self._on_untrusted_request:
             self._on_untrusted_request(now)
-        if envelope is not None and refusal.leaf is not None and self._should_report(refusal, envelope, now):
+        if envelope is not None and refusal.leaf is not None and self._should_report(tag, refusal, envelope, now):
             # Name the inbox that received it, so that a misrouted copy cannot fail the original message.
             gid = owner.gid if isinstance(owner, InboxQueue) else self._me.gid
             if refusal.reason == STALE_EPOCH:
@@ -105,10 +106,12 @@ class Refusals:
             return [RecordPeer(self._roster.note_offset(envelope.host, envelope.ts - now.wall))]
         return []
 
-    def _should_report(self, refusal: Refusal, envelope: Envelope, now: Now) -> bool:
+    def _should_report(self, tag: Tag, refusal: Refusal, envelope: Envelope, now: Now) -> bool:
         is_stale = refusal.reason == STALE_EPOCH
-        if envelope.host == self._me.host or not self._link.is_open:
+        if envelope.host == self._me.host or not self._links.link_for(envelope.host, Kind.FAILED).is_open:
             return False
+        if envelope.host in self._links.bridge.hosts and tag.epoch != BRIDGE_EPOCH:
+            return False  # otherwise any broker login could fill the spool by naming a bridged host
         if envelope.kind in _NEVER_REPORTED and not is_stale:
             return False
         if refusal.signature_good and not is_stale:
@@ -132,4 +135,4 @@ class Refusals:
         receipt = control(
             self._me, Kind.FAILED, HostId(envelope.host), trace_id=envelope.trace_id, now=now, re=envelope.msg_id
         )
-        return self._link.publish(ForControl(), receipt, body.to_bytes())
+        return self._links.publish(ForControl(), receipt, body.to_bytes())

@@ -25,7 +25,7 @@ from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Action, AppendJournal, RecordSent
 from fleettrio.core.model.calls import AWAITING_CONFIRM, CallRegistry
 from fleettrio.core.model.handlers import CoreCallbacks
-from fleettrio.core.model.rows import AUTO, Key, SentRow, SentState
+from fleettrio.core.model.rows import AUTO, BridgeStage, Key, SentRow, SentState
 from fleettrio.core.model.timers import EARLIEST, Timers, at_wall
 from fleettrio.core.state.outcomes import (
     PROGRESS_STATES,
@@ -81,6 +81,7 @@ class Outbox:
         self._timers = timers
         self._progress: dict[Key, tuple[str, str]] = {}
         """The note and detail from each row's latest QUERY response. They are displayed but not stored."""
+        self._bridge_stages: dict[Key, BridgeStage] = {}
         self._callbacks = callbacks
         self._roster = roster
 
@@ -116,6 +117,14 @@ class Outbox:
     def progress_detail(self, key: Key) -> str:
         return self._progress.get(key, ("", ""))[1]
 
+    def bridge_stage(self, key: Key) -> BridgeStage | None:
+        """Return how far the parcel of an open message has travelled, or None if it has no known parcel."""
+        return self._bridge_stages.get(key)
+
+    def set_bridge_stage(self, key: Key, stage: BridgeStage) -> None:
+        if key in self.rows:
+            self._bridge_stages[key] = stage
+
     def open_rows(self) -> Iterator[SentRow]:
         return (r for r in self.rows.values() if is_open(r))
 
@@ -144,6 +153,7 @@ class Outbox:
 
     def _drop_open(self, key: Key) -> None:
         self._progress.pop(key, None)
+        self._bridge_stages.pop(key, None)
         self._timers.cancel(("bound", *key))
 
     def _arm(self, row: SentRow, now: Now, not_before: Seconds = EARLIEST) -> None:

@@ -19,7 +19,8 @@ from collections.abc import Mapping
 
 import msgspec
 
-from fleettrio.core.fleet.link import BrokerLink, ForReceipt
+from fleettrio.core.fleet.link import ForReceipt
+from fleettrio.core.fleet.links import Links
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Action, AtCoordinator, Publish
 from fleettrio.core.model.envelopes import GatewayIdentity, control
@@ -100,7 +101,7 @@ class ReceiptQueue:
     def __init__(
         self,
         me: GatewayIdentity,
-        link: BrokerLink,
+        links: Links,
         timers: Timers,
         roster: Roster,
         *,
@@ -108,7 +109,7 @@ class ReceiptQueue:
         callbacks: CoreCallbacks,
     ) -> None:
         self._me = me
-        self._link = link
+        self._links = links
         self._timers = timers
         self._roster = roster
         self._by_kind = by_kind
@@ -197,7 +198,7 @@ class ReceiptQueue:
 
     def _flush_host(self, host: HostId, now: Now) -> list[Action]:
         pending = self._pending.get(host)
-        if not pending or host in self._in_flight or not self._link.is_open:
+        if not pending or host in self._in_flight or not self._links.link_for(host, Kind.OUTCOME).is_open:
             return []
         first = next(iter(pending.values()))
         rows = (
@@ -213,20 +214,20 @@ class ReceiptQueue:
             notice = TurnNotice(gid=first.gid, reason=first.detail[:64], at=first.at)
             envelope = control(self._me, kind, host, trace_id=first.trace_id, now=now, re=first.msg_id)
             envelope = msgspec.structs.replace(envelope, turn_id=TurnId(first.turn_id))
-            return self._link.publish(purpose, envelope, notice.to_bytes())
+            return self._links.publish(purpose, envelope, notice.to_bytes())
         if len(rows) == 1 and first.state is InboxState.INJECTED and not is_ended(first):
             injected = Injected(
                 gid=first.gid, leaf=first.leaf, state="confirmed", via=first.via, at=first.at, stale=first.stale
             )
             envelope = control(self._me, Kind.INJECTED, host, trace_id=first.trace_id, now=now, re=first.msg_id)
-            return self._link.publish(purpose, envelope, injected.to_bytes())
+            return self._links.publish(purpose, envelope, injected.to_bytes())
         if len(rows) == 1 and first.state is InboxState.FAILED:
             detail = first.detail[:MAX_SINGLE_DETAIL]
             failed = Failed(gid=first.gid, leaf=first.leaf, reason=first.reason, detail=detail, at=first.at)
             envelope = control(self._me, Kind.FAILED, host, trace_id=first.trace_id, now=now, re=first.msg_id)
-            return self._link.publish(purpose, envelope, failed.to_bytes())
+            return self._links.publish(purpose, envelope, failed.to_bytes())
         outcome = Outcome(
             fates=tuple(outcome_of(self.as_sent(row), mode=self._roster.delivery_mode(row.gid)) for row in rows)
         )
         envelope = control(self._me, Kind.OUTCOME, host, trace_id=first.trace_id, now=now, re=first.msg_id)
-        return self._link.publish(purpose, envelope, outcome.to_bytes())
+        return self._links.publish(purpose, envelope, outcome.to_bytes())

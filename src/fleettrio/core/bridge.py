@@ -1,0 +1,82 @@
+"""Handle the events of the bridge's spool, which takes the place of a broker session for bridged hosts.
+
+Invariants:
+1. A durable parcel counts as a publisher confirm. Its later stages (`BridgeStage`) are only displayed: nothing but the
+   recipient's signed receipt decides an outcome.
+2. What the gateway would resend in each broker session is spooled at start-up, and again only if spooling failed.
+3. Open messages are queried each time the courier connects.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+
+from fleettrio.core.fleet.links import BridgeLink
+from fleettrio.core.model.actions import Action
+from fleettrio.core.model.events import BridgeStatus, ParcelsSeen, Spooled
+from fleettrio.core.model.handlers import Handlers, TimerHandlers
+from fleettrio.core.model.rows import BridgeStage, SentState
+from fleettrio.core.model.timers import Timers
+from fleettrio.core.receipts.confirms import ConfirmHandler
+from fleettrio.core.state.outbox import Outbox
+from fleettrio.ids import HostId, Now, Seconds
+
+__all__ = ("Bridge",)
+
+RETRY_S = 30.0
+
+HostHandler = Callable[[HostId, Now], list[Action]]
+
+
+class Bridge:
+    """Applies spool results and courier status. `resend` spools a host's outstanding messages of each kind."""
+
+    def __init__(
+        self,
+        link: BridgeLink,
+        confirms: ConfirmHandler,
+        outbox: Outbox,
+        timers: Timers,
+        *,
+        resend: Mapping[str, HostHandler],
+        on_live: HostHandler,
+    ) -> None:
+        self._link = link
+        self._confirms = confirms
+        self._outbox = outbox
+        self._timers = timers
+        self._resend = resend
+        self._on_live = on_live
+        self.handlers: Handlers = {Spooled: self._spooled, ParcelsSeen: self._seen, BridgeStatus: self._status}
+        self.timer_handlers: TimerHandlers = {"respool": lambda name, now: resend[name[0]](HostId(name[1]), now)}
+
+    def start(self, now: Now) -> list[Action]:
+        """Spool whatever a restart or a store failure left outstanding."""
+        hosts = sorted(self._link.hosts)
+        return [action for host in hosts for resend in self._resend.values() for action in resend(host, now)]
+
+    def _spooled(self, event: Spooled, now: Now) -> list[Action]:
+        purpose, publish = self._link.complete(event.id)
+        kind = publish.envelope.kind
+        if event.result == "confirmed":
+            for row in publish.sent:
+                self._outbox.set_bridge_stage(row.key, BridgeStage.SPOOLED)
+        elif kind in self._resend:
+            self._timers.set_if_unset(("respool", kind, publish.bridge_to), Seconds(now.mono + RETRY_S))
+        if event.result in ("confirmed", "outcome-unknown"):
+            return self._confirms.apply_result(purpose, event.result, event.detail, now)
+        return self._confirms.not_written(purpose, event.result, event.detail, now)
+
+    def _seen(self, event: ParcelsSeen, now: Now) -> list[Action]:
+        actions: list[Action] = []
+        for key, stage in event.stages:
+            self._outbox.set_bridge_stage(key, stage)
+            row = self._outbox.get(key)
+            if row is not None and row.state is SentState.OUTCOME_UNKNOWN:  # a crash lost the record of the confirm
+                actions += self._outbox.on_publish_result(key, "confirmed", "", now)
+        return actions
+
+    def _status(self, event: BridgeStatus, now: Now) -> list[Action]:
+        hosts = sorted(self._link.hosts) if event.is_live and not self._link.status.is_live else []
+        self._link.set_status(event)
+        return [action for host in hosts for action in self._on_live(host, now)]

@@ -1,0 +1,127 @@
+"""Select the link that carries a message: the fleet's broker, the coordinator's broker or the bridge."""
+
+from __future__ import annotations
+
+import itertools
+from typing import Protocol
+
+import msgspec
+
+from fleettrio.core.fleet.link import BrokerLink, ForSent, Purpose
+from fleettrio.core.model.actions import AtCoordinator, Publish, RecordKey
+from fleettrio.core.model.events import BridgeStatus
+from fleettrio.core.model.rows import SentRow
+from fleettrio.ids import HostId
+from fleettrio.wire.envelope import Envelope, Kind
+
+__all__ = ("NOT_LIVE", "NOT_LIVE_HINT", "BridgeLink", "Link", "Links")
+
+NOT_LIVE = "bridge-not-live"
+NOT_LIVE_HINT = "run `fleettrio-bridge run` on both hosts; ordinary messages are queued without it"
+_NEEDS_COURIER = frozenset({Kind.PING, Kind.ASK, Kind.SPAWN, Kind.STOP, Kind.RPC, Kind.TRACE, Kind.QUERY})
+"""Requests that are useless unless they are answered promptly."""
+
+
+class Link(Protocol):
+    """A route for outgoing messages."""
+
+    @property
+    def is_open(self) -> bool:
+        """Whether control messages and receipts can be published."""
+
+    def send_error(self) -> tuple[str, str] | None:
+        """Return the reason code and error text with which a send must fail, or None if it can proceed."""
+
+    def publish(self, purpose: Purpose, envelope: Envelope, body: bytes) -> Publish | AtCoordinator:
+        """Register a publish and return the action that performs it."""
+
+    def publish_sent(
+        self, rows: tuple[SentRow, ...], envelope: Envelope, body: bytes, key_record: RecordKey | None = None
+    ) -> Publish | AtCoordinator:
+        """Return the action that publishes a message and applies the result to its outbox rows."""
+
+
+class BridgeLink:
+    """The spool that `fleettrio-bridge` sends from. It has no sessions: each publish ends with one `Spooled` event."""
+
+    def __init__(self, hosts: frozenset[HostId]) -> None:
+        self.hosts = hosts
+        self.status = BridgeStatus()
+        self._ids = itertools.count(1)
+        self._pending: dict[int, tuple[Purpose, Publish]] = {}
+
+    def set_status(self, status: BridgeStatus) -> None:
+        self.status = status
+
+    def publish(
+        self,
+        host: HostId,
+        purpose: Purpose,
+        envelope: Envelope,
+        body: bytes,
+        sent: tuple[SentRow, ...] = (),
+        key_record: RecordKey | None = None,
+    ) -> Publish:
+        """Register a parcel for `host` and return the action that spools it."""
+        publish = Publish(
+            id=next(self._ids),
+            exchange="",
+            mandatory=True,
+            persistent=True,
+            envelope=envelope,
+            body=body,
+            sent=sent,
+            key_record=key_record,
+            bridge_to=host,
+        )
+        self._pending[publish.id] = purpose, publish
+        return publish
+
+    def complete(self, publish_id: int) -> tuple[Purpose, Publish]:
+        """Remove a publish that has a result, and return it with its purpose."""
+        return self._pending.pop(publish_id)
+
+
+class _BridgeRoute(msgspec.Struct, frozen=True):
+    """The `Link` for one kind of message to one bridged host."""
+
+    bridge: BridgeLink
+    host: HostId
+    kind: str
+
+    @property
+    def is_open(self) -> bool:
+        return self.bridge.status.is_live or self.kind not in _NEEDS_COURIER
+
+    def send_error(self) -> tuple[str, str] | None:
+        return None if self.is_open else (NOT_LIVE, f"{self.host} is bridged, and no courier is connected")
+
+    def publish(self, purpose: Purpose, envelope: Envelope, body: bytes) -> Publish:
+        return self.bridge.publish(self.host, purpose, envelope, body)
+
+    def publish_sent(
+        self, rows: tuple[SentRow, ...], envelope: Envelope, body: bytes, key_record: RecordKey | None = None
+    ) -> Publish:
+        purpose = ForSent(tuple(row.key for row in rows))
+        return self.bridge.publish(self.host, purpose, envelope, body, rows, key_record)
+
+
+class Links:
+    """The links of one realm. Every message for a single host gets its link from `link_for`."""
+
+    def __init__(
+        self, broker: BrokerLink, coordinator: BrokerLink | None = None, bridged: frozenset[HostId] = frozenset()
+    ) -> None:
+        self.broker = broker
+        self.bridge = BridgeLink(bridged)
+        self._coordinator = coordinator or broker
+
+    def link_for(self, host: HostId, kind: str) -> Link:
+        """Return the link that carries messages of `kind` to `host`."""
+        if kind == Kind.COORD:
+            return self._coordinator
+        return _BridgeRoute(self.bridge, host, kind) if host in self.bridge.hosts else self.broker
+
+    def publish(self, purpose: Purpose, envelope: Envelope, body: bytes) -> Publish | AtCoordinator:
+        """Publish a control message or receipt to the host that it is addressed to."""
+        return self.link_for(HostId(envelope.to), envelope.kind).publish(purpose, envelope, body)
