@@ -4,7 +4,7 @@ Resources are opened in this order and closed in reverse:
 
 1. the configuration and the log;
 2. the store, from which the gateway's state is restored;
-3. the tasks that need no broker: signals, timers, store reads, delivery to agents and the local socket;
+3. the tasks that need no broker: signals, timers, store reads, delivery to agents, the bridge and the local socket;
 4. the AMQP adapter's event loop, with a supervisor and a session for each broker.
 
 The first SIGTERM or SIGINT starts a graceful shutdown: consumers stop, outstanding confirms get a grace period, and
@@ -24,6 +24,7 @@ from collections.abc import Iterator, Mapping
 import trio
 
 import fleettrio
+from fleettrio.amq.root import Root
 from fleettrio.api.admin.hosts import TrustReloader
 from fleettrio.api.app import run_local_socket
 from fleettrio.api.hooks.delivery import HookDeliverer
@@ -48,9 +49,10 @@ from fleettrio.core.state import clock_guard
 from fleettrio.errors import ConfigError, FleetTrioError
 from fleettrio.identity.host import Identity, load_fleet, load_identity
 from fleettrio.identity.keys import read_operator_token
-from fleettrio.ids import FleetId, Gid, TraceId, WallMs
+from fleettrio.ids import FleetId, Gid, HostId, TraceId, WallMs
 from fleettrio.launch.launcher import Launcher
 from fleettrio.observe import get_logger, set_up_log
+from fleettrio.runtime.bridge.task import BridgeTask
 from fleettrio.runtime.executor import Executor, StoreRequest
 from fleettrio.runtime.realm import CoordinatorRealm, Realm
 from fleettrio.runtime.session import Session
@@ -138,14 +140,11 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
         if gateway.safe_mode_reason:
             log.error("safe mode", reason=gateway.safe_mode_reason, hint="fleettrio doctor --fix safe")
         token = read_operator_token(config.paths) or ""
+        bridge = _add_bridge(config, identity, executor, verifier)
         await executor.start()
         environments = Environments(config.paths, env)
         await _clean_up(gateway.roster.entities, environments, env)
-        # Objects created so far live as long as the daemon, and rescanning them costs a tenth of its time under load.
-        # Reference counting frees nearly all later objects, except for a few cycles left by finished tasks.
-        gc.collect()
-        gc.freeze()
-        gc.set_threshold(GC_THRESHOLD, *gc.get_threshold()[1:])
+        _tune_garbage_collector()
         async with trio.open_nursery() as local:
             local.start_soon(_run_signals, stopping, local.cancel_scope, trust)
             await local.start(watch_stalls, stall_detector, executor)
@@ -162,6 +161,8 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
             local.start_soon(_run_pruning, store, clock)
             notifier = Notifier(config.notify, executor, env)
             await local.start(run_notify, notify_recv, notifier)
+            if bridge is not None:
+                await local.start(bridge.run)
             await local.start(
                 run_local_socket,
                 config,
@@ -179,6 +180,26 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
             await _run_sessions(config, identity, executor, verifier, trust, stopping)
             log.info("stopping")
             local.cancel_scope.cancel()
+
+
+def _add_bridge(config: Config, identity: Identity, executor: Executor, verifier: Verifier) -> BridgeTask | None:
+    """Create and register the bridge's task if any host is bridged."""
+    if not executor.gateway.roster.bridged:
+        return None
+    signer = Signer(identity.fleet_id, identity.host, identity.key_gen, identity.seed)
+    bridge = BridgeTask(Root(config.bridge_root), executor, signer, verifier)
+    executor.set_bridge(bridge)
+    return bridge
+
+
+def _tune_garbage_collector() -> None:
+    """Stop scanning the objects that live as long as the daemon, which costs a tenth of its time under load.
+
+    Reference counting frees nearly all later objects, except for a few cycles left by finished tasks.
+    """
+    gc.collect()
+    gc.freeze()
+    gc.set_threshold(GC_THRESHOLD, *gc.get_threshold()[1:])
 
 
 def _gateway_identity(identity: Identity, fleet_id: FleetId) -> GatewayIdentity:
@@ -223,6 +244,7 @@ def build_gateway(config: Config, identity: Identity, contents: StoreContents, n
             notify_on=config.notify.on,
             limits=InboxLimits(config.limits.inbox_messages, config.limits.inbox_bytes),
             body_limit=config.limits.body_bytes,
+            bridged=frozenset(HostId(host) for host in config.bridge.hosts if host != me.host),
             coordinator=coordinator,
             coordinator_error=no_coordinator,
             profiles=tuple(

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import trio
 
+from fleettrio.amq.root import Root
 from fleettrio.clock import SystemClock
 from fleettrio.core.gateway import Gateway, RestoredState, Settings
 from fleettrio.core.model import actions as do
@@ -18,6 +19,7 @@ from fleettrio.core.model.rows import Entity, InboxRow, SentRow
 from fleettrio.core.model.settings import CoordinatorSettings, InboxLimits
 from fleettrio.errors import StoreError
 from fleettrio.ids import Gid, HostId, MsgId, TraceId, WallMs
+from fleettrio.runtime.bridge.task import BridgeTask
 from fleettrio.runtime.executor import Executor, StoreRequest
 from fleettrio.runtime.session import Session
 from fleettrio.runtime.supervisor import run_supervisor
@@ -235,6 +237,7 @@ async def running(
     limits: InboxLimits | None = None,
     deliver: bool = True,
     coordinator: CoordinatorSettings | None = None,
+    bridged: Sequence[str] = (),
     **executor_options,
 ) -> AsyncIterator[RuntimeHost]:
     """Run a host for the duration of the block."""
@@ -258,6 +261,7 @@ async def running(
                 store_created_at=contents.created_at,
                 limits=limits or InboxLimits(),
                 coordinator=coordinator,
+                bridged=frozenset(bridged),
             ),
             RestoredState(
                 entities=tuple(known.values()),
@@ -269,6 +273,9 @@ async def running(
             ),
         )
         shell = RuntimeHost(name, opened, gateway, broker, clock, **executor_options)
+        shell.root = Root(folder / name)
+        bridge = BridgeTask(shell.root, shell.executor, shell.signer, shell.verifier)
+        shell.executor.set_bridge(bridge)
         await shell.executor.start()
         async with trio.open_nursery() as nursery:
             await nursery.start(run_sweep, shell.executor)
@@ -278,6 +285,8 @@ async def running(
                 if entity.takes == "push" and deliver:
                     shell.panes[entity.gid] = Pane()
                     await nursery.start(run_deliver, entity, shell.panes[entity.gid], shell.executor)
+            if bridged:
+                await nursery.start(bridge.run)
             if connected:
                 nursery.start_soon(run_supervisor, shell.session)
                 await until(lambda: shell.link == "up", f"the session of {name}")

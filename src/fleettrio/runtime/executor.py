@@ -44,6 +44,7 @@ from fleettrio.core.model.events import (
     PublishWritten,
     RefusedArrival,
     SpawnFailed,
+    Spooled,
     StoreFailed,
     TraceRead,
 )
@@ -51,7 +52,7 @@ from fleettrio.core.model.requests import CallEnded, RpcRequested
 from fleettrio.core.model.rows import InboxState
 from fleettrio.core.notify.nudges import Nudged
 from fleettrio.errors import ProtocolMisuse, StoreError
-from fleettrio.ids import Gid, HostId, MsgId, Now, Seconds, TraceId, WallMs
+from fleettrio.ids import BRIDGE_EPOCH, Gid, HostId, MsgId, Now, Seconds, TraceId, WallMs
 from fleettrio.observe import COUNTERS, FAILPOINT_ARMED, failpoint, get_logger
 from fleettrio.runtime.calls import PendingCalls
 from fleettrio.store.crash_guard import InFlightSlot
@@ -66,6 +67,7 @@ from fleettrio.wire.signing import Refusal
 __all__ = (
     "COMMIT_LIMIT_S",
     "INTERNAL_ERROR",
+    "BridgeAction",
     "DeliveryAction",
     "DeliveryWorker",
     "Executor",
@@ -81,6 +83,7 @@ T_contra = TypeVar("T_contra", contravariant=True)
 InboxRequest = do.OpenInbox | do.PauseInbox | do.CloseInbox
 DeliveryAction = do.Reserve | do.Inject | do.Nudge
 """The actions that an agent's delivery task executes."""
+BridgeAction = do.Publish | do.Ack | do.Reject
 StoreRequest = do.Load | do.LoadTrace | do.ProbeStore
 _BrokerAction = do.Publish | do.Republish | do.Ack | do.Reject | InboxRequest
 _CORE_BUGS = (ArithmeticError, AssertionError, AttributeError, LookupError, TypeError, ValueError, ProtocolMisuse)
@@ -157,6 +160,7 @@ class Executor:
         """The open session with the fleet's broker."""
         self.coordinator: SessionPorts | None = None
         """The open session with the coordinator's broker."""
+        self._bridge: Sink[BridgeAction] | None = None
         self.workers: dict[Gid, DeliveryWorker] = {}
         """The registered delivery worker of each agent."""
         self._reads = reads
@@ -168,9 +172,11 @@ class Executor:
         self._deadline_changed = trio.Event()
         self._handled = trio.Event()
         self._sleeping_until: Seconds | None = None
-        to_broker = (do.Publish, do.Republish, do.Ack, do.Reject, do.OpenInbox, do.PauseInbox, do.CloseInbox)
+        to_broker = (do.Republish, do.OpenInbox, do.PauseInbox, do.CloseInbox)
         self._dispatchers: dict[type[do.Action], Callable[[Any], Event | None]] = {
             **dict.fromkeys(to_broker, self._to_fleet),
+            do.Publish: self._publish,
+            **dict.fromkeys((do.Ack, do.Reject), self._settle),
             do.AtCoordinator: self._to_coordinator,
             **dict.fromkeys((do.Reserve, do.Inject, do.Nudge), self._to_worker),
             do.Resolve: self._resolve,
@@ -219,6 +225,10 @@ class Executor:
     def set_coordinator_session(self, session: SessionPorts | None) -> None:
         """Dispatch the coordinator's broker actions to `session` from now on."""
         self.coordinator = session
+
+    def set_bridge(self, bridge: Sink[BridgeAction]) -> None:
+        """Dispatch the actions for bridged hosts to `bridge`. If there are such hosts, call this before `start`."""
+        self._bridge = bridge
 
     def register_worker(self, gid: Gid, worker: DeliveryWorker) -> None:
         """Dispatch the agent's deliveries to `worker`, replacing any earlier worker."""
@@ -303,7 +313,11 @@ class Executor:
 
     async def confirms_settled(self, link: BrokerLink | None = None) -> None:
         """Wait until every publish on `link` (by default the fleet's) has a result. Safe to cancel."""
-        while (link or self.link).pending_count:
+        await self.wait_until(lambda: not (link or self.link).pending_count)
+
+    async def wait_until(self, condition: Callable[[], bool]) -> None:
+        """Wait until `condition` holds, checking it after each list of actions. Safe to cancel."""
+        while not condition():
             await self._handled.wait()
 
     async def wait_for_deadline(self) -> None:
@@ -369,6 +383,22 @@ class Executor:
 
     def _to_fleet(self, action: _BrokerAction) -> Event | None:
         return _to_broker(action, self.session, self.gateway.link)
+
+    def _publish(self, action: do.Publish) -> Event | None:
+        if not action.bridge_to:
+            return _publish(action, self.session, self.gateway.link)
+        assert self._bridge is not None
+        try:
+            self._bridge.send_nowait(action)
+        except trio.WouldBlock:
+            return Spooled(action.id, "bridge-unavailable", "too many messages are being written at once")
+        return None
+
+    def _settle(self, action: do.Ack | do.Reject) -> None:
+        if self._bridge is not None and action.tag.epoch == BRIDGE_EPOCH:
+            self._bridge.send_nowait(action)
+        else:
+            _to_broker(action, self.session, self.gateway.link)
 
     def _to_coordinator(self, action: do.AtCoordinator) -> Event | None:
         follow_up = _to_broker(action.action, self.coordinator, self.gateway.coordination.link)
@@ -498,6 +528,8 @@ def _skipped(action: do.Action, reason: str) -> Event | None:
     match action:
         case do.Nudge() | do.Reserve():
             return not_delivered(action, reason)
+        case do.Publish() if action.bridge_to:
+            return Spooled(action.id, "store", reason)
         case do.Publish() | do.Republish():
             return PublishNotWritten(action.id, "store", reason)
         case do.AtCoordinator(do.Publish(id=publish_id) | do.Republish(id=publish_id)):

@@ -98,7 +98,7 @@ class CoordinatorRealm:
 
     @property
     def in_flight_slots(self) -> Sequence[InFlightSlot]:
-        return self.store.crash_guard.slots[2:]
+        return self.store.crash_guard.slots[2:4]
 
     def is_control_request(self, kind: str) -> bool:
         """Return False: this host accepts no control requests through the coordinator."""

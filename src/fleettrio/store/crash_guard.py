@@ -29,8 +29,8 @@ from fleettrio.ids import WallMs
 
 __all__ = ("SLOTS", "CrashGuard", "InFlightSlot", "header_digest", "open_crash_guard")
 
-SLOTS = 4
-"""One slot per consumer: messages and control, for both the fleet and the coordinator."""
+SLOTS = 5
+"""One slot per consumer: messages and control, for both the fleet and the coordinator, and then the bridge."""
 MAX_IN_FLIGHT = 256
 CRASH_WINDOW_MS = 60_000
 MAX_SUSPECTS = 256

@@ -21,7 +21,7 @@ from fleettrio.core.model.events import Arrived, DuplicateArrived, Event, Refuse
 from fleettrio.core.model.rows import InboxRow
 from fleettrio.core.model.topology import ControlQueue, InboxQueue, QueueOwner
 from fleettrio.errors import StoreError
-from fleettrio.ids import Gid, MsgId
+from fleettrio.ids import BRIDGE_EPOCH, Gid, MsgId
 from fleettrio.observe import COUNTERS, FAILPOINT_ARMED, failpoint, get_logger
 from fleettrio.runtime.executor import INTERNAL_ERROR
 from fleettrio.runtime.realm import Realm
@@ -30,7 +30,7 @@ from fleettrio.store.crash_guard import InFlightSlot, header_digest
 from fleettrio.wire.envelope import RECEIPT_KINDS, Envelope
 from fleettrio.wire.signing import Duplicate, Parsed, Refusal, Verifier, parse_delivery, parse_many
 
-__all__ = ("CRASH_SUSPECT", "MAX_BATCH", "Consumer")
+__all__ = ("CRASH_SUSPECT", "MAX_BATCH", "Consumer", "log_refusal")
 
 CRASH_SUSPECT = "crash-suspect"
 _CRASH_DETAIL = "the daemon crashed twice while handling this message, so it was dead-lettered unread"
@@ -128,7 +128,6 @@ class Consumer:
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
         """Handle deliveries until cancelled. The broker redelivers any that are left unacknowledged."""
-        poison_filter = _PoisonFilter(slot, self._realm, self._body_limit)
         task_status.started()
         async for first in deliveries:
             waiting = list(first)
@@ -137,10 +136,14 @@ class Consumer:
                     waiting += deliveries.receive_nowait()
                 except trio.WouldBlock:
                     break
-            for begin in range(0, len(waiting), MAX_BATCH):
-                await poison_filter.handle_batch(
-                    waiting[begin : begin + MAX_BATCH], self._owner_of, self.handle_batch, self._is_known
-                )
+            await self.consume(waiting, slot)
+
+    async def consume(self, deliveries: list[RawDelivery], slot: InFlightSlot) -> None:
+        """Handle any number of deliveries, marking each batch as in flight in `slot`."""
+        poison_filter = _PoisonFilter(slot, self._realm, self._body_limit)
+        for begin in range(0, len(deliveries), MAX_BATCH):
+            batch = deliveries[begin : begin + MAX_BATCH]
+            await poison_filter.handle_batch(batch, self._owner_of, self.handle_batch, self._is_known)
 
     async def handle_batch(self, batch: list[RawDelivery]) -> None:
         """Convert a batch to events and pass them to the core.
@@ -184,14 +187,14 @@ class Consumer:
             for (raw, owner), item in zip(owned, read, strict=True)
             if isinstance(item, Refusal)
         ]
-        if not self._realm.may_consume:
+        if not self._realm.may_consume and batch[0].tag.epoch != BRIDGE_EPOCH:  # parcels have no other consumer
             log.warning("batch not consumed", reason="the process stalled", deliveries=len(batch))
             COUNTERS.count("not-taken", batch[0].queue)
             return []
         events += self._verify(parsed, known)
         for event in events:
             if isinstance(event, RefusedArrival):
-                _log_refusal(event)
+                log_refusal(event)
         return events
 
     def _verify(self, parsed: list[_ParsedDelivery], known: list[InboxRow | None]) -> list[Event]:
@@ -250,7 +253,7 @@ def _internal_error(parsed: Parsed | Refusal, error: Exception) -> Refusal:
     return Refusal(INTERNAL_ERROR, detail, envelope, parsed.leaf, False, envelope.host, envelope.trace_id)
 
 
-def _log_refusal(event: RefusedArrival) -> None:
+def log_refusal(event: RefusedArrival) -> None:
     refusal = event.refusal
     COUNTERS.count("refused", refusal.reason)
     log.warning(

@@ -21,14 +21,26 @@ from fleettrio.ids import Now
 from fleettrio.observe import FAILPOINT_ARMED, failpoint, get_logger
 from fleettrio.runtime.executor import COMMIT_LIMIT_S
 from fleettrio.runtime.realm import Realm
+from fleettrio.store.store import Store
 from fleettrio.wire.envelope import encode_envelope
 from fleettrio.wire.gids import new_msg_id
 from fleettrio.wire.headers import table_for
 from fleettrio.wire.signing import MAX_BATCH, Signer
 
-__all__ = ("PublishQueue", "publish_batch", "report_confirms", "run_confirms", "run_publish")
+__all__ = (
+    "PublishQueue",
+    "Signed",
+    "publish_batch",
+    "report_confirms",
+    "run_confirms",
+    "run_publish",
+    "sign_and_record",
+)
 
 EXPIRY_SLACK_MS = 60_000
+
+Signed = tuple[Publish, bytes, tuple[bytes, bytes]]
+"""A publish, its encoded header, and its signature and proof."""
 
 log = get_logger("publish")
 
@@ -57,6 +69,10 @@ class PublishQueue:
         while not self._waiting:
             self._not_empty = trio.Event()
             await self._not_empty.wait()
+        return self.batch_nowait(limit)
+
+    def batch_nowait(self, limit: int) -> list[Publish]:
+        """Remove and return up to `limit` items."""
         taken, self._waiting = self._waiting[:limit], self._waiting[limit:]
         return taken
 
@@ -105,6 +121,17 @@ async def publish_batch(batch: list[Publish], broker: BrokerSession, realm: Real
         if not batch:
             return
     now = realm.clock.now()
+    try:
+        signed = await sign_and_record(batch, realm.store, signer, now)
+    except StoreError as error:
+        await realm.handle(*(PublishNotWritten(p.id, "store", str(error)) for p in batch))
+        return
+    broker.publish([_raw(publish, header, sig, proof, signer, now) for publish, header, (sig, proof) in signed])
+    await realm.handle(PublishWritten(tuple(publish.id for publish in batch)))
+
+
+async def sign_and_record(batch: list[Publish], store: Store, signer: Signer, now: Now) -> list[Signed]:
+    """Sign a batch and commit its outbox rows, or raise `StoreError`."""
     batch = [publish if publish.sent else _with_msg_id(publish, now) for publish in batch]
     headers = [publish.sent[0].header if publish.sent else encode_envelope(publish.envelope) for publish in batch]
     leaves = [p.sent[0].leaf if p.sent else leaf_of(header, p.body) for p, header in zip(batch, headers, strict=True)]
@@ -115,19 +142,9 @@ async def publish_batch(batch: list[Publish], broker: BrokerSession, realm: Real
         if publish.key_record:
             records.append(publish.key_record)
     if records:
-        try:
-            await realm.store.submit(records, now.wall).done()
-        except StoreError as error:
-            await realm.handle(*(PublishNotWritten(p.id, "store", str(error)) for p in batch))
-            return
+        await store.submit(records, now.wall).done()
         failpoint("S1-recorded")
-    broker.publish(
-        [
-            _raw(publish, header, sig, proof, signer, now)
-            for publish, header, (sig, proof) in zip(batch, headers, signed, strict=True)
-        ]
-    )
-    await realm.handle(PublishWritten(tuple(publish.id for publish in batch)))
+    return list(zip(batch, headers, signed, strict=True))
 
 
 def _with_msg_id(publish: Publish, now: Now) -> Publish:
