@@ -29,6 +29,7 @@ from fleettrio.schema.base import Done, Empty, Hello, Welcome
 from fleettrio.schema.fleet import (
     CLOCK_WARN_MS,
     KEPT_OFF,
+    BridgeView,
     Check,
     DoctorReport,
     Fleet,
@@ -86,6 +87,7 @@ __all__ = (
     "Attached",
     "Body",
     "BodyOf",
+    "BridgeView",
     "Broadcast",
     "Cancel",
     "Check",

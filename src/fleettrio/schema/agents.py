@@ -105,7 +105,7 @@ class AgentView(msgspec.Struct, kw_only=True):
     """Delivery mode, `push` or `pull`."""
     groups: list[str]
     status: str
-    """The agent's state, such as `idle`, `working`, `blocked` or `away`."""
+    """The agent's state, such as `idle`, `working`, `blocked` or `away`. `bridged` if its host is."""
     since: int
     """When the agent entered that state."""
     harness: str

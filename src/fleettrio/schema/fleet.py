@@ -10,6 +10,7 @@ from fleettrio.schema.base import Done, Empty, Line, Methods
 __all__ = (
     "CLOCK_WARN_MS",
     "KEPT_OFF",
+    "BridgeView",
     "Check",
     "DoctorReport",
     "Fleet",
@@ -29,13 +30,23 @@ CLOCK_WARN_MS = 5_000
 """A clock offset above this is reported as a problem."""
 
 
+class BridgeView(msgspec.Struct):
+    """The state of the bridge to one host."""
+
+    live: bool
+    """Whether the local courier has reached the rendezvous within the last 15 s."""
+    spooled: int
+    """The number of parcels that have been neither pushed nor exported."""
+    spooled_bytes: int
+
+
 class HostView(msgspec.Struct, kw_only=True):
     """A host as listed in this host's roster."""
 
     host: str
     is_self: bool
     status: str
-    """`up`, `unknown` (3 heartbeats missed), `left` (daemon stopped), `never-heard` or `revoked`."""
+    """`up`, `unknown` (3 heartbeats missed), `left` (daemon stopped), `never-heard`, `bridged` or `revoked`."""
     heard_at: int
     """When the host was last seen, or 0 if never."""
     offset_ms: int
@@ -52,6 +63,8 @@ class HostView(msgspec.Struct, kw_only=True):
     """Names of the host's spawn profiles."""
     paused: str = ""
     """Who paused delivery on the host; empty if it is not paused. Set only for the local host."""
+    bridge: BridgeView | None = None
+    """Null unless the host is reached through the bridge."""
 
 
 class LeadView(msgspec.Struct, kw_only=True):

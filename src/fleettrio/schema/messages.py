@@ -84,6 +84,8 @@ class MessageView(msgspec.Struct, kw_only=True):
     sender_gid: str = ""
     preview: str = ""
     """The first line of the body, sanitised and truncated. Set only if the body is on this host."""
+    bridge: str = ""
+    """The stage of a pending message to a bridged host: `spooled`, `exported` or `accepted` (by the rendezvous)."""
 
 
 class Wait(msgspec.Struct, forbid_unknown_fields=True):
@@ -281,6 +283,8 @@ class Traced(msgspec.Struct):
     """Number of messages hidden because the calling agent is neither their sender nor their recipient."""
     cut: list[str] = []
     """Hosts whose results were truncated."""
+    bridged: list[str] = []
+    """The hosts in `silent` that are reached through the bridge."""
 
 
 METHODS: Methods = {

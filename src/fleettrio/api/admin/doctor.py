@@ -9,6 +9,7 @@ from __future__ import annotations
 import shutil
 from collections.abc import Mapping
 
+from fleettrio.api.admin.bridge import bridge_checks
 from fleettrio.api.admin.hosts import TrustReloader
 from fleettrio.api.views.messages import is_revoked
 from fleettrio.api.views.reasons import REVOKED
@@ -92,6 +93,7 @@ class Diagnostics:
             reporters = ", ".join(leads.reporters()) or "no host"
             detail = f"this fleet's lead is {leads.coord_id}; dead letters are reported by {reporters}"
             checks.append(Check("coordinator", True, f"{broker_status(self._gateway.coordination.link)}; {detail}"))
+        checks += [check for check in self._bridge_checks() if check.ok]
         if not gateway.store_error:
             checks.append(Check("store", True, f"{self._executor.store.size_bytes() // 1024} KiB"))
         return checks
@@ -103,6 +105,7 @@ class Diagnostics:
             *self._identity_problems(),
             *self._link_problems(),
             *self._coordinator_problems(),
+            *(check for check in self._bridge_checks() if not check.ok),
             *self._reporter_problems(),
             *self._store_problems(),
             *self._peer_problems(),
@@ -119,6 +122,9 @@ class Diagnostics:
         if settings is not None and settings != self._settings:
             return "fleettrio.toml has changed since this daemon started"
         return ""
+
+    def _bridge_checks(self) -> list[Check]:
+        return bridge_checks(self._gateway, self._config, self._executor.clock.now().wall)
 
     def _start_problems(self) -> list[Check]:
         why = self.out_of_date()

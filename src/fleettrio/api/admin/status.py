@@ -8,6 +8,7 @@ from collections.abc import Callable, Mapping
 import trio
 
 from fleettrio import _accel, schema
+from fleettrio.api.admin.bridge import bridge_view
 from fleettrio.api.admin.doctor import Diagnostics, agent_checks, broker_status
 from fleettrio.api.admin.hosts import TrustReloader
 from fleettrio.api.auth.callers import Caller
@@ -18,7 +19,8 @@ from fleettrio.api.views.times import clock
 from fleettrio.config.paths import Paths
 from fleettrio.config.settings import Config
 from fleettrio.core.fleet.link import LinkState
-from fleettrio.core.fleet.roster import Target
+from fleettrio.core.fleet.links import NOT_LIVE, NOT_LIVE_HINT
+from fleettrio.core.fleet.roster import BRIDGED, Target
 from fleettrio.core.model import calls
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.rows import Entity, Peer, PeerEntity
@@ -28,6 +30,7 @@ from fleettrio.launch.launcher import attach_command
 from fleettrio.runtime.executor import Executor
 from fleettrio.runtime.tasks.notify import Notifier
 from fleettrio.transports.factory import transport_names
+from fleettrio.wire.kinds import Kind
 
 __all__ = ("FleetView", "StatusMethods")
 
@@ -93,11 +96,11 @@ class FleetView:
         revoked = is_revoked(gateway.fleet, host)
         silent = gateway.roster.is_offline(host, self._executor.clock.now().wall)
         status = "left" if peer.has_left else "unknown" if silent else "up"
-        status = "revoked" if revoked else status if peer.heard_at else "never-heard"
+        status = BRIDGED if host in gateway.roster.bridged else status if peer.heard_at else "never-heard"
         return schema.HostView(
             host=host,
             is_self=False,
-            status=status,
+            status="revoked" if revoked else status,
             heard_at=peer.heard_at,
             offset_ms=peer.offset_ms,
             version=peer.version,
@@ -106,6 +109,7 @@ class FleetView:
             we_refuse=peer.we_refuse,
             agents=gateway.roster.remote_entities.count(host),
             profiles=list(peer.profiles),
+            bridge=bridge_view(gateway, host),
         )
 
     def _agent(self, entity: Entity) -> schema.AgentView:
@@ -152,7 +156,7 @@ class FleetView:
             role=remote.role,
             takes=remote.takes,
             groups=list(remote.groups),
-            status="unknown" if silent else remote.status,
+            status=BRIDGED if remote.host in self._gateway.roster.bridged else "unknown" if silent else remote.status,
             since=peer.heard_at if silent and peer else remote.since,
             harness=remote.harness,
             path="",
@@ -278,6 +282,10 @@ class StatusMethods:
             text = f"{host} did not answer within {PING_S:.0f} s: its daemon shut down at {clock(peer.heard_at)}"
             raise CallError(5, "no-answer", text, f"on {host}: fleettrio up")
         text = f"{host} did not answer within {PING_S:.0f} s"
+        if host in gateway.roster.bridged:
+            raise CallError(
+                5, "no-answer", text, f"check that the daemon and `fleettrio-bridge run` are running on {host}"
+            )
         hint, tool_hint = "`fleettrio list` shows whether it is online", "fleet_list shows whether it is online"
         raise CallError(5, "no-answer", text, hint, tool_hint)
 
@@ -288,8 +296,8 @@ class StatusMethods:
             raise CallError(FAILED, "revoked", f"{host} is revoked, so its messages are refused", hint)
         if self._diagnostics.own_key_is_revoked:
             raise CallError(FAILED, "revoked", "this host is revoked, so other hosts will not respond", REVOKED)
-        if why := self._gateway.link.send_error():
-            raise CallError(NO_BROKER, why[0], why[1], self._diagnostics.link_fix())
+        if why := self._gateway.links.link_for(host, Kind.PING).send_error():
+            raise CallError(NO_BROKER, *why, NOT_LIVE_HINT if why[0] == NOT_LIVE else self._diagnostics.link_fix())
 
     async def doctor(self, _params: schema.Empty, _caller: Caller, _connection: Connection) -> schema.DoctorReport:
         agents = agent_checks(self._gateway, self._config, self._hooks_seen, self._executor.clock.now().wall)

@@ -276,7 +276,8 @@ class TraceMethods:
             raise CallError(FAILED, "no-such-trace", text, *FIND_ID)
         messages = ordered_messages(trace.messages)
         lines = ordered_lines(trace.journal, messages)
-        return schema.Traced(trace_id, messages, lines, trace.silent, others, trace.cut)
+        bridged = [host for host in trace.silent if host in self._gateway.roster.bridged]
+        return schema.Traced(trace_id, messages, lines, trace.silent, others, trace.cut, bridged)
 
     async def _trace_id(self, given: str, gid: Gid) -> TraceId:
         """Resolve a full or partial trace or message id. A full trace id need not be known locally."""

@@ -38,7 +38,7 @@ def tally(head: SentRow, members: Iterable[SentRow]) -> str:
         (first, count), *others = known.items()
         summary = ", ".join([f"{count} of {total} {first}", *(f"{number} {label}" for label, number in others)])
     more = ", ".join(f"{number} {label}" for label, number in late.items())
-    failed = head.state is SentState.FAILED and f"; it did not leave this host: {head.reason}"
+    failed = head.state is SentState.FAILED and f"; it did not reach the broker: {head.reason}"
     return summary + (f"; additional recipients: {more}" if more else "") + (failed or "")
 
 

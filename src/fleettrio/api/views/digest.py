@@ -90,7 +90,9 @@ class Digests:
         local: list[Entity] = [
             e for e in roster.entities.values() if e.gid not in (gid, self._gateway.settings.me.human)
         ]
-        remote: list[PeerEntity] = [e for e in roster.remote_entities.values() if not roster.is_offline(e.host, now)]
+        remote: list[PeerEntity] = [
+            e for e in roster.remote_entities.values() if e.host in roster.bridged or not roster.is_offline(e.host, now)
+        ]
         listed = [(roster.address(e.gid, HostId("")), e.status) for e in local if e.status not in _ABSENT]
         return [*listed, *((roster.address(e.gid, e.host), e.status) for e in remote if e.status not in _ABSENT)]
 

@@ -88,6 +88,7 @@ def sent_view(
         to=row.to if row.kind == Kind.BROADCAST else "",
         is_head=row.is_head,
         late=row.late,
+        bridge=str(gateway.outbox.bridge_stage(row.key) or ""),
         preview=one_line(row.about, PREVIEW),
     )
 

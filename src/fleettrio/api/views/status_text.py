@@ -14,7 +14,7 @@ from fleettrio.core.control.claims import split_key
 from fleettrio.core.control.pause import ALL
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.inbound.tombstones import RECALL_LIMIT
-from fleettrio.core.model.rows import ANSWERED, AUTO, CALL, InboxRow, InboxState, SentRow, SentState
+from fleettrio.core.model.rows import ANSWERED, AUTO, CALL, BridgeStage, InboxRow, InboxState, SentRow, SentState
 from fleettrio.core.model.rows import ENDED as ENDED_TURN
 from fleettrio.core.state.outcomes import REFUSED, WAITING_STATES
 from fleettrio.ids import Gid, HostId, WallMs, short_id
@@ -25,6 +25,12 @@ from fleettrio.wire.signing import SKEW_MS
 __all__ = ("describe_pause", "inbox_status_text", "sent_status_text")
 
 _BUSY = ("working", "blocked", "away", "stopping")
+_BRIDGE_STAGES = {
+    None: "sent through the bridge",
+    BridgeStage.SPOOLED: "waiting for the bridge",
+    BridgeStage.EXPORTED: "exported",
+    BridgeStage.ACCEPTED: "accepted by the rendezvous",
+}
 
 # --- sent messages
 
@@ -33,7 +39,7 @@ def sent_status_text(row: SentRow, recipient: str, gateway: Gateway, now: WallMs
     """Describe the status of a sent message."""
     if row.answered_by:
         return f"{recipient} answered it" + (" automatically, with its final output" if row.answer == AUTO else "")
-    if sentence := _special_case(row, recipient, gateway):
+    if sentence := _special_case(row, recipient, gateway) or _bridged(row, gateway, now):
         return sentence
     match row.state:
         case SentState.ACCEPTED | SentState.WRITTEN:
@@ -138,6 +144,25 @@ def _special_case(row: SentRow, recipient: str, gateway: Gateway) -> str:
     return formatter(row, recipient) if formatter else ""
 
 
+def _bridged(row: SentRow, gateway: Gateway, now: WallMs) -> str:
+    """Describe a message that a bridged host has not reported on. Return an empty string for any other."""
+    if row.to_host not in gateway.roster.bridged or row.kind == Kind.COORD or row.is_deferred:
+        return ""
+    stage, host = _BRIDGE_STAGES[gateway.outbox.bridge_stage(row.key)], row.to_host
+    match row.state:
+        case SentState.ACCEPTED:
+            return "being written to the bridge's spool"
+        case SentState.OUTCOME_UNKNOWN:
+            retry = f"fleettrio send --retry {short_id(row.msg_id)}"
+            return f"unknown: it may not have reached the bridge's spool; it is safe to resend: {retry}"
+        case SentState.UNKNOWN:
+            return f"unknown: {stage}, but expired without a receipt from {host}; a late receipt will still count"
+        case SentState.CONFIRMED if gateway.outbox.progress_note(row.key) in ("", "absent"):
+            recall = ", recall pending" if row.recalling else ""
+            return f"{stage} (no receipt from {host} yet{recall}, expires {dated(row.expires_at, now)})"
+    return ""
+
+
 def _held(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, tools: bool) -> str:
     if (local := gateway.ledger.get(row.key)) and local.state is InboxState.WAITING:
         return inbox_status_text(local, recipient, gateway, now, tools=tools)
@@ -149,7 +174,7 @@ def _waiting(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, tools:
     if row.to_host == gateway.settings.me.host:
         local = gateway.ledger.get(row.key)
         return inbox_status_text(local, recipient, gateway, now, tools=tools) if local else f"queued for {recipient}"
-    if gateway.roster.is_offline(row.to_host, now):
+    if row.to_host not in gateway.roster.bridged and gateway.roster.is_offline(row.to_host, now):
         peer = gateway.roster.peers.get(row.to_host)
         how = "shut down at" if peer and peer.has_left else "unresponsive since"
         silent = f"{how} {dated(peer.heard_at, now)}" if peer and peer.heard_at else "never seen"
@@ -272,6 +297,8 @@ def _undecided_claim(claim: str, from_host: HostId, gateway: Gateway, now: WallM
         return ""
     named, key = split_key(claim)
     arbiter = named or from_host
+    if arbiter in gateway.roster.bridged:
+        return "" if gateway.links.bridge.status.is_live else f"the claim on {key!r} needs the courier to {arbiter}"
     if not gateway.roster.is_offline(arbiter, now):
         return ""
     return f"the claim on {key!r} is decided by {arbiter}, which is unresponsive"

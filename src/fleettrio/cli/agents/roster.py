@@ -82,7 +82,7 @@ def _print_hosts(hosts: list[HostView]) -> None:
             (
                 host.host + (" (here)" if host.is_self else ""),
                 format_host_status(host),
-                "-" if host.is_self or not host.heard_at else f"{host.offset_ms / 1000:+z.1f} s",
+                "-" if host.is_self or host.bridge or not host.heard_at else f"{host.offset_ms / 1000:+z.1f} s",
                 str(host.agents),
                 host.version or "-",
                 format_trust(host),

@@ -75,7 +75,7 @@ def format_lead(lead: LeadView) -> str:
 def format_broker(status: Status) -> str:
     """Describe the state of the broker connection."""
     if status.broker == "standalone":
-        return "none (standalone)"
+        return "none (bridge only)" if any(host.bridge for host in status.fleet.hosts) else "none (standalone)"
     detail = f": {one_line(status.broker_detail, 120)}" if status.broker_detail else ""
     return f"{status.broker} since {format_time(status.broker_since)}{detail}"
 
@@ -114,6 +114,8 @@ def format_host_status(host: HostView) -> str:
     match host.status:
         case "unknown":
             return f"unknown since {format_time(host.heard_at)}"
+        case "bridged":
+            return f"bridged, last seen {format_time(host.heard_at)}" if host.heard_at else "bridged, not seen yet"
         case "left":
             return f"left {format_time(host.heard_at)}"
         case "revoked" if host.heard_at and not host.is_self:

@@ -7,6 +7,7 @@ import time
 from collections.abc import Sequence
 
 import click
+import msgspec
 
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.message_view import print_journal, print_messages
@@ -34,7 +35,7 @@ def trace(trace_id: str, local: bool, follow: bool, as_json: bool) -> int:
     """Show the timeline of a conversation across hosts.
 
     Lists a message, its replies and their delivery events in causal order, with times adjusted to this host's clock.
-    Waits up to 2 seconds for other hosts and names any that do not respond.
+    Waits up to 2 seconds for other hosts (5 for bridged ones) and names any that do not respond.
 
     ID is a trace id, a message id, a prefix or suffix of either (at least 4 characters), or @last.
     """
@@ -66,6 +67,8 @@ def _warn_if_incomplete(traced: Traced) -> None:
         note(f"results from {one_line(host, 40)} are truncated; run `fleettrio trace {traced.trace_id} --local` there")
     if traced.silent:
         note(f"no response from {', '.join(one_line(host, 40) for host in traced.silent)}")
+    for host in traced.bridged:
+        note(f"{one_line(host, 40)} is bridged, so it responds only while `fleettrio-bridge run` runs on both hosts")
 
 
 def _follow(client: Client, traced: Traced, *, local: bool, as_json: bool) -> None:
@@ -78,7 +81,7 @@ def _follow(client: Client, traced: Traced, *, local: bool, as_json: bool) -> No
             new = [line for line in latest.journal if _entry_key(line) not in seen]
             seen.update(map(_entry_key, new))
             if new and as_json:
-                print_json(Traced(latest.trace_id, latest.messages, new, latest.silent, latest.others, latest.cut))
+                print_json(msgspec.structs.replace(latest, journal=new))
             elif new:
                 print_journal(new, has_heading=False)
             if latest.silent != silent and not as_json:
