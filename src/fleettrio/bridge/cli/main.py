@@ -17,6 +17,7 @@ __all__ = ("COMMANDS", "cli", "run")
 COMMANDS = {
     "Setup": {"init": "init", "identity": "init", "trust": "trust"},
     "Files": {"export": "carry", "apply-file": "carry"},
+    "Courier": {"push": "courier", "poll": "courier", "run": "courier", "rendezvous": "rendezvous"},
 }
 """The headings of `--help`, each with its commands and the modules that define them."""
 _MODULES = {name: module for section in COMMANDS.values() for name, module in section.items()}

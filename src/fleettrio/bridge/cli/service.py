@@ -1,0 +1,30 @@
+"""The life cycle of the commands that run until they are stopped."""
+
+from __future__ import annotations
+
+import contextlib
+import signal
+from collections.abc import Iterator
+
+from fleettrio.config.settings import LogSection
+from fleettrio.observe import set_up_log
+
+__all__ = ("until_stopped",)
+
+_SIGNALS = (signal.SIGINT, signal.SIGTERM)
+
+
+@contextlib.contextmanager
+def until_stopped(*, json_log: bool = False) -> Iterator[None]:
+    """Log to standard error, and leave the block without an error on SIGINT or SIGTERM."""
+
+    def stop(_signal: int, _frame: object) -> None:
+        for number in _SIGNALS:
+            signal.signal(number, signal.SIG_IGN)  # let the clean-up finish
+        raise KeyboardInterrupt
+
+    set_up_log(LogSection(format="json" if json_log else "console"))
+    with contextlib.ExitStack() as stack, contextlib.suppress(KeyboardInterrupt):
+        for number in _SIGNALS:
+            stack.callback(signal.signal, number, signal.signal(number, stop))
+        yield

@@ -1,0 +1,202 @@
+"""The HTTP client of a rendezvous, which it does not trust.
+
+The URL's path is a secret. Errors name only the host, and never quote a response, which could repeat the path.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import http.client
+import signal
+import ssl
+import urllib.parse
+import urllib.request
+from collections.abc import Iterator, Mapping, Sequence
+
+import httpx2
+
+from fleettrio import __version__
+from fleettrio.amq.root import TRANSPORT_ACCEPTED
+from fleettrio.bridge.receipts import COMMITTED
+from fleettrio.bridge.rendezvous import protocol
+from fleettrio.bridge.settings import is_loopback
+from fleettrio.errors import ConfigError, FleetTrioError
+
+__all__ = ("Client", "RendezvousError")
+
+_HEADERS = {"Accept-Encoding": "identity", "User-Agent": f"fleettrio-bridge/{__version__}"}
+_STATUS_REASONS = {
+    **dict.fromkeys(range(300, 400), "redirect"),
+    **dict.fromkeys((400, 409, 413, 422), "rejected"),
+    404: "not-found",
+    507: "store-full",
+}
+_HINTS = {
+    "unreachable": "check the network, and that the rendezvous is running",
+    "timeout": "check the network, and that the rendezvous is running",
+    "certificate": "check the host name, or set `ca_file` in bridge.toml to the issuer's certificate",
+    "proxy": "check HTTPS_PROXY and NO_PROXY",
+    "redirect": "redirects are not followed; set `rendezvous` in bridge.toml to the final URL",
+    "not-found": "check `rendezvous` in bridge.toml, including its secret prefix",
+    "rejected": "check the limits of the rendezvous and of any proxy in front of it",
+    "store-full": "free disk space on the rendezvous, or let the destinations poll",
+    "status": "check the log of the rendezvous",
+    "bad-response": "check that `rendezvous` in bridge.toml is the URL of a rendezvous",
+}
+
+
+class RendezvousError(FleetTrioError):
+    """A request failed, possibly after taking effect. The reason `rejected` concerns only that request."""
+
+    def __init__(self, reason: str, message: str) -> None:
+        super().__init__(message, hint=_HINTS[reason])
+        self.reason = reason
+
+
+class _DeadlinePassed(BaseException):
+    """Interrupts a request. It is not an `Exception`, so that no library swallows it."""
+
+
+class Client:
+    """Makes one request at a time, on the main thread. Requests raise `RendezvousError` and are safe to repeat.
+
+    It uses the bare transport of httpx2, which has no redirects, cookies or request log.
+    """
+
+    def __init__(self, url: str, ca_file: str = "", *, timeout_s: float = protocol.TIMEOUT_S) -> None:
+        try:
+            self._url = httpx2.URL(url)
+            self._url.raw_host.decode().encode("idna")  # the resolver's check of label lengths
+        except (httpx2.InvalidURL, ValueError):
+            raise ConfigError(["the rendezvous URL is invalid"], hint=_HINTS["not-found"]) from None
+        self.address = self._url.netloc.decode()
+        self._timeout_s = timeout_s
+        self._proxy = _proxy_for(self._url)
+        self._tls = _tls_context(ca_file)
+        self._transport: httpx2.HTTPTransport | None = None
+
+    def close(self) -> None:
+        """Close the connection. The next request opens another."""
+        if self._transport is not None:
+            self._transport.close()
+            self._transport = None
+
+    def push(self, envelope: bytes, transfer_id: str, digest: str) -> None:
+        self._post("", envelope, protocol.Receipt(TRANSPORT_ACCEPTED, transfer_id, digest.lower()))
+
+    def poll(self, alias: str, courier: str, refused: Sequence[str] = ()) -> list[memoryview]:
+        """Report the fingerprints of the `refused` items of the last batch, and return the next batch unchecked."""
+        url = self._endpoint("").copy_merge_params({"dest_alias": alias, "limit": protocol.MAX_BATCH})
+        headers = {protocol.COURIER_HEADER: courier, protocol.REFUSED_HEADER: " ".join(refused)}
+        body = self._request(url, headers, None, protocol.MAX_BODY_BYTES)
+        try:
+            return protocol.split_batch(body)
+        except ValueError as error:
+            raise self._error("bad-response", f"invalid response: {error}") from None
+
+    def acknowledge(self, transfer_id: str, digest: str) -> None:
+        receipt = protocol.Receipt(COMMITTED, transfer_id, digest.lower())
+        self._post(f"/{urllib.parse.quote(transfer_id, safe='')}/ack", protocol.format_receipt(receipt), receipt)
+
+    def _post(self, path: str, content: bytes, expected: protocol.Receipt) -> None:
+        headers = {"Content-Type": "application/json", "Content-Length": str(len(content))}
+        body = self._request(self._endpoint(path), headers, content, protocol.MAX_RECEIPT_BYTES)
+        try:
+            receipt = protocol.parse_receipt(body)
+        except ValueError:
+            raise self._error("bad-response", "the response is not a receipt") from None
+        if protocol.Receipt(receipt.stage, receipt.transfer_id, receipt.payload_sha256.lower()) != expected:
+            raise self._error("bad-response", "the receipt has the wrong stage, transfer id or digest")
+
+    def _endpoint(self, path: str) -> httpx2.URL:
+        prefix = self._url.raw_path.decode().partition("?")[0].rstrip("/")
+        return self._url.copy_with(path=prefix + protocol.TRANSFERS + path)
+
+    def _request(self, url: httpx2.URL, headers: Mapping[str, str], content: bytes | None, limit: int) -> bytearray:
+        method, stream = ("GET", None) if content is None else ("POST", self._upload(content))
+        request = httpx2.Request(method, url, headers={**_HEADERS, **headers}, content=stream)
+        if self._transport is None:
+            self._transport = httpx2.HTTPTransport(verify=self._tls, proxy=self._proxy)
+        try:
+            with self._deadline(), contextlib.closing(self._transport.handle_request(request)) as response:
+                return self._download(response, limit)
+        except (_DeadlinePassed, httpx2.TransportError, OSError) as error:
+            self.close()
+            raise self._error(*self._explain(error)) from None
+
+    def _upload(self, content: bytes) -> Iterator[bytes]:
+        for start in range(0, len(content), protocol.PROGRESS_BYTES):
+            self._restart_deadline()
+            yield content[start : start + protocol.PROGRESS_BYTES]
+
+    def _download(self, response: httpx2.Response, limit: int) -> bytearray:
+        if not response.is_success:
+            status = response.status_code
+            description = f"HTTP {status} {http.client.responses.get(status, '')}".strip()
+            raise self._error(_STATUS_REASONS.get(status, "status"), description)
+        if response.headers.get("Content-Encoding", "identity").lower() != "identity":
+            raise self._error("bad-response", "the response is compressed")
+        body = bytearray()
+        for chunk in response.iter_raw(min(limit + 1, protocol.PROGRESS_BYTES)):
+            if len(body) + len(chunk) > limit:
+                raise self._error("bad-response", f"the response is larger than {limit} bytes")
+            body += chunk
+            self._restart_deadline()
+        return body
+
+    @contextlib.contextmanager
+    def _deadline(self) -> Iterator[None]:
+        """Limit a request with SIGALRM. The timeouts of httpx2 restart with every byte, so a trickle defeats them."""
+
+        def interrupt(_signal: int, _frame: object) -> None:
+            raise _DeadlinePassed
+
+        previous = signal.signal(signal.SIGALRM, interrupt)
+        try:
+            self._restart_deadline()
+            yield
+        finally:
+            signal.setitimer(signal.ITIMER_REAL, 0)
+            signal.signal(signal.SIGALRM, previous)
+
+    def _restart_deadline(self) -> None:
+        signal.setitimer(signal.ITIMER_REAL, self._timeout_s)
+
+    def _explain(self, error: BaseException) -> tuple[str, str]:
+        """Return the reason code and the description of a failed connection."""
+        if isinstance(error, _DeadlinePassed):
+            return "timeout", f"the request timed out after {self._timeout_s:g} s"
+        cause: BaseException | None = error
+        while cause is not None and not isinstance(cause, OSError):
+            cause = cause.__cause__ or cause.__context__
+        if isinstance(cause, ssl.SSLCertVerificationError):
+            return "certificate", f"untrusted certificate: {cause.verify_message}"
+        if self._proxy is not None and isinstance(error, httpx2.ProxyError | httpx2.ConnectError):
+            return "proxy", f"cannot connect through the proxy: {str(error)[:200]}"
+        if cause is None:
+            return "unreachable", "the connection ended without a valid response"
+        return "unreachable", f"the connection failed: {cause.strerror or cause}"
+
+    def _error(self, reason: str, description: str) -> RendezvousError:
+        return RendezvousError(reason, f"rendezvous {self.address}: {description}")
+
+
+def _tls_context(ca_file: str) -> ssl.SSLContext:
+    try:
+        return ssl.create_default_context(cafile=ca_file) if ca_file else httpx2.create_ssl_context()
+    except OSError as error:
+        problem = f"cannot load certificates from {ca_file or 'SSL_CERT_FILE'}: {error.strerror}"
+        raise ConfigError([problem], hint="set `ca_file` in bridge.toml to a PEM file") from None
+
+
+def _proxy_for(url: httpx2.URL) -> httpx2.Proxy | None:
+    """Return the proxy that the environment selects. Loopback addresses never use one."""
+    proxies = urllib.request.getproxies()
+    address = proxies.get("https") or proxies.get("all")
+    if not address or is_loopback(url.host) or urllib.request.proxy_bypass(url.netloc.decode()):
+        return None
+    with contextlib.suppress(httpx2.InvalidURL, ValueError):
+        proxy = httpx2.Proxy(address if "://" in address else f"http://{address}")
+        if proxy.url.scheme in ("http", "https") and proxy.url.host.encode("idna"):
+            return proxy
+    raise ConfigError(["the proxy is not an http or https URL"], hint="set HTTPS_PROXY to http://HOST:PORT")

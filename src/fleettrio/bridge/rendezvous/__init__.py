@@ -1,0 +1,1 @@
+"""The rendezvous: an untrusted HTTPS store that holds envelopes until their destination polls for them."""

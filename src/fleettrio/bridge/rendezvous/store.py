@@ -1,0 +1,177 @@
+"""The rendezvous's queues, one per destination alias, in an SQLite file.
+
+Every change is committed with fsync before it is reported. Leases are kept in memory: losing one causes at most a
+replay, which the destination detects.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+import sqlite3
+import time
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from fleettrio.bridge.rendezvous.protocol import MAX_ITEM_BYTES, Label, fingerprint
+from fleettrio.errors import StoreError
+
+__all__ = ("DEFER_S", "LEASE_S", "RETENTION_S", "Store", "open_store")
+
+LEASE_S = 10
+DEFER_S = 3600
+RETENTION_S = 14 * 86_400
+_PROMPT_ATTEMPTS = 3
+_CAPACITY_BYTES = 1024**3
+_RESERVE_BYTES = 64 * 1024**2
+"""Disk space that pushes leave free, because an ACK needs space in the write-ahead log before it frees any."""
+_APPLICATION_ID = int.from_bytes(b"ftr1")
+_SCHEMA = f"""
+BEGIN;
+PRAGMA application_id = {_APPLICATION_ID};
+CREATE TABLE item(
+    seq INTEGER PRIMARY KEY,
+    fingerprint TEXT NOT NULL UNIQUE,
+    alias TEXT NOT NULL,
+    transfer_id TEXT NOT NULL,
+    digest TEXT NOT NULL,
+    stored_at REAL NOT NULL,
+    attempts INTEGER NOT NULL DEFAULT 0,
+    deferred_until REAL NOT NULL DEFAULT 0,
+    deferred_for TEXT NOT NULL DEFAULT '',
+    body BLOB NOT NULL
+);
+CREATE INDEX item_queue ON item(alias, seq, deferred_until, deferred_for);
+CREATE INDEX item_transfer ON item(transfer_id);
+CREATE INDEX item_age ON item(stored_at);
+COMMIT;
+"""
+
+
+class _Lease(NamedTuple):
+    courier: str
+    started_at: float
+    unacknowledged: set[str]
+
+
+class Store:
+    """Holds items until they are acknowledged or expire. Methods raise `StoreError` and then change nothing."""
+
+    def __init__(self, db: sqlite3.Connection, folder: Path, clock: Callable[[], float], capacity: int) -> None:
+        self._db = db
+        self._folder = folder
+        self._clock = clock
+        self._capacity = capacity
+        self._leases: dict[str, _Lease] = {}
+
+    def put(self, label: Label, item: bytes) -> None:
+        """Append an item to its queue. An identical item keeps its place and is no longer deferred."""
+        key = fingerprint(item)
+        with self._transaction() as now:
+            renew = "UPDATE item SET stored_at = ?, attempts = 0, deferred_until = 0 WHERE fingerprint = ?"
+            if not self._db.execute(renew, (now, key)).rowcount:
+                self._check_space(len(item))
+                self._db.execute(
+                    "INSERT INTO item(fingerprint, alias, transfer_id, digest, stored_at, body) VALUES (?,?,?,?,?,?)",
+                    (key, label.dest_alias, label.transfer_id, label.payload_sha256.lower(), now, item),
+                )
+
+    def lease(self, alias: str, limit: int, courier: str = "", refused: Sequence[str] = ()) -> list[bytes]:
+        """Lease the oldest items of `alias` that are due, or none while another courier holds its lease.
+
+        A named courier ends its own lease by polling again, and only the items that it has `refused` are deferred. An
+        anonymous courier reports nothing, so each of its leases counts as a failed attempt until the ACK arrives.
+        """
+        with self._transaction() as now:
+            self._defer(refused, courier, now)
+            held = self._leases.get(alias)
+            if held and 0 <= now - held.started_at < LEASE_S and not (courier and courier == held.courier):
+                return []
+            batch = dict(self._due(alias, limit, courier, now))
+            if not courier:
+                self._defer(list(batch), courier, now)
+        self._leases.pop(alias, None)
+        if batch:
+            self._leases[alias] = _Lease(courier, now, set(batch))
+        return list(batch.values())
+
+    def acknowledge(self, transfer_id: str, digest: str) -> None:
+        """Delete the items of a transfer, if there are any. The last ACK of a batch ends its lease."""
+        transfer = (transfer_id, digest.lower())
+        with self._transaction():
+            find = "SELECT alias, fingerprint FROM item WHERE transfer_id = ? AND digest = ?"
+            deleted = self._db.execute(find, transfer).fetchall()
+            self._db.execute("DELETE FROM item WHERE transfer_id = ? AND digest = ?", transfer)
+        for alias, key in deleted:
+            if lease := self._leases.get(alias):
+                lease.unacknowledged.discard(key)
+                if not lease.unacknowledged:
+                    del self._leases[alias]
+
+    def _due(self, alias: str, limit: int, courier: str, now: float) -> Iterator[tuple[str, bytes]]:
+        rows = self._db.execute(
+            "SELECT seq, length(body) FROM item WHERE alias = ? AND (deferred_until <= ? OR deferred_for != ?) "
+            "ORDER BY seq LIMIT ?",
+            (alias, now, courier, limit),
+        ).fetchall()
+        total = 0
+        for seq, size in rows:
+            total += size
+            if total > MAX_ITEM_BYTES:
+                return
+            yield self._db.execute("SELECT fingerprint, body FROM item WHERE seq = ?", (seq,)).fetchone()
+
+    def _defer(self, keys: Sequence[str], courier: str, now: float) -> None:
+        self._db.executemany(
+            "UPDATE item SET attempts = attempts + 1, deferred_for = ?, "
+            "deferred_until = CASE WHEN attempts + 1 < ? THEN ? ELSE ? END WHERE fingerprint = ?",
+            [(courier, _PROMPT_ATTEMPTS, now + LEASE_S, now + DEFER_S, key) for key in keys],
+        )
+
+    def _check_space(self, size: int) -> None:
+        pages, free, page_size = (_pragma(self._db, name) for name in ("page_count", "freelist_count", "page_size"))
+        if (pages - free) * page_size + size > self._capacity:
+            raise StoreError(f"the store has reached its limit of {self._capacity} bytes", reason="backlog")
+        if shutil.disk_usage(self._folder).free < _RESERVE_BYTES:
+            raise StoreError(f"the store's disk has less than {_RESERVE_BYTES >> 20} MiB free", reason="disk-full")
+
+    @contextlib.contextmanager
+    def _transaction(self) -> Iterator[float]:
+        """Begin a transaction, delete the expired items and yield the time."""
+        now = self._clock()
+        try:
+            with self._db:
+                self._db.execute("DELETE FROM item WHERE stored_at < ?", (now - RETENTION_S,))
+                yield now
+        except (sqlite3.Error, OSError) as error:
+            raise StoreError(f"cannot update the store: {error}") from error
+
+
+@contextlib.contextmanager
+def open_store(
+    path: Path, *, clock: Callable[[], float] = time.time, capacity: int = _CAPACITY_BYTES
+) -> Iterator[Store]:
+    """Open or create the store for the exclusive use of this process, or raise `StoreError`."""
+    with contextlib.ExitStack() as stack:
+        try:
+            if not path.exists():
+                path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+                path.touch(mode=0o600)
+            db = stack.enter_context(contextlib.closing(sqlite3.connect(os.path.abspath(path), timeout=0)))
+            db.execute("PRAGMA locking_mode = EXCLUSIVE")
+            if not _pragma(db, "page_count"):
+                db.executescript(_SCHEMA)
+            if _pragma(db, "application_id") != _APPLICATION_ID:
+                raise StoreError(f"{path} is not a rendezvous store", reason="foreign", hint="choose another file")
+            # Some builds default to overwriting deleted pages, which would make an ACK as large as its item.
+            db.executescript("PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; PRAGMA secure_delete = FAST")
+        except (sqlite3.Error, OSError) as error:
+            hint = "choose a writable file that no other rendezvous is using"
+            raise StoreError(f"cannot open the store {path}: {error}", hint=hint) from error
+        yield Store(db, path.parent, clock, capacity)
+
+
+def _pragma(db: sqlite3.Connection, name: str) -> int:
+    return int(db.execute(f"PRAGMA {name}").fetchone()[0])
