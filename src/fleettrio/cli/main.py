@@ -20,7 +20,7 @@ from fleettrio import __version__
 from fleettrio.cli.common.group import Group
 from fleettrio.errors import FAILED, STOPPED, USAGE, FleetTrioError
 
-__all__ = ("COMMANDS", "cli", "main")
+__all__ = ("COMMANDS", "cli", "main", "run")
 
 _PACKAGE = "fleettrio"
 COMMANDS = {
@@ -119,10 +119,10 @@ def main(arguments: Sequence[str] | None = None) -> None:
     sys.exit(run(sys.argv[1:] if arguments is None else list(arguments)))
 
 
-def run(arguments: list[str]) -> int:
+def run(arguments: list[str], group: click.Group = cli, program: str = "fleettrio") -> int:
     """Run one command and return its exit code. Print expected errors as `error:` and `hint:` lines."""
     try:
-        code = cli.main(args=arguments, prog_name="fleettrio", standalone_mode=False)
+        code = group.main(args=arguments, prog_name=program, standalone_mode=False)
         sys.stdout.flush()
     except click.exceptions.Abort:
         print("stopped", file=sys.stderr)
@@ -133,7 +133,7 @@ def run(arguments: list[str]) -> int:
         return USAGE
     except click.UsageError as problem:
         message = " ".join(problem.format_message().split())  # click puts each choice on its own line
-        return _fail(message, _usage_hint(problem), USAGE)
+        return _fail(message, f"{problem.ctx.command_path if problem.ctx else program} --help", USAGE)
     except click.ClickException as problem:
         return _fail(problem.format_message(), "", USAGE)
     except FleetTrioError as problem:
@@ -165,7 +165,3 @@ def _fail(message: str, hint: str, code: int) -> int:
 
     print_error(message, hint)
     return code
-
-
-def _usage_hint(problem: click.UsageError) -> str:
-    return f"{problem.ctx.command_path if problem.ctx else 'fleettrio'} --help"

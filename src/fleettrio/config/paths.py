@@ -13,10 +13,11 @@ import platformdirs
 
 from fleettrio.errors import ConfigError
 
-__all__ = ("SOCKET_PATH_LIMIT", "Paths", "make_run_dir", "resolve_paths")
+__all__ = ("SOCKET_PATH_LIMIT", "Paths", "filesystem_of", "make_run_dir", "resolve_paths")
 
 SOCKET_PATH_LIMIT = 100
 """In bytes. macOS allows 104 including the terminating NUL, and Linux 108."""
+_MOUNTS = Path("/proc/self/mounts")
 
 
 class Paths(msgspec.Struct, frozen=True):
@@ -139,3 +140,22 @@ def make_run_dir(paths: Paths) -> None:
             problem = f"the socket folder {folder} belongs to another user"
     if problem:
         raise ConfigError([problem], hint="move it away, or set FLEETTRIO_HOME to a folder of your own")
+
+
+def filesystem_of(path: Path) -> str:
+    """Return the type of the filesystem that contains `path`, or "" if it cannot be determined."""
+    try:
+        lines = _MOUNTS.read_text(encoding="utf-8", errors="surrogateescape").splitlines()
+    except OSError:
+        return ""
+    target, best_depth, kind = path.absolute().resolve(), -1, ""
+    for line in lines:
+        _device, mount, this_kind, *_ = line.split(" ")
+        for code, character in (("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")):
+            mount = mount.replace(code, character)
+        depth = len(Path(mount).parts)
+        if depth >= best_depth and target.is_relative_to(
+            mount
+        ):  # a later mount on the same directory hides an earlier one
+            best_depth, kind = depth, this_kind
+    return kind

@@ -8,13 +8,13 @@ import os
 from collections.abc import Iterator
 from pathlib import Path
 
+from fleettrio.config.paths import filesystem_of
 from fleettrio.errors import StoreError
 
-__all__ = ("filesystem_of", "hold_lock", "lock_path")
+__all__ = ("hold_lock", "lock_path")
 
 _SHARED = frozenset({"nfs", "nfs4", "cifs", "smb3", "smbfs", "9p", "afs", "ceph", "fuse.sshfs", "fuse.glusterfs"})
 """Filesystems whose locks and shared memory SQLite's WAL cannot rely on."""
-_MOUNTS = Path("/proc/self/mounts")
 
 
 def lock_path(path: Path) -> Path:
@@ -57,22 +57,3 @@ def _refuse_shared(path: Path) -> None:
             f"{path} is on a shared filesystem ({kind}), where SQLite can lose or corrupt data",
             hint="set FLEETTRIO_HOME to a directory on a local disk",
         )
-
-
-def filesystem_of(path: Path) -> str:
-    """Return the type of the filesystem that contains `path`, or "" if it cannot be determined."""
-    try:
-        lines = _MOUNTS.read_text(encoding="utf-8", errors="surrogateescape").splitlines()
-    except OSError:
-        return ""
-    target, best_depth, kind = path.absolute().resolve(), -1, ""
-    for line in lines:
-        _device, mount, this_kind, *_ = line.split(" ")
-        for code, character in (("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")):
-            mount = mount.replace(code, character)
-        depth = len(Path(mount).parts)
-        if depth >= best_depth and target.is_relative_to(
-            mount
-        ):  # a later mount on the same directory hides an earlier one
-            best_depth, kind = depth, this_kind
-    return kind

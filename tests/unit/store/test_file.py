@@ -14,10 +14,10 @@ from pathlib import Path
 
 import pytest
 
+from fleettrio.config.paths import filesystem_of
 from fleettrio.core.model.rows import Entity
 from fleettrio.errors import StoreError
 from fleettrio.store import Store, open_store
-from fleettrio.store.lock import filesystem_of
 from fleettrio.store.schema import MIGRATIONS, backup_path
 from fleettrio.store.tables import ENTITY
 from tests.unit.store.rows import NOW, WORKER, commit, inbox_row, msg_id
@@ -211,7 +211,7 @@ def test_filesystem_of(tmp_path: Path) -> None:
 async def test_a_shared_filesystem_is_refused(path: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     mounts = tmp_path / "mounts"
     mounts.write_text(f"/dev/vda / ext4 rw 0 0\nserver:/home {tmp_path} nfs4 rw 0 0\n")
-    monkeypatch.setattr("fleettrio.store.lock._MOUNTS", mounts)
+    monkeypatch.setattr("fleettrio.config.paths._MOUNTS", mounts)
     error = await open_error(path)
     assert "nfs4" in str(error)
     assert "FLEETTRIO_HOME" in error.hint
