@@ -102,9 +102,7 @@ def apply_files(bridge: Bridge, paths: Iterable[Path]) -> Iterator[Applied | Ref
         try:
             data = _read_complete(path)
         except FileNotFoundError:
-            if not is_dropped and path.parent != bridge.root.quarantine:  # otherwise another process applied it
-                yield Refused("unreadable", "no such file or folder").of(path)
-            continue
+            continue  # another process has applied it
         except Refused as error:
             yield error.of(path)
             continue

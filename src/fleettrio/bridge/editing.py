@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import tomllib
 from collections.abc import Iterable, Iterator, MutableMapping
 from pathlib import Path
 from typing import Any
@@ -26,9 +27,14 @@ def edit_toml(path: Path) -> Iterator[_Table]:
     try:
         document = tomlkit.parse(before)
         yield document
-    except TOMLKitError as error:
-        raise ConfigError([f"{path} cannot be updated: {error}"], hint="edit it by hand") from None
-    if (after := document.as_string()) != before:
+        after = document.as_string()
+        if tomllib.loads(after) != document.unwrap():  # tomlkit can misplace a table among dotted keys
+            raise TOMLKitError("the edit would change other settings")
+    except (TOMLKitError, tomllib.TOMLDecodeError) as error:
+        raise ConfigError(
+            [f"{path} cannot be updated: {error}"], hint="write its tables as [sections], then try again"
+        ) from None
+    if after != before:
         write_dotfile(file, as_bytes(after, file.data))
 
 

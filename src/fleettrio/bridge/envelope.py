@@ -6,6 +6,7 @@ import base64
 import binascii
 import codecs
 import hashlib
+import io
 import re
 
 import msgspec
@@ -23,6 +24,7 @@ __all__ = ("MAX_ENVELOPE_BYTES", "Envelope", "encode", "parse", "sign", "signed_
 MAX_ENVELOPE_BYTES = 16 * 1024 * 1024
 _MAX_JSON = {1: MAX_ENVELOPE_BYTES, 2: 12 * 1024 * 1024}
 _MAX_PAYLOAD = {1: MAX_MESSAGE_BYTES, 2: 8 * 1024 * 1024}
+_CHUNK = 64 * 1024
 _PAYLOAD_KEY = {1: "payload", 2: "payload_b64"}
 
 
@@ -40,10 +42,10 @@ class _Fields(msgspec.Struct, frozen=True):
 
 
 class _Json(_Fields, frozen=True, forbid_unknown_fields=True):
-    """Has only scalar fields, so the decoder stops at the first bracket of any nested input."""
+    """Decoding this allocates nothing for nested input, and does not copy the payload."""
 
-    payload: str | msgspec.UnsetType = msgspec.UNSET
-    payload_b64: str | msgspec.UnsetType = msgspec.UNSET
+    payload: msgspec.Raw = msgspec.Raw()
+    payload_b64: msgspec.Raw = msgspec.Raw()
 
 
 class Envelope(_Fields, frozen=True):
@@ -95,8 +97,8 @@ def parse(data: bytes) -> Envelope:
         raise Refused("version", f"wire {wire} is not supported")
     _check_size("envelope", data, _MAX_JSON[wire])
     text = getattr(fields, _PAYLOAD_KEY[wire])
-    if text is msgspec.UNSET:
-        raise Refused("malformed", f"wire {wire} requires the field `{_PAYLOAD_KEY[wire]}`")
+    if bytes(memoryview(text)[:1]) != b'"':
+        raise Refused("malformed", f"wire {wire} requires the string `{_PAYLOAD_KEY[wire]}`")
     # The decoder lets a repeated key overwrite the first, so count the quotes that are not escaped.
     if data.count(b'"') - data.replace(b"\\\\", b"").count(b'\\"') != _QUOTES:
         raise Refused("malformed", "a field is repeated, or belongs to the other wire")
@@ -147,8 +149,12 @@ def verify(envelope: Envelope, key: PublicKey) -> None:
 
 def encode(envelope: Envelope) -> bytes:
     fields = msgspec.structs.asdict(envelope)
-    fields[_PAYLOAD_KEY[envelope.version]] = _encode_payload(envelope.version, fields.pop("payload"))
-    return msgspec.json.encode(fields)
+    payload = fields.pop("payload")
+    split = len(payload) - len(payload) % 3  # so that removing the padding copies only the last group
+    start = msgspec.json.encode(fields | {_PAYLOAD_KEY[envelope.version]: ""}).removesuffix(b'"}')
+    return b"".join(
+        [start, base64.b64encode(memoryview(payload)[:split]), _last_group(envelope.version, payload), b'"}']
+    )
 
 
 def signed_bytes(envelope: Envelope) -> bytes:
@@ -165,7 +171,7 @@ def _decode_json(data: bytes) -> _Json:
     data = data.removeprefix(codecs.BOM_UTF8)
     try:
         return msgspec.json.decode(data, type=_Json)
-    except (msgspec.ValidationError, UnicodeDecodeError) as error:
+    except (msgspec.ValidationError, UnicodeDecodeError, RecursionError) as error:
         raise Refused("malformed", f"not an envelope: {error}") from None
     except msgspec.DecodeError as error:
         if data[:1] in (b"", b"{", b"\0") and b"}" not in data:  # some programs allocate a file before filling it
@@ -173,17 +179,25 @@ def _decode_json(data: bytes) -> _Json:
         raise Refused("malformed", f"not an envelope in UTF-8: {error}") from None
 
 
-def _encode_payload(wire: int, payload: bytes) -> str:
-    return base64.b64encode(payload).decode().rstrip("=" if wire == 2 else "")
+def _last_group(wire: int, payload: bytes) -> bytes:
+    """Encode the bytes after the last complete base64 group. Only these have more than one spelling."""
+    return base64.b64encode(payload[len(payload) // 3 * 3 :]).rstrip(b"=" if wire == 2 else b"")
 
 
-def _decode_payload(wire: int, text: str) -> bytes:
+def _decode_payload(wire: int, string: msgspec.Raw) -> bytes:
+    """Decode a JSON string of base64 in chunks, so that a large payload is held only once."""
+    text, output = memoryview(string)[1:-1], io.BytesIO()
     try:
-        payload = binascii.a2b_base64(text + "=" * (-len(text) % 4), strict_mode=True)
-    except ValueError:
+        if re.search(rb"\\", text):  # some JSON encoders escape `/` or `=`
+            text = memoryview(msgspec.json.decode(string, type=str).encode())
+        for start in range(0, len(text), _CHUNK):
+            chunk = bytes(text[start : start + _CHUNK])
+            output.write(binascii.a2b_base64(chunk + b"=" * (-len(chunk) % 4), strict_mode=True))
+    except (ValueError, msgspec.DecodeError):
         raise Refused("malformed", "the payload is not base64") from None
-    groups = len(payload) // 3  # only an incomplete last group has more than one spelling
-    if text[4 * groups :] != _encode_payload(wire, payload[3 * groups :]):
+    payload = output.getvalue()
+    split = len(payload) // 3 * 4
+    if re.search(b"=", text[:split]) or bytes(text[split:]) != _last_group(wire, payload):
         raise Refused("malformed", f"the payload is not canonical base64 for wire {wire}")
     return payload
 

@@ -7,13 +7,12 @@ from __future__ import annotations
 
 import contextlib
 import os
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from pathlib import Path
 
 import msgspec
 
 from fleettrio.amq.files import list_messages, list_names, make_folder
-from fleettrio.amq.message import MAX_MESSAGE_BYTES, parse_message
 from fleettrio.amq.parcel import is_expired
 from fleettrio.amq.root import FLEET_HANDLE, TRANSPORT_ACCEPTED, Root
 from fleettrio.amq.spool import read_destination
@@ -21,9 +20,8 @@ from fleettrio.bridge.envelope import Envelope, sign
 from fleettrio.bridge.keys import Identity, read_identity
 from fleettrio.bridge.names import is_name
 from fleettrio.bridge.receipts import now_ms, receipt_for, write_record
-from fleettrio.bridge.refusals import Refusal, Refused, read_item
+from fleettrio.bridge.refusals import Refusal, Refused, read_message
 from fleettrio.bridge.settings import Bridge
-from fleettrio.errors import MalformedEnvelope
 
 __all__ = ("Outgoing", "archive", "outgoing", "record_accepted", "spool_handles")
 
@@ -39,18 +37,22 @@ def spool_handles(root: Root) -> list[str]:
     return [name for name in list_names(root.outboxes) if is_name(name) and root.outbox(name).is_dir()]
 
 
-def outgoing(bridge: Bridge, *, host: str = "", again: bool = False) -> Iterator[Outgoing | Refusal]:
+def outgoing(
+    bridge: Bridge, *, host: str = "", again: bool = False, skip: Container[str] = ()
+) -> Iterator[Outgoing | Refusal]:
     """Yield the unexpired messages for `host`, or for all hosts, in id order for each handle.
 
-    Each spool is listed once, and messages are read one at a time. `again` includes those already sent. A message that
-    cannot be sent yields a refusal and stays in the spool.
+    Each spool is listed first, and messages are read one at a time. `again` includes those already sent. A message that
+    cannot be sent yields a refusal and stays in the spool. The paths in `skip` are not read.
     """
     identity = read_identity(bridge.root)
     parts = ("sent", "new") if again else ("new",)
     for handle in spool_handles(bridge.root):
         outbox = bridge.root.outbox(handle)
-        for name, folder in sorted((name, part) for part in parts for name in list_messages(outbox / part)):
+        for name, folder in sorted((name, part) for part in parts for name in _list_without_gaps(outbox / part)):
             path = outbox.joinpath(folder, name)
+            if str(path) in skip:
+                continue
             try:
                 envelope = _wrap(bridge, identity, handle, path, host)
             except FileNotFoundError:
@@ -61,6 +63,12 @@ def outgoing(bridge: Bridge, *, host: str = "", again: bool = False) -> Iterator
             else:
                 if envelope is not None:
                     yield Outgoing(path, envelope)
+
+
+def _list_without_gaps(folder: Path) -> list[str]:
+    """List a growing spool. A single listing can miss a file that is added meanwhile, yet include a later one."""
+    last = max(list_messages(folder), default="")
+    return [name for name in list_messages(folder) if name <= last] if last else []
 
 
 def _wrap(bridge: Bridge, identity: Identity, handle: str, path: Path, only_host: str) -> Envelope | None:
@@ -77,11 +85,7 @@ def _wrap(bridge: Bridge, identity: Identity, handle: str, path: Path, only_host
         raise Refused("malformed", f"the handle {FLEET_HANDLE} is reserved for messages between daemons")
     if host not in bridge.settings.peers:
         raise Refused("host-not-allowed", f"{host} is not a peer")
-    message = read_item(path, MAX_MESSAGE_BYTES)
-    try:
-        header = parse_message(message)[0]
-    except MalformedEnvelope as error:
-        raise Refused("malformed", str(error)) from None
+    message, header = read_message(path)[:2]
     if is_expired(header, now_ms()):
         return None
     return sign(identity, bridge.settings.peers[host].wire, handle, destination, header, message)

@@ -8,9 +8,10 @@ from pathlib import Path
 import msgspec
 
 from fleettrio.amq.files import read_regular
-from fleettrio.errors import FleetTrioError
+from fleettrio.amq.message import MAX_MESSAGE_BYTES, Header, parse_message
+from fleettrio.errors import FleetTrioError, MalformedEnvelope
 
-__all__ = ("HINTS", "Refusal", "Refused", "read_item")
+__all__ = ("HINTS", "Refusal", "Refused", "read_item", "read_message")
 
 HINTS = {
     "not-a-file": "replace it with a regular file, or remove it",
@@ -27,6 +28,7 @@ HINTS = {
     "key-generation": "install the new key with `fleettrio-bridge trust add --replace LINE`, or resend with `--again`",
     "signature": "compare `fleettrio-bridge trust list` with `fleettrio-bridge identity public` on the sender",
     "conflict": "send the changed message under a new id",
+    "rejected": "check the limits of the rendezvous and its proxy, or carry the message with `fleettrio-bridge export`",
 }
 """Every reason code, and what the operator can do about it."""
 _READ_REASONS: dict[int | None, str] = {errno.EINVAL: "not-a-file", errno.ENXIO: "not-a-file", errno.EFBIG: "too-large"}
@@ -67,3 +69,12 @@ def read_item(path: Path, limit: int) -> bytes:
         if error.errno == errno.ELOOP:
             raise Refused("not-a-file", "symlinks are not followed") from None
         raise Refused(_READ_REASONS.get(error.errno, "unreadable"), str(error.strerror)) from None
+
+
+def read_message(path: Path) -> tuple[bytes, Header, bytes]:
+    """Return the contents, header and body of an untrusted AMQ message. Fails like `read_item`."""
+    data = read_item(path, MAX_MESSAGE_BYTES)
+    try:
+        return data, *parse_message(data)
+    except MalformedEnvelope as error:
+        raise Refused("malformed", str(error)) from None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
 import click
@@ -13,7 +14,7 @@ from fleettrio.bridge import quarantine
 from fleettrio.bridge.apply import Applied
 from fleettrio.bridge.carry import apply_files, export_files, find_envelopes
 from fleettrio.bridge.cli.common import allow_source_option, examples, one_name, report_refusals, root_option
-from fleettrio.bridge.refusals import Refusal
+from fleettrio.bridge.refusals import Refusal, Refused
 from fleettrio.bridge.retention import prune
 from fleettrio.bridge.settings import open_bridge
 from fleettrio.cli.common.options import json_option
@@ -82,11 +83,12 @@ def apply_file(
     """
     bridge = open_bridge(root, sources)
     places = [*paths, *files]
+    missing = [Refused("unreadable", "no such file or folder").of(each) for each in places if not os.path.lexists(each)]
     if not places:
         make_folder(root.drop)
         places = [root.drop]
     found, skipped = find_envelopes(bridge, places + (quarantine.files(root) if retry else []))
-    results = list(apply_files(bridge, found))
+    results = [*missing, *apply_files(bridge, found)]
     applied = [each for each in results if isinstance(each, Applied)]
     refused = [each for each in results if isinstance(each, Refusal)]
     prune(root)

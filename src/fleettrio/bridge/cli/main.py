@@ -3,19 +3,21 @@
 from __future__ import annotations
 
 import importlib
+import sys
 from collections.abc import Mapping, Sequence
 
 import click
 
 from fleettrio import __version__
 from fleettrio.cli.common.group import Group
-from fleettrio.cli.common.output import print_error
-from fleettrio.errors import STOPPED, USAGE, FleetTrioError
+from fleettrio.cli.main import run as run_program
+from fleettrio.errors import FleetTrioError
 
 __all__ = ("COMMANDS", "cli", "run")
 
 COMMANDS = {
-    "Setup": {"init": "init", "identity": "init", "trust": "trust"},
+    "Setup": {"init": "init", "identity": "init", "trust": "trust", "status": "status"},
+    "Plain AMQ messages": {"send": "messages", "drain": "messages"},
     "Files": {"export": "carry", "apply-file": "carry"},
     "Courier": {"push": "courier", "poll": "courier", "run": "courier", "rendezvous": "rendezvous"},
 }
@@ -43,6 +45,7 @@ class _BridgeGroup(Group):
         except BrokenPipeError:
             raise
         except OSError as error:
+            sys.stdout.flush()  # if the output is what failed, this raises again and is reported as such
             raise FleetTrioError(
                 f"{error.filename2 or error.filename or ctx.invoked_subcommand}: {error.strerror or error}",
                 hint="check the path, its permissions and the free space, then run the command again",
@@ -62,13 +65,4 @@ def cli() -> None:
 
 def run(arguments: list[str]) -> int:
     """Run one command and return its exit code."""
-    try:
-        return cli.main(args=arguments, prog_name="fleettrio-bridge", standalone_mode=False) or 0
-    except click.Abort:
-        return STOPPED
-    except click.ClickException as error:
-        error.show()
-        return USAGE
-    except FleetTrioError as error:
-        print_error(str(error), error.hint)
-        return error.exit_code
+    return run_program(arguments, cli, "fleettrio-bridge")

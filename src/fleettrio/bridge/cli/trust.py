@@ -106,13 +106,13 @@ def add(
         raise ConfigError([f"{key.host} is this host"], hint="pass the line that the other host printed")
     with locked(root.bridge):
         _check_replacement(root, key, replace)
-        write_trusted(root, key)
         with edit_toml(root.settings_file) as document:
             peer = subtable(document, "peers", key.host)
             peer["wire"] = wire or peer.get("wire", Peer().wire)
             extend(peer, "bot_may_send", bot_may_send)
             if fleet is not None:
                 peer["fleet"] = fleet
+        write_trusted(root, key)
         restart = _update_daemon(bridge, key.host, is_routed=peer.get("fleet", True))
     _report(_Changed(key.host, True, restart), f"trusted {key.host}, generation {key.generation}", as_json)
 
@@ -186,6 +186,8 @@ def _update_daemon(bridge: Bridge, host: str, *, is_routed: bool) -> bool:
         return False
     if not is_routed:
         return route_hosts(config, remove=[host])
+    if FLEET_HANDLE not in bridge.settings.receive:
+        note("this root does not accept fleet messages yet; run `fleettrio-bridge init` again")
     fleet = load_fleet(config.paths)
     if fleet is None or host not in fleet.hosts:
         note(f"{host} is not in the fleet file, so it can exchange only plain AMQ messages until it joins the fleet")
