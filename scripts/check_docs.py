@@ -16,15 +16,16 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import click
-from reference import anchor, render_pages, walk_commands
+from reference import PROGRAMS, anchor, render_pages, walk_commands
 
-from fleettrio.cli.main import cli
+from fleettrio.bridge.refusals import HINTS
 from fleettrio.wire.envelope import Envelope
 from fleettrio.wire.signing import REFUSAL_REASONS
 
 ROOT = Path(__file__).resolve().parent.parent
 FENCED = re.compile(r"^ *```\w*\n.*?^ *```$", re.MULTILINE | re.DOTALL)
 CODE = re.compile(r"^```\w*\n.*?^```$|`[^`\n]+`", re.MULTILINE | re.DOTALL)
+COMMAND = r"(fleettrio|fleettrio-bridge) ([a-z][a-z-]*)(?: ([a-z]+))?"
 SAMPLE_OUTPUT = re.compile(r"^<!-- prints -->\n```\w*\n.*?^```$", re.MULTILINE | re.DOTALL)
 
 
@@ -32,7 +33,8 @@ def read(path: str | Path) -> str:
     return (ROOT / path).read_text(encoding="utf-8")
 
 
-def command_exists(name: str, subcommand: str = "") -> bool:
+def command_exists(program: str, name: str, subcommand: str) -> bool:
+    cli = PROGRAMS[program]
     command = cli.get_command(click.Context(cli), name)
     if isinstance(command, click.Group) and subcommand:
         command = command.get_command(click.Context(command), subcommand)
@@ -83,9 +85,9 @@ def check_links(page: Path) -> Iterator[str]:
 
 def check_commands(page: Path) -> Iterator[str]:
     code = "\n".join(CODE.findall(SAMPLE_OUTPUT.sub("", read(page))))
-    for name, subcommand in re.findall(r"(?:^`*|\$ |\()fleettrio ([a-z]+)(?: ([a-z]+))?", code, re.MULTILINE):
-        if not command_exists(name, subcommand):
-            yield f"no such command: fleettrio {name} {subcommand}"
+    for words in re.findall(rf"(?:^`*|\$ |\(){COMMAND}", code, re.MULTILINE):
+        if not command_exists(*words):
+            yield f"no such command: {' '.join(words)}"
     targets = re.findall(r"^([a-z-]+):", read("Makefile"), re.MULTILINE)
     for target in re.findall(r"^`?make ([a-z-]+)", code, re.MULTILINE):
         if target not in targets:
@@ -93,15 +95,16 @@ def check_commands(page: Path) -> Iterator[str]:
 
 
 def check_help() -> Iterator[str]:
-    root = click.Context(cli, info_name="fleettrio")
-    for context in walk_commands(root, cli.list_commands(root)):
-        name, command = context.command_path, context.command
-        examples = command.epilog or ""
-        if not command.hidden and not (command.help and "fleettrio " in examples):
-            yield f"{name} --help: needs a description and an example"
-        for used in re.findall(r"\bfleettrio ([a-z]+)", examples):
-            if not command_exists(used):
-                yield f"{name} --help: no such command: fleettrio {used}"
+    for program, cli in PROGRAMS.items():
+        root = click.Context(cli, info_name=program)
+        for context in walk_commands(root, cli.list_commands(root)):
+            name, command = context.command_path, context.command
+            examples = command.epilog or ""
+            if not command.hidden and not (command.help and f"{program} " in examples):
+                yield f"{name} --help: needs a description and an example"
+            for words in re.findall(rf"\b{COMMAND}", examples):
+                if not command_exists(*words):
+                    yield f"{name} --help: no such command: {' '.join(words)}"
 
 
 def check_generated_pages() -> Iterator[str]:
@@ -130,6 +133,11 @@ def check_wire_page() -> Iterator[str]:
         yield f"docs/reference/wire.md: the refusal reasons must be, in order: {REFUSAL_REASONS}"
 
 
+def check_bridge_page() -> Iterator[str]:
+    if table_keys(read("docs/reference/bridge.md"), "Refusal reasons") != tuple(HINTS):
+        yield f"docs/reference/bridge.md: the refusal reasons must be, in order: {tuple(HINTS)}"
+
+
 def check_lock_file() -> Iterator[str]:
     lock, project = read("requirements.lock"), tomllib.loads(read("pyproject.toml"))["project"]
     pinned = re.findall(r"^([a-z0-9-]+)==.*\s+--hash=sha256:", lock, re.MULTILINE)
@@ -142,7 +150,7 @@ def check_lock_file() -> Iterator[str]:
 
 
 def main() -> None:
-    problems = [*check_help(), *check_generated_pages(), *check_wire_page(), *check_lock_file()]
+    problems = [*check_help(), *check_generated_pages(), *check_wire_page(), *check_bridge_page(), *check_lock_file()]
     # CHANGES.md is exempt, because it may name things that no longer exist.
     for page in sorted({*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")} - {ROOT / "CHANGES.md"}):
         for check in (check_references, check_links, check_commands):

@@ -20,12 +20,15 @@ import click
 import msgspec
 from msgspec import inspect as types
 
-from fleettrio.cli.main import HELP_SECTIONS, cli
+from fleettrio.bridge.cli.main import cli as bridge_cli
+from fleettrio.bridge.settings import Peer, Settings
+from fleettrio.cli.main import cli
 from fleettrio.config.profiles import Profile
 from fleettrio.config.settings import SECTIONS
 from fleettrio.schema import METHODS
 
 FOLDER = Path(__file__).resolve().parent.parent / "docs" / "reference"
+PROGRAMS = {"fleettrio": cli, "fleettrio-bridge": bridge_cli}
 WIDTH = 120
 TYPE_NAMES: dict[type[types.Type], str] = {
     types.BoolType: "boolean",
@@ -95,11 +98,12 @@ def option_rows(context: click.Context) -> Iterator[tuple[str, str]]:
             yield f"`{flags.removesuffix(' RANGE')}`", text.replace("<=x<=", " to ").replace("[x>=", "[at least ")
 
 
-def commands() -> Iterator[str]:
-    root = click.Context(cli, info_name="fleettrio")
-    links = {title: [link(name, f"fleettrio {name}") for name in names] for title, names in HELP_SECTIONS.items()}
+def commands(program: str = "fleettrio") -> Iterator[str]:
+    root = click.Context(PROGRAMS[program], info_name=program)
+    sections = PROGRAMS[program].sections(root)
+    links = {title: [link(name, f"{program} {name}") for name in names] for title, names in sections.items()}
     yield table(("Group", "Commands"), ((title, " ".join(row)) for title, row in links.items()))
-    for title, names in HELP_SECTIONS.items():
+    for title, names in sections.items():
         yield f"### {title}"
         for context in walk_commands(root, names):
             command = context.command
@@ -109,6 +113,10 @@ def commands() -> Iterator[str]:
             yield table(("Option", "Description"), option_rows(context))
             if not isinstance(command, click.Group):  # a group's examples repeat those of its subcommands
                 yield from help_blocks(command.epilog or "")
+
+
+def bridge_commands() -> Iterator[str]:
+    return commands("fleettrio-bridge")
 
 
 # --- Structs ---
@@ -211,6 +219,11 @@ def settings() -> Iterator[str]:
         yield input_table(cls, "Key", skip=inherited)
 
 
+def bridge_settings() -> Iterator[str]:
+    yield input_table(Settings, "Key", skip=("peers",))
+    yield input_table(Peer, "Key in `[peers.HOST]`")
+
+
 def methods() -> Iterator[str]:
     yield paragraph(" ".join(map(link, METHODS)))
     for name, (params, result) in METHODS.items():
@@ -242,7 +255,13 @@ def objects() -> Iterator[str]:
 
 # --- Pages ---
 
-PAGES = {"cli.md": (commands,), "configuration.md": (settings,), "socket-api.md": (methods, objects)}
+PAGES = {
+    "cli.md": (commands,),
+    "configuration.md": (settings,),
+    "socket-api.md": (methods, objects),
+    "bridge.md": (bridge_settings,),
+    "bridge-cli.md": (bridge_commands,),
+}
 """The generators of each page. A generator fills the region that has its name."""
 
 
