@@ -153,6 +153,8 @@ def remove(host: str, root: Root, as_json: bool) -> None:
         if host in bridge.settings.peers:
             with edit_toml(root.settings_file) as document:
                 del document["peers"][host]
+                if not document["peers"]:
+                    del document["peers"]
         elif not (had_key or restart):
             raise ConfigError([f"{host} is not a trusted host"], hint="fleettrio-bridge trust list")
     _report(_Changed(host, False, restart), f"removed {host}", as_json)
