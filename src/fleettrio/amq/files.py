@@ -43,6 +43,9 @@ def publish(path: Path, data: bytes, *, tmp: Path) -> None:
             file.flush()
             os.fsync(file.fileno())
         os.link(temporary, path)
+    except OSError as error:
+        error.filename = error.filename or str(path)  # a failed write or fsync names no file
+        raise
     finally:
         temporary.unlink(missing_ok=True)
 

@@ -2,19 +2,28 @@
 
 from __future__ import annotations
 
+import io
 import sys
+
+from fleettrio.errors import FAILED, STOPPED
 
 __all__ = ("main",)
 
 
 def main() -> None:
     """Run the requested command and exit with its code. Ctrl-C during start-up exits silently with 130."""
+    # Python sets a closed stream to None. Output is not discarded instead, because `drain` would lose messages.
+    if not getattr(sys.stdout, "buffer", None):
+        print("error: standard output is closed", file=sys.stderr)
+        sys.exit(FAILED)
+    if not getattr(sys.stdin, "buffer", None):
+        sys.stdin = io.TextIOWrapper(io.BytesIO())
     try:
         from fleettrio.bridge.cli.main import run
 
         sys.exit(run(sys.argv[1:]))
     except KeyboardInterrupt:
-        sys.exit(130)
+        sys.exit(STOPPED)
 
 
 if __name__ == "__main__":

@@ -77,6 +77,14 @@ def test_drain_into_a_closed_pipe_keeps_the_message(home):
     assert (process.communicate(timeout=90)[1], process.returncode, far.bodies()) == (b"", 3, [b"hello\n"])
 
 
+@pytest.mark.parametrize(("redirection", "code"), [("<&-", 2), (">&-", 3)])
+def test_closed_stream_is_an_error(home, redirection, code):
+    near, _ = pair(home)
+    command = ["sh", "-c", f'"$0" far/claude {redirection}', near.root.bridge / "bot-send"]
+    assert subprocess.run(command, input=b"hi", capture_output=True, timeout=90).returncode == code
+    assert near.json("status")["waiting"] == {}
+
+
 def test_bot_wrapper_takes_only_a_destination(home):
     near, _ = pair(home / "it's $a {b}")
     (home / "click.py").write_text("raise SystemExit(9)")

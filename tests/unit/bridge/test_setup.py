@@ -27,6 +27,7 @@ def test_init_again_keeps_the_key_and_other_settings(home):
     assert near.json("init", "--rendezvous", "https://relay.example/s/", "--agents", "a, my_bot")["line"] == line
     assert near.json("init")["line"] == near.json("identity", "init")["line"] == line
     assert near("init", "--host", "other").code == 3
+    assert near("init", "--root", near.root.settings_file).code == 2
     settings = near.bridge.settings
     assert (settings.rendezvous, settings.receive) == ("https://relay.example/s", ("claude", "a", "my_bot"))
     assert settings.peers["far"].bot_may_send == ("claude",)

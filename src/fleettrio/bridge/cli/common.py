@@ -44,7 +44,10 @@ def _root(_ctx: click.Context, _param: click.Parameter, value: str | None) -> Ro
         return Root(load_config().bridge_root)
     if not value or not value.isprintable():
         raise click.BadParameter("must be the path of a folder, in printable UTF-8")
-    return Root(Path(os.path.abspath(os.path.expanduser(value))))
+    path = os.path.abspath(os.path.expanduser(value))
+    if os.path.lexists(path) and not os.path.isdir(path):
+        raise click.BadParameter(f"{path} is not a folder")
+    return Root(Path(path))
 
 
 root_option = click.option("--root", metavar="FOLDER", callback=_root, help="Bridge root. Default: the daemon's.")

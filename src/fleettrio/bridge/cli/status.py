@@ -78,6 +78,8 @@ def status(root: Root, as_json: bool) -> None:
         echo(f"{label:<12}{text or 'none'}", indent=" " * 12)
     for warning in result.warnings:
         echo(f"warning: {warning.detail}", indent="  ")
+    if result.quarantine:
+        echo(f"hint: then run `fleettrio-bridge apply-file --retry`, or empty {root.quarantine}", indent="  ")
 
 
 def _counts(counts: Mapping[str, int]) -> str:
