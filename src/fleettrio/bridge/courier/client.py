@@ -17,7 +17,8 @@ import httpx2
 
 from fleettrio import __version__
 from fleettrio.amq.root import TRANSPORT_ACCEPTED
-from fleettrio.bridge.receipts import COMMITTED
+from fleettrio.bridge.envelope import Envelope, encode
+from fleettrio.bridge.receipts import Receipt
 from fleettrio.bridge.rendezvous import protocol
 from fleettrio.bridge.settings import is_loopback
 from fleettrio.errors import ConfigError, FleetTrioError
@@ -70,6 +71,8 @@ class Client:
         except (httpx2.InvalidURL, ValueError):
             raise ConfigError(["the rendezvous URL is invalid"], hint=_HINTS["not-found"]) from None
         self.address = self._url.netloc.decode()
+        self.batch_size = 1
+        """The most envelopes or ACKs for the next request, according to the previous response."""
         self._timeout_s = timeout_s
         self._proxy = _proxy_for(self._url)
         self._tls = _tls_context(ca_file)
@@ -81,8 +84,9 @@ class Client:
             self._transport.close()
             self._transport = None
 
-    def push(self, envelope: bytes, transfer_id: str, digest: str) -> None:
-        self._post("", envelope, protocol.Receipt(TRANSPORT_ACCEPTED, transfer_id, digest.lower()))
+    def push(self, envelopes: Sequence[Envelope]) -> None:
+        expected = [protocol.Receipt(TRANSPORT_ACCEPTED, each.transfer_id, each.payload_sha256) for each in envelopes]
+        self._post("", b"\n".join(map(encode, envelopes)), expected)
 
     def poll(self, alias: str, courier: str, refused: Sequence[str] = ()) -> list[memoryview]:
         """Report the fingerprints of the `refused` items of the last batch, and return the next batch unchecked."""
@@ -94,18 +98,25 @@ class Client:
         except ValueError as error:
             raise self._error("bad-response", f"invalid response: {error}") from None
 
-    def acknowledge(self, transfer_id: str, digest: str) -> None:
-        receipt = protocol.Receipt(COMMITTED, transfer_id, digest.lower())
-        self._post(f"/{urllib.parse.quote(transfer_id, safe='')}/ack", protocol.format_receipt(receipt), receipt)
+    def acknowledge(self, committed: Sequence[Receipt]) -> None:
+        receipts = [protocol.Receipt(each.stage, each.transfer_id, each.payload_sha256) for each in committed]
+        path = f"/{urllib.parse.quote(receipts[0].transfer_id, safe='')}/ack"
+        self._post(path, b"\n".join(map(protocol.format_receipt, receipts)), receipts)
 
-    def _post(self, path: str, content: bytes, expected: protocol.Receipt) -> None:
-        headers = {"Content-Type": "application/json", "Content-Length": str(len(content))}
+    def _post(self, path: str, content: bytes, expected: list[protocol.Receipt]) -> None:
+        is_batch = len(expected) > 1
+        headers = {
+            "Content-Type": protocol.JSON_LINES if is_batch else protocol.JSON,
+            "Content-Length": str(len(content)),
+        }
         body = self._request(self._endpoint(path), headers, content, protocol.MAX_RECEIPT_BYTES)
         try:
-            receipt = protocol.parse_receipt(body)
+            receipts = [protocol.parse_receipt(line) for line in (body.splitlines() if is_batch else [body])]
         except ValueError:
             raise self._error("bad-response", "the response is not a receipt") from None
-        if protocol.Receipt(receipt.stage, receipt.transfer_id, receipt.payload_sha256.lower()) != expected:
+        if [
+            protocol.Receipt(each.stage, each.transfer_id, each.payload_sha256.lower()) for each in receipts
+        ] != expected:
             raise self._error("bad-response", "the receipt has the wrong stage, transfer id or digest")
 
     def _endpoint(self, path: str) -> httpx2.URL:
@@ -119,6 +130,8 @@ class Client:
             self._transport = httpx2.HTTPTransport(verify=self._tls, proxy=self._proxy)
         try:
             with self._deadline(), contextlib.closing(self._transport.handle_request(request)) as response:
+                takes_batches = protocol.JSON_LINES in response.headers.get("Accept-Post", "")
+                self.batch_size = protocol.MAX_BATCH if takes_batches else 1
                 return self._download(response, limit)
         except (_DeadlinePassed, httpx2.TransportError, OSError) as error:
             self.close()

@@ -12,7 +12,6 @@ from fleettrio.amq.files import list_names
 from fleettrio.amq.root import TRANSPORT_ACCEPTED
 from fleettrio.bridge.apply import Applied, apply, confirm
 from fleettrio.bridge.courier.client import Client, RendezvousError
-from fleettrio.bridge.envelope import encode
 from fleettrio.bridge.outgoing import Outgoing, outgoing, record_accepted
 from fleettrio.bridge.receipts import Receipt, receipt_for
 from fleettrio.bridge.refusals import Refusal, Refused
@@ -22,6 +21,11 @@ from fleettrio.errors import ConfigError
 from fleettrio.observe import failpoint
 
 __all__ = ("Poller", "connect", "courier_id", "push_spools")
+
+_BATCH_BYTES = 256 * 1024
+"""A push takes no more messages once it has this much payload."""
+_BATCH_ERRORS = ("rejected", "status")
+"""Failures after which a batch is sent singly: one item may be the cause, or a proxy may not allow batches."""
 
 
 def connect(bridge: Bridge) -> Client:
@@ -52,24 +56,35 @@ def push_spools(
     bridge: Bridge, client: Client, *, again: bool = False, skip: Container[str] = ()
 ) -> Iterator[Receipt | Refusal]:
     """Push the spooled messages in order. An error that may be temporary is raised, so that no message overtakes."""
-    for item in outgoing(bridge, again=again):
+    batch: list[Outgoing] = []
+    for item in outgoing(bridge, again=again, skip=skip):
         if isinstance(item, Refusal):
             yield item
-        elif str(item.path) not in skip:
-            yield _push(bridge, client, item)
+            continue
+        batch.append(item)
+        if len(batch) >= client.batch_size or sum(len(each.envelope.payload) for each in batch) >= _BATCH_BYTES:
+            yield from _push(bridge, client, batch)
+            batch.clear()
+    if batch:
+        yield from _push(bridge, client, batch)
 
 
-def _push(bridge: Bridge, client: Client, item: Outgoing) -> Receipt | Refusal:
-    envelope = item.envelope
+def _push(bridge: Bridge, client: Client, batch: list[Outgoing]) -> Iterator[Receipt | Refusal]:
     try:
-        client.push(encode(envelope), envelope.transfer_id, envelope.payload_sha256)
+        client.push([item.envelope for item in batch])
     except RendezvousError as error:
-        if error.reason != "rejected":
+        if len(batch) == 1 and error.reason == "rejected":
+            yield Refused("rejected", str(error)).of(batch[0].path)
+        elif len(batch) > 1 and error.reason in _BATCH_ERRORS:
+            for item in batch:
+                yield from _push(bridge, client, [item])
+        else:
             raise
-        return Refused("malformed", str(error)).of(item.path)
+        return
     failpoint("bridge-pushed")
-    record_accepted(bridge.root, item)
-    return receipt_for(envelope, TRANSPORT_ACCEPTED)
+    for item in batch:
+        record_accepted(bridge.root, item)
+    yield from (receipt_for(item.envelope, TRANSPORT_ACCEPTED) for item in batch)
 
 
 class Poller:
@@ -94,21 +109,27 @@ class Poller:
         results = apply(self._bridge, zip(labels, items, strict=True)) if items else []
         self._refused = [key for key, result in zip(keys, results, strict=True) if isinstance(result, Refusal)]
         yield from results
-        for result in results:
-            if isinstance(result, Applied):
-                self._acknowledge(result)
+        applied, step = [result for result in results if isinstance(result, Applied)], self._client.batch_size
+        for start in range(0, len(applied), step):
+            self._acknowledge(applied[start : start + step])
         # An ACK whose response was lost causes no replay, so only repeating it can settle the transfer.
-        for result in list(self._unconfirmed.values()):
-            with contextlib.suppress(RendezvousError):
-                self._acknowledge(result)
+        with contextlib.suppress(RendezvousError):
+            for result in list(self._unconfirmed.values()):
+                self._acknowledge([result])
         self._unconfirmed.clear()
         # Another kind of server may offer the same refused envelopes in every batch.
         self.has_more, self._previous = bool(keys) and keys != self._previous, keys
 
-    def _acknowledge(self, applied: Applied) -> None:
-        receipt = applied.receipt
-        self._unconfirmed[receipt.transfer_id] = applied
-        self._client.acknowledge(receipt.transfer_id, receipt.payload_sha256)
+    def _acknowledge(self, batch: list[Applied]) -> None:
+        self._unconfirmed |= {each.receipt.transfer_id: each for each in batch}
+        try:
+            self._client.acknowledge([each.receipt for each in batch])
+        except RendezvousError as error:
+            if len(batch) == 1 or error.reason not in _BATCH_ERRORS:
+                raise
+            for each in batch:
+                self._client.acknowledge([each.receipt])
         failpoint("bridge-acknowledged")
-        confirm(self._bridge.root, applied)
-        del self._unconfirmed[receipt.transfer_id]
+        for each in batch:
+            confirm(self._bridge.root, each)
+            self._unconfirmed.pop(each.receipt.transfer_id, None)

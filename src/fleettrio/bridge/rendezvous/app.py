@@ -22,7 +22,7 @@ from fleettrio.errors import StoreError
 
 __all__ = ("make_app",)
 
-_JSON = "application/json"
+_HEADERS = {"Accept-Post": f"{protocol.JSON}, {protocol.JSON_LINES}", "Cache-Control": "no-store"}
 
 
 def make_app(store: Store, prefix: str) -> ASGIApp:
@@ -59,11 +59,11 @@ class _Handlers:
         self._log = ThrottledLog("rendezvous")
 
     async def push(self, request: Request) -> Response:
-        item = await _read_body(request)
-        label = protocol.parse_label(item)
-        self._store.put(label, item)
-        receipt = protocol.Receipt(TRANSPORT_ACCEPTED, label.transfer_id, label.payload_sha256)
-        return Response(protocol.format_receipt(receipt), media_type=_JSON)
+        items = [(protocol.parse_label(item), item) for item in await _read_documents(request)]
+        self._store.put(items)
+        return _respond(
+            [protocol.Receipt(TRANSPORT_ACCEPTED, each.transfer_id, each.payload_sha256) for each, _ in items]
+        )
 
     async def poll(self, request: Request) -> Response:
         if request.method == "HEAD":  # Starlette routes it here, but it must not take a lease
@@ -75,7 +75,7 @@ class _Handlers:
         courier = request.headers.get(protocol.COURIER_HEADER, "")[:64]
         refused = request.headers.get(protocol.REFUSED_HEADER, "").split()[: protocol.MAX_BATCH]
         body = protocol.format_batch(self._store.lease(alias, min(int(limit), protocol.MAX_BATCH), courier, refused))
-        headers = {"Cache-Control": "no-store", "Content-Length": str(len(body)), "Content-Type": _JSON}
+        headers = {**_HEADERS, "Content-Length": str(len(body)), "Content-Type": protocol.JSON}
         step = protocol.PROGRESS_BYTES
         if len(body) <= step:
             return Response(body, headers=headers)
@@ -83,21 +83,34 @@ class _Handlers:
         return StreamingResponse((body[at : at + step] for at in range(0, len(body), step)), headers=headers)
 
     async def acknowledge(self, request: Request) -> Response:
-        receipt = protocol.parse_receipt(await _read_body(request))
-        if (receipt.stage, receipt.transfer_id) != (COMMITTED, request.path_params["transfer_id"]):
-            raise ValueError(f"the receipt must have the stage {COMMITTED} and the transfer id of the path")
-        self._store.acknowledge(receipt.transfer_id, receipt.payload_sha256)
-        return Response(protocol.format_receipt(receipt), media_type=_JSON)
+        receipts = [protocol.parse_receipt(document) for document in await _read_documents(request)]
+        if receipts[0].transfer_id != request.path_params["transfer_id"]:
+            raise ValueError("the path and the receipt name different transfers")
+        if any(receipt.stage != COMMITTED for receipt in receipts):
+            raise ValueError(f"the stage must be {COMMITTED}")
+        self._store.acknowledge(receipts)
+        return _respond(receipts)
 
     async def store_failed(self, _request: Request, error: Exception) -> Response:
         self._log.warning("request failed", error=str(error))
         return PlainTextResponse("the store is full or cannot be written", HTTPStatus.INSUFFICIENT_STORAGE)
 
 
-async def _read_body(request: Request) -> bytes:
+async def _read_documents(request: Request) -> list[bytes]:
+    """Return the request's JSON document, or the lines of a batch."""
     if request.headers.get("Content-Encoding", "identity").lower() != "identity":
         raise HTTPException(HTTPStatus.UNSUPPORTED_MEDIA_TYPE, "compressed requests are not supported")
-    return (await request.body()).strip()
+    body = (await request.body()).strip()
+    if not request.headers.get("Content-Type", "").startswith(protocol.JSON_LINES):
+        return [body]
+    if body.count(b"\n") >= protocol.MAX_BATCH:
+        raise ValueError(f"a batch has at most {protocol.MAX_BATCH} lines")
+    return [line.strip() for line in body.split(b"\n")]
+
+
+def _respond(receipts: list[protocol.Receipt]) -> Response:
+    media_type = protocol.JSON_LINES if len(receipts) > 1 else protocol.JSON
+    return Response(b"\n".join(map(protocol.format_receipt, receipts)), headers=_HEADERS, media_type=media_type)
 
 
 async def _bad_request(_request: Request, error: Exception) -> Response:

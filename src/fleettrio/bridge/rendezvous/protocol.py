@@ -1,6 +1,6 @@
 """The HTTP messages and limits that the courier and the rendezvous share.
 
-`amq-bridge` rejects unknown fields in a response, so the only extensions are two optional request headers.
+`amq-bridge` rejects unknown fields in a response, so extensions are optional and selected by headers.
 """
 
 from __future__ import annotations
@@ -15,6 +15,8 @@ import msgspec
 
 __all__ = (
     "COURIER_HEADER",
+    "JSON",
+    "JSON_LINES",
     "MAX_BATCH",
     "MAX_BODY_BYTES",
     "MAX_ITEM_BYTES",
@@ -34,6 +36,9 @@ __all__ = (
 )
 
 TRANSFERS = "/v1/transfers"
+JSON = "application/json"
+JSON_LINES = "application/x-ndjson"
+"""The type of a batched push or ACK, and of its response. Only sent to a server that lists it in `Accept-Post`."""
 COURIER_HEADER = "Fleettrio-Courier"
 """Identifies a polling courier that reports its refusals."""
 REFUSED_HEADER = "Fleettrio-Refused"
@@ -43,7 +48,8 @@ MAX_BATCH = 20
 MAX_BODY_BYTES = 16 * 1024 * 1024
 MAX_ITEM_BYTES = MAX_BODY_BYTES - 1024
 """The limit for one item and for all items of a batch. It leaves room for the JSON around them."""
-MAX_RECEIPT_BYTES = 4096
+MAX_RECEIPT_BYTES = 16 * 1024
+"""The limit for the receipts of one request or response."""
 TIMEOUT_S = 20.0
 PROGRESS_BYTES = 256 * 1024
 """Transferring this much restarts a request's timeout, so that a slow link works but a trickle does not."""

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from fleettrio.bridge.rendezvous.protocol import MAX_ITEM_BYTES, Label, fingerprint
+from fleettrio.bridge.rendezvous.protocol import MAX_ITEM_BYTES, Label, Receipt, fingerprint
 from fleettrio.errors import StoreError
 
 __all__ = ("DEFER_S", "LEASE_S", "RETENTION_S", "Store", "open_store")
@@ -66,17 +66,16 @@ class Store:
         self._capacity = capacity
         self._leases: dict[str, _Lease] = {}
 
-    def put(self, label: Label, item: bytes) -> None:
-        """Append an item to its queue. An identical item keeps its place and is no longer deferred."""
-        key = fingerprint(item)
+    def put(self, items: Sequence[tuple[Label, bytes]]) -> None:
+        """Append items to their queues. An identical item keeps its place and is no longer deferred."""
+        renew = "UPDATE item SET stored_at = ?, attempts = 0, deferred_until = 0 WHERE fingerprint = ?"
+        insert = "INSERT INTO item(stored_at, fingerprint, alias, transfer_id, digest, body) VALUES (?, ?, ?, ?, ?, ?)"
         with self._transaction() as now:
-            renew = "UPDATE item SET stored_at = ?, attempts = 0, deferred_until = 0 WHERE fingerprint = ?"
-            if not self._db.execute(renew, (now, key)).rowcount:
-                self._check_space(len(item))
-                self._db.execute(
-                    "INSERT INTO item(fingerprint, alias, transfer_id, digest, stored_at, body) VALUES (?,?,?,?,?,?)",
-                    (key, label.dest_alias, label.transfer_id, label.payload_sha256.lower(), now, item),
-                )
+            for label, item in items:
+                key, digest = fingerprint(item), label.payload_sha256.lower()
+                if not self._db.execute(renew, (now, key)).rowcount:
+                    self._check_space(len(item))
+                    self._db.execute(insert, (now, key, label.dest_alias, label.transfer_id, digest, item))
 
     def lease(self, alias: str, limit: int, courier: str = "", refused: Sequence[str] = ()) -> list[bytes]:
         """Lease the oldest items of `alias` that are due, or none while another courier holds its lease.
@@ -97,13 +96,13 @@ class Store:
             self._leases[alias] = _Lease(courier, now, set(batch))
         return list(batch.values())
 
-    def acknowledge(self, transfer_id: str, digest: str) -> None:
-        """Delete the items of a transfer, if there are any. The last ACK of a batch ends its lease."""
-        transfer = (transfer_id, digest.lower())
+    def acknowledge(self, receipts: Sequence[Receipt]) -> None:
+        """Delete the items of these transfers, if there are any. The last ACK of a batch ends its lease."""
+        transfers = [(receipt.transfer_id, receipt.payload_sha256.lower()) for receipt in receipts]
         with self._transaction():
             find = "SELECT alias, fingerprint FROM item WHERE transfer_id = ? AND digest = ?"
-            deleted = self._db.execute(find, transfer).fetchall()
-            self._db.execute("DELETE FROM item WHERE transfer_id = ? AND digest = ?", transfer)
+            deleted = [row for transfer in transfers for row in self._db.execute(find, transfer)]
+            self._db.executemany("DELETE FROM item WHERE transfer_id = ? AND digest = ?", transfers)
         for alias, key in deleted:
             if lease := self._leases.get(alias):
                 lease.unacknowledged.discard(key)

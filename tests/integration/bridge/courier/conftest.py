@@ -48,7 +48,8 @@ def network(server, hosts, http):
         path = request.path.removeprefix(f"/{server.prefix}")
         with lock:
             answer = http.request(request.command, path, content=request.body, headers=dict(request.headers))
-        return [response(answer.content, answer.status_code)]
+        offer = answer.headers.get("Accept-Post", "") if network.offers_batches else ""
+        return [response(answer.content, answer.status_code, f"Accept-Post: {offer}\r\n")]
 
     def lose_once(path_end, part):
         def lose(request):
@@ -62,7 +63,7 @@ def network(server, hosts, http):
         network.respond = lose
 
     lock = threading.Lock()
-    network = types.SimpleNamespace(respond=forward, forward=forward, lose_once=lose_once)
+    network = types.SimpleNamespace(respond=forward, forward=forward, lose_once=lose_once, offers_batches=True)
     with scripted_server(lambda request: network.respond(request), server.folder) as port:  # noqa: PLW0108 - late binding
         for host in hosts:
             host.json("init", "--rendezvous", f"https://localhost:{port}/{server.prefix}")

@@ -11,6 +11,8 @@ import httpx2
 import pytest
 
 from fleettrio.bridge.courier.client import Client, RendezvousError, _proxy_for
+from fleettrio.bridge.envelope import Envelope, encode
+from fleettrio.bridge.receipts import receipt_for
 from fleettrio.bridge.rendezvous.protocol import PROGRESS_BYTES, format_batch
 from fleettrio.errors import ConfigError
 from fleettrio.testing.certificates import make_certificates
@@ -19,10 +21,11 @@ from tests.support.rendezvous import DIGEST, item, receipt, response, scripted_s
 
 SECRET = "s3cr3t"
 STAGES = {"push": "transport_accepted", "ack": "destination_maildir_committed"}
+ENVELOPE = Envelope(2, "a", "near", "bot", "far/claude", "id", "thread", DIGEST, "1", "unsigned", b"payload")
 CALLS = {
-    "push": lambda client: client.push(item("a"), "a", DIGEST),
+    "push": lambda client: client.push([ENVELOPE]),
     "poll": lambda client: client.poll("far/claude", "courier"),
-    "ack": lambda client: client.acknowledge("a", DIGEST),
+    "ack": lambda client: client.acknowledge([receipt_for(ENVELOPE, STAGES["ack"])]),
 }
 OK = b"HTTP/1.0 200 OK\r\n"
 
@@ -90,6 +93,12 @@ def test_only_the_matching_receipt_is_accepted(client_of, call, other):
     CALLS[call](client)
 
 
+def test_batch_needs_a_receipt_for_every_envelope(client_of):
+    with pytest.raises(RendezvousError) as caught:
+        client_of(lambda _: [response(receipt(STAGES["push"], "a"))]).push([ENVELOPE, ENVELOPE])
+    assert caught.value.reason == "bad-response"
+
+
 @pytest.mark.parametrize("start", [OK + b"Slow: ", OK + b"\r\n"], ids=["headers", "body"])
 def test_trickle_times_out(client_of, start):
     client = client_of(lambda _: itertools.chain([start], slowly([b" "] * 1000)), timeout_s=0.3)
@@ -129,7 +138,7 @@ def test_requests_are_tunnelled_through_https_proxy(tmp_path, monkeypatch):
         monkeypatch.setenv("HTTPS_PROXY", f"http://user:right@127.0.0.1:{port}")
         with contextlib.closing(Client(server.url, str(server.ca_file))) as client:
             CALLS["push"](client)
-            assert CALLS["poll"](client) == [item("a")]
+            assert CALLS["poll"](client) == [encode(ENVELOPE)]
         assert targets == [("CONNECT", f"relay.localhost:{server.port}")]
         assert failure(Client(server.url)) == "certificate"
 

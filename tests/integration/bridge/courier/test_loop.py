@@ -67,7 +67,7 @@ def test_backlogs_take_turns(hosts, network, run):
         near.spool()
         far.spool(destination="near/claude")
     far.json("push")
-    paths = []
+    paths, network.offers_batches = [], False
     network.respond = lambda request: paths.append(request.path) or network.forward(request)
     run(near)
     wait_until("every push and ACK", lambda: sum("?" not in path for path in paths) == 82)
@@ -94,7 +94,7 @@ def test_rejected_message_is_neither_repeated_nor_blocking(hosts, network, run):
     for _ in range(3):
         path = near.spool()
         wait_until("the push", lambda path=path: not path.exists())
-    assert (len(rejected), courier.reasons()) == (1, ["malformed"])
+    assert (len(rejected), courier.reasons()) == (1, ["rejected"])
 
 
 def test_failing_pushes_do_not_stop_polls(hosts, network, run):

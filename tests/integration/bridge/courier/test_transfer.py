@@ -85,7 +85,7 @@ def test_lost_push_and_lost_ack_deliver_once(hosts, network, part):
     network.lose_once("/ack", part)
     assert delivered(far.json("poll", code=FAILED)) == [path.stem for path in paths]
     assert consume(far) == [b"1\n", b"2\n"]
-    assert len(far.json("poll")["applied"]) == (2 if part == "request" else 1)
+    assert len(far.json("poll")["applied"]) == (2 if part == "request" else 0)
     assert (far.bodies(), far.json("poll")) == ([], NOTHING)
 
 
@@ -168,10 +168,28 @@ def test_source_allow_list_applies_to_polls(hosts):
 def test_rejected_push_does_not_block_the_spool(hosts, network):
     near, far = hosts
     network.respond = lambda request: [response(b"", 413)] if len(request.body) > 5000 else network.forward(request)
-    large, small = near.spool(b"x" * 5000), near.spool()
-    assert reasons(near.json("push", code=FAILED)) == ["malformed"]
-    assert delivered(far.json("poll")) == [small.stem]
+    *before, large, after = (near.spool(b"x" * size) for size in (1, 1, 5000, 1))
+    assert reasons(near.json("push", code=FAILED)) == ["rejected"]
+    assert delivered(far.json("poll")) == [path.stem for path in (*before, after)]
     assert large.exists()
+
+
+@pytest.mark.parametrize(
+    ("offered", "allowed", "sizes"),
+    [(True, True, [1, 2, 3]), (False, False, [1] * 6), (True, False, [1, 2, 1, 1, 3, 1, 1, 1])],
+    ids=["offered", "not offered", "blocked by a proxy"],
+)
+def test_requests_are_batched_only_where_that_works(hosts, network, offered, allowed, sizes):
+    def respond(request):
+        seen.append(lines := len(request.body.splitlines()))
+        return network.forward(request) if allowed or lines < 2 else [response(b"", 403)]
+
+    near, far = hosts
+    seen, network.respond, network.offers_batches = [], respond, offered
+    ids = [near.spool().stem for _ in range(3)]
+    near.json("push")
+    assert delivered(far.json("poll")) == ids
+    assert list(filter(None, seen)) == sizes
 
 
 @pytest.mark.parametrize("command", ["push", "poll", "run"])

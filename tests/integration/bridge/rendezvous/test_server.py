@@ -70,6 +70,19 @@ def test_push_poll_and_ack_are_idempotent_and_have_no_extra_fields(http, alias):
     assert http.get(TRANSFERS, params={"dest_alias": alias}).json() == {"envelopes": []}
 
 
+def test_batched_push_and_ack_take_effect_completely_or_not_at_all(http, alias):
+    def post(path, lines):
+        return http.post(TRANSFERS + path, content=b"\n".join(lines), headers={"Content-Type": "application/x-ndjson"})
+
+    for invalid in ([item("w", alias), b"{"], [item("w", alias)] * 21):
+        assert post("", invalid).status_code == 400
+    accepted = post("", [item(name, alias) for name in "xyz"])
+    assert "application/x-ndjson" in accepted.headers["Accept-Post"]
+    assert list(map(json.loads, accepted.iter_lines())) == [receipt("transport_accepted", name) for name in "xyz"]
+    assert post("/x/ack", [json.dumps(receipt(COMMITTED, name)).encode() for name in "xz"]).status_code == 200
+    assert http.get(TRANSFERS, params={"dest_alias": alias}).json() == {"envelopes": [json.loads(item("y", alias))]}
+
+
 def test_limit_is_capped(http, alias):
     for number in range(21):
         http.post(TRANSFERS, content=item(str(number), alias))
@@ -114,7 +127,7 @@ def test_invalid_item_is_refused_and_the_next_is_served(http, alias, kind):
         ("POST", "/a/ack", {"json": receipt("transport_accepted", "a")}, 400),
         ("POST", "/a/ack", {"json": receipt(COMMITTED, "b")}, 400),
         ("POST", "/a/ack", {"content": b'{"x":' + b"[" * 4000}, 400),
-        ("POST", "/a/ack", {"content": b" " * 5000}, 413),
+        ("POST", "/a/ack", {"content": b" " * 20_000}, 413),
     ],
 )
 def test_invalid_request_is_refused(http, method, path, options, status):

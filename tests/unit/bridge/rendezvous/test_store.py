@@ -4,7 +4,7 @@ import types
 
 import pytest
 
-from fleettrio.bridge.rendezvous.protocol import fingerprint, parse_label
+from fleettrio.bridge.rendezvous.protocol import Receipt, fingerprint, parse_label
 from fleettrio.bridge.rendezvous.store import DEFER_S, LEASE_S, RETENTION_S, open_store
 from fleettrio.errors import StoreError
 from tests.support.rendezvous import DIGEST, item
@@ -25,17 +25,20 @@ def store(tmp_path, clock):
 
 
 def put(store, *items):
-    for data in items:
-        store.put(parse_label(data), data)
+    store.put([(parse_label(data), data) for data in items])
+
+
+def acknowledge(store, transfer_id, digest):
+    store.acknowledge([Receipt("committed", transfer_id, digest)])
 
 
 def test_last_ack_ends_the_lease(store):
     put(store, C, A, C, B)
     assert store.lease(ALIAS, 2) == [C, A]
-    store.acknowledge("c", DIGEST)
-    store.acknowledge("a", "0" * 64)
+    acknowledge(store, "c", DIGEST)
+    acknowledge(store, "a", "0" * 64)
     assert store.lease(ALIAS, 2) == []
-    store.acknowledge("a", DIGEST.upper())
+    acknowledge(store, "a", DIGEST.upper())
     assert store.lease(ALIAS, 2) == [B]
 
 
@@ -108,9 +111,9 @@ def test_full_store_refuses_new_items_until_one_is_acknowledged(tmp_path):
     with open_store(tmp_path / "store.db", capacity=1_000_000) as store:
         put(store, first, first)
         with pytest.raises(StoreError) as caught:
-            put(store, second)
+            put(store, C, second)
         assert caught.value.reason == "backlog"
-        store.acknowledge("a", DIGEST)
+        acknowledge(store, "a", DIGEST)
         put(store, second)
         assert store.lease(ALIAS, 20) == [second]
 
