@@ -144,6 +144,7 @@ TABLES: dict[str, Callable[[Sequence[Recorded]], str]] = {
     "scale": _section(r"G(9|1[0-3])(\..+)?"),
     "micro": _section(r"G[1-4](\..+)?|send|receive"),
     "wire": _section(r"wire\..+"),
+    "bridge": _section(r"bridge\..+"),
     "profile": _profile,
 }
 """Marker name → function that renders the Markdown for that marker."""

@@ -23,5 +23,6 @@ BENCHMARKS = {
     "local": "fleettrio.bench.local",
     "scale": "fleettrio.bench.scale",
     "curve": "fleettrio.bench.curve",
+    "bridge": "fleettrio.bench.bridge",
 }
 """Benchmark name → module that defines `measure(context) -> Iterator[Row]`, in the order that `all` runs them."""

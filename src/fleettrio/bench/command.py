@@ -63,6 +63,7 @@ def bench(
     local    messages between agents on one host, without a broker
     scale    a thousand agents, many hosts and broker recovery
     curve    hop with varying concurrency, body size and inbox count
+    bridge   envelopes through an HTTPS rendezvous, without a broker
     all      all of the above (the default; slow)
     plot     draw PNG charts from the given CSV files, or from
              benchmarks/results in this checkout

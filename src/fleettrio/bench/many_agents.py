@@ -57,10 +57,10 @@ def _one_round(context: Context, host: Host) -> tuple[float, float, float]:
     return attached, rss_mib(host.pid), 100 * idle
 
 
-def rss_mib(pid: int) -> float:
-    """Return the resident memory of a process in MiB."""
+def rss_mib(pid: int, *, peak: bool = False) -> float:
+    """Return the current or peak resident memory of a process in MiB."""
     for line in pathlib.Path(f"/proc/{pid}/status").read_text().splitlines():
-        if line.startswith("VmRSS:"):
+        if line.startswith("VmHWM:" if peak else "VmRSS:"):
             return int(line.split()[1]) / 1024
     raise MeasurementFailed(f"/proc/{pid}/status does not report the resident memory")
 
