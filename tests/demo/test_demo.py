@@ -82,6 +82,22 @@ def test_every_story_passes_and_nothing_is_left_behind(env: dict[str, str], temp
     assert list(temp_dir.iterdir()) == [], "the demo must remove its directory and not create the caller's home"
 
 
+@pytest.mark.timing
+def test_bridge_scenario_passes_and_nothing_is_left_behind(env, temp_dir):
+    with demo(env, "--scenario", "bridge") as running:
+        output, _ = running.communicate(timeout=TIMEOUT_S)
+    assert running.returncode == 0, output
+    assert_all_exited(temp_dir)
+    assert list(temp_dir.iterdir()) == []
+
+
+def test_bridge_scenario_fails_when_beta_is_offline(env, temp_dir):
+    with demo(env, "--scenario", "bridge", "--without-beta") as running:
+        output, _ = running.communicate(timeout=TIMEOUT_S)
+    assert (running.returncode, output.count("✗")) == (1, 2), output
+    assert_all_exited(temp_dir)
+
+
 def test_stories_fail_when_beta_is_offline(env: dict[str, str], temp_dir: Path) -> None:
     with demo(env, "--without-beta", "--keep") as running:
         output, _ = running.communicate(timeout=TIMEOUT_S)

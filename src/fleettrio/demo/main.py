@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import argparse
+import contextlib
+import functools
 import os
+from collections.abc import Callable, Iterator
 import shutil
 import sys
 import tempfile
 import time
 from pathlib import Path
 
+from fleettrio.demo import bridge
 from fleettrio.demo.lead import Lead
 from fleettrio.demo.narrate import Narrator
 from fleettrio.demo.stage import Stage
@@ -36,9 +40,13 @@ def run_demo(arguments: list[str]) -> int:
     narrator = Narrator()
     started = time.monotonic()
     folder = new_folder()
+    (scenario, titles), passed = _SCENARIOS[options.scenario], 0
     try:
-        with stopped_by_signals():
-            passed = _run(folder, narrator, with_beta=not options.without_beta)
+        narrator.title(f"Starting a fleet of two hosts, alpha and beta, in {folder}")
+        with stopped_by_signals(), scenario(folder, narrator, not options.without_beta) as stories:
+            for number, (title, story) in enumerate(zip(titles, stories, strict=True), 1):
+                narrator.title(f"{number}/{len(titles)}  {title}")
+                passed += _run_story(number, story, narrator)
     except KeyboardInterrupt:
         narrator.plain("interrupted; all demo processes have stopped")
         return STOPPED
@@ -51,8 +59,8 @@ def run_demo(arguments: list[str]) -> int:
         else:
             shutil.rmtree(folder, ignore_errors=True)
     narrator.plain(f"\ntook {time.monotonic() - started:.0f} s")
-    narrator.plain(f"demo: {passed} of {len(STORIES)} stories passed")
-    return 0 if passed == len(STORIES) else 1
+    narrator.plain(f"demo: {passed} of {len(titles)} stories passed")
+    return 0 if passed == len(titles) else 1
 
 
 def new_folder() -> Path:
@@ -64,29 +72,38 @@ def new_folder() -> Path:
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(prog="fleettrio demo", description="Run a demo fleet on this machine.")
+    parser.add_argument("--scenario", choices=list(_SCENARIOS), default="fleet", help="the stories to run")
     parser.add_argument("--keep", action="store_true", help="keep the directory with host state, logs and broker data")
     parser.add_argument("--without-beta", action="store_true", help="leave beta offline, so that some stories fail")
     return parser
 
 
-def _run(folder: Path, narrator: Narrator, *, with_beta: bool) -> int:
-    """Run the stories and return how many passed."""
-    narrator.title(f"Starting a fleet of two hosts, alpha and beta, in {folder}")
-    with Stage(folder, narrator, with_beta=with_beta) as stage:
-        lead = Lead(stage)
-        passed = sum(_run_story(number, story, lead) for number, story in enumerate(STORIES, 1))
-        narrator.title("Stopping the agents, daemons and broker")
-    return passed
+@contextlib.contextmanager
+def _fleet_scenario(folder: Path, narrator: Narrator, with_beta: bool) -> Iterator[list[Callable[[], None]]]:
+    """Start two hosts and a broker, and yield a function that runs each story."""
 
-
-def _run_story(number: int, story: Story, lead: Lead) -> bool:
-    narrator = lead.stage.narrator
-    narrator.title(f"{number}/{len(STORIES)}  {story.__doc__}")
-    started = time.monotonic()
-    try:
+    def run(story: Story, lead: Lead) -> None:
         lead.stage.restore()
         lead.prompt(f"Demonstrate this: {story.__doc__}")
         story(lead)
+
+    with Stage(folder, narrator, with_beta=with_beta) as stage:
+        lead = Lead(stage)
+        yield [functools.partial(run, story, lead) for story in STORIES]
+        narrator.title("Stopping the agents, daemons and broker")
+
+
+_SCENARIOS = {
+    "fleet": (_fleet_scenario, [story.__doc__ for story in STORIES]),
+    "bridge": (bridge.scenario, [story.__doc__ for story in bridge.STORIES]),
+}
+"""The set-up and the story titles of each scenario."""
+
+
+def _run_story(number: int, story: Callable[[], None], narrator: Narrator) -> bool:
+    started = time.monotonic()
+    try:
+        story()
     except FleetTrioError as error:
         narrator.failed(str(error) + (f"\nhint: {error.hint}" if error.hint else ""))
         return False

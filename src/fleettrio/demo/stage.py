@@ -22,7 +22,7 @@ from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.definitions import definitions
 from fleettrio.testing.hosts import clean_environment
 
-__all__ = ("CODER", "FLEET", "LEAD", "PROJECT_FILE", "VHOST", "WORKER", "Stage")
+__all__ = ("CODER", "FLEET", "LEAD", "PROJECT_FILE", "VHOST", "WORKER", "Stage", "create_fleet")
 
 FLEET = FleetId("demo")
 VHOST = "fleet"
@@ -83,7 +83,7 @@ class Stage:
             )
             for host, extra in ((self.alpha, ""), (self.beta, profile)):
                 host.write_config(f"amqp://127.0.0.1:{self.broker.port}/{VHOST}", self.passwords[host.name], extra)
-            self._create_fleet()
+            create_fleet(self.alpha, self.beta, self.folder)
             starting.result()
         # An administrator's one-time setup: the exchanges, and for each host a login limited to its own queues.
         logins = {name: (name, password) for name, password in self.passwords.items()}
@@ -106,15 +106,6 @@ class Stage:
             say("and a random number, and the demo checks both against the worker's own log.")
         else:
             say("beta     is a member of the fleet, but is offline")
-
-    def _create_fleet(self) -> None:
-        """Create the fleet on alpha, add beta's key, and import the signed fleet file on beta, as operators would."""
-        self.alpha.call("init", "--new-fleet", FLEET)
-        self.alpha.call("host", "add", _key_line(self.beta), "--yes")
-        self.alpha.call("host", "add", _key_line(self.alpha), "--yes", "--grants", _GRANTS)
-        file = self.folder / "fleet.cbor"
-        file.write_bytes(self.alpha.call("host", "export").out)
-        self.beta.call("host", "import", str(file), "--yes")
 
     def _running(self) -> tuple[Host, ...]:
         return self.hosts if self.with_beta else (self.alpha,)
@@ -155,6 +146,16 @@ class Stage:
                 stack.callback(host.stop)
                 stack.callback(host.end_panes)
             stack.callback(self.pane.close)
+
+
+def create_fleet(alpha: Host, beta: Host, folder: Path) -> None:
+    """Create the fleet on alpha, add beta's key, and import the signed fleet file on beta, as operators would."""
+    alpha.call("init", "--new-fleet", FLEET)
+    alpha.call("host", "add", _key_line(beta), "--yes")
+    alpha.call("host", "add", _key_line(alpha), "--yes", "--grants", _GRANTS)
+    file = folder / "fleet.cbor"
+    file.write_bytes(alpha.call("host", "export").out)
+    beta.call("host", "import", str(file), "--yes")
 
 
 def _key_line(host: Host) -> str:

@@ -201,18 +201,20 @@ def stop_daemon() -> str:
 
 
 @click.command(
-    epilog="\b\nExamples:\n  fleettrio demo\n  fleettrio demo --keep",
+    epilog="\b\nExamples:\n  fleettrio demo\n  fleettrio demo --keep\n  fleettrio demo --scenario bridge",
 )
+@click.option("--scenario", type=click.Choice(["fleet", "bridge"]), default="fleet", show_default=True, help="Scenario to run.")
 @click.option("--keep", is_flag=True, help="Keep the demo directory, with its host state, logs and broker data.")
 @click.option(
     "--without-beta", is_flag=True, help="Do not start the second host, so that some stories fail (exit code 1)."
 )
-def demo(keep: bool, without_beta: bool) -> int:
+def demo(scenario: str, keep: bool, without_beta: bool) -> int:
     """Run a demo fleet on this machine.
 
-    Starts two hosts, a broker and a worker, then runs a short story for each guarantee.
+    Starts two hosts, a broker and a worker, then runs a short story for each guarantee. The bridge scenario needs no
+    broker: it sends a task and its reply as files, and then through an HTTPS rendezvous.
     """
     from fleettrio.demo.main import run_demo
 
     chosen = {"--keep": keep, "--without-beta": without_beta}
-    return run_demo([option for option, is_on in chosen.items() if is_on])
+    return run_demo([f"--scenario={scenario}", *(option for option, is_on in chosen.items() if is_on)])

@@ -1,0 +1,178 @@
+"""Fleet traffic between real daemons through the real `fleettrio-bridge`."""
+
+import contextlib
+import os
+import time
+
+import pytest
+
+from fleettrio.amq.files import list_messages
+from fleettrio.errors import NO_BROKER
+from fleettrio.schema import Empty, Inbox
+from fleettrio.testing.bridge import bridge_command, carry_files, connect, couriers, root_of
+from fleettrio.testing.fleet import Fleet
+from fleettrio.testing.rendezvous import RendezvousProcess
+from fleettrio.testing.waiting import BOUND_S, wait_until
+from tests.support.e2e.workers import coder_config, tcp_sockets
+
+
+def bridge(near, far):
+    connect(near, far)
+    for host in (near, far):
+        host.stop()
+        host.up()
+    far.ok("attach", "--name", "worker", "--command", "cat")
+    carry_files(far, near)
+    wait_until("near knows the worker", lambda: near.agent("worker@far"))
+    return near, far
+
+
+@pytest.fixture
+def fleet(tmp_path):
+    with Fleet(None, "near", "far", more=coder_config(tmp_path) + "[limits]\nbody_bytes = 1048576\n") as fleet:
+        yield fleet
+
+
+@pytest.fixture
+def hosts(fleet):
+    return bridge(fleet["near"], fleet["far"])
+
+
+@contextlib.contextmanager
+def started(host, *arguments):
+    with host.popen(*arguments) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def messages(host, **options):
+    with host.client() as client:
+        return client.call("inbox", Inbox(all=True, **options)).messages
+
+
+def wait_sent(host, **fields):
+    def matches(view):
+        return all(getattr(view, name) == value for name, value in fields.items())
+
+    return wait_until(f"{host.name} has sent {fields}", lambda: next(filter(matches, messages(host, sent=True)), None))
+
+
+def problems(host):
+    with host.client() as client:
+        return [check.name for check in client.call("doctor", Empty()).checks if not check.ok]
+
+
+def test_wait_completes_with_files_carried_ten_minutes_late(hosts):
+    near, far = hosts
+    with started(near, "send", "worker@far", "review 請", "--wait") as sending:
+        wait_sent(near, bridge="spooled")
+        for host in hosts:
+            host.stop()
+            host.up({"FLEETTRIO_CLOCK_OFFSET_MS": "600000"})
+        carry_files(near, far)
+        wait_sent(near, bridge="exported", state="waiting")
+        wait_sent(far, kind="REPLY", bridge="spooled")
+        carry_files(far, near)
+        reply, error = sending.communicate(timeout=BOUND_S)
+    assert sending.returncode == 0, error
+    assert "review 請" in reply.decode()
+    assert [(tcp_sockets(host.pid), problems(host)) for host in hosts] == [([], [])] * 2
+
+
+def test_commands_explain_a_host_without_a_courier(hosts):
+    near, far = hosts
+    for command in ("ping far", "ask worker@far why", "spawn coder@far", "stop worker@far", "claim far:key"):
+        result = near.cli(*command.split(), "--json")
+        assert (result.code, result.json()["error"]["reason"]) == (NO_BROKER, "bridge-not-live"), command
+    near.ok("send", "worker@far", "hello")
+    assert near.ok("trace", "@last", "--json").json()["bridged"] == ["far"]
+    _, view = near.ok("list", "--json").json()["hosts"]
+    assert (view["status"], view["bridge"]["live"], near.agent("worker@far").status) == ("bridged", False, "bridged")
+    assert (problems(near), problems(far)) == ([], ["bridge near"])
+    root = root_of(near)
+    (root.trusted / "far").unlink()
+    root.alive.touch()
+    os.utime(root.alive, (0, time.time() - 60))
+    wait_until("doctor reports the courier and the key", lambda: problems(near) == ["bridge", "bridge far"])
+
+
+def test_lost_export_is_repeated_and_the_largest_body_arrives_once(hosts, tmp_path):
+    near, far = hosts
+    body = os.urandom(1024 * 1024)
+    near.ok("send", "human@far", "-", given=body)
+    bridge_command(near, "export", "far", "--out", str(tmp_path))
+    for _ in range(2):
+        bridge_command(near, "export", "far", "--again", "--out", str(root_of(far).drop))
+        bridge_command(far, "apply-file")
+        wait_until("far has read its parcels", lambda: not list_messages(root_of(far).inbox("fleettrio") / "new"))
+    (received,) = messages(far)
+    assert far.ok("show", received.short, "--body").out == body
+
+
+@pytest.mark.parametrize("step", ["S1-recorded", "S2-written", "R1-delivered", "R2-committed"])
+def test_killed_daemon_delivers_exactly_once(hosts, step):
+    near, far = hosts
+    victim = near if step.startswith("S") else far
+    victim.stop()
+    victim.up({"FLEETTRIO_FAILPOINT": step})
+    with started(near, "send", "human@far", "once"):
+        if victim is far:
+            wait_sent(near, bridge="spooled")
+            carry_files(near, far)
+        assert victim.wait_end() == 137
+    victim.up()
+    (sent,) = messages(near, sent=True)
+    assert sent.state == ("outcome-unknown" if step == "S1-recorded" else "waiting")
+    if sent.state == "outcome-unknown":
+        near.ok("send", "--retry", sent.short, "once")
+    carry_files(near, far)
+    wait_until("near has a receipt", lambda: carry_files(far, near) or messages(near, sent=True)[0].state == "held")
+    assert [view.msg_id for view in messages(far)] == [sent.msg_id]
+
+
+def test_every_request_crosses_the_rendezvous(fleet, hosts, tmp_path):
+    near, far = hosts
+    fleet.add(near, "--grants", "send,ask,reply,broadcast,pause,spawn:coder")
+    fleet.carry(far)
+    with RendezvousProcess(tmp_path / "rendezvous") as rendezvous:
+        with couriers(rendezvous, near):
+            near.ok("send", "human@far", "early")
+            wait_sent(near, bridge="accepted", state="waiting")
+        with couriers(rendezvous, near, far):
+            wait_sent(near, state="held")
+            assert "task" in near.ok("send", "worker@far", "task", "--claim", "job", "--wait").text
+            traced = near.ok("trace", "@last", "--json").json()
+            assert {line["host"] for line in traced["journal"]} == {"near", "far"}
+            assert near.ok("ping", "far", "--json").json()["trusts_us"]
+            near.ok("claim", "far:key")
+            near.ok("pause", "worker@far")
+            wait_until("the worker is paused", lambda: far.agent("worker@far").paused)
+            near.ok("spawn", "coder@far", "--name", "coder")
+            with started(near, "send", "coder@far", "Check.\nAsk human@near: which port?\n", "--wait") as sending:
+                question = wait_until("a question", lambda: [view for view in messages(near) if view.kind == "ASK"])
+                near.ok("answer", question[0].short, "5672")
+                assert sending.wait(BOUND_S) == 0
+            wait_sent(far, kind="ASK", state="answered")
+            near.ok("stop", "coder@far")
+            wait_until("near forgets the agent", lambda: not near.agent("coder@far"))
+            assert [(tcp_sockets(host.pid), host.status().refused) for host in hosts] == [([], {})] * 2
+
+
+def test_broadcast_reaches_hosts_behind_the_broker_and_the_bridge(broker):
+    with Fleet(broker, "near", "other", "far") as fleet:
+        fleet["far"].configure()
+        near, far = bridge(fleet["near"], fleet["far"])
+        fleet["other"].ok("attach", "--name", "worker", "--command", "cat")
+        wait_until("near knows the other worker", lambda: near.agent("worker@other"))
+        near.ok("broadcast", "freeze")
+
+        def are_delivered():
+            carry_files(near, far)
+            carry_files(far, near)
+            views = near.ok("show", "@last", "--json").json()["messages"]
+            return {view["recipient"] for view in views if view["state"] == "injected"} == {"worker@other", "worker@far"}
+
+        wait_until("both workers have the broadcast", are_delivered)
+        assert problems(near) == []
