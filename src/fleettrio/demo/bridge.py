@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import functools
 import secrets
-import shlex
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -15,8 +14,7 @@ from fleettrio.demo.lead import StoryFailed
 from fleettrio.demo.narrate import Narrator
 from fleettrio.demo.stage import WORKER, create_fleet
 from fleettrio.demo.stories.common import expect_equal
-from fleettrio.schema import Inbox, MessageView
-from fleettrio.testing.bridge import carry_files, connect, couriers
+from fleettrio.testing.bridge import carry_files, connect, couriers, find_sent
 from fleettrio.testing.hosts import clean_environment
 from fleettrio.testing.rendezvous import RendezvousProcess
 
@@ -42,7 +40,7 @@ def scenario(folder: Path, narrator: Narrator, with_beta: bool) -> Iterator[list
         narrator.say("Neither host has a broker. Each trusts the other's bridge key.")
         if with_beta:
             beta.up()
-            beta.call("attach", "--name", "worker", "--command", shlex.join([sys.executable, "-c", _ADDER]))
+            beta.attach_filter("worker", sys.executable, "-c", _ADDER)
             narrator.say(f"{WORKER} is a script that adds two numbers.")
         yield [functools.partial(story, alpha, beta, narrator) for story in STORIES]
         narrator.title("Stopping the daemons")
@@ -56,13 +54,12 @@ def carried_files(alpha: Host, beta: Host, narrator: Narrator) -> None:
         narrator.say(f"{recipient.name}$ fleettrio-bridge apply-file")
         carry_files(sender, recipient)
 
-    def show(host: Host, what: str, condition: Callable[[MessageView], object]) -> None:
-        def find() -> MessageView | None:
-            with host.client() as client:
-                return next(filter(condition, client.call("inbox", Inbox(sent=True, all=True)).messages), None)
-
-        view = narrator.until(what, find, _STEP_LIMIT_S)
+    def show(host: Host, trace_id: str, kind: str, stage: str) -> str:
+        view = narrator.until(
+            f"the {kind} to be {stage}", lambda: find_sent(host, trace_id, kind, stage), _STEP_LIMIT_S
+        )
         narrator.passed(f"{narrator.id(view.short)} to {view.recipient}: {view.sentence}")
+        return view.trace_id
 
     carry(beta, alpha, "beta's directory of agents")
     narrator.until(f"alpha to learn of {WORKER}", lambda: alpha.agent(WORKER), _STEP_LIMIT_S)
@@ -70,10 +67,10 @@ def carried_files(alpha: Host, beta: Host, narrator: Narrator) -> None:
     narrator.say(f"alpha$ fleettrio send {WORKER} '{task}' --wait")
     with alpha.popen("send", WORKER, task, "--wait", "--timeout", str(4 * _STEP_LIMIT_S)) as sending:
         try:
-            show(alpha, "the task to be spooled", lambda view: view.bridge == "spooled")
+            trace_id = show(alpha, "@last", "SEND", "spooled")
             carry(alpha, beta, "the task")
-            show(alpha, "the task to be exported", lambda view: view.bridge == "exported")
-            show(beta, "the reply to be spooled", lambda view: view.bridge == "spooled")
+            show(alpha, trace_id, "SEND", "exported")
+            show(beta, trace_id, "REPLY", "spooled")
             carry(beta, alpha, "the delivery receipt and the reply")
             reply, _ = sending.communicate()
         finally:

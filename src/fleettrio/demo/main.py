@@ -6,11 +6,11 @@ import argparse
 import contextlib
 import functools
 import os
-from collections.abc import Callable, Iterator
 import shutil
 import sys
 import tempfile
 import time
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from fleettrio.demo import bridge

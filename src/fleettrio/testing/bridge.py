@@ -9,12 +9,14 @@ import tempfile
 from collections.abc import Iterator
 
 from fleettrio.amq.root import Root
+from fleettrio.client.connection import CallFailed
 from fleettrio.config.settings import load_config
+from fleettrio.schema import MessageView, Trace
 from fleettrio.testing.hosts import Host, end_process
 from fleettrio.testing.rendezvous import BRIDGE, RendezvousProcess
 from fleettrio.testing.waiting import BOUND_S, HostTrouble, wait_until
 
-__all__ = ("bridge_command", "carry_files", "connect", "couriers", "root_of")
+__all__ = ("bridge_command", "carry_files", "connect", "couriers", "find_sent", "root_of")
 
 
 def root_of(host: Host) -> Root:
@@ -54,10 +56,22 @@ def couriers(rendezvous: RendezvousProcess, *hosts: Host) -> Iterator[None]:
         for host in hosts:
             bridge_command(host, "init", "--rendezvous", rendezvous.url, "--ca-file", str(rendezvous.ca_file))
             with open(host.paths.state_dir / "courier.log", "ab") as log:
-                courier = subprocess.Popen([*BRIDGE, "run"], env=host.env, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+                courier = subprocess.Popen(
+                    [*BRIDGE, "run"], env=host.env, stdin=subprocess.DEVNULL, stdout=log, stderr=log
+                )
             stack.callback(end_process, courier)
         wait_until("the couriers are connected", lambda: all(_is_live(host) for host in hosts if host.is_up))
         yield
+
+
+def find_sent(host: Host, trace_id: str, kind: str, stage: str) -> MessageView | None:
+    """Return a message in the trace that any sender on `host` has sent, if its parcel is at `stage`."""
+    with host.client() as client:
+        try:
+            views: list[MessageView] = client.call("trace", Trace(trace_id, local=True)).messages
+        except CallFailed:  # nothing of the trace has arrived yet
+            return None
+    return next((view for view in views if (view.kind, view.bridge) == (kind, stage)), None)
 
 
 def _is_live(host: Host) -> bool:

@@ -10,6 +10,7 @@ import contextlib
 import dataclasses
 import json
 import os
+import shlex
 import shutil
 import signal
 import sqlite3
@@ -186,6 +187,11 @@ class Host:
         """Return this host's view of the agent `name@host`, or None if the agent is unknown."""
         agents = self.status().fleet.agents
         return next((agent for agent in agents if agent.address == address), None)
+
+    def attach_filter(self, name: str, *program: str) -> None:
+        """Attach an agent that pipes each framed message through `program` and replies with the output."""
+        script = f'{shlex.join(program)} | {shlex.join(COMMAND)} reply "$FLEETTRIO_MSG_ID" -'
+        self.ok("attach", "--name", name, "--command", shlex.join(["/bin/sh", "-c", script]))
 
     # Daemon
 

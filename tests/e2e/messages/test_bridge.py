@@ -7,9 +7,10 @@ import time
 import pytest
 
 from fleettrio.amq.files import list_messages
+from fleettrio.demo.workers import WorkerLog
 from fleettrio.errors import NO_BROKER
 from fleettrio.schema import Empty, Inbox
-from fleettrio.testing.bridge import bridge_command, carry_files, connect, couriers, root_of
+from fleettrio.testing.bridge import bridge_command, carry_files, connect, couriers, find_sent, root_of
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.rendezvous import RendezvousProcess
 from fleettrio.testing.waiting import BOUND_S, wait_until
@@ -21,7 +22,7 @@ def bridge(near, far):
     for host in (near, far):
         host.stop()
         host.up()
-    far.ok("attach", "--name", "worker", "--command", "cat")
+    far.attach_filter("worker", "cat")
     carry_files(far, near)
     wait_until("near knows the worker", lambda: near.agent("worker@far"))
     return near, far
@@ -72,8 +73,8 @@ def test_wait_completes_with_files_carried_ten_minutes_late(hosts):
             host.stop()
             host.up({"FLEETTRIO_CLOCK_OFFSET_MS": "600000"})
         carry_files(near, far)
-        wait_sent(near, bridge="exported", state="waiting")
-        wait_sent(far, kind="REPLY", bridge="spooled")
+        task = wait_sent(near, bridge="exported", state="waiting")
+        wait_until("far has spooled the reply", lambda: find_sent(far, task.trace_id, "REPLY", "spooled"))
         carry_files(far, near)
         reply, error = sending.communicate(timeout=BOUND_S)
     assert sending.returncode == 0, error
@@ -84,8 +85,8 @@ def test_wait_completes_with_files_carried_ten_minutes_late(hosts):
 def test_commands_explain_a_host_without_a_courier(hosts):
     near, far = hosts
     for command in ("ping far", "ask worker@far why", "spawn coder@far", "stop worker@far", "claim far:key"):
-        result = near.cli(*command.split(), "--json")
-        assert (result.code, result.json()["error"]["reason"]) == (NO_BROKER, "bridge-not-live"), command
+        result = near.cli(*command.split())
+        assert (result.code, "fleettrio-bridge" in result.err) == (NO_BROKER, True), command
     near.ok("send", "worker@far", "hello")
     assert near.ok("trace", "@last", "--json").json()["bridged"] == ["far"]
     _, view = near.ok("list", "--json").json()["hosts"]
@@ -154,7 +155,7 @@ def test_every_request_crosses_the_rendezvous(fleet, hosts, tmp_path):
                 question = wait_until("a question", lambda: [view for view in messages(near) if view.kind == "ASK"])
                 near.ok("answer", question[0].short, "5672")
                 assert sending.wait(BOUND_S) == 0
-            wait_sent(far, kind="ASK", state="answered")
+            assert [event["answer"] for event in WorkerLog(tmp_path, "log").events("asked")] == ["5672"]
             near.ok("stop", "coder@far")
             wait_until("near forgets the agent", lambda: not near.agent("coder@far"))
             assert [(tcp_sockets(host.pid), host.status().refused) for host in hosts] == [([], {})] * 2
@@ -164,7 +165,7 @@ def test_broadcast_reaches_hosts_behind_the_broker_and_the_bridge(broker):
     with Fleet(broker, "near", "other", "far") as fleet:
         fleet["far"].configure()
         near, far = bridge(fleet["near"], fleet["far"])
-        fleet["other"].ok("attach", "--name", "worker", "--command", "cat")
+        fleet["other"].attach_filter("worker", "cat")
         wait_until("near knows the other worker", lambda: near.agent("worker@other"))
         near.ok("broadcast", "freeze")
 
@@ -172,7 +173,10 @@ def test_broadcast_reaches_hosts_behind_the_broker_and_the_bridge(broker):
             carry_files(near, far)
             carry_files(far, near)
             views = near.ok("show", "@last", "--json").json()["messages"]
-            return {view["recipient"] for view in views if view["state"] == "injected"} == {"worker@other", "worker@far"}
+            return {view["recipient"] for view in views if view["state"] == "answered"} == {
+                "worker@other",
+                "worker@far",
+            }
 
         wait_until("both workers have the broadcast", are_delivered)
         assert problems(near) == []

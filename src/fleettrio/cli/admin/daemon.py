@@ -203,7 +203,9 @@ def stop_daemon() -> str:
 @click.command(
     epilog="\b\nExamples:\n  fleettrio demo\n  fleettrio demo --keep\n  fleettrio demo --scenario bridge",
 )
-@click.option("--scenario", type=click.Choice(["fleet", "bridge"]), default="fleet", show_default=True, help="Scenario to run.")
+@click.option(
+    "--scenario", type=click.Choice(["fleet", "bridge"]), default="fleet", show_default=True, help="Scenario to run."
+)
 @click.option("--keep", is_flag=True, help="Keep the demo directory, with its host state, logs and broker data.")
 @click.option(
     "--without-beta", is_flag=True, help="Do not start the second host, so that some stories fail (exit code 1)."
