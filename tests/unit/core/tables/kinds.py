@@ -36,7 +36,7 @@ def _cells(kind: Kind) -> tuple[str, ...]:
     push_ms, pull_ms = (default_lifetime_ms(kind, takes=mode) for mode in ("push", "pull"))
     return (
         kind,
-        f"`{exchange_for(kind)}`",
+        "bridge only" if kind == Kind.DIRECTORY else f"`{exchange_for(kind)}`",
         "" if kind in TRANSIENT else "yes",
         _duration(push_ms) + (f", {_duration(pull_ms)} for a pull client" if pull_ms != push_ms else ""),
         _duration(longest_lifetime_ms(kind)),
