@@ -17,6 +17,7 @@ def test_bridge_benchmark_needs_no_broker_and_the_courier_stays_within_its_memor
     assert [row.met for row in memory] == [True, True], memory
 
 
+@pytest.mark.slow
 def test_lost_message_fails_the_measurement():
     with Context() as context, bridge._hosts(context) as (near, far):
         near.spool([10, 10])

@@ -8,10 +8,20 @@ import fcntl
 import os
 import secrets
 import stat
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-__all__ = ("list_messages", "list_names", "locked", "make_folder", "publish", "read_regular", "sync_folder")
+__all__ = (
+    "list_messages",
+    "list_names",
+    "locked",
+    "make_folder",
+    "publish",
+    "read_regular",
+    "sync_files",
+    "sync_folder",
+)
 
 
 def make_folder(folder: Path) -> None:
@@ -24,24 +34,36 @@ def make_folder(folder: Path) -> None:
 
 def sync_folder(folder: Path) -> None:
     """Flush the folder's entries to the disk."""
-    handle = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+    _sync(folder, os.O_DIRECTORY)
+
+
+def sync_files(files: Iterable[Path]) -> None:
+    """Flush files to the disk concurrently, which lets the kernel merge the flushes."""
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(_sync, files))
+
+
+def _sync(path: Path, flags: int = 0) -> None:
+    handle = os.open(path, os.O_RDONLY | flags)
     try:
         os.fsync(handle)
     finally:
         os.close(handle)
 
 
-def publish(path: Path, data: bytes, *, tmp: Path) -> None:
+def publish(path: Path, data: bytes, *, tmp: Path, sync: bool = True) -> None:
     """Write and fsync a file in the folder `tmp`, then give it the name `path`, or raise `FileExistsError`.
 
     Readers never see a partial file. The new name is durable only after `sync_folder`, which a batch can share.
+    Without `sync`, the contents are durable only after `sync_files`.
     """
     temporary = tmp / f".tmp-{secrets.token_hex(8)}"
     try:
         with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
             file.write(data)
             file.flush()
-            os.fsync(file.fileno())
+            if sync:
+                os.fsync(file.fileno())
         os.link(temporary, path)
     except OSError as error:
         error.filename = error.filename or str(path)  # a failed write or fsync names no file

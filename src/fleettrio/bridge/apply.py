@@ -9,7 +9,7 @@ the state after a crash does not depend on what the consumer has done with the m
     yes   no      delivered: a replay
 
 The `seen` record, the `uncertain` marker and the receipt are hard links to one file. With the payload, that makes two
-fsyncs per envelope. A batch shares those of the folders.
+fsyncs per envelope. A batch issues them together, and shares those of the folders.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from pathlib import Path
 
 import msgspec
 
-from fleettrio.amq.files import locked, make_folder, publish, sync_folder
+from fleettrio.amq.files import list_names, locked, make_folder, publish, sync_files, sync_folder
 from fleettrio.amq.message import MAX_MESSAGE_BYTES
 from fleettrio.amq.root import Root
 from fleettrio.amq.spool import WIRES
@@ -34,7 +34,7 @@ from fleettrio.bridge.settings import Bridge
 from fleettrio.errors import ConfigError
 from fleettrio.observe import failpoint
 
-__all__ = ("Applied", "apply", "confirm", "make_mailbox")
+__all__ = ("Applied", "apply", "confirm", "make_mailbox", "unconfirmed")
 
 
 class Applied(msgspec.Struct, frozen=True):
@@ -77,10 +77,24 @@ def apply(bridge: Bridge, items: Iterable[tuple[str, bytes]]) -> list[Applied | 
     return results
 
 
-def confirm(root: Root, applied: Applied) -> None:
-    """Record that a transfer has been acknowledged. Until then, `status` reports it as uncertain."""
+def confirm(root: Root, *applied: Applied) -> None:
+    """Record that transfers have been acknowledged. Until then, `status` reports them as uncertain."""
     with locked(root.staged):
-        (root.uncertain / Path(applied.receipt.committed_path).stem).unlink(missing_ok=True)
+        for each in applied:
+            (root.uncertain / Path(each.receipt.committed_path).stem).unlink(missing_ok=True)
+
+
+def unconfirmed(bridge: Bridge, handle: str) -> list[Applied]:
+    """Return the transfers to `handle` that are completely committed, but not known to be acknowledged."""
+    root, found = bridge.root, []
+    for name in list_names(root.uncertain):
+        with contextlib.suppress(FileNotFoundError, ValueError):
+            receipt = msgspec.json.decode((root.uncertain / name).read_bytes(), type=Receipt)
+            is_committed = root.receipt(receipt.transfer_id, COMMITTED).exists()  # the last step of a commit
+            if is_committed and Path(receipt.committed_path).is_relative_to(root.inbox(handle)):
+                source = name.removeprefix("xfer-").removesuffix(f"-{receipt.transfer_id}")
+                found.append(Applied(source, f"{bridge.host}/{handle}", receipt))
+    return found
 
 
 def make_mailbox(root: Root, handle: str) -> None:
@@ -130,8 +144,8 @@ def _stage(root: Root, envelope: Envelope, batch: dict[str, _Transfer]) -> Appli
         transfer.staged.unlink(missing_ok=True)
         transfer.marker.unlink(missing_ok=True)
         if not is_delivered:
-            publish(transfer.staged, envelope.payload, tmp=root.tmp)
-        write_record(root, transfer.marker, receipt)
+            publish(transfer.staged, envelope.payload, tmp=root.tmp, sync=False)
+        write_record(root, transfer.marker, receipt, sync=False)
     batch[transfer_id] = transfer
     return Applied(envelope.source_host, envelope.dest_alias, receipt)
 
@@ -178,6 +192,7 @@ def _commit(root: Root, transfers: Collection[_Transfer]) -> None:
         make_folder(folder)
     for handle in handles:
         make_mailbox(root, handle)
+    sync_files([path for each in transfers for path in (each.staged, each.marker) if path.exists()])
     sync_folder(root.staged)
     failpoint("bridge-staged")
 

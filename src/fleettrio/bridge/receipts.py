@@ -62,9 +62,9 @@ def write_drained(root: Root, handle: str, header: Header) -> None:
     write_record(root, root.consumer_receipts(handle) / f"{name}__{handle}__drained.json", receipt)
 
 
-def write_record(root: Root, path: Path, record: object) -> None:
+def write_record(root: Root, path: Path, record: object, *, sync: bool = True) -> None:
     """Atomically write a JSON file, unless it exists."""
     make_folder(root.tmp)
     make_folder(path.parent)
     with contextlib.suppress(FileExistsError):
-        publish(path, msgspec.json.format(msgspec.json.encode(record), indent=2) + b"\n", tmp=root.tmp)
+        publish(path, msgspec.json.format(msgspec.json.encode(record), indent=2) + b"\n", tmp=root.tmp, sync=sync)

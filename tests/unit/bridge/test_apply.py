@@ -8,7 +8,7 @@ import time
 import pytest
 
 from fleettrio.bridge import quarantine
-from fleettrio.bridge.apply import apply, confirm
+from fleettrio.bridge.apply import apply, confirm, unconfirmed
 from fleettrio.bridge.retention import RETENTION_S, prune
 from tests.support.bridge import Host, pair
 
@@ -160,3 +160,24 @@ def test_pruning_keeps_seen_records_and_unsent_messages(home, monkeypatch, age, 
     assert len(os.listdir(far.root.receipts)) == len(quarantine.files(far.root)) == kept
     assert results(far, envelope) == ["replayed"]
     assert unsent.exists()
+
+
+def test_transfer_is_synced_before_it_is_seen_and_not_acknowledged_before_it_is_committed(home, monkeypatch):
+    class Crash(Exception):
+        pass
+
+    def crash(step):
+        if step == "bridge-staged":
+            raise Crash
+
+    near, far = pair(home)
+    synced, items = set(), [("item", near.envelope()) for _ in range(3)]
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "fsync", lambda handle: synced.add(os.fstat(handle).st_ino))
+        patch.setattr("fleettrio.bridge.apply.failpoint", crash)
+        with pytest.raises(Crash):
+            apply(far.bridge, items)
+    files = [*far.root.staged.iterdir(), *far.root.uncertain.iterdir()]
+    assert [file.stat().st_ino in synced for file in files] == [True] * 6
+    assert unconfirmed(far.bridge, "claude") == []
+    assert set(apply(far.bridge, items)) == set(unconfirmed(far.bridge, "claude"))

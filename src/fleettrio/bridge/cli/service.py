@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import signal
+import sys
 from collections.abc import Iterator
 
 from fleettrio.config.settings import LogSection
@@ -19,9 +20,8 @@ def until_stopped(*, json_log: bool = False) -> Iterator[None]:
     """Log to standard error, and leave the block without an error on SIGINT or SIGTERM."""
 
     def stop(_signal: int, _frame: object) -> None:
-        for number in _SIGNALS:
-            signal.signal(number, signal.SIG_IGN)  # let the clean-up finish
-        raise KeyboardInterrupt
+        if not isinstance(sys.exception(), KeyboardInterrupt):  # a second signal must not interrupt the clean-up
+            raise KeyboardInterrupt
 
     set_up_log(LogSection(format="json" if json_log else "console"))
     with contextlib.ExitStack() as stack, contextlib.suppress(KeyboardInterrupt):

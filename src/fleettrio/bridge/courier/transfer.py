@@ -10,7 +10,7 @@ from pathlib import Path
 
 from fleettrio.amq.files import list_names
 from fleettrio.amq.root import TRANSPORT_ACCEPTED
-from fleettrio.bridge.apply import Applied, apply, confirm
+from fleettrio.bridge.apply import Applied, apply, confirm, unconfirmed
 from fleettrio.bridge.courier.client import Client, RendezvousError
 from fleettrio.bridge.outgoing import Outgoing, outgoing, record_accepted
 from fleettrio.bridge.receipts import Receipt, receipt_for
@@ -94,11 +94,12 @@ class Poller:
         self.has_more = True
         self._bridge = bridge
         self._client = client
+        self._handle = handle
         self._alias = f"{bridge.host}/{handle}"
         self._id = courier_id(bridge)
         self._previous: list[str] = []
         self._refused: list[str] = []
-        self._unconfirmed: dict[str, Applied] = {}
+        self._may_have_lost_acks = True
 
     def poll(self) -> Iterator[Applied | Refusal]:
         """Apply one batch and yield its results, then acknowledge the committed envelopes."""
@@ -112,24 +113,22 @@ class Poller:
         applied, step = [result for result in results if isinstance(result, Applied)], self._client.batch_size
         for start in range(0, len(applied), step):
             self._acknowledge(applied[start : start + step])
-        # An ACK whose response was lost causes no replay, so only repeating it can settle the transfer.
-        with contextlib.suppress(RendezvousError):
-            for result in list(self._unconfirmed.values()):
-                self._acknowledge([result])
-        self._unconfirmed.clear()
+        if self._may_have_lost_acks:  # one whose response was lost causes no replay, so it has to be repeated
+            with contextlib.suppress(RendezvousError):
+                for result in unconfirmed(self._bridge, self._handle):
+                    self._acknowledge([result])
+            self._may_have_lost_acks = False
         # Another kind of server may offer the same refused envelopes in every batch.
         self.has_more, self._previous = bool(keys) and keys != self._previous, keys
 
     def _acknowledge(self, batch: list[Applied]) -> None:
-        self._unconfirmed |= {each.receipt.transfer_id: each for each in batch}
         try:
             self._client.acknowledge([each.receipt for each in batch])
         except RendezvousError as error:
+            self._may_have_lost_acks = True
             if len(batch) == 1 or error.reason not in _BATCH_ERRORS:
                 raise
             for each in batch:
                 self._client.acknowledge([each.receipt])
         failpoint("bridge-acknowledged")
-        for each in batch:
-            confirm(self._bridge.root, each)
-            self._unconfirmed.pop(each.receipt.transfer_id, None)
+        confirm(self._bridge.root, *batch)

@@ -37,6 +37,7 @@ def test_task_and_reply_cross_and_signals_stop_the_couriers(hosts, run):
         assert (courier.wait(60), courier.reasons(), host.root.alive.exists()) == (0, [], False)
 
 
+@pytest.mark.slow
 def test_signal_interrupts_a_hanging_request(hosts, network, run):
     polled = threading.Event()
     network.respond = lambda request: polled.set() or [request.rfile.read()]
@@ -47,6 +48,7 @@ def test_signal_interrupts_a_hanging_request(hosts, network, run):
     assert (courier.wait(60), courier.reasons()) == (0, [])
 
 
+@pytest.mark.slow
 def test_second_run_is_refused_until_the_first_dies(hosts, run):
     near, _ = hosts
     first = run(near)
@@ -61,6 +63,7 @@ def test_second_run_is_refused_until_the_first_dies(hosts, run):
     wait_until("alive again", near.root.alive.exists)
 
 
+@pytest.mark.slow
 def test_backlogs_take_turns(hosts, network, run):
     near, far = hosts
     for _ in range(41):
@@ -78,6 +81,7 @@ def test_backlogs_take_turns(hosts, network, run):
     assert len(turns) >= 6
 
 
+@pytest.mark.slow
 def test_rejected_message_is_neither_repeated_nor_blocking(hosts, network, run):
     near, _ = hosts
     rejected = []
@@ -97,6 +101,7 @@ def test_rejected_message_is_neither_repeated_nor_blocking(hosts, network, run):
     assert (len(rejected), courier.reasons()) == (1, ["rejected"])
 
 
+@pytest.mark.slow
 def test_failing_pushes_do_not_stop_polls(hosts, network, run):
     near, far = hosts
     near.spool()

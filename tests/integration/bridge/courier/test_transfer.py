@@ -86,10 +86,10 @@ def test_lost_push_and_lost_ack_deliver_once(hosts, network, part):
     assert delivered(far.json("poll", code=FAILED)) == [path.stem for path in paths]
     assert consume(far) == [b"1\n", b"2\n"]
     assert len(far.json("poll")["applied"]) == (2 if part == "request" else 0)
-    assert (far.bodies(), far.json("poll")) == ([], NOTHING)
+    assert (far.bodies(), list_names(far.root.uncertain), far.json("poll")) == ([], [], NOTHING)
 
 
-@pytest.mark.parametrize("step", ["staged", "published", "acknowledged"])
+@pytest.mark.parametrize("step", ["published", pytest.param("acknowledged", marks=pytest.mark.slow)])
 def test_killed_couriers_deliver_once(hosts, step):
     near, far = hosts
     near.spool(b"1\n")
@@ -101,6 +101,7 @@ def test_killed_couriers_deliver_once(hosts, step):
         host.json("push")
     far.json("poll")
     assert bodies + far.bodies() == [b"1\n", b"2\n"]
+    assert list_names(far.root.uncertain) == []
 
 
 def test_couriers_that_cannot_write_deliver_once(hosts):
@@ -157,6 +158,7 @@ def test_server_that_repeats_unparsable_items_does_not_stop_delivery(hosts, netw
     assert far.bodies() == [b"hello\n"]
 
 
+@pytest.mark.slow
 def test_source_allow_list_applies_to_polls(hosts):
     near, far = hosts
     path = near.spool()

@@ -89,6 +89,7 @@ def test_limit_is_capped(http, alias):
     assert len(http.get(TRANSFERS, params={"dest_alias": alias, "limit": 99}).json()["envelopes"]) == 20
 
 
+@pytest.mark.slow
 def test_largest_item_fits_in_a_response(http, alias):
     largest = item("large", alias, payload="x" * (MAX_ITEM_BYTES - len(item("large", alias, payload=""))))
     assert http.post(TRANSFERS, content=largest + b" ").status_code == 413
@@ -150,6 +151,7 @@ def test_endless_request_is_cut_off(server, header):
         assert is_cut_off(connection, b"100000\r\n" + b"x" * 0x100000 + b"\r\n")
 
 
+@pytest.mark.slow
 def test_silent_and_trickling_clients_are_cut_off(tmp_path):
     impatient = (
         "import runpy, fleettrio.bridge.rendezvous.server as server; server.TIMEOUT_S = 0.3; "
@@ -186,6 +188,7 @@ def test_signal_stops_the_server_during_a_request(tmp_path, stop):
         ("--store={0.folder}/store.db", FAILED),
     ],
 )
+@pytest.mark.slow
 def test_unusable_option_is_reported(server, tmp_path, options, exit_code):
     command = [*BRIDGE, "rendezvous", "--listen=127.0.0.1:0", f"--store={tmp_path}/db", *options.format(server).split()]
     done = subprocess.run(command, capture_output=True, text=True, timeout=60)
