@@ -63,6 +63,7 @@ def test_order_is_kept_across_batches_and_a_killed_rendezvous(server, hosts):
     assert list_names(near.root.outbox("bot") / "new") == list_names(far.root.uncertain) == []
 
 
+@pytest.mark.slow
 def test_push_again_after_an_ack_delivers_only_what_is_missing(hosts, http):
     near, far = hosts
     first, second = near.spool(), near.spool()
@@ -167,6 +168,7 @@ def test_source_allow_list_applies_to_polls(hosts):
     assert delivered(far.json("poll")) == [path.stem]
 
 
+@pytest.mark.slow
 def test_rejected_push_does_not_block_the_spool(hosts, network):
     near, far = hosts
     network.respond = lambda request: [response(b"", 413)] if len(request.body) > 5000 else network.forward(request)
@@ -181,6 +183,7 @@ def test_rejected_push_does_not_block_the_spool(hosts, network):
     [(True, True, [1, 2, 3]), (False, False, [1] * 6), (True, False, [1, 2, 1, 1, 3, 1, 1, 1])],
     ids=["offered", "not offered", "blocked by a proxy"],
 )
+@pytest.mark.slow
 def test_requests_are_batched_only_where_that_works(hosts, network, offered, allowed, sizes):
     def respond(request):
         seen.append(lines := len(request.body.splitlines()))

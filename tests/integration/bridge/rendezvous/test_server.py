@@ -167,6 +167,7 @@ def test_silent_and_trickling_clients_are_cut_off(tmp_path):
 
 
 @pytest.mark.parametrize("stop", [signal.SIGTERM, signal.SIGINT])
+@pytest.mark.slow
 def test_signal_stops_the_server_during_a_request(tmp_path, stop):
     header = "Content-Length: 9\r\nExpect: 100-continue\r\n\r\n"
     with RendezvousProcess(tmp_path) as server, connect(server, header) as connection:
