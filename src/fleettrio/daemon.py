@@ -158,7 +158,7 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
             launcher = Launcher(config.paths, env)
             launches = LaunchRunner(launcher, profiles, executor, env, token)
             local.start_soon(_run_launches, launch_recv, launches)
-            local.start_soon(_run_pruning, store, clock)
+            local.start_soon(_run_pruning, store, clock, config.bridge.hosts)
             notifier = Notifier(config.notify, executor, env)
             await local.start(run_notify, notify_recv, notifier)
             if bridge is not None:
@@ -413,10 +413,10 @@ def _needs_delivery_task(entity: Entity) -> bool:
     return entity.status != "away" or entity.wakes
 
 
-async def _run_pruning(store: Store, clock: SystemClock) -> None:
+async def _run_pruning(store: Store, clock: SystemClock, bridged: tuple[str, ...]) -> None:
     """Delete records that are past their retention time, once an hour."""
     while True:
         await trio.sleep(PRUNE_EVERY_S)
-        pruned = await store.prune(clock.wall())
+        pruned = await store.prune(clock.wall(), bridged)
         if not pruned.is_empty:
             log.info("pruned", inbox=pruned.inbox, sent=pruned.sent, journal=pruned.journal)

@@ -4,15 +4,17 @@ Invariants:
 1. A durable parcel counts as a publisher confirm. Its later stages (`BridgeStage`) are only displayed: nothing but the
    recipient's signed receipt decides an outcome.
 2. What the gateway would resend in each broker session is spooled at start-up, and again only if spooling failed.
-3. Open messages are queried each time the courier connects.
+3. Open messages are queried, and recalls repeated, each time the courier connects.
 """
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Mapping
 
+from fleettrio.core.fleet.link import ForControl
 from fleettrio.core.fleet.links import BridgeLink
-from fleettrio.core.model.actions import Action
+from fleettrio.core.model.actions import Action, AppendJournal, Publish
 from fleettrio.core.model.events import BridgeStatus, ParcelsSeen, Spooled
 from fleettrio.core.model.handlers import Handlers, TimerHandlers
 from fleettrio.core.model.rows import BridgeStage, SentState
@@ -20,10 +22,12 @@ from fleettrio.core.model.timers import Timers
 from fleettrio.core.receipts.confirms import ConfirmHandler
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.ids import HostId, Now, Seconds
+from fleettrio.wire.kinds import RECEIPT_KINDS, Kind
 
 __all__ = ("Bridge",)
 
 RETRY_S = 30.0
+MAX_UNSPOOLED = 1_024
 
 HostHandler = Callable[[HostId, Now], list[Action]]
 
@@ -47,8 +51,13 @@ class Bridge:
         self._timers = timers
         self._resend = resend
         self._on_live = on_live
+        self._unspooled: deque[Publish] = deque(maxlen=MAX_UNSPOOLED)
+        """Refusals and answers that could not be spooled. They have no row from which to rebuild them."""
         self.handlers: Handlers = {Spooled: self._spooled, ParcelsSeen: self._seen, BridgeStatus: self._status}
-        self.timer_handlers: TimerHandlers = {"respool": lambda name, now: resend[name[0]](HostId(name[1]), now)}
+        self.timer_handlers: TimerHandlers = {
+            "respool": lambda name, now: resend[name[0]](HostId(name[1]), now),
+            "respool-receipts": self._respool_receipts,
+        }
 
     def start(self, now: Now) -> list[Action]:
         """Spool whatever a restart or a store failure left outstanding."""
@@ -61,18 +70,30 @@ class Bridge:
         if event.result == "confirmed":
             for row in publish.sent:
                 self._outbox.set_bridge_stage(row.key, BridgeStage.SPOOLED)
+        elif kind in RECEIPT_KINDS and isinstance(purpose, ForControl):
+            if event.result != "store":  # in that case the state was rolled back, and the request is delivered again
+                self._unspooled.append(publish)
+                self._timers.set_if_unset(("respool-receipts",), Seconds(now.mono + RETRY_S))
+        elif kind == Kind.BROADCAST and not publish.sent and event.result != "store":  # no row can show the failure
+            subject = (publish.envelope.msg_id, None, publish.envelope.trace_id, publish.bridge_to)
+            return [AppendJournal("broadcast", *subject, event.result, event.detail, alarm=True)]
         elif kind in self._resend:
             self._timers.set_if_unset(("respool", kind, publish.bridge_to), Seconds(now.mono + RETRY_S))
         if event.result in ("confirmed", "outcome-unknown"):
             return self._confirms.apply_result(purpose, event.result, event.detail, now)
         return self._confirms.not_written(purpose, event.result, event.detail, now)
 
+    def _respool_receipts(self, _name: tuple[str, ...], _now: Now) -> list[Action]:
+        publishes = list(self._unspooled)
+        self._unspooled.clear()
+        return [self._link.publish(p.bridge_to, ForControl(), p.envelope, p.body) for p in publishes]
+
     def _seen(self, event: ParcelsSeen, now: Now) -> list[Action]:
         actions: list[Action] = []
         for key, stage in event.stages:
             self._outbox.set_bridge_stage(key, stage)
             row = self._outbox.get(key)
-            if row is not None and row.state is SentState.OUTCOME_UNKNOWN:  # a crash lost the record of the confirm
+            if stage and row and row.state is SentState.OUTCOME_UNKNOWN:  # a crash lost the record of the confirm
                 actions += self._outbox.on_publish_result(key, "confirmed", "", now)
         return actions
 

@@ -141,7 +141,7 @@ class Components:
             gate=Gate(policies=self),
             callbacks=self,
         )
-        self.trust = Trust(settings.fleet, self.roster, self.inbox)
+        self.trust = Trust(settings.fleet, self.roster, self.inbox, self.links.bridge)
 
     def _build_fleet(self, settings: Settings) -> None:
         me = settings.me
@@ -246,16 +246,7 @@ class Components:
             settings.body_limit,
             on_reply=self.replies.replied,
         )
-        self.broadcasts = Broadcasts(
-            me,
-            self.roster,
-            self.links,
-            self.inbox,
-            self.outbox,
-            self.outbound,
-            self.calls,
-            bridged_hosts=self.trust.bridged_hosts,
-        )
+        self.broadcasts = Broadcasts(me, self.roster, self.links, self.inbox, self.outbox, self.outbound, self.calls)
         self.spawn_client = SpawnClient(me, self.roster, self.control_client, self.outbox, self.outbound)
         jobs = [job for job in restored.jobs if job.what != NUDGE]
         self.scheduler = Scheduler(
@@ -319,13 +310,7 @@ class Components:
 
     def _build_bridge(self, settings: Settings) -> None:
         self.directories = Directories(
-            settings,
-            self.roster,
-            self.links,
-            self.timers,
-            self.epochs,
-            kinds=SUPPORTED_KINDS,
-            recipients=self.trust.bridged_hosts,
+            settings, self.roster, self.links, self.timers, self.epochs, kinds=SUPPORTED_KINDS
         )
         self.bridge = Bridge(
             self.links.bridge,
@@ -339,7 +324,7 @@ class Components:
                 Kind.ABANDONED: self.abandon_notifier.resend,
                 Kind.RECALL: self.reconciler.recall_again,
             },
-            on_live=self.reconciler.query,
+            on_live=self.reconciler.peer_online,
         )
 
     def _build_coordinator(self) -> None:

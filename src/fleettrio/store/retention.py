@@ -2,7 +2,7 @@
 
 - A ledger row prevents duplicate delivery until `expiresAt` + 60 s, and for at least 48 h. It is then deleted with its
   body, and its history moves to the journal. An open row is never deleted, and a row with a pending receipt is kept 31
-  days longer.
+  days longer. So is a row from a bridged host, whose copies and recalls can arrive for as long as it tracks a message.
 - An outbox row is deleted 14 days after its terminal status, or after 31 days without one, but never before it expires.
 - An idempotency key is deleted 14 days after its use, but never before its messages.
 - A released claim is deleted 31 days after its release.
@@ -13,7 +13,9 @@
 
 from __future__ import annotations
 
+import json
 import sqlite3
+from collections.abc import Collection
 
 import msgspec
 
@@ -52,7 +54,8 @@ class Pruned(msgspec.Struct, frozen=True):
 
 _OLD_INBOX = (
     f"SELECT msg_id, gid FROM ledger WHERE {KEEP_UNTIL} < ?1 AND NOT ({OPEN})"
-    f" AND (notified = 1 OR {KEEP_UNTIL} < ?1 - {UNKNOWN_MS}) LIMIT {BATCH}"
+    " AND (notified = 1 AND from_host NOT IN (SELECT value FROM json_each(?2))"
+    f" OR {KEEP_UNTIL} < ?1 - {UNKNOWN_MS}) LIMIT {BATCH}"
 )
 _KEEP_STEPS = (
     "INSERT INTO journal(at, what, msg_id, gid, trace_id, peer, reason, detail, ms)"
@@ -84,9 +87,9 @@ _DROP_JOURNAL = (
 )
 
 
-def prune_batch(connection: sqlite3.Connection, now: WallMs) -> Pruned:
+def prune_batch(connection: sqlite3.Connection, now: WallMs, bridged: Collection[str] = ()) -> Pruned:
     """Delete up to `BATCH` rows from each table. An empty result means that pruning is complete."""
-    old = connection.execute(_OLD_INBOX, (now,)).fetchall()
+    old = connection.execute(_OLD_INBOX, (now, json.dumps(list(bridged)))).fetchall()
     connection.executemany(_KEEP_STEPS, [(now, *key) for key in old])
     connection.executemany(_DROP_INBOX, old)
     connection.executemany(_DROP_BODY, old)

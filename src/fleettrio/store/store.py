@@ -94,11 +94,11 @@ class Store:
         await self._writer.submit(_write_probe).done()
         await self._writer.submit(_remove_probe).done()
 
-    async def prune(self, now: WallMs) -> Pruned:
+    async def prune(self, now: WallMs, bridged: Sequence[str] = ()) -> Pruned:
         """Delete old rows (see `store.retention`) in small transactions, so that deliveries can commit in between."""
         total = Pruned()
         while True:
-            pruned = await self._writer.submit(partial(prune_batch, now=now)).done()
+            pruned = await self._writer.submit(partial(prune_batch, now=now, bridged=bridged)).done()
             if not isinstance(pruned, Pruned) or pruned.is_empty:
                 return total
             self._cache.forget_messages()

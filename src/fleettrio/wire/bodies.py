@@ -126,7 +126,7 @@ class Directory(Body, frozen=True, kw_only=True):
     profiles: Words = ()
     entities: Annotated[tuple[EntityPresence, ...], list_of()]
     wants_reply: Annotated[bool, a_flag] = False
-    """The sender has no directory of the recipient."""
+    """The sender requests the recipient's directory."""
 
 
 # --- delivery receipts --------------------------------------------------------------------------

@@ -158,17 +158,60 @@ def test_each_recall_is_spooled_once_unless_spooling_fails(pair):
     assert (alpha.sent(task).state, beta.deliveries) == ("recalled", [])
 
 
-def test_recall_after_the_ledger_row_was_pruned_does_not_claim_success(pair):
+def test_messages_that_expire_together_are_recalled_in_batches(pair):
+    alpha, _ = pair
+    for _ in range(300):
+        alpha.send("worker@beta")
+    alpha.spool()
+    alpha.wait(DAY_S)
+    assert kinds(alpha.spool()) == ["RECALL", "RECALL"]
+
+
+@pytest.mark.parametrize("result", ["confirmed", "bridge-unavailable"])
+def test_recall_ends_although_its_answer_is_lost_or_cannot_be_spooled(pair, result):
     alpha, beta = pair
     task = alpha.send("worker@beta")
+    alpha.spool()
+    alpha.cancel(task)
     deliver(alpha.spool(), beta)
-    beta.inject(task, "worker")
-    assert kinds(beta.spool()) == ["INJECTED"]  # lost
-    alpha.wait(3 * DAY_S)
-    beta.ledger.clear()
-    beta.start()
+    assert kinds(beta.spool(result)) == ["OUTCOME"]
+    alpha.run(LIVE) if result == "confirmed" else beta.wait(RETRY_S)
     exchange(alpha, beta)
-    assert alpha.sent(task).state == "unknown"
+    assert alpha.sent(task).state == "recalled"
+
+
+@pytest.mark.parametrize(("interval_s", "held"), [(3600, ""), (1, "loop")])
+def test_repeated_bodies_are_judged_by_when_they_were_sent(pair, interval_s, held):
+    alpha, beta = pair
+    for number in (1, 2):
+        task = alpha.send("worker@beta", sender="lead", body=b"run the check", trace_id=f"{number:032x}")
+        alpha.wait(interval_s)
+    deliver(alpha.spool(), beta)
+    assert beta.row(task, "worker").held == held
+
+
+def test_expired_ping_causes_no_alarm_or_report(pair):
+    alpha, beta = pair
+    alpha.run(LIVE, ask.PingRequested(alpha.call(), "beta", alpha.new_id()))
+    alpha.wait(120)
+    deliver(alpha.spool(), beta)
+    assert (beta.gateway.refusal_counts, beta.journal, beta.out) == ({"expired": 1}, [], [])
+
+
+def test_restart_requests_a_directory_that_was_lost(pair):
+    alpha, beta = pair
+    add_agent(beta, "second")
+    beta.spool()
+    alpha.start()
+    exchange(alpha, beta)
+    assert "second" in names(alpha)
+
+
+def test_failed_broadcast_without_known_members_raises_an_alarm(pair):
+    alpha, _ = pair
+    alpha.broadcast("crew")
+    alpha.spool("bridge-full")
+    assert [entry.reason for entry in alpha.journal if entry.alarm] == ["bridge-full"]
 
 
 @pytest.mark.parametrize("recover", [lambda host: host.start(), lambda host: host.wait(RETRY_S)])
@@ -248,12 +291,15 @@ def test_broker_and_bridge_fail_independently():
     assert alpha.gateway.link.state is LinkState.SUSPECT
 
 
-def test_revoked_host_gets_no_broadcast_or_directory(pair):
-    alpha, _ = pair
+def test_revoked_host_gets_nothing_but_refusals(pair):
+    alpha, beta = pair
     alpha.trust(fleet_of(("alpha", "beta"), revoked=("beta",), rev=2))
     alpha.broadcast()
     add_agent(alpha, "second")
-    assert alpha.out == []
+    assert (alpha.sent_state(alpha.send("worker@beta")), alpha.out) == ("failed(bridge-untrusted)", [])
+    tasks = [beta.send("lead@alpha") for _ in range(3)]
+    exchange(alpha, beta)
+    assert {beta.sent(task).reason for task in tasks} == {"refused: revoked at alpha"}
 
 
 def test_forgery_on_the_broker_spools_no_report(pair):

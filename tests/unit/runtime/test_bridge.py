@@ -15,7 +15,8 @@ from fleettrio.amq.spool import transfer_id
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.settings import InboxLimits
-from fleettrio.runtime.bridge import spool, task
+from fleettrio.core.state.outbox import FORGET_MS
+from fleettrio.runtime.bridge import mailbox, spool, task
 from fleettrio.testing.broker_model.session import MemoryBroker
 from fleettrio.wire.envelope import decode_envelope
 from tests.support.core.builders import TRACE, agent, fleet_of
@@ -193,6 +194,42 @@ async def test_refusal_returns_to_the_sender(tmp_path, reason):
             beta.verifier.set_fleet(fleet_of(("alpha", "beta"), revoked=("alpha",)))
         carry(alpha, beta)
         assert (await outcome(alpha, beta, row)).reason == f"refused: {reason} at beta"
+
+
+async def test_cancelled_message_never_leaves_the_spool(tmp_path):
+    async with pair(tmp_path) as (alpha, beta):
+        row, other = await send(alpha), await send(alpha)
+        await alpha.executor.handle(ask.CancelRequested(alpha.executor.calls.new(), row))
+        await until(lambda: alpha.gateway.outbox.bridge_stage(row.key) is None)
+        assert not any(row.msg_id in path.name for path in spooled(alpha))
+        carry(alpha, beta)
+        assert (await outcome(alpha, beta, row)).state == "recalled"
+        assert queued(beta, "ann") == [other.msg_id]
+        # Its record must outlive every late copy or recall that the sender would believe.
+        assert (await beta.store.prune(row.expires_at + FORGET_MS, ["alpha"])).inbox == 0
+        assert (await beta.store.prune(row.expires_at + FORGET_MS, ["gamma"])).inbox == 1
+
+
+async def test_file_that_cannot_be_read_or_moved_blocks_no_other(tmp_path, monkeypatch):
+    def read(path, limit):
+        if path == unreadable:
+            raise PermissionError(errno.EACCES, "Permission denied")
+        return path.read_bytes()
+
+    async with pair(tmp_path) as (alpha, beta):
+        unreadable = inbox_path(beta, "unreadable")
+        monkeypatch.setattr(mailbox, "read_regular", read)
+        beta.root.dead_letters("fleettrio").touch()
+        for path in (unreadable, *(inbox_path(beta, str(number)) for number in range(40))):
+            path.touch()
+        row = await send(alpha)
+        carry(alpha, beta)
+        assert (await outcome(alpha, beta, row)).state == "held"
+        assert status(beta).error
+        unreadable = None
+        beta.root.dead_letters("fleettrio").unlink()
+        await until(lambda: not unread(beta) and not status(beta).error)
+        assert beta.gateway.refusal_counts == {"malformed": 41}
 
 
 async def test_parcels_wait_until_their_host_is_configured(tmp_path):

@@ -40,6 +40,7 @@ FAILED: Mapping[str, str] = {
     "abandoned": "the asker stopped waiting",
     "bridge-full": "the bridge's spool for {host} is full; push or export it, then resend with {retry}",
     "bridge-unavailable": "the bridge's spool could not be written; run `fleettrio doctor`, then resend with {retry}",
+    "bridge-untrusted": "the message was not sent",
     "broker-blocked": "the broker has a memory or disk alarm; once it clears, resend with {retry}",
     "broker-unreachable": "the broker was unreachable, so the message never left this host; resend with {retry}",
     "busy": "too many messages were queued for the broker; resend with {retry}",

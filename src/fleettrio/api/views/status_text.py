@@ -26,7 +26,7 @@ __all__ = ("describe_pause", "inbox_status_text", "sent_status_text")
 
 _BUSY = ("working", "blocked", "away", "stopping")
 _BRIDGE_STAGES = {
-    None: "sent through the bridge",
+    None: "no longer in the bridge's spool",
     BridgeStage.SPOOLED: "waiting for the bridge",
     BridgeStage.EXPORTED: "exported",
     BridgeStage.ACCEPTED: "accepted by the rendezvous",
@@ -146,7 +146,7 @@ def _special_case(row: SentRow, recipient: str, gateway: Gateway) -> str:
 
 def _bridged(row: SentRow, gateway: Gateway, now: WallMs) -> str:
     """Describe a message that a bridged host has not reported on. Return an empty string for any other."""
-    if row.to_host not in gateway.roster.bridged or row.kind == Kind.COORD or row.is_deferred:
+    if row.to_host not in gateway.roster.bridged or row.kind == Kind.COORD or row.is_deferred or not row.header:
         return ""
     stage, host = _BRIDGE_STAGES[gateway.outbox.bridge_stage(row.key)], row.to_host
     match row.state:
@@ -174,6 +174,8 @@ def _waiting(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, tools:
     if row.to_host == gateway.settings.me.host:
         local = gateway.ledger.get(row.key)
         return inbox_status_text(local, recipient, gateway, now, tools=tools) if local else f"queued for {recipient}"
+    if row.to_host not in gateway.roster.bridged and gateway.link.is_standalone and row.header:
+        return f"no receipt from {row.to_host}, to which this host no longer has a broker or a bridge"
     if row.to_host not in gateway.roster.bridged and gateway.roster.is_offline(row.to_host, now):
         peer = gateway.roster.peers.get(row.to_host)
         how = "shut down at" if peer and peer.has_left else "unresponsive since"

@@ -14,7 +14,7 @@ from collections.abc import Callable
 import msgspec
 
 from fleettrio.core.control.server import ControlServer
-from fleettrio.core.fleet.links import NOT_LIVE_HINT, Links
+from fleettrio.core.fleet.links import NOT_LIVE, NOT_LIVE_HINT, Links
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.control_summary import summarise_request
 from fleettrio.core.model.actions import Action, Fail, RecordSent
@@ -54,8 +54,8 @@ class ImmediateSender:
             return None
         is_bridged = host in self._roster.bridged
         if problem := self._links.link_for(host, kind).send_error():
-            hint = NOT_LIVE_HINT if is_bridged else "run `fleettrio status` to check the broker connection"
-            return Fail(call, NO_BROKER, problem[0], problem[1], hint)
+            hint = "" if is_bridged else "run `fleettrio status` to check the broker connection"
+            return Fail(call, NO_BROKER, *problem, NOT_LIVE_HINT if problem[0] == NOT_LIVE else hint)
         knows_presence = not is_bridged and not self._links.broker.is_settling(now)
         if is_live and knows_presence and self._roster.is_offline(host, now.wall):
             text = f"{host} is not responding, and {kind} cannot be queued for an offline host"

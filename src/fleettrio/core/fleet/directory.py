@@ -3,14 +3,12 @@
 Invariants:
 1. A DIRECTORY is one self-contained message, and the highest `(epoch, rosterRev)` wins. Directories may therefore be
    lost, repeated or reordered.
-2. It is sent at start-up, weekly, when the way to address an agent changes, and when either host has none from the
-   other. It omits the agents' status, which would be out of date on arrival.
+2. It is sent at start-up, weekly, when the way to address an agent changes, and on request. A host requests one
+   at start-up and when it has none. It omits the agents' status, which would be out of date on arrival.
 3. A bridged host was last seen when it signed its latest message, not when that message arrived.
 """
 
 from __future__ import annotations
-
-from collections.abc import Callable, Sequence
 
 import msgspec
 
@@ -40,7 +38,7 @@ LAST_SEEN_STEP_MS = 1_000
 
 
 class Directories:
-    """Sends this host's directory to the hosts that `recipients` returns, and applies theirs to the roster."""
+    """Sends this host's directory to the trusted bridged hosts, and applies theirs to the roster."""
 
     def __init__(
         self,
@@ -51,7 +49,6 @@ class Directories:
         epochs: Epochs,
         *,
         kinds: tuple[str, ...],
-        recipients: Callable[[], Sequence[HostId]],
     ) -> None:
         self._settings = settings
         self._roster = roster
@@ -59,11 +56,10 @@ class Directories:
         self._timers = timers
         self._epochs = epochs
         self._kinds = kinds
-        self._recipients = recipients
         self._checked_rev = -1
         self._addresses: list[object] = []
         self._up_to_date: set[HostId] = set()
-        self._requested: set[HostId] = set()
+        self._requested = set(roster.bridged)
         """The hosts whose directory was requested and has not arrived yet."""
         self.timer_handlers: TimerHandlers = {"directory": lambda name, now: self.resend(HostId(name[0]), now)}
 
@@ -83,7 +79,7 @@ class Directories:
                 self._addresses = addresses
                 self._up_to_date.clear()
         actions: list[Action] = []
-        for host in self._recipients():
+        for host in sorted(self._roster.bridged - self._links.bridge.untrusted):
             if host not in self._up_to_date or (self._is_missing(host) and host not in self._requested):
                 actions += self._send(host, now)
         return actions
@@ -109,7 +105,7 @@ class Directories:
             kinds=self._kinds,
             profiles=tuple(profile.name for profile in settings.profiles),
             entities=tuple(filter(is_encodable, entries)),
-            wants_reply=self._is_missing(host),
+            wants_reply=host in self._requested,
         )
         body, listed = _encode(directory)
         envelope = control(settings.me, Kind.DIRECTORY, host, trace_id=settings.trace_id, now=now)

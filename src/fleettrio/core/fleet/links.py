@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+from collections.abc import Iterable
 from typing import Protocol
 
 import msgspec
@@ -12,12 +13,12 @@ from fleettrio.core.model.actions import AtCoordinator, Publish, RecordKey
 from fleettrio.core.model.events import BridgeStatus
 from fleettrio.core.model.rows import SentRow
 from fleettrio.ids import HostId
-from fleettrio.wire.envelope import Envelope, Kind
+from fleettrio.wire.envelope import RECEIPT_KINDS, Envelope, Kind
 
 __all__ = ("NOT_LIVE", "NOT_LIVE_HINT", "BridgeLink", "Link", "Links")
 
 NOT_LIVE = "bridge-not-live"
-NOT_LIVE_HINT = "run `fleettrio-bridge run` on both hosts; ordinary messages are queued without it"
+NOT_LIVE_HINT = "start `fleettrio-bridge run` on both hosts, or read its output; plain messages are queued without it"
 _NEEDS_COURIER = frozenset({Kind.PING, Kind.ASK, Kind.SPAWN, Kind.STOP, Kind.RPC, Kind.TRACE, Kind.QUERY})
 """Requests that are useless unless they are answered promptly."""
 
@@ -46,9 +47,14 @@ class BridgeLink:
 
     def __init__(self, hosts: frozenset[HostId]) -> None:
         self.hosts = hosts
+        self.untrusted: frozenset[HostId] = frozenset()
         self.status = BridgeStatus()
         self._ids = itertools.count(1)
         self._pending: dict[int, tuple[Purpose, Publish]] = {}
+
+    def set_trusted(self, hosts: Iterable[HostId]) -> None:
+        """Send only receipts and recalls to bridged hosts other than these."""
+        self.untrusted = self.hosts.difference(hosts)
 
     def set_status(self, status: BridgeStatus) -> None:
         self.status = status
@@ -91,10 +97,14 @@ class _BridgeRoute(msgspec.Struct, frozen=True):
 
     @property
     def is_open(self) -> bool:
-        return self.bridge.status.is_live or self.kind not in _NEEDS_COURIER
+        return self.send_error() is None
 
     def send_error(self) -> tuple[str, str] | None:
-        return None if self.is_open else (NOT_LIVE, f"{self.host} is bridged, and no courier is connected")
+        if self.host in self.bridge.untrusted and self.kind not in RECEIPT_KINDS and self.kind != Kind.RECALL:
+            return "bridge-untrusted", f"{self.host} is revoked or not in the fleet file"
+        if self.kind in _NEEDS_COURIER and not self.bridge.status.is_live:
+            return NOT_LIVE, f"{self.host} is bridged, and no courier is connected to the rendezvous"
+        return None
 
     def publish(self, purpose: Purpose, envelope: Envelope, body: bytes) -> Publish:
         return self.bridge.publish(self.host, purpose, envelope, body)

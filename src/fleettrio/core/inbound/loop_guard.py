@@ -229,11 +229,13 @@ class LoopGuard:
     def _note_body(self, history: _HostHistory, row: InboxRow | SentRow, body: bytes, now: Now) -> bool:
         """Remember `body` and return whether the pair recently exchanged it in a different message."""
         name = (pair_of(row.sender, row.gid), leaf_of(b"", body))
-        msg_id, at = history.bodies.pop(name, (row.msg_id, now.wall))
-        history.bodies[name] = (row.msg_id, now.wall)
+        # The bridge can deliver several days' messages at once.
+        sent_at = row.ts if isinstance(row, InboxRow) and row.from_host in self._roster.bridged else now.wall
+        msg_id, at = history.bodies.pop(name, (row.msg_id, sent_at))
+        history.bodies[name] = (row.msg_id, sent_at)
         if len(history.bodies) > BODIES_PER_HOST:
             history.bodies.popitem(last=False)
-        return msg_id != row.msg_id and now.wall - at < SAME_BODY_MS
+        return msg_id != row.msg_id and abs(sent_at - at) < SAME_BODY_MS
 
     def _is_rate_limited(self, row: InboxRow) -> bool:
         return not self._depths.is_operator(row.sender, row.from_host) and not self._is_first_reply(row)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from fleettrio.core.fleet.links import BridgeLink
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.model.actions import Action, RecordPeer
@@ -16,21 +17,23 @@ __all__ = ("Trust", "revoked_hosts")
 class Trust:
     """Holds the current fleet file, which lists the trusted hosts and their grants."""
 
-    def __init__(self, fleet: Fleet, roster: Roster, inbox: Inbox) -> None:
+    def __init__(self, fleet: Fleet, roster: Roster, inbox: Inbox, bridge: BridgeLink) -> None:
         self._fleet_id = fleet.fleet_id
         self.fleet = fleet
         self._roster = roster
         self._inbox = inbox
+        self._bridge = bridge
         roster.set_fleet(fleet.rev, fleet.hosts)
+        bridge.set_trusted(self._trusted_hosts())
         self.handlers: Handlers = {TrustChanged: self.changed}
 
     def grants(self, host: HostId) -> frozenset[str]:
         return self.fleet.grants(host)
 
-    def bridged_hosts(self) -> list[HostId]:
-        """Return the trusted bridged hosts. There are none if this host joined the fleet after the daemon started."""
+    def _trusted_hosts(self) -> list[HostId]:
+        """Return the trusted hosts. There are none if this host joined the fleet after the daemon started."""
         has_joined = self.fleet.fleet_id == self._fleet_id
-        return [host for host in sorted(self._roster.bridged) if has_joined and _is_trusted(self.fleet, host)]
+        return [host for host in self.fleet.hosts if has_joined and _is_trusted(self.fleet, host)]
 
     def changed(self, event: TrustChanged, now: Now) -> list[Action]:
         """Adopt a new fleet file: fail queued messages from revoked hosts and clear outdated refusals.
@@ -39,6 +42,7 @@ class Trust:
         """
         before, self.fleet = self.fleet, event.fleet
         self._roster.set_fleet(event.fleet.rev, event.fleet.hosts)
+        self._bridge.set_trusted(self._trusted_hosts())
         actions: list[Action] = []
         for host in revoked_hosts(before, self.fleet):
             actions += self._inbox.revoke(host, now)

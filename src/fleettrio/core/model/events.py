@@ -191,9 +191,9 @@ class Spooled(Event, frozen=True):
 
 
 class ParcelsSeen(Event, frozen=True):
-    """The parcels of these sent messages were found at these stages."""
+    """The parcels of these sent messages were found at these stages. None means that a parcel was deleted."""
 
-    stages: tuple[tuple[Key, BridgeStage], ...]
+    stages: tuple[tuple[Key, BridgeStage | None], ...]
 
 
 class Backlog(msgspec.Struct, frozen=True):

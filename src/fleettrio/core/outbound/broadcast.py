@@ -20,8 +20,6 @@ Invariants:
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-
 import msgspec
 
 from fleettrio._accel import leaf_of
@@ -69,8 +67,6 @@ class Broadcasts:
         outbox: Outbox,
         outbound: Sender,
         calls: CallRegistry,
-        *,
-        bridged_hosts: Callable[[], Sequence[HostId]],
     ) -> None:
         self._me = me
         self._roster = roster
@@ -79,7 +75,6 @@ class Broadcasts:
         self._outbox = outbox
         self._outbound = outbound
         self._calls = calls
-        self._bridged_hosts = bridged_hosts
         self.handlers: Handlers = {BroadcastRequested: self.send, BroadcastRetryRequested: self.retry}
 
     def send(self, event: BroadcastRequested, now: Now) -> list[Action]:
@@ -206,15 +201,15 @@ class Broadcasts:
 
     def _publish(self, rows: tuple[SentRow, ...], envelope: Envelope, body: bytes, now: Now) -> list[Action]:
         """Record the parent and remote rows, in the same transaction as the local rows, and then publish."""
-        bridged, trusted = self._roster.bridged, self._bridged_hosts()
+        bridged = self._roster.bridged
         actions = self._to_broker(tuple(row for row in rows if row.to_host not in bridged), envelope, body, now)
         for host in sorted(bridged):
             members = tuple(row for row in rows if row.to_host == host)
-            if host in trusted:
-                actions += [self._record(row, now) for row in members]
-                actions.append(self._links.link_for(host, envelope.kind).publish_sent(members, envelope, body))
+            link = self._links.link_for(host, envelope.kind)
+            if error := link.send_error():
+                actions += [action for row in members for action in self._fail(row, error[0], now, error[1])]
             else:
-                actions += [a for row in members for a in self._fail(row, "recipient-gone", now, f"{host} is revoked")]
+                actions += [*(self._record(row, now) for row in members), link.publish_sent(members, envelope, body)]
         return actions
 
     def _to_broker(self, rows: tuple[SentRow, ...], envelope: Envelope, body: bytes, now: Now) -> list[Action]:

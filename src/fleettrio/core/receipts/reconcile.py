@@ -6,7 +6,7 @@ A RECALL that is unresolved after a minute is repeated with exponential backoff,
 have hit a full queue and a session can last for weeks. A QUERY about an open question or answer is repeated too: after
 a connection failure, it is the only way for the waiting caller to learn that the message was lost.
 
-A RECALL to a bridged host is spooled once, because its answer may take days.
+A RECALL to a bridged host is not repeated on a timer, because its answer may take days.
 """
 
 from __future__ import annotations
@@ -41,13 +41,12 @@ from fleettrio.ids import Gid, HostId, Leaf, MsgId, Now, Seconds, TraceId, WallM
 from fleettrio.wire.bodies import Outcome, OutcomeEntry, Question, QuestionItem
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.gids import msg_id_wall_ms
-from fleettrio.wire.signing import SKEW_MS, VerifiedEnvelope
+from fleettrio.wire.signing import VerifiedEnvelope
 
 __all__ = ("LIVE_KINDS", "Reconciler")
 
 RECALL_FIRST_S, LIVE_FIRST_S, MAX_RETRY_S = 60.0, 5.0, 3_600.0
-LEDGER_KEPT_MS = 48 * 60 * 60 * 1000
-"""The minimum time for which the store keeps a ledger row."""
+BRIDGE_RECALL_DELAY_S = 1.0
 LIVE_KINDS = frozenset({Kind.ASK, Kind.ANSWER})
 """Message kinds for which a caller is blocked waiting."""
 
@@ -84,6 +83,7 @@ class Reconciler:
             "look": self._scan_outbox,
             "partly": self._query_member,
             "live": lambda name, now: self._query_live(HostId(name[0]), now),
+            "recall-due": lambda name, now: self.recall(HostId(name[0]), now),
             "recall": lambda name, now: self._recall(HostId(name[0]), now),
         }
 
@@ -91,7 +91,7 @@ class Reconciler:
 
     def peer_online(self, host: HostId, now: Now) -> list[Action]:
         """Send the outstanding queries and recalls to a host that has become reachable."""
-        return [*self.query(host, now), *self.recall(host, now)]
+        return [*self.query(host, now), *self.recall_again(host, now)]
 
     def query(self, host: HostId, now: Now) -> list[Action]:
         """Send a QUERY for the open messages addressed to `host`."""
@@ -117,7 +117,7 @@ class Reconciler:
         return self._recall(host, now)
 
     def recall_again(self, host: HostId, now: Now) -> list[Action]:
-        """Spool every outstanding recall for a bridged host, because an earlier attempt may have failed."""
+        """Send every outstanding recall to `host`, including those that have been spooled before."""
         self._spooled_recalls.pop(host, None)
         return self.recall(host, now)
 
@@ -135,6 +135,9 @@ class Reconciler:
 
     def _on_deadline(self, name: tuple[str, ...], now: Now) -> list[Action]:
         row, actions = self._outbox.deadline_passed((MsgId(name[0]), Gid(name[1])), now)
+        if row and row.to_host in self._roster.bridged:  # thousands can expire together, so recall them in batches
+            self._timers.set_if_unset(("recall-due", row.to_host), Seconds(now.mono + BRIDGE_RECALL_DELAY_S))
+            return actions
         return [*actions, *(self.recall(row.to_host, now) if row else [])]
 
     def _scan_outbox(self, _: tuple[str, ...], now: Now) -> list[Action]:
@@ -187,7 +190,7 @@ class Reconciler:
                 found = self._inbox.ledger.get((MsgId(item.msg_id), Gid(item.gid))) or loaded  # a list may repeat an id
                 row = self._visible_row(item, found, host)
                 can_mark = found is None or (row is None and _may_be_marked(found, host))
-                if can_mark and not self._predates_store(item, host) and not self._may_be_pruned(item, host, now):
+                if can_mark and not self._predates_store(item, host):
                     if not self._recall_limiter.try_consume(host, now.wall):
                         outcomes.append(self._outcome(item, None, host, now, RECALL_LIMIT))
                         continue
@@ -217,11 +220,6 @@ class Reconciler:
 
     def _predates_store(self, item: QuestionItem, host: HostId) -> bool:
         return self._inbox.intake.predates_store(msg_id_wall_ms(MsgId(item.msg_id)), host)
-
-    def _may_be_pruned(self, item: QuestionItem, host: HostId, now: Now) -> bool:
-        """Return whether a recall took so long to cross the bridge that a missing row proves nothing."""
-        kept_until = max(item.expires_at, msg_id_wall_ms(MsgId(item.msg_id)) + LEDGER_KEPT_MS)
-        return host in self._roster.bridged and now.wall > kept_until + SKEW_MS
 
     def _outcome(
         self, item: QuestionItem, row: InboxRow | None, host: HostId, now: Now, absent_reason: str = ""

@@ -36,6 +36,7 @@ from fleettrio.wire.signing import Refusal
 __all__ = ("Refusals",)
 
 _NEVER_REPORTED = RECEIPT_KINDS | {Kind.PRESENCE, Kind.PONG, Kind.TRACED, Kind.ROSTER, Kind.ROSTER_ASK, Kind.DIRECTORY}
+_SHORT_LIVED = frozenset({Kind.PING, Kind.PONG, Kind.QUERY, Kind.TRACE, Kind.TRACED, Kind.RPC})
 UNTRUSTED_INTERVAL_S = 1.0
 MAX_UNKNOWN_HOSTS = 64
 """Maximum number of peers known only through refusals. Anyone with a broker login can invent host names."""
@@ -68,6 +69,8 @@ class Refusals:
     def refuse(self, tag: Tag, owner: QueueOwner, refusal: Refusal, now: Now) -> list[Action]:
         self.by_reason[refusal.reason] += 1
         envelope = refusal.envelope
+        if tag.epoch == BRIDGE_EPOCH and refusal.reason == "expired" and envelope and envelope.kind in _SHORT_LIVED:
+            return [Ack(tag)]  # nothing waits for it any more, and a broker would have discarded it
         note = AppendJournal(
             "refused",
             envelope.msg_id if envelope else None,
@@ -114,7 +117,7 @@ class Refusals:
             return False  # otherwise any broker login could fill the spool by naming a bridged host
         if envelope.kind in _NEVER_REPORTED and not is_stale:
             return False
-        if refusal.signature_good and not is_stale:
+        if (refusal.signature_good and not is_stale) or tag.epoch == BRIDGE_EPOCH:  # the bridge key proves the host
             return True
         last = self._last_reported.get(envelope.host)
         if last is not None and now.mono - last < UNTRUSTED_INTERVAL_S:

@@ -81,7 +81,7 @@ class Outbox:
         self._timers = timers
         self._progress: dict[Key, tuple[str, str]] = {}
         """The note and detail from each row's latest QUERY response. They are displayed but not stored."""
-        self._bridge_stages: dict[Key, BridgeStage] = {}
+        self._bridge_stages: dict[Key, BridgeStage | None] = {}
         self._callbacks = callbacks
         self._roster = roster
 
@@ -121,7 +121,7 @@ class Outbox:
         """Return how far the parcel of an open message has travelled, or None if it has no known parcel."""
         return self._bridge_stages.get(key)
 
-    def set_bridge_stage(self, key: Key, stage: BridgeStage) -> None:
+    def set_bridge_stage(self, key: Key, stage: BridgeStage | None) -> None:
         if key in self.rows:
             self._bridge_stages[key] = stage
 

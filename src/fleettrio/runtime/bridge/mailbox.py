@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator
 
 import msgspec
 
@@ -45,9 +45,13 @@ class Mailbox:
         self._dead = root.dead_letters(FLEET_HANDLE) / "new"
         self.archives = (self._cur, self._dead)
         self.entries: dict[str, Entry] = {}
+        self.error = ""
+        """Why a file was skipped since the start of the latest scan. The next scan tries it again."""
 
     def scan(self) -> None:
         """Update the index. Directories come first, so that the messages behind them have named senders."""
+        self.error = ""
+        self.archive([entry for entry in self.entries.values() if entry.owners == []])
         entries = self._index(self.entries)
         if entries.keys() == self.entries.keys():
             return
@@ -58,7 +62,18 @@ class Mailbox:
         self.entries = {entry.name: entry for entry in sorted(complete, key=_position)}
 
     def _index(self, known: dict[str, Entry]) -> dict[str, Entry]:
-        return {name: known.get(name) or self._describe(name) for name in list_messages(self._new)}
+        entries = {}
+        for name in list_messages(self._new):
+            with self._skipping_errors():
+                entries[name] = known.get(name) or self._describe(name)
+        return entries
+
+    @contextlib.contextmanager
+    def _skipping_errors(self) -> Iterator[None]:
+        try:
+            yield
+        except OSError as error:
+            self.error = str(error)
 
     def _describe(self, name: str) -> Entry:
         match = _FILE_NAME.fullmatch(name)
@@ -82,24 +97,26 @@ class Mailbox:
             raise MalformedEnvelope(str(error.strerror)) from None
         return header.id[:200], parcel
 
-    def load(self, entries: Sequence[Entry]) -> list[Parcel | Refusal]:
-        """Read the parcels of these entries."""
-        loaded: list[Parcel | Refusal] = []
+    def load(self, entries: Iterable[Entry]) -> dict[Entry, Parcel | Refusal]:
+        """Read the parcels of these entries. One that cannot be read leaves the index until a scan can read it."""
+        loaded: dict[Entry, Parcel | Refusal] = {}
         for entry in entries:
             try:
-                loaded.append(entry.content if isinstance(entry.content, Refusal) else self._read(entry.name)[1])
+                loaded[entry] = entry.content if isinstance(entry.content, Refusal) else self._read(entry.name)[1]
             except WireError as error:
-                loaded.append(Refusal(error.reason, f"{entry.name!a}: {error}"))
+                loaded[entry] = Refusal(error.reason, f"{entry.name!a}: {error}")
+            except OSError:
+                del self.entries[entry.name]
         return loaded
 
     def archive(self, entries: Iterable[Entry]) -> None:
         """Move settled parcels to `cur` or `dlq`. If a power failure undoes this, they are dropped as duplicates."""
         for entry in entries:
             folder = self._dead if entry.is_rejected else self._cur
-            make_folder(folder)
-            with contextlib.suppress(FileNotFoundError):
+            with self._skipping_errors():
+                make_folder(folder)
                 (self._new / entry.name).rename(folder / entry.name)
-            del self.entries[entry.name]
+                del self.entries[entry.name]
 
 
 def _position(entry: Entry) -> tuple[bool, str]:

@@ -58,14 +58,14 @@ class Receiver:
             entry.is_rejected |= isinstance(action, Reject)
 
     async def receive_batch(self) -> bool:
-        """Deliver the next parcels, and return whether there were any. Raise `OSError` if the Maildir fails."""
+        """Deliver the next parcels, and return whether there were any."""
         batch = {} if self._gateway.offline_reason else dict(itertools.islice(self._deliverable(), BATCH))
         if not batch:
             return False
         self._unsettled.clear()
         self._queues.clear()
         deliveries = []
-        for entry, parcel in zip(batch, await trio.to_thread.run_sync(self._mailbox.load, list(batch)), strict=True):
+        for entry, parcel in (await trio.to_thread.run_sync(self._mailbox.load, batch)).items():
             for owner in batch[entry]:
                 tag = Tag(BRIDGE_EPOCH, 0, next(self._tags))
                 self._unsettled[tag] = entry, owner
@@ -98,7 +98,7 @@ class Receiver:
                 ready = [
                     o for o in ready if not (isinstance(o, InboxQueue) and o.gid in entities and ledger.is_full(o.gid))
                 ]
-            if ready or not entry.owners:
+            if ready:
                 yield entry, ready
 
     def _route(self, content: Envelope | Refusal) -> list[QueueOwner]:

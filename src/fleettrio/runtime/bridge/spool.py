@@ -6,12 +6,15 @@ Invariants:
 3. Receipts and control messages may use twice the limits, so that a spool full of messages does not block them.
 4. A message with an outbox row is sent even after it has expired. The recipient refuses it, which gives the sender a
    definite outcome. Other parcels are deleted when they expire, and a directory when a newer one is spooled.
+5. A cancelled message is deleted if it is still here, or it would be delivered just ahead of its recall. The recall is
+   still sent, because the courier may have pushed the message already.
 
 Every method blocks.
 """
 
 from __future__ import annotations
 
+import contextlib
 import re
 from collections.abc import Iterable, Sequence
 
@@ -27,6 +30,7 @@ from fleettrio.core.model.rows import BridgeStage, Key, SentRow
 from fleettrio.errors import MalformedEnvelope
 from fleettrio.ids import HostId, WallMs
 from fleettrio.runtime.tasks.publish import Signed
+from fleettrio.wire.bodies import Question
 from fleettrio.wire.kinds import MESSAGE_KINDS, Kind
 
 __all__ = ("MAX_BYTES", "MAX_PARCELS", "RETENTION_MS", "Spool", "Stages")
@@ -36,7 +40,7 @@ MAX_PARCELS, MAX_BYTES = 10_000, 64 * 1024 * 1024
 RETENTION_MS = 14 * 24 * 60 * 60 * 1000
 _FILE_NAME = re.compile(r"([0-9]{20})-(.{36})\.md")
 
-Stages = list[tuple[Key, BridgeStage]]
+Stages = list[tuple[Key, BridgeStage | None]]
 
 
 class _Unsent(msgspec.Struct, frozen=True):
@@ -89,7 +93,21 @@ class Spool:
             sync_folder(self._new)
         except OSError as error:  # the courier can see the parcels, but they may not survive a power failure
             return [Spooled(r.id, "outcome-unknown", str(error)) if r.result == "confirmed" else r for r in results]
+        for (publish, _, _), result in zip(batch, results, strict=True):
+            if publish.envelope.kind == Kind.RECALL and result.result == "confirmed":
+                self._delete_cancelled(Question.from_bytes(publish.body), now)
         return results
+
+    def _delete_cancelled(self, recall: Question, now: WallMs) -> None:
+        cancelled = {(item.msg_id, item.gid) for item in recall.items if item.expires_at > now}
+        for name, parcel in self._unsent.items():
+            if parcel.header.subject != Kind.BROADCAST and not cancelled.isdisjoint(parcel.keys):
+                with contextlib.suppress(OSError):
+                    self._delete(name)
+
+    def _delete(self, name: str) -> None:
+        (self._new / name).unlink(missing_ok=True)
+        (self._new / name).with_suffix(".dest").unlink(missing_ok=True)
 
     def _write(self, signed: Signed, now: WallMs) -> Spooled:
         publish, fleet, (sig, proof) = signed
@@ -121,16 +139,16 @@ class Spool:
             parcel = self._unsent[name]
             is_replaced = parcel.header.subject == Kind.DIRECTORY and name != directories[parcel.host]
             if is_replaced or is_expired(parcel.header, now):
-                (self._new / name).unlink(missing_ok=True)
-                (self._new / name).with_suffix(".dest").unlink(missing_ok=True)
+                self._delete(name)
                 present.discard(name)
         stages: Stages = []
         for name in sorted(self._unsent.keys() - present):
             parcel = self._unsent.pop(name)
             self._count(parcel, -1)
+            stage = None
             if parcel.keys and (self._sent / name).exists():
                 stage = BridgeStage.ACCEPTED if self._was_pushed(parcel) else BridgeStage.EXPORTED
-                stages += [(key, stage) for key in parcel.keys]
+            stages += [(key, stage) for key in parcel.keys]
         return stages
 
     def _was_pushed(self, parcel: _Unsent) -> bool:

@@ -76,10 +76,7 @@ class BridgeTask:
                 if trio.current_time() >= self._scan_at:
                     await self._scan()
                     has_input = True
-                if has_input:
-                    has_input = False
-                    with self._reporting_errors("receive"):
-                        has_input = await self._receiver.receive_batch()
+                has_input = has_input and await self._receiver.receive_batch()
         except trio.Cancelled:
             while batch := self._publishes.batch_nowait(BATCH):
                 await self._write(batch)
@@ -133,6 +130,7 @@ class BridgeTask:
             stages = self._spool.refresh(now.wall)
         with self._reporting_errors("mailbox"):
             self._mailbox.scan()
+        self._set_error("receive", self._mailbox.error)
         if now.mono >= self._prune_at:
             self._prune_at = now.mono + PRUNE_S
             _prune((*self._spool.folders, *self._mailbox.archives))
