@@ -40,7 +40,7 @@ def spool_handles(root: Root) -> list[str]:
 def outgoing(
     bridge: Bridge, *, host: str = "", again: bool = False, skip: Container[str] = ()
 ) -> Iterator[Outgoing | Refusal]:
-    """Yield the unexpired messages for `host`, or for all hosts, in id order for each handle.
+    """Yield the unexpired messages for `host`, or for the courier's hosts, in id order for each handle.
 
     Each spool is listed first, and messages are read one at a time. `again` includes those already sent. A message that
     cannot be sent yields a refusal and stays in the spool. The paths in `skip` are not read.
@@ -85,6 +85,8 @@ def _wrap(bridge: Bridge, identity: Identity, handle: str, path: Path, only_host
         raise Refused("malformed", f"the handle {FLEET_HANDLE} is reserved for messages between daemons")
     if host not in bridge.settings.peers:
         raise Refused("host-not-allowed", f"{host} is not a peer")
+    if not only_host and not bridge.settings.peers[host].courier:
+        return None
     message, header = read_message(path)[:2]
     if is_expired(header, now_ms()):
         return None

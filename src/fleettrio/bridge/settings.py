@@ -28,6 +28,8 @@ class Peer(msgspec.Struct, frozen=True):
     """The wire to send. Both are always accepted."""
     bot_may_send: tuple[str, ...] = ()
     """The handles on this host to which `send` and `bot-send` may write."""
+    courier: bool = True
+    """Whether `push` and `run` send messages for this host. If false, only `export` does."""
     fleet: bool = True
     """Whether `init` and `trust add` list this host under `[bridge]` in `fleettrio.toml`."""
 

@@ -77,6 +77,9 @@ def trust() -> None:
     "--bot-may-send", metavar="A,B", multiple=True, callback=name_list, help="Add handles that `send` may write to."
 )
 @click.option(
+    "--courier/--no-courier", default=None, help="Whether the rendezvous gets its messages. Default: it does."
+)
+@click.option(
     "--fleet/--no-fleet", default=None, help="Whether the daemon reaches the host by bridge. Default: it does."
 )
 @root_option
@@ -86,6 +89,7 @@ def add(
     replace: bool,
     wire: int | None,
     bot_may_send: tuple[str, ...],
+    courier: bool | None,
     fleet: bool | None,
     root: Root,
     as_json: bool,
@@ -110,8 +114,7 @@ def add(
             peer = subtable(document, "peers", key.host)
             peer["wire"] = wire or peer.get("wire", Peer().wire)
             extend(peer, "bot_may_send", bot_may_send)
-            if fleet is not None:
-                peer["fleet"] = fleet
+            peer.update({name: on for name, on in (("courier", courier), ("fleet", fleet)) if on is not None})
         write_trusted(root, key)
         restart = _update_daemon(bridge, key.host, is_routed=peer.get("fleet", True))
     _report(_Changed(key.host, True, restart), f"trusted {key.host}, generation {key.generation}", as_json)
