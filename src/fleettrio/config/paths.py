@@ -53,6 +53,10 @@ class Paths(msgspec.Struct, frozen=True):
         return self.state_dir / "daemon.log"
 
     @property
+    def default_bridge_root(self) -> Path:
+        return self.state_dir / "amq"
+
+    @property
     def keys_dir(self) -> Path:
         return self.state_dir / "keys"
 

@@ -200,7 +200,7 @@ class Config(msgspec.Struct, frozen=True):
     @property
     def bridge_root(self) -> Path:
         """The folder that the daemon shares with `fleettrio-bridge`."""
-        return Path(_resolve(self.paths, self.bridge.root) or self.paths.state_dir / "amq")
+        return Path(_resolve(self.paths, self.bridge.root) or self.paths.default_bridge_root)
 
     @property
     def host_id(self) -> HostId:

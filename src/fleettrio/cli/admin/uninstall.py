@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import shlex
 import shutil
@@ -9,11 +10,14 @@ from pathlib import Path
 
 import click
 
+from fleettrio.amq.files import list_messages, list_names
+from fleettrio.amq.root import Root
 from fleettrio.cli.admin.daemon import stop_daemon
 from fleettrio.cli.admin.setup import confirm, display_path, undo_setup
 from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.output import echo, note
 from fleettrio.config.paths import Paths, resolve_paths
+from fleettrio.config.settings import load_config
 from fleettrio.errors import FAILED, ConfigError, StoreError
 from fleettrio.integrations.setup.changes import Setup
 from fleettrio.integrations.setup.plans import HARNESSES
@@ -40,6 +44,7 @@ def uninstall(purge: bool, yes: bool) -> int:
     require_operator(paths)
     if purge:
         _warn_of_data_loss(paths)
+        _warn_of_bridge(paths)
     confirm("Undo all harness setups and stop the daemon?", yes=yes)
     problems = sum(not _try_undo(harness, paths) for harness in HARNESSES)
     echo(stop_daemon() or "the daemon is not running")
@@ -74,6 +79,17 @@ def _warn_of_data_loss(paths: Paths) -> None:
         echo("the fleet's owner key would be lost; without it, hosts cannot be added or revoked", indent="  ")
 
 
+def _warn_of_bridge(paths: Paths) -> None:
+    root = Root(paths.default_bridge_root)
+    with contextlib.suppress(OSError, ConfigError):
+        if unsent := sum(len(list_messages(root.outbox(handle) / "new")) for handle in list_names(root.outboxes)):
+            echo(f"unsent bridge messages that would be lost: {unsent}", indent="  ")
+        if root.alive.exists():
+            echo("`fleettrio-bridge run` seems to be running; stop it first", indent="  ")
+        if (configured := load_config().bridge_root) != root.path:  # AMQ may share it
+            echo(f"the bridge's key and messages in {display_path(configured)} will be kept", indent="  ")
+
+
 def _try_undo(harness: str, paths: Paths) -> bool:
     try:
         setup = Setup(harness, os.environ, UndoLog(paths))
@@ -98,6 +114,7 @@ def _owned_paths(paths: Paths) -> list[Path]:
         *sorted(state.glob(f"{paths.log_file.name}*")),
         paths.fleet_file,
         paths.of_coordinator.fleet_file,
+        paths.default_bridge_root,
         state / "setup",
         state / "output",
         paths.run_dir,
