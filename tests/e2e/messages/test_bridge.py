@@ -13,7 +13,7 @@ from fleettrio.schema import Empty, Inbox
 from fleettrio.testing.bridge import bridge_command, carry_files, connect, couriers, find_sent, root_of
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.rendezvous import RendezvousProcess
-from fleettrio.testing.waiting import BOUND_S, wait_until
+from fleettrio.testing.waiting import BOUND_S, HostTrouble, wait_until
 from tests.support.e2e.workers import coder_config, tcp_sockets
 
 
@@ -94,9 +94,14 @@ def test_commands_explain_a_host_without_a_courier(hosts):
     assert (problems(near), problems(far)) == ([], ["bridge near"])
     root = root_of(near)
     (root.trusted / "far").unlink()
+    (root.drop / "forged.json").write_text("{}")
+    with pytest.raises(HostTrouble):
+        bridge_command(near, "apply-file")
     root.alive.touch()
     os.utime(root.alive, (0, time.time() - 60))
-    wait_until("doctor reports the courier and the key", lambda: problems(near) == ["bridge", "bridge far"])
+    wait_until(
+        "doctor reports the courier and the key", lambda: problems(near) == ["bridge", "quarantine", "bridge far"]
+    )
 
 
 def test_lost_export_is_repeated_and_the_largest_body_arrives_once(hosts, tmp_path):
@@ -159,6 +164,21 @@ def test_every_request_crosses_the_rendezvous(fleet, hosts, tmp_path):
             near.ok("stop", "coder@far")
             wait_until("near forgets the agent", lambda: not near.agent("coder@far"))
             assert [(tcp_sockets(host.pid), host.status().refused) for host in hosts] == [([], {})] * 2
+
+
+def test_doctor_names_an_agent_from_before_the_join_and_its_advice_works():
+    with Fleet(None, "near", later=["far"]) as fleet:
+        fleet["far"].up()
+        fleet["far"].attach_filter("old", "cat")
+        fleet.add(fleet["far"])
+        fleet.carry(fleet["far"])
+        near, far = bridge(fleet["near"], fleet["far"])
+        assert "agent ids" in problems(far)
+        far.ok("detach", "old", "--forget")
+        far.attach_filter("old", "cat")
+        carry_files(far, near)
+        wait_until("near knows the agent", lambda: near.agent("old@far"))
+        assert "agent ids" not in problems(far)
 
 
 def test_broadcast_reaches_hosts_behind_the_broker_and_the_bridge(broker):

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 
-from fleettrio.amq.files import read_regular
+from fleettrio.amq.files import list_names, read_regular
 from fleettrio.amq.root import Root
 from fleettrio.api.views.messages import is_revoked
 from fleettrio.api.views.times import ago
@@ -31,6 +32,15 @@ def bridge_checks(gateway: Gateway, config: Config, now: WallMs) -> list[Check]:
         return []
     root, status = Root(config.bridge_root), gateway.links.bridge.status
     checks = [_root_check(gateway, root)]
+    with contextlib.suppress(OSError):
+        if count := sum(name.endswith(".reason") for name in list_names(root.quarantine)):
+            checks.append(Check("quarantine", False, f"refused bridge envelopes: {count}", "fleettrio-bridge status"))
+    members, bridged = gateway.roster.fleet_hosts - {gateway.settings.me.host}, gateway.roster.bridged
+    # Both can be deliberate: a peer may be a plain AMQ host, and not every pair of hosts needs a bridge.
+    if others := sorted(bridged - members):
+        checks.append(Check("routes", True, f"bridged, but not in the fleet file: {', '.join(others)}"))
+    if gateway.link.is_standalone and (others := sorted(members - bridged)):
+        checks.append(Check("routes", True, f"no broker or bridge leads to {', '.join(others)}"))
     for host in status.unknown_senders:
         detail = f"messages from {host} are left unread until it is in both the fleet file and [bridge] hosts"
         checks.append(Check(f"bridge {host}", False, detail, "add it to both, then fleettrio down and fleettrio up"))

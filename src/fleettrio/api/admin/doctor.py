@@ -25,6 +25,7 @@ from fleettrio.ids import HostId, WallMs
 from fleettrio.runtime.executor import Executor
 from fleettrio.runtime.tasks.notify import Notifier
 from fleettrio.schema import CLOCK_WARN_MS, KEPT_OFF, Check
+from fleettrio.wire.gids import HUMAN_SALT, derive_gid
 
 __all__ = ("Diagnostics", "agent_checks", "broker_status", "reporter_permission_error")
 
@@ -109,6 +110,7 @@ class Diagnostics:
             *self._reporter_problems(),
             *self._store_problems(),
             *self._peer_problems(),
+            *self._old_agent_problems(),
             *self._held_problems(),
             *self._agent_problems(),
             *self._notify_problems(),
@@ -162,7 +164,8 @@ class Diagnostics:
             case LinkState.UP:
                 return ""
             case LinkState.STANDALONE:
-                return "configure a broker: fleettrio init --broker URI"
+                fix = "configure a broker with `fleettrio init --broker URI`, or a bridge (docs/how-to/bridge.md)"
+                return RESTART if self.out_of_date() else fix
             case LinkState.BLOCKED:
                 return "free memory or disk on the broker's machine"
             case LinkState.SUSPECT:
@@ -279,6 +282,15 @@ class Diagnostics:
                 detail = f"the clock of {host} is {abs(peer.offset_ms) / 1000:.0f} s {ahead} ours"
                 problems.append(Check(f"clock {host}", False, detail, "set both clocks: timedatectl set-ntp true"))
         return problems
+
+    def _old_agent_problems(self) -> list[Check]:
+        """Report agents whose gids derive from the fleet id that this host had before it joined."""
+        me, roster = self._gateway.settings.me, self._gateway.roster
+        agents = (entity for entity in roster.entities.values() if entity.salt != HUMAN_SALT)
+        names = sorted(entity.name for entity in agents if derive_gid(me.fleet_id, me.host, entity.salt) != entity.gid)
+        detail = f"other hosts cannot reach agents attached before this host joined the fleet: {', '.join(names)}"
+        fix = "let each finish its messages, run `fleettrio detach NAME --forget`, then attach or start it again"
+        return [Check("agent ids", False, detail, fix)] if names and len(roster.fleet_hosts) > 1 else []
 
     def _held_problems(self) -> list[Check]:
         """Report active pauses, and messages held by the loop guard until the operator resumes them."""

@@ -174,4 +174,7 @@ class PauseMethods:
                 why = reasons.reason_text(*about, who=host, host=host, short=short)
                 return schema.PausedAt(host, "failed", why)
             case _:
-                return schema.PausedAt(host, "waiting", "no response yet; the request applies once the host is online")
+                why = "the request applies once the host is online"
+                if host in self._gateway.roster.bridged:
+                    why = f"the request must cross the bridge; for its outcome: fleettrio show {short_id(row.msg_id)}"
+                return schema.PausedAt(host, "waiting", f"no response yet; {why}")

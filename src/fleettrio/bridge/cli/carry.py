@@ -97,11 +97,11 @@ def apply_file(
     else:
         replayed = sum(each.receipt.replayed for each in applied)
         counts = {
-            "delivered": len(applied) - replayed,
-            "already delivered": replayed,
+            "applied": len(applied) - replayed,
+            "already applied": replayed,
             "refused": len(refused),
             "for other hosts": skipped,
         }
         summary = ", ".join(f"{count} {label}" for label, count in counts.items() if count)
-        echo(summary or f"no envelopes in {', '.join(map(str, places))}")
+        echo(summary or f"no envelopes in {', '.join(map(str, places))}" + " or the quarantine" * retry)
     return report_refusals(refused)

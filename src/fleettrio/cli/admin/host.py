@@ -211,6 +211,8 @@ def revoke(host_id: str, yes: bool) -> None:
     _confirm(f"Revoke all keys of {host_id}? This cannot be undone.", yes=yes)
     fleet = owner.revoke_host(config.paths, HostId(host_id), SystemClock().wall())
     click.echo(f"revoked host {host_id} in fleet {fleet.fleet_id}, revision {fleet.rev}")
+    if host_id in config.bridge.hosts:
+        echo(f"to hold back the messages already spooled for it: `fleettrio-bridge trust remove {host_id}`")
     echo(
         "next: `fleettrio host export > fleet.cbor` here, then `fleettrio host import fleet.cbor` on the others",
         indent=_NEXT_INDENT,
