@@ -15,10 +15,10 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from fleettrio.amq.files import list_messages, make_folder
 from fleettrio.amq.root import Root
 from fleettrio.amq.spool import enqueue
 from fleettrio.bridge.envelope import parse, signed_bytes
+from fleettrio.files import list_messages, make_folder
 
 SENDER, RECEIVER, HANDLE = "mac", "grok", "claude"
 
@@ -76,8 +76,6 @@ def check_signing(folder: Path, scratch: str, message: Path, envelope: Path, can
     expected = json.loads(envelope.read_bytes())
     root = copy_root(folder / "sender", scratch, f"peers.{RECEIVER}.wire = {expected['version']}")
     outbox = root.outbox(expected["source_handle"])
-    for part in ("tmp", "new"):
-        make_folder(outbox / part)
     enqueue(outbox, expected["source_message_id"], expected["dest_alias"], message.read_bytes())
     [name] = bridge(root, "export", RECEIVER, "--out", root.path)[1]["exported"]
     exported = (root.path / name).read_bytes()

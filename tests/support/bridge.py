@@ -8,7 +8,6 @@ import subprocess
 import sys
 from unittest import mock
 
-from fleettrio.amq.files import list_messages, make_folder
 from fleettrio.amq.message import Header, format_message, parse_message
 from fleettrio.amq.root import Root
 from fleettrio.amq.spool import enqueue
@@ -16,6 +15,7 @@ from fleettrio.bridge.cli.main import run
 from fleettrio.bridge.envelope import encode, sign
 from fleettrio.bridge.keys import read_identity
 from fleettrio.bridge.settings import open_bridge
+from fleettrio.files import list_messages
 from tests.support.cli.fake_daemon import CliResult
 
 _IDS = itertools.count(1)
@@ -72,8 +72,6 @@ class Host:
         """Spool a message and return its path."""
         header, data = message(body, **fields)
         outbox = self.root.outbox(header.sender)
-        for part in ("tmp", "new"):
-            make_folder(outbox / part)
         enqueue(outbox, header.id, destination, data)
         return outbox / "new" / f"{header.id}.md"
 

@@ -10,7 +10,7 @@ import base64
 import hashlib
 from pathlib import Path
 
-from fleettrio.amq.files import publish, read_regular, sync_folder
+from fleettrio.files import make_folder, publish, read_regular, sync_folder
 
 __all__ = ("WIRES", "enqueue", "read_destination", "transfer_id")
 
@@ -19,7 +19,9 @@ WIRES = (1, 2)
 
 
 def enqueue(outbox: Path, message_id: str, destination: str, message: bytes) -> None:
-    """Add a message to a spool whose folders exist. It is durable after `sync_folder(outbox / "new")`."""
+    """Add a message to a spool, which is created if missing. It is durable after `sync_folder(outbox / "new")`."""
+    for part in ("tmp", "new", "sent"):
+        make_folder(outbox / part)
     path, tmp = outbox / "new" / f"{message_id}.md", outbox / "tmp"
     publish(path.with_suffix(".dest"), f"{destination}\n".encode(), tmp=tmp)
     try:

@@ -15,7 +15,6 @@ import tempfile
 import time
 from collections.abc import Iterator, Sequence
 
-from fleettrio.amq.files import make_folder
 from fleettrio.amq.message import MAX_MESSAGE_BYTES, Header, format_message, timestamp
 from fleettrio.amq.root import Root
 from fleettrio.amq.spool import enqueue, transfer_id
@@ -27,6 +26,7 @@ from fleettrio.bench.samples import Samples, interleaved
 from fleettrio.bridge.editing import edit_toml
 from fleettrio.bridge.keys import create_identity, write_trusted
 from fleettrio.bridge.receipts import COMMITTED
+from fleettrio.files import make_folder
 from fleettrio.identity.private_files import write_private
 from fleettrio.testing.rendezvous import BRIDGE, RendezvousProcess
 from fleettrio.testing.waiting import wait_until
@@ -126,8 +126,6 @@ class _Host:
 
     def spool(self, sizes: Sequence[int]) -> None:
         outbox = self.root.outbox(_HANDLE)
-        for part in ("tmp", "new"):
-            make_folder(outbox / part)
         for number, size in enumerate(sizes):
             header = Header(
                 schema=1, id=f"{number:08}", sender=_HANDLE, to=(_HANDLE,), thread="t", created=timestamp(0)

@@ -21,7 +21,6 @@ from pathlib import Path
 
 import msgspec
 
-from fleettrio.amq.files import list_names, locked, make_folder, publish, sync_files, sync_folder
 from fleettrio.amq.message import MAX_MESSAGE_BYTES
 from fleettrio.amq.root import Root
 from fleettrio.amq.spool import WIRES
@@ -32,6 +31,7 @@ from fleettrio.bridge.receipts import COMMITTED, Receipt, receipt_for, write_rec
 from fleettrio.bridge.refusals import Refusal, Refused, read_item
 from fleettrio.bridge.settings import Bridge
 from fleettrio.errors import ConfigError
+from fleettrio.files import list_names, locked, make_folder, publish, sync_files, sync_folder
 from fleettrio.observe import failpoint
 
 __all__ = ("Applied", "apply", "confirm", "make_mailbox", "unconfirmed")

@@ -9,7 +9,6 @@ import sys
 from pathlib import Path
 
 import fleettrio
-from fleettrio.amq.files import list_messages, make_folder, sync_folder
 from fleettrio.amq.message import Header, format_message, timestamp
 from fleettrio.amq.root import FLEET_HANDLE, Root
 from fleettrio.amq.spool import enqueue
@@ -18,6 +17,7 @@ from fleettrio.bridge.keys import read_identity
 from fleettrio.bridge.receipts import now_ms
 from fleettrio.bridge.settings import Bridge
 from fleettrio.errors import FleetTrioError
+from fleettrio.files import list_messages, sync_folder
 from fleettrio.identity.private_files import write_private
 
 __all__ = ("MAX_WAITING", "check_destination", "spool_message", "write_wrapper")
@@ -67,8 +67,6 @@ def spool_message(
     message = format_message(header, body)
     # Signing now refuses a message that the wire cannot carry, while its sender is still there to see the error.
     envelope = sign(read_identity(bridge.root), bridge.peer(host).wire, sender, f"{host}/{handle}", header, message)
-    for part in ("tmp", "new"):
-        make_folder(outbox / part)
     enqueue(outbox, header.id, envelope.dest_alias, message)
     sync_folder(outbox / "new")
     return envelope

@@ -3,23 +3,20 @@
 from __future__ import annotations
 
 import contextlib
-import re
 from collections.abc import Callable
 from pathlib import Path
 
 import msgspec
 
-from fleettrio.amq.files import list_messages, locked, make_folder, sync_folder
+from fleettrio.amq.names import source_host_of
 from fleettrio.amq.root import Root
 from fleettrio.bridge.apply import make_mailbox
-from fleettrio.bridge.names import NAME
 from fleettrio.bridge.receipts import write_drained
 from fleettrio.bridge.refusals import Refusal, Refused, read_message
 from fleettrio.bridge.retention import prune_folder
+from fleettrio.files import list_messages, locked, make_folder, sync_folder
 
 __all__ = ("Drained", "drain_inbox")
-
-_TRANSFER_FILE = re.compile(rf"xfer-({NAME})-(?:xfer-[0-9a-f]{{32}}|[a-z2-7]{{52}})\.md")
 
 
 class Drained(msgspec.Struct, frozen=True):
@@ -46,7 +43,7 @@ def drain_inbox(root: Root, handle: str, consume: Callable[[Drained], None]) -> 
         for path in paths:
             with contextlib.suppress(FileNotFoundError):  # `amq` does not take the lock
                 _, header, body = read_message(path)
-                host = match[1] if (match := _TRANSFER_FILE.fullmatch(path.name)) else ""
+                host = source_host_of(path.name)
                 consume(Drained(header.id, host, header.sender, header.thread, header.subject, header.created, body))
                 count += 1
                 path.rename(inbox / "cur" / path.name)

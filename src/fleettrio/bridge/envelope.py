@@ -14,9 +14,9 @@ from nacl.exceptions import BadSignatureError
 from nacl.signing import VerifyKey
 
 from fleettrio.amq.message import MAX_MESSAGE_BYTES, Header
+from fleettrio.amq.names import GENERATION, NAME
 from fleettrio.amq.spool import WIRES, transfer_id
 from fleettrio.bridge.keys import Identity, PublicKey
-from fleettrio.bridge.names import GENERATION, NAME
 from fleettrio.bridge.refusals import Refused
 
 __all__ = ("MAX_ENVELOPE_BYTES", "Envelope", "encode", "parse", "sign", "signed_bytes", "verify")

@@ -15,10 +15,10 @@ import msgspec
 from nacl.bindings import crypto_core_ed25519_is_valid_point
 from nacl.signing import SigningKey
 
-from fleettrio.amq.files import read_regular
+from fleettrio.amq.names import GENERATION, NAME, NAME_RULE, is_name
 from fleettrio.amq.root import Root
-from fleettrio.bridge.names import GENERATION, NAME, NAME_RULE, is_name
 from fleettrio.errors import ConfigError
+from fleettrio.files import read_regular
 from fleettrio.identity.private_files import READ_LIMIT, write_private
 
 __all__ = (

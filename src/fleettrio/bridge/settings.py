@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ipaddress
 import os
 import re
 import tomllib
@@ -12,13 +11,14 @@ from urllib.parse import urlsplit
 
 import msgspec
 
+from fleettrio.amq.names import NAME_RULE, is_name
 from fleettrio.amq.root import FLEET_HANDLE, Root
 from fleettrio.bridge.keys import read_host_id, read_private_text
-from fleettrio.bridge.names import NAME_RULE, is_name
+from fleettrio.config.addresses import is_loopback
 from fleettrio.config.decoding import decode_section, suggest
 from fleettrio.errors import ConfigError
 
-__all__ = ("Bridge", "Peer", "Settings", "is_loopback", "load_settings", "open_bridge", "url_problem")
+__all__ = ("Bridge", "Peer", "Settings", "load_settings", "open_bridge", "url_problem")
 
 
 class Peer(msgspec.Struct, frozen=True):
@@ -136,10 +136,3 @@ def url_problem(url: str) -> str:
     if parts.scheme == "http" and not is_loopback(parts.hostname):
         return "must use https, except on loopback"
     return ""
-
-
-def is_loopback(host: str) -> bool:
-    try:
-        return ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"

@@ -11,13 +11,13 @@ from __future__ import annotations
 
 import dataclasses
 import errno
-import ipaddress
 import ssl
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import TypeVar
 from urllib.parse import SplitResult, unquote, urlsplit
 
+from fleettrio.config.addresses import is_loopback
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.errors import ConfigError, LoginRefused, SessionLost
 from fleettrio.identity.private_files import read_private
@@ -111,19 +111,12 @@ def _uri_problem(parts: SplitResult, settings: BrokerSettings) -> str:
         return "must include a host, as in amqps://broker.example:5671/fleet"
     if parts.query or parts.fragment:
         return "must not have options after '?' or '#': TLS is always verified; use ca_file and heartbeat_s instead"
-    if parts.scheme == "amqp" and not settings.allow_plaintext and not _is_loopback(parts.hostname):
+    if parts.scheme == "amqp" and not settings.allow_plaintext and not is_loopback(parts.hostname):
         return (
             f"plain amqp:// to {parts.hostname} would send the password and messages unencrypted:"
             " use amqps://, or set broker.allow_plaintext = true"
         )
     return ""
-
-
-def _is_loopback(host: str) -> bool:
-    try:
-        return ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"
 
 
 def tls_context(ca_file: str) -> ssl.SSLContext:

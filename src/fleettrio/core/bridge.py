@@ -19,7 +19,7 @@ from fleettrio.core.model.events import BridgeStatus, ParcelsSeen, Spooled
 from fleettrio.core.model.handlers import Handlers, TimerHandlers
 from fleettrio.core.model.rows import BridgeStage, SentState
 from fleettrio.core.model.timers import Timers
-from fleettrio.core.receipts.confirms import ConfirmHandler
+from fleettrio.core.receipts.confirms import STORE, UNKNOWN, ConfirmHandler
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.ids import HostId, Now, Seconds
 from fleettrio.wire.kinds import RECEIPT_KINDS, Kind
@@ -71,15 +71,15 @@ class Bridge:
             for row in publish.sent:
                 self._outbox.set_bridge_stage(row.key, BridgeStage.SPOOLED)
         elif kind in RECEIPT_KINDS and isinstance(purpose, ForControl):
-            if event.result != "store":  # in that case the state was rolled back, and the request is delivered again
+            if event.result != STORE:  # in that case the state was rolled back, and the request is delivered again
                 self._unspooled.append(publish)
                 self._timers.set_if_unset(("respool-receipts",), Seconds(now.mono + RETRY_S))
-        elif kind == Kind.BROADCAST and not publish.sent and event.result != "store":  # no row can show the failure
+        elif kind == Kind.BROADCAST and not publish.sent and event.result != STORE:  # no row can show the failure
             subject = (publish.envelope.msg_id, None, publish.envelope.trace_id, publish.bridge_to)
             return [AppendJournal("broadcast", *subject, event.result, event.detail, alarm=True)]
         elif kind in self._resend:
             self._timers.set_if_unset(("respool", kind, publish.bridge_to), Seconds(now.mono + RETRY_S))
-        if event.result in ("confirmed", "outcome-unknown"):
+        if event.result in ("confirmed", UNKNOWN):
             return self._confirms.apply_result(purpose, event.result, event.detail, now)
         return self._confirms.not_written(purpose, event.result, event.detail, now)
 

@@ -14,6 +14,7 @@ import stat
 from pathlib import Path
 
 from fleettrio.errors import ConfigError
+from fleettrio.files import sync_folder
 
 __all__ = ("make_private_folder", "private_problem", "read_private", "write_private")
 
@@ -98,7 +99,7 @@ def write_private(path: Path, data: bytes, *, replace: bool) -> bool:
                 os.link(temporary, path)
             except FileExistsError:
                 return False
-        _sync_folder(path.parent)
+        sync_folder(path.parent)
     except OSError as error:
         raise ConfigError([f"{path} cannot be written: {error.strerror}"]) from error
     finally:
@@ -112,12 +113,3 @@ def _write_new(path: Path, data: bytes) -> None:
         file.write(data)
         file.flush()
         os.fsync(file.fileno())
-
-
-def _sync_folder(folder: Path) -> None:
-    """Flush the folder, so that the new directory entry survives a power failure."""
-    handle = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(handle)
-    finally:
-        os.close(handle)

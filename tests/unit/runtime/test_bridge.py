@@ -9,13 +9,13 @@ import types
 import msgspec
 import pytest
 
-from fleettrio.amq.files import list_messages, make_folder
 from fleettrio.amq.parcel import MAX_PARCEL_BYTES, format_parcel, parse_parcel
 from fleettrio.amq.spool import transfer_id
 from fleettrio.core.model import events as ev
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.settings import InboxLimits
 from fleettrio.core.state.outbox import FORGET_MS
+from fleettrio.files import list_messages, make_folder
 from fleettrio.runtime.bridge import mailbox, spool, task
 from fleettrio.testing.broker_model.session import MemoryBroker
 from fleettrio.wire.envelope import decode_envelope

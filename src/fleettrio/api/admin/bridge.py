@@ -5,16 +5,17 @@ from __future__ import annotations
 import contextlib
 import os
 
-from fleettrio.amq.files import list_names, read_regular
 from fleettrio.amq.root import Root
 from fleettrio.api.views.messages import is_revoked
 from fleettrio.api.views.times import ago
 from fleettrio.config.settings import Config
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.events import Backlog
+from fleettrio.files import list_names, read_regular
 from fleettrio.ids import HostId, WallMs
-from fleettrio.runtime.bridge.spool import MAX_BYTES, MAX_PARCELS
+from fleettrio.runtime.bridge.spool import is_full
 from fleettrio.schema.fleet import BridgeView, Check
+from fleettrio.wire.kinds import Kind
 
 __all__ = ("bridge_checks", "bridge_view")
 
@@ -44,9 +45,7 @@ def bridge_checks(gateway: Gateway, config: Config, now: WallMs) -> list[Check]:
     for host in status.unknown_senders:
         detail = f"messages from {host} are left unread until it is in both the fleet file and [bridge] hosts"
         checks.append(Check(f"bridge {host}", False, detail, "add it to both, then fleettrio down and fleettrio up"))
-    hosts = sorted(
-        host for host in gateway.roster.bridged & gateway.roster.fleet_hosts if host not in status.unknown_senders
-    )
+    hosts = sorted((bridged & members).difference(status.unknown_senders))
     return checks + [_host_check(gateway, root, host, now) for host in hosts if not is_revoked(gateway.fleet, host)]
 
 
@@ -75,7 +74,7 @@ def _host_check(gateway: Gateway, root: Root, host: HostId, now: WallMs) -> Chec
     if not os.path.exists(root.trusted / host):
         fix = f"fleettrio-bridge trust add LINE (on {host}, `fleettrio-bridge identity public` prints it)"
         return Check(name, False, f"the bridge does not trust {host}", fix)
-    if backlog.count >= MAX_PARCELS or backlog.bytes >= MAX_BYTES:
+    if is_full(backlog, Kind.SEND):
         fix = f"fleettrio-bridge run, or fleettrio-bridge export {host} --out DIR"
         return Check(name, False, f"the spool for {host} is full, so new messages fail", fix)
     if peer is None or not peer.heard_at:

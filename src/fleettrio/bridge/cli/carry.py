@@ -8,7 +8,6 @@ from pathlib import Path
 import click
 import msgspec
 
-from fleettrio.amq.files import make_folder
 from fleettrio.amq.root import Root
 from fleettrio.bridge import quarantine
 from fleettrio.bridge.apply import Applied
@@ -19,6 +18,7 @@ from fleettrio.bridge.retention import prune
 from fleettrio.bridge.settings import open_bridge
 from fleettrio.cli.common.options import json_option
 from fleettrio.cli.common.output import echo, print_json
+from fleettrio.files import make_folder
 
 __all__ = ("apply_file", "export")
 

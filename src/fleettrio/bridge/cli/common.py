@@ -8,8 +8,8 @@ from pathlib import Path
 
 import click
 
+from fleettrio.amq.names import NAME_RULE, is_name
 from fleettrio.amq.root import Root
-from fleettrio.bridge.names import NAME_RULE, is_name
 from fleettrio.bridge.refusals import HINTS, Refusal
 from fleettrio.cli.common.output import note, print_error
 from fleettrio.errors import FAILED

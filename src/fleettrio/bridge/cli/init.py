@@ -7,7 +7,6 @@ import os
 import click
 import msgspec
 
-from fleettrio.amq.files import locked, make_folder
 from fleettrio.amq.root import FLEET_HANDLE, Root
 from fleettrio.bridge.apply import make_mailbox
 from fleettrio.bridge.bot import write_wrapper
@@ -21,6 +20,7 @@ from fleettrio.cli.common.options import json_option
 from fleettrio.cli.common.output import note, print_json
 from fleettrio.config.settings import Config, load_config
 from fleettrio.errors import ConfigError
+from fleettrio.files import locked, make_folder
 from fleettrio.identity.private_files import write_private
 
 __all__ = ("identity", "init")

@@ -8,11 +8,11 @@ import sys
 import click
 import msgspec
 
+from fleettrio.amq.names import NAME_RULE, is_name
 from fleettrio.amq.root import FLEET_HANDLE, Root
 from fleettrio.bridge.bot import check_destination, spool_message
 from fleettrio.bridge.cli.common import examples, one_name, report_refusals, root_option
 from fleettrio.bridge.drain import Drained, drain_inbox
-from fleettrio.bridge.names import NAME_RULE, is_name
 from fleettrio.bridge.settings import open_bridge
 from fleettrio.cli.common.body import flush, quote_body, read_body
 from fleettrio.cli.common.options import json_option

@@ -9,8 +9,8 @@ from pathlib import Path
 import click
 
 from fleettrio.bridge.cli.service import until_stopped
-from fleettrio.bridge.settings import is_loopback
 from fleettrio.cli.common.output import note
+from fleettrio.config.addresses import is_loopback
 
 __all__ = ("rendezvous",)
 

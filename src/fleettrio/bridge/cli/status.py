@@ -9,14 +9,13 @@ from collections.abc import Iterator, Mapping
 import click
 import msgspec
 
-from fleettrio.amq.files import list_messages, list_names
+from fleettrio.amq.names import is_name
 from fleettrio.amq.root import TRANSPORT_ACCEPTED, Root
 from fleettrio.amq.spool import read_destination
 from fleettrio.bridge import quarantine
 from fleettrio.bridge.cli.common import examples, root_option
 from fleettrio.bridge.cli.trust import PeerView, view_peers
 from fleettrio.bridge.keys import read_identity
-from fleettrio.bridge.names import is_name
 from fleettrio.bridge.outgoing import spool_handles
 from fleettrio.bridge.receipts import COMMITTED, now_ms
 from fleettrio.bridge.refusals import HINTS, Refusal
@@ -25,6 +24,7 @@ from fleettrio.cli.common.options import json_option
 from fleettrio.cli.common.output import echo, format_duration, print_json
 from fleettrio.config.paths import filesystem_of
 from fleettrio.errors import ConfigError
+from fleettrio.files import list_messages, list_names
 
 __all__ = ("status",)
 

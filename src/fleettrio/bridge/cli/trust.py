@@ -8,19 +8,19 @@ import sys
 import click
 import msgspec
 
-from fleettrio.amq.files import list_names, locked, sync_folder
+from fleettrio.amq.names import is_name
 from fleettrio.amq.root import FLEET_HANDLE, Root
 from fleettrio.bridge.cli.common import RESTART, examples, name_list, one_name, root_option
 from fleettrio.bridge.editing import edit_toml, extend, subtable
 from fleettrio.bridge.keys import PublicKey, parse_public_line, read_host_id, read_trusted, write_trusted
 from fleettrio.bridge.membership import daemon_host, is_daemon_root, route_hosts
-from fleettrio.bridge.names import is_name
 from fleettrio.bridge.settings import Bridge, Peer, open_bridge
 from fleettrio.cli.common.group import Group
 from fleettrio.cli.common.options import json_option
 from fleettrio.cli.common.output import echo, note, print_json
 from fleettrio.config.settings import load_config
 from fleettrio.errors import ConfigError
+from fleettrio.files import list_names, locked, sync_folder
 from fleettrio.identity.host import load_fleet
 
 __all__ = ("PeerView", "trust", "view_peers")

@@ -20,7 +20,7 @@ from fleettrio.amq.root import TRANSPORT_ACCEPTED
 from fleettrio.bridge.envelope import Envelope, encode
 from fleettrio.bridge.receipts import Receipt
 from fleettrio.bridge.rendezvous import protocol
-from fleettrio.bridge.settings import is_loopback
+from fleettrio.config.addresses import is_loopback
 from fleettrio.errors import ConfigError, FleetTrioError
 
 __all__ = ("Client", "RendezvousError")

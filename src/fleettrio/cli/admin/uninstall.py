@@ -10,7 +10,6 @@ from pathlib import Path
 
 import click
 
-from fleettrio.amq.files import list_messages, list_names
 from fleettrio.amq.root import Root
 from fleettrio.cli.admin.daemon import stop_daemon
 from fleettrio.cli.admin.setup import confirm, display_path, undo_setup
@@ -19,6 +18,7 @@ from fleettrio.cli.common.output import echo, note
 from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.config.settings import load_config
 from fleettrio.errors import FAILED, ConfigError, StoreError
+from fleettrio.files import list_messages, list_names
 from fleettrio.integrations.setup.changes import Setup
 from fleettrio.integrations.setup.plans import HARNESSES
 from fleettrio.integrations.setup.undo_log import UndoLog

@@ -380,7 +380,7 @@ class AutoReplier:
 
     def session_opened(self, now: Now) -> list[Action]:
         """Resend the unconfirmed replies that go through the broker."""
-        return self._resend(lambda host: host not in self._roster.bridged, now)
+        return self._resend(self._roster.needs_broker, now)
 
     def resend(self, host: HostId, now: Now) -> list[Action]:
         """Resend the unconfirmed replies to one host."""

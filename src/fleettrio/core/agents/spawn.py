@@ -270,8 +270,7 @@ class Spawns:
         if self._standalone:
             return [*actions, *self._report_ready(gid, now)]
         self._unannounced.add(gid)
-        brokerless = {self._me.host, *self._roster.bridged}
-        requests = [row for row in self._open_requests(gid) if row.from_host in brokerless]
+        requests = [row for row in self._open_requests(gid) if not self._roster.needs_broker(row.from_host)]
         return [*actions, *self._finish(requests, InboxState.READY, now, detail=entity.name)]
 
     def inbox_open(self, gid: Gid, now: Now) -> list[Action]:

@@ -222,9 +222,9 @@ class PendingAsks:
 
     def session_closed(self) -> None:
         """Mark all open questions and answers that went through the broker as possibly lost."""
-        kinds, unaffected = (Kind.ASK, Kind.ANSWER), {self._me.host, *self._roster.bridged}
+        kinds = (Kind.ASK, Kind.ANSWER)
         self._maybe_lost = {
-            row.key for row in self._outbox.open_rows() if row.kind in kinds and row.to_host not in unaffected
+            row.key for row in self._outbox.open_rows() if row.kind in kinds and self._roster.needs_broker(row.to_host)
         }
 
     def on_agent_seen(self, before: Entity, event: AgentSeen, now: Now) -> list[Action]:

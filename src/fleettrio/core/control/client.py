@@ -56,8 +56,7 @@ class ImmediateSender:
         if problem := self._links.link_for(host, kind).send_error():
             hint = "" if is_bridged else "run `fleettrio status` to check the broker connection"
             return Fail(call, NO_BROKER, *problem, NOT_LIVE_HINT if problem[0] == NOT_LIVE else hint)
-        knows_presence = not is_bridged and not self._links.broker.is_settling(now)
-        if is_live and knows_presence and self._roster.is_offline(host, now.wall):
+        if is_live and self._links.knows_presence(host, now) and self._roster.is_offline(host, now.wall):
             text = f"{host} is not responding, and {kind} cannot be queued for an offline host"
             return Fail(call, NO_BROKER, "host-silent", text, f"`fleettrio ping {host}`")
         if text := self._roster.unsupported_kind_error(host, kind):

@@ -95,8 +95,7 @@ class Traces:
     def _can_answer(self, host: HostId, now: Now) -> bool:
         peer = self._roster.peers.get(host)
         is_supported = peer is None or not peer.kinds or Kind.TRACE in peer.kinds
-        knows_presence = host not in self._roster.bridged and not self._links.broker.is_settling(now)
-        is_offline = knows_presence and self._roster.is_offline(host, now.wall)
+        is_offline = self._links.knows_presence(host, now) and self._roster.is_offline(host, now.wall)
         return is_supported and not is_offline and self._links.link_for(host, Kind.TRACE).is_open
 
     def on_traced(self, message: VerifiedEnvelope, _: Now) -> list[Action]:

@@ -12,7 +12,7 @@ from fleettrio.core.fleet.link import BrokerLink, ForSent, Purpose
 from fleettrio.core.model.actions import AtCoordinator, Publish, RecordKey
 from fleettrio.core.model.events import BridgeStatus
 from fleettrio.core.model.rows import SentRow
-from fleettrio.ids import HostId
+from fleettrio.ids import HostId, Now
 from fleettrio.wire.envelope import RECEIPT_KINDS, Envelope, Kind
 
 __all__ = ("NOT_LIVE", "NOT_LIVE_HINT", "BridgeLink", "Link", "Links")
@@ -131,6 +131,10 @@ class Links:
         if kind == Kind.COORD:
             return self._coordinator
         return _BridgeRoute(self.bridge, host, kind) if host in self.bridge.hosts else self.broker
+
+    def knows_presence(self, host: HostId, now: Now) -> bool:
+        """Return whether missing heartbeats mean that `host` is offline."""
+        return host not in self.bridge.hosts and not self.broker.is_settling(now)
 
     def publish(self, purpose: Purpose, envelope: Envelope, body: bytes) -> Publish | AtCoordinator:
         """Publish a control message or receipt to the host that it is addressed to."""

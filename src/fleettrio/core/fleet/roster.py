@@ -211,6 +211,10 @@ class Roster:
     def is_local(self, host: HostId) -> bool:
         return host == self._me.host
 
+    def needs_broker(self, host: HostId) -> bool:
+        """Return whether `host` is neither this host nor a bridged one."""
+        return host != self._me.host and host not in self.bridged
+
     def is_offline(self, host: HostId, wall: WallMs) -> bool:
         """Return whether a remote host has shut down, missed three heartbeats, never been seen or is bridged."""
         peer = self.peers.get(host)

@@ -209,8 +209,7 @@ class Scheduler:
         if job.what != SEND or self._link.is_standalone or self._link.opened_at is not None:
             return False
         targets = (self._roster.resolve(to) for _, to in self.recipients(job))
-        brokerless = {self._me.host, *self._roster.bridged}
-        needs_broker = any(isinstance(target, Target) and target.host not in brokerless for target in targets)
+        needs_broker = any(isinstance(target, Target) and self._roster.needs_broker(target.host) for target in targets)
         return needs_broker and now.mono < self._first_session_deadline
 
     def _send_now(self, job: ScheduledJob, request: dict[str, Any], now: Now) -> list[Action]:

@@ -18,7 +18,7 @@ from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.ids import Now
 
-__all__ = ("LINK_LOST", "ConfirmHandler")
+__all__ = ("LINK_LOST", "STORE", "UNKNOWN", "ConfirmHandler")
 
 UNKNOWN = "outcome-unknown"
 _FINAL_RESULTS = ("confirmed", "unroutable")

@@ -4,23 +4,21 @@ from __future__ import annotations
 
 import contextlib
 import errno
-import re
 from collections.abc import Iterable, Iterator
 
 import msgspec
 
-from fleettrio.amq.files import list_messages, make_folder, read_regular
+from fleettrio.amq.names import source_host_of
 from fleettrio.amq.parcel import MAX_PARCEL_BYTES, Parcel, parse_parcel
 from fleettrio.amq.root import FLEET_HANDLE, Root
 from fleettrio.core.model.topology import QueueOwner
 from fleettrio.errors import MalformedEnvelope, WireError
+from fleettrio.files import list_messages, make_folder, read_regular
 from fleettrio.ids import HostId
 from fleettrio.wire.envelope import Envelope, Kind, decode_envelope
 from fleettrio.wire.signing import Refusal
 
 __all__ = ("Entry", "Mailbox")
-
-_FILE_NAME = re.compile(r"xfer-(.+)-(?:xfer-[0-9a-f]{32}|[a-z2-7]{52})\.md")
 
 
 class Entry(msgspec.Struct, eq=False):
@@ -76,8 +74,7 @@ class Mailbox:
             self.error = str(error)
 
     def _describe(self, name: str) -> Entry:
-        match = _FILE_NAME.fullmatch(name)
-        source = HostId(match[1] if match else "")
+        source = HostId(source_host_of(name))
         try:
             parcel_id, parcel = self._read(name)
             envelope = decode_envelope(parcel.fleet)

@@ -20,7 +20,6 @@ from collections.abc import Iterable, Sequence
 
 import msgspec
 
-from fleettrio.amq.files import list_messages, make_folder, read_regular, sync_folder
 from fleettrio.amq.message import Header, parse_message
 from fleettrio.amq.parcel import MAX_PARCEL_BYTES, Parcel, format_parcel, is_expired
 from fleettrio.amq.root import FLEET_HANDLE, TRANSPORT_ACCEPTED, Root
@@ -28,12 +27,13 @@ from fleettrio.amq.spool import WIRES, enqueue, read_destination, transfer_id
 from fleettrio.core.model.events import Backlog, Spooled
 from fleettrio.core.model.rows import BridgeStage, Key, SentRow
 from fleettrio.errors import MalformedEnvelope
+from fleettrio.files import list_messages, read_regular, sync_folder
 from fleettrio.ids import HostId, WallMs
 from fleettrio.runtime.tasks.publish import Signed
 from fleettrio.wire.bodies import Question
 from fleettrio.wire.kinds import MESSAGE_KINDS, Kind
 
-__all__ = ("MAX_BYTES", "MAX_PARCELS", "RETENTION_MS", "Spool", "Stages")
+__all__ = ("RETENTION_MS", "Spool", "Stages", "is_full")
 
 MAX_PARCELS, MAX_BYTES = 10_000, 64 * 1024 * 1024
 """The limits on the unsent parcels for one host."""
@@ -41,6 +41,12 @@ RETENTION_MS = 14 * 24 * 60 * 60 * 1000
 _FILE_NAME = re.compile(r"([0-9]{20})-(.{36})\.md")
 
 Stages = list[tuple[Key, BridgeStage | None]]
+
+
+def is_full(backlog: Backlog, kind: str) -> bool:
+    """Return whether a host with this backlog has no room for a parcel of `kind` (invariant 3)."""
+    factor = 1 if kind in MESSAGE_KINDS else 2
+    return backlog.count >= factor * MAX_PARCELS or backlog.bytes >= factor * MAX_BYTES
 
 
 class _Unsent(msgspec.Struct, frozen=True):
@@ -112,8 +118,7 @@ class Spool:
     def _write(self, signed: Signed, now: WallMs) -> Spooled:
         publish, fleet, (sig, proof) = signed
         envelope, host = publish.envelope, publish.bridge_to
-        backlog, factor = self.backlog.get(host, Backlog()), 1 if envelope.kind in MESSAGE_KINDS else 2
-        if backlog.count >= factor * MAX_PARCELS or backlog.bytes >= factor * MAX_BYTES:
+        if is_full(self.backlog.get(host, Backlog()), envelope.kind):
             return Spooled(publish.id, "bridge-full", f"the limit is {MAX_PARCELS:,} parcels or {MAX_BYTES >> 20} MiB")
         self._sequence = max(self._sequence + 1, now * 1_000_000)
         header, data = format_parcel(
@@ -123,8 +128,6 @@ class Spool:
             envelope.ts + RETENTION_MS if publish.sent else envelope.expires_at,
         )
         try:
-            for folder in self.folders:
-                make_folder(folder)
             enqueue(self._outbox, header.id, f"{host}/{FLEET_HANDLE}", data)
         except OSError as error:
             return Spooled(publish.id, "bridge-unavailable", str(error))

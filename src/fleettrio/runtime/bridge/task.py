@@ -23,8 +23,8 @@ from fleettrio.observe import failpoint, get_logger
 from fleettrio.runtime.bridge.mailbox import Mailbox
 from fleettrio.runtime.bridge.receiver import Receiver
 from fleettrio.runtime.bridge.spool import RETENTION_MS, Spool, Stages
-from fleettrio.runtime.executor import COMMIT_LIMIT_S, BridgeAction, Executor
-from fleettrio.runtime.tasks.publish import PublishQueue, sign_and_record
+from fleettrio.runtime.executor import BridgeAction, Executor
+from fleettrio.runtime.tasks.publish import PublishQueue, commit_deadline, sign_and_record
 from fleettrio.wire.signing import Signer, Verifier
 
 __all__ = ("BridgeTask",)
@@ -87,7 +87,7 @@ class BridgeTask:
         if not batch:
             return
         now = self._executor.clock.now()
-        with trio.CancelScope(shield=True, deadline=trio.current_time() + COMMIT_LIMIT_S) as disk:
+        with commit_deadline():
             try:
                 signed = await sign_and_record(batch, self._executor.store, self._signer, now)
             except StoreError as error:
@@ -98,8 +98,6 @@ class BridgeTask:
                     failpoint("S2-written")
                 self._set_error("write", next((r.detail for r in results if r.result == "bridge-unavailable"), ""))
             await self._executor.handle(*results)
-        if disk.cancelled_caught:  # `runtime.executor`, invariant 5
-            raise StoreError(f"the disk did not respond for {COMMIT_LIMIT_S:.0f} s", hint="check dmesg")
 
     async def _scan(self) -> None:
         """Look for changes below the root and report them to the core."""

@@ -6,7 +6,9 @@ for a batch to fill.
 
 from __future__ import annotations
 
+import contextlib
 import os
+from collections.abc import Iterator
 
 import msgspec
 import trio
@@ -30,6 +32,7 @@ from fleettrio.wire.signing import MAX_BATCH, Signer
 __all__ = (
     "PublishQueue",
     "Signed",
+    "commit_deadline",
     "publish_batch",
     "report_confirms",
     "run_confirms",
@@ -82,6 +85,15 @@ class PublishQueue:
         return self._waiting
 
 
+@contextlib.contextmanager
+def commit_deadline() -> Iterator[None]:
+    """Shield a batch from cancellation, and raise `StoreError` if the disk hangs (`runtime.executor`, invariant 5)."""
+    with trio.CancelScope(shield=True, deadline=trio.current_time() + COMMIT_LIMIT_S) as disk:
+        yield
+    if disk.cancelled_caught:  # its senders would wait forever
+        raise StoreError(f"the disk did not respond for {COMMIT_LIMIT_S:.0f} s", hint="check dmesg")
+
+
 async def run_publish(
     requests: PublishQueue,
     broker: BrokerSession,
@@ -100,10 +112,8 @@ async def run_publish(
     try:
         while True:
             batch = await requests.batch(limit)
-            with trio.CancelScope(shield=True, deadline=trio.current_time() + COMMIT_LIMIT_S) as disk:
+            with commit_deadline():
                 await publish_batch(batch, broker, realm, signer)
-            if disk.cancelled_caught:  # Its senders would wait forever (`runtime.executor`, invariant 5).
-                raise StoreError(f"the disk did not respond for {COMMIT_LIMIT_S:.0f} s", hint="check dmesg")
     finally:
         with trio.CancelScope(shield=True, deadline=trio.current_time() + 5):
             lost = [PublishNotWritten(p.id, "broker-unreachable", "the session ended") for p in requests.close()]

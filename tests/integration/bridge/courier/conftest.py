@@ -1,11 +1,9 @@
 import contextlib
 import json
 import os
-import ssl
 import threading
 import types
 
-import httpx2
 import pytest
 
 from fleettrio.testing.rendezvous import RendezvousProcess
@@ -26,13 +24,6 @@ def server(tmp_path):
         yield server
     assert server.prefix not in server.log.read_text()
     assert "Traceback" not in server.log.read_text()
-
-
-@pytest.fixture
-def http(server):
-    tls = ssl.create_default_context(cafile=server.ca_file)
-    with httpx2.Client(base_url=server.url, verify=tls, trust_env=False, timeout=60) as client:
-        yield client
 
 
 @pytest.fixture

@@ -7,9 +7,9 @@ import sys
 
 import pytest
 
-from fleettrio.amq.files import list_names
 from fleettrio.bridge.rendezvous.protocol import format_batch
 from fleettrio.errors import FAILED
+from fleettrio.files import list_names
 from fleettrio.observe import FAILPOINT_EXIT, FAILPOINT_VARIABLE
 from fleettrio.testing.rendezvous import RendezvousProcess
 from tests.support.bridge import pair

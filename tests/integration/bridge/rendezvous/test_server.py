@@ -9,7 +9,6 @@ import sys
 import time
 import uuid
 
-import httpx2
 import pytest
 
 from fleettrio.bridge.rendezvous.protocol import MAX_BODY_BYTES, MAX_ITEM_BYTES
@@ -26,13 +25,6 @@ def server(tmp_path_factory):
     with RendezvousProcess(tmp_path_factory.mktemp("rendezvous")) as server:
         yield server
     assert server.log.read_text() == ""
-
-
-@pytest.fixture
-def http(server):
-    tls = ssl.create_default_context(cafile=server.ca_file)
-    with httpx2.Client(base_url=server.url, verify=tls, trust_env=False, timeout=60) as client:
-        yield client
 
 
 @pytest.fixture

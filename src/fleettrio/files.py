@@ -1,4 +1,4 @@
-"""Durable file operations for Maildirs and spools. Folders have mode 0700 and files 0600. Failures raise `OSError`."""
+"""Durable file operations. Folders have mode 0700 and files 0600. Failures raise `OSError`."""
 
 from __future__ import annotations
 
@@ -9,7 +9,6 @@ import os
 import secrets
 import stat
 from collections.abc import Iterable, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 __all__ = (
@@ -39,6 +38,8 @@ def sync_folder(folder: Path) -> None:
 
 def sync_files(files: Iterable[Path]) -> None:
     """Flush files to the disk concurrently, which lets the kernel merge the flushes."""
+    from concurrent.futures import ThreadPoolExecutor  # not at start-up: most commands never need it
+
     with ThreadPoolExecutor(8) as pool:
         list(pool.map(_sync, files))
 

@@ -1,0 +1,15 @@
+"""Classify the network addresses that settings name."""
+
+from __future__ import annotations
+
+import ipaddress
+
+__all__ = ("is_loopback",)
+
+
+def is_loopback(host: str) -> bool:
+    """Return whether `host` is `localhost` or a loopback address. No name is resolved."""
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"
