@@ -2,14 +2,23 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Literal
 from urllib.parse import urlsplit
 
 import msgspec
 
 from fleettrio.wire.gids import NAME_RULE, is_name
 
-__all__ = ("BrokerSection", "BrokerSettings", "CoordinatorSection", "broker_problems", "coordinator_problems")
+__all__ = (
+    "BrokerSection",
+    "BrokerSettings",
+    "CoordinatorSection",
+    "QueueType",
+    "broker_problems",
+    "coordinator_problems",
+)
+
+QueueType = Literal["classic", "quorum"]
 
 
 class BrokerSettings(msgspec.Struct, frozen=True, kw_only=True):
@@ -25,6 +34,8 @@ class BrokerSettings(msgspec.Struct, frozen=True, kw_only=True):
     connect_limit_s: float = 4.0
     fast_lane: bool = True
     """If false, always use the standard path through the AMQP library."""
+    queue_type: QueueType = "classic"
+    """The type with which durable queues are declared."""
 
 
 class BrokerSection(msgspec.Struct, frozen=True):
@@ -47,6 +58,9 @@ class BrokerSection(msgspec.Struct, frozen=True):
     fast_lane: bool = True
     """Use fleettrio's fast path for publishing and consuming. If false, or if the fast path does not support the
     installed version of the AMQP library, all traffic goes through that library."""
+    queue_type: QueueType = "classic"
+    """The type of this host's durable queues. Use `quorum` on a RabbitMQ cluster, so that they survive the loss of a
+    node. The type of an existing queue cannot change."""
 
     def settings(self) -> BrokerSettings | None:
         """Return the connection settings, or None if no broker is configured."""
@@ -61,6 +75,7 @@ class BrokerSection(msgspec.Struct, frozen=True):
             allow_plaintext=self.allow_plaintext,
             heartbeat_s=self.heartbeat_s,
             fast_lane=self.fast_lane,
+            queue_type=self.queue_type,
         )
 
 
