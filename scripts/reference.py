@@ -24,6 +24,7 @@ from fleettrio.bridge.cli.main import cli as bridge_cli
 from fleettrio.bridge.settings import Peer, Settings
 from fleettrio.cli.main import cli
 from fleettrio.config.profiles import Profile
+from fleettrio.config.regions import LinkSection, RegionsSection
 from fleettrio.config.settings import SECTIONS
 from fleettrio.schema import METHODS
 
@@ -207,6 +208,7 @@ def structs_in(info: types.Type) -> Iterator[type]:
 
 def settings() -> Iterator[str]:
     sections: list[type] = [*SECTIONS.values(), Profile]
+    sections.insert(sections.index(RegionsSection) + 1, LinkSection)
     for cls in sections:
         heading, _, summary = (cls.__doc__ or "").partition(": ")
         yield f"### {heading}"
@@ -215,8 +217,8 @@ def settings() -> Iterator[str]:
         for name, base in SECTIONS.items():
             if base in cls.__bases__:
                 inherited = base.__struct_fields__
-                yield f"It accepts every key of {link(f'[{name}]')}, and also:"
-        yield input_table(cls, "Key", skip=inherited)
+                yield f"It accepts the keys of {link(f'[{name}]')}, and also:"
+        yield input_table(cls, "Key", skip=(*inherited, "link"))
 
 
 def bridge_settings() -> Iterator[str]:

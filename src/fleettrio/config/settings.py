@@ -22,6 +22,7 @@ from fleettrio.config.decoding import decode_section, suggest
 from fleettrio.config.env import apply_overrides
 from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.config.profiles import PROFILES, Profile, read_profiles
+from fleettrio.config.regions import RegionsSection, read_regions
 from fleettrio.errors import ConfigError
 from fleettrio.ids import HostId
 from fleettrio.wire.gids import NAME_RULE, RESERVED_NAMES, is_name
@@ -171,13 +172,14 @@ SECTIONS: Mapping[str, type[msgspec.Struct]] = {
     "broker": BrokerSection,
     "coordinator": CoordinatorSection,
     "bridge": BridgeSection,
+    "regions": RegionsSection,
     "limits": LimitsSection,
     "timers": TimersSection,
     "clients": ClientsSection,
     "notify": NotifySection,
     "log": LogSection,
 }
-_RESERVED_SECTIONS = frozenset({"metrics", "dashboard", "regions"})
+_RESERVED_SECTIONS = frozenset({"metrics", "dashboard"})
 """Reserved section names. They are reported as unsupported rather than as misspellings."""
 
 
@@ -196,6 +198,7 @@ class Config(msgspec.Struct, frozen=True):
     """The spawn profiles (`[[profile]]`)."""
     clients: ClientsSection = ClientsSection()
     bridge: BridgeSection = BridgeSection()
+    regions: RegionsSection = RegionsSection()
 
     @property
     def bridge_root(self) -> Path:
@@ -254,6 +257,7 @@ def load_config(env: Mapping[str, str] | None = None) -> Config:
     problems.extend(broker_problems(broker, "broker", given="broker" in tables))
     problems.extend(coordinator_problems(coordinator, given="coordinator" in tables))
     problems.extend(notify_problems(notify))
+    regions = read_regions(tables.get("regions"), broker, problems)
     profiles = read_profiles(entries, paths.harness_dir, problems)
     if problems:
         raise ConfigError(
@@ -267,6 +271,7 @@ def load_config(env: Mapping[str, str] | None = None) -> Config:
         broker_section=broker,
         coordinator=coordinator,
         bridge=bridge,
+        regions=msgspec.structs.replace(regions, link=tuple(_resolve_files(paths, link) for link in regions.link)),
         limits=limits,
         timers=timers,
         clients=clients,
