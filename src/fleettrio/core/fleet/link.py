@@ -22,6 +22,7 @@ from fleettrio.core.model.envelopes import exchange_for
 from fleettrio.core.model.events import CloseCause, LinkActive, LinkBlocked
 from fleettrio.core.model.handlers import Handlers
 from fleettrio.core.model.rows import InboxRow, Key, SentRow
+from fleettrio.core.model.tiers import is_persistent
 from fleettrio.core.model.timers import Timers
 from fleettrio.ids import HostId, Now, Seconds
 from fleettrio.wire.envelope import Envelope, Kind
@@ -44,7 +45,7 @@ P = TypeVar("P", Publish, Republish)
 
 CONFIRM_LIMIT_S = 4.0
 SETTLING_S = 2 * HEARTBEAT_INTERVAL_S
-TRANSIENT = frozenset({Kind.PRESENCE, Kind.ASK, Kind.ANSWER})
+TRANSIENT = frozenset(kind for kind in Kind if not is_persistent(kind))
 
 
 class LinkState(enum.StrEnum):
@@ -216,7 +217,7 @@ class BrokerLink:
             id=self.register(purpose),
             exchange=exchange_for(kind),
             mandatory=kind not in (Kind.PRESENCE, Kind.BROADCAST),
-            persistent=kind not in TRANSIENT,
+            persistent=is_persistent(kind),
             envelope=envelope,
             body=body,
             sent=sent,

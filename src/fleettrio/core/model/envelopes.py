@@ -21,12 +21,15 @@ from fleettrio.wire.gids import GATEWAY_SALT, HUMAN_SALT, derive_gid
 from fleettrio.wire.kinds import MESSAGE_KINDS
 
 __all__ = (
+    "EXPIRY_SLACK_MS",
     "GatewayIdentity",
     "body_preview",
     "check_body",
     "control",
     "exchange_for",
+    "expiration_ms",
     "gateway_of",
+    "header_hints",
     "human_of",
     "message",
     "presence",
@@ -40,6 +43,8 @@ _EXCHANGES: dict[str, str] = {
     Kind.PRESENCE: topology.ROSTER,
     Kind.COORD: topology.OPS,
 }
+
+EXPIRY_SLACK_MS = 60_000
 
 
 class GatewayIdentity(msgspec.Struct, frozen=True):
@@ -130,6 +135,23 @@ def human_of(fleet_id: FleetId, host: HostId) -> Gid:
 def gateway_of(fleet_id: FleetId, host: HostId) -> Gid:
     """Return the gid of the gateway of `host`."""
     return derive_gid(fleet_id, host, GATEWAY_SALT)
+
+
+def header_hints(fleet_id: str, envelope: Envelope) -> dict[str, str]:
+    """Return the unsigned AMQP headers that identify a message in the broker's own tools."""
+    return {
+        "fleet-id": fleet_id,
+        "kind": str(envelope.kind),
+        "msgId": envelope.msg_id,
+        "traceId": envelope.trace_id,
+        "from": envelope.sender,
+        "to": envelope.to,
+    }
+
+
+def expiration_ms(envelope: Envelope, now: Now) -> int:
+    """Return how long the broker keeps a message: beyond its expiry, which the recipient's clock decides."""
+    return max(0, envelope.expires_at - now.wall) + EXPIRY_SLACK_MS
 
 
 def exchange_for(kind: str) -> str:

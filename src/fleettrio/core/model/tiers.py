@@ -11,7 +11,7 @@ from collections.abc import Mapping
 
 from fleettrio.wire.kinds import MESSAGE_KINDS, Kind
 
-__all__ = ("Lane", "Tier", "lane_of", "tier_of")
+__all__ = ("Lane", "Tier", "is_persistent", "lane_of", "tier_of")
 
 
 class Tier(enum.IntEnum):
@@ -36,6 +36,12 @@ _TIERS: Mapping[str, Tier] = {
     **dict.fromkeys(MESSAGE_KINDS, Tier.BULK),
 }
 _DATA_KINDS = frozenset(kind for kind, tier in _TIERS.items() if tier < Tier.CONTROL)
+_TRANSIENT_KINDS = frozenset({Kind.ASK, Kind.ANSWER, *(kind for kind, tier in _TIERS.items() if tier is not Tier.BULK)})
+
+
+def is_persistent(kind: str) -> bool:
+    """Return whether messages of this kind must survive a broker restart. The others are worthless when late."""
+    return kind not in _TRANSIENT_KINDS
 
 
 def tier_of(kind: str) -> Tier:

@@ -17,6 +17,7 @@ from fleettrio._accel import leaf_of
 from fleettrio.broker.port import CONTENT_TYPE, BrokerSession, PublishResult, RawPublish
 from fleettrio.core.fleet.link import ForReceipt, ForSent, LinkState
 from fleettrio.core.model.actions import Publish, RecordSent, StoreAction
+from fleettrio.core.model.envelopes import EXPIRY_SLACK_MS, expiration_ms, header_hints
 from fleettrio.core.model.events import PublishNotWritten, PublishSettled, PublishWritten
 from fleettrio.errors import StoreError
 from fleettrio.ids import Now
@@ -30,6 +31,7 @@ from fleettrio.wire.headers import table_for
 from fleettrio.wire.signing import MAX_BATCH, Signer
 
 __all__ = (
+    "EXPIRY_SLACK_MS",
     "PublishQueue",
     "Signed",
     "commit_deadline",
@@ -39,8 +41,6 @@ __all__ = (
     "run_publish",
     "sign_and_record",
 )
-
-EXPIRY_SLACK_MS = 60_000
 
 Signed = tuple[Publish, bytes, tuple[bytes, bytes]]
 """A publish, its encoded header, and its signature and proof."""
@@ -166,23 +166,15 @@ def _with_msg_id(publish: Publish, now: Now) -> Publish:
 
 def _raw(publish: Publish, header: bytes, sig: bytes, proof: bytes, signer: Signer, now: Now) -> RawPublish:
     envelope = publish.envelope
-    hints = {
-        "fleet-id": signer.fleet_id,
-        "kind": str(envelope.kind),
-        "msgId": envelope.msg_id,
-        "traceId": envelope.trace_id,
-        "from": envelope.sender,
-        "to": envelope.to,
-    }
     return RawPublish(
         id=publish.id,
         exchange=publish.exchange,
         routing_key=envelope.to,
         mandatory=publish.mandatory,
         persistent=publish.persistent,
-        expiration_ms=max(0, envelope.expires_at - now.wall) + EXPIRY_SLACK_MS,
+        expiration_ms=expiration_ms(envelope, now),
         content_type=CONTENT_TYPE,
-        headers=table_for(header, sig, proof, hints=hints),
+        headers=table_for(header, sig, proof, hints=header_hints(signer.fleet_id, envelope)),
         body=publish.body,
     )
 

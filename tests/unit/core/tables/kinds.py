@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import msgspec
 
-from fleettrio.core.fleet.link import TRANSIENT
 from fleettrio.core.model.envelopes import exchange_for
+from fleettrio.core.model.tiers import is_persistent, tier_of
 from fleettrio.core.receipts.dead_letters import REPORTED_KINDS
 from fleettrio.wire.envelope import default_lifetime_ms, longest_lifetime_ms
 from fleettrio.wire.fleet import ALL_GRANTS
@@ -17,6 +17,7 @@ __all__ = ("render",)
 HEADER = (
     "Kind",
     "Exchange",
+    "Tier",
     "Persistent",
     "Default lifetime",
     "Maximum lifetime",
@@ -37,7 +38,8 @@ def _cells(kind: Kind) -> tuple[str, ...]:
     return (
         kind,
         "bridge only" if kind == Kind.DIRECTORY else f"`{exchange_for(kind)}`",
-        "" if kind in TRANSIENT else "yes",
+        tier_of(kind).name.lower(),
+        "yes" if is_persistent(kind) else "",
         _duration(push_ms) + (f", {_duration(pull_ms)} for a pull client" if pull_ms != push_ms else ""),
         _duration(longest_lifetime_ms(kind)),
         _grants(kind),
