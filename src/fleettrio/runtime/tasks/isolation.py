@@ -31,6 +31,6 @@ def isolated(task: str, agent: str = "") -> Iterator[Outcome]:
     except* StoreError:
         raise
     except* Exception as group:
-        log.exception("internal error", task=task, agent=agent)
+        log.exception("internal error", task=task, agent=agent, exc_info=first_of(group))
         COUNTERS.count("internal-error", task)
         outcome.error = f"{task} failed with {type(first_of(group)).__name__}; see the daemon's log"
