@@ -15,7 +15,7 @@ import types
 import typing
 from collections.abc import Callable, Collection, Iterable, Mapping
 from operator import attrgetter
-from typing import Annotated, Any, Self, TypeVar
+from typing import Annotated, Any, ClassVar, Self, TypeVar
 
 import msgspec
 
@@ -41,6 +41,7 @@ __all__ = (
     "a_word",
     "an_entity_name",
     "bytes_of",
+    "bytes_up_to",
     "form",
     "list_of",
     "one_of",
@@ -70,6 +71,10 @@ def text_up_to(most: int) -> msgspec.Meta:
 
 def bytes_of(length: int) -> msgspec.Meta:
     return msgspec.Meta(description=f"{length} bytes", min_length=length, max_length=length)
+
+
+def bytes_up_to(most: int) -> msgspec.Meta:
+    return msgspec.Meta(description=f"at most {most} bytes", max_length=most)
 
 
 def one_of(*words: str) -> msgspec.Meta:
@@ -124,16 +129,18 @@ class Record(msgspec.Struct, frozen=True, gc=False, rename="camel"):
 class Body(Record, frozen=True):
     """A record that forms a complete message body."""
 
+    max_size: ClassVar[int] = MAX_BODY
+
     def to_bytes(self) -> bytes:
         """Encode the body as canonical CBOR. Raises `MalformedEnvelope` if `from_bytes` would reject it."""
         fields = self.to_map()
         self.from_map(fields)
-        return dump_ordered(fields, what="body", limit=MAX_BODY)
+        return dump_ordered(fields, what="body", limit=self.max_size)
 
     @classmethod
     def from_bytes(cls, data: bytes) -> Self:
         """Decode a body, checking its size first. Raises `MalformedEnvelope`."""
-        return cls.from_map(load_plain(data, what="body", limit=MAX_BODY, depth=_MAX_DEPTH))
+        return cls.from_map(load_plain(data, what="body", limit=cls.max_size, depth=_MAX_DEPTH))
 
 
 class OpenBody(Body, frozen=True):

@@ -161,7 +161,7 @@ class Verifier:
 
     def set_fleet(self, fleet: Fleet) -> None:
         """Verify against `fleet` from now on, and discard all cached results."""
-        self._fleet = fleet
+        self.fleet = fleet
         self._valid_signatures = SeenSet(_SIGNATURE_CACHE_SIZE)
         self._gids: dict[tuple[HostId, bytes], Gid] = {}
         self._allowed: dict[tuple[HostId, str], bool] = {}
@@ -209,10 +209,10 @@ class Verifier:
             batch = (host, key_gen, item.count, item.root, item.sig)
             if batch != last:
                 last = batch
-                key = self._fleet.key(host, key_gen)
+                key = self.fleet.key(host, key_gen)
                 cache_key = _cache_key(item) if isinstance(key, bytes) else b""
                 if isinstance(key, bytes) and cache_key not in self._valid_signatures:
-                    to_verify[cache_key] = key, item.sig, _signed_bytes(self._fleet.fleet_id, item.count, item.root)
+                    to_verify[cache_key] = key, item.sig, _signed_bytes(self.fleet.fleet_id, item.count, item.root)
             cache_keys.append(cache_key)
         bad = {b""}
         for cache_key, good in zip(to_verify, verify_many(list(to_verify.values())) if to_verify else (), strict=True):
@@ -238,7 +238,7 @@ class Verifier:
 
     def _signature_problem(self, item: Parsed) -> tuple[str, str]:
         """Return the refusal reason and detail for a message that has no trusted signature."""
-        envelope, fleet = item.envelope, self._fleet
+        envelope, fleet = item.envelope, self.fleet
         key = fleet.key(envelope.host, envelope.key_gen)
         signer = f"{envelope.host}, key generation {envelope.key_gen}"
         # The fleet id hint is unsigned, so it only explains a failed signature and never overrides a valid one.
@@ -259,12 +259,12 @@ class Verifier:
         if gid is None:
             if len(self._gids) == _GID_CACHE_SIZE:
                 self._gids.clear()
-            gid = self._gids[cache_key] = derive_gid(self._fleet.fleet_id, *cache_key)
+            gid = self._gids[cache_key] = derive_gid(self.fleet.fleet_id, *cache_key)
         return gid == envelope.sender
 
     def _routing_problem(self, item: Parsed, owner: QueueOwner) -> tuple[str, str] | None:
         """Check the sender, recipient, kind and grants. Return a refusal reason and detail, or None."""
-        envelope, fleet = item.envelope, self._fleet
+        envelope, fleet = item.envelope, self.fleet
         if not self._sender_matches_host(envelope):
             return "wrong-host", f"{envelope.sender} does not belong to {envelope.host}"
         if envelope.to.startswith("roster.") and envelope.to.split(".")[1] != envelope.host:
