@@ -26,6 +26,7 @@ __all__ = (
     "RELAY",
     "RELAY_EXCHANGE",
     "dead_letter_queue",
+    "home_key",
     "link_key",
     "link_queue",
     "outbound_queue",
@@ -73,9 +74,14 @@ def presence_queue(nonce: str) -> tuple[Queue, Binding]:
     return queue, Binding(queue.name, ROSTER, "roster.#")
 
 
-def link_key(sender: str, receiver: str, lane: Lane, index: int) -> str:
-    """Return the routing key for one direction of one connection between two regions."""
-    return f"link.{sender}.{receiver}.{lane}.{index}"
+def home_key(lane: Lane) -> str:
+    """Return the routing key of packets for the relay of the broker's own region."""
+    return f"link.{lane}"
+
+
+def link_key(region: str, lane: Lane, index: int) -> str:
+    """Return the routing key of packets for one connection that the relay of `region` has opened to the broker."""
+    return f"link.{region}.{lane}.{index}"
 
 
 def link_queue(key: str, nonce: str) -> tuple[Queue, Binding]:

@@ -1,0 +1,108 @@
+"""Sign and decode packets, and pack gateways' messages into them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+import msgspec
+
+from fleettrio.broker.port import RawDelivery, RawHeaders
+from fleettrio.core.receipts.incoming import REPORT
+from fleettrio.errors import MalformedEnvelope
+from fleettrio.routing.context import Context
+from fleettrio.wire.envelope import Envelope
+from fleettrio.wire.relay import MAX_CARRIED, MAX_CARRIED_BODY, PACKET_TYPES, Carried, Hop, Packet
+from fleettrio.wire.signing import SKEW_MS, Parsed, Refusal, parse_delivery, parse_many
+
+__all__ = (
+    "SignedPacket",
+    "batch_length",
+    "carry",
+    "is_expired",
+    "read_hop",
+    "read_packet",
+    "sign_packet",
+    "verify_carried",
+    "verify_deliveries",
+)
+
+BATCH_BYTES = 64 * 1024
+
+
+class SignedPacket(msgspec.Struct, frozen=True):
+    """A packet and its signed bytes."""
+
+    packet: Packet
+    envelope: Envelope
+    header: bytes
+    sig: bytes
+    body: bytes
+    distrust: str = ""
+    """Why the signer is not trusted as a relay. Empty if it is."""
+
+
+def sign_packet(context: Context, packet: Packet, to: str) -> SignedPacket:
+    """Sign a packet for the region `to`. A flooded packet is addressed to its own region."""
+    body = packet.to_bytes()
+    return SignedPacket(packet, *context.sign(packet.kind, to, body, packet.lifetime_ms, context.nonce), body)
+
+
+def read_packet(context: Context, delivery: RawDelivery) -> SignedPacket | None:
+    """Decode a packet and check its signer. Return None if it is malformed or of an unknown kind."""
+    item = parse_delivery(delivery.headers, delivery.body, body_limit=Packet.max_size)
+    if isinstance(item, Refusal) or item.envelope.kind not in PACKET_TYPES or item.proof or len(item.sig) != 64:
+        return None
+    try:
+        packet = PACKET_TYPES[item.envelope.kind].from_bytes(item.body)
+    except MalformedEnvelope:
+        return None
+    is_relay = REPORT in context.verifier.fleet.grants(item.envelope.host)
+    distrust = context.verifier.distrust(item) or ("" if is_relay else "no report grant")
+    return SignedPacket(packet, item.envelope, item.header, item.sig, item.body, distrust)
+
+
+def read_hop(delivery: RawDelivery) -> Hop | None:
+    """Decode the `hop` header. Return None if it is absent or invalid."""
+    try:
+        hop = Hop.from_bytes(delivery.headers.hop) if delivery.headers.hop else None
+    except MalformedEnvelope:
+        return None
+    return hop if hop and hop.path else None
+
+
+def verify_deliveries(context: Context, deliveries: Iterable[RawDelivery]) -> list[Parsed | Refusal]:
+    """Parse gateways' messages and verify their signatures. All other checks are left to the recipient."""
+    return _verify(context, [(delivery.headers, delivery.body) for delivery in deliveries])
+
+
+def verify_carried(context: Context, messages: Iterable[Carried]) -> list[Parsed | Refusal]:
+    """Like `verify_deliveries`, for the messages in a packet."""
+    return _verify(context, [(RawHeaders(one.fleet, one.sig, one.proof), one.body) for one in messages])
+
+
+def _verify(context: Context, messages: Sequence[tuple[RawHeaders, bytes]]) -> list[Parsed | Refusal]:
+    return [
+        Refusal(reason, "", item.envelope, item.leaf, host=item.envelope.host)
+        if isinstance(item, Parsed) and (reason := context.verifier.distrust(item))
+        else item
+        for item in parse_many(messages, body_limit=MAX_CARRIED_BODY)
+    ]
+
+
+def is_expired(context: Context, envelope: Envelope) -> bool:
+    return context.now.wall > envelope.expires_at + SKEW_MS
+
+
+def carry(item: Parsed, trail: tuple[str, ...] = ()) -> Carried:
+    return Carried(fleet=item.header, sig=item.sig, proof=item.proof, body=item.body, trail=trail)
+
+
+def batch_length(messages: Iterable[Carried]) -> int:
+    """Return how many of these messages go into the next packet. A large message travels alone."""
+    count = size = 0
+    for message in messages:
+        size += message.size
+        if count and (size > BATCH_BYTES or count == MAX_CARRIED):
+            break
+        count += 1
+    return count

@@ -1,0 +1,79 @@
+"""Flood presence messages to every region.
+
+Flooding needs no route, so hosts stay online while the relays are still detecting a failed link.
+
+A gateway would take a late heartbeat for a wrong clock, an overtaken one for a stale epoch, and an old one of its own
+for a copied key. Relays therefore drop expired and overtaken presence, and never return it to its region.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from fleettrio.broker.port import RawDelivery
+from fleettrio.core.model.actions import Ack
+from fleettrio.core.model.tiers import Lane
+from fleettrio.routing.context import Context
+from fleettrio.routing.demand import Demand
+from fleettrio.routing.home import HomePublisher
+from fleettrio.routing.links import Links
+from fleettrio.routing.packets import (
+    SignedPacket,
+    batch_length,
+    carry,
+    is_expired,
+    sign_packet,
+    verify_carried,
+    verify_deliveries,
+)
+from fleettrio.wire.envelope import Kind
+from fleettrio.wire.relay import Hop, PresenceBatch
+from fleettrio.wire.signing import Parsed, Refusal
+
+__all__ = ("PresenceFlood",)
+
+
+class PresenceFlood:
+    """Exports this region's presence, and imports that of the others."""
+
+    def __init__(self, context: Context, links: Links, demand: Demand, home: HomePublisher) -> None:
+        self._context = context
+        self._links = links
+        self._demand = demand
+        self._home = home
+        self._latest: dict[str, tuple[int, int]] = {}
+
+    def on_local(self, deliveries: Sequence[RawDelivery], epoch: int) -> None:
+        """Flood the presence of local hosts. A message with a `hop` header is one that this relay imported."""
+        context = self._context
+        local = verify_deliveries(context, [delivery for delivery in deliveries if not delivery.headers.hop])
+        messages = [carry(item) for item in self._accept(local, context.region)]
+        while count := batch_length(messages):
+            first, messages = tuple(messages[:count]), messages[count:]
+            batch = PresenceBatch(region=context.region, epoch=epoch, seq=context.next_serial(), messages=first)
+            self._links.flood(sign_packet(context, batch, context.region))
+        context.emit(*(Ack(delivery.tag) for delivery in deliveries))
+
+    def on_batch(self, batch: PresenceBatch, signed: SignedPacket, hop: Hop) -> None:
+        """Pass on and publish a batch from the current epoch of another region's relay."""
+        epoch, seq = self._latest.get(batch.region, (0, 0))
+        if batch.epoch == epoch and batch.seq <= seq:
+            return
+        self._latest[batch.region] = batch.version
+        self._links.flood(signed, hop.path)
+        header = Hop(path=(*hop.path, self._context.region)).to_bytes()
+        items = self._accept(verify_carried(self._context, batch.messages), batch.region)
+        self._home.publish(Lane.CONTROL, [(item.envelope, carry(item), header) for item in items])
+
+    def _accept(self, items: Sequence[Parsed | Refusal], region: str) -> list[Parsed]:
+        """Return the valid presence messages, after learning their addresses."""
+        context, accepted = self._context, []
+        for item in items:
+            if isinstance(item, Refusal):
+                if item.envelope is not None:
+                    text = f"{item.host} in region {region} is not relayed: {item.reason} at {context.host}"
+                    context.note_problem("untrusted-host", text, f"import the current fleet file on {context.host}")
+            elif item.envelope.kind == Kind.PRESENCE and not is_expired(context, item.envelope):
+                self._demand.learn(item, region)
+                accepted.append(item)
+        return accepted

@@ -1,0 +1,121 @@
+"""Publish the batches of incoming streams on the home broker. `routing.sender` is the other end.
+
+Invariants:
+1. Batches are published in sequence, whichever routes and connections they took.
+2. A batch is acknowledged once the broker has settled all its messages. The response retraces the batch's route.
+3. A stream's state can be discarded at any time, because each packet names the oldest unacknowledged batch. Messages
+   may then be published again, but their first copies keep their order, and recipients ignore duplicates.
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+from fleettrio.broker.port import PublishStatus
+from fleettrio.core.model.envelopes import exchange_for
+from fleettrio.core.model.tiers import Lane
+from fleettrio.core.model.topology import CONTROL, MSG
+from fleettrio.routing.context import Context
+from fleettrio.routing.demand import Demand
+from fleettrio.routing.home import HomePublisher
+from fleettrio.routing.links import Links
+from fleettrio.routing.packets import verify_carried
+from fleettrio.routing.reports import INBOX_FULL, UNROUTABLE, Reports
+from fleettrio.routing.routes import Path
+from fleettrio.routing.sender import PREFETCH
+from fleettrio.wire.relay import MAX_REGIONS, Batch, BatchAck, BatchFailure, BatchMissing, BatchPoll, Hop
+from fleettrio.wire.signing import Refusal
+
+__all__ = ("Receiver",)
+
+STREAMS_PER_SOURCE = 2
+"""Late packets of a replaced stream must not evict its successor."""
+_FAILURES = {PublishStatus.NACKED: INBOX_FULL, PublishStatus.UNROUTABLE: UNROUTABLE}
+
+
+class _Stream(msgspec.Struct):
+    next_seq: int = 0
+    early: dict[int, tuple[Batch, Path]] = msgspec.field(default_factory=dict)
+    """Batches that overtook an earlier one."""
+    acks: dict[int, BatchAck] = msgspec.field(default_factory=dict)
+    """Acknowledgements that the sender may not have received."""
+
+
+class Receiver:
+    """Receives the streams from all other regions."""
+
+    def __init__(self, context: Context, links: Links, demand: Demand, home: HomePublisher, reports: Reports) -> None:
+        self._context = context
+        self._links = links
+        self._demand = demand
+        self._home = home
+        self._reports = reports
+        self._streams: dict[tuple[str, str], dict[str, _Stream]] = {}
+
+    def on_batch(self, batch: Batch, path: Path) -> None:
+        stream = self._stream_of(batch, batch.base)
+        if batch.seq in stream.acks:
+            self._links.send_along(stream.acks[batch.seq], path[::-1])
+        elif batch.seq == stream.next_seq or (batch.seq > stream.next_seq and len(stream.early) < PREFETCH):
+            stream.early[batch.seq] = batch, path
+        self._publish_ready(stream)
+
+    def on_poll(self, poll: BatchPoll, path: Path) -> None:
+        stream = self._stream_of(poll, poll.seq)
+        self._publish_ready(stream)
+        if poll.seq == stream.next_seq:
+            region = self._context.region
+            missing = BatchMissing(
+                region=region, lane=poll.lane, stream=poll.stream, seq=poll.seq, attempt=poll.attempt
+            )
+            self._links.send_along(missing, path[::-1])
+        elif poll.seq in stream.acks:
+            for ack in stream.acks.values():
+                self._links.send_along(ack, path[::-1])
+
+    def _stream_of(self, packet: Batch | BatchPoll, base: int) -> _Stream:
+        """Find or create a packet's stream, and forget the batches before `base`."""
+        streams = self._streams.setdefault((packet.region, packet.lane), {})
+        stream = streams[packet.stream] = streams.pop(packet.stream, _Stream())
+        if len(streams) > STREAMS_PER_SOURCE:
+            del streams[next(iter(streams))]
+        stream.next_seq = max(stream.next_seq, base)
+        stream.early = {seq: entry for seq, entry in stream.early.items() if seq >= base}
+        stream.acks = {seq: ack for seq, ack in stream.acks.items() if seq >= base}
+        return stream
+
+    def _publish_ready(self, stream: _Stream) -> None:
+        while entry := stream.early.pop(stream.next_seq, None):
+            stream.next_seq += 1
+            self._publish(stream, *entry)
+
+    def _publish(self, stream: _Stream, batch: Batch, path: Path) -> None:
+        context = self._context
+        trails = {message.trail for message in batch.messages}
+        hops = {trail: Hop(path=(*trail, *path)[:MAX_REGIONS]).to_bytes() for trail in trails}
+        failures, accepted = {}, {}
+        for index, item in enumerate(verify_carried(context, batch.messages)):
+            message = batch.messages[index]
+            if isinstance(item, Refusal):
+                failures[index] = self._reports.refusal(item.reason)
+            elif exchange_for(item.envelope.kind) not in (MSG, CONTROL):
+                failures[index] = self._reports.refusal("wrong-recipient")
+            else:
+                if not message.trail:
+                    self._demand.learn(item, batch.region)
+                accepted[index] = item.envelope, message, hops[message.trail]
+
+        def acknowledge(results: list[PublishStatus]) -> None:
+            settled = zip(accepted, results, strict=True)
+            failures.update({index: _FAILURES[result] for index, result in settled if result in _FAILURES})
+            ack = stream.acks[batch.seq] = BatchAck(
+                region=context.region,
+                lane=batch.lane,
+                stream=batch.stream,
+                seq=batch.seq,
+                failures=tuple(BatchFailure(index=index, reason=reason) for index, reason in failures.items()),
+            )
+            self._links.send_along(ack, path[::-1])
+
+        self._reports.forwarded([envelope for envelope, _, _ in accepted.values()], path)
+        self._home.publish(Lane(batch.lane), list(accepted.values()), acknowledge)

@@ -1,0 +1,176 @@
+"""The relay's state machine: events in, ordered actions out.
+
+    host ─► relay.<region>.<lane> ─► Sender ═► transit relays ═► Receiver ─► inbox or control queue
+                                       ▲                            │
+                                       └────────── BATCH_ACK ───────┘
+
+The first relay writes the whole route into `hop.via`, so relays with different views of the network cannot form a loop.
+A transit relay keeps no state. It drops a packet that it cannot pass on, and the sender retransmits on a new route.
+
+A `Relay` lasts for one session with the home broker. It needs no recovery, because every message that it has not
+finished is still in a durable queue.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from fleettrio.broker.port import RawDelivery
+from fleettrio.core.model.actions import Ack
+from fleettrio.core.model.tiers import Lane
+from fleettrio.ids import Now
+from fleettrio.routing import model
+from fleettrio.routing.context import Context
+from fleettrio.routing.demand import Demand
+from fleettrio.routing.home import HomePublisher
+from fleettrio.routing.links import Links
+from fleettrio.routing.linkstate import LinkStateDatabase
+from fleettrio.routing.packets import SignedPacket, read_hop, read_packet, verify_carried
+from fleettrio.routing.presence import PresenceFlood
+from fleettrio.routing.receiver import Receiver
+from fleettrio.routing.reports import Reports
+from fleettrio.routing.routes import RouteTable
+from fleettrio.routing.sender import POLL_S, Sender
+from fleettrio.wire import relay as wire
+from fleettrio.wire.signing import Parsed
+
+__all__ = ("Relay",)
+
+
+class Relay:
+    """Forwards messages between one region's broker and the other regions."""
+
+    def __init__(self, context: Context, stored: Mapping[str, str]) -> None:
+        """`stored` holds the values of earlier `RecordSetting` actions."""
+        self.context = context
+        self.links = Links(context)
+        self.link_state = LinkStateDatabase(context, self.links)
+        self.table = RouteTable(context.region)
+        self.demand = Demand(context, stored)
+        self._home = HomePublisher(context)
+        self._reports = Reports(context, self._home)
+        self._presence = PresenceFlood(context, self.links, self.demand, self._home)
+        self._receiver = Receiver(context, self.links, self.demand, self._home, self._reports)
+        self._senders: dict[tuple[str, Lane], Sender] = {}
+        self._probe_at: float = context.now.mono
+
+    @property
+    def outbound(self) -> list[tuple[str, Lane]]:
+        """The region and lane of each outbound queue."""
+        return list(self._senders)
+
+    def next_deadline(self) -> float:
+        """Return the monotonic time by which `handle` must be called again, even without events."""
+        return min(self._probe_at, self.context.now.mono + POLL_S / 2)
+
+    def handle(self, events: Iterable[model.Event], now: Now) -> list[model.Action]:
+        """Apply events, run whatever is due, and return the actions to execute in order."""
+        context = self.context
+        context.set_time(now)
+        for event in events:
+            self._apply(event)
+        self._update_routes()
+        for region in self.demand.host_counts:
+            if region != context.region and (region, Lane.DATA) not in self._senders:
+                for lane in Lane:
+                    self._senders[region, lane] = Sender(context, self.links, self.demand, self._reports, region, lane)
+        for (region, _), sender in self._senders.items():
+            sender.advance(self.table.path_to(region))
+        return context.take_actions()
+
+    def _apply(self, event: model.Event) -> None:
+        match event:
+            case model.PacketsArrived(deliveries):
+                for delivery in deliveries:
+                    self._on_packet(delivery)
+                    self.context.emit(Ack(delivery.tag))
+            case model.MessagesArrived(source, deliveries):
+                self._senders[source.region, source.lane].on_messages(source.stream, deliveries)
+            case model.PublishesSettled(results):
+                self._home.on_results(results)
+            case model.PresenceArrived(deliveries):
+                self._presence.on_local(deliveries, self.link_state.epoch)
+            case model.DeadLettersArrived(deliveries):
+                self._reports.on_dead_letters(deliveries)
+            case model.RosterRead(hosts):
+                self.demand.reconcile(hosts)
+            case model.ConnectionsChanged(connections):
+                self.links.set_connections(connections)
+            case model.Reconfigured(settings):
+                self.context.set_settings(settings)
+                self.links.reconfigure()
+                self._probe_at = self.context.now.mono
+
+    def _update_routes(self) -> None:
+        settings, now = self.context.settings, self.context.now.mono
+        if is_probe_round := now >= self._probe_at:
+            self._probe_at = now + settings.probe_s
+            self.links.start_probe_round()
+            self.link_state.expire()
+        if self.link_state.refresh() or is_probe_round:
+            graph = self.link_state.graph
+            self.table.update(graph, cost_aware=settings.cost_aware, ttl=settings.ttl, is_probe_round=is_probe_round)
+        self.links.send_probes(self.link_state.versions)
+
+    def _on_packet(self, delivery: RawDelivery) -> None:
+        context = self.context
+        signed, hop = read_packet(context, delivery), read_hop(delivery)
+        if signed is None or hop is None or context.region in hop.path or len(hop.path) == wire.MAX_REGIONS:
+            return
+        if hop.via:
+            self._on_transit(signed, hop)
+        elif problem := self._problem_with(signed, hop):
+            context.note_problem(*problem)
+        else:
+            self._dispatch(signed, hop)
+
+    def _on_transit(self, signed: SignedPacket, hop: wire.Hop) -> None:
+        """Pass a packet on. Its destination decides whether to trust it, so a stale fleet file here blocks no route."""
+        packet = signed.packet
+        if hop.path[-1] not in self.links.by_region or len(hop.path) + len(hop.via) > wire.MAX_TTL:
+            return
+        if self.links.pass_on(signed, hop) and isinstance(packet, wire.Batch):
+            items = verify_carried(self.context, packet.messages)
+            path = (*hop.path, self.context.region, *hop.via)
+            self._reports.forwarded([item.envelope for item in items if isinstance(item, Parsed)], path)
+
+    def _problem_with(self, signed: SignedPacket, hop: wire.Hop) -> tuple[str, str, str] | None:
+        """Return the reason, description and remedy if this relay must not accept a packet."""
+        me, host, region, to = self.context.host, signed.envelope.host, signed.packet.region, signed.envelope.to
+        neighbour = region if isinstance(signed.packet, wire.Probe | wire.ProbeAck) else hop.path[-1]
+        link = self.links.by_region.get(region)
+        if signed.distrust:
+            hint = f"add {host} to the fleet with the report grant, and import the fleet file on {me}"
+            return "untrusted-relay", f"{me} does not accept {host} as the relay of {region}: {signed.distrust}", hint
+        if neighbour not in self.links.by_region:
+            text = f"region {neighbour} connects to this broker, but {me} has no link to it"
+            return "unknown-neighbour", text, f"add a [[regions.link]] for {neighbour} on {me}"
+        if link and link.settings.relay != host:
+            text = f"the relay of {region} is {host}, but the link on {me} names {link.settings.relay}"
+            return "wrong-neighbour", text, f"correct that link's `relay`, or `regions.name` on {host}"
+        if to != self.context.region and not isinstance(signed.packet, wire.Flooded):
+            text = f"{host} expects region {to} at this broker, but this is {self.context.region}"
+            return "wrong-region", text, f"correct the link's `region` or `uris` on {host}"
+        return None
+
+    def _dispatch(self, signed: SignedPacket, hop: wire.Hop) -> None:
+        packet, path = signed.packet, (*hop.path, self.context.region)
+        match packet:
+            case wire.Probe():
+                self.links.on_probe(packet)
+                self.link_state.on_probe(packet)
+            case wire.ProbeAck():
+                self.links.on_probe_ack(packet)
+            case wire.LinkState():
+                self.link_state.on_link_state(packet, signed, hop)
+            case _ if packet.region != path[0] or signed.envelope.host != self.link_state.relay_of(packet.region):
+                pass  # the region's link state has not arrived yet
+            case wire.PresenceBatch() if packet.epoch == self.link_state.epoch_of(packet.region):
+                self._presence.on_batch(packet, signed, hop)
+            case wire.Batch():
+                self._receiver.on_batch(packet, path)
+            case wire.BatchPoll():
+                self._receiver.on_poll(packet, path)
+            case wire.BatchAck() | wire.BatchMissing():
+                if sender := self._senders.get((packet.region, Lane(packet.lane))):
+                    sender.on_response(packet)

@@ -1,0 +1,203 @@
+"""Send one outbound queue to its region as a stream of numbered batches. `routing.receiver` is the other end.
+
+Invariants:
+1. A message stays in the queue, unacknowledged, until the destination's broker has confirmed it or its failure has been
+   reported. Links and transit relays hold only copies, so losing them loses nothing.
+2. No timeout decides that a batch is lost, because a slow link looks the same as a broken one. After a second without
+   progress, a poll follows the oldest batch over the same connections. If the poll arrives first, the batch was lost
+   or its route has been replaced, and all unacknowledged batches are sent again.
+3. The queue is consumed only while its region is reachable, so a backlog stays on the broker and expires there.
+"""
+
+from __future__ import annotations
+
+import collections
+from collections.abc import Sequence
+
+import msgspec
+
+from fleettrio.broker.port import RawDelivery
+from fleettrio.core.model.actions import Ack, Reject
+from fleettrio.core.model.envelopes import exchange_for
+from fleettrio.core.model.tiers import Lane
+from fleettrio.ids import Leaf, Tag
+from fleettrio.routing.context import Context
+from fleettrio.routing.demand import Demand
+from fleettrio.routing.links import Links
+from fleettrio.routing.model import Consume, Release
+from fleettrio.routing.packets import batch_length, carry, is_expired, read_hop, verify_deliveries
+from fleettrio.routing.reports import Reports
+from fleettrio.routing.routes import Path
+from fleettrio.wire.envelope import Envelope, Kind
+from fleettrio.wire.relay import Batch, BatchAck, BatchMissing, BatchPoll, Carried
+from fleettrio.wire.signing import Refusal
+
+__all__ = ("POLL_S", "PREFETCH", "Sender")
+
+PREFETCH = 256
+"""The maximum number of messages that a stream holds in memory."""
+DATA_WINDOW = 1024 * 1024
+"""The unacknowledged bytes allowed for each data connection of the route's first link."""
+CONTROL_WINDOW = 64 * 1024
+"""Small, because probes and heartbeats share the connection."""
+POLL_S = 1.0
+RELEASE_S = 10.0
+"""How long a stream outlives its route. Within this time it resumes without duplicates."""
+
+
+class _Message(msgspec.Struct, frozen=True, gc=False):
+    tag: Tag
+    envelope: Envelope
+    leaf: Leaf
+    carried: Carried
+
+
+class _Stream(msgspec.Struct):
+    id: str
+    queued: collections.deque[_Message] = msgspec.field(default_factory=collections.deque)
+    in_flight: dict[int, list[_Message]] = msgspec.field(default_factory=dict)
+    """The unacknowledged batches, oldest first."""
+    in_flight_bytes: int = 0
+    next_seq: int = 0
+    attempt: int = 0
+    must_resend: bool = False
+    poll_at: float = 0
+    release_at: float = 0
+
+
+class Sender:
+    """Forwards the messages of one lane to one region."""
+
+    def __init__(
+        self, context: Context, links: Links, demand: Demand, reports: Reports, region: str, lane: Lane
+    ) -> None:
+        self._context = context
+        self._links = links
+        self._demand = demand
+        self._reports = reports
+        self._region = region
+        self._lane = lane
+        self._stream: _Stream | None = None
+
+    def on_messages(self, stream_id: str, deliveries: Sequence[RawDelivery]) -> None:
+        """Verify deliveries from the outbound queue, and queue them for sending."""
+        context, stream = self._context, self._stream
+        if stream is None or stream.id != stream_id:
+            return  # the broker has requeued them
+        for delivery, item in zip(deliveries, verify_deliveries(context, deliveries), strict=True):
+            envelope, tag = item.envelope, delivery.tag
+            if envelope is None or item.leaf is None or not _is_as_addressed(delivery, envelope):
+                context.emit(Reject(tag))  # a misrouted copy says nothing about the original
+            elif envelope.kind == Kind.BROADCAST and delivery.headers.hop:
+                context.emit(Ack(tag))  # its own region sends it to every other
+            elif isinstance(item, Refusal):
+                self._reports.fail(tag, envelope, item.leaf, self._reports.refusal(item.reason), "")
+            else:
+                if envelope.kind == Kind.SPAWN:
+                    self._demand.expect_spawn(item)
+                trail = hop.path[:-1] if (hop := read_hop(delivery)) else ()
+                stream.queued.append(_Message(tag, envelope, item.leaf, carry(item, trail)))
+
+    def on_response(self, response: BatchAck | BatchMissing) -> None:
+        stream = self._stream
+        if stream is None or stream.id != response.stream or response.seq not in stream.in_flight:
+            return
+        if isinstance(response, BatchMissing):
+            stream.must_resend |= response.attempt == stream.attempt
+            return
+        if response.seq == next(iter(stream.in_flight)):
+            stream.poll_at = self._context.now.mono + POLL_S
+        failures = {failure.index: failure.reason for failure in response.failures}
+        for index, message in enumerate(stream.in_flight.pop(response.seq)):
+            stream.in_flight_bytes -= message.carried.size
+            if index in failures:
+                self._fail(message, failures[index], f"in region {self._region}")
+            else:
+                self._context.emit(Ack(message.tag))
+
+    def advance(self, path: Path) -> None:
+        """Send whatever is due along `path`, which is empty if the region is unreachable."""
+        context, stream = self._context, self._stream
+        is_retired = self._region not in self._demand.host_counts
+        if stream is None:
+            if path or is_retired:
+                stream_id = f"{context.nonce[:16]}.{context.next_serial()}"
+                self._stream = _Stream(stream_id, release_at=context.now.mono + RELEASE_S)
+                context.emit(Consume(self._region, self._lane, stream_id))
+        elif path:
+            stream.release_at = context.now.mono + RELEASE_S
+            self._recover(stream, path)
+            self._send_queued(stream, path)
+        elif is_retired and not stream.in_flight:
+            while stream.queued:
+                self._fail(stream.queued.popleft(), "no-route", f"region {self._region} no longer has any hosts")
+        elif context.now.mono >= stream.release_at:
+            self._stream = None
+            context.emit(Release(self._region, self._lane))
+
+    def _recover(self, stream: _Stream, path: Path) -> None:
+        now = self._context.now.mono
+        if stream.must_resend:
+            stream.must_resend, stream.attempt, stream.poll_at = False, stream.attempt + 1, now + POLL_S
+            for seq in stream.in_flight:
+                self._send_batch(stream, seq, path)
+        elif not stream.in_flight:
+            stream.poll_at = now + POLL_S
+        elif now >= stream.poll_at:
+            stream.poll_at = now + POLL_S
+            region, oldest = self._context.region, next(iter(stream.in_flight))
+            poll = BatchPoll(region=region, lane=self._lane.value, stream=stream.id, seq=oldest, attempt=stream.attempt)
+            self._links.send_along(poll, path)
+
+    def _send_queued(self, stream: _Stream, path: Path) -> None:
+        connections = len(self._links.by_region[path[1]].connections)
+        window = DATA_WINDOW * connections if self._lane is Lane.DATA else CONTROL_WINDOW
+        while stream.queued and stream.in_flight_bytes < window:
+            batch = []
+            for _ in range(batch_length(message.carried for message in stream.queued)):
+                message = stream.queued.popleft()
+                if failure := self._failure(message, path):
+                    self._fail(message, *failure)
+                else:
+                    batch.append(message)
+                    stream.in_flight_bytes += message.carried.size
+            if batch:
+                stream.in_flight[stream.next_seq] = batch
+                self._send_batch(stream, stream.next_seq, path)
+                stream.next_seq += 1
+
+    def _failure(self, message: _Message, path: Path) -> tuple[str, str] | None:
+        """Return the reason and detail if a message must not be sent.
+
+        A message has a trail if it reached this region but the broker routed it to an outbound queue again, because
+        the relays disagree about where its recipient is.
+        """
+        trail, ttl = message.carried.trail, self._context.settings.ttl
+        if is_expired(self._context, message.envelope):
+            return "expired", f"while queued for region {self._region}"
+        if trail and trail[0] == self._region:
+            return "loop", " > ".join((*trail, *path))
+        if len(trail) + len(path) - 1 > ttl:
+            return "ttl", f"the limit of {self._context.region} is {ttl}: {' > '.join((*trail, *path))}"[:1024]
+        return None
+
+    def _send_batch(self, stream: _Stream, seq: int, path: Path) -> None:
+        messages = stream.in_flight[seq]
+        batch = Batch(
+            region=self._context.region,
+            lane=self._lane.value,
+            stream=stream.id,
+            seq=seq,
+            base=next(iter(stream.in_flight)),
+            messages=tuple(message.carried for message in messages),
+        )
+        self._links.send_along(batch, path)
+        self._reports.forwarded([message.envelope for message in messages], path)
+
+    def _fail(self, message: _Message, reason: str, detail: str) -> None:
+        self._reports.fail(message.tag, message.envelope, message.leaf, reason, detail)
+
+
+def _is_as_addressed(delivery: RawDelivery, envelope: Envelope) -> bool:
+    address = exchange_for(envelope.kind), envelope.to
+    return (delivery.exchange, delivery.routing_key) == address and not delivery.headers.has_cc
