@@ -5,7 +5,7 @@ Resources are opened in this order and closed in reverse:
 1. the configuration and the log;
 2. the store, from which the gateway's state is restored;
 3. the tasks that need no broker: signals, timers, store reads, delivery to agents, the bridge and the local socket;
-4. the AMQP adapter's event loop, with a supervisor and a session for each broker.
+4. the AMQP adapter's event loop, with a supervisor and a session for each broker, and the relay.
 
 The first SIGTERM or SIGINT starts a graceful shutdown: consumers stop, outstanding confirms get a grace period, and
 writes to agents are finished. A second signal cancels everything immediately.
@@ -55,6 +55,7 @@ from fleettrio.observe import get_logger, set_up_log
 from fleettrio.runtime.bridge.task import BridgeTask
 from fleettrio.runtime.executor import Executor, StoreRequest
 from fleettrio.runtime.realm import CoordinatorRealm, Realm
+from fleettrio.runtime.relay.service import RelayService
 from fleettrio.runtime.session import Session
 from fleettrio.runtime.supervisor import run_supervisor
 from fleettrio.runtime.tasks.agent import AgentTask
@@ -134,13 +135,11 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
         verifier = Verifier(identity.fleet)
         trust = TrustReloader(config, identity, verifier, executor)
         stopping = trio.Event()
-        if identity.problem:
-            log.error("identity", problem=identity.problem)
         gateway.set_safe_mode(store.crash_guard.safe_mode_reason)
-        if gateway.safe_mode_reason:
-            log.error("safe mode", reason=gateway.safe_mode_reason, hint="fleettrio doctor --fix safe")
+        _log_problems(identity, gateway)
         token = read_operator_token(config.paths) or ""
         bridge = _add_bridge(config, identity, executor, verifier)
+        relay = _relay(config, identity, executor, verifier, contents.settings)
         await executor.start()
         environments = Environments(config.paths, env)
         await _clean_up(gateway.roster.entities, environments, env)
@@ -177,9 +176,16 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
                 token,
             )
             log.info("serving", host=identity.host, fleet=identity.fleet_id, socket=str(config.paths.socket))
-            await _run_sessions(config, identity, executor, verifier, trust, stopping)
+            await _run_sessions(config, identity, executor, verifier, trust, relay, stopping)
             log.info("stopping")
             local.cancel_scope.cancel()
+
+
+def _log_problems(identity: Identity, gateway: Gateway) -> None:
+    if identity.problem:
+        log.error("identity", problem=identity.problem)
+    if gateway.safe_mode_reason:
+        log.error("safe mode", reason=gateway.safe_mode_reason, hint="fleettrio doctor --fix safe")
 
 
 def _add_bridge(config: Config, identity: Identity, executor: Executor, verifier: Verifier) -> BridgeTask | None:
@@ -190,6 +196,17 @@ def _add_bridge(config: Config, identity: Identity, executor: Executor, verifier
     bridge = BridgeTask(Root(config.bridge_root), executor, signer, verifier)
     executor.set_bridge(bridge)
     return bridge
+
+
+def _relay(
+    config: Config, identity: Identity, executor: Executor, verifier: Verifier, stored: Mapping[str, str]
+) -> RelayService | None:
+    """Create the relay if this host is one."""
+    home = config.broker()
+    if not config.regions.name or home is None:
+        return None
+    signer = Signer(identity.fleet_id, identity.host, identity.key_gen, identity.seed)
+    return RelayService(config.regions, home, open_session, executor, signer, verifier, stored)
 
 
 def _tune_garbage_collector() -> None:
@@ -290,6 +307,7 @@ async def _run_sessions(
     executor: Executor,
     verifier: Verifier,
     trust: TrustReloader,
+    relay: RelayService | None,
     stopping: trio.Event,
 ) -> None:
     """Supervise a session with each configured broker (fleet and coordinator) until `stopping` is set."""
@@ -316,9 +334,13 @@ async def _run_sessions(
     if not sessions:
         await stopping.wait()
         return
-    async with open_adapter(), trio.open_nursery() as supervisors:
-        for one in sessions:
-            supervisors.start_soon(run_supervisor, one)
+    async with open_adapter(), trio.open_nursery() as relaying:
+        if relay is not None:
+            relaying.start_soon(relay.run)
+        async with trio.open_nursery() as supervisors:
+            for one in sessions:
+                supervisors.start_soon(run_supervisor, one)
+        relaying.cancel_scope.cancel()
 
 
 async def _start_hooks(nursery: trio.Nursery, config: Config, executor: Executor) -> tuple[Sessions, HookMethods]:

@@ -11,7 +11,14 @@ import pytest
 
 from tests.architecture.sources import called, imported, package
 
-NURSERY_OWNERS = {"daemon.py", "runtime/session.py", "api/server/listener.py", "broker/amqp.py"}
+NURSERY_OWNERS = {
+    "daemon.py",
+    "runtime/session.py",
+    "api/server/listener.py",
+    "broker/amqp.py",
+    "runtime/relay/service.py",
+    "runtime/relay/sessions.py",
+}
 TOOLS = ("bench/", "demo/", "testing/")
 """Packages outside the daemon, which manage their own tasks."""
 BOUNDARIES = {
