@@ -30,6 +30,7 @@ from fleettrio.core.fleet.directory import Directories
 from fleettrio.core.fleet.epochs import Epochs
 from fleettrio.core.fleet.link import BrokerLink
 from fleettrio.core.fleet.links import Links
+from fleettrio.core.fleet.offsets import ClockOffsets
 from fleettrio.core.fleet.peers import PeerTracker
 from fleettrio.core.fleet.ping import Pings
 from fleettrio.core.fleet.presence import HeartbeatSender
@@ -145,7 +146,8 @@ class Components:
 
     def _build_fleet(self, settings: Settings) -> None:
         me = settings.me
-        self.pings = Pings(me, self.links, self.roster, version=settings.version)
+        self.offsets = ClockOffsets(me, self.link, self.roster)
+        self.pings = Pings(me, self.links, self.roster, self.offsets, version=settings.version)
         self.epochs = Epochs(settings, self.roster)
         self.presence = HeartbeatSender(
             me,
@@ -230,6 +232,7 @@ class Components:
             self.link,
             self.timers,
             self.presence,
+            self.offsets,
             trace_id=settings.trace_id,
             on_peer_online=self.reconciler.peer_online,
         )
@@ -298,6 +301,7 @@ class Components:
             self.outbox,
             self.loader,
             self.pings,
+            self.offsets,
             self.roster,
             self.trust.grants,
             self.presence.refused,
@@ -305,7 +309,7 @@ class Components:
         )
         self.local_receipts = LocalReceipts(self.outbox, self.loader)
         self.confirms = self._confirm_handler(self.link)
-        self.refusals = Refusals(me, self.links, self.roster, self.presence.reannounce)
+        self.refusals = Refusals(me, self.links, self.roster, self.presence.reannounce, self.offsets)
         self.dead_letters = DeadLetterReporter(me, self.link)
 
     def _build_bridge(self, settings: Settings) -> None:

@@ -17,6 +17,7 @@ from collections.abc import Callable, Iterable
 
 from fleettrio.core.fleet.epochs import STALE_EPOCH, format_number
 from fleettrio.core.fleet.link import BrokerLink, ForControl
+from fleettrio.core.fleet.offsets import ClockOffsets
 from fleettrio.core.fleet.presence import HeartbeatSender
 from fleettrio.core.fleet.roster import MAX_EPOCH_AHEAD_MS, Roster
 from fleettrio.core.model.actions import Ack, Action, Fail, ForgetPeer, RecordPeer, RecordPeerEntities, Resolve
@@ -50,6 +51,7 @@ class PeerTracker:
         link: BrokerLink,
         timers: Timers,
         presence: HeartbeatSender,
+        offsets: ClockOffsets,
         *,
         trace_id: TraceId,
         on_peer_online: Callable[[HostId, Now], list[Action]],
@@ -60,6 +62,7 @@ class PeerTracker:
         self._timers = timers
         self._on_peer_online = on_peer_online
         self._presence = presence
+        self._offsets = offsets
         self._trace_id = trace_id
         self._next_part: dict[HostId, tuple[int, int]] = {}
         """The revision and index of the roster part expected next from each host."""
@@ -112,6 +115,7 @@ class PeerTracker:
         body = GatewayPresence.from_bytes(message.body)
         self._check_number(host, body, now)
         was_offline = self._roster.is_offline(host, now.wall)
+        offset_ms, probe = self._offsets.estimate(message.envelope, now)
         peer = Peer(
             host=host,
             epoch=body.epoch,
@@ -122,15 +126,15 @@ class PeerTracker:
             kinds=tuple(body.kinds),
             profiles=tuple(body.profiles),
             heard_at=now.wall,
-            offset_ms=message.envelope.ts - now.wall,
+            offset_ms=offset_ms,
             has_left=body.leaving,
         )
         update = self._roster.apply_heartbeat(peer)
         if update is None:
-            return []
+            return probe
         known, is_first, rev_differs = update
         self._timers.set_if_unset(("forget",), Seconds(now.mono + FORGET_AFTER_S))
-        actions: list[Action] = [RecordPeer(known)]
+        actions: list[Action] = [RecordPeer(known), *probe]
         if known.has_left:
             return actions
         if rev_differs:

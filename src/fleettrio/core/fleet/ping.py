@@ -6,6 +6,7 @@ import msgspec
 
 from fleettrio.core.fleet.link import ForControl
 from fleettrio.core.fleet.links import Links
+from fleettrio.core.fleet.offsets import ClockOffsets
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Action, Fail, RecordPeer, Resolve
 from fleettrio.core.model.calls import PongReceived
@@ -30,10 +31,13 @@ class _Ping(msgspec.Struct, frozen=True):
 class Pings:
     """Sends PINGs for local clients and answers those from other hosts."""
 
-    def __init__(self, me: GatewayIdentity, links: Links, roster: Roster, *, version: str) -> None:
+    def __init__(
+        self, me: GatewayIdentity, links: Links, roster: Roster, offsets: ClockOffsets, *, version: str
+    ) -> None:
         self._me = me
         self._links = links
         self._roster = roster
+        self._offsets = offsets
         self._version = version
         self._pings: dict[int, _Ping] = {}
         self.handlers: Handlers = {PingRequested: self._requested}
@@ -61,6 +65,8 @@ class Pings:
 
     def on_pong(self, message: VerifiedEnvelope, now: Now) -> list[Action]:
         body = PongBody.from_bytes(message.body)
+        if (measured := self._offsets.on_response(message.envelope, now)) is not None:
+            return measured
         ping = self._pings.get(body.at)
         if ping is None or ping.host != message.envelope.host:
             return []

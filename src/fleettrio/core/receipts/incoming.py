@@ -21,6 +21,7 @@ from collections.abc import Callable, Mapping, Sequence
 
 import msgspec
 
+from fleettrio.core.fleet.offsets import ClockOffsets
 from fleettrio.core.fleet.ping import Pings
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Ack, Action, AppendJournal, RecordPeer, Reject
@@ -55,6 +56,7 @@ class ReceiptHandler:
         outbox: Outbox,
         loader: RowLoader,
         pings: Pings,
+        offsets: ClockOffsets,
         roster: Roster,
         grants: Callable[[HostId], frozenset[str]],
         stale_epoch: Callable[[HostId, str, Now], list[Action]],
@@ -67,6 +69,7 @@ class ReceiptHandler:
         self._outbox = outbox
         self._loader = loader
         self._pings = pings
+        self._offsets = offsets
         self._roster = roster
         self._on_ask_lost = on_ask_lost
 
@@ -78,6 +81,8 @@ class ReceiptHandler:
         refused = [_refusal_reason(receipt) for receipt in receipts if receipt.reason.startswith(REFUSED)]
         if refused == ["stale-epoch"]:
             return [*self._stale_epoch(host, receipts[0].detail, now), Ack(tag)]
+        if refused and (measured := self._offsets.on_response(message.envelope, now)) is not None:
+            return [*measured, Ack(tag)]
         pings = self._pings.refused(host, refused[0], now) if refused else []
 
         def then(_: Sequence[InboxRow | None], rows: Sequence[SentRow | None], now: Now) -> list[Action]:

@@ -21,6 +21,7 @@ from collections.abc import Callable
 from fleettrio.core.fleet.epochs import STALE_EPOCH
 from fleettrio.core.fleet.link import ForControl
 from fleettrio.core.fleet.links import Links
+from fleettrio.core.fleet.offsets import ClockOffsets
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Ack, Action, AppendJournal, RecordPeer, Reject
 from fleettrio.core.model.envelopes import GatewayIdentity, control
@@ -55,8 +56,10 @@ class Refusals:
         links: Links,
         roster: Roster | None,
         on_untrusted_request: Callable[[Now], None] | None,
+        offsets: ClockOffsets | None = None,
     ) -> None:
         self._on_untrusted_request = on_untrusted_request
+        self._offsets = offsets
         self._me = me
         self._links = links
         self._roster = roster
@@ -105,8 +108,10 @@ class Refusals:
             if known is None and len(self._roster.unseen_peers()) >= MAX_UNKNOWN_HOSTS:
                 return []
             return [RecordPeer(self._roster.note_refusal(envelope.host, by_us=refusal.reason))]
-        if refusal.signature_good and refusal.reason in ("expired", "future") and envelope.kind == Kind.PRESENCE:
-            return [RecordPeer(self._roster.note_offset(envelope.host, envelope.ts - now.wall))]
+        is_mistimed = refusal.signature_good and refusal.reason in ("expired", "future")
+        if is_mistimed and envelope.kind == Kind.PRESENCE and self._offsets:
+            offset_ms, probe = self._offsets.estimate(envelope, now)
+            return [RecordPeer(self._roster.note_offset(envelope.host, offset_ms)), *probe]
         return []
 
     def _should_report(self, tag: Tag, refusal: Refusal, envelope: Envelope, now: Now) -> bool:
