@@ -33,7 +33,7 @@ from fleettrio.api.hooks.spool import Spool
 from fleettrio.api.hooks.transcript import TranscriptWatcher, run_transcript_watcher
 from fleettrio.api.server.sessions import Sessions
 from fleettrio.api.views.digest import Digests
-from fleettrio.broker.amqp import open_adapter, open_session
+from fleettrio.broker.amqp import open_adapter, open_lanes
 from fleettrio.clock import StallDetector, SystemClock, stall_limit
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.config.settings import Config, load_config
@@ -317,7 +317,7 @@ async def _run_sessions(
     def session(settings: BrokerSettings, realm: Realm, fleet_id: FleetId, verifier: Verifier) -> Session:
         return Session(
             settings=settings,
-            open_session=open_session,
+            open_lanes=open_lanes,
             realm=realm,
             signer=Signer(fleet_id, identity.host, identity.key_gen, identity.seed),
             verifier=verifier,

@@ -16,6 +16,7 @@ CHANCES = {
     "crash-at-a-commit": 1 / 60,
     "link-loss": 1 / 160,
     "delay": 1 / 12,
+    "slow-data-lane": 1 / 10,
     "reorder": 1 / 8,
     "duplicate": 1 / 12,
     "drop": 1 / 12,

@@ -1,7 +1,7 @@
 """The simulated network between a host and the broker, with delays and cuts.
 
-Traffic to the broker keeps its order. Traffic from the broker keeps its order within an AMQP channel. A cut loses the
-traffic in flight, and each end detects it separately.
+Traffic to the broker keeps its order within a connection, and traffic from the broker within an AMQP channel. The data
+lane can fall far behind the control lane. A cut loses the traffic in flight, and each end detects it separately.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from fleettrio.broker.port import Lanes
 from fleettrio.testing.broker_model.broker import ModelConnection
 from fleettrio.testing.broker_model.frames import Confirmed, Delivered, Frame, Returned
 from fleettrio.testing.broker_model.session import SETTINGS, MemoryLink, MemorySession
@@ -35,13 +36,15 @@ class SlowConnection(ModelConnection):
 
 
 class NetworkPath:
-    """Carries the two connections of one broker session."""
+    """Carries both lanes of one broker session."""
 
     def __init__(self, sessions: Sessions, epoch: int) -> None:
         self._sessions = sessions
         self._world = sessions.world
         self._memory = sessions.broker.memory
-        self.session = MemorySession(self._memory, SETTINGS, epoch)
+        self.epoch = epoch
+        self.lanes = self.control, self.data = [MemorySession(self._memory, SETTINGS, n) for n in Lanes.epochs(epoch)]
+        self.data.declare_through(self.control.consuming)
         self.is_cut = self._is_flushed = False
         self._busy_until: dict[object, float] = {}
         """The arrival time of the latest item in each ordered stream. Later items cannot overtake it."""
@@ -50,13 +53,13 @@ class NetworkPath:
             link.connection.path, link.connection.link = self, link
 
     @property
-    def _links(self) -> tuple[MemoryLink, MemoryLink]:
-        return self.session.publishing, self.session.consuming
+    def _links(self) -> list[MemoryLink]:
+        return [link for lane in self.lanes for link in (lane.publishing, lane.consuming)]
 
     def to_broker(self, connection: SlowConnection, step: Callable[[], None]) -> None:
         """Send one write to the broker. The process may crash first."""
         self._sessions.process.step()
-        self._transmit(connection, step, kind="delay", is_to_broker=True)
+        self._transmit(connection, None, step, kind="delay", is_to_broker=True)
 
     def to_client(self, connection: SlowConnection, frame: Frame) -> None:
         def receive() -> None:
@@ -65,13 +68,24 @@ class NetworkPath:
 
         channel = frame.channel if isinstance(frame, Delivered | Confirmed | Returned) else 0
         kind = "reorder" if isinstance(frame, Delivered) else "delay"
-        self._transmit((connection, channel), receive, kind=kind, is_to_broker=False)
+        self._transmit(connection, channel, receive, kind=kind, is_to_broker=False)
 
-    def _transmit(self, stream: object, step: Callable[[], None], *, kind: str, is_to_broker: bool) -> None:
+    def _transmit(
+        self,
+        connection: SlowConnection,
+        channel: int | None,
+        step: Callable[[], None],
+        *,
+        kind: str,
+        is_to_broker: bool,
+    ) -> None:
         """Run `step` after the network delay, unless a cut has lost it by then."""
         delay = self._world.short_delay()
         if self._world.faults.fires(kind):
             delay += self._world.rng.uniform(0.5, 4.0)
+        if connection.link.epoch == self.data.epoch and self._world.faults.fires("slow-data-lane"):
+            delay += self._world.rng.uniform(2.0, 12.0)
+        stream = connection, channel
         at = max(self._world.now + delay, self._busy_until.get(stream, 0.0))
         self._busy_until[stream] = at
         is_sent_before = not self.is_cut
@@ -104,5 +118,6 @@ class NetworkPath:
     def close(self) -> None:
         """Close the client's end and give every pending publish a result."""
         self.cut(0.0)
-        self.session.mark_closed()
-        self.session.abandon_pending()
+        for lane in self.lanes:
+            lane.mark_closed()
+            lane.abandon_pending()

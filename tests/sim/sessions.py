@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Generic, TypeVar
 
 import trio
 
-from fleettrio.broker.port import ConsumerLocked, RawDelivery
+from fleettrio.broker.port import BrokerSession, ConsumerLocked, RawDelivery
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
 from fleettrio.core.model.topology import (
@@ -26,12 +26,13 @@ from fleettrio.core.model.topology import (
     roster_queue,
     shared_queues,
 )
-from fleettrio.runtime.executor import InboxRequest, SessionPorts
+from fleettrio.runtime.executor import InboxRequest, LanePorts, SessionPorts
 from fleettrio.runtime.realm import CoordinatorRealm, Realm
 from fleettrio.runtime.tasks.consume import MAX_BATCH as MAX_CONSUME_BATCH
 from fleettrio.runtime.tasks.consume import Consumer
 from fleettrio.runtime.tasks.inboxes import Inboxes
-from fleettrio.runtime.tasks.publish import publish_batch, report_confirms
+from fleettrio.runtime.tasks.publish import publish_batch, report_confirms, report_unwritten
+from fleettrio.runtime.window import PublishWindow
 from fleettrio.wire.signing import MAX_BATCH, Signer, Verifier
 from tests.sim.network import NetworkPath
 
@@ -50,6 +51,8 @@ HEARTBEAT_S, QUIET_HEARTBEAT_S = 5.0, 11.0
 CONTROL_PREFETCH = 256
 LOCKED_FOR_S = 40.0
 CAPACITY = 16_384
+WINDOW_BYTES = 2_500
+"""Room for about three messages, so that backlogs form."""
 
 
 class Port(Generic[T]):
@@ -68,12 +71,19 @@ _Owners = dict[str, QueueOwner]
 _Channel = tuple[trio.MemorySendChannel[list[RawDelivery]], trio.MemoryReceiveChannel[list[RawDelivery]]]
 
 
+class _Lane:
+    def __init__(self, broker: BrokerSession) -> None:
+        self.broker = broker
+        self.window = PublishWindow(broker, WINDOW_BYTES)
+        self.publishes: list[do.Publish] = []
+
+
 @dataclasses.dataclass(slots=True)
 class _Session:
     path: NetworkPath
     owners: dict[str, QueueOwner]
     inboxes: Inboxes
-    publishes: list[do.Publish] = dataclasses.field(default_factory=list)
+    lanes: list[_Lane]
     intake: _Channel = dataclasses.field(default_factory=lambda: trio.open_memory_channel[list[RawDelivery]](CAPACITY))
     control: _Channel = dataclasses.field(default_factory=lambda: trio.open_memory_channel[list[RawDelivery]](CAPACITY))
     inboxes_at: float = 0.0
@@ -83,7 +93,7 @@ class _Session:
 
     @property
     def epoch(self) -> int:
-        return self.path.session.epoch
+        return self.path.epoch
 
 
 class Sessions:
@@ -110,7 +120,7 @@ class Sessions:
 
     async def sweep(self) -> None:
         if self.current:
-            await self.realm.handle(ev.LinkActive(self.current.path.session.last_received))
+            await self.realm.handle(self.realm.session.activity())
 
     async def connect(self) -> None:
         if self.current is not None:
@@ -122,8 +132,9 @@ class Sessions:
         if self.realm.stall_detector:
             self.realm.stall_detector.renew()
         path = self.path = NetworkPath(self, self._epoch)
-        link = path.session
-        await link.start()
+        link = path.control
+        for lane in path.lanes:
+            await lane.start()
         shared, shared_bindings = shared_queues()
         control, control_bindings = control_queue(self.host.name)
         own, bindings, owners = [control], [*shared_bindings, *control_bindings], _Owners()
@@ -135,11 +146,10 @@ class Sessions:
             owners[roster.name] = RosterQueue(self.host.name)
         exchanges = COORDINATOR_EXCHANGES if self.is_coordinator else EXCHANGES
         await link.declare(exchanges, (*shared, *own), tuple(bindings))
-        session = self.current = _Session(path, owners, Inboxes(self.host.name))
+        session = self.current = _Session(path, owners, Inboxes(self.host.name), [*map(_Lane, path.lanes)])
         self.realm.set_session(
             SessionPorts(
-                link,
-                Port[do.Publish](self.process, lambda publish: self._to_publish(session, publish)),
+                *(self._ports(session, lane) for lane in session.lanes),
                 Port[InboxRequest](self.process, lambda request: self._to_inboxes(session, request)),
                 self.lose,
             )
@@ -153,7 +163,7 @@ class Sessions:
         if self.current is not session or session.path.is_cut:
             return
         try:
-            await session.path.session.consume(control, prefetch=CONTROL_PREFETCH, deliveries=session.control[0])
+            await session.path.control.consume(control, prefetch=CONTROL_PREFETCH, deliveries=session.control[0])
         except ConsumerLocked as error:
             if is_last_try:
                 self.lose(str(error))
@@ -190,16 +200,16 @@ class Sessions:
         """
         if self.current is not session:
             return
-        lost = [ev.PublishNotWritten(p.id, "broker-unreachable", "the session ended") for p in session.publishes]
         self.current = None
-        if lost:
-            await self.realm.handle(*lost)
+        for lane in session.lanes:
+            await report_unwritten(lane.publishes, lane.window, self.realm)
         self.realm.set_session(None)
-        results = session.path.session.results
-        await report_confirms(results, self.realm)
+        for lane in session.lanes:
+            await report_confirms(lane.broker.results, self.realm)
         await self.realm.handle(ev.SessionClosed(session.epoch, reason))
         session.path.close()
-        await report_confirms(results, self.realm)
+        for lane in session.lanes:
+            await report_confirms(lane.broker.results, self.realm)
         await self.realm.handle(ev.SessionClosed(session.epoch, reason))
         self._schedule_reconnect()
 
@@ -214,16 +224,19 @@ class Sessions:
 
     # --- publishing
 
-    def _to_publish(self, session: _Session, publish: do.Publish) -> None:
-        session.publishes.append(publish)
-        if len(session.publishes) == 1:
-            self.schedule(self.world.short_delay(0.0001, 0.003), lambda: self._publish(session))
+    def _ports(self, session: _Session, lane: _Lane) -> LanePorts:
+        def enqueue(publish: do.Publish) -> None:
+            lane.publishes.append(publish)
+            if len(lane.publishes) == 1:
+                self.schedule(self.world.short_delay(0.0001, 0.003), lambda: self._publish(session, lane))
 
-    async def _publish(self, session: _Session) -> None:
+        return LanePorts(lane.broker, Port(self.process, enqueue), lane.window)
+
+    async def _publish(self, session: _Session, lane: _Lane) -> None:
         if self.current is not session:
             return
-        batch, session.publishes = session.publishes[:MAX_BATCH], session.publishes[MAX_BATCH:]
-        await publish_batch(batch, session.path.session, self.realm, self._signer)
+        batch, lane.publishes = lane.publishes[:MAX_BATCH], lane.publishes[MAX_BATCH:]
+        await publish_batch(batch, lane.window, self.realm, self._signer)
 
     # --- consuming
 
@@ -239,7 +252,8 @@ class Sessions:
         session.is_receive_scheduled = False
         if self.current is not session:
             return
-        await report_confirms(session.path.session.results, self.realm)
+        for lane in session.lanes:
+            await report_confirms(lane.broker.results, self.realm, window=lane.window)
         await self._consume(session, session.control[1], session.owners.get)
         await self._consume(session, session.intake[1], session.inboxes.owner_of)
 
@@ -268,14 +282,14 @@ class Sessions:
                 self.world.after(self.world.short_delay(0.1, 2.0), self.world.ask_question)
                 queue = session.inboxes.name_of(gid)
                 session.inboxes.consumer_stopped(queue)
-                await session.path.session.stop_consuming(queue)
+                await session.path.data.stop_consuming(queue)
             case do.CloseInbox(owner):
                 queue = session.inboxes.name_of(owner.gid)
                 _, bindings = inbox_queue(self.host.name, owner)
-                await session.path.session.unbind(bindings)
+                await session.path.data.unbind(bindings)
                 session.inboxes.consumer_stopped(queue)
-                await session.path.session.stop_consuming(queue)
-                await session.path.session.delete_queue(queue)
+                await session.path.data.stop_consuming(queue)
+                await session.path.data.delete_queue(queue)
                 session.inboxes.drop(owner.gid)
 
     async def _open_inbox(self, session: _Session, owner: InboxQueue, since: float) -> None:
@@ -284,9 +298,9 @@ class Sessions:
         queue, bindings = inbox_queue(self.host.name, owner)
         session.inboxes.put(owner)
         try:
-            await session.path.session.declare((), (queue,), bindings)
+            await session.path.data.declare((), (queue,), bindings)
             if not session.inboxes.is_consumed(queue.name):
-                await session.path.session.consume(
+                await session.path.data.consume(
                     queue.name, prefetch=session.inboxes.prefetch(), deliveries=session.intake[0]
                 )
                 session.inboxes.consumer_started(queue.name)

@@ -171,7 +171,7 @@ class RuntimeHost:
         self.stopping = trio.Event()
         self.session = Session(
             settings=SETTINGS,
-            open_session=broker.open,
+            open_lanes=broker.open_lanes,
             realm=self.executor,
             signer=self.signer,
             verifier=self.verifier,
@@ -220,7 +220,7 @@ class RuntimeHost:
 
     @property
     def broker_session(self) -> MemorySession:
-        """The open broker session, for injecting faults."""
+        """The data lane of the open session, for injecting faults."""
         assert self.executor.session is not None
         assert isinstance(self.executor.session.broker, MemorySession)
         return self.executor.session.broker

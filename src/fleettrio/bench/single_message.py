@@ -10,6 +10,7 @@ from __future__ import annotations
 import functools
 import pathlib
 import statistics
+import sys
 import tempfile
 import time
 from collections.abc import Iterator, Sequence
@@ -28,8 +29,9 @@ from fleettrio.broker.fast_path import FastPath
 from fleettrio.broker.port import BrokerSession, PublishResult, RawPublish
 from fleettrio.core.model.events import PublishSettled, SessionOpened
 from fleettrio.ids import Seconds
-from fleettrio.runtime.executor import InboxRequest, SessionPorts
+from fleettrio.runtime.executor import InboxRequest, LanePorts, SessionPorts
 from fleettrio.runtime.tasks.publish import PublishQueue, run_publish
+from fleettrio.runtime.window import PublishWindow
 from fleettrio.testing.stopping import run_until_stopped
 from fleettrio.wire.signing import MAX_BATCH, Signer
 
@@ -112,8 +114,10 @@ async def _session(host: InProcessHost, socket: _Socket, max_batch: int | None, 
     requests = PublishQueue(MAX_BATCH)
     inboxes, _ = trio.open_memory_channel[InboxRequest](MAX_BATCH)
     broker = cast(BrokerSession, socket)  # Only `publish` and `last_received` are used here.
-    await nursery.start(functools.partial(run_publish, max_batch=max_batch), requests, broker, host.executor, signer)
-    return SessionPorts(broker, requests, inboxes, lambda _: None)
+    lane = LanePorts(broker, requests, PublishWindow(broker, sys.maxsize))  # Confirms bypass this window.
+    publish = functools.partial(run_publish, max_batch=max_batch)
+    await nursery.start(publish, requests, lane.window, host.executor, signer)
+    return SessionPorts(lane, lane, inboxes, lambda _: None)
 
 
 async def _message(host: InProcessHost, socket: _Socket) -> float:

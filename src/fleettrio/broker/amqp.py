@@ -22,6 +22,8 @@ Each rule works around a behaviour of aio-pika 10.2, aiormq 7.2, pamqp 4.0 or tr
     in `fleettrio.broker.login`.
  9. An unresponsive broker surfaces as a bare `asyncio.CancelledError`. Always convert it to `SessionLost`.
 10. trio-asyncio runs one callback per Trio checkpoint, which is four times slower than asyncio. See `_DrainingLoop`.
+11. aiormq's heartbeat timeout counts only complete frames that reach it. One frame can take longer than that on a slow
+    link, and the fast path consumes most frames. Restart the timeout on every read.
 """
 
 from __future__ import annotations
@@ -33,6 +35,7 @@ import dataclasses
 import functools
 import itertools
 import logging
+import math
 from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 from typing import Any, TypeVar, cast
 
@@ -49,6 +52,7 @@ from fleettrio.broker.fast_path import FastChannel, FastPath
 from fleettrio.broker.library_compat import (
     BLOCKED,
     FAILURES,
+    LAST_FRAME_TIME,
     REFUSALS,
     UNBLOCKED,
     connection_fallback_reason,
@@ -58,7 +62,7 @@ from fleettrio.broker.library_compat import (
     translate_connect_errors,
 )
 from fleettrio.broker.login import Address, Failover, tls_context
-from fleettrio.broker.port import BrokerSession, LinkBlocked, LinkUnblocked, SessionEvent
+from fleettrio.broker.port import BrokerSession, Lanes, LinkBlocked, LinkUnblocked, SessionEvent, Traffic
 from fleettrio.broker.session import AmqpSession
 from fleettrio.broker.standard_path import StandardChannel, discard_result
 from fleettrio.broker.streams import ABORT_S, Streams
@@ -66,7 +70,7 @@ from fleettrio.config.broker import BrokerSettings
 from fleettrio.errors import ProtocolMisuse, SessionLost
 from fleettrio.ids import Seconds
 
-__all__ = ("FAST_PATH_DISABLED", "open_adapter", "open_session", "open_topology_channel")
+__all__ = ("FAST_PATH_DISABLED", "open_adapter", "open_lanes", "open_session", "open_topology_channel")
 
 T = TypeVar("T")
 
@@ -74,6 +78,7 @@ FAST_PATH_DISABLED = "the configuration sets fast_lane = false"
 
 _CALLBACKS_PER_TURN = 256
 """Maximum number of ready asyncio callbacks to run before yielding to other Trio tasks."""
+_MAX_CALL_LIMITS = 8
 _FLUSH_S, _CLOSE_S = 0.3, 1.2
 """Timeouts of the first two closing steps. With the third, `ABORT_S`, they total less than two seconds."""
 
@@ -138,21 +143,29 @@ class _Link:
         self._address = address
         self._heartbeat_s = settings.heartbeat_s
         self._call_limit_s = settings.call_limit_s
+        self._max_call_s = math.inf
         self.epoch = epoch
         self._fallback_reason = library_fallback_reason() if settings.fast_lane else FAST_PATH_DISABLED
         self._fast_path = (
             None if self._fallback_reason else FastPath(self._write, self._flush_soon, self._on_protocol_error)
         )
-        self._streams = Streams(tls_context(settings.ca_file) if address.secure else None, self._fast_path)
+        self._streams = Streams(
+            tls_context(settings.ca_file) if address.secure else None, self._fast_path, self._on_data
+        )
         self._pika: _Pika | None = None
         self._serials = itertools.count(1)
         self._on_lost: Callable[[SessionLost], None] | None = None
         self.settling: set[asyncio.Task[None]] = set()
+        self._calling: set[asyncio.Task[Any]] = set()
         self.publishing: set[asyncio.Task[None]] = set()
 
     @property
     def last_received(self) -> Seconds:
         return Seconds(0.0) if self._streams.reader is None else self._streams.reader.last_received
+
+    @property
+    def traffic(self) -> Traffic:
+        return Traffic(*self._streams.byte_counts(), self.last_received)
 
     @property
     def io_path(self) -> tuple[str, str]:
@@ -190,6 +203,10 @@ class _Link:
             if not self._fallback_reason:
                 self._fast_path.set_frame_max(self._connection.connection_tune.frame_max)
 
+    def _on_data(self) -> None:
+        if not self.is_closed:
+            setattr(self._connection, LAST_FRAME_TIME, self.loop.time())  # rule 11
+
     def _write(self, data: bytes) -> None:
         self._streams.write(data)
 
@@ -224,7 +241,7 @@ class _Link:
     async def call(self, what: str, coroutine: Coroutine[Any, Any, T]) -> T:
         """Run `coroutine` on the asyncio loop, with the errors and shielding described in `AmqpChannel.call`."""
         try:
-            return await _run_on_loop(self.loop, coroutine, limit_s=self._call_limit_s, shield=True)
+            return await self._wait_for_reply(self.spawn(coroutine, self._calling))
         except trio.TooSlowError:
             lost = SessionLost(f"{what}: the broker did not answer within {self._call_limit_s:g} s")
         except tuple(REFUSALS) as error:
@@ -236,6 +253,27 @@ class _Link:
         if self._on_lost is not None:
             self._on_lost(lost)
         raise lost
+
+    def limit_calls(self) -> None:
+        """Bound the duration of calls on a connection whose steady traffic would otherwise hide a hung one."""
+        self._max_call_s = _MAX_CALL_LIMITS * self._call_limit_s
+
+    async def _wait_for_reply(self, call: asyncio.Task[T]) -> T:
+        """Return the result of `call`. Raises `trio.TooSlowError` after `call_limit_s` without progress."""
+        done, reader = trio.Event(), self._streams.reader
+        assert reader is not None
+        give_up_at = trio.current_time() + self._max_call_s
+        call.add_done_callback(lambda _: done.set())
+        with trio.move_on_after(self._call_limit_s, shield=True):
+            await done.wait()
+        while not call.done():
+            deadline = min(reader.last_progress + self._call_limit_s, give_up_at)
+            if deadline <= trio.current_time():
+                call.cancel()
+                raise trio.TooSlowError
+            with trio.move_on_at(deadline):
+                await done.wait()
+        return call.result()
 
     async def open_channel(
         self,
@@ -258,7 +296,7 @@ class _Link:
             opened.on_consumer_cancel_callbacks.add(lambda _frame: on_cancelled())
         return channel
 
-    def spawn(self, coroutine: Coroutine[Any, Any, None], tasks: set[asyncio.Task[None]]) -> asyncio.Task[None]:
+    def spawn(self, coroutine: Coroutine[Any, Any, T], tasks: set[asyncio.Task[T]]) -> asyncio.Task[T]:
         """Start `coroutine` in the background and keep its task in `tasks` until it finishes."""
         task = self.loop.create_task(coroutine)
         tasks.add(task)
@@ -280,7 +318,7 @@ class _Link:
         closing = asyncio.ensure_future(self._pika.close())
         await asyncio.wait([closing], timeout=_CLOSE_S)
         self.abort()
-        tasks = [closing, *self.settling, *self.publishing]
+        tasks = [closing, *self.settling, *self.publishing, *self._calling]
         for task in tasks[1:]:
             task.cancel()
         await asyncio.wait(tasks, timeout=ABORT_S)
@@ -338,15 +376,34 @@ async def open_session(settings: BrokerSettings, epoch: int) -> AsyncIterator[Br
     all of them failed in that way, and `SessionLost` otherwise. On exit, including cancellation, both connections close
     within two seconds and every pending publish gets a result.
     """
-    links = await _connect(settings, epoch)
-    session = AmqpSession(*links, epoch)
-    try:
-        await session.start()
+    async with _open_sessions(settings, epoch) as (session,):
         yield session
+
+
+@contextlib.asynccontextmanager
+async def open_lanes(settings: BrokerSettings, epoch: int) -> AsyncIterator[Lanes]:
+    """Open a session for each lane, on the same broker. It connects, fails and closes like `open_session`."""
+    async with _open_sessions(settings, *Lanes.epochs(epoch)) as sessions:
+        yield Lanes(*sessions)
+
+
+@contextlib.asynccontextmanager
+async def _open_sessions(settings: BrokerSettings, *epochs: int) -> AsyncIterator[list[AmqpSession]]:
+    links = await _connect(settings, *epochs)
+    sessions = [AmqpSession(*each) for each in zip(links[::2], links[1::2], epochs, strict=True)]
+    for session in sessions[1:]:
+        links[1].limit_calls()
+        session.declare_through(links[1])
+    try:
+        for session in sessions:
+            await session.start()
+        yield sessions
     finally:
-        session.mark_closed()
+        for session in sessions:
+            session.mark_closed()
         await _close(links)
-        session.abandon_pending()
+        for session in sessions:
+            session.abandon_pending()
 
 
 @contextlib.asynccontextmanager
@@ -362,26 +419,23 @@ async def open_topology_channel(settings: BrokerSettings) -> AsyncIterator[Topol
         await _close(links)
 
 
-async def _connect(settings: BrokerSettings, epoch: int) -> tuple[_Link, _Link]:
-    """Open the publishing and consuming connections to the first available broker."""
+async def _connect(settings: BrokerSettings, *epochs: int) -> list[_Link]:
+    """Open a publishing and a consuming connection for each epoch, to the first available broker."""
     adapter = _ADAPTER.get(None)
     if adapter is None:
         raise ProtocolMisuse("a broker session must be opened inside open_adapter()")
-    return await adapter.brokers.connect_any(settings, functools.partial(_connect_both, adapter.loop, settings, epoch))
+    return await adapter.brokers.connect_any(settings, functools.partial(_connect_all, adapter.loop, settings, epochs))
 
 
-async def _connect_both(
-    loop: asyncio.AbstractEventLoop, settings: BrokerSettings, epoch: int, address: Address
-) -> tuple[_Link, _Link]:
-    """Open both connections to `address`. Neither stays open after an error or cancellation."""
-    links = _Link(loop, "publishing", address, settings, epoch), _Link(loop, "consuming", address, settings, epoch)
-    deadline = trio.current_time() + settings.connect_limit_s
+async def _connect_all(
+    loop: asyncio.AbstractEventLoop, settings: BrokerSettings, epochs: Sequence[int], address: Address
+) -> list[_Link]:
+    """Open the connections to `address`. None stays open after an error or cancellation."""
+    links = [_Link(loop, role, address, settings, epoch) for epoch in epochs for role in ("publishing", "consuming")]
     try:
         for link in links:
             with translate_connect_errors(address, settings):
-                await _run_on_loop(
-                    loop, link.aio_connect(), limit_s=max(0.0, deadline - trio.current_time()), shield=False
-                )
+                await _run_on_loop(loop, link.aio_connect(), limit_s=settings.connect_limit_s, shield=False)
     except BaseException:
         await _close(links)
         raise

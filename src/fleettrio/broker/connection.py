@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any, Protocol, TypeAlias
 
-from fleettrio.broker.port import PublishResult, RawDelivery, RawPublish, SessionEvent
+from fleettrio.broker.port import PublishResult, RawDelivery, RawPublish, SessionEvent, Traffic
 from fleettrio.errors import SessionLost
 from fleettrio.ids import Seconds
 
@@ -44,8 +44,10 @@ class AmqpChannel(Protocol):
     async def call(self, what: str, method: str, **arguments: Any) -> Any:
         """Call a synchronous AMQP method and return the reply. `what` names the target in error messages.
 
-        Raises `Refused` if the broker refuses the call, and `SessionLost` on a timeout or any other failure. The call
-        is shielded, because cancelling it would close the channel.
+        Raises `Refused` if the broker refuses the call, and `SessionLost` on a timeout or any other failure.
+
+        The timeout restarts while a backlog is arriving, because the reply may be queued behind it. Cancellation is
+        deferred for one timeout, and then leaves the call running: cancelling it would close the channel.
         """
 
     async def consume(self, queue: str, *, prefetch: int, exclusive: bool, deliver: DeliveryCallback) -> str:
@@ -76,6 +78,9 @@ class Link(Protocol):
     @property
     def last_received(self) -> Seconds:
         """Monotonic time at which data was last received from the broker."""
+
+    @property
+    def traffic(self) -> Traffic: ...
 
     @property
     def is_closed(self) -> bool: ...

@@ -11,7 +11,6 @@ Invariants:
 2. Each socket read produces at most one batch per channel. Messages published together are written together.
 3. Nothing is written on a channel once we start closing it or receive Channel.Close or CloseOk. Such a write would
    close the connection, and the channel number may be reused.
-4. aiormq treats a silent connection as dead, so it gets a synthetic heartbeat when the fast path consumes every frame.
 """
 
 from __future__ import annotations
@@ -35,13 +34,11 @@ from fleettrio.broker.port import PublishResult, PublishStatus, RawDelivery, Raw
 from fleettrio.ids import Tag
 from fleettrio.wire.headers import MAX_TABLE
 
-__all__ = ("HEARTBEAT", "Consumer", "FastChannel", "FastPath", "Publisher")
+__all__ = ("Consumer", "FastChannel", "FastPath", "Publisher")
 
 _CHUNK = 256 * 1024
 """Body bytes to encode per write. Messages beyond this stay unencoded while the broker is slow."""
 
-HEARTBEAT = b"\x08\0\0\0\0\0\0\xce"
-_HEARTBEAT_EVERY_S = 1.0
 _METHOD, _CLOSE, _CLOSE_OK = 1, b"\0\x14\0\x28", b"\0\x14\0\x29"
 
 _ChannelItem: TypeAlias = Delivered | Returned | Confirm
@@ -289,7 +286,6 @@ class FastPath:
         self._handlers: dict[int, _ChannelHandler] = {}
         self._publishers: list[Publisher] = []
         self._settling: dict[int, Consumer] = {}
-        self._forwarded_at = 0.0
         self._pause_reasons: set[str] = set()
         self.frame_max = 0
 
@@ -329,8 +325,8 @@ class FastPath:
 
     # Reading
 
-    def receive_data(self, data: bytes, now: float) -> bytes:
-        """Handle the fast path's frames in `data` and return the rest for aiormq. `now` is in monotonic seconds."""
+    def receive_data(self, data: bytes) -> bytes:
+        """Handle the fast path's frames in `data` and return the rest for aiormq."""
         if self._is_amqp is None:
             self._is_amqp = data[:1] != b"A"  # a protocol header means that the peer wants another version
         if not self._is_amqp:
@@ -349,10 +345,7 @@ class FastPath:
                 handler.collect(item)
         for handler in active.values():
             handler.dispatch()
-        if rest or (active and now - self._forwarded_at >= _HEARTBEAT_EVERY_S):
-            self._forwarded_at = now
-            return b"".join(rest) or HEARTBEAT
-        return b""
+        return b"".join(rest)
 
     # Writing
 

@@ -15,11 +15,9 @@ from collections.abc import Iterator
 import aiormq
 import pamqp.decode
 import pamqp.header
-import pamqp.heartbeat
 import trio
 from aiormq.connection import Connection
 
-from fleettrio.broker.fast_path import HEARTBEAT
 from fleettrio.broker.login import Address, is_connection_refused
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.errors import ConfigError, LoginRefused, PortRefused, SessionLost
@@ -29,6 +27,7 @@ __all__ = (
     "BLOCKED",
     "FAILURES",
     "FAST_PATH_VERSIONS",
+    "LAST_FRAME_TIME",
     "REFUSALS",
     "UNBLOCKED",
     "UNRESPONSIVE",
@@ -41,6 +40,8 @@ __all__ = (
 
 BLOCKED, UNBLOCKED = "_Connection__handle_connection_blocked", "_Connection__handle_connection_unblocked"
 """Handlers that we override on each connection, because aiormq does not report that the broker blocked it."""
+LAST_FRAME_TIME = "_Connection__last_frame_time"
+"""The attribute from which aiormq measures its heartbeat timeout."""
 FAILURES = (aiormq.AMQPError, OSError, RuntimeError, EOFError, asyncio.TimeoutError)
 """The exceptions that the libraries raise when a connection or channel is lost."""
 REFUSALS: dict[type[Exception], int] = {
@@ -103,8 +104,6 @@ def library_fallback_reason() -> str:
         version = importlib.metadata.version(package)
         if version != required:
             return f"{package} {version} is installed, but the fast path requires {required}"
-    if pamqp.heartbeat.Heartbeat().marshal() != HEARTBEAT:
-        return "pamqp encodes heartbeats differently from the fast path"
     return ""
 
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 import enum
 from collections.abc import Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 import msgspec
 import trio
@@ -28,6 +28,7 @@ __all__ = (
     "BrokerSession",
     "ConsumerCancelled",
     "ConsumerLocked",
+    "Lanes",
     "LinkBlocked",
     "LinkUnblocked",
     "PublishResult",
@@ -37,6 +38,7 @@ __all__ = (
     "RawHeaders",
     "RawPublish",
     "SessionEvent",
+    "Traffic",
     "is_login_refused",
 )
 
@@ -85,6 +87,17 @@ class PublishResult(msgspec.Struct, frozen=True, gc=False):
     id: int
     status: PublishStatus
     detail: str = ""
+
+
+class Traffic(msgspec.Struct, frozen=True):
+    """A sample of TCP activity. The byte counts are zero on systems other than Linux."""
+
+    sent: int
+    """Bytes that the other end has acknowledged since the connection opened."""
+    unsent: int
+    """Bytes in the socket's buffer that it has not acknowledged yet."""
+    silent_since: Seconds
+    """Monotonic time at which data last arrived. A live broker sends some in every AMQP heartbeat interval."""
 
 
 class LinkBlocked(msgspec.Struct, frozen=True):
@@ -145,6 +158,10 @@ class BrokerSession(Protocol):
     @property
     def last_received(self) -> Seconds:
         """Monotonic time at which data was last received on the publishing connection."""
+
+    @property
+    def traffic(self) -> Traffic:
+        """The byte counts of the publishing connection, and the longer silence of the two connections."""
 
     async def declare(
         self, exchanges: Sequence[Exchange], queues: Sequence[Queue], bindings: Sequence[Binding]
@@ -212,6 +229,28 @@ class BrokerSession(Protocol):
 
     async def run_until_lost(self) -> None:
         """Wait until either connection is lost, then raise `SessionLost` with the reason."""
+
+
+class Lanes(NamedTuple):
+    """Two sessions with one broker node, which open and close together.
+
+    Their epochs differ, so a delivery tag identifies its lane. `data` declares and binds through a connection of
+    `control`, where the replies do not wait behind a backlog of deliveries.
+    """
+
+    control: BrokerSession
+    data: BrokerSession
+
+    @staticmethod
+    def epochs(epoch: int) -> tuple[int, int]:
+        """Return the epochs of the two sessions that are opened for `epoch`."""
+        return 2 * epoch, 2 * epoch + 1
+
+
+class OpenLanes(Protocol):
+    """A factory of lanes, which connects and closes like `OpenSession`."""
+
+    def __call__(self, settings: BrokerSettings, epoch: int) -> AbstractAsyncContextManager[Lanes]: ...
 
 
 class OpenSession(Protocol):

@@ -18,7 +18,15 @@ import trio
 
 from fleettrio.broker.connection import AmqpChannel, Link, Refused
 from fleettrio.broker.declare import MISMATCH, TopologyChannel, translate_refusal
-from fleettrio.broker.port import ConsumerCancelled, PublishResult, PublishStatus, RawDelivery, RawPublish, SessionEvent
+from fleettrio.broker.port import (
+    ConsumerCancelled,
+    PublishResult,
+    PublishStatus,
+    RawDelivery,
+    RawPublish,
+    SessionEvent,
+    Traffic,
+)
 from fleettrio.core.model.topology import Binding, Exchange, Queue
 from fleettrio.errors import ProtocolMisuse, SessionLost
 from fleettrio.ids import Seconds, Tag
@@ -51,7 +59,7 @@ class AmqpSession:
     def __init__(self, publishing: Link, consuming: Link, epoch: int) -> None:
         self.epoch = epoch
         self._publishing = publishing
-        self._consuming = consuming
+        self._consuming = self._declaring = consuming
         self._send_results, self.results = trio.open_memory_channel[list[PublishResult]](_RESULT_CAPACITY)
         self._send_event, self.events = trio.open_memory_channel[SessionEvent](_EVENT_CAPACITY)
         self._lost = trio.Event()
@@ -90,6 +98,11 @@ class AmqpSession:
     def last_received(self) -> Seconds:
         return self._publishing.last_received
 
+    @property
+    def traffic(self) -> Traffic:
+        out, back = self._publishing.traffic, self._consuming.traffic
+        return Traffic(out.sent, out.unsent, min(out.silent_since, back.silent_since))
+
     async def run_until_lost(self) -> None:
         await self._lost.wait()
         raise self._error
@@ -107,10 +120,14 @@ class AmqpSession:
 
     # Topology
 
+    def declare_through(self, link: Link) -> None:
+        """Declare, bind and count through a connection of another session, which must stay open as long as this one."""
+        self._declaring = link
+
     @contextlib.contextmanager
     def _setup(self) -> Iterator[TopologyChannel]:
         """Borrow an idle `TopologyChannel` or create one, so that concurrent declarations do not block each other."""
-        setup = self._idle_setups.pop() if self._idle_setups else TopologyChannel(self._consuming)
+        setup = self._idle_setups.pop() if self._idle_setups else TopologyChannel(self._declaring)
         try:
             yield setup
         finally:

@@ -3,7 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import fcntl
+import socket
 import ssl
+import sys
+import termios
+from collections.abc import Callable
 from typing import Any
 
 import trio
@@ -16,20 +21,33 @@ __all__ = ("ABORT_S", "Streams")
 
 ABORT_S = 0.3
 """Seconds to wait for an unresponsive peer after its transport is aborted."""
+_PROGRESS_BYTES = 4096
+_BYTES_ACKED = slice(120, 128)
+"""The position of `tcpi_bytes_acked` in Linux's `struct tcp_info`."""
 
 
 class _Reader(asyncio.StreamReader):
     """A reader that records when data last arrived and passes the data through the fast path first."""
 
-    def __init__(self, fast_path: FastPath | None, loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(
+        self, fast_path: FastPath | None, on_data: Callable[[], None], loop: asyncio.AbstractEventLoop
+    ) -> None:
         super().__init__(loop=loop)
         self._fast_path = fast_path
+        self._on_data = on_data
         self.last_received = Seconds(0.0)
+        self.last_progress = Seconds(0.0)
+        """When another `_PROGRESS_BYTES` had last arrived. Heartbeats alone hardly advance it."""
+        self._since_progress = 0
 
     def feed_data(self, data: Any) -> None:
         self.last_received = Seconds(trio.current_time())
+        self._since_progress += len(data)
+        if self._since_progress >= _PROGRESS_BYTES:
+            self.last_progress, self._since_progress = self.last_received, 0
+        self._on_data()
         if self._fast_path is not None:
-            data = self._fast_path.receive_data(data, self.last_received)
+            data = self._fast_path.receive_data(data)
         super().feed_data(data)
 
 
@@ -65,7 +83,8 @@ class _Writer(asyncio.StreamWriter):
 class Streams(TransportFactory):
     """Creates the TCP or TLS transport of one connection and keeps it for direct writes and aborts."""
 
-    def __init__(self, context: ssl.SSLContext | None, fast_path: FastPath | None) -> None:
+    def __init__(self, context: ssl.SSLContext | None, fast_path: FastPath | None, on_data: Callable[[], None]) -> None:
+        self._on_data = on_data
         self._context = context
         self._fast_path = fast_path
         self.reader: _Reader | None = None
@@ -74,7 +93,7 @@ class Streams(TransportFactory):
 
     async def create(self, url: Any, **kwargs: Any) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         loop = asyncio.get_running_loop()
-        self.reader = _Reader(self._fast_path, loop)
+        self.reader = _Reader(self._fast_path, self._on_data, loop)
         protocol = _Protocol(self.reader, self._fast_path, loop)
         # An unresponsive peer never completes the TLS shutdown handshake.
         tls: dict[str, Any] = {"ssl": self._context, "ssl_shutdown_timeout": ABORT_S} if self._context else {}
@@ -86,6 +105,18 @@ class Streams(TransportFactory):
         """Write complete frames immediately, bypassing aiormq's write queue and unordered relative to it."""
         if self.transport is not None and not self.transport.is_closing():
             self.transport.write(data)
+
+    def byte_counts(self) -> tuple[int, int]:
+        """Return the bytes that the peer has acknowledged and those still in the kernel, or zeros if unknown."""
+        sock = self.transport.get_extra_info("socket") if self.transport and not self.transport.is_closing() else None
+        if sys.platform != "linux" or sock is None:
+            return 0, 0
+        try:
+            acked = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _BYTES_ACKED.stop)[_BYTES_ACKED]
+            queued = fcntl.ioctl(sock.fileno(), termios.TIOCOUTQ, bytes(4))
+        except OSError:
+            return 0, 0
+        return int.from_bytes(acked, sys.byteorder), int.from_bytes(queued, sys.byteorder)
 
     def abort(self) -> None:
         if self.transport is not None:

@@ -39,6 +39,7 @@ from fleettrio.core.model.events import (
     Event,
     FromCoordinator,
     Injected,
+    LinkActive,
     LoadFailed,
     PublishNotWritten,
     PublishWritten,
@@ -50,11 +51,13 @@ from fleettrio.core.model.events import (
 )
 from fleettrio.core.model.requests import CallEnded, RpcRequested
 from fleettrio.core.model.rows import InboxState
+from fleettrio.core.model.tiers import Lane, Tier, lane_of
 from fleettrio.core.notify.nudges import Nudged
 from fleettrio.errors import ProtocolMisuse, StoreError
 from fleettrio.ids import BRIDGE_EPOCH, Gid, HostId, MsgId, Now, Seconds, TraceId, WallMs
 from fleettrio.observe import COUNTERS, FAILPOINT_ARMED, failpoint, get_logger
 from fleettrio.runtime.calls import PendingCalls
+from fleettrio.runtime.window import PublishWindow
 from fleettrio.store.crash_guard import InFlightSlot
 from fleettrio.store.store import Store
 from fleettrio.transports.agent_state import AgentStateTracker
@@ -72,9 +75,11 @@ __all__ = (
     "DeliveryWorker",
     "Executor",
     "InboxRequest",
+    "LanePorts",
     "SessionPorts",
     "Sink",
     "StoreRequest",
+    "backlog_full",
     "not_delivered",
 )
 
@@ -111,15 +116,33 @@ class DeliveryWorker(Sink[DeliveryAction], Protocol):
         """
 
 
-class SessionPorts(msgspec.Struct, frozen=True):
-    """The parts of an open broker session that the executor dispatches actions to."""
+class LanePorts(msgspec.Struct, frozen=True):
+    """One lane of an open session. A publish passes through `publishes`, to be signed, and `window` to `broker`."""
 
     broker: BrokerSession
     publishes: Sink[do.Publish]
+    window: PublishWindow
+
+
+class SessionPorts(msgspec.Struct, frozen=True):
+    """The parts of an open broker session that the executor dispatches actions to."""
+
+    control: LanePorts
+    data: LanePorts
     inboxes: Sink[InboxRequest]
     end: Callable[[str], None]
     dead_letters_denied: bool = False
     """This host has the `report` grant, but its broker login may not read the dead-letter queue."""
+
+    @property
+    def broker(self) -> BrokerSession:
+        """The data lane's connections, for inspecting and browsing queues."""
+        return self.data.broker
+
+    def activity(self) -> LinkActive:
+        """Return the event that brings the core up to date before it evaluates confirm deadlines."""
+        received_at = max(self.control.broker.last_received, self.data.broker.last_received)
+        return LinkActive(received_at, self.data.window.progress_at)
 
 
 class Executor:
@@ -471,10 +494,9 @@ def _to_broker(action: _BrokerAction, session: SessionPorts | None, link: Broker
         return _republish(action, session)
     if session is None:
         return None
-    if isinstance(action, do.Ack):
-        session.broker.ack(action.tag)
-    elif isinstance(action, do.Reject):
-        session.broker.reject(action.tag)
+    if isinstance(action, (do.Ack, do.Reject)):
+        broker = session.data.broker if action.tag.epoch == session.data.broker.epoch else session.control.broker
+        (broker.ack if isinstance(action, do.Ack) else broker.reject)(action.tag)
     else:
         session.inboxes.send_nowait(action)
     return None
@@ -485,10 +507,11 @@ def _publish(action: do.Publish, session: SessionPorts | None, link: BrokerLink)
         return PublishNotWritten(action.id, "broker-unreachable", "the session ended")
     if link.purpose(action.id) is None:
         return None  # The session ended during the commit, and the core has already failed this publish.
+    lane = session.data if lane_of(action.envelope.kind) is Lane.DATA else session.control
     try:
-        session.publishes.send_nowait(action)
+        lane.publishes.send_nowait(action)
     except trio.WouldBlock:
-        return PublishNotWritten(action.id, "busy", "too many messages are queued for the broker")
+        return backlog_full(action.id)
     except trio.BrokenResourceError:
         return PublishNotWritten(action.id, "broker-unreachable", "the session ended")
     return None
@@ -509,8 +532,13 @@ def _republish(action: do.Republish, session: SessionPorts | None) -> Event | No
         headers=action.headers,
         body=action.body,
     )
-    session.broker.publish([raw])
-    return PublishWritten((action.id,))
+    refused = session.data.window.publish([(Tier.BULK, raw)], Seconds(trio.current_time()))
+    return backlog_full(action.id) if refused else PublishWritten((action.id,))
+
+
+def backlog_full(publish_id: int) -> PublishNotWritten:
+    """Return the event for a publish that its lane has no room for."""
+    return PublishNotWritten(publish_id, "busy", "too many messages are queued for the broker")
 
 
 def not_delivered(action: DeliveryAction, reason: str) -> Event:

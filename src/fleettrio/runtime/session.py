@@ -4,6 +4,9 @@ The intake nursery (consumers, inboxes) is nested in the outbound nursery (publi
 At shutdown the intake stops first, so the backlog stays on the broker. The outbound tasks continue until all confirms
 have arrived or the grace period ends. Losing any essential part raises `SessionLost`, and the supervisor then opens a
 new session.
+
+A session has two lanes (`core.model.tiers`). The roster and control queues are consumed on the control lane; inboxes
+and dead letters on the data lane.
 """
 
 from __future__ import annotations
@@ -17,15 +20,16 @@ from fleettrio.broker.port import (
     BrokerSession,
     ConsumerCancelled,
     ConsumerLocked,
+    Lanes,
     LinkBlocked,
     LinkUnblocked,
-    OpenSession,
-    PublishResult,
+    OpenLanes,
     RawDelivery,
 )
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.core.model import actions as do
 from fleettrio.core.model import events as ev
+from fleettrio.core.model.tiers import Lane
 from fleettrio.core.model.topology import (
     COORDINATOR_EXCHANGES,
     EXCHANGES,
@@ -39,13 +43,15 @@ from fleettrio.core.model.topology import (
 from fleettrio.errors import SessionLost
 from fleettrio.ids import HostId
 from fleettrio.observe import get_logger
-from fleettrio.runtime.executor import Executor, SessionPorts
+from fleettrio.runtime.executor import Executor, LanePorts, SessionPorts
 from fleettrio.runtime.realm import CoordinatorRealm, Realm
 from fleettrio.runtime.tasks.consume import Consumer
 from fleettrio.runtime.tasks.dead_letters import run_dead_letters
 from fleettrio.runtime.tasks.heartbeat import run_heartbeat
 from fleettrio.runtime.tasks.inboxes import Inboxes, InboxRequests, run_inboxes
+from fleettrio.runtime.tasks.lane_watch import run_lane_watch
 from fleettrio.runtime.tasks.publish import PublishQueue, report_confirms, run_confirms, run_publish
+from fleettrio.runtime.window import WINDOW_BYTES, PublishWindow
 from fleettrio.wire.signing import Signer, Verifier
 
 __all__ = ("Session", "run_session")
@@ -62,7 +68,7 @@ class Session(msgspec.Struct, frozen=True, kw_only=True):
     """The settings and dependencies shared by successive sessions with one broker."""
 
     settings: BrokerSettings
-    open_session: OpenSession
+    open_lanes: OpenLanes
     realm: Realm
     signer: Signer
     verifier: Verifier
@@ -100,40 +106,47 @@ async def run_session(session: Session, epoch: int) -> None:
     Raise `SessionLost`, possibly in an exception group, if the session fails. `ConsumerLocked` and `QueueMismatch`
     propagate likewise for the control queue; inboxes handle those errors themselves.
 
-    On cancellation, both connections are closed within a time limit and unconfirmed publishes become `outcome-unknown`.
+    On cancellation, the connections are closed within a time limit and unconfirmed publishes become `outcome-unknown`.
     """
     realm = session.realm
-    results: trio.MemoryReceiveChannel[list[PublishResult]] | None = None
+    lanes: Lanes | None = None
     try:
-        async with session.open_session(session.settings, epoch) as broker:
-            results = broker.results
-            await _run_connected(session, broker, epoch)
+        async with session.open_lanes(session.settings, epoch) as lanes:
+            await _run_connected(session, lanes, epoch)
     finally:
-        if results is not None:
-            # On closing, the adapter settled every outstanding publish. Report those results to the waiting senders.
-            with trio.CancelScope(shield=True, deadline=trio.current_time() + 5):
-                await report_confirms(results, realm)
+        # On closing, the adapter settled every outstanding publish. Report those results to the waiting senders.
+        with trio.CancelScope(shield=True, deadline=trio.current_time() + 5):
+            for broker in lanes or ():
+                await report_confirms(broker.results, realm)
 
 
-async def _run_connected(session: Session, broker: BrokerSession, epoch: int) -> None:
+async def _run_connected(session: Session, lanes: Lanes, epoch: int) -> None:
     """Declare the topology and run the session's tasks on an open connection."""
     realm = session.realm
     host = realm.gateway.settings.me.host
-    owners: dict[str, QueueOwner] = await _declare_own(broker, host, session.is_coordinator)
+    owners: dict[str, QueueOwner] = await _declare_own(lanes.control, host, session.is_coordinator)
     inboxes = Inboxes(host)
     intake_send, intake_recv = trio.open_memory_channel[list[RawDelivery]](INTAKE_CAPACITY)
     control_send, control_recv = trio.open_memory_channel[list[RawDelivery]](INTAKE_CAPACITY)
-    publish_queue = PublishQueue(PUBLISH_CAPACITY)
     inbox_requests = InboxRequests()
     end_request = _EndRequest()
+    blocked: set[BrokerSession] = set()
     reason = "closed"
     try:
         async with trio.open_nursery() as outbound:
-            outbound.start_soon(broker.run_until_lost)
+
+            async def start_lane(lane: Lane, broker: BrokerSession) -> LanePorts:
+                queue, window = PublishQueue(PUBLISH_CAPACITY), PublishWindow(broker, WINDOW_BYTES[lane])
+                outbound.start_soon(broker.run_until_lost)
+                outbound.start_soon(_run_events, broker, realm, inboxes, end_request, blocked)
+                await outbound.start(run_publish, queue, window, realm, session.signer)
+                await outbound.start(run_confirms, broker.results, window, realm)
+                return LanePorts(broker, queue, window)
+
+            control, data = await start_lane(Lane.CONTROL, lanes.control), await start_lane(Lane.DATA, lanes.data)
+            ports = SessionPorts(control, data, inbox_requests, end_request.set)
             outbound.start_soon(end_request.run)
-            outbound.start_soon(_run_events, broker, realm, inboxes, end_request)
-            await outbound.start(run_publish, publish_queue, broker, realm, session.signer)
-            await outbound.start(run_confirms, broker.results, realm)
+            outbound.start_soon(run_lane_watch, ports, realm, session.settings.heartbeat_s)
             if isinstance(realm, Executor):
                 await outbound.start(run_heartbeat, realm, session.beat_s)
             async with trio.open_nursery() as intake:
@@ -148,7 +161,7 @@ async def _run_connected(session: Session, broker: BrokerSession, epoch: int) ->
                         run_inboxes,
                         requests,
                         inboxes,
-                        broker,
+                        lanes.data,
                         realm,
                         intake_send,
                         host,
@@ -156,11 +169,11 @@ async def _run_connected(session: Session, broker: BrokerSession, epoch: int) ->
                     )
                 if realm.stall_detector is not None:
                     realm.stall_detector.renew()
-                realm.set_session(SessionPorts(broker, publish_queue, inbox_requests, end_request.set))
-                await _consume_own(session, broker, list(owners), control_send)
+                realm.set_session(ports)
+                await _consume_own(session, lanes.control, list(owners), control_send)
                 await realm.handle(ev.SessionOpened(epoch))
-                await intake.start(run_dead_letters, broker, realm, session.verifier, session.body_limit)
-                lane, why = broker.io_path
+                await intake.start(run_dead_letters, lanes.data, realm, session.verifier, session.body_limit)
+                lane, why = lanes.data.io_path
                 log.info("session open", epoch=epoch, coordinator=session.is_coordinator, lane=lane, lane_why=why)
                 await session.stopping.wait()
                 intake.cancel_scope.cancel()
@@ -173,9 +186,14 @@ async def _run_connected(session: Session, broker: BrokerSession, epoch: int) ->
         raise
     finally:
         realm.set_session(None)
-        with trio.CancelScope(shield=True, deadline=trio.current_time() + 5):
+        await _report_closed(lanes, realm, ev.SessionClosed(epoch, reason))
+
+
+async def _report_closed(lanes: Lanes, realm: Realm, closed: ev.SessionClosed) -> None:
+    with trio.CancelScope(shield=True, deadline=trio.current_time() + 5):
+        for broker in lanes:
             await report_confirms(broker.results, realm)  # first, or closing would make these outcomes unknown
-            await realm.handle(ev.SessionClosed(epoch, reason))
+        await realm.handle(closed)
 
 
 async def _declare_own(broker: BrokerSession, host_id: HostId, is_coordinator: bool) -> dict[str, QueueOwner]:
@@ -218,16 +236,25 @@ async def _consume_own(
             return
 
 
-async def _run_events(broker: BrokerSession, realm: Realm, inboxes: Inboxes, end_request: _EndRequest) -> None:
-    """Forward link events to the core, and reopen any inbox whose consumer the broker cancelled."""
+async def _run_events(
+    broker: BrokerSession, realm: Realm, inboxes: Inboxes, end_request: _EndRequest, blocked: set[BrokerSession]
+) -> None:
+    """Forward link events to the core, and reopen any inbox whose consumer the broker cancelled.
+
+    The lanes share `blocked`. The link is blocked while either of them is.
+    """
     async for event in broker.events:
         match event:
             case LinkBlocked(reason):
-                log.warning("broker blocked", reason=reason)
-                await realm.handle(ev.LinkBlocked(reason))
+                blocked.add(broker)
+                if len(blocked) == 1:
+                    log.warning("broker blocked", reason=reason)
+                    await realm.handle(ev.LinkBlocked(reason))
             case LinkUnblocked():
-                log.warning("broker unblocked")
-                await realm.handle(ev.LinkUnblocked())
+                blocked.discard(broker)
+                if not blocked:
+                    log.warning("broker unblocked")
+                    await realm.handle(ev.LinkUnblocked())
             case ConsumerCancelled(queue, reason):
                 owner = inboxes.owner_of(queue)
                 inboxes.consumer_stopped(queue)

@@ -45,7 +45,7 @@ async def coordinator_session(shell: RuntimeHost, leads: MemoryBroker) -> AsyncI
     stopping = trio.Event()
     session = Session(
         settings=SETTINGS,
-        open_session=leads.open,
+        open_lanes=leads.open_lanes,
         realm=CoordinatorRealm(shell.executor),
         signer=Signer(LEADS, shell.name, 1, seed_of(shell.name)),
         verifier=Verifier(FILE),

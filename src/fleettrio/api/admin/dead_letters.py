@@ -16,17 +16,16 @@ from fleettrio.api.admin.doctor import reporter_permission_error
 from fleettrio.api.auth.callers import Caller
 from fleettrio.api.server.listener import CallError, Connection, Handler
 from fleettrio.broker.port import BrokerSession, ConsumerLocked, RawDelivery
-from fleettrio.core.fleet.link import TRANSIENT
 from fleettrio.core.inbound.control_summary import summarise_request
-from fleettrio.core.model.envelopes import exchange_for
+from fleettrio.core.model.envelopes import EXPIRY_SLACK_MS, exchange_for
 from fleettrio.core.model.requests import RepublishRequested
+from fleettrio.core.model.tiers import is_persistent
 from fleettrio.core.model.topology import DEAD_LETTERS, REPORTED_DEAD_LETTERS
 from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, USAGE, SessionLost
 from fleettrio.ids import short_id
 from fleettrio.runtime.executor import Executor
 from fleettrio.runtime.realm import CoordinatorRealm, Realm
 from fleettrio.runtime.tasks.dead_letters import forwarding_headers
-from fleettrio.runtime.tasks.publish import EXPIRY_SLACK_MS
 from fleettrio.schema import base
 from fleettrio.schema import dead_letters as schema
 from fleettrio.store.queries import MIN_ID_CHARS
@@ -89,7 +88,7 @@ class DeadLetterMethods:
                 text = f"{short_id(envelope.msg_id)} has expired and can no longer be delivered"
                 raise CallError(EXPIRED, "expired", text, f"ask {sender} to send it again")
             call = self._executor.calls.new()
-            exchange, persistent = exchange_for(envelope.kind), envelope.kind not in TRANSIENT
+            exchange, persistent = exchange_for(envelope.kind), is_persistent(envelope.kind)
             ttl_ms = envelope.expires_at - now + EXPIRY_SLACK_MS
             await realm.handle(
                 RepublishRequested(call, exchange, envelope.to, persistent, ttl_ms, forwarding_headers(raw), raw.body)

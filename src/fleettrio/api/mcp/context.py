@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 
 import msgspec
+import trio
 
 from fleettrio.api.auth.callers import Caller
 from fleettrio.api.server import jsonrpc
@@ -84,6 +85,7 @@ class Call:
         self.cwd = cwd
         self._lease = lease
         self._progress = progress
+        self._began = trio.current_time()
 
     async def request(self, method: str, /, **params: Any) -> Any:
         """Call a socket method. Raises `Refusal` if it fails or a parameter is invalid.
@@ -107,7 +109,11 @@ class Call:
         self._lease.cursor = max(self._lease.cursor, cursor)
 
     async def poll_with_progress(self, wait_s: float, attempt: Callable[[float], Awaitable[bool]]) -> None:
-        """Call `attempt(limit_s)` until it returns True or `wait_s` has passed, reporting progress in between."""
+        """Call `attempt(limit_s)` until it returns True or `wait_s` has passed, reporting progress in between.
+
+        The wait includes the time that the call has already taken, such as a send over a slow link.
+        """
+        wait_s = max(0.0, wait_s - int(trio.current_time() - self._began))
         step, spent = PROGRESS_S if self._progress else wait_s, 0.0
         while not await attempt(min(step, wait_s - spent)) and (spent := spent + step) < wait_s:
             if self._progress:

@@ -3,10 +3,11 @@
 Invariants:
 1. Each publish gets exactly one result, at the latest when the session ends. A late result may follow `outcome-unknown`
    and still counts.
-2. A publish that is unconfirmed after 4 s is reported to its sender as `outcome-unknown`. If the broker has sent
-   nothing at all since the write, the link becomes *suspect*, and remote sends fail immediately until data arrives.
-   Only the end of the session closes the link.
-3. Nothing is buffered while the link is down: a publish that was not written to the socket is never sent.
+2. A publish that is unconfirmed after 4 s is reported to its sender as `outcome-unknown`. On the data lane, those 4 s
+   restart whenever the lane makes progress. If the broker has sent nothing at all in that time, the link becomes
+   *suspect*, and remote sends fail immediately until data arrives. Only the end of the session closes the link.
+3. A sender waits at most 45 s, however slow the link is. No timeout withdraws a publish.
+4. Nothing is buffered while the link is down: a publish that was not written to the socket is never sent.
 """
 
 from __future__ import annotations
@@ -22,14 +23,13 @@ from fleettrio.core.model.envelopes import exchange_for
 from fleettrio.core.model.events import CloseCause, LinkActive, LinkBlocked
 from fleettrio.core.model.handlers import Handlers
 from fleettrio.core.model.rows import InboxRow, Key, SentRow
-from fleettrio.core.model.tiers import is_persistent
+from fleettrio.core.model.tiers import Lane, is_persistent, lane_of
 from fleettrio.core.model.timers import Timers
 from fleettrio.ids import HostId, Now, Seconds
 from fleettrio.wire.envelope import Envelope, Kind
 
 __all__ = (
     "CONFIRM_LIMIT_S",
-    "TRANSIENT",
     "BrokerLink",
     "ForAbandon",
     "ForCall",
@@ -44,8 +44,9 @@ __all__ = (
 P = TypeVar("P", Publish, Republish)
 
 CONFIRM_LIMIT_S = 4.0
+SEND_LIMIT_S = 45.0
+"""Less than the call timeouts of the socket client and of MCP clients."""
 SETTLING_S = 2 * HEARTBEAT_INTERVAL_S
-TRANSIENT = frozenset(kind for kind in Kind if not is_persistent(kind))
 
 
 class LinkState(enum.StrEnum):
@@ -97,6 +98,7 @@ Purpose = ForSent | ForReceipt | ForAbandon | ForControl | ForCall | ForHeartbea
 
 class _PendingPublish(msgspec.Struct, gc=False):
     purpose: Purpose
+    lane: Lane
     written_at: Seconds | None = None
     is_late: bool = False
     session_ended: bool = False
@@ -120,7 +122,8 @@ class BrokerLink:
             self._section, self._broker = ("[coordinator]", "the coordinator's broker")
         self._pending: dict[int, _PendingPublish] = {}
         self._next_id = 1
-        self._last_activity = Seconds(float("-inf"))
+        self._silent_since = Seconds(0.0)
+        self._last_activity = self._data_progress_at = Seconds(float("-inf"))
         self.handlers: Handlers = {LinkBlocked: self.blocked, LinkActive: self._on_activity}
 
     @property
@@ -192,15 +195,16 @@ class BrokerLink:
 
     def _on_activity(self, event: LinkActive, _: Now) -> list[Action]:
         self.record_activity(event.at)
+        if event.data_progress_at is not None and event.data_progress_at > self._data_progress_at:
+            self._data_progress_at = event.data_progress_at
+            self.record_activity(event.data_progress_at)
         return []
 
     def record_activity(self, at: Seconds) -> None:
         """Record that data arrived from the broker, which may clear the suspect state."""
         self._last_activity = max(self._last_activity, at)
-        if self.state is LinkState.SUSPECT:
-            oldest = min((p.written_at for p in self._pending.values() if p.written_at is not None), default=None)
-            if oldest is None or at > oldest:
-                self.state, self.detail = LinkState.UP, ""
+        if self.state is LinkState.SUSPECT and at > self._silent_since:
+            self.state, self.detail = LinkState.UP, ""
 
     def publish(
         self,
@@ -214,7 +218,7 @@ class BrokerLink:
         """Register a publish of `envelope` and return the action that performs it."""
         kind = envelope.kind
         publish = Publish(
-            id=self.register(purpose),
+            id=self.register(purpose, lane_of(kind)),
             exchange=exchange_for(kind),
             mandatory=kind not in (Kind.PRESENCE, Kind.BROADCAST),
             persistent=is_persistent(kind),
@@ -236,15 +240,15 @@ class BrokerLink:
         purpose = ForSent(tuple([row.key for row in rows]))
         return self.publish(purpose, envelope, body, sent=rows, key_record=key_record)
 
-    def register(self, purpose: Purpose) -> int:
+    def register(self, purpose: Purpose, lane: Lane = Lane.DATA) -> int:
         """Allocate the id that correlates an upcoming publish with its result."""
         publish_id = self._next_id
         self._next_id += 1
-        self._pending[publish_id] = _PendingPublish(purpose)
+        self._pending[publish_id] = _PendingPublish(purpose, lane)
         return publish_id
 
     def mark_written(self, ids: tuple[int, ...], now: Now) -> list[Purpose]:
-        """Mark publishes as written to the socket, start the confirm timer and return their purposes."""
+        """Mark publishes as handed to their lane, start the confirm timer and return their purposes."""
         purposes = []
         for publish_id in ids:
             if entry := self._pending.get(publish_id):
@@ -258,13 +262,18 @@ class BrokerLink:
         entry = self._pending.get(publish_id)
         return entry.purpose if entry else None
 
+    def unconfirmed_keys(self) -> set[Key]:
+        """Return the messages that are still on their way to the broker in this session."""
+        purposes = (entry.purpose for entry in self._pending.values() if not entry.session_ended)
+        return {key for purpose in purposes if isinstance(purpose, ForSent) for key in purpose.keys}
+
     def complete(self, publish_id: int) -> Purpose | None:
         """Remove a publish that has a result or could not be written, and return its purpose."""
         entry = self._pending.pop(publish_id, None)
         return entry.purpose if entry else None
 
-    def timed_out(self, now: Now) -> list[Purpose]:
-        """Return the purposes of the publishes that have just timed out, and re-arm the timer for the rest.
+    def timed_out(self, now: Now) -> list[tuple[Purpose, bool]]:
+        """Return `(purpose, is_stalled)` for the publishes that have just timed out, and re-arm the timer for the rest.
 
         They stay registered, so that a late result is still applied.
         """
@@ -272,14 +281,16 @@ class BrokerLink:
         for entry in self._pending.values():
             if entry.written_at is None or entry.is_late or entry.session_ended:
                 continue
-            due = Seconds(entry.written_at + CONFIRM_LIMIT_S)
+            since = max(entry.written_at, self._data_progress_at) if entry.lane is Lane.DATA else entry.written_at
+            due = Seconds(min(since + CONFIRM_LIMIT_S, entry.written_at + SEND_LIMIT_S))
             if due > now.mono:
                 next_at = due if next_at is None else min(next_at, due)
                 continue
             entry.is_late = True
-            late.append(entry.purpose)
-            if self._last_activity <= entry.written_at and self.state is LinkState.UP:
-                self.state = LinkState.SUSPECT
+            is_stalled = since + CONFIRM_LIMIT_S <= now.mono
+            late.append((entry.purpose, is_stalled))
+            if is_stalled and self._last_activity <= since and self.state is LinkState.UP:
+                self.state, self._silent_since = LinkState.SUSPECT, since
         if next_at is not None:
             self._timers.set(self._timer, next_at)
         return late

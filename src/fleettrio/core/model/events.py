@@ -110,6 +110,8 @@ class LinkActive(Event, frozen=True):
     """Data last arrived from the broker at `at`. Reported before timers are evaluated."""
 
     at: Seconds
+    data_progress_at: Seconds | None = None
+    """When the data lane's publishes last made progress."""
 
 
 class InboxBound(Event, frozen=True):
@@ -152,7 +154,7 @@ class RefusedArrival(Event, frozen=True):
 
 
 class PublishWritten(Event, frozen=True):
-    """These publishes were written to the socket buffer, so they may reach the broker."""
+    """These publishes were handed to their lane, so they may reach the broker, unless `PublishNotWritten` follows."""
 
     ids: tuple[int, ...]
 

@@ -15,7 +15,7 @@ from fleettrio.core.model.handlers import CoreCallbacks
 from fleettrio.core.model.rows import Key
 from fleettrio.core.receipts.abandoned import AbandonNotifier
 from fleettrio.core.state.ledger import Ledger
-from fleettrio.core.state.outbox import Outbox
+from fleettrio.core.state.outbox import SLOW_LINK, Outbox
 from fleettrio.ids import Now
 
 __all__ = ("LINK_LOST", "STORE", "UNKNOWN", "ConfirmHandler")
@@ -50,7 +50,7 @@ class ConfirmHandler:
         self._ledger = ledger
 
     def on_written(self, event: PublishWritten, now: Now) -> list[Action]:
-        """Record that publishes were written to the broker connection."""
+        """Record that publishes were signed, stored and handed to their lane."""
         for purpose in self._link.mark_written(event.ids, now):
             if isinstance(purpose, ForSent):
                 self._outbox.written(purpose.keys)
@@ -80,8 +80,12 @@ class ConfirmHandler:
     def on_timeout(self, now: Now) -> list[Action]:
         """Report `outcome-unknown` for messages whose confirm is overdue. A result that arrives later still counts."""
         detail = f"the broker did not confirm within {CONFIRM_LIMIT_S:.0f} s"
-        late = [purpose for purpose in self._link.timed_out(now) if isinstance(purpose, ForSent)]
-        return [action for purpose in late for action in self.apply_result(purpose, UNKNOWN, detail, now)]
+        return [
+            action
+            for purpose, is_stalled in self._link.timed_out(now)
+            if isinstance(purpose, ForSent)
+            for action in self.apply_result(purpose, UNKNOWN, detail if is_stalled else SLOW_LINK, now)
+        ]
 
     def session_closed(self, event: SessionClosed, now: Now) -> list[Action]:
         """Resolve all open publishes. Written ones may have arrived, so their outcome is unknown; the rest fail."""

@@ -7,6 +7,9 @@ have hit a full queue and a session can last for weeks. A QUERY about an open qu
 a connection failure, it is the only way for the waiting caller to learn that the message was lost.
 
 A RECALL to a bridged host is not repeated on a timer, because its answer may take days.
+
+Both requests use the control lane and can overtake the message. A RECALL then leaves a marker that blocks it. A QUERY
+could only be answered `absent`, so it omits messages that still await the broker's confirm.
 """
 
 from __future__ import annotations
@@ -46,7 +49,7 @@ from fleettrio.wire.signing import VerifiedEnvelope
 __all__ = ("LIVE_KINDS", "Reconciler")
 
 RECALL_FIRST_S, LIVE_FIRST_S, MAX_RETRY_S = 60.0, 5.0, 3_600.0
-BRIDGE_RECALL_DELAY_S = 1.0
+RECALL_DELAY_S = 1.0
 LIVE_KINDS = frozenset({Kind.ASK, Kind.ANSWER})
 """Message kinds for which a caller is blocked waiting."""
 
@@ -102,6 +105,8 @@ class Reconciler:
         return self._query(host, [row for row in self._outbox.to_query(host) if row.kind in LIVE_KINDS], now)
 
     def _query(self, host: HostId, rows: list[SentRow], now: Now) -> list[Action]:
+        in_transit = self._links.broker.unconfirmed_keys() if rows else set()
+        rows = [row for row in rows if row.key not in in_transit]
         actions = self._send_request(Kind.QUERY, host, rows, now)
         if actions and any(row.kind in LIVE_KINDS for row in rows):
             self._schedule_retry("live", host, now)
@@ -135,10 +140,9 @@ class Reconciler:
 
     def _on_deadline(self, name: tuple[str, ...], now: Now) -> list[Action]:
         row, actions = self._outbox.deadline_passed((MsgId(name[0]), Gid(name[1])), now)
-        if row and row.to_host in self._roster.bridged:  # thousands can expire together, so recall them in batches
-            self._timers.set_if_unset(("recall-due", row.to_host), Seconds(now.mono + BRIDGE_RECALL_DELAY_S))
-            return actions
-        return [*actions, *(self.recall(row.to_host, now) if row else [])]
+        if row:  # thousands can expire together, so recall them in batches
+            self._timers.set_if_unset(("recall-due", row.to_host), Seconds(now.mono + RECALL_DELAY_S))
+        return actions
 
     def _scan_outbox(self, _: tuple[str, ...], now: Now) -> list[Action]:
         overdue, actions = self._outbox.scan(now)

@@ -42,7 +42,16 @@ from fleettrio.core.state.recent import Recent
 from fleettrio.ids import HostId, MsgId, Now, Seconds, WallMs
 from fleettrio.wire.envelope import Kind
 
-__all__ = ("GRACE_MS", "PARTLY", "RECALLABLE_KINDS", "SCAN_INTERVAL_S", "SCAN_TIMER", "Outbox", "receipt_deadline")
+__all__ = (
+    "GRACE_MS",
+    "PARTLY",
+    "RECALLABLE_KINDS",
+    "SCAN_INTERVAL_S",
+    "SCAN_TIMER",
+    "SLOW_LINK",
+    "Outbox",
+    "receipt_deadline",
+)
 
 GRACE_MS = 30_000
 SCAN_INTERVAL_S = 60.0
@@ -54,6 +63,8 @@ FORGET_MS = 31 * 24 * 60 * 60 * 1000
 PARTIAL_QUERY_DELAY_S = 2.0
 PARTLY = "partly"
 """The reason on a broadcast that may have reached only some members, because one member's broker queue was full."""
+SLOW_LINK = "slow-link"
+"""The reason on a message that is still being sent to the broker, but whose sender could not wait any longer."""
 _UNDECIDED = AWAITING_CONFIRM | {SentState.OUTCOME_UNKNOWN}
 _CLEARED_STATUS = {"reason": "", "detail": "", "said_by": ""}
 _MAY_FAIL = AWAITING_CONFIRM | {SentState.OUTCOME_UNKNOWN, SentState.UNKNOWN}
@@ -165,14 +176,14 @@ class Outbox:
         actions: list[Action] = []
         for row in list(self.rows.values()):
             self._arm(row, now)
-            if row.state in AWAITING_CONFIRM and not row.is_deferred:
+            if _is_being_sent(row) and not row.is_deferred:
                 actions += self._change(row, now, state=SentState.OUTCOME_UNKNOWN, reason="gateway-restarted")
         return actions
 
     # --- publish results
 
     def written(self, keys: Iterable[Key]) -> None:
-        """Mark rows as written to the socket. This is not stored: at start-up, `accepted` is treated as written."""
+        """Mark rows as handed to their lane. This is not stored: at start-up, `accepted` is treated as written."""
         for key in keys:
             row = self.rows.get(key)
             if row and row.state is SentState.ACCEPTED:
@@ -198,7 +209,7 @@ class Outbox:
                 return self._broadcast_nacked(row, detail, now)
             case "unroutable" | "nacked":
                 return self.fail(key, result, detail, now)
-            case "outcome-unknown" if row.state in AWAITING_CONFIRM:
+            case "outcome-unknown" if _is_being_sent(row):
                 reason = detail or "no confirm from broker"
                 return self._change(row, now, state=SentState.OUTCOME_UNKNOWN, reason=reason)
         return []
@@ -361,6 +372,10 @@ class Outbox:
         if row.is_head or row.kind not in _RECEIPTED_KINDS:
             return False
         return row.state in WAITING_STATES or row.state is SentState.HELD
+
+
+def _is_being_sent(row: SentRow) -> bool:
+    return row.state in AWAITING_CONFIRM or (row.state is SentState.OUTCOME_UNKNOWN and row.reason == SLOW_LINK)
 
 
 def _timeout_reason(row: SentRow) -> str:

@@ -11,6 +11,7 @@ the same inbox run in order. A failing inbox never ends the session; each has it
 
 from __future__ import annotations
 
+import math
 import random
 
 import msgspec
@@ -180,9 +181,9 @@ async def _remove(
     inboxes.put(owner)  # this session may never have opened the inbox
     await broker.unbind(bindings)
     try:
-        with trio.move_on_after(DRAIN_LIMIT_S):
+        with trio.move_on_after(DRAIN_LIMIT_S) as limit:
             while await broker.message_count(queue.name) is not None:
-                await _drain(queue.name, inboxes, broker, deliveries)
+                await _drain(queue.name, inboxes, broker, deliveries, limit)
                 if await broker.delete_queue(queue.name, if_empty=True):
                     inboxes.drop(owner.gid)
                     return
@@ -197,15 +198,28 @@ async def _remove(
 
 
 async def _drain(
-    queue: str, inboxes: Inboxes, broker: BrokerSession, deliveries: trio.MemorySendChannel[list[RawDelivery]]
+    queue: str,
+    inboxes: Inboxes,
+    broker: BrokerSession,
+    deliveries: trio.MemorySendChannel[list[RawDelivery]],
+    limit: trio.CancelScope,
 ) -> None:
-    """Consume the queue until it is empty, then stop and wait for all acknowledgements. May raise `ConsumerLocked`."""
+    """Consume the queue until it is empty, then stop and wait for all acknowledgements. May raise `ConsumerLocked`.
+
+    `limit` is extended while a backlog is arriving over a slow link.
+    """
     if not inboxes.is_consumed(queue):  # paused by backpressure, or locked
         await broker.consume(queue, prefetch=inboxes.prefetch(), deliveries=deliveries)
         inboxes.consumer_started(queue)
-    while await broker.message_count(queue):  # noqa: ASYNC110 - the broker does not signal an empty queue
+    fewest = math.inf
+    while count := await broker.message_count(queue):  # the broker does not signal an empty queue
+        if count < fewest < math.inf:
+            limit.deadline = trio.current_time() + DRAIN_LIMIT_S
+        fewest = min(fewest, count)
         await trio.sleep(POLL_S)
     inboxes.consumer_stopped(queue)
-    await broker.stop_consuming(queue)
+    left_s, limit.deadline = limit.deadline - trio.current_time(), math.inf
+    await broker.stop_consuming(queue)  # the reply follows the prefetched deliveries, and has its own timeout
+    limit.deadline = trio.current_time() + left_s
     while broker.unacked_count(queue):  # noqa: ASYNC110 - the core settles these without signalling this task
         await trio.sleep(POLL_S)

@@ -1,7 +1,8 @@
 """Sign, store and publish outgoing messages, in that order, and report the broker's confirms to the core.
 
 A batch holds whatever is queued, up to 256 messages, under one signature and in one commit. The publisher never waits
-for a batch to fill.
+for a batch to fill. Each lane has its own publisher. A message is stored before it waits for the lane's window, so it
+can be shown and cancelled while it is queued.
 """
 
 from __future__ import annotations
@@ -14,16 +15,18 @@ import msgspec
 import trio
 
 from fleettrio._accel import leaf_of
-from fleettrio.broker.port import CONTENT_TYPE, BrokerSession, PublishResult, RawPublish
+from fleettrio.broker.port import CONTENT_TYPE, PublishResult, RawPublish
 from fleettrio.core.fleet.link import ForReceipt, ForSent, LinkState
 from fleettrio.core.model.actions import Publish, RecordSent, StoreAction
-from fleettrio.core.model.envelopes import EXPIRY_SLACK_MS, expiration_ms, header_hints
+from fleettrio.core.model.envelopes import expiration_ms, header_hints
 from fleettrio.core.model.events import PublishNotWritten, PublishSettled, PublishWritten
+from fleettrio.core.model.tiers import tier_of
 from fleettrio.errors import StoreError
 from fleettrio.ids import Now
 from fleettrio.observe import FAILPOINT_ARMED, failpoint, get_logger
-from fleettrio.runtime.executor import COMMIT_LIMIT_S
+from fleettrio.runtime.executor import COMMIT_LIMIT_S, backlog_full
 from fleettrio.runtime.realm import Realm
+from fleettrio.runtime.window import PublishWindow
 from fleettrio.store.store import Store
 from fleettrio.wire.envelope import encode_envelope
 from fleettrio.wire.gids import new_msg_id
@@ -31,12 +34,12 @@ from fleettrio.wire.headers import table_for
 from fleettrio.wire.signing import MAX_BATCH, Signer
 
 __all__ = (
-    "EXPIRY_SLACK_MS",
     "PublishQueue",
     "Signed",
     "commit_deadline",
     "publish_batch",
     "report_confirms",
+    "report_unwritten",
     "run_confirms",
     "run_publish",
     "sign_and_record",
@@ -96,7 +99,7 @@ def commit_deadline() -> Iterator[None]:
 
 async def run_publish(
     requests: PublishQueue,
-    broker: BrokerSession,
+    window: PublishWindow,
     realm: Realm,
     signer: Signer,
     *,
@@ -113,15 +116,19 @@ async def run_publish(
         while True:
             batch = await requests.batch(limit)
             with commit_deadline():
-                await publish_batch(batch, broker, realm, signer)
+                await publish_batch(batch, window, realm, signer)
     finally:
         with trio.CancelScope(shield=True, deadline=trio.current_time() + 5):
-            lost = [PublishNotWritten(p.id, "broker-unreachable", "the session ended") for p in requests.close()]
-            if lost:
-                await realm.handle(*lost)
+            await report_unwritten(requests.close(), window, realm)
 
 
-async def publish_batch(batch: list[Publish], broker: BrokerSession, realm: Realm, signer: Signer) -> None:
+async def report_unwritten(unsigned: list[Publish], window: PublishWindow, realm: Realm) -> None:
+    """Fail the publishes that are still queued when their session ends."""
+    if ids := [*window.withdraw(), *(publish.id for publish in unsigned)]:
+        await realm.handle(*(PublishNotWritten(each, "broker-unreachable", "the session ended") for each in ids))
+
+
+async def publish_batch(batch: list[Publish], window: PublishWindow, realm: Realm, signer: Signer) -> None:
     """Sign, store and publish one batch. The caller must shield this from cancellation."""
     if realm.link.state is LinkState.BLOCKED:
         detail = realm.link.detail
@@ -136,8 +143,9 @@ async def publish_batch(batch: list[Publish], broker: BrokerSession, realm: Real
     except StoreError as error:
         await realm.handle(*(PublishNotWritten(p.id, "store", str(error)) for p in batch))
         return
-    broker.publish([_raw(publish, header, sig, proof, signer, now) for publish, header, (sig, proof) in signed])
-    await realm.handle(PublishWritten(tuple(publish.id for publish in batch)))
+    messages = [(tier_of(p.envelope.kind), _raw(p, header, *signature, signer, now)) for p, header, signature in signed]
+    dropped = window.publish(messages, realm.clock.now().mono)
+    await realm.handle(*map(backlog_full, dropped), PublishWritten(tuple(publish.id for publish in batch)))
 
 
 async def sign_and_record(batch: list[Publish], store: Store, signer: Signer, now: Now) -> list[Signed]:
@@ -181,6 +189,7 @@ def _raw(publish: Publish, header: bytes, sig: bytes, proof: bytes, signer: Sign
 
 async def run_confirms(
     results: trio.MemoryReceiveChannel[list[PublishResult]],
+    window: PublishWindow,
     realm: Realm,
     *,
     task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
@@ -191,13 +200,19 @@ async def run_confirms(
     """
     task_status.started()
     async for first in results:
-        await report_confirms(results, realm, *first)
+        await report_confirms(results, realm, *first, window=window)
 
 
 async def report_confirms(
-    results: trio.MemoryReceiveChannel[list[PublishResult]], realm: Realm, *first: PublishResult
+    results: trio.MemoryReceiveChannel[list[PublishResult]],
+    realm: Realm,
+    *first: PublishResult,
+    window: PublishWindow | None = None,
 ) -> None:
-    """Report `first` and all queued publish results to the core as one batch, even if cancelled."""
+    """Report `first` and all queued publish results to the core as one batch, even if cancelled.
+
+    Pass the lane's `window` unless the session has ended.
+    """
     batch = list(first)
     while True:
         try:
@@ -205,6 +220,8 @@ async def report_confirms(
         except (trio.WouldBlock, trio.EndOfChannel):
             break
     if batch:
+        if window is not None:
+            window.settle(batch, realm.clock.now().mono)
         if FAILPOINT_ARMED:
             _failpoints(batch, realm)
         await realm.handle(*(PublishSettled(v.id, str(v.status), v.detail) for v in batch))

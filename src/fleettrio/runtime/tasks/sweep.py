@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import trio
 
-from fleettrio.core.model.events import FromCoordinator, LinkActive
+from fleettrio.core.model.events import FromCoordinator
 from fleettrio.runtime.executor import Executor
 
 __all__ = ("run_sweep",)
@@ -16,7 +16,7 @@ async def run_sweep(executor: Executor, *, task_status: trio.TaskStatus[None] = 
     while True:
         await executor.wait_for_deadline()
         if executor.session is not None:
-            await executor.handle(LinkActive(executor.session.broker.last_received))
+            await executor.handle(executor.session.activity())
         if executor.coordinator is not None:
-            await executor.handle(FromCoordinator(LinkActive(executor.coordinator.broker.last_received)))
+            await executor.handle(FromCoordinator(executor.coordinator.activity()))
         await executor.expire()

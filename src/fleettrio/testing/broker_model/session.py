@@ -16,6 +16,7 @@ import trio
 
 from fleettrio.broker.connection import AmqpChannel, DeliveryCallback, ResultCallback
 from fleettrio.broker.port import (
+    Lanes,
     LinkBlocked,
     LinkUnblocked,
     PublishResult,
@@ -23,6 +24,7 @@ from fleettrio.broker.port import (
     RawDelivery,
     RawPublish,
     SessionEvent,
+    Traffic,
 )
 from fleettrio.broker.session import AmqpSession
 from fleettrio.config.broker import BrokerSettings
@@ -260,6 +262,14 @@ class MemoryBroker:
                 link.close()
             session.abandon_pending()
 
+    @contextlib.asynccontextmanager
+    async def open_lanes(self, settings: BrokerSettings, epoch: int) -> AsyncIterator[Lanes]:
+        """Open a session for each lane, as `OpenLanes` does."""
+        first, second = Lanes.epochs(epoch)
+        async with self.open(settings, first) as control, self.open(settings, second) as data:
+            data.declare_through(control.consuming)
+            yield Lanes(control, data)
+
 
 class MemorySession(AmqpSession):
     """A session over two model connections, with methods that inject faults."""
@@ -315,6 +325,11 @@ class MemoryLink:
     @property
     def is_closed(self) -> bool:
         return self.connection.is_lost
+
+    @property
+    def traffic(self) -> Traffic:
+        """The model counts no bytes, and its heartbeats arrive unless the link is held."""
+        return Traffic(0, 0, self.last_received if self.is_held else Seconds(trio.current_time()))
 
     def watch(self, on_lost: Callable[[SessionLost], None], on_event: Callable[[SessionEvent], None]) -> None:
         self._on_lost, self._on_event = on_lost, on_event

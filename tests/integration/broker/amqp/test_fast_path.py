@@ -18,7 +18,7 @@ from pamqp.commands import Basic
 from pamqp.header import ContentHeader
 from pamqp.heartbeat import Heartbeat
 
-from fleettrio.broker.fast_path import HEARTBEAT, Consumer, FastPath, Publisher
+from fleettrio.broker.fast_path import Consumer, FastPath, Publisher
 from fleettrio.broker.port import PublishResult, PublishStatus, RawDelivery, RawPublish
 from fleettrio.ids import Tag
 from fleettrio.wire.headers import MAX_TABLE
@@ -52,8 +52,8 @@ class Rig:
     def schedule_flush(self) -> None:
         self.flush_requests += 1
 
-    def receive(self, *frames: bytes, now: float = 0.0) -> bytes:
-        return self.fast_path.receive_data(b"".join(frames), now)
+    def receive(self, *frames: bytes) -> bytes:
+        return self.fast_path.receive_data(b"".join(frames))
 
     def publish(self, count: int = 1) -> list[RawPublish]:
         messages = [message() for _ in range(count)]
@@ -427,19 +427,10 @@ def test_input_may_be_split_at_any_byte() -> None:
     assert receive_in_pieces([STREAM[at : at + 1] for at in range(len(STREAM))]) == whole
 
 
-def test_heartbeat_is_forwarded_when_the_fast_path_consumes_every_frame() -> None:
-    rig = Rig()
-    assert rig.receive(marshal(Heartbeat(), 0), now=100.0) == HEARTBEAT
-    assert rig.receive(delivered(1), now=100.5) == b""
-    assert rig.receive(delivered(2)[:20], now=101.5) == b"", "no frame is complete yet"
-    assert rig.receive(delivered(2)[20:], now=101.6) == HEARTBEAT
-    assert rig.receive(delivered(3), now=101.7) == b""
-
-
 def test_protocol_header_and_following_data_are_forwarded_unchanged() -> None:
     fast_path = FastPath(lambda _: None, lambda: None, pytest.fail)
-    assert fast_path.receive_data(b"AMQP\0\0\x09\1", 0.0) == b"AMQP\0\0\x09\1"
-    assert fast_path.receive_data(b"more", 0.0) == b"more"
+    assert fast_path.receive_data(b"AMQP\0\0\x09\1") == b"AMQP\0\0\x09\1"
+    assert fast_path.receive_data(b"more") == b"more"
 
 
 def test_invalid_frame_is_reported_as_a_protocol_error() -> None:

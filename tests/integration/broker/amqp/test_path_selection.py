@@ -13,7 +13,7 @@ from aiormq.connection import Connection
 
 from fleettrio.broker import library_compat
 from fleettrio.broker.amqp import open_adapter, open_session
-from fleettrio.broker.library_compat import connection_fallback_reason, library_fallback_reason
+from fleettrio.broker.library_compat import connection_fallback_reason
 from fleettrio.broker.port import PublishStatus
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.core.model.topology import EXCHANGES, shared_queues
@@ -68,11 +68,6 @@ async def test_other_major_version_is_a_config_error(fake_version: Any) -> None:
     with pytest.raises(ConfigError, match=r"aiormq 8\.0\.0"):
         async with open_adapter():
             await trio.lowlevel.checkpoint()
-
-
-def test_unexpected_heartbeat_encoding_disables_the_fast_path(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("pamqp.heartbeat.Heartbeat.marshal", lambda _: b"beat")
-    assert library_fallback_reason()
 
 
 @pytest.mark.parametrize("frame_max", [None, "131072", 8, -1])
