@@ -12,11 +12,12 @@ from collections.abc import Mapping
 
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model.rows import SentRow
-from fleettrio.core.receipts.incoming import TRUST_REASONS
+from fleettrio.core.receipts.incoming import REPORT, TRUST_REASONS
 from fleettrio.core.state.outcomes import REFUSED
 from fleettrio.ids import short_id
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.fleet import grant_for
+from fleettrio.wire.gids import is_name
 
 __all__ = (
     "ENDED",
@@ -30,6 +31,7 @@ __all__ = (
     "UNKNOWN",
     "reason_text",
     "refusal_of",
+    "refused_by",
     "why_refused",
 )
 
@@ -51,8 +53,10 @@ FAILED: Mapping[str, str] = {
     "host-silent": "{host} is unresponsive; check with `fleettrio ping {host}`",
     "inbox-full": "the inbox of {who} is full; try again after it has read some messages",
     "ledger-lost": "the store on {host} was recreated after the message was sent, so it may have been delivered",
+    "loop": "the relays sent it in a loop; check `fleettrio regions route {host}`, then resend with {retry}",
     "lost-with-broker": "the question was lost when the broker connection closed; ask again",
     "nacked": "the broker queue of {who} is full; try again later",
+    "no-route": "the relays have no route to {host}; check `fleettrio regions`, then resend with {retry}",
     "no-such-recipient": "no agent has that name; {list} shows the known agents",
     "no-waiter": "{who} is not listening for questions; send a message instead",
     "overflow": "the broker dropped it because the queue of {who} was full; resend later with {retry}",
@@ -63,6 +67,7 @@ FAILED: Mapping[str, str] = {
     "stopped": "the agent was stopped",
     "store": "this host could not store the message; free some disk space and run `fleettrio doctor`",
     "too-late": "the answer was dropped because {who} is no longer waiting for it",
+    "ttl": "the route to {host} has too many relays; check `fleettrio regions route {host}` and `[regions] ttl`",
     "unroutable": "{who} has no queue on the broker; {list} shows the known agents",
 }
 """Reasons for a failed delivery. Failed messages are not retried automatically."""
@@ -168,7 +173,13 @@ def why_refused(row: SentRow, recipient: str, gateway: Gateway) -> str:
         return _not_granted(row, gateway)
     if reason in TRUST_REASONS:
         return f"{reason}{f' ({row.detail})' if row.detail else ''}. {_trust_fix(reason, row)}"
-    return reason_text(REFUSALS, reason, row.detail, who=recipient, host=row.to_host, short=short_id(row.msg_id))
+    return reason_text(REFUSALS, reason, row.detail, who=recipient, host=refused_by(row), short=short_id(row.msg_id))
+
+
+def refused_by(row: SentRow) -> str:
+    """Return the host that refused a message: the recipient's, or a relay on the way."""
+    relay = row.reason.partition(" at ")[2]
+    return relay if row.said_by == REPORT and is_name(relay) else row.to_host
 
 
 def refusal_of(row: SentRow) -> str:
@@ -188,7 +199,7 @@ def _not_granted(row: SentRow, gateway: Gateway) -> str:
 
 
 def _trust_fix(reason: str, row: SentRow) -> str:
-    host = row.to_host
+    host = refused_by(row)
     match reason:
         case "unknown-host" | "key-generation":
             return f"Run `fleettrio host export` here, then `fleettrio host import FILE` on {host}"

@@ -8,7 +8,17 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from fleettrio.api.views.reasons import ENDED, FAILED, HELD, NO_WAITER, UNCONFIRMED, UNKNOWN, reason_text, why_refused
+from fleettrio.api.views.reasons import (
+    ENDED,
+    FAILED,
+    HELD,
+    NO_WAITER,
+    UNCONFIRMED,
+    UNKNOWN,
+    reason_text,
+    refused_by,
+    why_refused,
+)
 from fleettrio.api.views.times import ago, clock, dated, via_label
 from fleettrio.core.control.claims import split_key
 from fleettrio.core.control.pause import ALL
@@ -16,6 +26,7 @@ from fleettrio.core.gateway import Gateway
 from fleettrio.core.inbound.tombstones import RECALL_LIMIT
 from fleettrio.core.model.rows import ANSWERED, AUTO, CALL, BridgeStage, InboxRow, InboxState, SentRow, SentState
 from fleettrio.core.model.rows import ENDED as ENDED_TURN
+from fleettrio.core.state.outbox import SLOW_LINK
 from fleettrio.core.state.outcomes import REFUSED, WAITING_STATES
 from fleettrio.ids import Gid, HostId, WallMs, short_id
 from fleettrio.wire.envelope import Kind, decode_envelope
@@ -140,6 +151,8 @@ def _special_case(row: SentRow, recipient: str, gateway: Gateway) -> str:
     if row.state in WAITING_STATES and gateway.outbox.progress_note(row.key) == RECALL_LIMIT:
         why = f"{row.to_host} has not received the message and cannot store more recalls from this host"
         return f"recall pending: {why}; the recall will be retried, but the message may be delivered first"
+    if row.reason == SLOW_LINK and row.state is SentState.OUTCOME_UNKNOWN:
+        return "still being sent to the broker over a slow link; do not resend it, and keep the daemon running"
     formatter = _BY_KIND.get(row.kind)
     return formatter(row, recipient) if formatter else ""
 
@@ -191,11 +204,13 @@ def _waiting(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, tools:
         detail = gateway.outbox.progress_detail(row.key)
         held = reason_text(HELD, note, detail, who=recipient, host=row.to_host, short=short_id(row.msg_id))
         return f"queued at {row.to_host} for {recipient}: {held}"
+    # Until the host reports on the message, it may still be at the broker.
+    queued = f"queued at {row.to_host} for {recipient}" if note else f"queued for {recipient}"
     if why := _undecided_sent_claim(row, gateway, now):
-        return f"queued at {row.to_host} for {recipient}: {why}"
+        return f"{queued}: {why}"
     other = gateway.roster.remote_entities.get(row.gid)
     busy = f"{recipient} is {other.status}, {ago(other.since, now)}" if other and other.status in _BUSY else ""
-    return f"queued at {row.to_host} for {recipient}" + (f": {busy}" if busy else f" ({note} there)" if note else "")
+    return queued + (f": {busy}" if busy else f" ({note} there)" if note else "")
 
 
 def _failed(row: SentRow, recipient: str, gateway: Gateway, tools: bool) -> str:
@@ -205,7 +220,7 @@ def _failed(row: SentRow, recipient: str, gateway: Gateway, tools: bool) -> str:
         if row.reason == "stale-dropped":
             return f"dropped at {row.to_host} as requested, because the code has changed: {row.detail}"
         return f"failed: {_reason(FAILED, row, recipient, tools)}"
-    return f"{row.to_host} refused it: {why_refused(row, recipient, gateway)}"
+    return f"{refused_by(row)} refused it: {why_refused(row, recipient, gateway)}"
 
 
 # --- received messages
