@@ -33,7 +33,7 @@ from fleettrio.api.hooks.spool import Spool
 from fleettrio.api.hooks.transcript import TranscriptWatcher, run_transcript_watcher
 from fleettrio.api.server.sessions import Sessions
 from fleettrio.api.views.digest import Digests
-from fleettrio.broker.amqp import open_adapter, open_lanes
+from fleettrio.broker.amqp import open_adapter, open_lanes, open_session
 from fleettrio.clock import StallDetector, SystemClock, stall_limit
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.config.settings import Config, load_config
