@@ -39,6 +39,7 @@ class Host:
     def __init__(self, world: World, name: str, fleet: Fleet, coordinator: CoordinatorSettings | None = None) -> None:
         self.world, self.name, self.fleet = world, HostId(name), fleet
         self.coordinator = coordinator
+        self.broker = world.broker
         self.clock = Clock(world)
         self.store_number = 1
         """Identifies the store, because the at-most-once guarantees hold per store."""

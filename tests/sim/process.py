@@ -84,7 +84,7 @@ class Process:
             calls=self.calls,
         )
         signer = Signer(FLEET, host.name, 1, seed_of(host.name))
-        self.links = [Sessions(self, self.executor, host.world.broker, signer, Verifier(host.fleet))]
+        self.links = [Sessions(self, self.executor, host.broker, signer, Verifier(host.fleet))]
         if host.coordinator is not None:
             leads = host.coordinator.fleet
             signer = Signer(leads.fleet_id, host.name, 1, seed_of(host.name))

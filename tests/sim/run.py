@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import logging
-from collections.abc import Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 
 import structlog
 import trio
@@ -26,7 +26,7 @@ from tests.sim.world import VirtualClock, World
 from tests.support.core.builders import FLEET, fleet_of
 from tests.support.core.leads import LEADS, leads_fleet, mailbox_gid
 
-__all__ = ("Run", "run_seed")
+__all__ = ("HEALING_S", "Run", "heal", "run_seed", "run_world", "skip_past_expiry", "start_workload")
 
 NAMES = ("alpha", "beta", "gamma")
 DISCOVERY_S = 8.0
@@ -50,12 +50,15 @@ class Run:
 
 def run_seed(seed: int) -> Run:
     """Simulate `seed` to the end and check the guarantees."""
-    world = World(seed)
+    return run_world(World(seed), _simulate)
+
+
+def run_world(world: World, simulate: Callable[[World], Awaitable[list[str] | None]]) -> Run:
+    """Run a simulation, which may return violations of its own, and check its history."""
     with _suppress_logs():
-        trio.run(_simulate, world, clock=VirtualClock(world))
-    return Run(
-        seed, find_violations(world.history), dict(world.faults.fault_counts), world.events, world.history.digest
-    )
+        own = trio.run(simulate, world, clock=VirtualClock(world))
+    violations = [*find_violations(world.history), *(own or ())]
+    return Run(world.seed, violations, dict(world.faults.fault_counts), world.events, world.history.digest)
 
 
 async def _simulate(world: World) -> None:
@@ -63,16 +66,10 @@ async def _simulate(world: World) -> None:
     names = NAMES[: rng.choice((2, 2, 3))]
     fleet = fleet_of((*names, ROGUE_HOST))
     leads = _leads(world, names)
-    hosts = world.hosts = [Host(world, name, fleet, lead) for name, lead in zip(names, leads, strict=True)]
+    hosts = [Host(world, name, fleet, lead) for name, lead in zip(names, leads, strict=True)]
     for host in hosts:
         await host.start()
-    sender, asker = Sender(world, hosts), Asker(world, hosts)
-    for host in hosts:
-        for agent in host.agents.values():
-            agent.reply = sender.reply
-        for client in host.clients:
-            client.answer = asker.answer
-    world.ask_question = asker.ask
+    sender = start_workload(world, hosts)
     inboxes = [Inbox(party.gid, party.gid, party.host, party.is_push) for host in hosts for party in host.parties]
     world.broker.forger = Forger(world, world.broker, FLEET, inboxes)
     mailboxes = [Inbox(lead_key(lead.coord_id), lead.me.gid, lead.me.host) for lead in leads if lead]
@@ -88,7 +85,7 @@ async def _simulate(world: World) -> None:
         world.after(world.leads_rng.uniform(0.0, BUSY_S), sender.coordinate)
     schedule_host_faults(world, hosts, 0.0, BUSY_S)
     await world.run_until(DISCOVERY_S + BUSY_S)
-    await _heal(world, hosts)
+    await heal(world, hosts)
     await world.pass_time(HEALING_S)
     if stopped := [host for host in hosts if host.has_clone_error]:
         # A delayed heartbeat from when the clock was ahead looked like a clone. Clear the error and wait again.
@@ -96,7 +93,20 @@ async def _simulate(world: World) -> None:
             await _clear_clone_error(host)
         await world.pass_time(HEALING_S)
     world.history.settled_at = world.now
-    await _skip_past_expiry(world, hosts)
+    await skip_past_expiry(world, hosts)
+
+
+def start_workload(world: World, hosts: list[Host]) -> Sender:
+    """Let the agents reply to messages and answer questions."""
+    world.hosts = hosts
+    sender, asker = Sender(world, hosts), Asker(world, hosts)
+    for host in hosts:
+        for agent in host.agents.values():
+            agent.reply = sender.reply
+        for client in host.clients:
+            client.answer = asker.answer
+    world.ask_question = asker.ask
+    return sender
 
 
 def _leads(world: World, names: Sequence[str]) -> list[CoordinatorSettings | None]:
@@ -115,7 +125,7 @@ def _leads(world: World, names: Sequence[str]) -> list[CoordinatorSettings | Non
     ]
 
 
-async def _heal(world: World, hosts: list[Host]) -> None:
+async def heal(world: World, hosts: list[Host]) -> None:
     """Stop injecting faults and restore every host to normal operation."""
     world.faults.is_healed = True
     for host in [*hosts, *world.clones]:
@@ -154,7 +164,7 @@ async def _remove_clone(world: World, host: Host, clone: Host) -> None:
     await _clear_clone_error(host)
 
 
-async def _skip_past_expiry(world: World, hosts: list[Host]) -> None:
+async def skip_past_expiry(world: World, hosts: list[Host]) -> None:
     """Suspend all hosts until every message has expired. Replies have the longest lifetime."""
     for seconds in (2_000.0, REPLY_LIFETIME_S + 60.0):
         world.now += seconds

@@ -54,12 +54,22 @@ class Sender:
         lifetime_s = rng.choice(LIFETIMES_S)
         message = self._record(sender, to, "SEND", rng.choice(WHENS), lifetime_s)
         older = self._supersede_previous(message) if rng.random() < 0.08 else None
+        await self._request(process, message, lifetime_s, older)
+
+    async def send(self, sender: Party, to: Party, lifetime_s: int) -> None:
+        """Send one message, unless the sender's daemon is down."""
+        if process := self._hosts[sender.host].process:
+            await process.enter(
+                lambda: self._request(process, self._record(sender, to, "SEND", "idle", lifetime_s), lifetime_s, None)
+            )
+
+    async def _request(self, process: Process, message: Message, lifetime_s: int, older: Message | None) -> None:
         call = self._new_call(process, [message])
         await process.executor.handle(
             ask.SendRequested(
                 call=call,
-                sender=sender.gid,
-                to=(to.gid,),
+                sender=message.sender.gid,
+                to=(message.to.gid,),
                 body=message.body,
                 msg_ids=(message.msg_id,),
                 trace_id=TraceId(TRACE),

@@ -15,7 +15,8 @@ import math
 import msgspec
 
 from fleettrio.broker.port import CONTENT_TYPE, RawPublish
-from fleettrio.config.regions import LinkSection
+from fleettrio.config.broker import BrokerSettings
+from fleettrio.config.regions import LinkSection, RegionsSection
 from fleettrio.core.model.tiers import Lane
 from fleettrio.routing.context import Context
 from fleettrio.routing.model import HOME, Connection, Publish
@@ -25,12 +26,23 @@ from fleettrio.routing.topology import RELAY, home_key, link_key
 from fleettrio.wire.headers import table_for
 from fleettrio.wire.relay import MAX_REGIONS, Batch, BatchPoll, Hop, Packet, Probe, ProbeAck, Version
 
-__all__ = ("Link", "Links")
+__all__ = ("Link", "Links", "wanted_connections")
 
 MISSED_PROBES = 3
 MIN_TIMEOUT_S = 3.0
 """Keeps a short probe interval from taking down a link with a long round trip."""
 RTT_WEIGHT = 0.5
+
+
+def wanted_connections(section: RegionsSection) -> dict[Connection, BrokerSettings]:
+    """Return the sessions that a relay keeps open with its neighbours' brokers."""
+    return {
+        Connection(link.region, lane, index): settings
+        for link in section.link
+        if (settings := link.settings())
+        for lane, count in ((Lane.CONTROL, 1), (Lane.DATA, link.connections))
+        for index in range(count)
+    }
 
 
 class Link(msgspec.Struct):

@@ -8,6 +8,7 @@ import msgspec
 
 from fleettrio.broker.port import PublishResult, RawDelivery, RawPublish
 from fleettrio.config.regions import RegionsSection
+from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.model.actions import Ack, AppendJournal, RecordSetting, Reject
 from fleettrio.core.model.tiers import Lane
 from fleettrio.core.model.topology import Binding, Queue
@@ -64,6 +65,11 @@ class RosterRead(msgspec.Struct, frozen=True):
     """The hosts and entities that this host's gateway knows. Sent first, and then periodically."""
 
     hosts: Mapping[HostId, Collection[Gid]]
+
+    @classmethod
+    def of(cls, roster: Roster) -> RosterRead:
+        hosts = filter(roster.is_fleet_host, roster.peers)
+        return cls({host: [entity.gid for entity in roster.of_host(host)] for host in hosts})
 
 
 class PacketsArrived(msgspec.Struct, frozen=True):

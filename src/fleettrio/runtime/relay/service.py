@@ -143,7 +143,7 @@ class RelayService:
             events, self._events, self._has_events = self._events, [], trio.Event()
             if now.mono >= roster_due:
                 roster_due = now.mono + KEEP_S / 4
-                events.insert(0, self._read_roster())
+                events.insert(0, model.RosterRead.of(self._executor.gateway.roster))
             routes = self._relay.table.routes
             await self._execute(self._relay.handle(events, now), home)
             self._declared = self._relay.outbound
@@ -151,11 +151,6 @@ class RelayService:
                 paths = self._log_routes(paths)
             with trio.move_on_at(self._relay.next_deadline()):
                 await self._has_events.wait()
-
-    def _read_roster(self) -> model.RosterRead:
-        roster = self._executor.gateway.roster
-        hosts = filter(roster.is_fleet_host, roster.peers)
-        return model.RosterRead({host: [entity.gid for entity in roster.of_host(host)] for host in hosts})
 
     def _log_routes(self, before: Mapping[str, str]) -> dict[str, str]:
         paths = {region: " > ".join(route.path) for region, route in self._relay.table.routes.items()}

@@ -13,11 +13,11 @@ from fleettrio.broker.port import BrokerSession, ConsumerCancelled, OpenSession,
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.config.regions import RegionsSection
 from fleettrio.core.model.actions import Ack, Reject
-from fleettrio.core.model.tiers import Lane
 from fleettrio.core.model.topology import Binding, Queue
 from fleettrio.errors import SessionLost, first_of
 from fleettrio.observe import COUNTERS, get_logger
 from fleettrio.routing import model, topology
+from fleettrio.routing.links import wanted_connections
 from fleettrio.routing.sender import PREFETCH
 from fleettrio.runtime.backoff import SESSION_ERRORS, Backoff
 
@@ -130,13 +130,7 @@ class RelaySessions:
 
     def dial(self, section: RegionsSection, nursery: trio.Nursery) -> None:
         """Start and stop connections to match the configuration. Those that it leaves unchanged stay open."""
-        wanted = [
-            (model.Connection(link.region, lane, index), settings)
-            for link in section.link
-            if (settings := link.settings())
-            for lane, count in ((Lane.CONTROL, 1), (Lane.DATA, link.connections))
-            for index in range(count)
-        ]
+        wanted = wanted_connections(section).items()
         for connection, settings in [entry for entry in self._dialling if entry not in wanted]:
             self._dialling.pop((connection, settings)).cancel()
             self.errors.pop(connection, None)
