@@ -6,10 +6,12 @@ import multiprocessing
 import sys
 import time
 
+from tests.sim.regions.run import run_regions
 from tests.sim.run import run_seed
 from tests.sim.seeds import Tally, add_regression_seeds, regression_seeds
 
 PROGRESS_EVERY = 100
+SEEDS_PER_REGION_SEED = 20
 
 
 def main(seeds: int) -> int:
@@ -26,7 +28,18 @@ def main(seeds: int) -> int:
     print()
     print("\n".join(tally.report()))
     add_regression_seeds(tally.failed)
-    return 1 if tally.failed or tally.rare else 0
+    regions_failed = _run_regions(seeds // SEEDS_PER_REGION_SEED)
+    return 1 if tally.failed or tally.rare or regions_failed else 0
+
+
+def _run_regions(seeds: int) -> bool:
+    """Run the five-region simulation, and return whether any seed failed."""
+    with multiprocessing.Pool() as pool:
+        failed = [run for run in pool.imap(run_regions, range(seeds)) if run.violations]
+    print(f"five regions: {seeds} seeds, {len(failed)} failed")
+    for run in failed:
+        print(f"seed {run.seed}: {run.violations[0]}")
+    return bool(failed)
 
 
 if __name__ == "__main__":

@@ -33,6 +33,7 @@ class Sender:
         self._hosts: dict[str, Host] = {host.name: host for host in hosts}
         self._parties = [party for host in hosts for party in host.parties]
         self._counter = 0
+        self.cancel_chance = 0.12
 
     async def send_random(self) -> None:
         """Send or broadcast a message from a random entity."""
@@ -156,7 +157,7 @@ class Sender:
         rng = self._world.rng
         if message.send_state not in ("confirmed", "held", "injected", "drained") and rng.random() < 0.3:
             self._later(message, self._retry)
-        elif message.kind != "COORD" and rng.random() < 0.12:
+        elif message.kind != "COORD" and rng.random() < self.cancel_chance:
             self._later(message, self._cancel)
 
     def _later(self, message: Message, callback: Callable[[Process, Message, SentRow], Awaitable[None]]) -> None:

@@ -13,7 +13,7 @@ from fleettrio.wire.relay import Hop
 from tests.sim.mutants import Mutant
 from tests.sim.regions.run import LINK_FAULTS, run_regions
 
-QUICK_SEEDS, SEEDS = 4, 40
+QUICK_SEEDS, SEEDS = 2, 24
 
 
 @pytest.mark.parametrize("seed", range(QUICK_SEEDS))

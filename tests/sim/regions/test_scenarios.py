@@ -1,0 +1,254 @@
+"""Single situations, in virtual time. The checker also verifies each run."""
+
+import functools
+import inspect
+
+import msgspec
+import pytest
+
+from fleettrio.config.regions import LinkSection
+from fleettrio.core.model.requests import ForgetRequested
+from fleettrio.core.model.tiers import Lane
+from fleettrio.core.model.topology import MSG
+from fleettrio.routing.status import describe_route
+from tests.sim.host import Host
+from tests.sim.regions.network import Network
+from tests.sim.run import run_world, start_workload
+from tests.sim.world import World
+from tests.support.core.builders import fleet_of
+
+PAIR = {"eu": "", "us": ""}, {("eu", "us"): 10}
+LINE = {"world": "", "eu": "world", "us": "world"}, {("eu", "world"): 10, ("us", "world"): 10}
+TRIANGLE = LINE[0], {**LINE[1], ("eu", "us"): 10}
+
+
+class Scenario(Network):
+    """Regions without random faults, and a further host, `laptop`, which starts switched off."""
+
+    def __init__(self, world, *topology, **settings):
+        super().__init__(world, *topology, others=["laptop"], **settings)
+        self.laptop = Host(world, "laptop", self.fleet)
+        self.sender = start_workload(world, [*self.values(), self.laptop])
+        self.sender.cancel_chance = 0
+        self.wait = world.pass_time
+
+    async def send(self, source, target, lifetime_s=3_600):
+        """Send from one host's operator to another's pull client."""
+        await self.sender.send(source.parties[0], target.parties[1], lifetime_s)
+        await self.wait(0.1)
+        return list(self.world.history.messages.values())[-1]
+
+    def status(self, message):
+        return next((s.state, s.reason) for s in reversed(self.world.history.statuses) if s.msg_id == message.msg_id)
+
+    async def outcome(self, message):
+        for _ in range(400):
+            if self.status(message)[0] in ("drained", "failed", "expired", "recalled"):
+                break
+            await self.wait(1)
+        return self.status(message)
+
+    async def delivers(self, source, target):
+        return (await self.outcome(await self.send(source, target)))[0] == "drained"
+
+    async def move_laptop(self, region):
+        """Switch the laptop off, and start it in `region` if one is given."""
+        self.laptop.is_off = region is None
+        if self.laptop.process:
+            self.laptop.process.die()
+        self.laptop.broker = region and region.broker
+        await self.laptop.start()
+        await self.wait(12)
+
+    def route(self, source, host):
+        route = describe_route(self[source].relay, host)
+        return route.reason, " ".join(route.path)
+
+
+def scenario(topology, **settings):
+    """Run an async test with a started `Scenario` as its first argument."""
+
+    def decorate(test):
+        def run(**arguments):
+            async def simulate(world):
+                world.has_hooks, world.faults.is_healed = False, True
+                net = Scenario(world, *topology, **settings)
+                await net.start()
+                await test(net, **arguments)
+                return net.loops
+
+            assert run_world(World(0), simulate).violations == []
+
+        run.__signature__ = inspect.signature(functools.partial(test, None))
+        return run
+
+    return decorate
+
+
+def bound_queues(region, gid):
+    return sorted(queue for queue, exchange, key in region.broker.bindings if (exchange, key) == (MSG, gid))
+
+
+@scenario(TRIANGLE, cost_aware=True)
+async def test_a_slow_link_is_avoided_within_ten_probes_and_in_order(net):
+    assert net.route("eu", "us") == ("cheapest", "eu us")
+    net.wire("eu", "us").rtt_s, reasons, sent = 0.2, [], []
+    for _ in range(10):
+        sent.append(await net.send(net["eu"], net["us"]))
+        await net.wait(4.9)
+        reasons.append(net.route("eu", "us")[0])
+    assert "switching" in reasons
+    assert net.route("eu", "us") == ("cheapest", "eu world us")
+    assert describe_route(net["eu"].relay, "us").alternative == ["eu", "us"]
+    assert {(await net.outcome(message))[0] for message in sent} == {"drained"}
+
+
+@scenario(TRIANGLE)
+async def test_a_dead_transit_relay_strands_nothing_and_no_host_goes_offline(net):
+    assert net.route("eu", "us") == ("tree", "eu world us")
+    net["world"].crash_relay(10_000)
+    message = await net.send(net["eu"], net["us"])
+    for _ in range(25):
+        await net.wait(1)
+        assert not net["eu"].sees_offline("us")
+    assert net.route("eu", "us") == ("detour", "eu us")
+    assert await net.outcome(message) == ("drained", "")
+
+
+@scenario(PAIR)
+async def test_a_slow_data_connection_causes_no_retransmission(net):
+    net.wire("eu", "us").data_delay_s = 60
+    assert await net.delivers(net["eu"], net["us"])
+    assert net.count("eu", "BATCH_POLL") > 3
+    assert (net.count("us", "BATCH_MISSING"), net.count("us", "SEND")) == (0, 1)
+
+
+@scenario(PAIR)
+async def test_both_directions_use_every_data_connection(net):
+    net["eu"].configure_links(connections=3)
+    await net.wait(2)
+    net.published.clear()
+    sent = [await net.send(net[a], net[b]) for a, b in (("eu", "us"), ("us", "eu")) * 3]
+    assert {c.index for name, c, kind in net.published if (name, c.lane, kind) == ("eu", Lane.DATA, "BATCH")} == {
+        0,
+        1,
+        2,
+    }
+    assert net["us"].relay.links.by_region["eu"].connections == (0, 1, 2)
+    assert {(await net.outcome(message))[0] for message in sent} == {"drained"}
+
+
+@scenario(LINE)
+async def test_a_backlog_waits_on_the_broker_expires_there_and_blocks_no_other_region(net):
+    net.wire("us", "world").state = "cut"
+    short, long = [await net.send(net["eu"], net["us"], seconds) for seconds in (5, 3_600)]
+    assert await net.delivers(net["eu"], net["world"])
+    assert await net.outcome(short) == ("expired", "expired")
+    net["eu"].crash_relay(1)
+    await net.wait(120)
+    assert net.route("eu", "us") == ("unreachable", "")
+    assert net["eu"].broker.queues["relay.us.data"].bodies == [long.body]
+    assert net["eu"].broker.queues["fleet.dlq"].bodies == [short.body]
+    later = await net.send(net["eu"], net["us"])
+    net.wire("us", "world").state = "up"
+    assert [await net.outcome(message) for message in (long, later)] == [("drained", "")] * 2
+
+
+@scenario(PAIR)
+async def test_a_full_inbox_is_reported_and_does_not_block_the_stream(net):
+    (name,) = bound_queues(net["us"], net["us"].parties[1].gid)
+    net["us"].broker.queues[name].force_full = True
+    assert await net.outcome(await net.send(net["eu"], net["us"])) == ("failed", "inbox-full")
+    net["us"].broker.queues[name].force_full = False
+    assert await net.delivers(net["eu"], net["us"])
+
+
+@scenario(LINE)
+async def test_a_route_longer_than_the_ttl_fails(net):
+    net["eu"].configure(ttl=1)
+    assert await net.outcome(await net.send(net["eu"], net["us"])) == ("failed", "ttl")
+    assert net["eu"].problems == ["ttl"]
+    assert await net.delivers(net["eu"], net["world"])
+
+
+@scenario(LINE)
+async def test_bindings_follow_a_host_that_moves_and_end_when_it_is_forgotten(net):
+    eu, gid = net["eu"], net.laptop.parties[1].gid
+    for name in ("us", "world"):
+        await net.move_laptop(net[name])
+        assert bound_queues(eu, gid) == [f"relay.{name}.data"]
+        assert await net.delivers(eu, net.laptop)
+    assert not net.laptop.has_clone_error
+    await net.move_laptop(None)
+    await net.wait(100)
+    assert bound_queues(eu, gid) == ["relay.world.data"]
+    await eu.process.executor.handle(ForgetRequested(eu.process.calls.new(), "laptop"))
+    await net.wait(100)
+    assert (bound_queues(eu, gid), net.route("eu", "laptop")) == ([], ("unknown-host", ""))
+
+
+@scenario(PAIR)
+async def test_messages_for_a_forgotten_region_fail_with_no_route(net):
+    eu = net["eu"]
+    net.wire("eu", "us").state = "cut"
+    message = await net.send(eu, net["us"])
+    await eu.process.executor.handle(ForgetRequested(eu.process.calls.new(), "us"))
+    assert await net.outcome(message) == ("failed", "no-route")
+    assert bound_queues(eu, "broadcast.#") == []
+
+
+@pytest.mark.parametrize("stale", ["eu", "world", "us"])
+@scenario(LINE)
+async def test_only_the_ends_of_a_route_must_trust_the_sender(net, stale):
+    await net.move_laptop(net["eu"])
+    net.world.history.has_forgery = True  # so that the checker allows a refusal
+    net[stale].relay.context.verifier.set_fleet(fleet_of(net, reporters=net))
+    expected = ("drained", "") if stale == "world" else ("failed", f"refused: unknown-host at {stale}")
+    assert await net.outcome(await net.send(net.laptop, net["us"])) == expected
+    await net.wait(12)
+    assert net[stale].problems == ["untrusted-host"]
+
+
+@scenario(PAIR)
+async def test_a_relay_whose_clock_went_back_is_accepted_after_a_restart(net):
+    net["eu"].clock.set_skew(-20_000)
+    net["eu"].crash_relay(0.1)
+    await net.wait(25)
+    assert not net["us"].sees_offline("eu")
+
+
+@scenario(PAIR)
+async def test_a_link_works_if_both_relays_connect(net):
+    net["us"].configure_links(uris=("memory:",))
+    assert await net.delivers(net["eu"], net["us"])
+    assert await net.delivers(net["us"], net["eu"])
+
+
+@scenario(TRIANGLE)
+async def test_a_cycle_of_parents_is_reported_but_causes_no_loop(net):
+    net["world"].configure(parent="us")
+    net["us"].configure(parent="eu")
+    assert await net.delivers(net["eu"], net["us"])
+    assert net["eu"].problems == ["parent-cycle"]
+
+
+def rename(region):
+    region.section = msgspec.structs.replace(region.section, name="america")
+    region.crash_relay(0.1)
+
+
+@pytest.mark.parametrize(
+    ("problem", "mistake"),
+    [
+        ("unknown-neighbour", lambda us: us.configure(link=())),
+        ("wrong-neighbour", lambda us: us.configure(link=(LinkSection(region="eu", relay="laptop"),))),
+        ("wrong-region", rename),
+        ("untrusted-relay", lambda us: us.relay.context.verifier.set_fleet(fleet_of(["eu", "us"], reporters=["us"]))),
+    ],
+)
+@scenario(PAIR)
+async def test_a_misconfigured_link_is_down_and_diagnosed(net, problem, mistake):
+    mistake(net["us"])
+    await net.wait(25)
+    assert problem in net["us"].problems
+    assert net["eu"].relay.links.costs() == {}
