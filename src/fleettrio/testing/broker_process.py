@@ -41,10 +41,11 @@ class BrokerProcess:
     Ports and data survive repeated calls of `start()` and `stop()`. `close()` stops both processes.
     """
 
-    def __init__(self, folder: Path, *, tls: bool = False, config: str = "") -> None:
+    def __init__(self, folder: Path, *, tls: bool = False, config: str = "", join: BrokerProcess | None = None) -> None:
         """Reserve ports and write the node's configuration, creating `folder` if necessary.
 
-        `tls` adds a TLS listener on a second port. `config` is appended to `rabbitmq.conf`.
+        `tls` adds a TLS listener on a second port. `config` is appended to `rabbitmq.conf`. With `join`, the node
+        joins the cluster of that node, which must be started first, and shares its port mapper and cookie.
         """
         self.folder = folder.absolute()
         self.log_path = self.folder / "broker.log"
@@ -63,6 +64,15 @@ class BrokerProcess:
         self.ca_file = self.folder / "tls" / "ca.pem"
         if tls:
             certificates.make_certificates(self.ca_file.parent, "localhost")
+        self._owns_epmd = join is None
+        if join is not None:
+            self._epmd_port = int(join.environment["ERL_EPMD_PORT"])
+            shutil.copy(join.folder / ".erlang.cookie", self.folder)
+            config += (
+                "\ncluster_formation.peer_discovery_backend = classic_config"
+                f"\ncluster_formation.classic_config.nodes.1 = {join.name}"
+                f"\ncluster_formation.classic_config.nodes.2 = {self.name}"
+            )
         self._write_files(tls, config)
 
     def _write_files(self, tls: bool, config: str) -> None:
@@ -137,9 +147,13 @@ class BrokerProcess:
             raise BrokerNodeError("the private broker is not running")
         return self._server.pid
 
+    @property
+    def is_running(self) -> bool:
+        return self._server is not None
+
     def start(self) -> None:
         """Start the node and wait until it accepts connections."""
-        if self._epmd is None:
+        if self._owns_epmd and self._epmd is None:
             self._epmd = self._spawn(["epmd", "-address", "127.0.0.1", "-port", str(self._epmd_port)])
         self._server = self._spawn([f"{self._server_folder}/rabbitmq-server"])
         self.wait_ready()
@@ -228,8 +242,11 @@ class BrokerProcess:
 def _server_folder() -> str:
     """Find the directory of the real `rabbitmq-server`.
 
-    PATH is tried last, because Debian's wrapper there switches user and runs the system's node.
+    The environment variable `RABBITMQ_SBIN` selects an installation. PATH is tried last, because Debian's wrapper there
+    switches user and runs the system's node.
     """
+    if chosen := os.environ.get("RABBITMQ_SBIN"):
+        return chosen
     for folder in _SERVER_FOLDERS:
         if os.access(f"{folder}/rabbitmq-server", os.X_OK):
             return folder
