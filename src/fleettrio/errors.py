@@ -9,6 +9,8 @@ FleetTrioError
 ├── StoreError             the store is full, corrupt, of a newer schema or locked by another daemon
 ├── SessionLost            ends one broker session; only the supervisor catches it
 │   ├── LoginRefused       the broker rejected the login; needs the operator
+│   ├── QueueUnavailable   a queue exists, but its cluster node is down
+│   ├── CallTimedOut       the broker accepted the login, but left a request unanswered
 │   └── PortRefused        the connection was refused; retried soon
 └── ProtocolMisuse         a bug in fleettrio: an event that the current state does not allow
 """
@@ -20,6 +22,7 @@ from collections.abc import Sequence
 __all__ = (
     "EXPIRED",
     "FAILED",
+    "NODE_DOWN_FIX",
     "NO_BROKER",
     "NO_DAEMON",
     "STOPPED",
@@ -27,12 +30,14 @@ __all__ = (
     "USAGE",
     "WAITING",
     "BrokerUnavailable",
+    "CallTimedOut",
     "ConfigError",
     "FleetTrioError",
     "LoginRefused",
     "MalformedEnvelope",
     "PortRefused",
     "ProtocolMisuse",
+    "QueueUnavailable",
     "SessionLost",
     "StoreError",
     "UnsupportedVersion",
@@ -44,6 +49,8 @@ USAGE, FAILED, EXPIRED, UNKNOWN, WAITING, NO_DAEMON, NO_BROKER = 2, 3, 4, 5, 6, 
 """Exit codes of the CLI. Errors returned to other clients carry the same codes."""
 STOPPED = 130
 """The exit code of a command interrupted by Ctrl-C."""
+
+NODE_DOWN_FIX = "start the broker nodes that `rabbitmqctl cluster_status` does not list as running"
 
 
 class FleetTrioError(Exception):
@@ -116,6 +123,17 @@ class LoginRefused(SessionLost):
 
 class PortRefused(SessionLost):
     """Nothing is listening on the broker's port. Retrying is cheap, so the supervisor does so quickly."""
+
+
+class QueueUnavailable(SessionLost):
+    """A classic queue's home node is down. The session stays usable for a caller that can do without the queue."""
+
+
+class CallTimedOut(SessionLost):
+    """The broker did not answer a request. In a cluster, it may be waiting for a node that is down."""
+
+    def __init__(self, message: str, *, hint: str = NODE_DOWN_FIX) -> None:
+        super().__init__(message, hint=hint)
 
 
 class ProtocolMisuse(FleetTrioError):

@@ -22,6 +22,7 @@ BENCHMARKS = {
     "latency": "fleettrio.bench.latency",
     "local": "fleettrio.bench.local",
     "scale": "fleettrio.bench.scale",
+    "failover": "fleettrio.bench.failover",
     "curve": "fleettrio.bench.curve",
     "bridge": "fleettrio.bench.bridge",
 }

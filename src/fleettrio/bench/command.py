@@ -62,6 +62,7 @@ def bench(
     latency  round-trip time of one message and its reply
     local    messages between agents on one host, without a broker
     scale    a thousand agents, many hosts and broker recovery
+    failover recovery after a node of a three-node cluster is killed
     curve    hop with varying concurrency, body size and inbox count
     bridge   envelopes through an HTTPS rendezvous, without a broker
     all      all of the above (the default; slow)

@@ -41,6 +41,7 @@ from typing import Any, TypeVar, cast
 
 import aio_pika.connection
 import aiormq
+import msgspec
 import trio
 import trio_asyncio
 from aiormq.channel import Channel
@@ -62,12 +63,20 @@ from fleettrio.broker.library_compat import (
     translate_connect_errors,
 )
 from fleettrio.broker.login import Address, Failover, tls_context
-from fleettrio.broker.port import BrokerSession, Lanes, LinkBlocked, LinkUnblocked, SessionEvent, Traffic
+from fleettrio.broker.port import (
+    BrokerSession,
+    ConsumerLocked,
+    Lanes,
+    LinkBlocked,
+    LinkUnblocked,
+    SessionEvent,
+    Traffic,
+)
 from fleettrio.broker.session import AmqpSession
 from fleettrio.broker.standard_path import StandardChannel, discard_result
 from fleettrio.broker.streams import ABORT_S, Streams
 from fleettrio.config.broker import BrokerSettings
-from fleettrio.errors import ProtocolMisuse, SessionLost
+from fleettrio.errors import CallTimedOut, ConfigError, ProtocolMisuse, QueueUnavailable, SessionLost
 from fleettrio.ids import Seconds
 
 __all__ = ("FAST_PATH_DISABLED", "open_adapter", "open_lanes", "open_session", "open_topology_channel")
@@ -79,6 +88,7 @@ FAST_PATH_DISABLED = "the configuration sets fast_lane = false"
 _CALLBACKS_PER_TURN = 256
 """Maximum number of ready asyncio callbacks to run before yielding to other Trio tasks."""
 _MAX_CALL_LIMITS = 8
+_PROBE_LIMIT_S = 1.5
 _FLUSH_S, _CLOSE_S = 0.3, 1.2
 """Timeouts of the first two closing steps. With the third, `ABORT_S`, they total less than two seconds."""
 
@@ -140,7 +150,7 @@ class _Link:
     ) -> None:
         self.loop = loop
         self._role = role
-        self._address = address
+        self.address = address
         self._heartbeat_s = settings.heartbeat_s
         self._call_limit_s = settings.call_limit_s
         self._max_call_s = math.inf
@@ -182,7 +192,7 @@ class _Link:
         return cast(Connection, self._pika.transport.connection)
 
     async def aio_connect(self) -> None:
-        address = self._address
+        address = self.address
         url = aio_pika.connection.make_url(
             host=address.host,
             port=address.port,
@@ -243,7 +253,7 @@ class _Link:
         try:
             return await self._wait_for_reply(self.spawn(coroutine, self._calling))
         except trio.TooSlowError:
-            lost = SessionLost(f"{what}: the broker did not answer within {self._call_limit_s:g} s")
+            lost: SessionLost = CallTimedOut(f"{what}: the broker did not answer within {self._call_limit_s:g} s")
         except tuple(REFUSALS) as error:
             raise Refused(REFUSALS[type(error)], describe_error(error)) from error
         except (*FAILURES, asyncio.CancelledError) as error:
@@ -390,7 +400,11 @@ async def open_lanes(settings: BrokerSettings, epoch: int) -> AsyncIterator[Lane
 @contextlib.asynccontextmanager
 async def _open_sessions(settings: BrokerSettings, *epochs: int) -> AsyncIterator[list[AmqpSession]]:
     links = await _connect(settings, *epochs)
-    sessions = [AmqpSession(*each) for each in zip(links[::2], links[1::2], epochs, strict=True)]
+    probe = functools.partial(_probe_queue, settings)
+    sessions = [
+        AmqpSession(*each, queue_type=settings.queue_type, probe=probe)
+        for each in zip(links[::2], links[1::2], epochs, strict=True)
+    ]
     for session in sessions[1:]:
         links[1].limit_calls()
         session.declare_through(links[1])
@@ -401,6 +415,8 @@ async def _open_sessions(settings: BrokerSettings, *epochs: int) -> AsyncIterato
     finally:
         for session in sessions:
             session.mark_closed()
+            if session.timed_out:
+                _ADAPTER.get().brokers.avoid(settings, links[0].address)
         await _close(links)
         for session in sessions:
             session.abandon_pending()
@@ -414,9 +430,24 @@ async def open_topology_channel(settings: BrokerSettings) -> AsyncIterator[Topol
     """
     links = await _connect(settings, 0)
     try:
-        yield TopologyChannel(links[0])
+        yield TopologyChannel(links[0], settings.queue_type)
     finally:
         await _close(links)
+
+
+async def _probe_queue(settings: BrokerSettings, queue: str) -> str:
+    """Return the reason why `queue` is unavailable, or an empty string if that cannot be shown.
+
+    This connects separately, because RabbitMQ 4.2 blocks for a minute on such a queue, which would end a session.
+    """
+    with contextlib.suppress(SessionLost, ConsumerLocked, ConfigError):
+        async with open_topology_channel(msgspec.structs.replace(settings, call_limit_s=_PROBE_LIMIT_S)) as setup:
+            await setup.open()  # a timeout here means a slow link, and says nothing about the queue
+            try:
+                await setup.counts(queue)
+            except (QueueUnavailable, CallTimedOut) as error:
+                return str(error.__cause__ or error)
+    return ""
 
 
 async def _connect(settings: BrokerSettings, *epochs: int) -> list[_Link]:

@@ -17,12 +17,18 @@ import trio
 
 from fleettrio.broker.connection import AmqpChannel, Link, Refused
 from fleettrio.broker.port import ConsumerLocked, QueueMismatch
+from fleettrio.config.broker import QueueType
 from fleettrio.core.model.topology import Binding, Exchange, Queue
-from fleettrio.errors import SessionLost
+from fleettrio.errors import QueueUnavailable, SessionLost
 
-__all__ = ("Inspection", "ResourceState", "TopologyChannel", "translate_refusal")
+__all__ = ("Inspection", "QueueCounts", "ResourceState", "TopologyChannel", "close_channel", "translate_refusal")
 
 ACCESS_REFUSED, NOT_FOUND, LOCKED, MISMATCH = 403, 404, 405, 406
+
+_NODE_DOWN = ("is down or inaccessible", "due to timeout")
+"""RabbitMQ sends 404 both for a missing queue and for one whose node is down. Only its text differs."""
+_TYPE_ARGUMENTS = ("'x-queue-type'", "'x-single-active-consumer'", "'x-delivery-limit'")
+"""The arguments in which the queue types differ. The broker names only the first difference that it finds."""
 
 
 class ResourceState(enum.StrEnum):
@@ -31,6 +37,8 @@ class ResourceState(enum.StrEnum):
     OK = "ok"
     MISSING = "missing"
     DIFFERS = "differs"
+    UNAVAILABLE = "unavailable"
+    """The queue's cluster node is down."""
     HIDDEN = "cannot tell"
     """The resource exists, but this user lacks the permission needed to compare it."""
 
@@ -42,26 +50,39 @@ class Inspection(msgspec.Struct, frozen=True):
     detail: str = ""
 
 
+class QueueCounts(msgspec.Struct, frozen=True):
+    """The numbers of a queue's ready messages and of its consumers."""
+
+    ready: int
+    consumers: int
+
+
 class TopologyChannel:
     """Manages exchanges, queues and bindings on a dedicated channel. Exclusive queues belong to `link`."""
 
-    def __init__(self, link: Link) -> None:
+    def __init__(self, link: Link, queue_type: QueueType = "classic") -> None:
+        self._queue_type = queue_type
         self._link = link
         self._channel: AmqpChannel | None = None
         self._lock = trio.Lock()
 
+    async def open(self) -> AmqpChannel:
+        """Return the channel, opening it if necessary. Every other method does this itself."""
+        if self._channel is None or self._channel.is_closed:
+            self._channel = await self._link.open_channel()
+        return self._channel
+
     async def _call(self, what: str, method: str, **arguments: Any) -> Any:
         async with self._lock:
-            if self._channel is None or self._channel.is_closed:
-                self._channel = await self._link.open_channel()
-            return await self._channel.call(what, method, **arguments)
+            channel = await self.open()
+            return await channel.call(what, method, **arguments)
 
     async def _call_if_exists(self, what: str, method: str, **arguments: Any) -> Any | None:
         """Call `method` and return the reply, or None if the resource does not exist."""
         try:
             return await self._call(what, method, **arguments)
         except Refused as refused:
-            if refused.code == NOT_FOUND:
+            if refused.code == NOT_FOUND and not _is_node_down(refused):
                 return None
             raise
 
@@ -87,14 +108,16 @@ class TopologyChannel:
             arguments: dict[str, Any] = _exchange_arguments(resource)
         else:
             what, method, name = f"queue {resource.name}", "queue_declare", {"queue": resource.name}
-            arguments = _queue_arguments(resource)
+            arguments = _queue_arguments(resource.of_type(self._queue_type))
         try:
             if await self._call_if_exists(what, method, **name, passive=True) is None:
                 return Inspection(ResourceState.MISSING)
             await self._call(what, method, **name, **arguments)
         except Refused as refused:
             if refused.code == MISMATCH:
-                return Inspection(ResourceState.DIFFERS, str(refused))
+                return Inspection(ResourceState.DIFFERS, _describe_mismatch(refused))
+            if _is_node_down(refused):
+                return Inspection(ResourceState.UNAVAILABLE, str(refused))
             if refused.code == ACCESS_REFUSED:
                 return Inspection(ResourceState.HIDDEN, "this user lacks the configure permission needed to compare it")
             return Inspection(ResourceState.HIDDEN, str(refused))
@@ -114,7 +137,9 @@ class TopologyChannel:
                 and await self._call_if_exists(what, "queue_declare", queue=queue.name, passive=True) is not None
             ):
                 return
-            await self._call(what, "queue_declare", queue=queue.name, **_queue_arguments(queue))
+            await self._call(
+                what, "queue_declare", queue=queue.name, **_queue_arguments(queue.of_type(self._queue_type))
+            )
 
     async def _bind(self, binding: Binding) -> None:
         what = f"binding of {binding.queue} to {binding.exchange}"
@@ -123,7 +148,7 @@ class TopologyChannel:
                 await self._call(what, "queue_bind", **_binding_arguments(binding))
             except Refused as refused:
                 # A user who may not bind a shared queue did not create it, and its creator has already bound it.
-                if not (binding.shared and refused.code == ACCESS_REFUSED):
+                if not (binding.shared and (refused.code == ACCESS_REFUSED or _is_node_down(refused))):
                     raise
 
     async def unbind(self, bindings: Sequence[Binding]) -> None:
@@ -133,12 +158,12 @@ class TopologyChannel:
             with translate_refusal(what, binding.queue):
                 await self._call_if_exists(what, "queue_unbind", **_binding_arguments(binding))
 
-    async def message_count(self, queue: str) -> int | None:
-        """See `BrokerSession.message_count`."""
+    async def counts(self, queue: str) -> QueueCounts | None:
+        """Return the counts of `queue`, or None if it does not exist."""
         what = f"queue {queue}"
         with translate_refusal(what, queue):
             reply = await self._call_if_exists(what, "queue_declare", queue=queue, passive=True)
-        return None if reply is None else int(reply.message_count)
+        return None if reply is None else QueueCounts(reply.message_count, reply.consumer_count)
 
     async def delete_queue(self, queue: str, *, if_empty: bool) -> bool:
         """See `BrokerSession.delete_queue`."""
@@ -151,6 +176,23 @@ class TopologyChannel:
                     return False
                 raise
         return True
+
+
+async def close_channel(channel: AmqpChannel | None, what: str) -> None:
+    """Close a channel if it is open, which requeues its unacknowledged deliveries."""
+    if channel is not None and not channel.is_closed:
+        with contextlib.suppress(Refused):  # it has closed in the meantime
+            await channel.call(what, "close")
+
+
+def _is_node_down(refused: Refused) -> bool:
+    return refused.code == NOT_FOUND and any(text in str(refused) for text in _NODE_DOWN)
+
+
+def _describe_mismatch(refused: Refused) -> str:
+    if any(argument in str(refused) for argument in _TYPE_ARGUMENTS):
+        return f"its type does not match the queue_type setting ({refused})"
+    return str(refused)
 
 
 def _exchange_arguments(exchange: Exchange) -> dict[str, Any]:
@@ -181,7 +223,9 @@ def translate_refusal(what: str, queue: str) -> Iterator[None]:
             in_use = refused.code == LOCKED or "in exclusive use" in str(refused)
             raise ConsumerLocked(f"{what}: {refused}", queue=queue, in_use=in_use) from refused
         if refused.code == MISMATCH:
-            raise QueueMismatch(f"{what}: {refused}") from refused
+            raise QueueMismatch(f"{what}: {_describe_mismatch(refused)}") from refused
+        if _is_node_down(refused):
+            raise QueueUnavailable(f"a cluster node is down: {refused}") from refused
         raise SessionLost(f"{what}: {refused}") from refused
 
 
@@ -191,6 +235,8 @@ def _translate_shared_refusal(what: str) -> Iterator[None]:
     try:
         yield
     except Refused as refused:
+        if _is_node_down(refused):
+            return  # the queue exists, and messages flow without it
         if refused.code == MISMATCH:
             raise QueueMismatch(f"{what}: {refused}") from refused
         raise SessionLost(

@@ -147,6 +147,12 @@ class Failover:
     def __init__(self) -> None:
         self._last_good: dict[tuple[str, ...], int] = {}
 
+    def avoid(self, settings: BrokerSettings, address: Address) -> None:
+        """Try `address` last next time. A node that is cut off from its cluster may accept logins but serve nothing."""
+        for index, parts in enumerate(map(urlsplit, settings.uris)):
+            if (parts.hostname, parts.port or _PORTS[parts.scheme]) == (address.host, address.port):
+                self._last_good[settings.uris] = (index + 1) % len(settings.uris)
+
     async def connect_any(self, settings: BrokerSettings, connect: Callable[[Address], Awaitable[T]]) -> T:
         """Call `connect` for each broker in `settings.uris` until it succeeds, and return its result.
 

@@ -17,7 +17,7 @@ from typing import NamedTuple, Protocol
 import msgspec
 import trio
 
-from fleettrio.config.broker import BrokerSettings
+from fleettrio.config.broker import BrokerSettings, QueueType
 from fleettrio.core.model.topology import Binding, Exchange, Queue
 from fleettrio.errors import LoginRefused
 from fleettrio.ids import Seconds, Tag
@@ -52,6 +52,8 @@ class PublishStatus(enum.StrEnum):
     CONFIRMED = "confirmed"
     UNROUTABLE = "unroutable"
     NACKED = "nacked"
+    UNAVAILABLE = "queue-unavailable"
+    """Not enqueued, because the cluster node of `RawPublish.queue` is down."""
     UNKNOWN = "outcome-unknown"
 
 
@@ -79,6 +81,8 @@ class RawPublish(msgspec.Struct, frozen=True, gc=False):
     content_type: str
     headers: Mapping[str, bytes | str]
     body: bytes
+    queue: str = ""
+    """The queue that should receive it, if known. It is checked if the broker refuses the message."""
 
 
 class PublishResult(msgspec.Struct, frozen=True, gc=False):
@@ -148,6 +152,8 @@ class BrokerSession(Protocol):
     """
 
     epoch: int
+    queue_type: QueueType
+    """The type with which durable queues are declared (`Queue.of_type`)."""
     results: trio.MemoryReceiveChannel[list[PublishResult]]
     events: trio.MemoryReceiveChannel[SessionEvent]
 
@@ -183,7 +189,10 @@ class BrokerSession(Protocol):
         """Start consuming `queue` on a dedicated AMQP channel. Raises `ConsumerLocked` or `SessionLost`."""
 
     async def stop_consuming(self, queue: str, *, requeue: Sequence[Tag] = ()) -> None:
-        """Cancel the consumer of `queue`, if any, then requeue the deliveries in `requeue` in order."""
+        """Cancel the consumer of `queue`, if any, then requeue the deliveries in `requeue` in order.
+
+        With quorum queues, requeuing any delivery requeues all that are unsettled.
+        """
 
     async def unbind(self, bindings: Sequence[Binding]) -> None:
         """Remove the bindings, ignoring any that do not exist."""
@@ -195,7 +204,7 @@ class BrokerSession(Protocol):
         """Delete a queue, after all earlier acks and rejects. Return False if `if_empty` is set and it has messages.
 
         The broker does not count unacknowledged deliveries and deletes them with the queue, so ack or reject them first
-        (see `unacked_count`).
+        (see `unacked_count`). With quorum queues, `if_empty` is not atomic, so also unbind the queue first.
         """
 
     async def message_count(self, queue: str) -> int | None:
@@ -205,14 +214,15 @@ class BrokerSession(Protocol):
         """Fetch the first ready message in `queue` without a consumer, or return None if there is none.
 
         The message can be acked or rejected until `release(queue)` is called or the session ends. Remaining messages
-        are then requeued in order and marked as redelivered. Use this to browse a queue, from one task at a time.
+        are then requeued and marked as redelivered, in order unless it is a quorum queue. Use this to browse a queue,
+        from one task at a time.
 
         Raises `ConsumerLocked` (403, 405) or `SessionLost`, the latter also if the queue does not exist (check with
         `message_count`). Cancellation is deferred until the broker replies.
         """
 
     async def release(self, queue: str) -> None:
-        """Requeue any messages that `get` fetched from `queue` and that were neither acked nor rejected."""
+        """Requeue all unsettled messages of `queue`, whether fetched or delivered, and end its consumer, if any."""
 
     def ack(self, tag: Tag) -> None:
         """Acknowledge a delivery. A tag from another epoch is ignored: the broker has requeued that delivery."""
@@ -228,7 +238,10 @@ class BrokerSession(Protocol):
         """
 
     async def run_until_lost(self) -> None:
-        """Wait until either connection is lost, then raise `SessionLost` with the reason."""
+        """Wait until either connection is lost, then raise `SessionLost` with the reason.
+
+        Keep this running while publishing: it also retries and diagnoses refusals (`fleettrio.broker.publisher`).
+        """
 
 
 class Lanes(NamedTuple):

@@ -16,19 +16,21 @@ from collections.abc import Iterator, Sequence
 
 import trio
 
+from fleettrio.broker import quorum
 from fleettrio.broker.connection import AmqpChannel, Link, Refused
-from fleettrio.broker.declare import MISMATCH, TopologyChannel, translate_refusal
+from fleettrio.broker.declare import MISMATCH, TopologyChannel, close_channel, translate_refusal
 from fleettrio.broker.port import (
     ConsumerCancelled,
     PublishResult,
-    PublishStatus,
     RawDelivery,
     RawPublish,
     SessionEvent,
     Traffic,
 )
+from fleettrio.broker.publisher import QueueProbe, SessionPublisher
+from fleettrio.config.broker import QueueType
 from fleettrio.core.model.topology import Binding, Exchange, Queue
-from fleettrio.errors import ProtocolMisuse, SessionLost
+from fleettrio.errors import CallTimedOut, ProtocolMisuse, SessionLost
 from fleettrio.ids import Seconds, Tag
 
 __all__ = ("CLOSED", "QUEUE_DELETED", "AmqpSession")
@@ -51,12 +53,25 @@ class _Consumer:
         """The consumer tag, or empty while the queue is not being consumed."""
         self.ended_early = ""
         """The reason, if the broker ended the consumer before the call that started it returned."""
+        self.deliveries: trio.MemorySendChannel[list[RawDelivery]] | None = None
+        self.paused_tag = ""
+        """The tag of a quorum queue's consumer that has been stopped without telling the broker."""
+        self.withheld: list[RawDelivery] = []
+        """What the broker has delivered to that consumer since then. The prefetch limits it."""
 
 
 class AmqpSession:
     """An implementation of `fleettrio.broker.port.BrokerSession` on two `Link` connections."""
 
-    def __init__(self, publishing: Link, consuming: Link, epoch: int) -> None:
+    def __init__(
+        self,
+        publishing: Link,
+        consuming: Link,
+        epoch: int,
+        *,
+        queue_type: QueueType = "classic",
+        probe: QueueProbe | None = None,
+    ) -> None:
         self.epoch = epoch
         self._publishing = publishing
         self._consuming = self._declaring = consuming
@@ -65,8 +80,13 @@ class AmqpSession:
         self._lost = trio.Event()
         self._error: Exception = SessionLost("the session has not started")
         self._idle_setups: list[TopologyChannel] = []
-        self._publish_channel: AmqpChannel | None = None
-        self._pending_ids: set[int] = set()
+        self.queue_type = queue_type
+        self._is_quorum = queue_type == "quorum"
+        self._publisher = SessionPublisher(
+            publishing, self._on_results, self._fail, retries_nacks=self._is_quorum, probe=probe
+        )
+        self._running = trio.Lock()
+        self._run_scope = trio.CancelScope()
         self._consumers: dict[str, _Consumer] = {}
         self._browsed: dict[str, AmqpChannel] = {}
         self._browsing = trio.Lock()
@@ -78,9 +98,7 @@ class AmqpSession:
         """Watch both connections and open the publishing channel. Raises `SessionLost`."""
         for link in (self._publishing, self._consuming):
             link.watch(self._fail, self._emit)
-        self._publish_channel = await self._publishing.open_channel(
-            on_results=self._on_results, on_closed=self._publish_closed
-        )
+        await self._publisher.start()
 
     def mark_closed(self) -> None:
         """Mark the session as closed, so that closing its connections is not reported as a failure."""
@@ -88,7 +106,12 @@ class AmqpSession:
 
     def abandon_pending(self) -> None:
         """Report every pending publish as `UNKNOWN`. Call this once the connections are closed."""
-        self._report_unknown(list(self._pending_ids), "the session ended before the broker confirmed")
+        self._publisher.abandon_pending()
+
+    @property
+    def timed_out(self) -> bool:
+        """Whether the session ended because the broker left a request unanswered."""
+        return isinstance(self._error, CallTimedOut)
 
     @property
     def io_path(self) -> tuple[str, str]:
@@ -104,13 +127,18 @@ class AmqpSession:
         return Traffic(out.sent, out.unsent, min(out.silent_since, back.silent_since))
 
     async def run_until_lost(self) -> None:
-        await self._lost.wait()
+        async with self._running:
+            if not self._lost.is_set():
+                with trio.CancelScope() as self._run_scope:
+                    await self._publisher.run()
         raise self._error
 
     def _fail(self, error: Exception) -> None:
         if not self._lost.is_set():
             self._error = error
             self._lost.set()
+            self._publisher.stop(str(error))
+            self._run_scope.cancel()
 
     def _emit(self, event: SessionEvent) -> None:
         try:
@@ -127,7 +155,7 @@ class AmqpSession:
     @contextlib.contextmanager
     def _setup(self) -> Iterator[TopologyChannel]:
         """Borrow an idle `TopologyChannel` or create one, so that concurrent declarations do not block each other."""
-        setup = self._idle_setups.pop() if self._idle_setups else TopologyChannel(self._declaring)
+        setup = self._idle_setups.pop() if self._idle_setups else TopologyChannel(self._declaring, self.queue_type)
         try:
             yield setup
         finally:
@@ -145,12 +173,20 @@ class AmqpSession:
 
     async def message_count(self, queue: str) -> int | None:
         with self._setup() as setup:
-            return await setup.message_count(queue)
+            counts = await setup.counts(queue)
+        return None if counts is None else counts.ready
 
     async def delete_queue(self, queue: str, *, if_empty: bool = True) -> bool:
         consumer = self._consumers.get(queue)
         if consumer is not None and consumer.tag:
             raise ProtocolMisuse(f"cannot delete queue {queue} while consuming it; call stop_consuming() first")
+        if if_empty and self._is_quorum:
+            if self.unacked_count(queue):
+                return False
+            await self.release(queue)
+            with self._setup() as setup:
+                is_empty = await quorum.is_empty(self._consuming, setup, queue)
+                return is_empty and await setup.delete_queue(queue, if_empty=False)
         channel = consumer.channel if consumer is not None else None
         if channel is None or channel.is_closed:
             with self._setup() as setup:
@@ -181,7 +217,17 @@ class AmqpSession:
         consumer = self._consumers.setdefault(queue, _Consumer(queue))
         if consumer.tag:
             raise ProtocolMisuse(f"queue {queue} is already being consumed")
+        consumer.deliveries = deliveries
+        if consumer.paused_tag:
+            consumer.tag, consumer.paused_tag = consumer.paused_tag, ""
+            withheld, consumer.withheld = consumer.withheld, []
+            if withheld:
+                self._deliver(consumer, withheld)
+            return
         if consumer.channel is None or consumer.channel.is_closed:
+            if exclusive and self._is_quorum:
+                with self._setup() as setup:
+                    await quorum.require_unused(setup, queue)
             consumer.channel = await self._consuming.open_channel(
                 on_closed=functools.partial(self._channel_closed, consumer),
                 on_cancelled=functools.partial(self._on_consumer_ended, consumer, QUEUE_DELETED),
@@ -194,15 +240,20 @@ class AmqpSession:
                 queue,
                 prefetch=prefetch,
                 exclusive=exclusive,
-                deliver=functools.partial(self._deliver, deliveries),
+                deliver=functools.partial(self._deliver, consumer),
             )
         if consumer.ended_early:
             self._on_consumer_ended(consumer, consumer.ended_early)
 
-    def _deliver(self, deliveries: trio.MemorySendChannel[list[RawDelivery]], batch: list[RawDelivery]) -> None:
+    def _deliver(self, consumer: _Consumer, batch: list[RawDelivery]) -> None:
+        if consumer.deliveries is None or batch[0].tag.channel not in self._unacked:
+            return  # the channel is closing, so the broker requeues these deliveries
+        if consumer.paused_tag:
+            consumer.withheld += batch
+            return
         self._unacked[batch[0].tag.channel] += len(batch)
         try:
-            deliveries.send_nowait(batch)
+            consumer.deliveries.send_nowait(batch)
         except (trio.BrokenResourceError, trio.ClosedResourceError):
             return  # the receiver is gone; the broker requeues these deliveries when the channel closes
         except trio.WouldBlock:
@@ -216,6 +267,7 @@ class AmqpSession:
 
     def _on_consumer_ended(self, consumer: _Consumer, reason: str) -> None:
         """Report that the broker ended a consumer, unless the whole connection was lost."""
+        consumer.paused_tag, consumer.withheld = "", []
         if self._lost.is_set() or self._consuming.is_closed:
             consumer.tag = ""
         elif consumer.tag:
@@ -230,6 +282,13 @@ class AmqpSession:
             return
         channel, tag = consumer.channel, consumer.tag
         consumer.tag = ""
+        if self._is_quorum:
+            # Basic.Cancel would reorder the deliveries that are under way. Closing the channel does not, but must
+            # wait while the caller has deliveries to settle.
+            consumer.paused_tag = consumer.paused_tag or tag
+            if requeue or not self.unacked_count(queue):
+                await self.release(queue)
+            return
         if tag:
             # A refusal means that the channel has closed, which also ends the consumer and requeues its deliveries.
             with contextlib.suppress(Refused):
@@ -256,10 +315,10 @@ class AmqpSession:
             return await channel.get(queue)
 
     async def release(self, queue: str) -> None:
-        channel = self._browsed.pop(queue, None)
-        if channel is not None and not channel.is_closed:
-            with contextlib.suppress(Refused):  # the channel has already closed, which requeues the messages
-                await channel.call(f"channel of {queue}", "close")
+        await close_channel(self._browsed.pop(queue, None), f"channel of {queue}")
+        if (consumer := self._consumers.pop(queue, None)) is not None:
+            consumer.deliveries, consumer.tag = None, ""
+            await close_channel(consumer.channel, f"channel of {queue}")
 
     def _browsing_ended(self, channel: AmqpChannel, _error: str) -> None:
         self._channels.pop(channel.serial, None)
@@ -288,28 +347,10 @@ class AmqpSession:
     # Publishing
 
     def publish(self, messages: Sequence[RawPublish]) -> None:
-        ids = [message.id for message in messages]
-        if len(set(ids)) < len(ids) or not self._pending_ids.isdisjoint(ids):
-            raise ProtocolMisuse(f"a publish id is repeated or already pending: {ids}")
-        self._pending_ids.update(ids)
-        if self._lost.is_set() or self._publish_channel is None:
-            self._report_unknown(ids, f"not sent: {self._error}")
-        else:
-            self._publish_channel.publish(messages)
+        self._publisher.publish(messages)
 
-    def _report_unknown(self, ids: Sequence[int], reason: str) -> None:
-        self._on_results([PublishResult(publish_id, PublishStatus.UNKNOWN, reason) for publish_id in ids])
-
-    def _on_results(self, results: Sequence[PublishResult]) -> None:
-        """Report the results of pending publishes, and ignore late results for those that already have one."""
-        pending = [result for result in results if result.id in self._pending_ids]
-        if not pending:
-            return
-        self._pending_ids.difference_update([result.id for result in pending])
+    def _on_results(self, results: list[PublishResult]) -> None:
         try:
-            self._send_results.send_nowait(pending)
+            self._send_results.send_nowait(results)
         except trio.WouldBlock:
             self._fail(ProtocolMisuse(f"publish results are not being read: {_RESULT_CAPACITY} batches are queued"))
-
-    def _publish_closed(self, _channel: AmqpChannel, reason: str) -> None:
-        self._fail(SessionLost(f"the publishing channel was closed: {reason}"))

@@ -23,7 +23,7 @@ from fleettrio.identity.keys import (
     read_pin,
     write_pin,
 )
-from fleettrio.identity.private_files import read_private, write_private
+from fleettrio.identity.private_files import FLEET_FILE_LIMIT, read_private, write_private
 from fleettrio.ids import FleetId, HostId
 from fleettrio.wire.fleet import Fleet, solo_fleet
 from fleettrio.wire.fleetfile import read_fleet
@@ -87,7 +87,7 @@ def find_identity(paths: Paths, config: Config) -> Identity | None:
 
 def load_fleet(paths: Paths) -> Fleet | None:
     """Return the fleet that this host has joined, if any. Raise `ConfigError` unless the pinned owner signed it."""
-    data = read_private(paths.fleet_file)
+    data = read_private(paths.fleet_file, FLEET_FILE_LIMIT)
     if data is None:
         return None
     pin = read_pin(paths)

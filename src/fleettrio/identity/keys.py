@@ -14,7 +14,7 @@ from nacl.signing import SigningKey
 
 from fleettrio.config.paths import Paths
 from fleettrio.errors import ConfigError
-from fleettrio.identity.private_files import make_private_folder, read_private, write_private
+from fleettrio.identity.private_files import FLEET_FILE_LIMIT, make_private_folder, read_private, write_private
 from fleettrio.ids import FleetId, HostId
 from fleettrio.wire.fleet import Fleet, HostKey
 from fleettrio.wire.gids import solo_fleet_id
@@ -91,7 +91,7 @@ def rename_host(paths: Paths, host: HostId) -> HostKeyFile:
     key = read_host_key(paths)
     if key is None or key.host == host:
         return make_host_key(paths, host)
-    if paths.store.exists() or read_private(paths.fleet_file) is not None:
+    if paths.store.exists() or read_private(paths.fleet_file, FLEET_FILE_LIMIT) is not None:
         raise ConfigError(
             [f"this home is already in use as host {key.host!r}, and a host id cannot be changed"],
             hint=f"omit --host to continue as {key.host!r}, or use another FLEETTRIO_HOME for another host",

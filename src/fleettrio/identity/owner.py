@@ -8,7 +8,7 @@ from fleettrio.config.paths import Paths
 from fleettrio.errors import ConfigError
 from fleettrio.identity.host import load_fleet
 from fleettrio.identity.keys import OwnerKeyFile, make_owner_key, public_key, read_host_key, read_owner_key, write_pin
-from fleettrio.identity.private_files import read_private, write_private
+from fleettrio.identity.private_files import FLEET_FILE_LIMIT, read_private, write_private
 from fleettrio.ids import FleetId, HostId, WallMs
 from fleettrio.wire.fleet import DEFAULT_GRANTS, Fleet, FleetHost, HostKey
 from fleettrio.wire.fleetfile import sign_fleet
@@ -21,7 +21,7 @@ FLEET_LIFE_MS = 365 * 24 * 60 * 60 * 1000
 
 def create_fleet(paths: Paths, fleet_id: FleetId, now: WallMs) -> Fleet:
     """Create an owner key and revision 1 of a fleet whose only member is this host, with the `report` grant."""
-    if read_private(paths.fleet_file) is not None:
+    if read_private(paths.fleet_file, FLEET_FILE_LIMIT) is not None:
         raise ConfigError([f"this host is already in a fleet ({paths.fleet_file})"], hint="fleettrio host list")
     key = read_host_key(paths)
     if key is None:

@@ -16,8 +16,9 @@ from pathlib import Path
 from fleettrio.errors import ConfigError
 from fleettrio.files import sync_folder
 
-__all__ = ("make_private_folder", "private_problem", "read_private", "write_private")
+__all__ = ("FLEET_FILE_LIMIT", "make_private_folder", "private_problem", "read_private", "write_private")
 
+FLEET_FILE_LIMIT = 1024 * 1024
 READ_LIMIT = 64 * 1024
 """In bytes; far more than any private file that fleettrio reads."""
 
@@ -64,7 +65,7 @@ def private_problem(path: Path) -> tuple[str, str] | None:
     return None
 
 
-def read_private(path: Path) -> bytes | None:
+def read_private(path: Path, limit: int = READ_LIMIT) -> bytes | None:
     """Return the file's contents, or None if it is missing. Raise `ConfigError` for loose modes and symlinks."""
     if not os.path.lexists(path):
         return None
@@ -74,11 +75,11 @@ def read_private(path: Path) -> bytes | None:
     try:
         # O_NOFOLLOW, because the file may have been replaced since the check.
         with open(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC), "rb") as file:
-            data = file.read(READ_LIMIT + 1)
+            data = file.read(limit + 1)
     except OSError as error:
         raise ConfigError([f"{path} cannot be read: {error.strerror}"]) from error
-    if len(data) > READ_LIMIT:
-        raise ConfigError([f"{path} is larger than the limit of {READ_LIMIT} bytes"])
+    if len(data) > limit:
+        raise ConfigError([f"{path} is larger than the limit of {limit} bytes"])
     return data
 
 

@@ -133,6 +133,8 @@ class SessionPorts(msgspec.Struct, frozen=True):
     end: Callable[[str], None]
     dead_letters_denied: bool = False
     """This host has the `report` grant, but its broker login may not read the dead-letter queue."""
+    dead_letters_error: str = ""
+    """The broker's explanation, if the cluster node of the dead-letter queue is down."""
 
     @property
     def broker(self) -> BrokerSession:

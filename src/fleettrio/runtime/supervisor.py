@@ -13,7 +13,7 @@ import trio
 
 from fleettrio.broker.port import ConsumerLocked, QueueMismatch, is_login_refused
 from fleettrio.core.model.events import CloseCause, SessionClosed
-from fleettrio.errors import ConfigError, PortRefused, SessionLost, first_of
+from fleettrio.errors import CallTimedOut, ConfigError, PortRefused, QueueUnavailable, SessionLost, first_of
 from fleettrio.observe import get_logger
 from fleettrio.runtime.session import Session, run_session
 
@@ -62,6 +62,10 @@ def close_cause(error: BaseException) -> CloseCause:
     """Classify the error that ended a session."""
     if isinstance(error, ConsumerLocked) and error.in_use:
         return "host-id-in-use"  # a locked inbox does not end the session, so this is one of the host's own queues
+    if isinstance(error, QueueUnavailable | CallTimedOut):
+        return "queue-unavailable"
+    if isinstance(error, QueueMismatch):
+        return "queue-mismatch"
     return "login-refused" if is_login_refused(error) else ""
 
 

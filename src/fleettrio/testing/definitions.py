@@ -11,6 +11,7 @@ import secrets
 from collections.abc import Mapping
 from typing import Any
 
+from fleettrio.config.broker import QueueType
 from fleettrio.core.model.topology import (
     COORDINATOR_EXCHANGES,
     EXCHANGES,
@@ -31,6 +32,7 @@ def definitions(
     reporter: str = "",
     admin: str = "",
     coord_ids: Mapping[str, str] | None = None,
+    queue_type: QueueType = "classic",
 ) -> dict[str, Any]:
     """Build definitions in RabbitMQ's import format.
 
@@ -68,7 +70,13 @@ def definitions(
             for e in (EXCHANGES if coord_ids is None else COORDINATOR_EXCHANGES)
         ],
         "queues": [
-            {"name": q.name, "vhost": vhost, "durable": q.durable, **_FIXED, "arguments": dict(q.arguments)}
+            {
+                "name": q.name,
+                "vhost": vhost,
+                "durable": q.durable,
+                **_FIXED,
+                "arguments": dict(q.of_type(queue_type).arguments),
+            }
             for q in queues
         ],
         "bindings": [

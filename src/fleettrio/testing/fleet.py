@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Self
 
 from fleettrio.clock import SystemClock
+from fleettrio.config.broker import QueueType
 from fleettrio.identity.host import import_fleet
 from fleettrio.identity.keys import make_host_key, make_operator_token, public_key
 from fleettrio.identity.owner import add_host, create_fleet
@@ -36,6 +37,7 @@ class Fleet:
         *names: str,
         fleet_id: str = "test",
         later: Sequence[str] = (),
+        queue_type: QueueType = "classic",
         more: str = "[timers]\nbeat_s = 0.5\n",
         env: Mapping[str, str] | None = None,
         port: int = 0,
@@ -54,6 +56,7 @@ class Fleet:
         base = {**clean_environment(), "TMUX_TMPDIR": str(self.folder), "FLEETTRIO_LIMITS_DEATHS": "0", **(env or {})}
         self.hosts = {name: Host(name, self.folder / name, base) for name in (*names, *later)}
         self._initial_hosts = [self.hosts[name] for name in names]
+        self._queue_type = queue_type
         self.logins: dict[str, tuple[str, str]] = {}
         """The broker user and password of each host."""
 
@@ -84,9 +87,15 @@ class Fleet:
             return
         self.logins = {name: (f"{self.vhost}-{name}", secrets.token_urlsafe(12)) for name in self.hosts}
         reporter = next(iter(self.hosts))
-        self.broker.import_definitions(definitions(self.vhost, self.logins, reporter=reporter, admin="guest"))
-        for name, host in self.hosts.items():
-            host.configure(self.uri(), *self.logins[name], more=self._extra_config)
+        self.broker.import_definitions(
+            definitions(self.vhost, self.logins, reporter=reporter, admin="guest", queue_type=self._queue_type)
+        )
+        for host in self.hosts.values():
+            self._configure(host)
+
+    def _configure(self, host: Host) -> None:
+        setting = 'queue_type = "quorum"\n' if self._queue_type == "quorum" else ""  # release 0.1.0 rejects the key
+        host.configure(self.uri(), *self.logins[host.name], more=setting + self._extra_config)
 
     def uri(self, port: int = 0) -> str:
         """Return the broker URI without credentials. Pass `port` to connect through a proxy."""

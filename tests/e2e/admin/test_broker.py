@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import re
 import shlex
 import tempfile
 from collections.abc import Iterator
@@ -187,3 +188,11 @@ def test_invalid_broker_commands_are_rejected(site: Site, tmp_path: Path) -> Non
     write_private(tmp_path / "wrong", b"wrong\n", replace=True)
     refused = site.host.cli("broker", "check", "--user", "guest", "--password-file", str(tmp_path / "wrong"))
     assert (refused.code, "guest" in refused.err) == (8, True), refused.err
+
+
+def test_relay_permissions_cover_the_relays_queues_and_link_permissions_only_links(site):
+    names = ("control.beta", "relay.us.data", "link.eu.us.data.0", "control.gamma")
+    for option, allowed in (("--relay", names[:3]), ("--link", names[2:3])):
+        pattern = site.host.ok("broker", "permissions", "beta", option, "--json").json()["read"]
+        assert tuple(name for name in names if re.search(pattern, name)) == allowed
+    assert site.host.cli("broker", "permissions", "beta", "--relay", "--link").code == 2

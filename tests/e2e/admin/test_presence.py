@@ -66,7 +66,14 @@ def test_forgotten_host_reappears_with_its_next_heartbeat(fleet: Fleet) -> None:
     wait_until("alpha lists beta's agent again", lambda: alpha.agent("reader@beta"))
 
 
-def test_cloned_home_disconnects_both_daemons_until_operator_clears_it(fleet: Fleet) -> None:
+@pytest.fixture(params=["classic", "quorum"])
+def typed_fleet(request, broker):
+    with Fleet(broker, "alpha", "beta", queue_type=request.param) as fleet:
+        yield fleet
+
+
+def test_cloned_home_disconnects_both_daemons_until_operator_clears_it(typed_fleet: Fleet) -> None:
+    fleet = typed_fleet
     alpha, beta = fleet["alpha"], fleet["beta"]
     beta.stop()
     home = fleet.folder / "copy"

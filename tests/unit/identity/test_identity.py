@@ -9,14 +9,16 @@ import sys
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from fleettrio.config.settings import Config, load_config
 from fleettrio.errors import ConfigError
 from fleettrio.identity.host import Identity, find_identity, import_fleet, load_fleet, load_identity
-from fleettrio.identity.keys import make_host_key, make_operator_token, read_host_key, rename_host
+from fleettrio.identity.keys import make_host_key, make_operator_token, read_host_key, read_owner_key, rename_host
 from fleettrio.identity.owner import FLEET_LIFE_MS, add_host, create_fleet, revoke_host
 from fleettrio.ids import FleetId, HostId, WallMs
 from fleettrio.wire.fleet import DEFAULT_GRANTS, Fleet, HostKey
+from fleettrio.wire.fleetfile import sign_fleet
 from fleettrio.wire.hostline import host_line, read_host_line
 
 NOW = WallMs(1_800_000_000_000)
@@ -273,3 +275,14 @@ def test_existing_key_is_never_replaced(home: Path) -> None:
     paths = config_of(home, "alpha").paths
     first = make_host_key(paths, HostId("alpha"))
     assert make_host_key(paths, HostId("other")) == first == read_host_key(paths)
+
+
+def test_fleet_of_a_thousand_hosts_can_be_loaded_and_extended(home):
+    config, _ = join(home, "alpha")
+    fleet = create_fleet(config.paths, FleetId("prod"), NOW)
+    keys = [HostKey(f"host-{number}", 1, number.to_bytes(32)) for number in range(999)]
+    hosts = {key.host: replace(fleet.hosts["alpha"], host=key.host, keys=(key,)) for key in keys[1:]}
+    signed = sign_fleet(replace(fleet, hosts={**fleet.hosts, **hosts}), read_owner_key(config.paths).seed_bytes)
+    config.paths.fleet_file.write_bytes(signed)
+    add_host(config.paths, keys[0], DEFAULT_GRANTS, NOW)
+    assert len(load_fleet(config.paths).hosts) == 1000

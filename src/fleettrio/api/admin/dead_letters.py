@@ -2,7 +2,7 @@
 
 Dead letters stay on the broker, in the fleet's virtual host or the coordinator's. Reading them requires a login with
 reporter permissions (`broker permissions --reporter`). A request fetches them without acknowledging and then requeues
-them in order. Requests run one at a time, because a fetched message is invisible to other requests.
+them. Requests run one at a time, because a fetched message is invisible to other requests.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from fleettrio.core.model.envelopes import EXPIRY_SLACK_MS, exchange_for
 from fleettrio.core.model.requests import RepublishRequested
 from fleettrio.core.model.tiers import is_persistent
 from fleettrio.core.model.topology import DEAD_LETTERS, REPORTED_DEAD_LETTERS
-from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, USAGE, SessionLost
+from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, NODE_DOWN_FIX, USAGE, QueueUnavailable, SessionLost
 from fleettrio.ids import short_id
 from fleettrio.runtime.executor import Executor
 from fleettrio.runtime.realm import CoordinatorRealm, Realm
@@ -58,8 +58,14 @@ class DeadLetterMethods:
         async with self._session(realm) as broker:
             reported = await broker.message_count(REPORTED_DEAD_LETTERS)
             waiting = await broker.message_count(DEAD_LETTERS)
-            found = [self._letter(raw, realm) async for raw in _fetch(broker, REPORTED_DEAD_LETTERS, params.limit)]
-        return schema.DeadLetters(found, reported or 0, waiting or 0)
+            found: list[schema.DeadLetter] = []
+            # A quorum queue shuffles the letters that earlier requests requeued, but keeps them ahead of the rest.
+            while len(found) < max(params.limit, MAX_SCANNED) and (raw := await broker.get(REPORTED_DEAD_LETTERS)):
+                found.append(self._letter(raw, realm))
+                if len(found) >= params.limit and not (raw.redelivered and broker.queue_type == "quorum"):
+                    break
+        found.sort(key=lambda letter: (letter.at, letter.msg_id))
+        return schema.DeadLetters(found[: params.limit], reported or 0, waiting or 0)
 
     async def show(self, params: schema.ShowLetter, caller: Caller, connection: Connection) -> schema.ShownLetter:
         _require_operator(caller)
@@ -125,7 +131,7 @@ class DeadLetterMethods:
 
     @contextlib.asynccontextmanager
     async def _session(self, realm: Realm) -> AsyncIterator[BrokerSession]:
-        """Yield the broker session under the lock, then requeue all unacknowledged dead letters in order."""
+        """Yield the broker session under the lock, then requeue all unacknowledged dead letters."""
         if realm.session is None:
             why = realm.link.send_error() or ("broker-unreachable", "no connection to the broker")
             raise CallError(NO_BROKER, why[0], why[1], "check the broker connection with `fleettrio status`")
@@ -137,6 +143,8 @@ class DeadLetterMethods:
                 raise CallError(
                     FAILED, "not-allowed", *reporter_permission_error(self._gateway, realm is self._leads)
                 ) from None
+            except QueueUnavailable as error:
+                raise CallError(NO_BROKER, "queue-unavailable", str(error), NODE_DOWN_FIX) from None
             except SessionLost as lost:
                 raise CallError(
                     NO_BROKER, "broker-unreachable", f"lost the broker connection: {lost}", "try again"
@@ -223,7 +231,7 @@ def _require_operator(caller: Caller) -> None:
 
 
 async def _fetch(broker: BrokerSession, queue: str, limit: int) -> AsyncIterator[RawDelivery]:
-    """Fetch up to `limit` messages from a queue, oldest first, without acknowledging them."""
+    """Fetch up to `limit` messages from a queue without acknowledging them."""
     for _ in range(limit):
         raw = await broker.get(queue)
         if raw is None:

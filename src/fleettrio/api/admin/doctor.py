@@ -21,6 +21,7 @@ from fleettrio.core.gateway import Gateway
 from fleettrio.core.inbound.loop_guard import LOOP
 from fleettrio.core.model.rows import Entity, InboxRow, Peer
 from fleettrio.core.model.topology import control_queue
+from fleettrio.errors import NODE_DOWN_FIX
 from fleettrio.ids import HostId, WallMs
 from fleettrio.runtime.executor import Executor
 from fleettrio.runtime.tasks.notify import Notifier
@@ -40,6 +41,8 @@ SCREEN_FIX = (
     "client's own channel, and update fleettrio (docs/reference/clients.md)"
 )
 CLONE_FIX = "stop the cloned host or give it its own host id, then run here: fleettrio doctor --fix clone"
+MISMATCH_FIX = "make queue_type in fleettrio.toml match the existing queues; `fleettrio broker check` compares them"
+_QUEUE_FIXES = {"unavailable": NODE_DOWN_FIX, "mismatch": MISMATCH_FIX}
 
 _LINK_STATES = {
     LinkState.STANDALONE: "standalone",
@@ -174,6 +177,10 @@ class Diagnostics:
                 return "stop the other daemon, or give this one a different host id"
             case _ if link.close_cause == "login-refused":
                 return "correct [broker] user and the password in its password_file"
+            case _ if link.close_cause == "queue-unavailable":
+                return NODE_DOWN_FIX
+            case _ if link.close_cause == "queue-mismatch":
+                return MISMATCH_FIX
             case _:
                 return "start the broker, or correct [broker] uris in fleettrio.toml"
 
@@ -244,7 +251,11 @@ class Diagnostics:
             for ports, coordinator in sessions
             if ports and ports.dead_letters_denied
         ]
-        return [Check("dead letters", False, f"{text}, despite its report grant", fix) for text, fix in found]
+        errors = [ports.dead_letters_error for ports, _ in sessions if ports and ports.dead_letters_error]
+        return [
+            *(Check("dead letters", False, f"{text}, despite its report grant", fix) for text, fix in found),
+            *(Check("dead letters", False, error, NODE_DOWN_FIX) for error in errors),
+        ]
 
     def _store_problems(self) -> list[Check]:
         problems = []
@@ -318,7 +329,7 @@ class Diagnostics:
         for gid, state in self._gateway.inbox_state.items():
             entity = self._gateway.roster.entities.get(gid)
             if entity is not None and state != "open":
-                fix = "stop the other daemon that uses this host's id"
+                fix = _QUEUE_FIXES.get(state, "stop the other daemon that uses this host's id")
                 problems.append(Check(f"inbox {entity.name}", False, f"its broker queue is {state}", fix))
         now = self._executor.clock.now().wall
         for entity in self._gateway.roster.entities.values():

@@ -36,7 +36,7 @@ _EXIT: dict[str, int] = {
 PREVIEW = 60
 """Maximum length of a preview, in characters."""
 _NO_ANSWER = {ENDED: "no answer", AUTO: "auto"}
-_NO_BROKER = ("broker-unreachable", "broker-blocked", "host-silent")
+_NO_BROKER = ("broker-unreachable", "broker-blocked", "host-silent", "queue-unavailable")
 
 MAX_JOURNAL_LINES = 200
 

@@ -60,6 +60,7 @@ FAILED: Mapping[str, str] = {
     "no-such-recipient": "no agent has that name; {list} shows the known agents",
     "no-waiter": "{who} is not listening for questions; send a message instead",
     "overflow": "the broker dropped it because the queue of {who} was full; resend later with {retry}",
+    "queue-unavailable": "the queue of {who} is on a broker node that is down; once it is back, resend with {retry}",
     "recipient-gone": "{who} no longer exists",
     "revoked": "{host} no longer trusts this host's key",
     "spawn-failed": "the agent could not be started",
@@ -122,6 +123,7 @@ UNKNOWN: Mapping[str, str] = {
     "gateway-restarted": "the local daemon stopped before the broker confirmed it",
     # No tool can retry under the same id, and a new broadcast would reach some recipients twice.
     "partly": f"a broker queue was full, so some recipients may have missed it; resend with {_COMMANDS['retry']}",
+    "queue-unavailable": "the queue of {who} is on a broker node that is down, so it was probably not stored",
 }
 """Reasons why the outcome is not known yet."""
 

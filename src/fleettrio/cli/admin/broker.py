@@ -20,7 +20,7 @@ from fleettrio.cli.common.connect import try_connect
 from fleettrio.cli.common.group import Group
 from fleettrio.cli.common.options import json_option
 from fleettrio.cli.common.output import echo, print_json, print_table
-from fleettrio.config.broker import BrokerSection, BrokerSettings
+from fleettrio.config.broker import BrokerSection, BrokerSettings, QueueType
 from fleettrio.config.settings import Config, load_config
 from fleettrio.core.model.topology import (
     COORDINATOR_EXCHANGES,
@@ -38,15 +38,33 @@ from fleettrio.core.model.topology import (
     roster_queue,
     shared_queues,
 )
-from fleettrio.errors import FAILED, BrokerUnavailable, ConfigError, SessionLost, first_of
+from fleettrio.errors import (
+    FAILED,
+    NODE_DOWN_FIX,
+    BrokerUnavailable,
+    ConfigError,
+    FleetTrioError,
+    SessionLost,
+    first_of,
+)
 from fleettrio.identity.keys import read_host_key
 from fleettrio.ids import Gid, HostId
+from fleettrio.routing.topology import LINK_PERMISSIONS, RELAY_EXCHANGE, dead_letter_queue, relay_permissions_of
 from fleettrio.wire.gids import NAME_RULE, is_name
 
 __all__ = ("broker",)
 
 _LIMIT_ARGUMENTS = ("x-max-length", "x-max-length-bytes", "x-message-ttl")
+_PROBLEMS = ("missing", "differs", "unavailable")
 _POLICIES = (("fleettrio-queues", r"^(agent|control)\."), ("fleettrio-dead-letters", r"^fleet\.dlq"))
+
+
+class _Shared(msgspec.Struct):
+    """The resources that an administrator creates."""
+
+    exchanges: Sequence[Exchange]
+    queues: Sequence[Queue]
+    bindings: Sequence[Binding]
 
 
 class ExchangeView(msgspec.Struct):
@@ -103,7 +121,7 @@ class ResourceView(msgspec.Struct):
     what: str
     name: str
     state: str
-    """`ok`, `missing`, `differs` or `cannot tell`."""
+    """`ok`, `missing`, `differs`, `unavailable` or `cannot tell`."""
     detail: str
     fix: str
 
@@ -138,6 +156,7 @@ def broker() -> None:
     "--policy", is_flag=True, help="Print rabbitmqctl policy commands that you can edit to lower queue limits."
 )
 @click.option("--coordinator", is_flag=True, help="Use the coordinator's virtual host instead of the fleet's.")
+@click.option("--relay", is_flag=True, help="Include the exchange and dead-letter queue of this region's relay.")
 @click.option("--apply", is_flag=True, help="Create the shared exchanges and queues. Run once, as an administrator.")
 @_USER
 @_PASSWORD
@@ -146,6 +165,7 @@ def plan(
     host_id: str | None,
     policy: bool,
     coordinator: bool,
+    relay: bool,
     apply: bool,
     user: str | None,
     password_file: str | None,
@@ -153,10 +173,12 @@ def plan(
 ) -> int:
     """Show the exchanges, queues and bindings the fleet needs.
 
-    Without --apply, this command does not contact the broker.
+    Durable queues have the type that queue_type selects. Without --apply, this command does not contact the broker.
     """
-    if policy and (apply or coordinator):
-        raise click.UsageError("--policy cannot be combined with --apply or --coordinator")
+    if policy and (apply or coordinator or relay):
+        raise click.UsageError("--policy cannot be combined with --apply, --coordinator or --relay")
+    if relay and coordinator:
+        raise click.UsageError("--relay cannot be combined with --coordinator")
     config = load_config(os.environ)
     coord_id = config.coordinator.coord_id if coordinator else ""
     if coordinator and not coord_id:
@@ -164,14 +186,14 @@ def plan(
     if policy:
         lines = _policy_commands(_vhost_of(config.broker_section, ""))
         return _print_lines(PolicyView(lines), lines, as_json=as_json)
+    shared = _shared_resources(coordinator=coordinator, relay=relay)
     if apply:
         broker = config.coordinator_broker() if coordinator else config.broker()
-        _declare_shared(
-            _settings(config, user, password_file, broker), COORDINATOR_EXCHANGES if coordinator else EXCHANGES
-        )
+        _declare_shared(_settings(config, user, password_file, broker), shared)
     elif user or password_file:
         raise click.UsageError("--user and --password-file require --apply")
-    view = _build_plan(_host(config, host_id), coord_id)
+    section = config.coordinator if coordinator else config.broker_section
+    view = _build_plan(_host(config, host_id), coord_id, shared, section.queue_type)
     if as_json:
         print_json(view)
     elif apply:
@@ -191,7 +213,7 @@ def check(user: str | None, password_file: str | None, as_json: bool) -> int:
     Nothing is changed. A host's login can check its own queues; checking shared resources needs a login that may
     configure them. Bindings cannot be checked over AMQP.
 
-    Exits with 3 if a resource is missing or differs.
+    Exits with 3 if a resource is missing, differs or is on a cluster node that is down.
     """
     config = load_config(os.environ)
     host = _host(config, None)
@@ -202,24 +224,34 @@ def check(user: str | None, password_file: str | None, as_json: bool) -> int:
         print_json(CheckView(host, results, note))
     else:
         _print_results(results, note)
-    return FAILED if any(result.state in ("missing", "differs") for result in results) else 0
+    return FAILED if any(result.state in _PROBLEMS for result in results) else 0
 
 
 @broker.command(
     epilog="\b\nExamples:\n  fleettrio broker permissions beta\n  fleettrio broker permissions hub --reporter\n"
     "  fleettrio broker permissions beta --coordinator lead-b --vhost leads\n"
-    "  fleettrio broker permissions gamma --coordinator lead-c --reporter"
+    "  fleettrio broker permissions gamma --coordinator lead-c --reporter\n"
+    "  fleettrio broker permissions eu-relay --relay"
 )
 @click.argument("host_id", metavar="HOST")
 @click.option("--reporter", is_flag=True, help="Also allow reading dead letters, for a host that reports them.")
 @click.option(
     "--coordinator", metavar="COORDID", help="Print this lead's permissions in the coordinator's virtual host."
 )
+@click.option("--relay", is_flag=True, help="Print the permissions of a relay on its own region's broker.")
+@click.option("--link", is_flag=True, help="Print the permissions of a relay on a neighbouring region's broker.")
 @click.option("--user", metavar="NAME", help="Broker user name (default: the host id).")
 @click.option("--vhost", default="", help="Virtual host (default: taken from this host's broker URI).")
 @json_option
 def permissions(
-    host_id: str, reporter: bool, coordinator: str | None, user: str | None, vhost: str, as_json: bool
+    host_id: str,
+    reporter: bool,
+    coordinator: str | None,
+    relay: bool,
+    link: bool,
+    user: str | None,
+    vhost: str,
+    as_json: bool,
 ) -> int:
     """Print the rabbitmqctl commands that authorise a host.
 
@@ -230,10 +262,18 @@ def permissions(
         raise click.UsageError(f"invalid host id {host_id!r} ({NAME_RULE})")
     if coordinator is not None and not is_name(coordinator):
         raise click.UsageError(f"invalid lead id {coordinator!r} for --coordinator ({NAME_RULE})")
+    if relay + link + bool(coordinator) > 1:
+        raise click.UsageError("use only one of --coordinator, --relay and --link")
+    if link and reporter:
+        raise click.UsageError("--link cannot be combined with --reporter")
     config, login = load_config(os.environ), user or host_id
     rights = permissions_of(host_id, is_reporter=reporter)
     if coordinator:
         rights = coordinator_permissions_of(host_id, coordinator, is_reporter=reporter)
+    elif relay:
+        rights = relay_permissions_of(host_id)
+    elif link:
+        rights = LINK_PERMISSIONS
     virtual_host = _vhost_of(config.coordinator if coordinator else config.broker_section, vhost)
     lines = rabbitmqctl_lines(virtual_host, login, rights)
     view = PermissionsView(
@@ -242,22 +282,29 @@ def permissions(
     return _print_lines(view, lines, as_json=as_json)
 
 
-def _build_plan(host: HostId, coord_id: str = "") -> PlanView:
+def _shared_resources(*, coordinator: bool, relay: bool) -> _Shared:
+    queues, bindings = shared_queues()
+    if relay:
+        dead, binding = dead_letter_queue()
+        dead = msgspec.structs.replace(dead, shared=True)
+        return _Shared((*EXCHANGES, RELAY_EXCHANGE), (*queues, dead), (*bindings, binding))
+    return _Shared(COORDINATOR_EXCHANGES if coordinator else EXCHANGES, queues, bindings)
+
+
+def _build_plan(host: HostId, coord_id: str, shared: _Shared, queue_type: QueueType) -> PlanView:
     """Build the plan for the fleet's virtual host, or for the coordinator's if `coord_id` is given."""
-    shared, shared_bindings = shared_queues()
     if coord_id:
         mailbox = LeadQueue(Gid(""), coord_id=coord_id)
-        exchanges, own = COORDINATOR_EXCHANGES, [inbox_queue(host, mailbox), control_queue(host)]
+        own = [inbox_queue(host, mailbox), control_queue(host)]
     else:
         every_inbox = InboxQueue(Gid("<gid>"), groups=("<group>",), broadcast=True)
-        exchanges = EXCHANGES
         own = [inbox_queue(host, every_inbox), control_queue(host), roster_queue(host, "<nonce>")]
-    queues = [*(queue for queue, _ in own), *shared]
-    bindings = [*(binding for _, bound in own for binding in bound), *shared_bindings]
+    queues = [*(queue for queue, _ in own), *shared.queues]
+    bindings = [*(binding for _, bound in own for binding in bound), *shared.bindings]
     return PlanView(
         host,
-        [ExchangeView(exchange.name, exchange.type, exchange.durable) for exchange in exchanges],
-        [_queue_view(queue, bindings) for queue in queues],
+        [ExchangeView(exchange.name, exchange.type, exchange.durable) for exchange in shared.exchanges],
+        [_queue_view(queue.of_type(queue_type), bindings) for queue in queues],
     )
 
 
@@ -307,16 +354,23 @@ def _local_inboxes(host: HostId) -> list[Queue] | None:
     return [inbox_queue(host, InboxQueue(Gid(agent.gid)))[0] for agent in fleet.agents if agent.host == host]
 
 
-def _declare_shared(settings: BrokerSettings, exchanges: Sequence[Exchange]) -> None:
-    """Declare the exchanges and queues that all hosts share. Raise `BrokerUnavailable` on failure."""
+def _declare_shared(settings: BrokerSettings, shared: _Shared) -> None:
+    """Declare the exchanges and queues that all hosts share. Raise `FleetTrioError` if one cannot be used."""
     from fleettrio.broker.amqp import open_adapter, open_topology_channel
 
+    problems: list[FleetTrioError] = []
+
     async def declare() -> None:
-        queues, bindings = shared_queues()
         async with open_adapter(), open_topology_channel(settings) as setup:
-            await setup.declare(exchanges, queues, bindings)
+            await setup.declare(shared.exchanges, shared.queues, shared.bindings)
+            for queue in shared.queues:  # declaring leaves an existing queue as it is, even if it is not replicated
+                seen = await setup.inspect(queue)
+                if seen.state == "unavailable" or (seen.state == "differs" and settings.queue_type == "quorum"):
+                    problems.append(FleetTrioError(f"queue {queue.name}: {seen.detail}", hint=_fix(queue, seen.state)))
 
     _run(declare)
+    if problems:
+        raise problems[0]
 
 
 def _check_resources(settings: BrokerSettings, host: HostId, inboxes: list[Queue]) -> list[ResourceView]:
@@ -352,8 +406,11 @@ def _fix(resource: Exchange | Queue, state: str) -> str:
             return "exchanges cannot be modified: use another virtual host, or stop all daemons and delete it"
         case "differs":
             return (
-                f"drain it, stop its consumers and run `rabbitmqctl delete_queue {resource.name}` to have it recreated"
+                "check the queue_type setting, or drain the queue, stop its consumers and run "
+                f"`rabbitmqctl delete_queue -p VHOST {resource.name}` to have it recreated"
             )
+        case "unavailable":
+            return NODE_DOWN_FIX
         case "cannot tell":
             return "check as an administrator: fleettrio broker check --user NAME"
         case _:
@@ -370,7 +427,7 @@ def _print_results(results: list[ResourceView], note: str) -> None:
         if result.fix and result.state != "cannot tell":
             echo(f"{'':<11}  → {result.fix}", indent=" " * 15)
     hidden = sum(result.state == "cannot tell" for result in results)
-    wrong = sum(result.state in ("missing", "differs") for result in results)
+    wrong = sum(result.state in _PROBLEMS for result in results)
     echo(
         f"{wrong} of {len(results)} resources do not match the plan" if wrong else "no differences from the plan found"
     )

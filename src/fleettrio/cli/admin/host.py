@@ -23,6 +23,7 @@ from fleettrio.config.settings import Config, load_config
 from fleettrio.errors import ConfigError
 from fleettrio.identity import host as identity
 from fleettrio.identity import keys, owner
+from fleettrio.identity.private_files import FLEET_FILE_LIMIT
 from fleettrio.ids import HostId
 from fleettrio.schema import Done, ForgetHost
 from fleettrio.wire.fingerprint import fingerprint, words
@@ -32,7 +33,6 @@ from fleettrio.wire.hostline import read_host_line
 
 __all__ = ("host",)
 
-FLEET_FILE_LIMIT = 1024 * 1024
 """Maximum size of an imported fleet file in bytes, enforced before parsing."""
 _NEXT_INDENT = " " * len("next: ")
 

@@ -43,6 +43,7 @@ __all__ = (
     "broadcast_key",
     "control_queue",
     "coordinator_permissions_of",
+    "inbox_name",
     "inbox_of",
     "inbox_queue",
     "lead_key",
@@ -62,6 +63,8 @@ DEAD_LETTERS, REPORTED_DEAD_LETTERS, REPORTED_KEY = "fleet.dlq", "fleet.dlq.repo
 
 _DAY_MS = 24 * 60 * 60 * 1000
 _MIB = 1024 * 1024
+_NO_DELIVERY_LIMIT = 2**31 - 1
+"""Without an explicit limit, RabbitMQ 4 drops a message after 20 deliveries and 3.10 requeues it at the tail."""
 
 _DEAD_LETTER_PATTERN = r"|^fleet\.dlq"
 
@@ -83,6 +86,17 @@ class Queue(msgspec.Struct, frozen=True):
     exclusive: bool = False
     auto_delete: bool = False
     shared: bool = False
+    browsed: bool = False
+    """The queue is read with `basic.get`, which a quorum queue with a single active consumer refuses."""
+
+    def of_type(self, queue_type: str) -> Queue:
+        """Return this classic queue as it is declared under `[broker] queue_type`. Transient queues stay classic."""
+        if queue_type != "quorum" or not self.durable or self.exclusive or self.auto_delete:
+            return self
+        arguments = {**self.arguments, "x-queue-type": "quorum", "x-delivery-limit": _NO_DELIVERY_LIMIT}
+        if not self.browsed:
+            arguments["x-single-active-consumer"] = True
+        return msgspec.structs.replace(self, arguments=arguments)
 
 
 class Binding(msgspec.Struct, frozen=True):
@@ -186,12 +200,16 @@ def inbox_of(gid: Gid, mode: str, groups: Collection[str], left: Iterable[str] =
     return InboxQueue(gid, named, broadcast=mode == "push" or ALL_GROUP in groups, left=tuple(left))
 
 
+def inbox_name(host: HostId, gid: Gid) -> str:
+    return f"agent.{gid}.inbox.v2.{host}"
+
+
 def inbox_queue(host: HostId, owner: InboxQueue) -> tuple[Queue, tuple[Binding, ...]]:
     """Return the queue and bindings of an entity's inbox, or of a lead's mailbox in the coordinator's vhost."""
     if isinstance(owner, LeadQueue):
         name = f"lead.{owner.coord_id}.mailbox"
         return Queue(name, _OWN_ARGUMENTS), (Binding(name, OPS, lead_key(owner.coord_id)),)
-    name = f"agent.{owner.gid}.inbox.v2.{host}"
+    name = inbox_name(host, owner.gid)
     keys = (owner.gid, *owner.broadcast_keys)
     return Queue(name, _OWN_ARGUMENTS), tuple(Binding(name, MSG, key) for key in keys)
 
@@ -222,7 +240,7 @@ def shared_queues() -> tuple[tuple[Queue, ...], tuple[Binding, ...]]:
     """Return the fleet's dead-letter queues and their bindings."""
     queues = (
         Queue(DEAD_LETTERS, _DEAD_LETTER_ARGUMENTS, shared=True),
-        Queue(REPORTED_DEAD_LETTERS, _DEAD_LETTER_ARGUMENTS, shared=True),
+        Queue(REPORTED_DEAD_LETTERS, _DEAD_LETTER_ARGUMENTS, shared=True, browsed=True),
     )
     bindings = (
         Binding(DEAD_LETTERS, DLX, "", shared=True),
@@ -250,7 +268,7 @@ def permissions_of(host: str, *, is_reporter: bool = False) -> Permissions:
     return Permissions(
         configure=own,
         write=rf"{own}|^fleet\.(msg|roster|control|dlx|ops)$",
-        read=rf"{own}|^fleet\.(msg|roster|control|ops)$" + (_DEAD_LETTER_PATTERN if is_reporter else ""),
+        read=rf"{own}|^fleet\.(msg|roster|control)$" + (_DEAD_LETTER_PATTERN if is_reporter else ""),
         topic_exchange=ROSTER,
         topic_write=rf"^roster\.{name}\.",
         topic_read=".*",

@@ -207,7 +207,7 @@ class Outbox:
                 return confirmed
             case "nacked" if row.kind == Kind.BROADCAST:
                 return self._broadcast_nacked(row, detail, now)
-            case "unroutable" | "nacked":
+            case "unroutable" | "nacked" | "queue-unavailable":
                 return self.fail(key, result, detail, now)
             case "outcome-unknown" if _is_being_sent(row):
                 reason = detail or "no confirm from broker"

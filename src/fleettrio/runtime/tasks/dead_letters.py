@@ -19,7 +19,7 @@ from fleettrio.core.model.rows import Report
 from fleettrio.core.model.topology import DEAD_LETTERS, OPS, REPORTED_KEY
 from fleettrio.core.receipts.dead_letters import REPORTED, REPORTED_KINDS, build_report
 from fleettrio.core.receipts.incoming import REPORT
-from fleettrio.errors import MalformedEnvelope
+from fleettrio.errors import MalformedEnvelope, QueueUnavailable
 from fleettrio.observe import COUNTERS, failpoint, get_logger
 from fleettrio.runtime.realm import Realm
 from fleettrio.wire.deaths import Death, read_deaths
@@ -59,7 +59,7 @@ async def run_dead_letters(
 
 
 async def _try_consume(broker: BrokerSession, realm: Realm, send: trio.MemorySendChannel[list[RawDelivery]]) -> bool:
-    is_denied = False
+    is_denied, error = False, ""
     try:
         if REPORT not in realm.fleet.grants(realm.gateway.settings.me.host):
             return False
@@ -68,9 +68,14 @@ async def _try_consume(broker: BrokerSession, realm: Realm, send: trio.MemorySen
         is_denied = not locked.in_use  # otherwise another gateway is the reporter
         log.debug("not the reporter", reason=str(locked))
         return False
+    except QueueUnavailable as unavailable:
+        error = str(unavailable)
+        return False
     finally:
         if realm.session is not None:
-            realm.set_session(msgspec.structs.replace(realm.session, dead_letters_denied=is_denied))
+            realm.set_session(
+                msgspec.structs.replace(realm.session, dead_letters_denied=is_denied, dead_letters_error=error)
+            )
     return True
 
 

@@ -7,6 +7,8 @@ the same inbox run in order. A failing inbox never ends the session; each has it
        │  ▲
        ▼  │ retry with back-off
     waiting-for-lock ──► owned-elsewhere   (still locked after 3 heartbeats + 10 s: needs the operator)
+
+An inbox whose cluster node is down is `unavailable`, and is retried until the node returns.
 """
 
 from __future__ import annotations
@@ -20,7 +22,8 @@ import trio
 from fleettrio.broker.port import BrokerSession, ConsumerLocked, QueueMismatch, RawDelivery
 from fleettrio.core.model.actions import CloseInbox, OpenInbox, PauseInbox
 from fleettrio.core.model.events import InboxBound, InboxFailed
-from fleettrio.core.model.topology import InboxQueue, LeadQueue, inbox_queue, obsolete_bindings
+from fleettrio.core.model.topology import InboxQueue, LeadQueue, inbox_name, inbox_queue, obsolete_bindings
+from fleettrio.errors import QueueUnavailable
 from fleettrio.ids import Gid, HostId
 from fleettrio.observe import get_logger
 from fleettrio.runtime.realm import Realm
@@ -85,7 +88,7 @@ class Inboxes:
 
     def name_of(self, gid: Gid) -> str:
         """Return the name of a local entity's queue. In the coordinator's realm, that is the lead's mailbox."""
-        return self._mailboxes.get(gid) or inbox_queue(self._host, InboxQueue(gid))[0].name
+        return self._mailboxes.get(gid) or inbox_name(self._host, gid)
 
     def put(self, owner: InboxQueue) -> None:
         name = inbox_queue(self._host, owner)[0].name
@@ -122,9 +125,7 @@ async def run_inboxes(
         try:
             await broker.declare((), (queue,), bindings)
             await broker.unbind(obsolete_bindings(host, owner))
-            if not inboxes.is_consumed(queue.name):
-                await broker.consume(queue.name, prefetch=inboxes.prefetch(), deliveries=deliveries)
-                inboxes.consumer_started(queue.name)
+            await _ensure_consumed(queue.name, inboxes, broker, deliveries)
         except ConsumerLocked as error:
             now = trio.current_time()
             first = since if since is not None else now
@@ -137,6 +138,10 @@ async def run_inboxes(
             entry.retry_at = now + entry.wait_s * random.uniform(0.8, 1.2)  # noqa: S311 - not for secrets
             entry.wait_s = min(entry.wait_s * 2, MAX_RETRY_S)
             await realm.handle(InboxFailed(owner.gid, "waiting-for-lock", str(error)))
+        except QueueUnavailable as error:
+            now = trio.current_time()
+            locked[owner.gid] = _Locked(owner, now, now + MAX_RETRY_S)
+            await realm.handle(InboxFailed(owner.gid, "unavailable", str(error)))
         except QueueMismatch as error:
             locked.pop(owner.gid, None)
             log.error("inbox cannot be used", queue=queue.name, detail=str(error))
@@ -164,6 +169,14 @@ async def run_inboxes(
                 await open_one(entry.owner, entry.since)
 
 
+async def _ensure_consumed(
+    queue: str, inboxes: Inboxes, broker: BrokerSession, deliveries: trio.MemorySendChannel[list[RawDelivery]]
+) -> None:
+    if not inboxes.is_consumed(queue):
+        await broker.consume(queue, prefetch=inboxes.prefetch(), deliveries=deliveries)
+        inboxes.consumer_started(queue)
+
+
 async def _remove(
     owner: InboxQueue,
     inboxes: Inboxes,
@@ -179,8 +192,8 @@ async def _remove(
     """
     queue, bindings = inbox_queue(host, owner)
     inboxes.put(owner)  # this session may never have opened the inbox
-    await broker.unbind(bindings)
     try:
+        await broker.unbind(bindings)
         with trio.move_on_after(DRAIN_LIMIT_S) as limit:
             while await broker.message_count(queue.name) is not None:
                 await _drain(queue.name, inboxes, broker, deliveries, limit)
@@ -189,6 +202,8 @@ async def _remove(
                     return
     except ConsumerLocked as error:
         log.warning("inbox held elsewhere, left for prune", queue=queue.name, detail=str(error))
+    except QueueUnavailable as error:
+        log.warning("inbox unavailable, left for prune", queue=queue.name, detail=str(error))
     else:
         if await broker.message_count(queue.name) is not None:
             log.warning("inbox not empty, left for prune", queue=queue.name)
@@ -208,9 +223,7 @@ async def _drain(
 
     `limit` is extended while a backlog is arriving over a slow link.
     """
-    if not inboxes.is_consumed(queue):  # paused by backpressure, or locked
-        await broker.consume(queue, prefetch=inboxes.prefetch(), deliveries=deliveries)
-        inboxes.consumer_started(queue)
+    await _ensure_consumed(queue, inboxes, broker, deliveries)  # it may be paused by backpressure, or locked
     fewest = math.inf
     while count := await broker.message_count(queue):  # the broker does not signal an empty queue
         if count < fewest < math.inf:

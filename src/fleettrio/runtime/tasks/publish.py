@@ -21,6 +21,7 @@ from fleettrio.core.model.actions import Publish, RecordSent, StoreAction
 from fleettrio.core.model.envelopes import expiration_ms, header_hints
 from fleettrio.core.model.events import PublishNotWritten, PublishSettled, PublishWritten
 from fleettrio.core.model.tiers import tier_of
+from fleettrio.core.model.topology import CONTROL, MSG, control_queue, inbox_name
 from fleettrio.errors import StoreError
 from fleettrio.ids import Now
 from fleettrio.observe import FAILPOINT_ARMED, failpoint, get_logger
@@ -184,7 +185,18 @@ def _raw(publish: Publish, header: bytes, sig: bytes, proof: bytes, signer: Sign
         content_type=CONTENT_TYPE,
         headers=table_for(header, sig, proof, hints=header_hints(signer.fleet_id, envelope)),
         body=publish.body,
+        queue=_expected_queue(publish),
     )
+
+
+def _expected_queue(publish: Publish) -> str:
+    """Return the queue of a message that has an outbox row and one recipient in this fleet, or an empty string."""
+    if not (publish.sent and publish.mandatory):
+        return ""
+    row = publish.sent[0]
+    if publish.exchange == MSG:
+        return inbox_name(row.to_host, row.gid)
+    return control_queue(row.to_host)[0].name if publish.exchange == CONTROL else ""
 
 
 async def run_confirms(

@@ -40,7 +40,8 @@ class Runner(Protocol):
 class RabbitRunner:
     """Runs scenarios on RabbitMQ through the I/O path `name`."""
 
-    def __init__(self, broker: BrokerNode, vhost: str, name: str = "fast") -> None:
+    def __init__(self, broker: BrokerNode, vhost: str, name: str = "fast", queue_type: str = "classic") -> None:
+        self._queue_type = queue_type
         self._broker, self._vhost, self.name = broker, vhost, name
 
     def add_logins(self, *hosts: str, reporter: str) -> None:
@@ -53,13 +54,14 @@ class RabbitRunner:
 
     async def _run(self, scenario: Scenario) -> list[Line]:
         async with open_adapter():
-            return await Context(_RabbitBackend(self._broker, self._vhost, self.name)).run(scenario)
+            return await Context(_RabbitBackend(self._broker, self._vhost, self.name, self._queue_type)).run(scenario)
 
 
 class _RabbitBackend:
     """The `Backend` for RabbitMQ."""
 
-    def __init__(self, broker: BrokerNode, vhost: str, io_path: str) -> None:
+    def __init__(self, broker: BrokerNode, vhost: str, io_path: str, queue_type: str) -> None:
+        self._queue_type = queue_type
         self._broker, self._vhost, self._io_path = broker, vhost, io_path
         self._proxies: dict[int, Proxy] = {}
 
@@ -83,7 +85,9 @@ class _RabbitBackend:
     @contextlib.asynccontextmanager
     async def _open(self, settings: BrokerSettings, epoch: int) -> AsyncIterator[BrokerSession]:
         limits = {"call_limit_s": 30.0, "connect_limit_s": 30.0}
-        settings = msgspec.structs.replace(settings, fast_lane=self._io_path == "fast", **limits)
+        settings = msgspec.structs.replace(
+            settings, fast_lane=self._io_path == "fast", queue_type=self._queue_type, **limits
+        )
         async with open_session(settings, epoch) as session:
             assert session.io_path == expected_io_path(settings)
             yield session

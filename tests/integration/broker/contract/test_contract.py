@@ -44,6 +44,7 @@ def scenarios(modules: tuple[ModuleType, ...]) -> Iterator[tuple[str, str, Scena
 
 
 ALL = list(scenarios(MODULES))
+QUORUM = list(scenarios((routes,)))
 LOGINS = list(scenarios(RABBITMQ_ONLY))
 
 
@@ -77,6 +78,13 @@ def test_login_transcript_matches_recording(
     runner = RabbitRunner(broker, vhost, io_path)
     runner.add_logins("alpha", "beta", reporter="alpha")
     compare(runner, module, title, scenario)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("module", "title", "scenario"), QUORUM, ids=[title for _, title, _ in QUORUM])
+def test_quorum_queues_give_the_same_transcript(broker, vhost, module, title, scenario):
+    transcript = RabbitRunner(broker, vhost, "fast", "quorum").run(scenario)
+    assert json.loads(json.dumps(transcript)) == recorded(module)[title]
 
 
 def compare(runner: Runner, module: str, title: str, scenario: Scenario) -> None:

@@ -1,0 +1,96 @@
+"""Daemons on a three-node RabbitMQ cluster whose nodes are killed."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from fleettrio.core.model.topology import DEAD_LETTERS, shared_queues
+from fleettrio.errors import FAILED, NO_BROKER, NODE_DOWN_FIX, UNKNOWN
+from fleettrio.testing.cluster import Cluster, ClusterFleet
+from fleettrio.testing.steady_traffic import SteadyTraffic
+from fleettrio.testing.waiting import wait_until
+from tests.faults.pair import attach
+from tests.support.e2e.broker_admin import replace_queue
+
+
+@pytest.fixture(scope="module")
+def shared_cluster(tmp_path_factory):
+    with Cluster(tmp_path_factory.mktemp("cluster")) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def cluster(shared_cluster):
+    shared_cluster.start()
+    return shared_cluster
+
+
+def wait_reports_dead_node(host):
+    wait_until("the dead node is reported", lambda: NODE_DOWN_FIX in " ".join(host.status().problems))
+    assert host.status().broker != "refused-login"
+
+
+def test_killing_each_node_in_turn_loses_repeats_and_reorders_nothing(cluster):
+    with ClusterFleet(cluster, "alpha", "beta") as fleet:
+        alpha, beta = fleet["alpha"], fleet["beta"]
+        with SteadyTraffic(alpha, beta, "there") as there, SteadyTraffic(beta, alpha, "back") as back:
+            for node in cluster.nodes:
+                for step in (cluster.start, node.kill):
+                    step()
+                    there.wait_flowing()
+                    back.wait_flowing()
+        assert (there.violations(), back.violations()) == ({}, {})
+        assert alpha.cli("dlq", "list").code == 0
+
+
+def test_inbox_created_while_a_node_is_down_survives_the_next_failure(cluster):
+    with ClusterFleet(cluster, "alpha", "beta") as fleet:
+        cluster.nodes[2].kill()
+        with SteadyTraffic(fleet["alpha"], fleet["beta"], "late") as traffic:
+            for step in (cluster.start, cluster.nodes[1].kill):
+                traffic.wait_flowing()
+                step()
+            traffic.wait_flowing()
+        assert traffic.violations() == {}
+
+
+def test_without_a_majority_nothing_is_confirmed_until_a_node_returns(cluster):
+    with ClusterFleet(cluster, "alpha", "beta") as fleet:
+        with SteadyTraffic(fleet["alpha"], fleet["beta"], "worker") as traffic:
+            traffic.wait_flowing()
+            cluster.nodes[2].kill()
+            cluster.nodes[1].kill()
+            assert fleet["alpha"].cli("send", "worker@beta", "hello").code in (UNKNOWN, NO_BROKER)
+            wait_reports_dead_node(fleet["beta"])
+            cluster.nodes[1].start()
+            traffic.wait_flowing()
+        assert traffic.violations() == {}
+
+
+def test_dead_home_node_of_classic_queues_is_reported_as_such(cluster):
+    with ClusterFleet(cluster, "alpha", "beta", queue_type="classic") as fleet:
+        alpha, beta = fleet["alpha"], fleet["beta"]
+        attach(beta, "worker")
+        wait_until("the inbox exists", lambda: alpha.cli("send", "worker@beta", "before").code == 0)
+        cluster.nodes[1].kill()
+
+        wait_reports_dead_node(beta)
+        assert beta.cli("doctor").code == FAILED
+        sent = alpha.cli("send", "worker@beta", "during", "--json")
+        assert sent.code in (NO_BROKER, UNKNOWN)  # RabbitMQ 3.10 returns the message, and 4.2 nacks it
+        assert sent.json()["messages"][0]["reason"] == "queue-unavailable"
+
+        cluster.start()
+        beta.wait_broker("connected")
+        assert alpha.cli("send", "worker@beta", "after").code == 0
+
+
+def test_dead_home_node_of_the_dead_letter_queues_is_reported_as_such(cluster):
+    with ClusterFleet(cluster, "alpha", "beta", queue_type="classic") as fleet:
+        reporter, other_node = fleet["alpha"], SimpleNamespace(broker=cluster.nodes[2], vhost=fleet.vhost)
+        reporter.stop()
+        replace_queue(other_node, DEAD_LETTERS, shared_queues()[0][0].arguments)
+        other_node.broker.kill()
+        reporter.up(broker=("connecting", "connected"))  # RabbitMQ 4.2 leaves the declaration unanswered
+        wait_reports_dead_node(reporter)
+        assert reporter.cli("dlq", "list").code == NO_BROKER

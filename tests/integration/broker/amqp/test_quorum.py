@@ -1,0 +1,100 @@
+"""The session's behaviour on quorum queues, where it differs from classic ones inside the broker."""
+
+import msgspec
+import pytest
+import trio
+
+from fleettrio.broker.amqp import open_session
+from fleettrio.broker.port import ConsumerLocked, QueueMismatch
+from fleettrio.core.model.topology import DEAD_LETTERS, MSG, OPS, REPORTED_DEAD_LETTERS, REPORTED_KEY, Binding, Queue
+from tests.integration.broker.amqp.inbox import INBOX, PREFETCH, consume, message, next_delivery, send, wait_for_count
+
+
+@pytest.fixture
+def settings(settings):
+    return msgspec.structs.replace(settings, queue_type="quorum")
+
+
+async def fill(session, count):
+    bodies = [b"%d" % number for number in range(count)]
+    await send(session, *map(message, bodies))
+    return bodies
+
+
+async def test_second_consumer_is_locked_out_until_the_first_has_gone(session, settings):
+    async with open_session(settings, 8) as first:
+        await consume(first)
+        with pytest.raises(ConsumerLocked) as locked:
+            await consume(session)
+        assert locked.value.in_use
+    await fill(session, 1)
+    assert (await next_delivery(await consume(session))).body == b"0"
+
+
+async def test_other_queue_type_is_a_mismatch_that_names_the_setting(session, settings):
+    classic_queue = msgspec.structs.replace(INBOX, name="classic")
+    async with open_session(msgspec.structs.replace(settings, queue_type="classic"), 8) as classic:
+        await classic.declare((), (classic_queue,), ())
+        for declarer, queue in ((classic, INBOX), (session, classic_queue)):
+            with pytest.raises(QueueMismatch, match="queue_type"):
+                await declarer.declare((), (queue,), ())
+
+
+async def test_released_deliveries_return_in_order_beyond_the_default_delivery_limit(session):
+    bodies = await fill(session, PREFETCH + 10)
+    for _ in range(25):
+        received = await consume(session)
+        assert [(await next_delivery(received)).body for _ in range(PREFETCH)] == bodies[:PREFETCH]
+        await session.release(INBOX.name)
+    assert session.events.statistics().current_buffer_used == 0
+
+
+async def test_dead_letter_can_be_browsed_beyond_the_default_delivery_limit(session):
+    await send(session, message(exchange=OPS, to=REPORTED_KEY))
+    for _ in range(25):
+        assert (await session.get(REPORTED_DEAD_LETTERS)).body == b"hello"
+        await session.release(REPORTED_DEAD_LETTERS)
+
+
+async def test_pausing_a_busy_consumer_keeps_every_message_in_order(session):
+    bodies = await fill(session, 1000)
+    deliveries, received = trio.open_memory_channel(10_000)
+    seen = {}
+    with trio.fail_after(60):
+        while len(seen) < len(bodies):
+            await session.consume(INBOX.name, prefetch=PREFETCH, deliveries=deliveries)
+            batch = await received.receive()
+            while received.statistics().current_buffer_used:
+                batch += received.receive_nowait()
+            for delivery in batch:
+                seen.setdefault(delivery.body)
+                session.ack(delivery.tag)
+            await session.stop_consuming(INBOX.name)
+    assert list(seen) == bodies
+
+
+async def test_queue_is_deleted_only_after_every_message_is_settled(session):
+    await fill(session, PREFETCH)
+    assert not await session.delete_queue(INBOX.name)
+    received = await consume(session)
+    held = [await next_delivery(received) for _ in range(PREFETCH)]
+    await session.stop_consuming(INBOX.name)
+    assert not await session.delete_queue(INBOX.name)
+    for delivery in held:
+        session.reject(delivery.tag)
+    await wait_for_count(session, DEAD_LETTERS, PREFETCH)
+    assert await session.delete_queue(INBOX.name)
+    assert await session.message_count(INBOX.name) is None
+
+
+async def test_full_queue_holds_exactly_the_confirmed_messages(session):
+    small = Queue("small", {"x-max-length": 2, "x-overflow": "reject-publish"})
+    await session.declare((), (small,), (Binding("small", MSG, "small"),))
+    statuses = []
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(session.run_until_lost)
+        while "nacked" not in statuses and len(statuses) < 100:  # the limit is approximate
+            statuses += [result.status for result in (await send(session, message(to="small"))).values()]
+        nursery.cancel_scope.cancel()
+    assert statuses[-1] == "nacked"
+    assert await session.message_count("small") == statuses.count("confirmed")
