@@ -63,6 +63,9 @@ class Demand:
         """Return the region of `host`, or an empty string if it is unknown."""
         return known.region if (known := self._hosts.get(HostId(host))) else ""
 
+    def remote_hosts(self) -> set[HostId]:
+        return {host for host, known in self._hosts.items() if known.region != self._context.region}
+
     def learn(self, item: Parsed, region: str) -> None:
         """Learn from a verified message that was first published in `region`."""
         envelope, host = item.envelope, item.envelope.host

@@ -19,7 +19,7 @@ from fleettrio.config.regions import RegionsSection
 from fleettrio.core.model.actions import Ack, AppendJournal, RecordSetting, Reject, StoreAction
 from fleettrio.core.model.tiers import Lane
 from fleettrio.core.model.topology import EXCHANGES
-from fleettrio.errors import ConfigError, SessionLost, StoreError, first_of
+from fleettrio.errors import ConfigError, StoreError, first_of
 from fleettrio.observe import get_logger
 from fleettrio.routing import model, topology
 from fleettrio.routing.context import Context
@@ -28,14 +28,13 @@ from fleettrio.routing.relay import Relay
 from fleettrio.routing.status import describe_relay, describe_route
 from fleettrio.runtime.backoff import MAX_RETRY_S, SESSION_ERRORS, Backoff
 from fleettrio.runtime.executor import Executor
+from fleettrio.runtime.relay.monitor import QueueMonitor
 from fleettrio.runtime.relay.sessions import RelaySession, RelaySessions
 from fleettrio.runtime.tasks.isolation import isolated
 from fleettrio.schema.regions import RegionRoute, Regions, RelayProblem
 from fleettrio.wire.signing import Signer, Verifier
 
 __all__ = ("RelayService",)
-
-BACKLOG_INTERVAL_S = 1.0
 
 log = get_logger("relay")
 
@@ -70,14 +69,14 @@ class RelayService:
         self._events: list[model.Event] = []
         """Bounded by the consumers' prefetch, because only the relay acknowledges deliveries."""
         self._has_events = trio.Event()
-        self._declared: list[tuple[str, Lane]] = []
-        self._backlogs: dict[tuple[str, Lane], int] = {}
+        self._monitor = QueueMonitor(self._relay.demand)
 
     def status(self) -> Regions:
         errors = {connection.region: error for connection, error in self._sessions.errors.items()}
         if self._error:
             errors = {link.region: "the relay is not running" for link in self._section.link}
-        status = describe_relay(self._relay, self._backlogs, errors)
+        status = describe_relay(self._relay, self._monitor.backlogs, errors)
+        status.problems += self._monitor.problems
         if self._error:
             hint = f"check the broker, and the login's rights: `fleettrio broker permissions {status.relay} --relay`"
             status.problems.insert(0, RelayProblem("home-broker", f"the relay is not running: {self._error}", hint))
@@ -130,7 +129,7 @@ class RelayService:
             self._error = ""
             log.info("relay started", region=self._section.name)
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._run_backlogs, home)
+                nursery.start_soon(self._monitor.run, {lane: session.broker for lane, session in home.items()})
                 await self._run_relay(home, nursery)
 
     async def _run_relay(self, home: Mapping[Lane, RelaySession], nursery: trio.Nursery) -> None:
@@ -146,7 +145,7 @@ class RelayService:
                 events.insert(0, model.RosterRead.of(self._executor.gateway.roster))
             routes = self._relay.table.routes
             await self._execute(self._relay.handle(events, now), home)
-            self._declared = self._relay.outbound
+            self._monitor.watch(self._relay.outbound)
             if routes is not self._relay.table.routes:
                 paths = self._log_routes(paths)
             with trio.move_on_at(self._relay.next_deadline()):
@@ -185,15 +184,3 @@ class RelayService:
             # Forwarding does not depend on the store: the journal is a diagnostic, and heartbeats repeat the rest.
             with contextlib.suppress(StoreError):
                 self._executor.store.submit(records, self._relay.context.now.wall, may_wait=True)
-
-    async def _run_backlogs(self, home: Mapping[Lane, RelaySession]) -> None:
-        while True:
-            await trio.sleep(BACKLOG_INTERVAL_S)
-            backlogs = {}
-            for region, lane in self._declared:
-                queue = topology.outbound_queue(region, lane).name
-                ready = await home[Lane.CONTROL].broker.message_count(queue)
-                if ready is None:
-                    raise SessionLost(f"queue {queue} was deleted")
-                backlogs[region, lane] = ready + home[lane].broker.unacked_count(queue)
-            self._backlogs = backlogs
