@@ -138,6 +138,7 @@ TABLES: dict[str, Callable[[Sequence[Recorded]], str]] = {
     "environment": _environment,
     "load": _load,
     "throughput": _section(r"G[567](\..+)?|room\.(broker|programs|hop)"),
+    "qos": _section(r"qos\..+"),
     "curves": _curves,
     "latency": _section(r"G8(\.p99|\.pika)?|room\.commits"),
     "paths": _paths,

@@ -19,6 +19,7 @@ BENCHMARKS = {
     "micro": "fleettrio.bench.micro",
     "wire": "fleettrio.bench.wire",
     "hop": "fleettrio.bench.hop",
+    "qos": "fleettrio.bench.qos",
     "latency": "fleettrio.bench.latency",
     "local": "fleettrio.bench.local",
     "scale": "fleettrio.bench.scale",

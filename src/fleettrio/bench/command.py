@@ -59,6 +59,7 @@ def bench(
     micro    headers, frames, signatures and envelopes in isolation
     wire     bytes and frames per message between host and broker
     hop      throughput between two hosts through the broker
+    qos      ping times during floods, and the cost of separate lanes
     latency  round-trip time of one message and its reply
     local    messages between agents on one host, without a broker
     scale    a thousand agents, many hosts and broker recovery

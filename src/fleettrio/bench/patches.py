@@ -12,11 +12,29 @@ import secrets
 
 from fleettrio.testing.hosts import clean_environment
 
-__all__ = ("UNBATCHED", "patched")
+__all__ = ("UNBATCHED", "WITHOUT_QOS", "patched")
 
 UNBATCHED = "from fleettrio.runtime.tasks import publish\nassert publish.MAX_BATCH == 256\npublish.MAX_BATCH = 1\n"
 """Disable batching, so that each message is signed, committed and published individually."""
 
+WITHOUT_QOS = """\
+import contextlib
+from fleettrio.broker import amqp
+from fleettrio.runtime import executor
+from fleettrio.runtime.window import PublishWindow
+
+@contextlib.asynccontextmanager
+async def one_lane(settings, epoch):
+    async with amqp.open_session(settings, epoch) as session:
+        yield amqp.Lanes(session, session)
+
+assert amqp.open_lanes and executor.lane_of and PublishWindow.publish and PublishWindow.settle
+amqp.open_lanes = one_lane
+executor.lane_of = lambda kind: executor.Lane.DATA
+PublishWindow.publish = lambda self, messages, now: self._broker.publish([raw for _, raw in messages]) or []
+PublishWindow.settle = lambda self, results, now: None
+"""
+"""Send all traffic through one publisher and one pair of connections, without a window."""
 
 _GUARDED = """\
 import os

@@ -19,10 +19,27 @@ from fleettrio.testing.hosts import Host
 from fleettrio.testing.proxy import Proxy
 from fleettrio.testing.waiting import BOUND_S, wait_until
 
-__all__ = ("FloodResult", "behind_proxy", "flood")
+__all__ = ("FLOODS", "FloodCase", "FloodResult", "behind_proxy", "flood", "flood_through_proxy")
 
 _SENDERS = 24
 _PING_INTERVAL_S = 0.1
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class FloodCase:
+    """A number of messages, and the rate of the sender's uplink or the receiver's downlink in bits per second."""
+
+    link: str
+    count: int
+    up: float | None = None
+    down: float | None = None
+
+
+FLOODS = {
+    "unthrottled": FloodCase("unthrottled", 240),
+    "uplink": FloodCase("2 Mbit/s uplink", 24, up=2e6),
+    "downlink": FloodCase("2 Mbit/s downlink", 24, down=2e6),
+}
 
 
 @dataclasses.dataclass(slots=True)
@@ -47,6 +64,14 @@ def behind_proxy(fleet: Fleet, name: str) -> Iterator[Proxy]:
         fleet[name].up()
         fleet.wait_heard()
         yield proxy
+
+
+def flood_through_proxy(fleet: Fleet, case: FloodCase) -> FloodResult:
+    """Flood the second of the fleet's two hosts from the first."""
+    sender, receiver = fleet.hosts.values()
+    with behind_proxy(fleet, (receiver if case.down else sender).name) as proxy:
+        proxy.throttle(up=case.up, down=case.down)
+        return flood(sender, receiver, case.count)
 
 
 def flood(sender: Host, receiver: Host, count: int = 24, size: int = 256 * 1024) -> FloodResult:
