@@ -144,6 +144,13 @@ class BrokerLink:
         """Return whether the session is younger than two heartbeat intervals, so the roster is not yet reliable."""
         return self.opened_at is not None and now.mono < self.opened_at + SETTLING_S
 
+    def is_congested(self, now: Now) -> bool:
+        """Return whether the data lane is working through a backlog that is older than the confirm timeout."""
+        if now.mono - self._data_progress_at > 2 * CONFIRM_LIMIT_S:  # progress is reported about once per timeout
+            return False
+        written = (entry.written_at for entry in self._pending.values() if entry.lane is Lane.DATA)
+        return any(at is not None and at + CONFIRM_LIMIT_S < self._data_progress_at for at in written)
+
     def send_error(self) -> tuple[str, str] | None:
         """Return the reason code and error text with which a remote send must fail, or None if it can proceed."""
         match self.state:

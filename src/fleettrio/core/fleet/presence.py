@@ -31,6 +31,8 @@ DEBOUNCE_S = 1.0
 REANNOUNCE_INTERVAL_S = 60.0
 ENTITIES_PER_PART = 64
 ECHO_TIMEOUT_S = 3 * HEARTBEAT_INTERVAL_S
+CONGESTED_ECHO_TIMEOUT_S = 60.0
+"""A router's queue can delay both lanes, and ending the session would discard the data lane's backlog."""
 
 
 class HeartbeatSender:
@@ -121,8 +123,9 @@ class HeartbeatSender:
         """Send a heartbeat, or end the session if our own heartbeats have not come back for three intervals."""
         if not self._link.is_open or self._is_leaving or self._epochs.clone_error:
             return []
-        if self._link.state is LinkState.UP and now.mono - self._last_echo_at > ECHO_TIMEOUT_S:
-            return [EndSession(f"own heartbeat not heard for {ECHO_TIMEOUT_S:.0f} s")]
+        limit_s = CONGESTED_ECHO_TIMEOUT_S if self._link.is_congested(now) else ECHO_TIMEOUT_S
+        if self._link.state is LinkState.UP and now.mono - self._last_echo_at > limit_s:
+            return [EndSession(f"own heartbeat not heard for {limit_s:.0f} s")]
         return self._publish_heartbeat(now)
 
     def _probe_for_clone(self, now: Now) -> list[Action]:

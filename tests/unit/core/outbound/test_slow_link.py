@@ -4,6 +4,7 @@ import pytest
 
 from fleettrio.api.views.messages import sent_view
 from fleettrio.core.model import events as ev
+from fleettrio.core.model.actions import EndSession
 from tests.support.core.builders import pair
 
 
@@ -45,6 +46,13 @@ def test_message_is_no_longer_being_sent_once_its_session_has_ended(end):
     end(alpha)
     assert alpha.sent(msg_id).state == "outcome-unknown"
     assert alpha.sent(msg_id).reason != "slow-link"
+
+
+@pytest.mark.parametrize(("seconds", "ends"), [(30, False), (61, True)])
+def test_own_heartbeat_may_be_late_while_a_backlog_is_moving(seconds, ends):
+    _, alpha, _ = pair()
+    send_slowly(alpha, seconds)
+    assert any(isinstance(action, EndSession) for action in alpha.run(ev.HeartbeatDue())) == ends
 
 
 def test_query_waits_for_the_confirm():
