@@ -48,7 +48,7 @@ def offline_checks(env: Mapping[str, str]) -> list[Check]:
         return checks
     source = str(paths.config_file) if paths.config_file.exists() else "no file; using the defaults"
     refused = broker_config_problems(config)
-    fix = f"edit [broker] in {paths.config_file}"
+    fix = f"edit {paths.config_file}"
     checks += [Check("config", ok=False, detail=line, fix=fix) for line in refused] or [
         Check("config", ok=True, detail=source)
     ]

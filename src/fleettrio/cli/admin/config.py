@@ -32,6 +32,7 @@ class ConfigView(msgspec.Struct):
     host: dict[str, Any]
     broker: dict[str, Any]
     coordinator: dict[str, Any]
+    regions: dict[str, Any]
     limits: dict[str, Any]
     timers: dict[str, Any]
     clients: dict[str, Any]
@@ -75,9 +76,12 @@ def show(as_json: bool) -> None:
     for section in _SECTIONS:
         if section == "coordinator" and not view.coordinator["uris"]:
             continue
-        click.echo(f"\n[{section}]")
-        for key, value in getattr(view, section).items():
-            click.echo(f"{key} = {_toml(value)}")
+        _print_section(f"[{section}]", getattr(view, section))
+    if view.regions["name"]:
+        links = view.regions.pop("link")
+        _print_section("[regions]", view.regions)
+        for link in links:
+            _print_section("[[regions.link]]", link if link["uris"] else {k: link[k] for k in ("region", "relay")})
     for profile in view.profiles:
         click.echo("\n[[profile]]")
         for key, value in profile.items():
@@ -92,10 +96,15 @@ def check() -> None:
 
     Lists every problem and exits with 3 if there are any.
     """
+    from fleettrio.api.admin.config_checks import relay_trust_problems
+    from fleettrio.identity.host import load_fleet
+
     checked = load_config(os.environ)
     problems = broker_config_problems(checked)
+    if checked.regions.name:
+        problems += relay_trust_problems(checked.regions, _host_id(checked), load_fleet(checked.paths))
     if problems:
-        raise ConfigError(problems, hint=f"edit [broker] in {checked.paths.config_file}")
+        raise ConfigError(problems, hint=f"edit {checked.paths.config_file}")
     file = checked.paths.config_file
     click.echo(f"ok: {file}" if file.exists() else f"ok: {file} not found; using the defaults")
 
@@ -129,20 +138,15 @@ def path(which: str | None, as_json: bool) -> None:
 
 
 def broker_config_problems(config_: Config) -> list[str]:
-    """List broker settings that the daemon would reject: remote plaintext, URI options or an invalid CA file."""
+    """List the connection settings that the daemon would reject, for every configured broker."""
     # Imported lazily because it loads Trio, which the other commands in this module do not need.
-    from fleettrio.broker.login import tls_context, uri_problems
+    from fleettrio.api.admin.config_checks import connection_problems, link_problems
 
-    problems = []
-    for settings, section in ((config_.broker(), "broker"), (config_.coordinator_broker(), "coordinator")):
-        if settings is None:
-            continue
-        problems += [problem.replace("broker.", f"{section}.", 1) for problem in uri_problems(settings)]
-        try:
-            tls_context(settings.ca_file)
-        except ConfigError as error:
-            problems += [problem.replace("broker.", f"{section}.", 1) for problem in error.problems]
-    return problems
+    return [
+        *connection_problems(config_.broker_section, "broker"),
+        *connection_problems(config_.coordinator, "coordinator"),
+        *link_problems(config_.regions),
+    ]
 
 
 def add_broker(paths: Paths, uri: str) -> None:
@@ -179,13 +183,26 @@ def add_broker(paths: Paths, uri: str) -> None:
     write_private(paths.config_file, (text + "\n".join(lines) + "\n").encode(), replace=True)
 
 
+def _host_id(config_: Config) -> str:
+    key = read_host_key(config_.paths)
+    return config_.host_id if key is None else key.host
+
+
+def _print_section(heading: str, values: dict[str, Any]) -> None:
+    click.echo(f"\n{heading}")
+    for key, value in values.items():
+        click.echo(f"{key} = {_toml(value)}")
+
+
 def _view(config_: Config) -> ConfigView:
     broker, coordinator = (msgspec.to_builtins(section) for section in (config_.broker_section, config_.coordinator))
-    for section in (broker, coordinator):
+    regions = msgspec.to_builtins(config_.regions)
+    for link in regions["link"]:
+        del link["queue_type"]
+    for section in (broker, coordinator, *regions["link"]):
         section["uris"] = [_without_login(uri) for uri in section["uris"]]
     host = msgspec.to_builtins(config_.host)
-    key = read_host_key(config_.paths)
-    host["id"] = config_.host_id if key is None else key.host
+    host["id"] = _host_id(config_)
     notify = msgspec.to_builtins(config_.notify)
     notify["url"] = _without_path(notify["url"])
     return ConfigView(
@@ -195,6 +212,7 @@ def _view(config_: Config) -> ConfigView:
         host=host,
         broker=broker,
         coordinator=coordinator,
+        regions=regions,
         limits=msgspec.to_builtins(config_.limits),
         timers=msgspec.to_builtins(config_.timers),
         clients=msgspec.to_builtins(config_.clients),
