@@ -8,14 +8,16 @@ Entries are merged into one timeline by these rules:
 
 1. Each host's entries keep their order.
 2. A message appears on its sender's host before any other host, and a reply follows the message that it answers.
-3. Otherwise timestamps decide, corrected by each host's estimated clock offset.
+3. The relays of a message appear in the order of its route and, unless it is a broadcast, before its recipient.
+4. Otherwise timestamps decide, corrected by each host's estimated clock offset.
 """
 
 from __future__ import annotations
 
 import dataclasses
 import heapq
-from collections.abc import Hashable, Iterable, Mapping, Sequence
+import itertools
+from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, TypeVar
 
 import msgspec
@@ -28,6 +30,7 @@ from fleettrio.api.server.results import result_of
 from fleettrio.api.views.broadcast import group_name
 from fleettrio.api.views.lookup import FIND_ID, Lookup
 from fleettrio.api.views.messages import Viewer, inbox_view, sent_view
+from fleettrio.core.control.trace import MAX_ROUTE_LENGTH
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.calls import TraceCollected
@@ -38,6 +41,7 @@ from fleettrio.ids import Gid, HostId, Leaf, MsgId, TraceId, WallMs
 from fleettrio.runtime.executor import Executor
 from fleettrio.schema import JournalLine, MessageView
 from fleettrio.wire.gids import is_gid, is_msg_id, is_name, is_trace_id
+from fleettrio.wire.kinds import Kind
 
 __all__ = ("TraceMethods", "ordered_lines", "ordered_messages", "parse_remote_rows", "to_local_clock")
 
@@ -64,7 +68,7 @@ def ordered_messages(views: Sequence[MessageView]) -> list[MessageView]:
     return sorted(views, key=lambda v: (position[v.msg_id], v.direction != "out", not v.is_head))
 
 
-def ordered_lines(lines: Sequence[JournalLine], views: Iterable[MessageView]) -> list[JournalLine]:
+def ordered_lines(lines: Sequence[JournalLine], views: Sequence[MessageView]) -> list[JournalLine]:
     """Merge the journal entries of all hosts. Each host's entries must already be in order."""
     origin = {view.msg_id: _host(view.sender) for view in views}
     causes, last, first = list[tuple[int, int]](), dict[str, int](), dict[tuple[str, str], int]()
@@ -78,7 +82,30 @@ def ordered_lines(lines: Sequence[JournalLine], views: Iterable[MessageView]) ->
         sent = first.get((msg_id, origin.get(msg_id, "")))
         if sent is not None and origin[msg_id] != host:
             causes.append((sent, number))
+    causes += _relay_causes(lines, views)
     return [lines[number] for number in _ordered({n: line.at for n, line in enumerate(lines)}, causes)]
+
+
+def _relay_causes(lines: Sequence[JournalLine], views: Sequence[MessageView]) -> Iterator[tuple[int, int]]:
+    """Yield pairs of indexes into `lines` that chain each message's relays, skipping any that did not respond."""
+    hops: dict[tuple[str, str], dict[int, int]] = {}
+    furthest: dict[str, tuple[int, int]] = {}
+    for number, line in enumerate(lines):
+        route = line.detail.split(" > ")
+        if line.what == "relayed" and line.reason in route:
+            crossed = route.index(line.reason) + 1
+            hops.setdefault((line.msg_id, line.detail), {}).setdefault(crossed, number)
+            rank = (len(route) - crossed, number)
+            furthest[line.msg_id] = min(rank, furthest.get(line.msg_id, rank))
+    for by_position in hops.values():
+        yield from itertools.pairwise(number for _, number in sorted(by_position.items()))
+    broadcasts = {view.msg_id for view in views if view.kind == Kind.BROADCAST}
+    recipients = {view.msg_id: view.host for view in views if view.direction == "in" and view.msg_id not in broadcasts}
+    for number, line in enumerate(lines):
+        if line.msg_id in furthest and line.host == recipients.get(line.msg_id):
+            _, relayed = furthest[line.msg_id]
+            if lines[relayed].host != line.host:
+                yield relayed, number
 
 
 def _ordered(at: Mapping[K, int], causes: Iterable[tuple[K, K]]) -> list[K]:
@@ -137,9 +164,9 @@ class _RemoteRow:
         self._gateway = gateway
         self._now = now
 
-    def _text(self, name: str) -> str:
+    def _text(self, name: str, limit: int = _MAX_FIELD) -> str:
         value = self._fields.get(name, "")
-        return value[:_MAX_FIELD] if isinstance(value, str) else ""
+        return value[:limit] if isinstance(value, str) else ""
 
     def _number(self, name: str) -> int:
         value = self._fields.get(name, 0)
@@ -156,7 +183,7 @@ class _RemoteRow:
             trace_id=self._trace_id,
             peer=self._text("peer"),
             reason=self._text("reason"),
-            detail=self._text("detail"),
+            detail=self._text("detail", MAX_ROUTE_LENGTH),
             host=self._host,
             who=self._roster_address(gid, "") or (f"{name}@{self._host}" if is_name(name) else ""),
             ms=self._number("ms"),

@@ -36,7 +36,7 @@ from fleettrio.wire.envelope import Kind
 from fleettrio.wire.kinds import MESSAGE_KINDS
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("MAX_ROWS", "Traces", "describe_journal_entry", "describe_received", "describe_sent")
+__all__ = ("MAX_ROUTE_LENGTH", "MAX_ROWS", "Traces", "describe_journal_entry", "describe_received", "describe_sent")
 
 WAIT_S = 2.0
 BRIDGE_WAIT_S = 5.0
@@ -44,6 +44,8 @@ BRIDGE_WAIT_S = 5.0
 MAX_ROWS = 200
 MAX_READS = 64
 """Maximum number of TRACE requests waiting for the store. Further requests are ignored."""
+MAX_ROUTE_LENGTH = 600
+"""Fits the longest route between regions, from which the caller derives the order of the relays."""
 _MAX_DETAIL_LENGTH = 120
 _REQUIRED_KEYS = ("at", "ts")
 
@@ -182,7 +184,7 @@ def describe_journal_entry(step: JournalRow, roster: Roster) -> TraceRow:
         name=roster.entities[step.gid].name if step.gid and known else "",
         peer=step.peer,
         reason=step.reason,
-        detail=step.detail[:_MAX_DETAIL_LENGTH],
+        detail=step.detail[: MAX_ROUTE_LENGTH if step.what == "relayed" else _MAX_DETAIL_LENGTH],
         ms=step.ms,
     )
 

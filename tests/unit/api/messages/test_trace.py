@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import itertools
 import random
 from typing import Any
 
+import pytest
+
 from fleettrio.api.messages.trace import ordered_lines, ordered_messages, to_local_clock
 from fleettrio.schema import JournalLine, MessageView
-from tests.support.cli.canned import view
+from tests.support.cli.canned import journal, view
 
 TASK, REPLY = "0190a000-0000-7000-8000-00000000000a", "0190a000-0000-7000-8000-00000000000b"
 
@@ -58,3 +61,23 @@ def test_timestamps_are_corrected_by_known_offsets() -> None:
     remote = view(ts=10_000, at=20_000, sender="a@beta", host="gamma", expires_at=30_000)
     corrected = to_local_clock(remote, {"beta": 1_000, "gamma": -500})
     assert (corrected.ts, corrected.at, corrected.expires_at) == (9_000, 20_500, 29_000)
+
+
+def relayed(region, route, at):
+    return journal(host=region, what="relayed", msg_id=TASK, reason=region, detail=route, at=at)
+
+
+@pytest.mark.parametrize("responding", [("eu", "world", "us"), ("eu", "us"), ("eu", "world")])
+def test_relays_are_in_path_order_regardless_of_clocks(responding):
+    views = [sent(TASK, 0, "lead@alpha"), view(TASK, sender="lead@alpha", host="beta", direction="in")]
+    for first, *times, last in itertools.permutations(range(len(responding) + 2)):
+        hops = [relayed(region, "eu > world > us", at) for region, at in zip(responding, times, strict=True)]
+        lines = [line("alpha", "accepted", TASK, first), *hops, line("beta", "waiting", TASK, last)]
+        assert ordered_lines(lines[::-1], views) == lines
+
+
+def test_retransmission_over_another_route_precedes_the_recipient():
+    views = [view(TASK, sender="lead@alpha", host="beta", direction="in")]
+    lines = [relayed("eu", "eu > world > us", 8), relayed("eu", "eu > us", 9), relayed("us", "eu > us", 2)]
+    lines.append(line("beta", "waiting", TASK, 1))
+    assert ordered_lines(lines, views) == lines
