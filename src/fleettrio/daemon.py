@@ -26,6 +26,7 @@ import trio
 import fleettrio
 from fleettrio.amq.root import Root
 from fleettrio.api.admin.hosts import TrustReloader
+from fleettrio.api.admin.relay import RelayAdmin
 from fleettrio.api.app import run_local_socket
 from fleettrio.api.hooks.delivery import HookDeliverer
 from fleettrio.api.hooks.handler import HookMethods
@@ -140,12 +141,13 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
         token = read_operator_token(config.paths) or ""
         bridge = _add_bridge(config, identity, executor, verifier)
         relay = _relay(config, identity, executor, verifier, contents.settings)
+        relay_admin = RelayAdmin(relay, gateway, config.paths, env) if relay else None
         await executor.start()
         environments = Environments(config.paths, env)
         await _clean_up(gateway.roster.entities, environments, env)
         _tune_garbage_collector()
         async with trio.open_nursery() as local:
-            local.start_soon(_run_signals, stopping, local.cancel_scope, trust)
+            local.start_soon(_run_signals, stopping, local.cancel_scope, trust, relay_admin)
             await local.start(watch_stalls, stall_detector, executor)
             await local.start(run_sweep, executor)
             await local.start(run_reads, read_recv, executor)
@@ -167,6 +169,7 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
                 config,
                 executor,
                 trust,
+                relay_admin,
                 launcher,
                 notifier,
                 sessions,
@@ -352,20 +355,32 @@ async def _start_hooks(nursery: trio.Nursery, config: Config, executor: Executor
     return sessions, hooks
 
 
-async def _run_signals(stopping: trio.Event, scope: trio.CancelScope, trust: TrustReloader) -> None:
-    """Stop gracefully on SIGTERM or SIGINT, and immediately on a second one. Reload the fleet file on SIGHUP."""
+async def _run_signals(
+    stopping: trio.Event, scope: trio.CancelScope, trust: TrustReloader, relay: RelayAdmin | None
+) -> None:
+    """Stop gracefully on SIGTERM or SIGINT, and immediately on a second one. Reload on SIGHUP."""
     with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT, signal.SIGHUP) as signals:
         async for number in signals:
             if number == signal.SIGHUP:
-                try:
-                    await trust.reload()
-                except ConfigError as error:
-                    log.error("fleet file reload failed", problem=str(error))
+                await _reload(trust, relay)
             elif stopping.is_set():
                 scope.cancel()
             else:
                 log.info("shutdown requested", signal=signal.Signals(number).name)
                 stopping.set()
+
+
+async def _reload(trust: TrustReloader, relay: RelayAdmin | None) -> None:
+    """Reload the fleet file and then `[regions]`, whose links may name hosts that were just added."""
+    try:
+        await trust.reload()
+    except ConfigError as error:
+        log.error("fleet file reload failed", problem=str(error))
+    if relay is not None:
+        try:
+            log.info("relay reloaded", links=relay.reload().links)
+        except ConfigError as error:
+            log.error("relay reload failed", problem=str(error))
 
 
 async def _run_launches(actions: trio.MemoryReceiveChannel[do.Launch | do.EndAgent], launches: LaunchRunner) -> None:

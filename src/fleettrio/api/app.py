@@ -11,6 +11,8 @@ from fleettrio.api.admin.dead_letters import DeadLetterMethods
 from fleettrio.api.admin.hosts import HostMethods, TrustReloader
 from fleettrio.api.admin.operator import OperatorMethods
 from fleettrio.api.admin.pause import PauseMethods
+from fleettrio.api.admin.regions import RegionMethods
+from fleettrio.api.admin.relay import RelayAdmin
 from fleettrio.api.admin.status import StatusMethods
 from fleettrio.api.agents.attach import AttachMethods
 from fleettrio.api.agents.claims import ClaimMethods
@@ -43,6 +45,7 @@ async def run_local_socket(
     config: Config,
     executor: Executor,
     trust: TrustReloader,
+    relay: RelayAdmin | None,
     launcher: Launcher,
     notifier: Notifier,
     sessions: Sessions,
@@ -62,7 +65,8 @@ async def run_local_socket(
     handlers = (
         messages,
         AttachMethods(executor, uses, environments),
-        StatusMethods(executor, config, executor.clock.now().wall, trust, stop, notifier, hooks.last_seen),
+        StatusMethods(executor, config, executor.clock.now().wall, trust, stop, notifier, hooks.last_seen, relay),
+        RegionMethods(executor, relay),
         HostMethods(executor),
         TraceMethods(executor),
         ClaimMethods(executor),

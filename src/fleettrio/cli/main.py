@@ -31,6 +31,7 @@ COMMANDS = {
     "cli.agents.claims": ("claim", "release"),
     "cli.admin.config": ("config",),
     "cli.admin.dlq": ("dlq",),
+    "cli.admin.regions": ("regions",),
     "cli.admin.init": ("init",),
     "cli.admin.host": ("host",),
     "cli.admin.status": ("status",),
@@ -53,7 +54,7 @@ COMMANDS = {
 HELP_SECTIONS = {
     "Messaging": ("send", "reply", "broadcast", "ask", "answer", "inbox", "show", "trace", "cancel"),
     "Agents": ("claude", "codex", "opencode", "spawn", "stop", "attach", "detach", "claim", "release", "token", "mcp"),
-    "Fleet": ("list", "ping", "pause", "resume", "init", "host", "broker", "dlq"),
+    "Fleet": ("list", "ping", "pause", "resume", "init", "host", "broker", "regions", "dlq"),
     "Operations": (
         "up",
         "down",

@@ -232,13 +232,13 @@ def default_host_id(name: str | None = None) -> HostId:
     return HostId(host_id)
 
 
-def load_config(env: Mapping[str, str] | None = None) -> Config:
+def load_config(env: Mapping[str, str] | None = None, paths: Paths | None = None) -> Config:
     """Load `fleettrio.toml`, if it exists, and apply the overrides in `env` (by default `os.environ`).
 
-    Raise `ConfigError` with one line for each invalid key.
+    `paths` defaults to those that `env` selects. Raise `ConfigError` with one line for each invalid key.
     """
     env = os.environ if env is None else env
-    paths = resolve_paths(env)
+    paths = paths or resolve_paths(env)
     problems: list[str] = []
     tables, entries = _read_tables(paths.config_file, problems)
     apply_overrides(tables, env, SECTIONS, problems)

@@ -21,6 +21,7 @@ from fleettrio.schema import (
     messages,
     operator,
     pauses,
+    regions,
     sends,
     spawns,
 )
@@ -150,6 +151,7 @@ METHODS: base.Methods = {
     **messages.METHODS,
     **agents.METHODS,
     **fleet.METHODS,
+    **regions.METHODS,
     **pauses.METHODS,
     **claims.METHODS,
     **asks.METHODS,

@@ -35,6 +35,7 @@ class Empty(msgspec.Struct, forbid_unknown_fields=True):
     - `accept_clock`: Confirm that this host's clock is correct after it was ahead.
     - `leave_safe`: Leave the safe mode that the daemon enters after repeated crashes.
     - `copy_ended`: Confirm that no other machine still uses this host's key.
+    - `regions_reload`: Apply the `[regions]` section of the configuration file. Operator only.
     - `down`: Stop the daemon.
     - `beside`: Return the caller's queued messages and the events since the operator was last active.
     """

@@ -6,7 +6,20 @@ from typing import Literal
 
 import msgspec
 
-__all__ = ("RegionBacklog", "RegionLink", "RegionRoute", "RegionView", "Regions", "RelayProblem")
+from fleettrio.schema.base import Empty, Line, Methods
+
+__all__ = (
+    "METHODS",
+    "RegionBacklog",
+    "RegionLink",
+    "RegionRoute",
+    "RegionView",
+    "Regions",
+    "RegionsReloaded",
+    "RelayProblem",
+    "ShowRegions",
+    "ShowRoute",
+)
 
 
 class RegionLink(msgspec.Struct, kw_only=True):
@@ -88,3 +101,34 @@ class RegionRoute(msgspec.Struct, kw_only=True):
     alternative: list[str] = []
     """The best other route, if there is one."""
     alternative_costs_ms: list[int] = []
+
+
+class ShowRegions(msgspec.Struct, forbid_unknown_fields=True):
+    """Get a relay's links, routes and backlogs."""
+
+    relay: Line = ""
+    """The relay to ask. Defaults to that of this host's region."""
+
+
+class ShowRoute(msgspec.Struct, forbid_unknown_fields=True):
+    """Get the route from a relay to a host."""
+
+    host: Line
+    """A host, or an agent (`name@host`)."""
+    relay: Line = ""
+    """The relay to ask. Defaults to that of this host's region."""
+
+
+class RegionsReloaded(msgspec.Struct):
+    """The configuration that a relay now uses."""
+
+    region: str
+    links: list[str]
+    """The neighbouring regions."""
+
+
+METHODS: Methods = {
+    "regions": (ShowRegions, Regions),
+    "regions_route": (ShowRoute, RegionRoute),
+    "regions_reload": (Empty, RegionsReloaded),
+}

@@ -17,6 +17,7 @@ from fleettrio.identity.owner import add_host
 from fleettrio.identity.private_files import write_private
 from fleettrio.ids import HostId
 from fleettrio.routing.topology import LINK_PERMISSIONS, relay_permissions_of
+from fleettrio.schema.regions import Regions, ShowRegions
 from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.definitions import definitions
 from fleettrio.testing.fleet import Fleet
@@ -75,6 +76,12 @@ class RegionFleet(Fleet):
 
     def relay(self, region: str) -> Host:
         return self[self._regions[region].relay]
+
+    def status(self, region: str) -> Regions:
+        """Return the links, routes and backlogs of a region's relay."""
+        with self.relay(region).client() as client:
+            status: Regions = client.call("regions", ShowRegions())
+        return status
 
     def proxy(self, one: str, other: str) -> Proxy:
         """Return the proxy that carries both directions of the link between two regions."""

@@ -11,6 +11,7 @@ from collections.abc import Mapping
 
 from fleettrio.api.admin.bridge import bridge_checks
 from fleettrio.api.admin.hosts import TrustReloader
+from fleettrio.api.admin.relay import RelayAdmin
 from fleettrio.api.views.messages import is_revoked
 from fleettrio.api.views.reasons import REVOKED
 from fleettrio.api.views.status_text import describe_pause
@@ -75,13 +76,16 @@ def reporter_permission_error(gateway: Gateway, coordinator: bool) -> tuple[str,
 class Diagnostics:
     """Checks the health of the daemon, its broker connections, its peers and its agents."""
 
-    def __init__(self, executor: Executor, config: Config, trust: TrustReloader, notifier: Notifier) -> None:
+    def __init__(
+        self, executor: Executor, config: Config, trust: TrustReloader, notifier: Notifier, relay: RelayAdmin | None
+    ) -> None:
         self._executor = executor
         self._gateway = executor.gateway
         self._config = config
         self._trust = trust
         self._notifier = notifier
-        self._settings = written_settings(config.paths.config_file)
+        self._relay = relay
+        self._settings = written_settings(config.paths.config_file) or {}
 
     def passing(self) -> list[Check]:
         """Return the passing checks that are worth showing."""
@@ -97,7 +101,7 @@ class Diagnostics:
             reporters = ", ".join(leads.reporters()) or "no host"
             detail = f"this fleet's lead is {leads.coord_id}; dead letters are reported by {reporters}"
             checks.append(Check("coordinator", True, f"{broker_status(self._gateway.coordination.link)}; {detail}"))
-        checks += [check for check in self._bridge_checks() if check.ok]
+        checks += [check for check in self._route_checks() if check.ok]
         if not gateway.store_error:
             checks.append(Check("store", True, f"{self._executor.store.size_bytes() // 1024} KiB"))
         return checks
@@ -109,7 +113,7 @@ class Diagnostics:
             *self._identity_problems(),
             *self._link_problems(),
             *self._coordinator_problems(),
-            *(check for check in self._bridge_checks() if not check.ok),
+            *(check for check in self._route_checks() if not check.ok),
             *self._reporter_problems(),
             *self._store_problems(),
             *self._peer_problems(),
@@ -124,16 +128,19 @@ class Diagnostics:
         settings, fleet_id = written_settings(self._config.paths.config_file), self._gateway.fleet.fleet_id
         if fleet_id != self._gateway.settings.me.fleet_id:
             return f"this daemon was started before the host joined fleet {fleet_id}"
-        if settings is not None and settings != self._settings:
+        if settings is not None and settings != self._settings | (self._relay.reloaded if self._relay else {}):
             return "fleettrio.toml has changed since this daemon started"
         return ""
 
-    def _bridge_checks(self) -> list[Check]:
-        return bridge_checks(self._gateway, self._config, self._executor.clock.now().wall)
+    def _route_checks(self) -> list[Check]:
+        """Check the routes to hosts that do not use this host's broker."""
+        relay = self._relay.checks() if self._relay else []
+        return [*bridge_checks(self._gateway, self._config, self._executor.clock.now().wall), *relay]
 
     def _start_problems(self) -> list[Check]:
         why = self.out_of_date()
-        return [Check("settings", False, why, RESTART)] if why else []
+        fix = f"fleettrio regions reload if only [regions] changed; otherwise {RESTART}" if self._relay else RESTART
+        return [Check("settings", False, why, fix)] if why else []
 
     def _notify_problems(self) -> list[Check]:
         fix = "correct [notify] in fleettrio.toml; fleettrio notify --test"

@@ -16,7 +16,7 @@ from fleettrio.runtime.executor import Executor
 from fleettrio.wire.fleet import Fleet
 from fleettrio.wire.signing import Verifier
 
-__all__ = ("HostMethods", "TrustReloader")
+__all__ = ("HostMethods", "TrustReloader", "require_operator")
 
 
 class HostMethods:
@@ -34,19 +34,19 @@ class HostMethods:
         }
 
     async def accept_clock(self, _params: schema.Empty, caller: Caller, _connection: Connection) -> schema.Done:
-        _require_operator(caller, "accept a clock change")
+        require_operator(caller, "accept a clock change")
         await self._executor.handle(ev.ClockAccepted())
         return schema.Done("accepted the current clock; delivery has resumed")
 
     async def copy_ended(self, _params: schema.Empty, caller: Caller, _connection: Connection) -> schema.Done:
-        _require_operator(caller, "clear a clone alert")
+        require_operator(caller, "clear a clone alert")
         if not self._executor.gateway.clone_error:
             return schema.Done("no clone of this host was detected: nothing to do")
         await self._request(ask.CloneCleared(call := self._executor.calls.new()), call)
         return schema.Done("reconnecting to the broker")
 
     async def leave_safe(self, _params: schema.Empty, caller: Caller, _connection: Connection) -> schema.Done:
-        _require_operator(caller, "turn off safe mode")
+        require_operator(caller, "turn off safe mode")
         if not self._executor.gateway.safe_mode_reason:
             return schema.Done("this host is not in safe mode: nothing to do")
         self._executor.store.crash_guard.leave_safe_mode()
@@ -54,7 +54,7 @@ class HostMethods:
         return schema.Done("reconnecting to the broker")
 
     async def forget_host(self, params: schema.ForgetHost, caller: Caller, _connection: Connection) -> schema.Done:
-        _require_operator(caller, "forget a host")
+        require_operator(caller, "forget a host")
         host = HostId(params.host)
         await self._request(ask.ForgetRequested(call := self._executor.calls.new(), host), call)
         return schema.Done(f"forgot {host} and its agents; they will reappear if that host comes online")
@@ -64,7 +64,7 @@ class HostMethods:
         await self._executor.calls.result(call)
 
 
-def _require_operator(caller: Caller, action: str) -> None:
+def require_operator(caller: Caller, action: str) -> None:
     if not caller.is_operator:
         raise CallError(FAILED, "not-a-person", f"only the operator can {action}", "run it at a terminal")
 

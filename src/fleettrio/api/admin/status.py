@@ -11,6 +11,7 @@ from fleettrio import _accel, schema
 from fleettrio.api.admin.bridge import bridge_view
 from fleettrio.api.admin.doctor import Diagnostics, agent_checks, broker_status
 from fleettrio.api.admin.hosts import TrustReloader
+from fleettrio.api.admin.relay import RelayAdmin
 from fleettrio.api.auth.callers import Caller
 from fleettrio.api.server.listener import CallError, Connection, Handler
 from fleettrio.api.views.messages import is_revoked
@@ -178,10 +179,11 @@ class StatusMethods:
         stop: Callable[[], None],
         notifier: Notifier,
         hooks_seen: Mapping[str, WallMs],
+        relay: RelayAdmin | None = None,
     ) -> None:
         self._executor = executor
         self._gateway = executor.gateway
-        self._diagnostics = Diagnostics(executor, config, trust, notifier)
+        self._diagnostics = Diagnostics(executor, config, trust, notifier, relay)
         self._view = FleetView(executor, config, trust, self._diagnostics)
         self._config = config
         self._started_at = started_at
