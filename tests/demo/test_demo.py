@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 
 import fleettrio
+from fleettrio.demo import main, regions
 from fleettrio.demo.main import MAX_TMPDIR_BYTES, new_folder
 from fleettrio.demo.stories import STORIES
 from fleettrio.testing.waiting import wait_until
@@ -83,8 +84,9 @@ def test_every_story_passes_and_nothing_is_left_behind(env: dict[str, str], temp
 
 
 @pytest.mark.timing
-def test_bridge_scenario_passes_and_nothing_is_left_behind(env, temp_dir):
-    with demo(env, "--scenario", "bridge") as running:
+@pytest.mark.parametrize("scenario", ["bridge", "regions"])
+def test_scenario_passes_and_nothing_is_left_behind(env, temp_dir, scenario):
+    with demo(env, "--scenario", scenario) as running:
         output, _ = running.communicate(timeout=TIMEOUT_S)
     assert running.returncode == 0, output
     assert_all_exited(temp_dir)
@@ -96,6 +98,14 @@ def test_bridge_scenario_fails_when_beta_is_offline(env, temp_dir):
         output, _ = running.communicate(timeout=TIMEOUT_S)
     assert (running.returncode, output.count("✗")) == (1, 2), output
     assert_all_exited(temp_dir)
+
+
+def test_regions_scenario_fails_if_traffic_stays_on_the_direct_link(monkeypatch, capsys):
+    monkeypatch.setattr(regions, "_SHORT_RTT_S", 0.4)
+    monkeypatch.setitem(main._SCENARIOS, "regions", (regions.scenario, ["direct", "slow link"]))
+    monkeypatch.setattr(regions, "STORIES", (regions.direct, regions.slow_link))
+    assert main.run_demo(["--scenario=regions"]) == 1
+    assert capsys.readouterr().out.splitlines()[-1] == "demo: 1 of 2 stories passed"
 
 
 def test_stories_fail_when_beta_is_offline(env: dict[str, str], temp_dir: Path) -> None:

@@ -13,7 +13,7 @@ import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from fleettrio.demo import bridge
+from fleettrio.demo import bridge, regions
 from fleettrio.demo.lead import Lead
 from fleettrio.demo.narrate import Narrator
 from fleettrio.demo.stage import Stage
@@ -42,7 +42,7 @@ def run_demo(arguments: list[str]) -> int:
     folder = new_folder()
     (scenario, titles), passed = _SCENARIOS[options.scenario], 0
     try:
-        narrator.title(f"Starting a fleet of two hosts, alpha and beta, in {folder}")
+        narrator.title(f"Starting a fleet with the hosts alpha and beta in {folder}")
         with stopped_by_signals(), scenario(folder, narrator, not options.without_beta) as stories:
             for number, (title, story) in enumerate(zip(titles, stories, strict=True), 1):
                 narrator.title(f"{number}/{len(titles)}  {title}")
@@ -96,6 +96,7 @@ def _fleet_scenario(folder: Path, narrator: Narrator, with_beta: bool) -> Iterat
 _SCENARIOS = {
     "fleet": (_fleet_scenario, [story.__doc__ for story in STORIES]),
     "bridge": (bridge.scenario, [story.__doc__ for story in bridge.STORIES]),
+    "regions": (regions.scenario, [story.__doc__ for story in regions.STORIES]),
 }
 """The set-up and the story titles of each scenario."""
 

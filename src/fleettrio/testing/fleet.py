@@ -41,14 +41,17 @@ class Fleet:
         more: str = "[timers]\nbeat_s = 0.5\n",
         env: Mapping[str, str] | None = None,
         port: int = 0,
+        folder: Path | None = None,
     ) -> None:
         """Create the hosts without starting them.
 
         `more` is TOML that is appended to each host's configuration, and `env` is added to each host's environment.
         `port` overrides the broker's port. Hosts named in `later` are configured but neither joined nor started.
+        If `folder` is given, it holds the hosts' files and is not deleted.
         """
         # Keep the path short: socket paths under it must fit in 100 bytes.
-        self.folder = Path(tempfile.mkdtemp(prefix="ft-"))
+        self.folder = folder or Path(tempfile.mkdtemp(prefix="ft-"))
+        self._owns_folder = folder is None
         self.broker = broker
         self.vhost = f"fleet-{secrets.token_hex(4)}"
         self._extra_config, self._fleet_id, self._port = more, fleet_id, port
@@ -141,7 +144,8 @@ class Fleet:
         for host in self.hosts.values():
             host.kill()
             host.end_panes()
-        shutil.rmtree(self.folder, ignore_errors=True)
+        if self._owns_folder:
+            shutil.rmtree(self.folder, ignore_errors=True)
 
 
 def _sees_online(host: Host, wanted: set[str]) -> bool:

@@ -204,7 +204,11 @@ def stop_daemon() -> str:
     epilog="\b\nExamples:\n  fleettrio demo\n  fleettrio demo --keep\n  fleettrio demo --scenario bridge",
 )
 @click.option(
-    "--scenario", type=click.Choice(["fleet", "bridge"]), default="fleet", show_default=True, help="Scenario to run."
+    "--scenario",
+    type=click.Choice(["fleet", "bridge", "regions"]),
+    default="fleet",
+    show_default=True,
+    help="Scenario to run.",
 )
 @click.option("--keep", is_flag=True, help="Keep the demo directory, with its host state, logs and broker data.")
 @click.option(
@@ -214,7 +218,8 @@ def demo(scenario: str, keep: bool, without_beta: bool) -> int:
     """Run a demo fleet on this machine.
 
     Starts two hosts, a broker and a worker, then runs a short story for each guarantee. The bridge scenario needs no
-    broker: it sends a task and its reply as files, and then through an HTTPS rendezvous.
+    broker: it sends a task and its reply as files, and then through an HTTPS rendezvous. The regions scenario
+    reroutes traffic between three regions around a slow link and a cut one.
     """
     from fleettrio.demo.main import run_demo
 
