@@ -146,6 +146,7 @@ TABLES: dict[str, Callable[[Sequence[Recorded]], str]] = {
     "failover": _section("failover"),
     "micro": _section(r"G[1-4](\..+)?|send|receive"),
     "wire": _section(r"wire\..+"),
+    "relay": _section(r"relay\..+"),
     "bridge": _section(r"bridge\..+"),
     "profile": _profile,
 }

@@ -25,6 +25,7 @@ BENCHMARKS = {
     "scale": "fleettrio.bench.scale",
     "failover": "fleettrio.bench.failover",
     "curve": "fleettrio.bench.curve",
+    "relay": "fleettrio.bench.relay",
     "bridge": "fleettrio.bench.bridge",
 }
 """Benchmark name → module that defines `measure(context) -> Iterator[Row]`, in the order that `all` runs them."""

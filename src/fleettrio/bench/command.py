@@ -65,6 +65,7 @@ def bench(
     scale    a thousand agents, many hosts and broker recovery
     failover recovery after a node of a three-node cluster is killed
     curve    hop with varying concurrency, body size and inbox count
+    relay    throughput and memory of the relays between two regions
     bridge   envelopes through an HTTPS rendezvous, without a broker
     all      all of the above (the default; slow)
     plot     draw PNG charts from the given CSV files, or from

@@ -7,7 +7,7 @@ import contextlib
 import functools
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from types import TracebackType
 from typing import Self
 
@@ -38,7 +38,8 @@ class HostPair:
 
     `implementation` is `compiled` or `pure`. `extra_config` is TOML added to the default settings, and `env` applies to
     both daemons. `port` overrides the broker port. `patch` is Python code that every process on these hosts runs at
-    start-up. `pattern` fixes the send pattern; otherwise `best_pattern` selects it by measurement.
+    start-up. `pattern` fixes the send pattern; otherwise `best_pattern` selects it by measurement. `fleet` supplies
+    the hosts, already configured, instead.
     """
 
     def __init__(
@@ -52,6 +53,7 @@ class HostPair:
         port: int = 0,
         patch: str = "",
         pattern: SendPattern | None = None,
+        fleet: Fleet | None = None,
     ) -> None:
         self._context = context
         self.implementation = implementation
@@ -59,7 +61,7 @@ class HostPair:
         self._agents = agents
         patch_env = patched(context.folder, patch) if patch else {}
         host_env = {**pure, **patch_env, **(env or {})}
-        self._fleet = Fleet(
+        self._fleet = fleet or Fleet(
             context.broker(), "alpha", "beta", fleet_id="bench", more=extra_config, env=host_env, port=port
         )
         self._pattern = pattern
@@ -123,12 +125,18 @@ class HostPair:
         return self._pattern
 
     def hop(
-        self, count: int, *, body: int = BODY, pattern: SendPattern = PATTERNS[0], readers: int | None = None
+        self,
+        count: int,
+        *,
+        body: int = BODY,
+        pattern: SendPattern = PATTERNS[0],
+        readers: int | None = None,
+        when_sent: Callable[[], None] = lambda: None,
     ) -> HopResult:
         """Send `count` messages and wait until all have arrived and both daemons are idle.
 
         Messages go round-robin to the first `readers` agents, or to all of them. Raises `MeasurementFailed` unless the
-        sink receives each accepted message exactly once.
+        sink receives each accepted message exactly once. `when_sent` is called once the broker has them all.
         """
         pids = [self.alpha.pid, self.beta.pid, self._context.broker().pid]
         before = [*map(cpu_s, pids)]
@@ -147,6 +155,7 @@ class HostPair:
             wait_ready(sink)
             with _run_traffic("source", sending) as source:
                 sent = _read_report(source)
+            when_sent()
             received = _read_report(sink)
         compare_counts(sent, received, count)
         self.wait_idle()
