@@ -68,9 +68,9 @@ class PublishWindow:
         return dropped
 
     def settle(self, results: Iterable[PublishResult], now: Seconds) -> None:
-        """Use the room that these results free. An unknown result frees none, because the connection is closing."""
+        """Use the room that these results free. Those caused by a closing connection free none."""
         for result in results:
-            if result.status is not PublishStatus.UNKNOWN:
+            if result.status is not PublishStatus.UNKNOWN or result.detail == PublishStatus.UNAVAILABLE:
                 self._unconfirmed_bytes -= self._unconfirmed.pop(result.id, 0)
                 self.progress_at, self._sent_since_result, self._sample = now, 0, None
         self._write(now)

@@ -67,6 +67,13 @@ def test_backlog_is_not_written_to_a_closing_connection():
     assert (rig.written, rig.window.withdraw()) == ([1, 2], [3])
 
 
+def test_unavailable_queue_does_not_hold_the_window():
+    rig = Rig()
+    rig.add(Tier.BULK, 1, 2, 3)
+    rig.window.settle([PublishResult(1, PublishStatus.UNKNOWN, PublishStatus.UNAVAILABLE)], 0)
+    assert rig.written == [1, 2, 3]
+
+
 def test_bytes_count_as_progress_until_a_confirm_is_due():
     rig = Rig()
     rig.add(Tier.BULK, 1, 2)
