@@ -50,7 +50,7 @@ class HomePublisher:
 
     def on_results(self, results: Iterable[PublishResult]) -> None:
         for result in results:
-            # An unknown result means that the session is ending. The relay then restarts, and its peers retransmit.
+            # An unknown result ends the session. The relay then restarts, and its peers retransmit.
             if result.status is not PublishStatus.UNKNOWN and (group := self._pending.pop(result.id, None)):
                 group.results[result.id] = result.status
                 if len(group.results) == group.size:

@@ -14,13 +14,22 @@ from tests.sim.regions.relay import RelayProcess, Wire
 from tests.support.core.builders import fleet_of
 
 
+class RegionBroker(Broker):
+    def route(self, message):
+        """Exempt a broadcast from delivery if a member's queue refuses it. Its outcome must still be true."""
+        routed, is_accepted = super().route(message)
+        if not is_accepted and message.routing_key.startswith("broadcast."):
+            self._world.history.record_drop(message.body)
+        return routed, is_accepted
+
+
 class Region(Host):
     """A broker, and a host with the region's name. The host's gateway and relay crash independently."""
 
     def __init__(self, network, name, fleet, settings):
         super().__init__(network.world, name, fleet)
         self.network, self.section = network, settings
-        self.broker = Broker(network.world, name)
+        self.broker = RegionBroker(network.world, name)
         self.stored = {}
         self.relay_process = None
         self.crash_chance = 0.0

@@ -17,7 +17,7 @@ from fleettrio.routing.links import wanted_connections
 from fleettrio.routing.relay import Relay
 from fleettrio.routing.sender import PREFETCH
 from fleettrio.testing.broker_model.broker import ModelConnection
-from fleettrio.testing.broker_model.frames import Confirmed, Delivered, Returned
+from fleettrio.testing.broker_model.frames import ChannelClosed, Confirmed, Delivered, Returned
 from fleettrio.testing.broker_model.message import Message
 from fleettrio.wire.signing import Signer, Verifier
 from tests.support.core.builders import FLEET, seed_of
@@ -104,6 +104,8 @@ class Session(ModelConnection):
                 address = frame.queue, message.exchange, message.routing_key
                 delivery = RawDelivery(tag, *address, frame.redelivered, message.read_headers(), message.body)
                 self.process.post(self._events[frame.channel][1]([delivery]))
+            case ChannelClosed():  # the consumer timeout, when the run skips ahead
+                self.process.region.crash_relay(0.2)
             case Returned(_, number, _):
                 self._returned.add(number)
             case Confirmed(_, number, is_accepted):

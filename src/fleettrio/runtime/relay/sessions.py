@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Callable, Sequence
 
 import trio
 
-from fleettrio.broker.port import BrokerSession, ConsumerCancelled, OpenSession, RawDelivery
+from fleettrio.broker.port import BrokerSession, ConsumerCancelled, OpenSession, PublishStatus, RawDelivery
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.config.regions import RegionsSection
 from fleettrio.core.model.actions import Ack, Reject
@@ -77,6 +77,8 @@ class RelaySession:
     async def _run_results(self) -> None:
         async for results in self.broker.results:
             if awaited := [result for result in results if result.id not in self._unconfirmed]:
+                if lost := next((result for result in awaited if result.status is PublishStatus.UNKNOWN), None):
+                    raise SessionLost(lost.detail)
                 self._post(model.PublishesSettled(awaited))
             self._unconfirmed_bytes -= sum(self._unconfirmed.pop(result.id, 0) for result in results)
 
