@@ -1,0 +1,67 @@
+"""Hosts of the released version take part in regions without any configuration."""
+
+import pytest
+
+from fleettrio.testing.regions import Region, RegionFleet
+from fleettrio.testing.steady_traffic import SteadyTraffic
+from fleettrio.testing.waiting import wait_until
+from tests.compat.test_release import BODY, attach, call, send, take, wait_state
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(scope="module")
+def fleet(broker, released):
+    regions = Region("world"), Region("eu", ["alpha"], "world"), Region("us", ["beta"], "world")
+    fleet = RegionFleet(broker, *regions, links=[("eu", "us")], settings={"cost_aware": True})
+    for name in ("alpha", "beta"):
+        fleet[name].env["PYTHONPATH"] = str(released)
+    with fleet:
+        yield fleet
+        assert [name for name in ("alpha", "beta") if '"event": "refused"' in fleet[name].log] == []
+
+
+def wait_route(fleet, *path):
+    relay = fleet.relay("eu")
+    wait_until(
+        f"the route is {path}", lambda: relay.cli("regions", "route", "beta", "--json").json()["path"] == list(path)
+    )
+
+
+def test_released_hosts_send_reply_broadcast_and_claim_across_regions(fleet):
+    alpha, beta = fleet["alpha"], fleet["beta"]
+    lead, worker = attach(alpha, "lead"), call(beta, "attach", "--name", "worker", "--group", "crew")["token"]
+    wait_until("alpha lists the worker", lambda: alpha.agent("worker@beta"))
+    alpha.ok("ping", "beta")
+    sent = send(alpha, lead, "worker@beta")
+    assert take(beta, worker) == [(sent, BODY)]
+    beta.ok("reply", sent, "done", token=worker)
+    wait_state(alpha, lead, sent, "answered")
+    alpha.ok("broadcast", "--group", "crew", "to all")
+    assert [body for _, body in take(beta, worker)] == [b"to all"]
+    assert call(alpha, "claim", "beta:task", token=lead)["granted"]
+    assert beta.cli("claim", "task", token=worker).code == 3
+    alpha.ok("trace", sent)
+
+
+def test_traffic_stays_in_order_when_its_route_changes_and_when_a_transit_relay_dies(fleet):
+    for name in ("eu", "us"):
+        fleet.proxy(name, "world").delay(0.005)
+    wait_route(fleet, "eu", "us")
+    with SteadyTraffic(fleet["alpha"], fleet["beta"], "counter") as traffic:
+        traffic.wait_flowing()
+        fleet.proxy("eu", "us").delay(0.1)
+        wait_route(fleet, "eu", "world", "us")
+        traffic.wait_flowing()
+        fleet.relay("world").kill()
+        traffic.wait_flowing()
+    assert traffic.violations() == {}
+    fleet.relay("world").up()
+
+
+def test_a_released_sender_accepts_the_failure_report_of_a_relay(fleet):
+    fleet.configure("eu", ttl=1, cost_aware=False, link=[fleet.link("eu", "world")])
+    fleet.relay("eu").ok("regions", "reload")
+    wait_route(fleet, "eu", "world", "us")
+    done = fleet["alpha"].cli("send", "human@beta", "too far", "--json", "--wait")
+    assert (done.code, done.json()["messages"][0]["reason"]) == (3, "ttl")
