@@ -9,6 +9,7 @@ Entries are merged into one timeline by these rules:
 1. Each host's entries keep their order.
 2. A message appears on its sender's host before any other host, and a reply follows the message that it answers.
 3. The relays of a message appear in the order of its route and, unless it is a broadcast, before its recipient.
+   The sender's record of a receipt follows the arrival.
 4. Otherwise timestamps decide, corrected by each host's estimated clock offset.
 """
 
@@ -48,6 +49,7 @@ __all__ = ("TraceMethods", "ordered_lines", "ordered_messages", "parse_remote_ro
 K = TypeVar("K", bound=Hashable)
 
 _MAX_FIELD = 200
+_RECEIPT_STATES = (SentState.HELD, SentState.INJECTED)
 
 MAX_JOURNAL_LINES = 1_000
 
@@ -101,11 +103,26 @@ def _relay_causes(lines: Sequence[JournalLine], views: Sequence[MessageView]) ->
         yield from itertools.pairwise(number for _, number in sorted(by_position.items()))
     broadcasts = {view.msg_id for view in views if view.kind == Kind.BROADCAST}
     recipients = {view.msg_id: view.host for view in views if view.direction == "in" and view.msg_id not in broadcasts}
+    yield from _arrival_causes(lines, recipients, {msg_id: number for msg_id, (_, number) in furthest.items()})
+
+
+def _arrival_causes(
+    lines: Sequence[JournalLine], recipients: Mapping[str, str], last_relays: Mapping[str, int]
+) -> Iterator[tuple[int, int]]:
+    """Yield pairs that put each relayed message's arrival after its last relay and before the sender's receipts.
+
+    Timestamps alone would not, because the latency of a long link distorts the estimated clock offset.
+    """
+    arrivals: dict[str, int] = {}
     for number, line in enumerate(lines):
-        if line.msg_id in furthest and line.host == recipients.get(line.msg_id):
-            _, relayed = furthest[line.msg_id]
-            if lines[relayed].host != line.host:
-                yield relayed, number
+        if line.msg_id in last_relays and line.host == recipients.get(line.msg_id) and line.what != "relayed":
+            arrivals.setdefault(line.msg_id, number)
+    for msg_id, number in arrivals.items():
+        if lines[last_relays[msg_id]].host != recipients[msg_id]:
+            yield last_relays[msg_id], number
+    for number, line in enumerate(lines):
+        if line.msg_id in arrivals and line.host != recipients[line.msg_id] and line.what in _RECEIPT_STATES:
+            yield arrivals[line.msg_id], number
 
 
 def _ordered(at: Mapping[K, int], causes: Iterable[tuple[K, K]]) -> list[K]:

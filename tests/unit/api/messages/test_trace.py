@@ -73,7 +73,8 @@ def test_relays_are_in_path_order_regardless_of_clocks(responding):
     for first, *times, last in itertools.permutations(range(len(responding) + 2)):
         hops = [relayed(region, "eu > world > us", at) for region, at in zip(responding, times, strict=True)]
         lines = [line("alpha", "accepted", TASK, first), *hops, line("beta", "waiting", TASK, last)]
-        assert ordered_lines(lines[::-1], views) == lines
+        receipt = line("alpha", "held", TASK, first)
+        assert ordered_lines([*lines[::-1], receipt], views) == [*lines, receipt]
 
 
 def test_retransmission_over_another_route_precedes_the_recipient():
