@@ -123,3 +123,12 @@ def test_missing_relay_is_distinguished_from_one_that_may_be_offline(broker):
             assert failure(host, "regions", ShowRegions()) == ("no-relay", 3)
         fleet["alpha"].stop()
         assert failure(fleet["beta"], "regions", ShowRegions()) == ("host-silent", 8)
+
+
+def test_relay_without_permissions_reports_that_to_the_hosts_of_its_region(broker):
+    fleet = Fleet(broker, "alpha", "beta")
+    fleet["alpha"].env["FLEETTRIO_REGIONS_NAME"] = "eu"
+    with fleet:
+        problems = fleet["beta"].ok("regions", "--json").json()["problems"]
+        assert [problem["reason"] for problem in problems] == ["home-broker"]
+        assert "relay" in failing_checks(fleet["alpha"])

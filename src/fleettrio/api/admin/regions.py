@@ -30,6 +30,8 @@ __all__ = ("RegionMethods",)
 
 T = TypeVar("T")
 _TIMEOUT_S = 10.0
+_OWN_RELAY = ("local", "unknown-host")
+"""A relay that has just started or has failed does not know the caller. One in another region must, to respond."""
 _SET_UP = "a relay is a host with a [regions] section; see docs/how-to/regions.md"
 
 
@@ -111,7 +113,7 @@ class RegionMethods:
                     await self._executor.handle(self._request(call, host, "route", host=self._host))
                 while group.open:
                     for call, result in await group.next_results():
-                        if (route := _decode(result, RegionRoute)) and route.reason == "local":
+                        if (route := _decode(result, RegionRoute)) and route.reason in _OWN_RELAY:
                             return hosts[call]
                         if isinstance(result, Fail) and result.code == NO_BROKER:
                             silent.append(hosts[call])

@@ -1,0 +1,18 @@
+"""A released host with the `report` grant is asked whether it is a relay, and refuses the call."""
+
+import pytest
+
+from fleettrio.client.connection import CallFailed
+from fleettrio.schema.regions import ShowRegions
+from fleettrio.testing.fleet import Fleet
+
+
+@pytest.mark.slow
+def test_a_released_reporter_is_neither_a_relay_nor_unresponsive(broker, released):
+    fleet = Fleet(broker, "alpha", "beta")
+    fleet["alpha"].env["PYTHONPATH"] = str(released)
+    with fleet, fleet["beta"].client() as client:
+        for relay, reason in (("", "no-relay"), ("alpha", "not-a-relay")):
+            with pytest.raises(CallFailed) as caught:
+                client.call("regions", ShowRegions(relay))
+            assert caught.value.reason == reason
