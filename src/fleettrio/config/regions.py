@@ -110,7 +110,7 @@ def _connection_problems(key: str, link: LinkSection) -> Iterator[str]:
     elif not link.password_file and not all(urlsplit(uri).password for uri in link.uris):
         yield (
             f"{key}.password_file: missing login; set `user` and `password_file` to a login on the broker of"
-            f" {link.region!r} (`fleettrio broker permissions HOST --link` shows how to create one)"
+            f" {link.region!r} (`fleettrio broker permissions HOST --link` prints its permissions)"
         )
 
 

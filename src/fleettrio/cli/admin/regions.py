@@ -44,7 +44,8 @@ def regions(ctx: click.Context, relay: str, as_json: bool) -> int:
     """Show the links and routes between regions.
 
     Works on any host, by asking the relay of its region. QUEUED counts the messages that a region has not acknowledged
-    yet, and CONTROL the receipts and other control messages.
+    yet, and CONTROL the receipts and other control messages. COST adds up the route's round-trip times, using the
+    higher of the two measurements for each link.
     """
     if ctx.invoked_subcommand == "reload" and relay:
         raise click.UsageError("--relay does not apply to reload; run the command on that relay")
