@@ -49,7 +49,7 @@ __all__ = ("TraceMethods", "ordered_lines", "ordered_messages", "parse_remote_ro
 K = TypeVar("K", bound=Hashable)
 
 _MAX_FIELD = 200
-_RECEIPT_STATES = (SentState.HELD, SentState.INJECTED)
+_RECEIPT_STATES = (SentState.HELD, SentState.INJECTED, SentState.UNCONFIRMED, SentState.DRAINED)
 
 MAX_JOURNAL_LINES = 1_000
 
