@@ -127,7 +127,8 @@ class RegionFleet(Fleet):
             vhost, broker = self.vhosts[region.name], self.brokers[region.name]
             logins = {name: (f"{vhost}-{name}", secrets.token_urlsafe(12)) for name in (region.relay, *region.hosts)}
             self.logins |= logins
-            defined, allowed = definitions(vhost, logins, admin="guest"), relay_permissions_of(region.relay)
+            defined = definitions(vhost, logins, admin="guest", queue_type=self._queue_type)
+            allowed = relay_permissions_of(region.relay)
             defined["permissions"][0].update(configure=allowed.configure, write=allowed.write, read=allowed.read)
             defined["topic_permissions"][0].update(write=allowed.topic_write, read=allowed.topic_read)
             broker.import_definitions(defined)
