@@ -61,6 +61,7 @@ def test_without_a_majority_nothing_is_confirmed_until_a_node_returns(cluster):
             cluster.nodes[2].kill()
             cluster.nodes[1].kill()
             assert fleet["alpha"].cli("send", "worker@beta", "hello").code in (UNKNOWN, NO_BROKER)
+            wait_reports_dead_node(fleet["alpha"])
             wait_reports_dead_node(fleet["beta"])
             cluster.nodes[1].start()
             traffic.wait_flowing()

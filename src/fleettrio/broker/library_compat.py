@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 import importlib.metadata
 import ssl
+import traceback
 from collections.abc import Iterator
 
 import aiormq
@@ -53,6 +54,7 @@ REFUSALS: dict[type[Exception], int] = {
 UNRESPONSIVE = "the broker stopped answering"
 _SUPPORTED_VERSIONS = (("pamqp", "4."), ("aiormq", "7."), ("aio-pika", "10."), ("trio-asyncio", "0.16."))
 FAST_PATH_VERSIONS = (("pamqp", "4.0.1"), ("aiormq", "7.2.4"))
+_INTERNAL_ERROR = 541
 _MIN_FRAME_MAX = 4096
 """The smallest `frame_max` that AMQP allows."""
 _HINT = "Reinstall fleettrio with the dependency versions in requirements.lock."
@@ -134,6 +136,12 @@ def describe_error(error: BaseException | None) -> str:
     return type(error).__name__
 
 
+def _reply_code(error: aiormq.InvalidFrameError) -> int:
+    """Recover the reply code of the Close frame that aiormq rejected, or return 0."""
+    *_, (raiser, _line) = traceback.walk_tb(error.__traceback__)
+    return getattr(raiser.f_locals.get("frame"), "reply_code", 0)
+
+
 @contextlib.contextmanager
 def translate_connect_errors(address: Address, settings: BrokerSettings) -> Iterator[None]:
     """Convert a connection failure to `SessionLost` or a subclass that names the broker but never its URL."""
@@ -148,6 +156,8 @@ def translate_connect_errors(address: Address, settings: BrokerSettings) -> Iter
         ) from error
     except aiormq.InvalidFrameError as error:
         # The broker sent Close instead of OpenOk. aiormq treats that as an invalid frame and drops the reason.
+        if _reply_code(error) == _INTERNAL_ERROR:
+            raise SessionLost(f"{address}: virtual host {address.vhost} is not running on this node") from error
         raise LoginRefused(
             f"{address}: user {address.user} has no access to virtual host {address.vhost}",
             hint="Check that the virtual host exists and that this user has permissions in it.",

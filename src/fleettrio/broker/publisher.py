@@ -7,6 +7,8 @@ A nack or a return does not say why the broker refused a message. In a cluster i
   therefore published once more, on a new channel, after time for an election.
 - **Order.** The channel is replaced only while nothing is in flight, and new messages wait behind the retried ones. A
   message is not retried if its queue may have accepted a later one.
+- **Stalls.** A channel can miss the election of a new leader, and then never confirms anything for that queue. A
+  message that stays unanswered, although neither the network nor an alarm holds it up, therefore ends the session.
 - **Diagnosis.** A classic queue whose node is down looks missing on RabbitMQ 3.10 and full on 4.2. If a refused message
   names its queue, that queue is checked before the result is reported.
 """
@@ -21,7 +23,7 @@ import trio
 from fleettrio.broker.connection import AmqpChannel, Link, ResultCallback
 from fleettrio.broker.declare import close_channel
 from fleettrio.broker.port import PublishResult, PublishStatus, RawPublish
-from fleettrio.errors import ProtocolMisuse, SessionLost
+from fleettrio.errors import CallTimedOut, ProtocolMisuse, SessionLost
 
 __all__ = ("QueueProbe", "SessionPublisher")
 
@@ -31,6 +33,7 @@ QueueProbe = Callable[[str], Awaitable[str]]
 RETRY_DELAY_S = 1.0
 DRAIN_LIMIT_S = 10.0
 """The retry is abandoned if other messages stay in flight for this long."""
+STALL_LIMIT_S = 10
 PROBE_REUSE_S = 2.0
 _POLL_S = 0.01
 _REFUSALS = (PublishStatus.NACKED, PublishStatus.UNROUTABLE)
@@ -65,13 +68,13 @@ class SessionPublisher:
         on_results: ResultCallback,
         on_lost: Callable[[SessionLost], None],
         *,
-        retries_nacks: bool,
+        is_quorum: bool,
         probe: QueueProbe | None,
     ) -> None:
         self._link = link
         self._on_results = on_results
         self._on_lost = on_lost
-        self._retries_nacks = retries_nacks
+        self._is_quorum = is_quorum
         self._probe = probe
         self._probed: dict[str, tuple[float, str]] = {}
         """The time and result of recent probes."""
@@ -88,6 +91,11 @@ class SessionPublisher:
         """New messages, while the channel is being replaced."""
         self._pending_ids: set[int] = set()
         self._refused = trio.Event()
+        self._is_blocked = False
+
+    def set_blocked(self, is_blocked: bool) -> None:
+        """Record whether a resource alarm has stopped the broker from reading."""
+        self._is_blocked = is_blocked
 
     async def start(self) -> None:
         """Open the channel. Raises `SessionLost`."""
@@ -138,14 +146,14 @@ class SessionPublisher:
             first = self._retried.pop(result.id, None)
             if result.status not in _REFUSALS:
                 final.append(result)
-                if self._retries_nacks:
+                if self._is_quorum:
                     self._overtaking.accepted(position, message)
-            elif self._retries_nacks and first is None and result.status is PublishStatus.NACKED:
+            elif self._is_quorum and first is None and result.status is PublishStatus.NACKED:
                 self._to_retry[result.id] = position, message, result
                 self._refused.set()
             else:
                 final += self._give_up(message, first or result)
-        if self._retries_nacks and not (self._in_flight or self._to_retry):
+        if self._is_quorum and not (self._in_flight or self._to_retry):
             self._overtaking = _Overtaking()
         self._report(final)
 
@@ -171,13 +179,28 @@ class SessionPublisher:
         while True:
             if not (self._to_diagnose or self._to_retry):
                 self._refused = trio.Event()
-                await self._refused.wait()
+                await (self._watch_for_stall() if self._is_quorum else self._refused.wait())
             for publish_id, (queue, result) in list(self._to_diagnose.items()):
                 self._report([await self._diagnose(queue, result)])
                 del self._to_diagnose[publish_id]
             if self._to_retry:
                 await trio.sleep(RETRY_DELAY_S)
                 await self._retry()
+
+    async def _watch_for_stall(self) -> None:
+        """Wait for a refusal. Meanwhile, end the session if the oldest message is stuck inside the broker."""
+        stalled_s = 0
+        while not self._refused.is_set():
+            oldest, sent = next(iter(self._in_flight), None), self._link.traffic.sent
+            with trio.move_on_after(1):
+                await self._refused.wait()
+            traffic = self._link.traffic
+            if oldest not in self._in_flight or self._is_blocked:
+                stalled_s = 0
+            elif not traffic.unsent or traffic.sent == sent:
+                stalled_s += 1
+            if stalled_s == STALL_LIMIT_S:
+                self._on_lost(CallTimedOut(f"the broker did not confirm a message within {STALL_LIMIT_S} s"))
 
     async def _retry(self) -> None:
         held: list[RawPublish] = []

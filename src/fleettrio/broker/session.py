@@ -21,6 +21,7 @@ from fleettrio.broker.connection import AmqpChannel, Link, Refused
 from fleettrio.broker.declare import MISMATCH, TopologyChannel, close_channel, translate_refusal
 from fleettrio.broker.port import (
     ConsumerCancelled,
+    LinkBlocked,
     PublishResult,
     RawDelivery,
     RawPublish,
@@ -83,7 +84,7 @@ class AmqpSession:
         self.queue_type = queue_type
         self._is_quorum = queue_type == "quorum"
         self._publisher = SessionPublisher(
-            publishing, self._on_results, self._fail, retries_nacks=self._is_quorum, probe=probe
+            publishing, self._on_results, self._fail, is_quorum=self._is_quorum, probe=probe
         )
         self._running = trio.Lock()
         self._run_scope = trio.CancelScope()
@@ -141,6 +142,8 @@ class AmqpSession:
             self._run_scope.cancel()
 
     def _emit(self, event: SessionEvent) -> None:
+        if not isinstance(event, ConsumerCancelled):
+            self._publisher.set_blocked(isinstance(event, LinkBlocked))
         try:
             self._send_event.send_nowait(event)
         except trio.WouldBlock:

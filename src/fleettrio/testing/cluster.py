@@ -38,6 +38,7 @@ class Cluster:
         for node in self.nodes:
             if not node.is_running:
                 node.start()
+                node.evaluate("rabbit:await_startup().")  # until then, new virtual hosts do not start on this node
 
     def close(self) -> None:
         for node in self.nodes:

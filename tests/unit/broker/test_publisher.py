@@ -3,8 +3,8 @@
 import pytest
 import trio
 
-from fleettrio.broker.port import PublishResult, PublishStatus, RawPublish
-from fleettrio.broker.publisher import DRAIN_LIMIT_S, RETRY_DELAY_S, SessionPublisher
+from fleettrio.broker.port import PublishResult, PublishStatus, RawPublish, Traffic
+from fleettrio.broker.publisher import DRAIN_LIMIT_S, RETRY_DELAY_S, STALL_LIMIT_S, SessionPublisher
 
 BROADCAST = "broadcast.all"
 
@@ -25,13 +25,20 @@ class ScriptedLink:
     """A connection on which the test decides every result."""
 
     def __init__(self):
-        self.channels, self.results, self.probed = [], [], []
-        self.publisher = SessionPublisher(self, self.results.extend, pytest.fail, retries_nacks=True, probe=self.probe)
+        self.channels, self.results, self.probed, self.losses = [], [], [], []
+        self.is_uploading = False
+        self.publisher = SessionPublisher(
+            self, self.results.extend, self.losses.append, is_quorum=True, probe=self.probe
+        )
 
     async def open_channel(self, *, on_results, on_closed):
         self.on_results = on_results
         self.channels.append(Channel())
         return self.channels[-1]
+
+    @property
+    def traffic(self):
+        return Traffic(int(trio.current_time() * 1000), 1000, 0) if self.is_uploading else Traffic(0, 0, 0)
 
     async def probe(self, queue):
         self.probed.append(queue)
@@ -117,3 +124,12 @@ async def test_refusals_share_one_check_of_their_queue(autojump_clock, link, que
     for answer in answers:
         await link.answer({1: answer, 2: answer})
     assert (link.reported, link.probed) == ([(1, status), (2, status)], [queue])
+
+
+@pytest.mark.parametrize("excuse", ["", "alarm", "upload"])
+async def test_unanswered_message_ends_the_session_unless_something_explains_it(autojump_clock, link, excuse):
+    link.is_uploading = excuse == "upload"
+    link.publisher.set_blocked(excuse == "alarm")
+    link.publish(1)
+    await trio.sleep(2 * STALL_LIMIT_S)
+    assert len(link.losses) == (0 if excuse else 1)

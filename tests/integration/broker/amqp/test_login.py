@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from fleettrio.broker.amqp import open_adapter, open_session
-from fleettrio.broker.login import addresses
+from fleettrio.broker.login import Failover, addresses
 from fleettrio.broker.port import is_login_refused
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.errors import ConfigError, LoginRefused, PortRefused, ProtocolMisuse, SessionLost
@@ -184,3 +184,22 @@ async def _silent_listener() -> trio.SocketListener:
     """Open a listener that leaves connections in its backlog and never responds."""
     listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
     return listeners[0]
+
+
+async def test_virtual_host_that_is_down_on_a_node_is_not_a_refused_login(adapter, broker, vhost):
+    broker.evaluate(f'rabbit_vhost_sup_sup:stop_and_delete_vhost(<<"{vhost}">>).')
+    try:
+        with pytest.raises(SessionLost) as lost:
+            await connect(BrokerSettings(uris=(broker.uri(vhost=vhost),)))
+    finally:
+        broker.evaluate(f'rabbit_vhost_sup_sup:start_vhost(<<"{vhost}">>).')
+    assert not isinstance(lost.value, LoginRefused)
+
+
+async def test_avoided_broker_is_tried_last():
+    async def accept(address):
+        return address
+
+    settings, brokers = BrokerSettings(uris=("amqps://one.example", "amqps://two.example")), Failover()
+    brokers.avoid(settings, await brokers.connect_any(settings, accept))
+    assert (await brokers.connect_any(settings, accept)).host == "two.example"

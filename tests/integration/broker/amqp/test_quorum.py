@@ -98,3 +98,19 @@ async def test_full_queue_holds_exactly_the_confirmed_messages(session):
         nursery.cancel_scope.cancel()
     assert statuses[-1] == "nacked"
     assert await session.message_count("small") == statuses.count("confirmed")
+
+
+async def test_zero_counts_of_an_election_do_not_allow_deletion(session, monkeypatch):
+    async def without_leader(self, queue):
+        return QueueCounts(0, 0)
+
+    monkeypatch.setattr(TopologyChannel, "counts", without_leader)
+    assert not await session.delete_queue(INBOX.name)
+
+
+async def test_forced_deletion_cancels_the_consumer(session, settings):
+    await consume(session)
+    async with open_session(settings, 8) as other:
+        await other.delete_queue(INBOX.name, if_empty=False)
+    with trio.fail_after(60):
+        assert (await session.events.receive()).queue == INBOX.name

@@ -12,6 +12,7 @@ import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from typing import Protocol, TypeAlias
 
+import msgspec
 import trio
 
 from fleettrio._pure.tables import take_counted, take_value
@@ -151,7 +152,7 @@ class Client:
         """Declare exchanges, queues and bindings without recording anything."""
         await self.session.declare(
             [each for each in resources if isinstance(each, Exchange)],
-            [each for each in resources if isinstance(each, Queue)],
+            [msgspec.structs.replace(each, browsed=True) for each in resources if isinstance(each, Queue)],
             [each for each in resources if isinstance(each, Binding)],
         )
 
