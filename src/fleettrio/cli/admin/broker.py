@@ -407,7 +407,7 @@ def _fix(resource: Exchange | Queue, state: str) -> str:
         case "differs":
             return (
                 "check the queue_type setting, or drain the queue, stop its consumers and run "
-                f"`rabbitmqctl delete_queue -p VHOST {resource.name}` to have it recreated"
+                f"`rabbitmqctl delete_queue {resource.name} -p VHOST` to have it recreated"
             )
         case "unavailable":
             return NODE_DOWN_FIX

@@ -44,7 +44,19 @@ def scenarios(modules: tuple[ModuleType, ...]) -> Iterator[tuple[str, str, Scena
 
 
 ALL = list(scenarios(MODULES))
-QUORUM = list(scenarios((routes,)))
+CLASSIC_ONLY = {
+    # A quorum queue's length limit is approximate.
+    "expiry_frees_queue_capacity",
+    "full_dead_letter_queue_loses_messages",
+    # Its stopped consumer keeps what it has prefetched, or requeues everything.
+    "ack_after_cancel_triggers_no_delivery",
+    "deliveries_can_be_settled_after_cancel",
+    "requeued_message_keeps_its_position",
+    "unacked_message_expires_only_after_requeue",
+    # It counts a fetched message as a consumer.
+    "released_messages_go_to_a_waiting_consumer",
+}
+QUORUM = [each for each in scenarios((dead_letters, deliveries, routes)) if each[1] not in CLASSIC_ONLY]
 LOGINS = list(scenarios(RABBITMQ_ONLY))
 
 
