@@ -51,7 +51,8 @@ class Goal(msgspec.Struct, frozen=True):
     is_upper_bound: bool = False
 
     def text(self, unit: str) -> str:
-        return f"{'≤' if self.is_upper_bound else '≥'} {self.bound:.3g} {'×' if self.metric == 'ratio' else unit}"
+        bound = float(f"{self.bound:.3g}")  # rounded, but printed without an exponent
+        return f"{'≤' if self.is_upper_bound else '≥'} {bound:g} {'×' if self.metric == 'ratio' else unit}"
 
     def is_met(self, measured: float, ratio: float | None) -> bool | None:
         """Return whether the bound holds, or None if the bounded value is unavailable."""
