@@ -13,7 +13,7 @@ from fleettrio.routing.context import Context
 from fleettrio.routing.model import HOME, Connection, Publish
 from fleettrio.wire.envelope import Envelope, Kind
 from fleettrio.wire.headers import table_for
-from fleettrio.wire.relay import Carried
+from fleettrio.wire.relay import InnerMessage
 
 __all__ = ("HomePublisher",)
 
@@ -34,7 +34,7 @@ class HomePublisher:
         self._pending: dict[int, _Group] = {}
 
     def publish(
-        self, lane: Lane, messages: Sequence[tuple[Envelope, Carried, bytes]], on_settled: OnSettled | None = None
+        self, lane: Lane, messages: Sequence[tuple[Envelope, InnerMessage, bytes]], on_settled: OnSettled | None = None
     ) -> None:
         """Publish messages with their `hop` headers, and pass their results to `on_settled` in the same order.
 
@@ -56,7 +56,7 @@ class HomePublisher:
                 if len(group.results) == group.size:
                     group.on_settled([status for _, status in sorted(group.results.items())])
 
-    def _raw(self, envelope: Envelope, message: Carried, hop: bytes) -> RawPublish:
+    def _raw(self, envelope: Envelope, message: InnerMessage, hop: bytes) -> RawPublish:
         hints = header_hints(self._context.fleet_id, envelope)
         return RawPublish(
             id=self._context.next_serial(),

@@ -110,7 +110,7 @@ class Links:
         hop = Hop(path=path[:1], ttl=len(path) - 2, via=path[2:])
         self.send(path[1], sign_packet(self._context, packet, path[-1]), hop)
 
-    def pass_on(self, signed: SignedPacket, hop: Hop) -> bool:
+    def forward(self, signed: SignedPacket, hop: Hop) -> bool:
         """Send a packet in transit to its next waypoint, and return whether that was possible."""
         link = self.by_region.get(hop.via[0])
         if link is None or not link.is_up or not hop.ttl:

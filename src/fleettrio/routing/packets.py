@@ -11,19 +11,19 @@ from fleettrio.core.receipts.incoming import REPORT
 from fleettrio.errors import MalformedEnvelope
 from fleettrio.routing.context import Context
 from fleettrio.wire.envelope import Envelope
-from fleettrio.wire.relay import MAX_CARRIED, MAX_CARRIED_BODY, PACKET_TYPES, Carried, Hop, Packet
+from fleettrio.wire.relay import MAX_INNER_BODY, MAX_MESSAGES, PACKET_TYPES, Hop, InnerMessage, Packet
 from fleettrio.wire.signing import SKEW_MS, Parsed, Refusal, parse_delivery, parse_many
 
 __all__ = (
     "SignedPacket",
     "batch_length",
-    "carry",
+    "encapsulate",
     "is_expired",
     "read_hop",
     "read_packet",
     "sign_packet",
-    "verify_carried",
     "verify_deliveries",
+    "verify_inner",
 )
 
 BATCH_BYTES = 64 * 1024
@@ -37,7 +37,7 @@ class SignedPacket(msgspec.Struct, frozen=True):
     header: bytes
     sig: bytes
     body: bytes
-    distrust: str = ""
+    trust_error: str = ""
     """Why the signer is not trusted as a relay. Empty if it is."""
 
 
@@ -57,8 +57,8 @@ def read_packet(context: Context, delivery: RawDelivery) -> SignedPacket | None:
     except MalformedEnvelope:
         return None
     is_relay = REPORT in context.verifier.fleet.grants(item.envelope.host)
-    distrust = context.verifier.distrust(item) or ("" if is_relay else "no report grant")
-    return SignedPacket(packet, item.envelope, item.header, item.sig, item.body, distrust)
+    trust_error = context.verifier.distrust(item) or ("" if is_relay else "no report grant")
+    return SignedPacket(packet, item.envelope, item.header, item.sig, item.body, trust_error)
 
 
 def read_hop(delivery: RawDelivery) -> Hop | None:
@@ -75,7 +75,7 @@ def verify_deliveries(context: Context, deliveries: Iterable[RawDelivery]) -> li
     return _verify(context, [(delivery.headers, delivery.body) for delivery in deliveries])
 
 
-def verify_carried(context: Context, messages: Iterable[Carried]) -> list[Parsed | Refusal]:
+def verify_inner(context: Context, messages: Iterable[InnerMessage]) -> list[Parsed | Refusal]:
     """Like `verify_deliveries`, for the messages in a packet."""
     return _verify(context, [(RawHeaders(one.fleet, one.sig, one.proof), one.body) for one in messages])
 
@@ -85,7 +85,7 @@ def _verify(context: Context, messages: Sequence[tuple[RawHeaders, bytes]]) -> l
         Refusal(reason, "", item.envelope, item.leaf, host=item.envelope.host)
         if isinstance(item, Parsed) and (reason := context.verifier.distrust(item))
         else item
-        for item in parse_many(messages, body_limit=MAX_CARRIED_BODY)
+        for item in parse_many(messages, body_limit=MAX_INNER_BODY)
     ]
 
 
@@ -93,16 +93,16 @@ def is_expired(context: Context, envelope: Envelope) -> bool:
     return context.now.wall > envelope.expires_at + SKEW_MS
 
 
-def carry(item: Parsed, trail: tuple[str, ...] = ()) -> Carried:
-    return Carried(fleet=item.header, sig=item.sig, proof=item.proof, body=item.body, trail=trail)
+def encapsulate(item: Parsed, trail: tuple[str, ...] = ()) -> InnerMessage:
+    return InnerMessage(fleet=item.header, sig=item.sig, proof=item.proof, body=item.body, trail=trail)
 
 
-def batch_length(messages: Iterable[Carried]) -> int:
+def batch_length(messages: Iterable[InnerMessage]) -> int:
     """Return how many of these messages go into the next packet. A large message travels alone."""
     count = size = 0
     for message in messages:
         size += message.size
-        if count and (size > BATCH_BYTES or count == MAX_CARRIED):
+        if count and (size > BATCH_BYTES or count == MAX_MESSAGES):
             break
         count += 1
     return count

@@ -13,18 +13,18 @@ from collections.abc import Sequence
 from fleettrio.broker.port import RawDelivery
 from fleettrio.core.model.actions import Ack
 from fleettrio.core.model.tiers import Lane
+from fleettrio.routing.bindings import RemoteBindings
 from fleettrio.routing.context import Context
-from fleettrio.routing.demand import Demand
 from fleettrio.routing.home import HomePublisher
 from fleettrio.routing.links import Links
 from fleettrio.routing.packets import (
     SignedPacket,
     batch_length,
-    carry,
+    encapsulate,
     is_expired,
     sign_packet,
-    verify_carried,
     verify_deliveries,
+    verify_inner,
 )
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.relay import Hop, PresenceBatch
@@ -36,10 +36,10 @@ __all__ = ("PresenceFlood",)
 class PresenceFlood:
     """Exports this region's presence, and imports that of the others."""
 
-    def __init__(self, context: Context, links: Links, demand: Demand, home: HomePublisher) -> None:
+    def __init__(self, context: Context, links: Links, bindings: RemoteBindings, home: HomePublisher) -> None:
         self._context = context
         self._links = links
-        self._demand = demand
+        self._bindings = bindings
         self._home = home
         self._latest: dict[str, tuple[int, int]] = {}
 
@@ -47,7 +47,7 @@ class PresenceFlood:
         """Flood the presence of local hosts. A message with a `hop` header is one that this relay imported."""
         context = self._context
         local = verify_deliveries(context, [delivery for delivery in deliveries if not delivery.headers.hop])
-        messages = [carry(item) for item in self._accept(local, context.region)]
+        messages = [encapsulate(item) for item in self._accept(local, context.region)]
         while count := batch_length(messages):
             first, messages = tuple(messages[:count]), messages[count:]
             batch = PresenceBatch(region=context.region, epoch=epoch, seq=context.next_serial(), messages=first)
@@ -62,8 +62,8 @@ class PresenceFlood:
         self._latest[batch.region] = batch.version
         self._links.flood(signed, hop.path)
         header = Hop(path=(*hop.path, self._context.region)).to_bytes()
-        items = self._accept(verify_carried(self._context, batch.messages), batch.region)
-        self._home.publish(Lane.CONTROL, [(item.envelope, carry(item), header) for item in items])
+        items = self._accept(verify_inner(self._context, batch.messages), batch.region)
+        self._home.publish(Lane.CONTROL, [(item.envelope, encapsulate(item), header) for item in items])
 
     def _accept(self, items: Sequence[Parsed | Refusal], region: str) -> list[Parsed]:
         """Return the valid presence messages, after learning their addresses."""
@@ -74,6 +74,6 @@ class PresenceFlood:
                     text = f"{item.host} in region {region} is not relayed: {item.reason} at {context.host}"
                     context.note_problem("untrusted-host", text, f"import the current fleet file on {context.host}")
             elif item.envelope.kind == Kind.PRESENCE and not is_expired(context, item.envelope):
-                self._demand.learn(item, region)
+                self._bindings.learn(item, region)
                 accepted.append(item)
         return accepted

@@ -15,11 +15,11 @@ from fleettrio.broker.port import PublishStatus
 from fleettrio.core.model.envelopes import exchange_for
 from fleettrio.core.model.tiers import Lane
 from fleettrio.core.model.topology import CONTROL, MSG
+from fleettrio.routing.bindings import RemoteBindings
 from fleettrio.routing.context import Context
-from fleettrio.routing.demand import Demand
 from fleettrio.routing.home import HomePublisher
 from fleettrio.routing.links import Links
-from fleettrio.routing.packets import verify_carried
+from fleettrio.routing.packets import verify_inner
 from fleettrio.routing.reports import INBOX_FULL, UNROUTABLE, Reports
 from fleettrio.routing.routes import Path
 from fleettrio.routing.sender import PREFETCH
@@ -35,7 +35,7 @@ _FAILURES = {PublishStatus.NACKED: INBOX_FULL, PublishStatus.UNROUTABLE: UNROUTA
 
 class _Stream(msgspec.Struct):
     next_seq: int = 0
-    early: dict[int, tuple[Batch, Path]] = msgspec.field(default_factory=dict)
+    reorder_buffer: dict[int, tuple[Batch, Path]] = msgspec.field(default_factory=dict)
     """Batches that overtook an earlier one."""
     acks: dict[int, BatchAck] = msgspec.field(default_factory=dict)
     """Acknowledgements that the sender may not have received."""
@@ -44,10 +44,12 @@ class _Stream(msgspec.Struct):
 class Receiver:
     """Receives the streams from all other regions."""
 
-    def __init__(self, context: Context, links: Links, demand: Demand, home: HomePublisher, reports: Reports) -> None:
+    def __init__(
+        self, context: Context, links: Links, bindings: RemoteBindings, home: HomePublisher, reports: Reports
+    ) -> None:
         self._context = context
         self._links = links
-        self._demand = demand
+        self._bindings = bindings
         self._home = home
         self._reports = reports
         self._streams: dict[tuple[str, str], dict[str, _Stream]] = {}
@@ -56,8 +58,8 @@ class Receiver:
         stream = self._stream_of(batch, batch.base)
         if batch.seq in stream.acks:
             self._links.send_along(stream.acks[batch.seq], path[::-1])
-        elif batch.seq == stream.next_seq or (batch.seq > stream.next_seq and len(stream.early) < PREFETCH):
-            stream.early[batch.seq] = batch, path
+        elif batch.seq == stream.next_seq or (batch.seq > stream.next_seq and len(stream.reorder_buffer) < PREFETCH):
+            stream.reorder_buffer[batch.seq] = batch, path
         self._publish_ready(stream)
 
     def on_poll(self, poll: BatchPoll, path: Path) -> None:
@@ -80,12 +82,12 @@ class Receiver:
         if len(streams) > STREAMS_PER_SOURCE:
             del streams[next(iter(streams))]
         stream.next_seq = max(stream.next_seq, base)
-        stream.early = {seq: entry for seq, entry in stream.early.items() if seq >= base}
+        stream.reorder_buffer = {seq: entry for seq, entry in stream.reorder_buffer.items() if seq >= base}
         stream.acks = {seq: ack for seq, ack in stream.acks.items() if seq >= base}
         return stream
 
     def _publish_ready(self, stream: _Stream) -> None:
-        while entry := stream.early.pop(stream.next_seq, None):
+        while entry := stream.reorder_buffer.pop(stream.next_seq, None):
             stream.next_seq += 1
             self._publish(stream, *entry)
 
@@ -94,7 +96,7 @@ class Receiver:
         trails = {message.trail for message in batch.messages}
         hops = {trail: Hop(path=(*trail, *path)[:MAX_REGIONS]).to_bytes() for trail in trails}
         failures, accepted = {}, {}
-        for index, item in enumerate(verify_carried(context, batch.messages)):
+        for index, item in enumerate(verify_inner(context, batch.messages)):
             message = batch.messages[index]
             if isinstance(item, Refusal):
                 failures[index] = self._reports.refusal(item.reason)
@@ -102,7 +104,7 @@ class Receiver:
                 failures[index] = self._reports.refusal("wrong-recipient")
             else:
                 if not message.trail:
-                    self._demand.learn(item, batch.region)
+                    self._bindings.learn(item, batch.region)
                 accepted[index] = item.envelope, message, hops[message.trail]
 
         def acknowledge(results: list[PublishStatus]) -> None:

@@ -20,12 +20,12 @@ from fleettrio.core.model.actions import Ack
 from fleettrio.core.model.tiers import Lane
 from fleettrio.ids import Now
 from fleettrio.routing import model
+from fleettrio.routing.bindings import RemoteBindings
 from fleettrio.routing.context import Context
-from fleettrio.routing.demand import Demand
 from fleettrio.routing.home import HomePublisher
 from fleettrio.routing.links import Links
 from fleettrio.routing.linkstate import LinkStateDatabase
-from fleettrio.routing.packets import SignedPacket, read_hop, read_packet, verify_carried
+from fleettrio.routing.packets import SignedPacket, read_hop, read_packet, verify_inner
 from fleettrio.routing.presence import PresenceFlood
 from fleettrio.routing.receiver import Receiver
 from fleettrio.routing.reports import Reports
@@ -46,11 +46,11 @@ class Relay:
         self.links = Links(context)
         self.link_state = LinkStateDatabase(context, self.links)
         self.table = RouteTable(context.region)
-        self.demand = Demand(context, stored)
+        self.bindings = RemoteBindings(context, stored)
         self._home = HomePublisher(context)
         self._reports = Reports(context, self._home)
-        self._presence = PresenceFlood(context, self.links, self.demand, self._home)
-        self._receiver = Receiver(context, self.links, self.demand, self._home, self._reports)
+        self._presence = PresenceFlood(context, self.links, self.bindings, self._home)
+        self._receiver = Receiver(context, self.links, self.bindings, self._home, self._reports)
         self._senders: dict[tuple[str, Lane], Sender] = {}
         self._probe_at: float = context.now.mono
 
@@ -70,10 +70,12 @@ class Relay:
         for event in events:
             self._apply(event)
         self._update_routes()
-        for region in self.demand.host_counts:
+        for region in self.bindings.host_counts:
             if region != context.region and (region, Lane.DATA) not in self._senders:
                 for lane in Lane:
-                    self._senders[region, lane] = Sender(context, self.links, self.demand, self._reports, region, lane)
+                    self._senders[region, lane] = Sender(
+                        context, self.links, self.bindings, self._reports, region, lane
+                    )
         for (region, _), sender in self._senders.items():
             sender.advance(self.table.path_to(region))
         return context.take_actions()
@@ -93,7 +95,7 @@ class Relay:
             case model.DeadLettersArrived(deliveries):
                 self._reports.on_dead_letters(deliveries)
             case model.RosterRead(hosts):
-                self.demand.reconcile(hosts)
+                self.bindings.reconcile(hosts)
             case model.ConnectionsChanged(connections):
                 self.links.set_connections(connections)
             case model.Reconfigured(settings):
@@ -129,8 +131,8 @@ class Relay:
         packet = signed.packet
         if hop.path[-1] not in self.links.by_region or len(hop.path) + len(hop.via) > wire.MAX_TTL:
             return
-        if self.links.pass_on(signed, hop) and isinstance(packet, wire.Batch):
-            items = verify_carried(self.context, packet.messages)
+        if self.links.forward(signed, hop) and isinstance(packet, wire.Batch):
+            items = verify_inner(self.context, packet.messages)
             path = (*hop.path, self.context.region, *hop.via)
             self._reports.forwarded([item.envelope for item in items if isinstance(item, Parsed)], path)
 
@@ -139,9 +141,13 @@ class Relay:
         me, host, region, to = self.context.host, signed.envelope.host, signed.packet.region, signed.envelope.to
         neighbour = region if isinstance(signed.packet, wire.Probe | wire.ProbeAck) else hop.path[-1]
         link = self.links.by_region.get(region)
-        if signed.distrust:
+        if signed.trust_error:
             hint = f"add {host} to the fleet with the report grant, and import the fleet file on {me}"
-            return "untrusted-relay", f"{me} does not accept {host} as the relay of {region}: {signed.distrust}", hint
+            return (
+                "untrusted-relay",
+                f"{me} does not accept {host} as the relay of {region}: {signed.trust_error}",
+                hint,
+            )
         if neighbour not in self.links.by_region:
             text = f"region {neighbour} connects to this broker, but {me} has no link to it"
             return "unknown-neighbour", text, f"add a [[regions.link]] for {neighbour} on {me}"

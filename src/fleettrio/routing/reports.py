@@ -25,7 +25,7 @@ from fleettrio.routing.routes import Path
 from fleettrio.wire.bodies import Failed
 from fleettrio.wire.deaths import read_deaths
 from fleettrio.wire.envelope import MESSAGE_KINDS, Envelope, Kind, default_lifetime_ms
-from fleettrio.wire.relay import Carried
+from fleettrio.wire.relay import InnerMessage
 from fleettrio.wire.signing import Parsed
 
 __all__ = ("INBOX_FULL", "UNROUTABLE", "Reports")
@@ -63,7 +63,7 @@ class Reports:
             Kind.FAILED, envelope.host, body, default_lifetime_ms(Kind.FAILED), envelope.trace_id, envelope.msg_id
         )
         settle = Ack(tag) if reason in (INBOX_FULL, UNROUTABLE) else Reject(tag)
-        message = receipt, Carried(fleet=header, sig=sig, body=body), b""
+        message = receipt, InnerMessage(fleet=header, sig=sig, body=body), b""
         self._home.publish(Lane.CONTROL, [message], lambda _: context.emit(settle))
 
     def on_dead_letters(self, deliveries: Sequence[RawDelivery]) -> None:

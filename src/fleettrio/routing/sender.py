@@ -21,15 +21,15 @@ from fleettrio.core.model.actions import Ack, Reject
 from fleettrio.core.model.envelopes import exchange_for
 from fleettrio.core.model.tiers import Lane
 from fleettrio.ids import Leaf, Tag
+from fleettrio.routing.bindings import RemoteBindings
 from fleettrio.routing.context import Context
-from fleettrio.routing.demand import Demand
 from fleettrio.routing.links import Links
 from fleettrio.routing.model import Consume, Release
-from fleettrio.routing.packets import batch_length, carry, is_expired, read_hop, verify_deliveries
+from fleettrio.routing.packets import batch_length, encapsulate, is_expired, read_hop, verify_deliveries
 from fleettrio.routing.reports import Reports
 from fleettrio.routing.routes import Path
 from fleettrio.wire.envelope import Envelope, Kind
-from fleettrio.wire.relay import Batch, BatchAck, BatchMissing, BatchPoll, Carried
+from fleettrio.wire.relay import Batch, BatchAck, BatchMissing, BatchPoll, InnerMessage
 from fleettrio.wire.signing import Refusal
 
 __all__ = ("POLL_S", "PREFETCH", "Sender")
@@ -49,7 +49,7 @@ class _Message(msgspec.Struct, frozen=True, gc=False):
     tag: Tag
     envelope: Envelope
     leaf: Leaf
-    carried: Carried
+    inner: InnerMessage
 
 
 class _Stream(msgspec.Struct):
@@ -69,11 +69,11 @@ class Sender:
     """Forwards the messages of one lane to one region."""
 
     def __init__(
-        self, context: Context, links: Links, demand: Demand, reports: Reports, region: str, lane: Lane
+        self, context: Context, links: Links, bindings: RemoteBindings, reports: Reports, region: str, lane: Lane
     ) -> None:
         self._context = context
         self._links = links
-        self._demand = demand
+        self._bindings = bindings
         self._reports = reports
         self._region = region
         self._lane = lane
@@ -94,9 +94,9 @@ class Sender:
                 self._reports.fail(tag, envelope, item.leaf, self._reports.refusal(item.reason), "")
             else:
                 if envelope.kind == Kind.SPAWN:
-                    self._demand.expect_spawn(item)
+                    self._bindings.expect_spawn(item)
                 trail = hop.path[:-1] if (hop := read_hop(delivery)) else ()
-                stream.queued.append(_Message(tag, envelope, item.leaf, carry(item, trail)))
+                stream.queued.append(_Message(tag, envelope, item.leaf, encapsulate(item, trail)))
 
     def on_response(self, response: BatchAck | BatchMissing) -> None:
         stream = self._stream
@@ -109,7 +109,7 @@ class Sender:
             stream.poll_at = self._context.now.mono + POLL_S
         failures = {failure.index: failure.reason for failure in response.failures}
         for index, message in enumerate(stream.in_flight.pop(response.seq)):
-            stream.in_flight_bytes -= message.carried.size
+            stream.in_flight_bytes -= message.inner.size
             if index in failures:
                 self._fail(message, failures[index], f"in region {self._region}")
             else:
@@ -118,7 +118,7 @@ class Sender:
     def advance(self, path: Path) -> None:
         """Send whatever is due along `path`, which is empty if the region is unreachable."""
         context, stream = self._context, self._stream
-        is_retired = self._region not in self._demand.host_counts
+        is_retired = self._region not in self._bindings.host_counts
         if stream is None:
             if path or is_retired:
                 stream_id = f"{context.nonce[:16]}.{context.next_serial()}"
@@ -154,13 +154,13 @@ class Sender:
         window = DATA_WINDOW * connections if self._lane is Lane.DATA else CONTROL_WINDOW
         while stream.queued and stream.in_flight_bytes < window:
             batch = []
-            for _ in range(batch_length(message.carried for message in stream.queued)):
+            for _ in range(batch_length(message.inner for message in stream.queued)):
                 message = stream.queued.popleft()
                 if failure := self._failure(message, path):
                     self._fail(message, *failure)
                 else:
                     batch.append(message)
-                    stream.in_flight_bytes += message.carried.size
+                    stream.in_flight_bytes += message.inner.size
             if batch:
                 stream.in_flight[stream.next_seq] = batch
                 self._send_batch(stream, stream.next_seq, path)
@@ -172,7 +172,7 @@ class Sender:
         A message has a trail if it reached this region but the broker routed it to an outbound queue again, because
         the relays disagree about where its recipient is.
         """
-        trail, ttl = message.carried.trail, self._context.settings.ttl
+        trail, ttl = message.inner.trail, self._context.settings.ttl
         if is_expired(self._context, message.envelope):
             return "expired", f"while queued for region {self._region}"
         if trail and trail[0] == self._region:
@@ -189,7 +189,7 @@ class Sender:
             stream=stream.id,
             seq=seq,
             base=next(iter(stream.in_flight)),
-            messages=tuple(message.carried for message in messages),
+            messages=tuple(message.inner for message in messages),
         )
         self._links.send_along(batch, path)
         self._reports.forwarded([message.envelope for message in messages], path)

@@ -16,7 +16,7 @@ __all__ = ("describe_relay", "describe_route")
 def describe_relay(relay: Relay, backlogs: Mapping[tuple[str, Lane], int], errors: Mapping[str, str]) -> Regions:
     """Describe a relay. `errors` says, by region, why a connection to a neighbour's broker is closed."""
     context, graph = relay.context, relay.link_state.graph
-    paths = {name: relay.table.path_to(name) for name in sorted({*graph.parents, *relay.demand.host_counts})}
+    paths = {name: relay.table.path_to(name) for name in sorted({*graph.parents, *relay.bindings.host_counts})}
     paths[context.region] = (context.region,)
     return Regions(
         region=context.region,
@@ -28,7 +28,7 @@ def describe_relay(relay: Relay, backlogs: Mapping[tuple[str, Lane], int], error
                 region=name,
                 relay=relay.link_state.relay_of(name),
                 parent=graph.parents.get(name, ""),
-                hosts=relay.demand.host_counts[name],
+                hosts=relay.bindings.host_counts[name],
                 path=list(path),
                 cost_ms=sum(graph.costs(path)),
             )
@@ -45,7 +45,7 @@ def describe_relay(relay: Relay, backlogs: Mapping[tuple[str, Lane], int], error
 
 def describe_route(relay: Relay, host: str) -> RegionRoute:
     """Describe the route to a host, and the best alternative."""
-    region, graph = relay.demand.region_of(host), relay.link_state.graph
+    region, graph = relay.bindings.region_of(host), relay.link_state.graph
     route = relay.table.routes.get(region)
     if region == relay.context.region:
         return RegionRoute(host=host, region=region, reason="local", path=[region])

@@ -13,9 +13,9 @@ from fleettrio.wire.gids import is_name
 from fleettrio.wire.records import Body, Record, a_number, a_word, bytes_of, bytes_up_to, form, list_of, one_of
 
 __all__ = (
-    "MAX_CARRIED",
-    "MAX_CARRIED_BODY",
     "MAX_CONNECTIONS",
+    "MAX_INNER_BODY",
+    "MAX_MESSAGES",
     "MAX_REGIONS",
     "MAX_TTL",
     "PACKET_TYPES",
@@ -25,9 +25,9 @@ __all__ = (
     "BatchFailure",
     "BatchMissing",
     "BatchPoll",
-    "Carried",
     "Flooded",
     "Hop",
+    "InnerMessage",
     "LinkState",
     "Packet",
     "PresenceBatch",
@@ -40,8 +40,8 @@ __all__ = (
 MAX_REGIONS = 64
 MAX_TTL = 16
 MAX_CONNECTIONS = 8
-MAX_CARRIED = 256
-MAX_CARRIED_BODY = 1024 * 1024
+MAX_MESSAGES = 256
+MAX_INNER_BODY = 1024 * 1024
 """The highest value of `limits.body_bytes`. The limit of the recipient's host applies, not that of a relay."""
 
 Region = Annotated[str, form("a region's name", is_name)]
@@ -61,13 +61,13 @@ class Hop(Body, frozen=True, kw_only=True):
     """The regions that follow the receiver on the route."""
 
 
-class Carried(Record, frozen=True, kw_only=True):
+class InnerMessage(Record, frozen=True, kw_only=True):
     """A gateway's message inside a packet, with its signed bytes unchanged."""
 
     fleet: Annotated[bytes, bytes_up_to(4096)]
     sig: Annotated[bytes, bytes_of(64)]
     proof: Annotated[bytes, bytes_up_to(260)] = b""
-    body: Annotated[bytes, bytes_up_to(MAX_CARRIED_BODY)]
+    body: Annotated[bytes, bytes_up_to(MAX_INNER_BODY)]
     trail: Annotated[tuple[Region, ...], list_of(MAX_TTL)] = ()
     """The regions that the message visited before the packet's, if it is following a host that has moved."""
 
@@ -79,7 +79,7 @@ class Carried(Record, frozen=True, kw_only=True):
 class Packet(Body, frozen=True, kw_only=True):
     """The body of a packet. `region` is the region of the relay that signed it."""
 
-    max_size: ClassVar[int] = 2 * MAX_CARRIED_BODY
+    max_size: ClassVar[int] = 2 * MAX_INNER_BODY
     kind: ClassVar[str]
     lifetime_ms: ClassVar[int] = 90_000
 
@@ -151,7 +151,7 @@ class PresenceBatch(Flooded, frozen=True, kw_only=True):
 
     kind = "PRESENCE_BATCH"
     lifetime_ms = 15_000
-    messages: Annotated[tuple[Carried, ...], list_of(MAX_CARRIED)]
+    messages: Annotated[tuple[InnerMessage, ...], list_of(MAX_MESSAGES)]
 
 
 # --- between the two ends of a route ------------------------------------------------------------
@@ -172,7 +172,7 @@ class Batch(StreamPacket, frozen=True, kw_only=True):
     kind = "BATCH"
     base: Number
     """The oldest batch that has not been acknowledged."""
-    messages: Annotated[tuple[Carried, ...], list_of(MAX_CARRIED)]
+    messages: Annotated[tuple[InnerMessage, ...], list_of(MAX_MESSAGES)]
 
 
 class BatchFailure(Record, frozen=True, kw_only=True):
@@ -186,7 +186,7 @@ class BatchAck(StreamPacket, frozen=True, kw_only=True):
     """The destination's broker has confirmed every message of the batch that is not in `failures`."""
 
     kind = "BATCH_ACK"
-    failures: Annotated[tuple[BatchFailure, ...], list_of(MAX_CARRIED)] = ()
+    failures: Annotated[tuple[BatchFailure, ...], list_of(MAX_MESSAGES)] = ()
 
 
 class BatchPoll(StreamPacket, frozen=True, kw_only=True):

@@ -43,11 +43,11 @@ def publish_on_arrival(_):
     return lambda self, batch, path: self._publish(self._stream_of(batch, batch.base), batch, path)
 
 
-def send_back_without_a_trail(pass_on):
+def send_back_without_a_trail(forward):
     def broken(self, signed, hop):
         if hop.ttl < 8:
             self.send(hop.path[-1], signed, Hop(path=(self._context.region,), ttl=16, via=(self._context.region,)))
-        return pass_on(self, signed, hop)
+        return forward(self, signed, hop)
 
     return broken
 
@@ -58,7 +58,7 @@ def send_back_without_a_trail(pass_on):
     [
         ("P1", (Sender, "_send_batch", ack_when_sent)),
         ("P7", (Receiver, "on_batch", publish_on_arrival)),
-        ("loop", (Links, "pass_on", send_back_without_a_trail)),
+        ("loop", (Links, "forward", send_back_without_a_trail)),
         ("route", (routes, "MARGIN", lambda _: 0.9)),
     ],
 )

@@ -55,7 +55,7 @@ def message(body=b"hello", host="eu", **fields):
     )
     header = encode_envelope(msgspec.structs.replace(envelope, **fields))
     [(sig, _)] = Signer(FLEET, host, 1, seed_of(host)).sign([(header, body)])
-    return wire.Carried(fleet=header, sig=sig, body=body)
+    return wire.InnerMessage(fleet=header, sig=sig, body=body)
 
 
 def batch(*messages, seq=0):
@@ -123,7 +123,7 @@ def test_the_sender_is_bound_first_and_the_batch_is_acknowledged_after_the_confi
 
 
 def test_the_largest_message_fits_in_a_packet(relay):
-    body = bytes(wire.MAX_CARRIED_BODY)
+    body = bytes(wire.MAX_INNER_BODY)
     (out,) = published(receive(relay, delivery(batch(message(body, causal=bytes(3_500))))))
     assert out.body == body
 

@@ -12,7 +12,7 @@ from fleettrio.core.model.tiers import Lane
 from fleettrio.core.model.topology import control_queue
 from fleettrio.errors import SessionLost
 from fleettrio.ids import HostId
-from fleettrio.routing.demand import Demand
+from fleettrio.routing.bindings import RemoteBindings
 from fleettrio.routing.topology import outbound_queue
 from fleettrio.schema.regions import RelayProblem
 
@@ -28,8 +28,8 @@ class QueueMonitor:
     It may also hold unread messages, so only the operator should delete it.
     """
 
-    def __init__(self, demand: Demand) -> None:
-        self._demand = demand
+    def __init__(self, bindings: RemoteBindings) -> None:
+        self._bindings = bindings
         self._outbound: Sequence[tuple[str, Lane]] = ()
         self._checked: set[HostId] = set()
         """Remote hosts without queues here. Each is checked once, because the broker logs every miss as an error."""
@@ -58,7 +58,7 @@ class QueueMonitor:
         self.backlogs = backlogs
 
     async def _find_abandoned_queues(self, broker: BrokerSession) -> None:
-        remote, found = self._demand.remote_hosts(), []
+        remote, found = self._bindings.remote_hosts(), []
         for host in sorted(remote - self._checked):
             with contextlib.suppress(ConsumerLocked, SessionLost):  # only a diagnostic
                 if await broker.message_count(control_queue(host)[0].name) is not None:
@@ -67,7 +67,7 @@ class QueueMonitor:
         self.problems = [
             RelayProblem(
                 "abandoned-queues",
-                f"{host} has moved to {self._demand.region_of(host)}, but its queues on this broker still fill up",
+                f"{host} has moved to {self._bindings.region_of(host)}, but its queues on this broker still fill up",
                 f"run `rabbitmqctl delete_queue -p VHOST QUEUE` for each agent.*.{host} and for control.{host}",
             )
             for host in found

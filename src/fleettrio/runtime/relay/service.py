@@ -22,8 +22,8 @@ from fleettrio.core.model.topology import EXCHANGES
 from fleettrio.errors import ConfigError, StoreError, first_of
 from fleettrio.observe import get_logger
 from fleettrio.routing import model, topology
+from fleettrio.routing.bindings import KEEP_S
 from fleettrio.routing.context import Context
-from fleettrio.routing.demand import KEEP_S
 from fleettrio.routing.relay import Relay
 from fleettrio.routing.status import describe_relay, describe_route
 from fleettrio.runtime.backoff import MAX_RETRY_S, SESSION_ERRORS, Backoff
@@ -69,7 +69,7 @@ class RelayService:
         self._events: list[model.Event] = []
         """Bounded by the consumers' prefetch, because only the relay acknowledges deliveries."""
         self._has_events = trio.Event()
-        self._monitor = QueueMonitor(self._relay.demand)
+        self._monitor = QueueMonitor(self._relay.bindings)
 
     def status(self) -> Regions:
         errors = {connection.region: error for connection, error in self._sessions.errors.items()}

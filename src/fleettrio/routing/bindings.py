@@ -30,7 +30,7 @@ from fleettrio.wire.gids import derive_gid
 from fleettrio.wire.kinds import MESSAGE_KINDS, Kind, longest_lifetime_ms
 from fleettrio.wire.signing import Parsed
 
-__all__ = ("KEEP_S", "Demand")
+__all__ = ("KEEP_S", "RemoteBindings")
 
 KEEP_S = 60.0
 _SETTING = "relay.host."
@@ -45,7 +45,7 @@ class _Host(msgspec.Struct):
     """The bound entities, and the time until which each is kept."""
 
 
-class Demand:
+class RemoteBindings:
     """The region of every known host, and the bindings that follow from it."""
 
     def __init__(self, context: Context, stored: Mapping[str, str]) -> None:
