@@ -152,3 +152,8 @@ def test_a_damaged_packet_never_raises_and_never_delivers(relay):
         actions = receive(relay, msgspec.structs.replace(one, body=parts.pop("body"), headers=RawHeaders(**parts)))
         assert Ack(TAG) in actions
         assert name == "hop" or not {"SEND", "PRESENCE"} & set(kinds(actions))
+
+
+def test_a_message_from_the_far_future_gets_an_expiration_that_the_broker_accepts(relay):
+    (out,) = published(receive(relay, delivery(batch(message(ts=2 * NOW.wall, expires_at=2 * NOW.wall)))))
+    assert out.expiration_ms < 2**32

@@ -16,7 +16,7 @@ from fleettrio.core.model.actions import Fail
 from fleettrio.core.model.rows import Entity, SentRow, SentState
 from fleettrio.errors import USAGE
 from fleettrio.ids import FleetId, Gid, HostId, Leaf, MsgId, Now, TraceId, WallMs
-from fleettrio.wire.envelope import Envelope, Kind, default_lifetime_ms
+from fleettrio.wire.envelope import Envelope, Kind, default_lifetime_ms, longest_lifetime_ms
 from fleettrio.wire.gids import GATEWAY_SALT, HUMAN_SALT, derive_gid
 from fleettrio.wire.kinds import MESSAGE_KINDS
 
@@ -150,8 +150,11 @@ def header_hints(fleet_id: str, envelope: Envelope) -> dict[str, str]:
 
 
 def expiration_ms(envelope: Envelope, now: Now) -> int:
-    """Return how long the broker keeps a message: beyond its expiry, which the recipient's clock decides."""
-    return max(0, envelope.expires_at - now.wall) + EXPIRY_SLACK_MS
+    """Return how long the broker keeps a message: beyond its expiry, which the recipient's clock decides.
+
+    The cap is for another host's message that is dated years ahead. RabbitMQ would close the channel.
+    """
+    return min(max(0, envelope.expires_at - now.wall), longest_lifetime_ms(envelope.kind)) + EXPIRY_SLACK_MS
 
 
 def exchange_for(kind: str) -> str:
