@@ -3,7 +3,8 @@
 The relay that has a link's `uris` publishes and consumes at the neighbour's broker. The other relay uses its own.
 
 Invariants:
-1. A link is up while it has a data connection and its probes are answered. Three missed probes take it down.
+1. A link comes up when it has a data connection and a probe is answered. It goes down when nothing has arrived for
+   three probe intervals. Any packet counts, because probes can queue behind other traffic on a slow link.
 2. Packets with the same lane and stripe keep their order on a link, unless its connections change.
 3. A link may lose any packet. Streams retransmit, and everything else is periodic.
 """
@@ -21,7 +22,7 @@ from fleettrio.core.model.tiers import Lane
 from fleettrio.routing.context import Context
 from fleettrio.routing.model import HOME, Connection, Publish
 from fleettrio.routing.packets import SignedPacket, sign_packet
-from fleettrio.routing.routes import Path
+from fleettrio.routing.routes import Graph, Path
 from fleettrio.routing.topology import RELAY, home_key, link_key
 from fleettrio.wire.headers import table_for
 from fleettrio.wire.relay import MAX_REGIONS, Batch, BatchPoll, Hop, Packet, Probe, ProbeAck, Version
@@ -52,8 +53,8 @@ class Link(msgspec.Struct):
     connections: tuple[int, ...] = ()
     """The indexes of the open data connections."""
     rtt_s: float | None = None
-    """The moving average of the round-trip time, or None while probes go unanswered."""
-    answered_at: float = -math.inf
+    """The moving average of the round-trip time, or None until a probe is answered."""
+    received_at: float = -math.inf
     last_answered: int = -1
     """`Probe.sent` of the latest probe that was answered."""
 
@@ -118,11 +119,11 @@ class Links:
         self.send(hop.via[0], signed, Hop(path=(*hop.path, self._context.region), ttl=hop.ttl - 1, via=hop.via[1:]))
         return True
 
-    def flood(self, signed: SignedPacket, visited: Path = ()) -> None:
-        """Send a packet to every neighbour that it has not visited."""
+    def flood(self, signed: SignedPacket, graph: Graph, visited: Path = ()) -> None:
+        """Send a packet to every neighbour that it has not visited, except those that get enough copies."""
         path = (*visited, self._context.region)
         for region in self.costs():
-            if region not in path and len(path) < MAX_REGIONS:
+            if region not in path and len(path) < MAX_REGIONS and graph.floods(signed.packet.region, path[-1], region):
                 self.send(region, signed, Hop(path=path))
 
     def send(self, region: str, signed: SignedPacket, hop: Hop) -> None:
@@ -156,9 +157,9 @@ class Links:
         return max(MIN_TIMEOUT_S, MISSED_PROBES * self._context.settings.probe_s)
 
     def start_probe_round(self) -> None:
-        """Take down the links that have stopped answering, and schedule a probe on every link."""
+        """Take down the links that have fallen silent, and schedule a probe on every link."""
         for link in self.by_region.values():
-            if self._context.now.mono - link.answered_at > self._timeout_s:
+            if self._context.now.mono - link.received_at > self._timeout_s:
                 link.rtt_s = None
         self._probe_due.update(self.by_region)
 
@@ -177,6 +178,10 @@ class Links:
             )
             self.send_along(probe, (context.region, region))
 
+    def note_activity(self, region: str) -> None:
+        if link := self.by_region.get(region):
+            link.received_at = self._context.now.mono
+
     def on_probe(self, probe: Probe) -> None:
         region, link = self._context.region, self.by_region[probe.region]
         self.send_along(ProbeAck(region=region, nonce=probe.nonce, sent=probe.sent), (region, probe.region))
@@ -188,6 +193,6 @@ class Links:
     def on_probe_ack(self, ack: ProbeAck) -> None:
         link, now = self.by_region[ack.region], self._context.now.mono
         sample = now - ack.sent / 1e6
-        if ack.nonce == self._context.nonce and ack.sent > link.last_answered and 0 <= sample <= self._timeout_s:
-            link.last_answered, link.answered_at = ack.sent, now
+        if ack.nonce == self._context.nonce and ack.sent > link.last_answered and sample >= 0:
+            link.last_answered = ack.sent
             link.rtt_s = sample if link.rtt_s is None else RTT_WEIGHT * sample + (1 - RTT_WEIGHT) * link.rtt_s

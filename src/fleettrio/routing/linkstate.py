@@ -69,7 +69,7 @@ class LinkStateDatabase:
             self.epoch = state.epoch + 1
         elif is_newer:
             self._store(state, signed)
-            self._links.flood(signed, hop.path)
+            self._links.flood(signed, self.graph, hop.path)
 
     def on_probe(self, probe: Probe) -> None:
         """Send the advertisements that a neighbour lacks."""
@@ -121,7 +121,7 @@ class LinkStateDatabase:
         )
         signed = sign_packet(context, state, context.region)
         self._store(state, signed)
-        self._links.flood(signed)
+        self._links.flood(signed, self.graph)
 
     def _store(self, state: LinkState, signed: SignedPacket) -> None:
         self._entries[state.region] = _Entry(state, signed, self._context.now.mono)

@@ -97,12 +97,12 @@ def encapsulate(item: Parsed, trail: tuple[str, ...] = ()) -> InnerMessage:
     return InnerMessage(fleet=item.header, sig=item.sig, proof=item.proof, body=item.body, trail=trail)
 
 
-def batch_length(messages: Iterable[InnerMessage]) -> int:
+def batch_length(messages: Iterable[InnerMessage], limit: int = BATCH_BYTES) -> int:
     """Return how many of these messages go into the next packet. A large message travels alone."""
     count = size = 0
     for message in messages:
         size += message.size
-        if count and (size > BATCH_BYTES or count == MAX_MESSAGES):
+        if count and (size > min(limit, BATCH_BYTES) or count == MAX_MESSAGES):
             break
         count += 1
     return count

@@ -17,6 +17,7 @@ from fleettrio.routing.bindings import RemoteBindings
 from fleettrio.routing.context import Context
 from fleettrio.routing.home import HomePublisher
 from fleettrio.routing.links import Links
+from fleettrio.routing.linkstate import LinkStateDatabase
 from fleettrio.routing.packets import (
     SignedPacket,
     batch_length,
@@ -27,40 +28,59 @@ from fleettrio.routing.packets import (
     verify_inner,
 )
 from fleettrio.wire.envelope import Kind
-from fleettrio.wire.relay import Hop, PresenceBatch
+from fleettrio.wire.relay import Hop, InnerMessage, PresenceBatch
 from fleettrio.wire.signing import Parsed, Refusal
 
 __all__ = ("PresenceFlood",)
+
+FLUSH_INTERVAL_S = 0.25
 
 
 class PresenceFlood:
     """Exports this region's presence, and imports that of the others."""
 
-    def __init__(self, context: Context, links: Links, bindings: RemoteBindings, home: HomePublisher) -> None:
+    def __init__(
+        self,
+        context: Context,
+        links: Links,
+        link_state: LinkStateDatabase,
+        bindings: RemoteBindings,
+        home: HomePublisher,
+    ) -> None:
         self._context = context
         self._links = links
+        self._link_state = link_state
         self._bindings = bindings
         self._home = home
         self._latest: dict[str, tuple[int, int]] = {}
+        self._unsent: list[InnerMessage] = []
+        self._flush_at = 0.0
 
-    def on_local(self, deliveries: Sequence[RawDelivery], epoch: int) -> None:
-        """Flood the presence of local hosts. A message with a `hop` header is one that this relay imported."""
+    def on_local(self, deliveries: Sequence[RawDelivery]) -> None:
+        """Queue the presence of local hosts. A message with a `hop` header is one that this relay imported."""
         context = self._context
         local = verify_deliveries(context, [delivery for delivery in deliveries if not delivery.headers.hop])
-        messages = [encapsulate(item) for item in self._accept(local, context.region)]
-        while count := batch_length(messages):
-            first, messages = tuple(messages[:count]), messages[count:]
-            batch = PresenceBatch(region=context.region, epoch=epoch, seq=context.next_serial(), messages=first)
-            self._links.flood(sign_packet(context, batch, context.region))
+        self._unsent += map(encapsulate, self._accept(local, context.region))
         context.emit(*(Ack(delivery.tag) for delivery in deliveries))
 
+    def flush(self) -> None:
+        """Flood the queued presence. The rate limit makes the hosts of a large region share packets."""
+        context, epoch = self._context, self._link_state.epoch
+        if context.now.mono < self._flush_at:
+            return
+        while count := batch_length(self._unsent):
+            self._flush_at = context.now.mono + FLUSH_INTERVAL_S
+            first, self._unsent = tuple(self._unsent[:count]), self._unsent[count:]
+            batch = PresenceBatch(region=context.region, epoch=epoch, seq=context.next_serial(), messages=first)
+            self._links.flood(sign_packet(context, batch, context.region), self._link_state.graph)
+
     def on_batch(self, batch: PresenceBatch, signed: SignedPacket, hop: Hop) -> None:
-        """Pass on and publish a batch from the current epoch of another region's relay."""
+        """Flood and publish another region's batch, unless a later one has arrived."""
         epoch, seq = self._latest.get(batch.region, (0, 0))
-        if batch.epoch == epoch and batch.seq <= seq:
+        if batch.epoch != self._link_state.epoch_of(batch.region) or (batch.epoch == epoch and batch.seq <= seq):
             return
         self._latest[batch.region] = batch.version
-        self._links.flood(signed, hop.path)
+        self._links.flood(signed, self._link_state.graph, hop.path)
         header = Hop(path=(*hop.path, self._context.region)).to_bytes()
         items = self._accept(verify_inner(self._context, batch.messages), batch.region)
         self._home.publish(Lane.CONTROL, [(item.envelope, encapsulate(item), header) for item in items])

@@ -22,7 +22,7 @@ from fleettrio.routing.links import Links
 from fleettrio.routing.packets import verify_inner
 from fleettrio.routing.reports import INBOX_FULL, UNROUTABLE, Reports
 from fleettrio.routing.routes import Path
-from fleettrio.routing.sender import PREFETCH
+from fleettrio.routing.sender import POLL_S, PREFETCH
 from fleettrio.wire.relay import MAX_REGIONS, Batch, BatchAck, BatchFailure, BatchMissing, BatchPoll, Hop
 from fleettrio.wire.signing import Refusal
 
@@ -39,6 +39,8 @@ class _Stream(msgspec.Struct):
     """Batches that overtook an earlier one."""
     acks: dict[int, BatchAck] = msgspec.field(default_factory=dict)
     """Acknowledgements that the sender may not have received."""
+    repeat_at: float = 0
+    """When `acks` may be repeated again. Polls that were held up arrive together."""
 
 
 class Receiver:
@@ -71,7 +73,8 @@ class Receiver:
                 region=region, lane=poll.lane, stream=poll.stream, seq=poll.seq, attempt=poll.attempt
             )
             self._links.send_along(missing, path[::-1])
-        elif poll.seq in stream.acks:
+        elif poll.seq in stream.acks and self._context.now.mono >= stream.repeat_at:
+            stream.repeat_at = self._context.now.mono + POLL_S
             for ack in stream.acks.values():
                 self._links.send_along(ack, path[::-1])
 

@@ -30,7 +30,7 @@ from fleettrio.routing.presence import PresenceFlood
 from fleettrio.routing.receiver import Receiver
 from fleettrio.routing.reports import Reports
 from fleettrio.routing.routes import RouteTable
-from fleettrio.routing.sender import POLL_S, Sender
+from fleettrio.routing.sender import CONTROL_WINDOW, POLL_S, Sender
 from fleettrio.wire import relay as wire
 from fleettrio.wire.signing import Parsed
 
@@ -49,7 +49,7 @@ class Relay:
         self.bindings = RemoteBindings(context, stored)
         self._home = HomePublisher(context)
         self._reports = Reports(context, self._home)
-        self._presence = PresenceFlood(context, self.links, self.bindings, self._home)
+        self._presence = PresenceFlood(context, self.links, self.link_state, self.bindings, self._home)
         self._receiver = Receiver(context, self.links, self.bindings, self._home, self._reports)
         self._senders: dict[tuple[str, Lane], Sender] = {}
         self._probe_at: float = context.now.mono
@@ -70,14 +70,16 @@ class Relay:
         for event in events:
             self._apply(event)
         self._update_routes()
+        self._presence.flush()
         for region in self.bindings.host_counts:
             if region != context.region and (region, Lane.DATA) not in self._senders:
                 for lane in Lane:
                     self._senders[region, lane] = Sender(
                         context, self.links, self.bindings, self._reports, region, lane
                     )
+        busy = sum(sender.is_busy for (_, lane), sender in self._senders.items() if lane is Lane.CONTROL)
         for (region, _), sender in self._senders.items():
-            sender.advance(self.table.path_to(region))
+            sender.advance(self.table.path_to(region), CONTROL_WINDOW // max(1, busy))
         return context.take_actions()
 
     def _apply(self, event: model.Event) -> None:
@@ -91,7 +93,7 @@ class Relay:
             case model.PublishesSettled(results):
                 self._home.on_results(results)
             case model.PresenceArrived(deliveries):
-                self._presence.on_local(deliveries, self.link_state.epoch)
+                self._presence.on_local(deliveries)
             case model.DeadLettersArrived(deliveries):
                 self._reports.on_dead_letters(deliveries)
             case model.RosterRead(hosts):
@@ -123,8 +125,10 @@ class Relay:
             self._on_transit(signed, hop)
         elif problem := self._problem_with(signed, hop):
             context.note_problem(*problem)
+            return
         else:
             self._dispatch(signed, hop)
+        self.links.note_activity(hop.path[-1])
 
     def _on_transit(self, signed: SignedPacket, hop: wire.Hop) -> None:
         """Pass a packet on. Its destination decides whether to trust it, so a stale fleet file here blocks no route."""
@@ -171,7 +175,7 @@ class Relay:
                 self.link_state.on_link_state(packet, signed, hop)
             case _ if packet.region != path[0] or signed.envelope.host != self.link_state.relay_of(packet.region):
                 pass  # the region's link state has not arrived yet
-            case wire.PresenceBatch() if packet.epoch == self.link_state.epoch_of(packet.region):
+            case wire.PresenceBatch():
                 self._presence.on_batch(packet, signed, hop)
             case wire.Batch():
                 self._receiver.on_batch(packet, path)

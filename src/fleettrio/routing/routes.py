@@ -45,6 +45,16 @@ class Graph(msgspec.Struct, frozen=True):
         costs = [self.links.get(a, {}).get(b, 0) for a, b in itertools.pairwise(path)]
         return costs if all(costs) else []
 
+    def floods(self, origin: str, sender: str, receiver: str) -> bool:
+        """Return whether `sender` passes a flooded packet of `origin` to its neighbour `receiver`.
+
+        A neighbour of the origin needs only one spare copy. Otherwise the cost in a full mesh would be quadratic.
+        """
+        direct = self.links.get(origin, {})
+        if sender not in direct or receiver not in direct:
+            return True
+        return not any(other < sender and other in direct for other in self.links[receiver])
+
     def ancestry(self, region: str) -> Path:
         """Return the path from `region` to the top of its tree. It stops before closing a cycle."""
         path = [region]

@@ -32,15 +32,15 @@ from fleettrio.wire.envelope import Envelope, Kind
 from fleettrio.wire.relay import Batch, BatchAck, BatchMissing, BatchPoll, InnerMessage
 from fleettrio.wire.signing import Refusal
 
-__all__ = ("POLL_S", "PREFETCH", "Sender")
+__all__ = ("CONTROL_WINDOW", "POLL_S", "PREFETCH", "Sender")
 
 PREFETCH = 256
 """The maximum number of messages that a stream holds in memory."""
 DATA_WINDOW = 1024 * 1024
 """The unacknowledged bytes allowed for each data connection of the route's first link."""
 CONTROL_WINDOW = 64 * 1024
-"""Small, because probes and heartbeats share the connection."""
-POLL_S = 1.0
+"""The unacknowledged bytes of all control streams together. Probes and heartbeats queue behind them."""
+POLL_S, MAX_POLL_S = 1.0, 8.0
 RELEASE_S = 10.0
 """How long a stream outlives its route. Within this time it resumes without duplicates."""
 
@@ -62,7 +62,13 @@ class _Stream(msgspec.Struct):
     attempt: int = 0
     must_resend: bool = False
     poll_at: float = 0
+    poll_interval_s: float = POLL_S
     release_at: float = 0
+    path: Path = ()
+
+    def schedule_poll(self, now: float, interval_s: float = POLL_S) -> None:
+        self.poll_interval_s = min(interval_s, MAX_POLL_S)
+        self.poll_at = now + self.poll_interval_s
 
 
 class Sender:
@@ -78,6 +84,10 @@ class Sender:
         self._region = region
         self._lane = lane
         self._stream: _Stream | None = None
+
+    @property
+    def is_busy(self) -> bool:
+        return self._stream is not None and bool(self._stream.queued or self._stream.in_flight)
 
     def on_messages(self, stream_id: str, deliveries: Sequence[RawDelivery]) -> None:
         """Verify deliveries from the outbound queue, and queue them for sending."""
@@ -106,7 +116,7 @@ class Sender:
             stream.must_resend |= response.attempt == stream.attempt
             return
         if response.seq == next(iter(stream.in_flight)):
-            stream.poll_at = self._context.now.mono + POLL_S
+            stream.schedule_poll(self._context.now.mono)
         failures = {failure.index: failure.reason for failure in response.failures}
         for index, message in enumerate(stream.in_flight.pop(response.seq)):
             stream.in_flight_bytes -= message.inner.size
@@ -115,7 +125,7 @@ class Sender:
             else:
                 self._context.emit(Ack(message.tag))
 
-    def advance(self, path: Path) -> None:
+    def advance(self, path: Path, control_window: int) -> None:
         """Send whatever is due along `path`, which is empty if the region is unreachable."""
         context, stream = self._context, self._stream
         is_retired = self._region not in self._bindings.host_counts
@@ -124,37 +134,40 @@ class Sender:
                 stream_id = f"{context.nonce[:16]}.{context.next_serial()}"
                 self._stream = _Stream(stream_id, release_at=context.now.mono + RELEASE_S)
                 context.emit(Consume(self._region, self._lane, stream_id))
-        elif path:
+            return
+        if path:
             stream.release_at = context.now.mono + RELEASE_S
             self._recover(stream, path)
-            self._send_queued(stream, path)
+            self._send_queued(stream, path, control_window)
         elif is_retired and not stream.in_flight:
             while stream.queued:
                 self._fail(stream.queued.popleft(), "no-route", f"region {self._region} no longer has any hosts")
         elif context.now.mono >= stream.release_at:
             self._stream = None
             context.emit(Release(self._region, self._lane))
+        stream.path = path
 
     def _recover(self, stream: _Stream, path: Path) -> None:
         now = self._context.now.mono
         if stream.must_resend:
-            stream.must_resend, stream.attempt, stream.poll_at = False, stream.attempt + 1, now + POLL_S
+            stream.must_resend, stream.attempt = False, stream.attempt + 1
+            stream.schedule_poll(now)
             for seq in stream.in_flight:
                 self._send_batch(stream, seq, path)
-        elif not stream.in_flight:
-            stream.poll_at = now + POLL_S
+        elif not stream.in_flight or path != stream.path:
+            stream.schedule_poll(now)
         elif now >= stream.poll_at:
-            stream.poll_at = now + POLL_S
+            stream.schedule_poll(now, 2 * stream.poll_interval_s)
             region, oldest = self._context.region, next(iter(stream.in_flight))
             poll = BatchPoll(region=region, lane=self._lane.value, stream=stream.id, seq=oldest, attempt=stream.attempt)
             self._links.send_along(poll, path)
 
-    def _send_queued(self, stream: _Stream, path: Path) -> None:
+    def _send_queued(self, stream: _Stream, path: Path, control_window: int) -> None:
         connections = len(self._links.by_region[path[1]].connections)
-        window = DATA_WINDOW * connections if self._lane is Lane.DATA else CONTROL_WINDOW
+        window = DATA_WINDOW * connections if self._lane is Lane.DATA else control_window
         while stream.queued and stream.in_flight_bytes < window:
             batch = []
-            for _ in range(batch_length(message.inner for message in stream.queued)):
+            for _ in range(batch_length((message.inner for message in stream.queued), window)):
                 message = stream.queued.popleft()
                 if failure := self._failure(message, path):
                     self._fail(message, *failure)

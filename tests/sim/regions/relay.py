@@ -34,6 +34,8 @@ class Wire:
     """`cut` resets connections. `silent` discards their traffic until they time out."""
     data_delay_s: float = 0.0
     """The maximum extra delay on a data connection, which lets other connections overtake it."""
+    bytes_per_s: float = float("inf")
+    """The rate at which each connection can publish."""
     loss: float = 0.0
     """The fraction of packets that the broker drops, as it does from a full link queue."""
 
@@ -68,7 +70,11 @@ class Session(ModelConnection):
         self._events[channel.number] = channel, to_event
         channel.consume(queue, prefetch=PREFETCH, exclusive=True)
 
+    def stall(self, direction, seconds):
+        self._busy_until[direction] = max(self._busy_until[direction], self.process.world.now) + seconds
+
     def publish(self, raw):
+        self.stall("out", (len(raw.body) + 350) / self.wire.bytes_per_s)
         if self.process.world.rng.random() >= self.wire.loss:
             fields = {name: getattr(raw, name) for name in Message.__struct_fields__ if name != "copies"}
             self._ids[self.channel.publish(Message(**fields), mandatory=raw.mandatory)] = raw.id

@@ -2,6 +2,7 @@
 
 import functools
 import inspect
+import itertools
 
 import msgspec
 import pytest
@@ -9,8 +10,10 @@ import pytest
 from fleettrio.config.regions import LinkSection
 from fleettrio.core.model.requests import ForgetRequested
 from fleettrio.core.model.tiers import Lane
-from fleettrio.core.model.topology import MSG
+from fleettrio.core.model.topology import CONTROL, MSG
+from fleettrio.routing.model import Connection
 from fleettrio.routing.status import describe_route
+from fleettrio.testing.broker_model.message import Message
 from tests.sim.host import Host
 from tests.sim.regions.network import Network
 from tests.sim.run import run_world, start_workload
@@ -20,6 +23,8 @@ from tests.support.core.builders import fleet_of
 PAIR = {"eu": "", "us": ""}, {("eu", "us"): 10}
 LINE = {"world": "", "eu": "world", "us": "world"}, {("eu", "world"): 10, ("us", "world"): 10}
 TRIANGLE = LINE[0], {**LINE[1], ("eu", "us"): 10}
+STAR = {"hub": "", **dict.fromkeys("abcde", "hub")}, {(name, "hub"): 10 for name in "abcde"}
+MESH = dict.fromkeys("abcdef", ""), dict.fromkeys(itertools.combinations("abcdef", 2), 10)
 
 
 class Scenario(Network):
@@ -59,6 +64,10 @@ class Scenario(Network):
         self.laptop.broker = region and region.broker
         await self.laptop.start()
         await self.wait(12)
+
+    def stall(self, lane, direction, seconds):
+        """Hold up one direction of a connection from eu to the broker of us."""
+        self["eu"].relay_process.sessions[Connection("us", lane)].stall(direction, seconds)
 
     def route(self, source, host):
         route = describe_route(self[source].relay, host)
@@ -251,4 +260,41 @@ async def test_a_misconfigured_link_is_down_and_diagnosed(net, problem, mistake)
     mistake(net["us"])
     await net.wait(25)
     assert problem in net["us"].problems
-    assert net["eu"].relay.links.costs() == {}
+    assert net.route("eu", "us") == ("unreachable", "")
+
+
+@scenario(STAR)
+async def test_a_backlog_of_receipts_does_not_take_a_slow_link_down(net):
+    net.wire("a", "hub").bytes_per_s = 8_000
+    context, body = net["a"].relay.context, bytes(30_000)
+    for name in "bcde" * 5:
+        _, header, sig = context.sign("OUTCOME", name, body, 86_400_000, context.nonce)
+        net["a"].broker.put(
+            Message(exchange=CONTROL, routing_key=name, headers={"fleet": header, "sig": sig}, body=body)
+        )
+    for _ in range(110):
+        await net.wait(1)
+        assert net.route("a", "b") == ("tree", "a hub b")
+    assert [net.count(name, "OUTCOME") for name in "bcde"] == [5] * 4
+
+
+@scenario(PAIR)
+async def test_polls_that_arrive_together_do_not_multiply_the_acknowledgements(net):
+    net.stall(Lane.DATA, "out", 30)
+    sent = [await net.send(net["eu"], net["us"]) for _ in range(8)]
+    net.stall(Lane.DATA, "out", 0.5)
+    net.published.clear()
+    await net.wait(31)
+    assert net.count("us", "BATCH_ACK") <= 2 * len(sent) + 2
+    assert {(await net.outcome(message))[0] for message in sent} == {"drained"}
+
+
+@scenario(MESH)
+async def test_a_mesh_carries_two_copies_of_each_heartbeat_which_cover_a_silent_link(net):
+    net.wire("a", "f").state = "silent"
+    net.published.clear()
+    for _ in range(25):
+        await net.wait(1)
+        assert not net["f"].sees_offline("a")
+    packets, heartbeats = (sum(net.count(name, kind) for name in net) for kind in ("PRESENCE_BATCH", "PRESENCE"))
+    assert packets < 2.5 * heartbeats
