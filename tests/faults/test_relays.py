@@ -102,7 +102,7 @@ def test_a_forced_loop_is_reported_and_dead_lettered(fleet):
     back = Binding("relay.eu.data", MSG, unbound_agent(fleet, "looping"))
     run_as_admin(vhost(fleet, "us"), lambda session: session.declare((), (), (back,)))
     assert failure_of(fleet, "looping@beta") == (3, "failed", "loop")
-    wait_until("the dead letter is kept", lambda: message_count(vhost(fleet, "us"), "fleet.dlq.reported") == 1)
+    wait_until("the dead letter is kept", lambda: message_count(vhost(fleet, "eu"), "fleet.dlq.reported") == 1)
 
 
 def test_a_missing_and_a_full_inbox_are_reported(fleet):

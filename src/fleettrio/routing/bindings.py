@@ -5,12 +5,14 @@ Invariants:
 2. An address is bound before any local host can learn of it, so an immediate reply is routable.
 3. Bindings are durable and outlast outages. They are removed when the host moves, or a minute after this host's
    gateway has forgotten the entity or its host.
-4. Only the region of each host is stored. The entities come from the gateway's roster.
+4. Only the region of each host is stored. The entities come from the gateway's roster, so one that leaves it around
+   a restart stays bound. Nobody addresses it, and a message to it would fail as unroutable.
 """
 
 from __future__ import annotations
 
 import contextlib
+import itertools
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 
@@ -33,6 +35,7 @@ from fleettrio.wire.signing import Parsed
 __all__ = ("KEEP_S", "RemoteBindings")
 
 KEEP_S = 60.0
+DECLARE_SLICE = 16
 _SETTING = "relay.host."
 _LOCAL = "."
 """The stored region of a local host, which stays valid if this region is renamed."""
@@ -42,7 +45,7 @@ class _Host(msgspec.Struct):
     region: str
     keep_until: float = 0
     gids: dict[Gid, float] = msgspec.field(default_factory=dict)
-    """The bound entities, and the time until which each is kept."""
+    """The host's entities, and the time until which each is kept."""
 
 
 class RemoteBindings:
@@ -52,6 +55,9 @@ class RemoteBindings:
         """`stored` holds the values of earlier `RecordSetting` actions."""
         self._context = context
         self._hosts: dict[HostId, _Host] = {}
+        self._host_of: dict[str, HostId] = {}
+        self._undeclared: dict[Gid, None] = {}
+        """Entities from the roster. An earlier run has bound them, unless the broker has lost the queue."""
         self.host_counts: Counter[str] = Counter()
         """The number of hosts in each region that has any."""
         for key, region in stored.items():
@@ -59,9 +65,9 @@ class RemoteBindings:
                 self._place(HostId(key.removeprefix(_SETTING)), context.region if region == _LOCAL else region)
         self._place(context.host, context.region)
 
-    def region_of(self, host: str) -> str:
-        """Return the region of `host`, or an empty string if it is unknown."""
-        return known.region if (known := self._hosts.get(HostId(host))) else ""
+    def region_of(self, address: str) -> str:
+        """Return the region of a host or gid, or an empty string if it is unknown."""
+        return known.region if (known := self._hosts.get(self._host_of.get(address, HostId(address)))) else ""
 
     def remote_hosts(self) -> set[HostId]:
         return {host for host, known in self._hosts.items() if known.region != self._context.region}
@@ -88,18 +94,23 @@ class RemoteBindings:
             self._bind(host, (gid,), longest_lifetime_ms(Kind.SPAWN) / 1000)
 
     def reconcile(self, roster: Mapping[HostId, Collection[Gid]]) -> None:
-        """Bind everything in the gateway's roster, and unbind what has been absent from it for a minute."""
+        """Keep everything in the gateway's roster, and unbind what has been absent from it for a minute."""
         now = self._context.now.mono
         for host, known in list(self._hosts.items()):
             if host in roster or host == self._context.host:
                 known.keep_until = now + KEEP_S
-                self._bind(host, roster.get(host, ()))
+                self._remember(host, roster.get(host, ()), KEEP_S)
             if known.keep_until < now:
                 self._leave(host, self._hosts.pop(host))
                 self._context.emit(RecordSetting(_SETTING + host, ""))
             elif gone := [gid for gid, until in known.gids.items() if until < now]:
                 known.gids = {gid: until for gid, until in known.gids.items() if until >= now}
-                self._context.emit(Unbind(_message_bindings(known.region, gone)))
+                self._unbind(known.region, gone)
+
+    def declare_some(self) -> None:
+        """Bind a few entities from the roster. Thousands at once would block the relay until its links time out."""
+        for gid in list(itertools.islice(self._undeclared, DECLARE_SLICE)):
+            self._bind(self._host_of[gid], (gid,))
 
     def _place(self, host: HostId, region: str) -> None:
         context, before = self._context, self._hosts.get(host)
@@ -119,29 +130,42 @@ class RemoteBindings:
     def _leave(self, host: HostId, known: _Host) -> None:
         region = known.region
         self.host_counts -= Counter([region])
+        self._unbind(region, known.gids)
         if region != self._context.region:
             unused = [] if region in self.host_counts else _broadcasts(region)
-            self._context.emit(
-                Unbind([_control_binding(region, host), *_message_bindings(region, known.gids), *unused])
-            )
+            self._context.emit(Unbind([_control_binding(region, host), *unused]))
+
+    def _unbind(self, region: str, gids: Collection[Gid]) -> None:
+        for gid in gids:
+            self._undeclared.pop(gid, None)
+            known = self._hosts.get(self._host_of[gid])
+            if known is None or gid not in known.gids:
+                del self._host_of[gid]
+        if region != self._context.region:
+            self._context.emit(Unbind(_message_bindings(region, gids)))
 
     def _bind_entities(self, host: HostId, entities: Iterable[EntityPresence]) -> None:
         fleet_id = self._context.fleet_id
         self._bind(host, [one.gid for one in entities if one.status != "gone" and one.lives_on(fleet_id, host)])
 
-    def _bind(self, host: HostId, gids: Iterable[Gid], keep_s: float = KEEP_S) -> None:
-        known = self._hosts.get(host)
-        if known is None or known.region == self._context.region:
-            return
-        until, added = self._context.now.mono + keep_s, []
+    def _bind(self, host: HostId, gids: Collection[Gid], keep_s: float = KEEP_S) -> None:
+        self._remember(host, gids, keep_s)
         for gid in gids:
-            if gid in known.gids:
-                known.gids[gid] = until
-            elif len(known.gids) < 2 * MAX_ENTITIES:
-                known.gids[gid] = until
-                added.append(gid)
-        if added:
-            self._context.emit(Declare((), _message_bindings(known.region, added)))
+            if gid in self._undeclared:
+                del self._undeclared[gid]
+                if (region := self.region_of(gid)) != self._context.region:
+                    self._context.emit(Declare((), _message_bindings(region, (gid,))))
+
+    def _remember(self, host: HostId, gids: Iterable[Gid], keep_s: float) -> None:
+        known = self._hosts.get(host)
+        if known is None:
+            return
+        for gid in gids:
+            if gid not in known.gids:
+                if len(known.gids) >= 2 * MAX_ENTITIES:
+                    continue
+                self._host_of[gid], self._undeclared[gid] = host, None
+            known.gids[gid] = self._context.now.mono + keep_s
 
 
 def _control_binding(region: str, host: HostId) -> Binding:

@@ -33,14 +33,11 @@ class HomePublisher:
         self._context = context
         self._pending: dict[int, _Group] = {}
 
-    def publish(
-        self, lane: Lane, messages: Sequence[tuple[Envelope, InnerMessage, bytes]], on_settled: OnSettled | None = None
-    ) -> None:
-        """Publish messages with their `hop` headers, and pass their results to `on_settled` in the same order.
+    def publish(self, lane: Lane, publishes: Sequence[RawPublish], on_settled: OnSettled | None = None) -> None:
+        """Publish prepared messages, and pass their results to `on_settled` in the order of preparation.
 
         Without `on_settled`, the messages may be dropped.
         """
-        publishes = [self._raw(*message) for message in messages]
         if publishes:
             self._context.emit(Publish(Connection(HOME, lane), publishes, may_drop=on_settled is None))
         if on_settled and publishes:
@@ -56,7 +53,8 @@ class HomePublisher:
                 if len(group.results) == group.size:
                     group.on_settled([status for _, status in sorted(group.results.items())])
 
-    def _raw(self, envelope: Envelope, message: InnerMessage, hop: bytes) -> RawPublish:
+    def prepare(self, envelope: Envelope, message: InnerMessage, hop: bytes = b"") -> RawPublish:
+        """Address a message to its recipient."""
         hints = header_hints(self._context.fleet_id, envelope)
         return RawPublish(
             id=self._context.next_serial(),

@@ -3,8 +3,8 @@
 The relay that has a link's `uris` publishes and consumes at the neighbour's broker. The other relay uses its own.
 
 Invariants:
-1. A link comes up when it has a data connection and a probe is answered. It goes down when nothing has arrived for
-   three probe intervals. Any packet counts, because probes can queue behind other traffic on a slow link.
+1. A link comes up when it has a data connection and a probe is answered. It goes down when the neighbour has sent
+   neither an answer nor traffic for three probe intervals. On a slow link, answers can queue behind traffic.
 2. Packets with the same lane and stripe keep their order on a link, unless its connections change.
 3. A link may lose any packet. Streams retransmit, and everything else is periodic.
 """

@@ -83,7 +83,9 @@ class PresenceFlood:
         self._links.flood(signed, self._link_state.graph, hop.path)
         header = Hop(path=(*hop.path, self._context.region)).to_bytes()
         items = self._accept(verify_inner(self._context, batch.messages), batch.region)
-        self._home.publish(Lane.CONTROL, [(item.envelope, encapsulate(item), header) for item in items])
+        self._home.publish(
+            Lane.CONTROL, [self._home.prepare(item.envelope, encapsulate(item), header) for item in items]
+        )
 
     def _accept(self, items: Sequence[Parsed | Refusal], region: str) -> list[Parsed]:
         """Return the valid presence messages, after learning their addresses."""

@@ -20,7 +20,7 @@ from fleettrio.routing.context import Context
 from fleettrio.routing.home import HomePublisher
 from fleettrio.routing.links import Links
 from fleettrio.routing.packets import verify_inner
-from fleettrio.routing.reports import INBOX_FULL, UNROUTABLE, Reports
+from fleettrio.routing.reports import BROKER_FAILURES, Reports
 from fleettrio.routing.routes import Path
 from fleettrio.routing.sender import POLL_S, PREFETCH
 from fleettrio.wire.relay import MAX_REGIONS, Batch, BatchAck, BatchFailure, BatchMissing, BatchPoll, Hop
@@ -30,7 +30,6 @@ __all__ = ("Receiver",)
 
 STREAMS_PER_SOURCE = 2
 """Late packets of a replaced stream must not evict its successor."""
-_FAILURES = {PublishStatus.NACKED: INBOX_FULL, PublishStatus.UNROUTABLE: UNROUTABLE}
 
 
 class _Stream(msgspec.Struct):
@@ -112,7 +111,7 @@ class Receiver:
 
         def acknowledge(results: list[PublishStatus]) -> None:
             settled = zip(accepted, results, strict=True)
-            failures.update({index: _FAILURES[result] for index, result in settled if result in _FAILURES})
+            failures.update({index: BROKER_FAILURES[result] for index, result in settled if result in BROKER_FAILURES})
             ack = stream.acks[batch.seq] = BatchAck(
                 region=context.region,
                 lane=batch.lane,
@@ -123,4 +122,4 @@ class Receiver:
             self._links.send_along(ack, path[::-1])
 
         self._reports.forwarded([envelope for envelope, _, _ in accepted.values()], path)
-        self._home.publish(Lane(batch.lane), list(accepted.values()), acknowledge)
+        self._home.publish(Lane(batch.lane), [self._home.prepare(*one) for one in accepted.values()], acknowledge)

@@ -71,11 +71,12 @@ class Relay:
             self._apply(event)
         self._update_routes()
         self._presence.flush()
+        self.bindings.declare_some()
         for region in self.bindings.host_counts:
             if region != context.region and (region, Lane.DATA) not in self._senders:
                 for lane in Lane:
                     self._senders[region, lane] = Sender(
-                        context, self.links, self.bindings, self._reports, region, lane
+                        context, self.links, self.bindings, self._home, self._reports, region, lane
                     )
         busy = sum(sender.is_busy for (_, lane), sender in self._senders.items() if lane is Lane.CONTROL)
         for (region, _), sender in self._senders.items():
@@ -128,7 +129,8 @@ class Relay:
             return
         else:
             self._dispatch(signed, hop)
-        self.links.note_activity(hop.path[-1])
+        if not isinstance(signed.packet, wire.Probe):  # a neighbour also probes while it hears nothing from here
+            self.links.note_activity(hop.path[-1])
 
     def _on_transit(self, signed: SignedPacket, hop: wire.Hop) -> None:
         """Pass a packet on. Its destination decides whether to trust it, so a stale fleet file here blocks no route."""

@@ -16,21 +16,21 @@ from collections.abc import Sequence
 
 import msgspec
 
-from fleettrio.broker.port import RawDelivery
+from fleettrio.broker.port import PublishStatus, RawDelivery
 from fleettrio.core.model.actions import Ack, Reject
 from fleettrio.core.model.envelopes import exchange_for
 from fleettrio.core.model.tiers import Lane
-from fleettrio.ids import Leaf, Tag
 from fleettrio.routing.bindings import RemoteBindings
 from fleettrio.routing.context import Context
+from fleettrio.routing.home import HomePublisher
 from fleettrio.routing.links import Links
 from fleettrio.routing.model import Consume, Release
 from fleettrio.routing.packets import batch_length, encapsulate, is_expired, read_hop, verify_deliveries
-from fleettrio.routing.reports import Reports
+from fleettrio.routing.reports import BROKER_FAILURES, Reports
 from fleettrio.routing.routes import Path
 from fleettrio.wire.envelope import Envelope, Kind
-from fleettrio.wire.relay import Batch, BatchAck, BatchMissing, BatchPoll, InnerMessage
-from fleettrio.wire.signing import Refusal
+from fleettrio.wire.relay import Batch, BatchAck, BatchMissing, BatchPoll, Hop, InnerMessage
+from fleettrio.wire.signing import Parsed, Refusal
 
 __all__ = ("CONTROL_WINDOW", "POLL_S", "PREFETCH", "Sender")
 
@@ -46,9 +46,8 @@ RELEASE_S = 10.0
 
 
 class _Message(msgspec.Struct, frozen=True, gc=False):
-    tag: Tag
-    envelope: Envelope
-    leaf: Leaf
+    delivery: RawDelivery
+    item: Parsed
     inner: InnerMessage
 
 
@@ -75,11 +74,19 @@ class Sender:
     """Forwards the messages of one lane to one region."""
 
     def __init__(
-        self, context: Context, links: Links, bindings: RemoteBindings, reports: Reports, region: str, lane: Lane
+        self,
+        context: Context,
+        links: Links,
+        bindings: RemoteBindings,
+        home: HomePublisher,
+        reports: Reports,
+        region: str,
+        lane: Lane,
     ) -> None:
         self._context = context
         self._links = links
         self._bindings = bindings
+        self._home = home
         self._reports = reports
         self._region = region
         self._lane = lane
@@ -101,12 +108,12 @@ class Sender:
             elif envelope.kind == Kind.BROADCAST and delivery.headers.hop:
                 context.emit(Ack(tag))  # its own region sends it to every other
             elif isinstance(item, Refusal):
-                self._reports.fail(tag, envelope, item.leaf, self._reports.refusal(item.reason), "")
+                self._reports.refuse(delivery, envelope, item.leaf, item.reason)
             else:
                 if envelope.kind == Kind.SPAWN:
                     self._bindings.expect_spawn(item)
                 trail = hop.path[:-1] if (hop := read_hop(delivery)) else ()
-                stream.queued.append(_Message(tag, envelope, item.leaf, encapsulate(item, trail)))
+                stream.queued.append(_Message(delivery, item, encapsulate(item, trail)))
 
     def on_response(self, response: BatchAck | BatchMissing) -> None:
         stream = self._stream
@@ -123,7 +130,7 @@ class Sender:
             if index in failures:
                 self._fail(message, failures[index], f"in region {self._region}")
             else:
-                self._context.emit(Ack(message.tag))
+                self._context.emit(Ack(message.delivery.tag))
 
     def advance(self, path: Path, control_window: int) -> None:
         """Send whatever is due along `path`, which is empty if the region is unreachable."""
@@ -141,8 +148,10 @@ class Sender:
             self._send_queued(stream, path, control_window)
         elif is_retired and not stream.in_flight:
             while stream.queued:
-                self._fail(stream.queued.popleft(), "no-route", f"region {self._region} no longer has any hosts")
+                if not self._redirect(message := stream.queued.popleft()):
+                    self._fail(message, "no-route", f"region {self._region} no longer has any hosts")
         elif context.now.mono >= stream.release_at:
+            self._abandon_copies(stream)
             self._stream = None
             context.emit(Release(self._region, self._lane))
         stream.path = path
@@ -152,6 +161,7 @@ class Sender:
         if stream.must_resend:
             stream.must_resend, stream.attempt = False, stream.attempt + 1
             stream.schedule_poll(now)
+            self._abandon_copies(stream)
             for seq in stream.in_flight:
                 self._send_batch(stream, seq, path)
         elif not stream.in_flight or path != stream.path:
@@ -171,7 +181,7 @@ class Sender:
                 message = stream.queued.popleft()
                 if failure := self._failure(message, path):
                     self._fail(message, *failure)
-                else:
+                elif not self._redirect(message):
                     batch.append(message)
                     stream.in_flight_bytes += message.inner.size
             if batch:
@@ -183,16 +193,35 @@ class Sender:
         """Return the reason and detail if a message must not be sent.
 
         A message has a trail if it reached this region but the broker routed it to an outbound queue again, because
-        the relays disagree about where its recipient is.
+        its recipient has moved. If it is about to leave its first region again, the relays' bindings form a loop.
         """
         trail, ttl = message.inner.trail, self._context.settings.ttl
-        if is_expired(self._context, message.envelope):
+        if is_expired(self._context, message.item.envelope):
             return "expired", f"while queued for region {self._region}"
-        if trail and trail[0] == self._region:
+        if trail and trail[0] == self._context.region:
             return "loop", " > ".join((*trail, *path))
         if len(trail) + len(path) - 1 > ttl:
             return "ttl", f"the limit of {self._context.region} is {ttl}: {' > '.join((*trail, *path))}"[:1024]
         return None
+
+    def _redirect(self, message: _Message) -> bool:
+        """Let the broker route a message again, once, if its recipient has moved since it was queued."""
+        context, envelope = self._context, message.item.envelope
+        if message.delivery.headers.hop or self._bindings.region_of(envelope.to) in ("", self._region):
+            return False
+
+        def settle(results: list[PublishStatus]) -> None:
+            if reason := BROKER_FAILURES.get(results[0]):
+                self._fail(message, reason, f"in region {context.region}")
+            else:
+                context.emit(Ack(message.delivery.tag))
+
+        copy = self._home.prepare(envelope, message.inner, Hop(path=(context.region,)).to_bytes())
+        self._home.publish(self._lane, [copy], settle)
+        return True
+
+    def _abandon_copies(self, stream: _Stream) -> None:
+        self._reports.mark_in_doubt(message.item.leaf for batch in stream.in_flight.values() for message in batch)
 
     def _send_batch(self, stream: _Stream, seq: int, path: Path) -> None:
         messages = stream.in_flight[seq]
@@ -205,10 +234,10 @@ class Sender:
             messages=tuple(message.inner for message in messages),
         )
         self._links.send_along(batch, path)
-        self._reports.forwarded([message.envelope for message in messages], path)
+        self._reports.forwarded([message.item.envelope for message in messages], path)
 
     def _fail(self, message: _Message, reason: str, detail: str) -> None:
-        self._reports.fail(message.tag, message.envelope, message.leaf, reason, detail)
+        self._reports.fail(message.delivery, message.item, reason, detail)
 
 
 def _is_as_addressed(delivery: RawDelivery, envelope: Envelope) -> bool:

@@ -1,7 +1,7 @@
 """The exchange, queues and permissions that a relay adds to a broker.
 
-Only `relay.<region>.<lane>` and `relay.dead` are durable. A message stays there until the destination's broker has
-confirmed it, so the queues of a link hold only copies and disappear with their connection.
+A message stays in the durable queue `relay.<region>.<lane>` until the destination's broker has confirmed it, so the
+queues of a link hold only copies and disappear with their connection.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ __all__ = (
     "LINK_PERMISSIONS",
     "RELAY",
     "RELAY_EXCHANGE",
+    "RETRY",
     "dead_letter_queue",
     "home_key",
     "link_key",
@@ -32,13 +33,15 @@ __all__ = (
     "outbound_queue",
     "presence_queue",
     "relay_permissions_of",
+    "retry_queue",
 )
 
-RELAY, DEAD = "fleet.relay", "relay.dead"
+RELAY, DEAD, RETRY = "fleet.relay", "relay.dead", "relay.retry"
 RELAY_EXCHANGE = Exchange(RELAY, "direct")
 
 _MIB = 1024 * 1024
 _DURABLE: dict[str, str | int] = {"x-queue-type": "classic", "x-max-length": 100_000, "x-max-length-bytes": 512 * _MIB}
+_TO_DEAD = {"x-dead-letter-exchange": RELAY, "x-dead-letter-routing-key": DEAD, "x-overflow": "reject-publish"}
 _LINK_PATTERN = r"^link\.|^fleet\.relay$"
 
 LINK_PERMISSIONS = Permissions(configure=r"^link\.", write=_LINK_PATTERN, read=_LINK_PATTERN)
@@ -59,8 +62,12 @@ def relay_permissions_of(host: str) -> Permissions:
 
 def outbound_queue(region: str, lane: Lane) -> Queue:
     """Return the queue of messages for `region`. When it is full, the broker refuses them to their senders."""
-    arguments = {"x-overflow": "reject-publish", "x-dead-letter-exchange": RELAY, "x-dead-letter-routing-key": DEAD}
-    return Queue(f"relay.{region}.{lane}", {**_DURABLE, **arguments})
+    return Queue(f"relay.{region}.{lane}", {**_DURABLE, **_TO_DEAD})
+
+
+def retry_queue() -> tuple[Queue, Binding]:
+    """Return the delay queue for receipts. It has no consumer: they expire into `relay.dead` when they are due."""
+    return Queue(RETRY, {**_DURABLE, **_TO_DEAD}), Binding(RETRY, RELAY, RETRY)
 
 
 def dead_letter_queue() -> tuple[Queue, Binding]:

@@ -7,6 +7,7 @@ import msgspec
 from fleettrio.config.regions import LinkSection, RegionsSection
 from fleettrio.routing import model
 from fleettrio.routing.status import describe_relay
+from fleettrio.routing.topology import RELAY
 from fleettrio.wire.relay import Hop
 from tests.sim.broker import Broker
 from tests.sim.host import Host
@@ -16,11 +17,10 @@ from tests.support.core.builders import fleet_of
 
 class RegionBroker(Broker):
     def route(self, message):
-        """Exempt a broadcast from delivery if a member's queue refuses it. Its outcome must still be true."""
-        routed, is_accepted = super().route(message)
-        if not is_accepted and message.routing_key.startswith("broadcast."):
+        """Exempt a relay's dead letters from delivery. Their outcomes must still be true."""
+        if message.headers.get("dead", "").startswith("inbox-full"):
             self._world.history.record_drop(message.body)
-        return routed, is_accepted
+        return super().route(message)
 
 
 class Region(Host):
@@ -90,7 +90,11 @@ class Network(dict):
         """Record a loop if a trail repeats a region, or if a relay forwards the same routed packet twice."""
         kind = message.headers["kind"]
         self.published[region.name, connection, kind] += 1
-        path = Hop.from_bytes(message.headers["hop"]).path if "hop" in message.headers else ()
+        path = (
+            Hop.from_bytes(message.headers["hop"]).path
+            if message.exchange == RELAY and "hop" in message.headers
+            else ()
+        )
         if len(set(path)) < len(path) or (
             kind.startswith("BATCH") and (region.name, message.headers["sig"]) in self._sent
         ):

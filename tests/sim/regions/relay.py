@@ -77,6 +77,7 @@ class Session(ModelConnection):
         self.stall("out", (len(raw.body) + 350) / self.wire.bytes_per_s)
         if self.process.world.rng.random() >= self.wire.loss:
             fields = {name: getattr(raw, name) for name in Message.__struct_fields__ if name != "copies"}
+            fields["expiration_ms"] = raw.expiration_ms or None
             self._ids[self.channel.publish(Message(**fields), mandatory=raw.mandatory)] = raw.id
 
     def settle(self, action):

@@ -95,7 +95,7 @@ async def _inject(network, fault):
         case "relay-crash":
             temporarily(region, "crash_chance", 0.01, 0)
         case "full-queue":
-            inboxes = [queue for name, queue in region.broker.queues.items() if name.startswith("agent.")]
+            inboxes = [queue for name, queue in region.broker.queues.items() if name.startswith(("agent.", "control."))]
             temporarily(rng.choice(inboxes), "force_full", True, False)
 
 

@@ -16,6 +16,7 @@ from fleettrio.routing.status import describe_route
 from fleettrio.testing.broker_model.message import Message
 from tests.sim.host import Host
 from tests.sim.regions.network import Network
+from tests.sim.regions.relay import Wire
 from tests.sim.run import run_world, start_workload
 from tests.sim.world import World
 from tests.support.core.builders import fleet_of
@@ -150,6 +151,7 @@ async def test_both_directions_use_every_data_connection(net):
 @scenario(LINE)
 async def test_a_backlog_waits_on_the_broker_expires_there_and_blocks_no_other_region(net):
     net.wire("us", "world").state = "cut"
+    await net.wait(25)
     short, long = [await net.send(net["eu"], net["us"], seconds) for seconds in (5, 3_600)]
     assert await net.delivers(net["eu"], net["world"])
     assert await net.outcome(short) == ("expired", "expired")
@@ -157,7 +159,7 @@ async def test_a_backlog_waits_on_the_broker_expires_there_and_blocks_no_other_r
     await net.wait(120)
     assert net.route("eu", "us") == ("unreachable", "")
     assert net["eu"].broker.queues["relay.us.data"].bodies == [long.body]
-    assert net["eu"].broker.queues["fleet.dlq"].bodies == [short.body]
+    assert net["eu"].broker.queues["fleet.dlq.reported"].bodies == [short.body]
     later = await net.send(net["eu"], net["us"])
     net.wire("us", "world").state = "up"
     assert [await net.outcome(message) for message in (long, later)] == [("drained", "")] * 2
@@ -200,6 +202,7 @@ async def test_bindings_follow_a_host_that_moves_and_end_when_it_is_forgotten(ne
 async def test_messages_for_a_forgotten_region_fail_with_no_route(net):
     eu = net["eu"]
     net.wire("eu", "us").state = "cut"
+    await net.wait(2)
     message = await net.send(eu, net["us"])
     await eu.process.executor.handle(ForgetRequested(eu.process.calls.new(), "us"))
     assert await net.outcome(message) == ("failed", "no-route")
@@ -260,7 +263,7 @@ async def test_a_misconfigured_link_is_down_and_diagnosed(net, problem, mistake)
     mistake(net["us"])
     await net.wait(25)
     assert problem in net["us"].problems
-    assert net.route("eu", "us") == ("unreachable", "")
+    assert net["eu"].relay.links.costs() == {}
 
 
 @scenario(STAR)
@@ -298,3 +301,65 @@ async def test_a_mesh_carries_two_copies_of_each_heartbeat_which_cover_a_silent_
         assert not net["f"].sees_offline("a")
     packets, heartbeats = (sum(net.count(name, kind) for name in net) for kind in ("PRESENCE_BATCH", "PRESENCE"))
     assert packets < 2.5 * heartbeats
+
+
+@scenario(PAIR)
+async def test_a_receipt_outlasts_a_full_control_queue(net):
+    net["eu"].broker.queues["control.eu"].force_full = True
+    message = await net.send(net["eu"], net["us"])
+    await net.wait(200)
+    net["eu"].broker.queues["control.eu"].force_full = False
+    await net.wait(35)
+    assert net.status(message) == ("drained", "")
+
+
+@pytest.mark.parametrize("delay", ["queued", "in-flight"])
+@scenario(PAIR)
+async def test_a_message_follows_a_host_into_its_senders_region(net, delay):
+    await net.move_laptop(net["us"])
+    if delay == "queued":
+        net.wire("eu", "us").state = "cut"
+    net.stall(Lane.DATA, "out", 20)
+    message = await net.send(net["eu"], net.laptop)
+    await net.move_laptop(net["eu"])
+    net.wire("eu", "us").state = "up"
+    assert await net.outcome(message) == ("drained", "")
+
+
+@scenario(PAIR)
+async def test_a_backlog_follows_a_renamed_region(net):
+    net.wire("eu", "us").state = "cut"
+    message = await net.send(net["eu"], net["us"])
+    rename(net["us"])
+    net["america"], net.wires["eu", "america"] = net["us"], Wire(0.01)
+    net["eu"].configure_links(region="america")
+    assert await net.outcome(message) == ("drained", "")
+
+
+@scenario(PAIR)
+async def test_a_duplicate_that_meets_a_full_inbox_does_not_fail_the_original(net):
+    await net.move_laptop(net["us"])
+    await net.move_laptop(None)
+    net.stall(Lane.CONTROL, "in", 5)
+    message = await net.send(net["eu"], net.laptop)
+    (name,) = bound_queues(net["us"], message.to.gid)
+    net["us"].broker.queues[name].force_full = True
+    net["eu"].crash_relay(1)
+    await net.wait(30)
+    assert (net.count("us", "SEND"), net.status(message)) == (2, ("confirmed", ""))
+    await net.move_laptop(net["us"])
+    assert await net.outcome(message) == ("drained", "")
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@scenario(PAIR)
+async def test_a_message_whose_acknowledgement_was_lost_is_not_reported_as_expired(net, restarts):
+    net.stall(Lane.CONTROL, "in", 5)
+    message = await net.send(net["eu"], net["us"], 200)
+    net.wire("eu", "us").state = "cut"
+    if restarts:
+        net["eu"].crash_relay(1)
+    await net.wait(300)
+    assert net.status(message)[0] == "unknown"
+    net.wire("eu", "us").state = "up"
+    assert await net.outcome(message) == ("drained", "")

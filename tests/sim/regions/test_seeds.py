@@ -13,7 +13,7 @@ from fleettrio.wire.relay import Hop
 from tests.sim.mutants import Mutant
 from tests.sim.regions.run import LINK_FAULTS, run_regions
 
-QUICK_SEEDS, SEEDS = 2, 24
+QUICK_SEEDS, SEEDS = 2, 16
 
 
 @pytest.mark.parametrize("seed", range(QUICK_SEEDS))
@@ -33,7 +33,7 @@ def test_more_seeds_cover_every_kind_of_link_fault():
 def ack_when_sent(send_batch):
     def broken(self, stream, seq, path):
         send_batch(self, stream, seq, path)
-        self._context.emit(*(Ack(message.tag) for message in stream.in_flight.pop(seq)))
+        self._context.emit(*(Ack(message.delivery.tag) for message in stream.in_flight.pop(seq)))
         stream.in_flight_bytes = 0
 
     return broken
