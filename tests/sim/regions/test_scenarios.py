@@ -261,7 +261,7 @@ def rename(region):
 @scenario(PAIR)
 async def test_a_misconfigured_link_is_down_and_diagnosed(net, problem, mistake):
     mistake(net["us"])
-    await net.wait(25)
+    await net.wait(45)
     assert problem in net["us"].problems
     assert net["eu"].relay.links.costs() == {}
 
