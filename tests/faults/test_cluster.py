@@ -1,15 +1,20 @@
 """Daemons on a three-node RabbitMQ cluster whose nodes are killed."""
 
+import itertools
 from types import SimpleNamespace
 
 import pytest
+import trio
 
-from fleettrio.core.model.topology import DEAD_LETTERS, shared_queues
+from fleettrio.broker.amqp import open_adapter, open_session
+from fleettrio.config.broker import BrokerSettings
+from fleettrio.core.model.topology import DEAD_LETTERS, EXCHANGES, shared_queues
 from fleettrio.errors import FAILED, NO_BROKER, NODE_DOWN_FIX, UNKNOWN
 from fleettrio.testing.cluster import Cluster, ClusterFleet
 from fleettrio.testing.steady_traffic import SteadyTraffic
-from fleettrio.testing.waiting import wait_until
+from fleettrio.testing.waiting import BOUND_S, wait_until
 from tests.faults.pair import attach
+from tests.integration.broker.amqp.inbox import INBOX, INBOX_BINDINGS, consume, message, next_delivery, send
 from tests.support.e2e.broker_admin import replace_queue
 
 
@@ -95,3 +100,19 @@ def test_dead_home_node_of_the_dead_letter_queues_is_reported_as_such(cluster):
         reporter.up(broker=("connecting", "connected"))  # RabbitMQ 4.2 leaves the declaration unanswered
         wait_reports_dead_node(reporter)
         assert reporter.cli("dlq", "list").code == NO_BROKER
+
+
+async def test_session_reaches_a_queue_whose_leader_died_just_before_its_first_message(cluster):
+    leader, survivor = (BrokerSettings(uris=(node.uri(),), queue_type="quorum") for node in cluster.nodes[:2])
+    async with open_adapter(), open_session(survivor, 1) as session, trio.open_nursery() as nursery:
+        nursery.start_soon(session.run_until_lost)
+        async with open_session(leader, 2) as owner:
+            await owner.declare(EXCHANGES, (INBOX,), INBOX_BINDINGS)
+        cluster.nodes[0].kill()
+        with trio.fail_after(BOUND_S):
+            for number in itertools.count():  # on a busy machine, an election can outlast one message's retry
+                sent = message(b"%d" % number)
+                if (await send(session, sent))[sent.id].status == "confirmed":
+                    break
+        assert (await next_delivery(await consume(session))).body == sent.body
+        nursery.cancel_scope.cancel()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 from collections.abc import Mapping
 from pathlib import Path
@@ -23,15 +24,16 @@ class Cluster:
         self.nodes = (first, *(BrokerNode(folder / name, join=first) for name in ("node2", "node3")))
 
     def __enter__(self) -> Self:
-        try:
+        with contextlib.ExitStack() as on_failure:
+            on_failure.push(self)
             self.start()
-        except BaseException:
-            self.close()
-            raise
+            on_failure.pop_all()
         return self
 
     def __exit__(self, *_: object) -> None:
-        self.close()
+        for node in self.nodes:
+            node.kill()
+            node.close()
 
     def start(self) -> None:
         """Start every node that is not running."""
@@ -39,11 +41,6 @@ class Cluster:
             if not node.is_running:
                 node.start()
                 node.evaluate("rabbit:await_startup().")  # until then, new virtual hosts do not start on this node
-
-    def close(self) -> None:
-        for node in self.nodes:
-            node.kill()
-            node.close()
 
 
 class ClusterFleet(Fleet):
