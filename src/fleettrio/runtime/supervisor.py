@@ -8,14 +8,13 @@ from __future__ import annotations
 
 import trio
 
-from fleettrio.broker.port import ConsumerLocked, QueueMismatch, is_login_refused
-from fleettrio.core.model.events import CloseCause, SessionClosed
-from fleettrio.errors import CallTimedOut, QueueUnavailable, first_of
+from fleettrio.core.model.events import SessionClosed
+from fleettrio.errors import first_of
 from fleettrio.observe import get_logger
 from fleettrio.runtime.backoff import MAX_RETRY_S, SESSION_ERRORS, Backoff
-from fleettrio.runtime.session import Session, run_session
+from fleettrio.runtime.session import Session, close_cause, run_session
 
-__all__ = ("close_cause", "run_supervisor")
+__all__ = ("run_supervisor",)
 
 log = get_logger("supervisor")
 
@@ -42,17 +41,6 @@ async def run_supervisor(session: Session, *, task_status: trio.TaskStatus[None]
         log.warning("session lost", epoch=epoch, coordinator=session.is_coordinator, reason=str(lost))
         await session.realm.handle(SessionClosed(epoch, str(lost), close_cause(lost)))
         await _pause(backoff.next_delay(lost), session.stopping)
-
-
-def close_cause(error: BaseException) -> CloseCause:
-    """Classify the error that ended a session."""
-    if isinstance(error, ConsumerLocked) and error.in_use:
-        return "host-id-in-use"  # a locked inbox does not end the session, so this is one of the host's own queues
-    if isinstance(error, QueueUnavailable | CallTimedOut):
-        return "queue-unavailable"
-    if isinstance(error, QueueMismatch):
-        return "queue-mismatch"
-    return "login-refused" if is_login_refused(error) else ""
 
 
 async def _pause(seconds: float, stopping: trio.Event) -> None:

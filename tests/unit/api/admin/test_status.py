@@ -25,7 +25,7 @@ from fleettrio.core.model.settings import InboxLimits
 from fleettrio.identity.host import load_identity
 from fleettrio.ids import Now, WallMs
 from fleettrio.runtime.executor import Executor
-from fleettrio.runtime.supervisor import close_cause
+from fleettrio.runtime.session import close_cause
 from fleettrio.runtime.tasks.notify import Notifier
 from fleettrio.store.store import open_store
 from fleettrio.transports.base import AgentState
