@@ -9,8 +9,8 @@ Entries are merged into one timeline by these rules:
 1. Each host's entries keep their order.
 2. A message appears on its sender's host before any other host, and a reply follows the message that it answers.
 3. The relays of a message appear in the order of its route and, unless it is a broadcast, before its recipient.
-   The sender's record of a receipt follows the arrival.
-4. Otherwise timestamps decide, corrected by each host's estimated clock offset.
+4. The sender's record of a receipt follows the arrival, except for a broadcast.
+5. Otherwise timestamps decide, corrected by each host's estimated clock offset.
 """
 
 from __future__ import annotations
@@ -109,16 +109,16 @@ def _relay_causes(lines: Sequence[JournalLine], views: Sequence[MessageView]) ->
 def _arrival_causes(
     lines: Sequence[JournalLine], recipients: Mapping[str, str], last_relays: Mapping[str, int]
 ) -> Iterator[tuple[int, int]]:
-    """Yield pairs that put each relayed message's arrival after its last relay and before the sender's receipts.
+    """Yield pairs that put each message's arrival after its last relay and before the sender's receipts.
 
     Timestamps alone would not, because the latency of a long link distorts the estimated clock offset.
     """
     arrivals: dict[str, int] = {}
     for number, line in enumerate(lines):
-        if line.msg_id in last_relays and line.host == recipients.get(line.msg_id) and line.what != "relayed":
+        if line.host == recipients.get(line.msg_id) and line.what != "relayed":
             arrivals.setdefault(line.msg_id, number)
     for msg_id, number in arrivals.items():
-        if lines[last_relays[msg_id]].host != recipients[msg_id]:
+        if msg_id in last_relays and lines[last_relays[msg_id]].host != recipients[msg_id]:
             yield last_relays[msg_id], number
     for number, line in enumerate(lines):
         if line.msg_id in arrivals and line.host != recipients[line.msg_id] and line.what in _RECEIPT_STATES:

@@ -77,6 +77,13 @@ def test_relays_are_in_path_order_regardless_of_clocks(responding):
         assert ordered_lines([*lines[::-1], receipt], views) == [*lines, receipt]
 
 
+def test_receipt_that_overtakes_the_confirm_follows_the_arrival():
+    views = [sent(TASK, 0, "lead@alpha"), view(TASK, sender="lead@alpha", host="beta", direction="in")]
+    accepted, *later = (line("alpha", what, TASK, at) for at, what in enumerate(("accepted", "held", "confirmed")))
+    arrival = line("beta", "waiting", TASK, 9)
+    assert ordered_lines([accepted, *later, arrival], views) == [accepted, arrival, *later]
+
+
 def test_retransmission_over_another_route_precedes_the_recipient():
     views = [view(TASK, sender="lead@alpha", host="beta", direction="in")]
     lines = [relayed("eu", "eu > world > us", 8), relayed("eu", "eu > us", 9), relayed("us", "eu > us", 2)]
