@@ -46,8 +46,8 @@ class BrokerSection(msgspec.Struct, frozen=True):
     user: str = ""
     """The user name for the broker login. Required with `password_file`."""
     password_file: str = ""
-    """The path of a file with mode 0600 that holds the password, relative to the configuration folder. It is read on
-    every connect, so the password can change without a restart."""
+    """The path of a file with mode 0600 that holds the password, relative to the configuration folder. The file's own
+    folder must have mode 0700. It is read on every connect, so the password can change without a restart."""
     ca_file: str = ""
     """The path of the CA certificates (PEM) that verify the broker, relative to the configuration folder. If empty, the
     system's certificates are used."""
