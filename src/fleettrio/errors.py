@@ -9,6 +9,7 @@ FleetTrioError
 ├── StoreError             the store is full, corrupt, of a newer schema or locked by another daemon
 ├── SessionLost            ends one broker session; only the supervisor catches it
 │   ├── LoginRefused       the broker rejected the login; needs the operator
+│   ├── TopologyMissing    a shared exchange or queue must be created by an administrator
 │   ├── QueueUnavailable   a queue exists, but its cluster node is down
 │   ├── CallTimedOut       the broker accepted the login, but left a request unanswered
 │   └── PortRefused        the connection was refused; retried soon
@@ -26,6 +27,7 @@ __all__ = (
     "NO_BROKER",
     "NO_DAEMON",
     "STOPPED",
+    "TOPOLOGY_FIX",
     "UNKNOWN",
     "USAGE",
     "WAITING",
@@ -40,6 +42,7 @@ __all__ = (
     "QueueUnavailable",
     "SessionLost",
     "StoreError",
+    "TopologyMissing",
     "UnsupportedVersion",
     "WireError",
     "first_of",
@@ -51,6 +54,7 @@ STOPPED = 130
 """The exit code of a command interrupted by Ctrl-C."""
 
 NODE_DOWN_FIX = "start the broker nodes that `rabbitmqctl cluster_status` does not list as running"
+TOPOLOGY_FIX = "create the shared exchanges and queues as an administrator: `fleettrio broker plan --apply --user NAME`"
 
 
 class FleetTrioError(Exception):
@@ -123,6 +127,10 @@ class LoginRefused(SessionLost):
 
 class PortRefused(SessionLost):
     """Nothing is listening on the broker's port. Retrying is cheap, so the supervisor does so quickly."""
+
+
+class TopologyMissing(SessionLost):
+    """A shared exchange or queue does not exist, and this user may not create it."""
 
 
 class QueueUnavailable(SessionLost):

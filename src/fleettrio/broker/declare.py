@@ -19,7 +19,7 @@ from fleettrio.broker.connection import AmqpChannel, Link, Refused
 from fleettrio.broker.port import ConsumerLocked, QueueMismatch
 from fleettrio.config.broker import QueueType
 from fleettrio.core.model.topology import Binding, Exchange, Queue
-from fleettrio.errors import QueueUnavailable, SessionLost
+from fleettrio.errors import TOPOLOGY_FIX, QueueUnavailable, SessionLost, TopologyMissing
 
 __all__ = ("Inspection", "QueueCounts", "ResourceState", "TopologyChannel", "close_channel", "translate_refusal")
 
@@ -239,7 +239,6 @@ def _translate_shared_refusal(what: str) -> Iterator[None]:
             return  # the queue exists, and messages flow without it
         if refused.code == MISMATCH:
             raise QueueMismatch(f"{what}: {refused}") from refused
-        raise SessionLost(
-            f"{what} is missing, and this user is not allowed to create it: {refused}",
-            hint="Create shared resources once, as a broker administrator: fleettrio broker plan --apply --user NAME",
+        raise TopologyMissing(
+            f"{what} is missing, and this user is not allowed to create it: {refused}", hint=TOPOLOGY_FIX
         ) from refused

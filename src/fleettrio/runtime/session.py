@@ -42,7 +42,7 @@ from fleettrio.core.model.topology import (
     roster_queue,
     shared_queues,
 )
-from fleettrio.errors import CallTimedOut, QueueUnavailable, SessionLost, first_of
+from fleettrio.errors import CallTimedOut, QueueUnavailable, SessionLost, TopologyMissing, first_of
 from fleettrio.ids import HostId
 from fleettrio.observe import get_logger
 from fleettrio.runtime.executor import Executor, LanePorts, SessionPorts
@@ -275,6 +275,8 @@ def close_cause(error: BaseException) -> ev.CloseCause:
         return "queue-unavailable"
     if isinstance(error, QueueMismatch):
         return "queue-mismatch"
+    if isinstance(error, TopologyMissing):
+        return "topology-missing"
     return "login-refused" if is_login_refused(error) else ""
 
 

@@ -12,8 +12,10 @@ from pathlib import Path
 import pytest
 
 from fleettrio.core.model.topology import InboxQueue, inbox_queue
+from fleettrio.errors import TOPOLOGY_FIX
 from fleettrio.identity.private_files import write_private
 from fleettrio.ids import Gid, HostId
+from fleettrio.routing.topology import DEAD
 from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.hosts import Host
 from fleettrio.testing.raw_client import RawClient, RawClientError, properties
@@ -190,9 +192,39 @@ def test_invalid_broker_commands_are_rejected(site: Site, tmp_path: Path) -> Non
     assert (refused.code, "guest" in refused.err) == (8, True), refused.err
 
 
+@pytest.mark.parametrize("command", [("check",), ("plan", "--apply")])
+@pytest.mark.parametrize(("loose", "mode"), [(".", 0o755), ("password", 0o644)])
+def test_unsafe_password_file_is_an_error_with_its_remedy(site, tmp_path, command, loose, mode):
+    write_private(tmp_path / "password", b"guest\n", replace=True)
+    (tmp_path / loose).chmod(mode)
+    done = site.host.cli("broker", *command, "--user", "guest", "--password-file", str(tmp_path / "password"))
+    assert (done.code, "chmod" in done.err, "Traceback" in done.err) == (3, True, False), done.err
+
+
+def test_restricted_host_on_an_empty_virtual_host_is_told_to_apply_the_plan(site, tmp_path):
+    site.broker.add_vhost("empty")
+    site.broker.add_user("early", PASSWORD, "empty", "^$", "^$", "^$")
+    host = Host("early", tmp_path / "early")
+    host.configure(f"amqp://127.0.0.1:{site.broker.port}/empty", "early", PASSWORD)
+    host.ok("init", "--host", "early", "--new-fleet", "empty")
+    try:
+        host.up(broker=("connecting",))
+        wait_until("the remedy is reported", lambda: TOPOLOGY_FIX in " ".join(host.status().problems))
+    finally:
+        host.kill()
+        site.broker.delete_vhost("empty")
+
+
 def test_relay_permissions_cover_the_relays_queues_and_link_permissions_only_links(site):
     names = ("control.beta", "relay.us.data", "link.eu.us.data.0", "control.gamma")
     for option, allowed in (("--relay", names[:3]), ("--link", names[2:3])):
         pattern = site.host.ok("broker", "permissions", "beta", option, "--json").json()["read"]
         assert tuple(name for name in names if re.search(pattern, name)) == allowed
     assert site.host.cli("broker", "permissions", "beta", "--relay", "--link").code == 2
+
+
+def test_apply_with_a_restricted_login_names_the_refused_queue(site):
+    _grant_permissions(site)
+    site.host.ok("broker", "plan", "--relay", "--apply", *site.admin)
+    done = site.host.cli("broker", "plan", "--relay", "--apply")
+    assert (done.code, DEAD in done.err, "Traceback" in done.err) == (3, True, False), done.err

@@ -20,9 +20,10 @@ from fleettrio.config.settings import Config, written_settings
 from fleettrio.core.fleet.link import BrokerLink, LinkState
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.inbound.loop_guard import LOOP
+from fleettrio.core.model.events import CloseCause
 from fleettrio.core.model.rows import Entity, InboxRow, Peer
 from fleettrio.core.model.topology import control_queue
-from fleettrio.errors import NODE_DOWN_FIX
+from fleettrio.errors import NODE_DOWN_FIX, TOPOLOGY_FIX
 from fleettrio.ids import HostId, WallMs
 from fleettrio.runtime.executor import Executor
 from fleettrio.runtime.tasks.notify import Notifier
@@ -44,6 +45,14 @@ SCREEN_FIX = (
 CLONE_FIX = "stop the cloned host or give it its own host id, then run here: fleettrio doctor --fix clone"
 MISMATCH_FIX = "make queue_type in fleettrio.toml match the existing queues; `fleettrio broker check` compares them"
 _QUEUE_FIXES = {"unavailable": NODE_DOWN_FIX, "mismatch": MISMATCH_FIX}
+_CLOSE_FIXES: dict[CloseCause, str] = {
+    "": "start the broker, or correct [broker] uris in fleettrio.toml",
+    "host-id-in-use": "stop the other daemon, or give this one a different host id",
+    "login-refused": "correct [broker] user and the password in its password_file",
+    "queue-unavailable": NODE_DOWN_FIX,
+    "queue-mismatch": MISMATCH_FIX,
+    "topology-missing": TOPOLOGY_FIX,
+}
 
 _LINK_STATES = {
     LinkState.STANDALONE: "standalone",
@@ -180,16 +189,8 @@ class Diagnostics:
                 return "free memory or disk on the broker's machine"
             case LinkState.SUSPECT:
                 return "check whether the broker's machine has frozen"
-            case _ if self._is_name_taken():
-                return "stop the other daemon, or give this one a different host id"
-            case _ if link.close_cause == "login-refused":
-                return "correct [broker] user and the password in its password_file"
-            case _ if link.close_cause == "queue-unavailable":
-                return NODE_DOWN_FIX
-            case _ if link.close_cause == "queue-mismatch":
-                return MISMATCH_FIX
             case _:
-                return "start the broker, or correct [broker] uris in fleettrio.toml"
+                return _CLOSE_FIXES[link.close_cause]
 
     def _is_name_taken(self) -> bool:
         """Return whether another connection has exclusive use of this host's control queue."""

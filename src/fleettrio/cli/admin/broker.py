@@ -438,16 +438,23 @@ def _print_results(results: list[ResourceView], note: str) -> None:
 
 
 def _run(function: Callable[[], Awaitable[None]]) -> None:
-    """Run `function` under Trio. Raise `BrokerUnavailable` if the broker connection fails."""
+    """Run `function` under Trio, and raise its error without a group. A failed connection is `BrokerUnavailable`."""
     import trio
 
-    lost: BaseException | None = None
+    from fleettrio.broker.port import ConsumerLocked
+
+    error: BaseException | None = None
     try:
         trio.run(function)
-    except* SessionLost as group:
-        lost = first_of(group)
-    if lost is not None:  # early Python 3.11 releases would wrap an exception raised inside `except*` in a group
-        raise BrokerUnavailable(str(lost), hint=getattr(lost, "hint", "")) from lost
+    except* (FleetTrioError, ConsumerLocked) as group:
+        error = first_of(group)
+    match error:  # early Python 3.11 releases would wrap an exception raised inside `except*` in a group
+        case SessionLost():
+            raise BrokerUnavailable(str(error), hint=error.hint) from error
+        case ConsumerLocked():
+            raise FleetTrioError(str(error), hint="log in as an administrator with --user NAME") from error
+        case BaseException():
+            raise error
 
 
 def _host(config: Config, requested: str | None) -> HostId:

@@ -84,7 +84,7 @@ class SessionOpened(Event, frozen=True):
     epoch: int
 
 
-CloseCause = Literal["", "login-refused", "host-id-in-use", "queue-unavailable", "queue-mismatch"]
+CloseCause = Literal["", "login-refused", "host-id-in-use", "queue-unavailable", "queue-mismatch", "topology-missing"]
 """The causes of a lost session for which `doctor` has specific advice."""
 
 
