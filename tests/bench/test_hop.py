@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import pathlib
 import signal
@@ -16,7 +17,7 @@ from fleettrio.bench.context import Context
 from fleettrio.bench.host_pair import HostPair, compare_counts
 from fleettrio.bench.peers import PEERS, Peer, PeerMissing, Peers, command_of, suspect
 from fleettrio.bench.processes import MeasurementFailed, last_line, run_process, wait_ready
-from fleettrio.bench.traffic import Report, SendPattern
+from fleettrio.bench.traffic import Report, SendPattern, Task, _Requests
 from fleettrio.testing.broker_node import BrokerNode
 from fleettrio.testing.hosts import clean_environment
 
@@ -57,6 +58,13 @@ def test_count_mismatch_is_described(snapshot: Callable[[str, str], None]) -> No
             compare_counts(sent, received, 2)
         lines.append(f"[{name}] {raised.value}\n")
     snapshot("count_mismatches", "".join(lines))
+
+
+@pytest.mark.parametrize(("count", "sizes"), [(32, [16, 16]), (33, [16, 16, 1]), (47, [16, 16, 15]), (5, [5])])
+def test_remainder_is_sent_in_one_request(count, sizes):
+    lines = _Requests(Task(socket="", tokens=[], count=count, to=["a", "b"], group=16)).next(99).splitlines()
+    params = [json.loads(line)["params"] for line in lines]
+    assert [len(one.get("messages", [one])) for one in params] == sizes
 
 
 def test_two_hosts_deliver_single_and_grouped_sends(context: Context) -> None:

@@ -1,21 +1,24 @@
-"""What quality of service gains and costs: ping times during floods, and throughput with and without it."""
+"""Ping times during floods, and throughput with and without quality of service."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
 from fleettrio.bench.context import Context
-from fleettrio.bench.hop import implementations, run_rounds
 from fleettrio.bench.host_pair import PATTERNS, HostPair
 from fleettrio.bench.patches import WITHOUT_QOS
+from fleettrio.bench.processes import MeasurementFailed
 from fleettrio.bench.results import Row, at_most, failed_row, ratio_at_least, row
-from fleettrio.bench.samples import Samples
+from fleettrio.bench.samples import Samples, interleaved
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.flood import FLOODS, flood_through_proxy
 
 __all__ = ("measure",)
 
 _WITH, _WITHOUT = "with QoS", "without QoS"
+_WARMUP, _COUNT = 2_000, 10_000
+_PATTERN = PATTERNS[-1]
+"""Keeps enough sends in flight to fill the data lane's window."""
 
 
 def measure(context: Context) -> Iterator[Row]:
@@ -37,12 +40,17 @@ def _ping_row(context: Context, name: str) -> Row:
 
 def _cost_row(context: Context) -> Row:
     title, goal = "throughput between two hosts, 1 KiB", ratio_at_least(0.9)
-    pairs = {
-        name: HostPair(context, implementations()[0], patch=patch, pattern=PATTERNS[-1])  # enough to fill the window
-        for name, patch in ((_WITH, ""), (_WITHOUT, WITHOUT_QOS))
-    }
-    rounds = run_rounds(context, pairs, ())
-    if failure := rounds.failure_of(*pairs):
-        return failed_row("qos.hop", title, "msg/s", failure, goal=goal)
-    ours, baseline = (rounds.samples(name, lambda hop: hop.rate) for name in pairs)
-    return row("qos.hop", title, "msg/s", ours, baseline, peer_name=_WITHOUT, goal=goal, fsync="FULL")
+
+    def rate(pair: HostPair, name: str) -> float:
+        context.progress.step(f"{_COUNT} messages, {name}")
+        return pair.hop(_COUNT, pattern=_PATTERN).rate
+
+    with HostPair(context) as ours, HostPair(context, patch=WITHOUT_QOS) as baseline:
+        cases = {_WITH: lambda: rate(ours, _WITH), _WITHOUT: lambda: rate(baseline, _WITHOUT)}
+        try:
+            for pair in (ours, baseline):
+                pair.hop(_WARMUP, pattern=_PATTERN)
+            rates = interleaved(cases, context.rounds)
+        except MeasurementFailed as error:
+            return failed_row("qos.hop", title, "msg/s", str(error), goal=goal)
+    return row("qos.hop", title, "msg/s", *rates.values(), peer_name=_WITHOUT, goal=goal, fsync="FULL")

@@ -169,28 +169,33 @@ class _Requests:
     def __init__(self, task: Task) -> None:
         body = base64.b64encode(os.urandom(task.body))
         sends = [b'{"to":["%b"],"body":"%b"}' % (address.encode(), body) for address in task.to]
-        groups = [b",".join([send] * task.group) for send in sends]
-        self._one = [b'{"jsonrpc":"2.0","id":%%d,"method":"send","params":%b}\n' % send for send in sends]
-        self._many = [
-            b'{"jsonrpc":"2.0","id":%%d,"method":"send_many","params":{"messages":[%b]}}\n' % group for group in groups
-        ]
+        sizes = {task.group, task.count % task.group} - {0}
+        self._templates = {size: [_template(send, size) for send in sends] for size in sizes}
         self._group, self._left = task.group, task.count
         self.written: list[float] = []
         """The creation time of each request, indexed by its id minus one."""
 
     def next(self, free: int) -> bytes:
-        """Return up to `free` requests. Final messages that do not fill a group are sent individually."""
+        """Return up to `free` requests.
+
+        The remainder forms one smaller group. Sent singly, it would make the rate depend on `count % group`.
+        """
         lines = []
         now = time.monotonic()
         while free > 0 and self._left > 0:
-            is_full_group = 1 < self._group <= self._left
-            templates = self._many if is_full_group else self._one
-            number = len(self.written)
+            size = min(self._group, self._left)
+            templates, number = self._templates[size], len(self.written)
             lines.append(templates[number % len(templates)] % (number + 1))
             self.written.append(now)
-            self._left -= self._group if is_full_group else 1
+            self._left -= size
             free -= 1
         return b"".join(lines)
+
+
+def _template(send: bytes, size: int) -> bytes:
+    if size == 1:
+        return b'{"jsonrpc":"2.0","id":%%d,"method":"send","params":%b}\n' % send
+    return b'{"jsonrpc":"2.0","id":%%d,"method":"send_many","params":{"messages":[%b]}}\n' % b",".join([send] * size)
 
 
 def _record(response: _Response, report: Report, group: int, written: Sequence[float]) -> int:
