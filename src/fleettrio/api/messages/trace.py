@@ -84,12 +84,24 @@ def ordered_lines(lines: Sequence[JournalLine], views: Sequence[MessageView]) ->
         sent = first.get((msg_id, origin.get(msg_id, "")))
         if sent is not None and origin[msg_id] != host:
             causes.append((sent, number))
-    causes += _relay_causes(lines, views)
+    arrivals = _arrivals(lines, views)
+    causes += [*_relay_causes(lines, arrivals), *_receipt_causes(lines, arrivals)]
     return [lines[number] for number in _ordered({n: line.at for n, line in enumerate(lines)}, causes)]
 
 
-def _relay_causes(lines: Sequence[JournalLine], views: Sequence[MessageView]) -> Iterator[tuple[int, int]]:
-    """Yield pairs of indexes into `lines` that chain each message's relays, skipping any that did not respond."""
+def _arrivals(lines: Sequence[JournalLine], views: Sequence[MessageView]) -> dict[str, int]:
+    """Return the index into `lines` of each message's first entry on its recipient's host. Broadcasts are omitted."""
+    broadcasts = {view.msg_id for view in views if view.kind == Kind.BROADCAST}
+    recipients = {view.msg_id: view.host for view in views if view.direction == "in" and view.msg_id not in broadcasts}
+    arrivals: dict[str, int] = {}
+    for number, line in enumerate(lines):
+        if line.host == recipients.get(line.msg_id) and line.what != "relayed":
+            arrivals.setdefault(line.msg_id, number)
+    return arrivals
+
+
+def _relay_causes(lines: Sequence[JournalLine], arrivals: Mapping[str, int]) -> Iterator[tuple[int, int]]:
+    """Yield pairs of indexes that chain each message's relays and its arrival, skipping relays that did not respond."""
     hops: dict[tuple[str, str], dict[int, int]] = {}
     furthest: dict[str, tuple[int, int]] = {}
     for number, line in enumerate(lines):
@@ -101,28 +113,20 @@ def _relay_causes(lines: Sequence[JournalLine], views: Sequence[MessageView]) ->
             furthest[line.msg_id] = min(rank, furthest.get(line.msg_id, rank))
     for by_position in hops.values():
         yield from itertools.pairwise(number for _, number in sorted(by_position.items()))
-    broadcasts = {view.msg_id for view in views if view.kind == Kind.BROADCAST}
-    recipients = {view.msg_id: view.host for view in views if view.direction == "in" and view.msg_id not in broadcasts}
-    yield from _arrival_causes(lines, recipients, {msg_id: number for msg_id, (_, number) in furthest.items()})
+    for msg_id, (_, number) in furthest.items():
+        if msg_id in arrivals and lines[number].host != lines[arrivals[msg_id]].host:
+            yield number, arrivals[msg_id]
 
 
-def _arrival_causes(
-    lines: Sequence[JournalLine], recipients: Mapping[str, str], last_relays: Mapping[str, int]
-) -> Iterator[tuple[int, int]]:
-    """Yield pairs that put each message's arrival after its last relay and before the sender's receipts.
+def _receipt_causes(lines: Sequence[JournalLine], arrivals: Mapping[str, int]) -> Iterator[tuple[int, int]]:
+    """Yield pairs of indexes that put each message's arrival before the sender's receipts.
 
     Timestamps alone would not, because the latency of a long link distorts the estimated clock offset.
     """
-    arrivals: dict[str, int] = {}
     for number, line in enumerate(lines):
-        if line.host == recipients.get(line.msg_id) and line.what != "relayed":
-            arrivals.setdefault(line.msg_id, number)
-    for msg_id, number in arrivals.items():
-        if msg_id in last_relays and lines[last_relays[msg_id]].host != recipients[msg_id]:
-            yield last_relays[msg_id], number
-    for number, line in enumerate(lines):
-        if line.msg_id in arrivals and line.host != recipients[line.msg_id] and line.what in _RECEIPT_STATES:
-            yield arrivals[line.msg_id], number
+        arrival = arrivals.get(line.msg_id)
+        if arrival is not None and line.host != lines[arrival].host and line.what in _RECEIPT_STATES:
+            yield arrival, number
 
 
 def _ordered(at: Mapping[K, int], causes: Iterable[tuple[K, K]]) -> list[K]:
