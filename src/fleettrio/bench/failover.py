@@ -6,9 +6,7 @@ from collections.abc import Iterator
 
 from fleettrio.bench.context import Context
 from fleettrio.bench.processes import MeasurementFailed
-from fleettrio.bench.results import Row, at_most, failed_row, row
-from fleettrio.bench.samples import Samples
-from fleettrio.errors import FleetTrioError
+from fleettrio.bench.results import Row, at_most, single_round
 from fleettrio.testing.cluster import Cluster, ClusterFleet
 from fleettrio.testing.steady_traffic import SteadyTraffic
 
@@ -19,12 +17,7 @@ _GOAL = at_most(15)
 
 
 def measure(context: Context) -> Iterator[Row]:
-    try:
-        seconds = _kill_each_node(context)
-    except FleetTrioError as error:
-        yield failed_row("failover", _TITLE, "s", str(error), goal=_GOAL)
-        return
-    yield row("failover", _TITLE, "s", Samples((max(seconds),)), goal=_GOAL, fsync="FULL")
+    return single_round([("failover", _TITLE, "s", _GOAL)], lambda: [max(_kill_each_node(context))])
 
 
 def _kill_each_node(context: Context) -> list[float]:
