@@ -9,6 +9,7 @@ tools=$(mktemp -d)
 trap 'rm -rf "$tools"' EXIT
 .venv/bin/python -m venv "$tools/venv"
 "$tools/venv/bin/pip" install --quiet 'pip-tools>=7.5,<8'
+[ ! -e requirements.lock ] || cp requirements.lock "$tools/lock" # keeps the current pins; delete the file to upgrade everything
 "$tools/venv/bin/pip-compile" --quiet --generate-hashes --allow-unsafe --strip-extras --no-header --no-annotate \
     --no-emit-index-url --no-emit-find-links --no-emit-trusted-host \
     --extra build --extra test --extra check --output-file "$tools/lock" pyproject.toml
