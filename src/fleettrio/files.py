@@ -12,6 +12,8 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 __all__ = (
+    "SQLITE_DURABILITY",
+    "flush_to_disk",
     "list_messages",
     "list_names",
     "locked",
@@ -21,6 +23,22 @@ __all__ = (
     "sync_files",
     "sync_folder",
 )
+
+SQLITE_DURABILITY = ("PRAGMA synchronous = FULL", "PRAGMA fullfsync = ON")
+"""Make each SQLite commit survive a power cut. `fullfsync` has an effect only on macOS."""
+
+
+def flush_to_disk(handle: int) -> None:
+    """Flush an open file to the storage medium. On macOS, `fsync` alone leaves the data in the drive's cache."""
+    if command := getattr(fcntl, "F_FULLFSYNC", None):
+        try:
+            fcntl.fcntl(handle, command)
+        except OSError as error:
+            if error.errno not in (errno.ENOTSUP, errno.EINVAL, errno.ENOTTY):  # some file systems lack the command
+                raise
+        else:
+            return
+    os.fsync(handle)
 
 
 def make_folder(folder: Path) -> None:
@@ -47,7 +65,7 @@ def sync_files(files: Iterable[Path]) -> None:
 def _sync(path: Path, flags: int = 0) -> None:
     handle = os.open(path, os.O_RDONLY | flags)
     try:
-        os.fsync(handle)
+        flush_to_disk(handle)
     finally:
         os.close(handle)
 
@@ -64,7 +82,7 @@ def publish(path: Path, data: bytes, *, tmp: Path, sync: bool = True) -> None:
             file.write(data)
             file.flush()
             if sync:
-                os.fsync(file.fileno())
+                flush_to_disk(file.fileno())
         os.link(temporary, path)
     except OSError as error:
         error.filename = error.filename or str(path)  # a failed write or fsync names no file

@@ -17,7 +17,7 @@ from fleettrio.bridge.outgoing import archive, outgoing
 from fleettrio.bridge.refusals import Refusal, Refused, read_item
 from fleettrio.bridge.settings import Bridge
 from fleettrio.errors import FleetTrioError
-from fleettrio.files import list_names, sync_folder
+from fleettrio.files import flush_to_disk, list_names, sync_folder
 from fleettrio.observe import failpoint
 
 __all__ = ("apply_files", "export_files", "find_envelopes")
@@ -59,7 +59,7 @@ def _write_portable(path: Path, data: bytes) -> None:
         with temporary.open("xb") as file:
             file.write(data)
             file.flush()
-            os.fsync(file.fileno())
+            flush_to_disk(file.fileno())
         temporary.replace(path)
     finally:
         temporary.unlink(missing_ok=True)

@@ -14,7 +14,7 @@ import stat
 from pathlib import Path
 
 from fleettrio.errors import ConfigError
-from fleettrio.files import sync_folder
+from fleettrio.files import flush_to_disk, sync_folder
 
 __all__ = ("FLEET_FILE_LIMIT", "make_private_folder", "private_problem", "read_private", "write_private")
 
@@ -113,4 +113,4 @@ def _write_new(path: Path, data: bytes) -> None:
     with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600), "wb") as file:
         file.write(data)
         file.flush()
-        os.fsync(file.fileno())
+        flush_to_disk(file.fileno())

@@ -14,6 +14,7 @@ from pathlib import Path
 
 from fleettrio.core.state.clock_guard import CREATED_SETTING
 from fleettrio.errors import StoreError
+from fleettrio.files import SQLITE_DURABILITY
 from fleettrio.ids import WallMs
 
 __all__ = (
@@ -247,6 +248,7 @@ def _back_up(connection: sqlite3.Connection, target: Path) -> None:
     draft = target.with_name(f"{target.name}.draft")
     os.close(os.open(draft, os.O_CREAT | os.O_TRUNC | os.O_WRONLY | os.O_NOFOLLOW, 0o600))
     with contextlib.closing(sqlite3.connect(draft)) as copy:
-        copy.execute("PRAGMA synchronous = FULL")
+        for pragma in SQLITE_DURABILITY:
+            copy.execute(pragma)
         connection.backup(copy)
     os.replace(draft, target)

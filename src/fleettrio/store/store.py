@@ -21,6 +21,7 @@ from fleettrio.clock import SystemClock
 from fleettrio.core.model.actions import StoreAction
 from fleettrio.core.model.rows import Entity, InboxRow, JournalRow, Key, SentRow
 from fleettrio.errors import StoreError
+from fleettrio.files import SQLITE_DURABILITY
 from fleettrio.identity.private_files import make_private_folder
 from fleettrio.ids import Gid, MsgId, TraceId, WallMs
 from fleettrio.store import journal, queries
@@ -43,7 +44,7 @@ _WRITER_PRAGMAS = (
     "PRAGMA busy_timeout = 2000",
     "PRAGMA page_size = 8192",  # for new files; most pages hold rows that were written together
     "PRAGMA journal_mode = WAL",
-    "PRAGMA synchronous = FULL",
+    *SQLITE_DURABILITY,
     "PRAGMA wal_autocheckpoint = 2048",  # pages (16 MiB); an idle writer checkpoints sooner
     "PRAGMA journal_size_limit = 33554432",  # above the checkpoint size, as regrowing a truncated WAL is slow
     "PRAGMA cache_size = -16384",

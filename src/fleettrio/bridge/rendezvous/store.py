@@ -17,6 +17,7 @@ from typing import NamedTuple
 
 from fleettrio.bridge.rendezvous.protocol import MAX_ITEM_BYTES, Label, Receipt, fingerprint
 from fleettrio.errors import StoreError
+from fleettrio.files import SQLITE_DURABILITY
 
 __all__ = ("DEFER_S", "LEASE_S", "RETENTION_S", "Store", "open_store")
 
@@ -165,7 +166,7 @@ def open_store(
             if _pragma(db, "application_id") != _APPLICATION_ID:
                 raise StoreError(f"{path} is not a rendezvous store", reason="foreign", hint="choose another file")
             # Some builds default to overwriting deleted pages, which would make an ACK as large as its item.
-            db.executescript("PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; PRAGMA secure_delete = FAST")
+            db.executescript(";".join(("PRAGMA journal_mode = WAL", *SQLITE_DURABILITY, "PRAGMA secure_delete = FAST")))
         except (sqlite3.Error, OSError) as error:
             hint = "choose a writable file that no other rendezvous is using"
             raise StoreError(f"cannot open the store {path}: {error}", hint=hint) from error

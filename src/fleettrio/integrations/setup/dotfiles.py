@@ -16,6 +16,7 @@ from pathlib import Path
 import msgspec
 
 from fleettrio.errors import ConfigError
+from fleettrio.files import flush_to_disk
 
 __all__ = (
     "Dotfile",
@@ -117,7 +118,7 @@ def _write_new(temporary: Path, data: bytes, file: Dotfile) -> None:
                     os.fchown(output.fileno(), before.st_uid, before.st_gid)
         output.write(data)
         output.flush()
-        os.fsync(output.fileno())
+        flush_to_disk(output.fileno())
 
 
 def as_text(file: Dotfile) -> str:
