@@ -5,7 +5,7 @@ from __future__ import annotations
 import codecs
 import unicodedata
 
-__all__ = ("UnreadableText", "character_name", "decode_text", "first_invisible")
+__all__ = ("UnreadableText", "character_name", "decode_text", "first_invisible", "strip_invisible")
 
 _MARKS = ((codecs.BOM_UTF8, "utf-8-sig"), (codecs.BOM_UTF16_LE, "utf-16"), (codecs.BOM_UTF16_BE, "utf-16"))
 _INVISIBLE = frozenset({"Zs", "Zl", "Zp", "Cf", "Cc"})
@@ -29,6 +29,11 @@ def decode_text(data: bytes) -> str:
 def first_invisible(text: str) -> str:
     """Return the first character that looks like a space or like nothing, other than ASCII white space, or ""."""
     return next((c for c in text if c not in " \t\r\n" and unicodedata.category(c) in _INVISIBLE), "")
+
+
+def strip_invisible(text: str) -> str:
+    """Remove white space and invisible characters from both ends."""
+    return text.strip("".join(c for c in set(text) if unicodedata.category(c) in _INVISIBLE))
 
 
 def character_name(character: str) -> str:

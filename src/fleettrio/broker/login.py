@@ -5,26 +5,57 @@
 - Plaintext is limited to loopback unless the configuration allows it elsewhere.
 - The password file is read on every connection attempt, so the password can be rotated.
 - Error messages identify a broker only by `host:port`.
+- Every local problem is a `ConfigError` whose hint is the remedy. The daemon retries after it.
 """
 
 from __future__ import annotations
 
+import codecs
+import contextlib
 import dataclasses
 import errno
 import ssl
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import TypeVar
-from urllib.parse import SplitResult, unquote, urlsplit
 
 from fleettrio.config.addresses import is_loopback
 from fleettrio.config.broker import BrokerSettings
+from fleettrio.config.uris import ENCODING_FIX, parse_uri
 from fleettrio.errors import ConfigError, LoginRefused, SessionLost
-from fleettrio.identity.private_files import read_private
+from fleettrio.identity.private_files import read_secret
+from fleettrio.usertext import UnreadableText, character_name, decode_text, first_invisible
 
-__all__ = ("Address", "Failover", "addresses", "is_connection_refused", "tls_context", "uri_problems")
+__all__ = (
+    "Address",
+    "Failover",
+    "addresses",
+    "is_connection_refused",
+    "password_warning",
+    "tls_context",
+    "tls_fix",
+    "uri_problems",
+)
 
-_PORTS = {"amqp": 5672, "amqps": 5671}
+_TLS_FIXES = (
+    # The numbers are the X509_V_ERR_* codes in OpenSSL's x509_vfy.h.
+    ((2, 7, 18, 19, 20, 21), "set ca_file to the certificate of the CA that signed the broker's certificate"),
+    (
+        (62, 64),
+        "use a host name in `uris` that the broker's certificate lists, or reissue it with that name in subjectAltName",
+    ),
+    ((10,), "renew the broker's certificate or its CA's, or correct this machine's clock"),
+    ((9,), "correct this machine's clock, or wait until the broker's certificate becomes valid"),
+    ((66, 67, 68), "reissue the broker's certificate and its CA's with a stronger key and SHA-256"),
+    (
+        (26, 32, *range(79, 95)),
+        (
+            "reissue the certificates with the extensions that strict verification requires (Python 3.13 and newer):"
+            " critical basicConstraints and keyUsage for the CA, and authorityKeyIdentifier for the broker;"
+            " docs/how-to/add-hosts.md has the commands"
+        ),
+    ),
+)
 
 T = TypeVar("T")
 
@@ -39,84 +70,101 @@ class Address:
     user: str
     password: str = dataclasses.field(repr=False)
     secure: bool
+    alias: str = ""
+    """Shown in place of the host and port, if they could be parts of a password."""
+    had_mark: bool = False
+    """Whether a UTF-8 byte order mark preceded the password in its file."""
 
     def __str__(self) -> str:
-        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+        return self.alias or (f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}")
 
 
 def addresses(settings: BrokerSettings) -> tuple[Address, ...]:
     """Return the address of each broker in `settings.uris`, with the password currently on disk.
 
     The user in `settings` overrides one in a URI; the default is `guest`. Raises `ConfigError` listing every invalid
-    URI, or `LoginRefused` if the password file is missing.
+    URI, or naming the problem with the password file.
     """
     problems = uri_problems(settings) if settings.uris else ["broker.uris: at least one URI is required"]
     if problems:
-        raise ConfigError(problems)
-    password = _password(settings)
+        raise ConfigError(problems, hint="correct `uris` in the configuration file, then run `fleettrio config check`")
+    stored, had_mark = _read_password(settings.password_file)
     found: list[Address] = []
-    for parts in map(urlsplit, settings.uris):
-        user = settings.user or unquote(parts.username or "guest")
-        found.append(
-            Address(
-                host=parts.hostname or "",
-                port=parts.port or _PORTS[parts.scheme],
-                vhost=unquote(parts.path[1:]) or "/",
-                user=user,
-                password=_first_non_empty(password, unquote(parts.password or ""), "guest" if user == "guest" else ""),
-                secure=parts.scheme == "amqps",
+    for index, uri in enumerate(map(parse_uri, settings.uris)):
+        user = settings.user or uri.user or "guest"
+        password = stored or uri.password or ("guest" if user == "guest" else "")
+        if settings.password_file and not password:
+            raise ConfigError(
+                [f"broker.password_file: {settings.password_file} is empty"],
+                hint=f"write the password of user {user} to {settings.password_file}",
             )
-        )
+        alias = f"uris[{index}]" if uri.is_ambiguous else ""
+        found.append(Address(uri.host, uri.port, uri.vhost, user, password, uri.secure, alias, had_mark))
     return tuple(found)
 
 
 def uri_problems(settings: BrokerSettings) -> list[str]:
     """Return an error message for each invalid URI. URIs are identified by index, as they may contain passwords."""
-    problems: list[str] = []
-    for index, uri in enumerate(settings.uris):
-        try:
-            parts = urlsplit(uri)
-            _ = parts.port
-        except ValueError:
-            problem = "is not a URI"
-        else:
-            problem = _uri_problem(parts, settings)
-        if problem:
-            problems.append(f"broker.uris[{index}]: {problem}")
-    return problems
+    problems = (_uri_problem(uri, settings) for uri in settings.uris)
+    return [f"broker.uris[{index}]: {problem}" for index, problem in enumerate(problems) if problem]
 
 
-def _first_non_empty(*choices: str) -> str:
-    return next((choice for choice in choices if choice), "")
-
-
-def _password(settings: BrokerSettings) -> str:
-    if not settings.password_file:
-        return ""
-    content = read_private(Path(settings.password_file))
-    if content is None:
-        # Not a ConfigError: a password rotation that deletes the old file first must not stop the daemon.
-        raise LoginRefused(f"broker.password_file: {settings.password_file} does not exist")
-    try:
-        return content.decode().rstrip("\r\n")
-    except UnicodeDecodeError as error:
-        raise ConfigError([f"broker.password_file: {settings.password_file} is not UTF-8 text"]) from error
-
-
-def _uri_problem(parts: SplitResult, settings: BrokerSettings) -> str:
+def _uri_problem(text: str, settings: BrokerSettings) -> str:
     """Return the reason why a URI is invalid, without quoting it, or an empty string."""
-    if parts.scheme not in _PORTS:
-        return "must begin with amqps:// (or amqp://)"
-    if not parts.hostname:
-        return "must include a host, as in amqps://broker.example:5671/fleet"
-    if parts.query or parts.fragment:
-        return "must not have options after '?' or '#': TLS is always verified; use ca_file and heartbeat_s instead"
-    if parts.scheme == "amqp" and not settings.allow_plaintext and not is_loopback(parts.hostname):
+    try:
+        uri = parse_uri(text)
+    except ValueError as error:
+        return str(error)
+    note = f" ({ENCODING_FIX})" if uri.is_ambiguous else ""
+    if uri.has_options:
         return (
-            f"plain amqp:// to {parts.hostname} would send the password and messages unencrypted:"
-            " use amqps://, or set broker.allow_plaintext = true"
+            f"must not have options after '?' or '#': TLS is always verified; use ca_file and heartbeat_s instead{note}"
+        )
+    if not uri.secure and not settings.allow_plaintext and not is_loopback(uri.host):
+        return (
+            f"plain amqp:// to {'another machine' if uri.is_ambiguous else uri.host} would send the password and"
+            f" messages unencrypted: use amqps://, or set broker.allow_plaintext = true{note}"
         )
     return ""
+
+
+def _read_password(file: str) -> tuple[str, bool]:
+    """Return the file's text without its final line breaks, and whether it began with a UTF-8 byte order mark."""
+    if not file:
+        return "", False
+    try:
+        data = read_secret(Path(file))
+        return decode_text(data).rstrip("\r\n"), data.startswith(codecs.BOM_UTF8)
+    except ConfigError as error:
+        raise ConfigError([f"broker.password_file: {error}"], hint=error.hint) from error
+    except UnreadableText:
+        raise ConfigError([f"broker.password_file: {file} is not UTF-8 text"], hint=f"save {file} as UTF-8") from None
+
+
+def password_warning(settings: BrokerSettings) -> str:
+    """Name an invisible character that is sent as part of the password, or return an empty string. Never raises."""
+    try:
+        password, _ = _read_password(settings.password_file)
+    except ConfigError:
+        return ""
+    if "\n" in password or "\r" in password:
+        found = "has more than one line"
+    elif invisible := first_invisible(password):
+        found = f"contains {character_name(invisible)}"
+    elif password != password.strip():
+        verb, blank = ("ends", password[-1]) if password[-1].isspace() else ("begins", password[0])
+        found = f"{verb} with a {'space' if blank == ' ' else 'tab'}"
+    else:
+        return ""
+    return f"the password in {settings.password_file} {found}; remove that unless it is part of the password"
+
+
+def tls_fix(verify_code: int) -> str:
+    """Return the remedy for the `verify_code` of an `ssl.SSLCertVerificationError`."""
+    return next(
+        (fix for codes, fix in _TLS_FIXES if verify_code in codes),
+        "check the broker's certificate with `openssl verify -x509_strict -CAfile CA_FILE CERTIFICATE`",
+    )
 
 
 def tls_context(ca_file: str) -> ssl.SSLContext:
@@ -126,8 +174,12 @@ def tls_context(ca_file: str) -> ssl.SSLContext:
     """
     try:
         context = ssl.create_default_context(cafile=ca_file or None)
-    except (OSError, ssl.SSLError) as error:
-        raise ConfigError([f"broker.ca_file: {ca_file} cannot be used: {error.strerror or error}"]) from error
+    except OSError as error:
+        reason = "it holds no valid PEM certificate" if isinstance(error, ssl.SSLError) else error.strerror
+        raise ConfigError(
+            [f"broker.ca_file: {ca_file} cannot be used: {reason}"],
+            hint=f"copy the certificate of the broker's CA, in PEM format, to {ca_file}",
+        ) from error
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     return context
 
@@ -141,6 +193,16 @@ def is_connection_refused(error: BaseException) -> bool:
     return isinstance(error, OSError) and (error.errno == number or f"[Errno {number}]" in str(error))
 
 
+async def _log_in(address: Address, connect: Callable[[Address], Awaitable[T]]) -> T:
+    try:
+        return await connect(address)
+    except LoginRefused:
+        if address.had_mark:  # the broker has the mark too, if its password was set from the same file
+            with contextlib.suppress(LoginRefused):
+                return await connect(dataclasses.replace(address, password=f"\ufeff{address.password}"))
+        raise
+
+
 class Failover:
     """Tries brokers in turn, starting at the one that last worked for the same list of URIs."""
 
@@ -149,8 +211,8 @@ class Failover:
 
     def avoid(self, settings: BrokerSettings, address: Address) -> None:
         """Try `address` last next time. A node that is cut off from its cluster may accept logins but serve nothing."""
-        for index, parts in enumerate(map(urlsplit, settings.uris)):
-            if (parts.hostname, parts.port or _PORTS[parts.scheme]) == (address.host, address.port):
+        for index, uri in enumerate(map(parse_uri, settings.uris)):
+            if (uri.host, uri.port) == (address.host, address.port):
                 self._last_good[settings.uris] = (index + 1) % len(settings.uris)
 
     async def connect_any(self, settings: BrokerSettings, connect: Callable[[Address], Awaitable[T]]) -> T:
@@ -164,7 +226,7 @@ class Failover:
         refusals: list[SessionLost] = []
         for index in (*range(first, len(choices)), *range(first)):
             try:
-                connected = await connect(choices[index])
+                connected = await _log_in(choices[index], connect)
             except SessionLost as refusal:
                 refusals.append(refusal)
                 continue

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from typing import Annotated, Literal
-from urllib.parse import urlsplit
 
 import msgspec
 
+from fleettrio.config.uris import parse_uri
 from fleettrio.wire.gids import NAME_RULE, is_name
 
 __all__ = (
@@ -46,8 +46,9 @@ class BrokerSection(msgspec.Struct, frozen=True):
     user: str = ""
     """The user name for the broker login. Required with `password_file`."""
     password_file: str = ""
-    """The path of a file with mode 0600 that holds the password, relative to the configuration folder. The file's own
-    folder must have mode 0700. It is read on every connect, so the password can change without a restart."""
+    """The path of a file with mode 0600 that holds the password, relative to the configuration folder. Other users
+    must not be able to write to its folder. It is read on every connect, so the password can change without a
+    restart."""
     ca_file: str = ""
     """The path of the CA certificates (PEM) that verify the broker, relative to the configuration folder. If empty, the
     system's certificates are used."""
@@ -106,17 +107,10 @@ def broker_problems(broker: BrokerSection, section: str, *, given: bool) -> list
     if given and not broker.uris:
         problems.append(f"{section}.uris: list at least one URI, or remove the [{section}] section")
     for index, uri in enumerate(broker.uris):
-        key = f"{section}.uris[{index}]"
         try:
-            parts = urlsplit(uri)
-            host, _ = parts.hostname, parts.port
+            parse_uri(uri)
         except ValueError as error:
-            problems.append(f"{key}: is not a URI ({'bad port' if 'ort' in str(error) else 'bad host'})")
-            continue
-        if parts.scheme not in ("amqp", "amqps"):
-            problems.append(f"{key}: must begin with amqps:// (or amqp://)")
-        elif not host:
-            problems.append(f"{key}: has no host name (example: amqps://broker.example:5671/fleet)")
+            problems.append(f"{section}.uris[{index}]: {error}")
     if broker.password_file and not broker.user:
         problems.append(f"{section}.user: is required when {section}.password_file is set")
     return problems

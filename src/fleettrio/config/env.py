@@ -6,6 +6,7 @@ A variable that resembles an override but matches no key is reported as an error
 from __future__ import annotations
 
 import difflib
+import re
 from collections.abc import Callable, Mapping
 from typing import Any, TypeAlias
 
@@ -37,7 +38,8 @@ def apply_overrides(
         if variable in keys:
             section, key = keys[variable]
             try:
-                value = _from_text(getattr(sections[section](), key), env[variable])
+                text = env[variable]
+                value = _read_uris(text) if key == "uris" else _from_text(getattr(sections[section](), key), text)
             except ValueError as error:
                 problems.append(f"{variable}: {error}")
             else:
@@ -89,6 +91,11 @@ def _read_float(text: str) -> float:
 
 def _read_list(text: str) -> list[str]:
     return [item.strip() for item in text.split(",") if item.strip()]
+
+
+def _read_uris(text: str) -> list[str]:
+    """Split a list of URIs at the commas, except those in a login."""
+    return [item.strip() for item in re.split(r",(?!(?:(?!://)[^@])*@)", text) if item.strip()]
 
 
 _READERS: tuple[tuple[type, Callable[[str], Any]], ...] = (

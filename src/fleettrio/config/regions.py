@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from typing import Annotated, Any
-from urllib.parse import unquote, urlsplit
 
 import msgspec
 
 from fleettrio.config.broker import BrokerSection, broker_problems
 from fleettrio.config.decoding import decode_section
+from fleettrio.config.uris import parse_uri
 from fleettrio.wire.gids import NAME_RULE, is_name
 
 __all__ = ("LinkSection", "RegionsSection", "read_regions")
@@ -107,7 +107,7 @@ def _connection_problems(key: str, link: LinkSection) -> Iterator[str]:
         yield f"{key}.uris: missing; add it, or remove {', '.join(given)} if the other relay connects to this broker"
     elif invalid := broker_problems(link, key, given=False):
         yield from invalid
-    elif not link.password_file and not all(urlsplit(uri).password for uri in link.uris):
+    elif not link.password_file and not all(parse_uri(uri).password for uri in link.uris):
         yield (
             f"{key}.password_file: missing login; set `user` and `password_file` to a login on the broker of"
             f" {link.region!r} (`fleettrio broker permissions HOST --link` prints its permissions)"
@@ -121,11 +121,8 @@ def _name_problems(key: str, name: str, meaning: str) -> Iterator[str]:
         yield f"{key}: {name!r} is not a valid name ({NAME_RULE})"
 
 
-def _endpoints(section: BrokerSection) -> list[tuple[str | None, int, str]]:
+def _endpoints(section: BrokerSection) -> list[tuple[str, int, str]]:
     """Return the host, port and virtual host of each URI, or nothing if the section is invalid."""
     if broker_problems(section, "", given=False):
         return []
-    return [
-        (uri.hostname, uri.port or (5671 if uri.scheme == "amqps" else 5672), unquote(uri.path[1:]) or "/")
-        for uri in map(urlsplit, section.uris)
-    ]
+    return [(uri.host, uri.port, uri.vhost) for uri in map(parse_uri, section.uris)]

@@ -23,6 +23,7 @@ from fleettrio.config.env import apply_overrides
 from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.config.profiles import PROFILES, Profile, read_profiles
 from fleettrio.config.regions import RegionsSection, read_regions
+from fleettrio.config.uris import standard_uri
 from fleettrio.errors import ConfigError
 from fleettrio.ids import HostId
 from fleettrio.wire.gids import NAME_RULE, RESERVED_NAMES, is_name
@@ -263,7 +264,7 @@ def load_config(env: Mapping[str, str] | None = None, paths: Paths | None = None
         raise ConfigError(
             problems, hint=f"edit {paths.config_file} or the variable named, then run `fleettrio config check`"
         )
-    broker, coordinator = _resolve_files(paths, broker), _resolve_files(paths, coordinator)
+    broker, coordinator = _resolve_login(paths, broker), _resolve_login(paths, coordinator)
     log = msgspec.structs.replace(log, file=_resolve(paths, log.file))
     return Config(
         paths=paths,
@@ -271,7 +272,7 @@ def load_config(env: Mapping[str, str] | None = None, paths: Paths | None = None
         broker_section=broker,
         coordinator=coordinator,
         bridge=bridge,
-        regions=msgspec.structs.replace(regions, link=tuple(_resolve_files(paths, link) for link in regions.link)),
+        regions=msgspec.structs.replace(regions, link=tuple(_resolve_login(paths, link) for link in regions.link)),
         limits=limits,
         timers=timers,
         clients=clients,
@@ -319,9 +320,12 @@ def _read_tables(file: Path, problems: list[str]) -> tuple[dict[str, dict[str, A
     return tables, profiles
 
 
-def _resolve_files(paths: Paths, section: _Section) -> _Section:
+def _resolve_login(paths: Paths, section: _Section) -> _Section:
     return msgspec.structs.replace(
-        section, password_file=_resolve(paths, section.password_file), ca_file=_resolve(paths, section.ca_file)
+        section,
+        uris=tuple(map(standard_uri, section.uris)),
+        password_file=_resolve(paths, section.password_file),
+        ca_file=_resolve(paths, section.ca_file),
     )
 
 

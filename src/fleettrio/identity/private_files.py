@@ -16,7 +16,7 @@ from pathlib import Path
 from fleettrio.errors import ConfigError
 from fleettrio.files import flush_to_disk, sync_folder
 
-__all__ = ("FLEET_FILE_LIMIT", "make_private_folder", "private_problem", "read_private", "write_private")
+__all__ = ("FLEET_FILE_LIMIT", "make_private_folder", "private_problem", "read_private", "read_secret", "write_private")
 
 FLEET_FILE_LIMIT = 1024 * 1024
 READ_LIMIT = 64 * 1024
@@ -55,13 +55,20 @@ def private_problem(path: Path) -> tuple[str, str] | None:
             return f"the {kind} {target} is a symlink", f"rm {quoted}  # and put the real {kind} in its place"
         if stat.S_ISDIR(found.st_mode) != (kind == "folder"):
             return f"{target} is not a {kind}", f"mv {quoted} {quoted}.aside"
-        if found.st_uid != os.geteuid():
-            return f"the {kind} {target} belongs to another user", f"chown {os.geteuid()} {quoted}"
-        if found.st_mode & 0o077:
-            return (
-                f"the {kind} {target} is accessible to other users (mode {stat.S_IMODE(found.st_mode):04o})",
-                f"chmod {mode:o} {quoted}",
-            )
+        if problem := _access_problem(target, found, kind, mode):
+            return problem
+    return None
+
+
+def _access_problem(path: Path, found: os.stat_result, kind: str, mode: int) -> tuple[str, str] | None:
+    quoted = shlex.quote(str(path))
+    if found.st_uid != os.geteuid():
+        return f"the {kind} {path} belongs to another user", f"chown {os.geteuid()} {quoted}"
+    if found.st_mode & 0o077:
+        return (
+            f"the {kind} {path} is accessible to other users (mode {stat.S_IMODE(found.st_mode):04o})",
+            f"chmod {mode:o} {quoted}",
+        )
     return None
 
 
@@ -72,14 +79,49 @@ def read_private(path: Path, limit: int = READ_LIMIT) -> bytes | None:
     problem = private_problem(path)
     if problem is not None:
         raise ConfigError([problem[0]], hint=problem[1])
+    return _read(path, limit)
+
+
+def read_secret(path: Path) -> bytes:
+    """Read a secret from a file that the user placed, such as a password file. Raise `ConfigError` with the remedy.
+
+    The file must be private, but it may be reached through a symlink, and others may list its folder.
+    """
+    target = Path(os.path.realpath(path))
+    quoted = shlex.quote(str(target))
+    try:
+        found = target.stat()
+        folders = {folder: folder.stat() for folder in (path.parent, target.parent)}
+    except FileNotFoundError:
+        raise ConfigError([f"{target} does not exist"], hint=f"create it, then run: chmod 600 {quoted}") from None
+    except OSError as error:
+        raise ConfigError([f"{path} cannot be read: {error.strerror}"], hint="correct that path") from error
+    if not stat.S_ISREG(found.st_mode):
+        raise ConfigError([f"{path} is not a regular file"], hint="name the file that holds the secret")
+    if problem := _access_problem(target, found, "file", 0o600):
+        raise ConfigError([problem[0]], hint=problem[1])
+    for folder, state in folders.items():
+        is_ours = state.st_uid == os.geteuid()
+        if state.st_mode & 0o022 or not (is_ours or state.st_uid == 0):
+            can_fix = is_ours and not state.st_mode & stat.S_ISVTX
+            raise ConfigError(
+                [f"other users can replace files in the folder {folder} (mode {stat.S_IMODE(state.st_mode):04o})"],
+                hint=f"chmod go-w {shlex.quote(str(folder))}" if can_fix else f"move {quoted} to a folder of your own",
+            )
+    return _read(target, READ_LIMIT)
+
+
+def _read(path: Path, limit: int) -> bytes:
     try:
         # O_NOFOLLOW, because the file may have been replaced since the check.
         with open(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC), "rb") as file:
             data = file.read(limit + 1)
     except OSError as error:
-        raise ConfigError([f"{path} cannot be read: {error.strerror}"]) from error
+        raise ConfigError(
+            [f"{path} cannot be read: {error.strerror}"], hint=f"chmod 600 {shlex.quote(str(path))}"
+        ) from error
     if len(data) > limit:
-        raise ConfigError([f"{path} is larger than the limit of {limit} bytes"])
+        raise ConfigError([f"{path} is larger than the limit of {limit} bytes"], hint="check that it is the right file")
     return data
 
 

@@ -3,43 +3,46 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+
+import msgspec
 
 from fleettrio.broker.login import addresses, tls_context, uri_problems
 from fleettrio.config.broker import BrokerSection
 from fleettrio.config.regions import RegionsSection
-from fleettrio.errors import ConfigError, LoginRefused
+from fleettrio.errors import ConfigError
 from fleettrio.wire.fleet import Fleet
 
-__all__ = ("connection_problems", "link_problems", "relay_trust_problems")
+__all__ = ("connection_problems", "link_problems", "problems_of", "relay_trust_problems")
 
-_BROKER_KEY = re.compile(r"\bbroker(?=\.(uris|ca_file|password_file|allow_plaintext)\b)")
+_BROKER_KEY = re.compile(r"^broker(?=\.)|(?<=set )broker(?=\.allow_plaintext)")
 
 
 def connection_problems(section: BrokerSection, name: str) -> list[str]:
-    """List what the daemon would reject in the section `name`: remote plaintext, URI options or an invalid CA file."""
+    """List what keeps the section `name` from connecting: its URIs, password file and CA file, with the remedies."""
     settings = section.settings()
     if settings is None:
         return []
     problems = uri_problems(settings)
-    try:
-        tls_context(settings.ca_file)
-    except ConfigError as error:
-        problems += error.problems
+    # The password file is checked even if a URI is invalid.
+    login = msgspec.structs.replace(settings, uris=("amqps://broker",)) if problems else settings
+    problems += [*problems_of(lambda: addresses(login)), *problems_of(lambda: tls_context(settings.ca_file))]
     return [_BROKER_KEY.sub(name, problem) for problem in problems]
 
 
 def link_problems(regions: RegionsSection) -> Iterator[str]:
     """Yield the errors that would keep a link from connecting."""
     for index, link in enumerate(regions.link):
-        key, settings = f"regions.link[{index}]", link.settings()
-        yield from connection_problems(link, key)
-        try:
-            if settings and not uri_problems(settings):
-                addresses(settings)
-        except (ConfigError, LoginRefused) as error:
-            fix = error.hint or "write the password to it, with mode 0600"
-            yield f"{key}.password_file: {str(error).removeprefix('broker.password_file: ')}; {fix}"
+        yield from connection_problems(link, f"regions.link[{index}]")
+
+
+def problems_of(check: Callable[[], object]) -> list[str]:
+    """Run `check` and return the problems of its `ConfigError`, each with the remedy."""
+    try:
+        check()
+    except ConfigError as error:
+        return [f"{problem}; {error.hint}" if error.hint else problem for problem in error.problems]
+    return []
 
 
 def relay_trust_problems(regions: RegionsSection, host: str, fleet: Fleet | None) -> Iterator[str]:

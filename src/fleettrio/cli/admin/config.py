@@ -14,6 +14,7 @@ from fleettrio.cli.common.options import json_option
 from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.config.profiles import Profile
 from fleettrio.config.settings import Config, load_config
+from fleettrio.config.uris import parse_uri
 from fleettrio.errors import ConfigError
 from fleettrio.identity.keys import read_host_key
 from fleettrio.identity.private_files import write_private
@@ -200,7 +201,7 @@ def _view(config_: Config) -> ConfigView:
     for link in regions["link"]:
         del link["queue_type"]
     for section in (broker, coordinator, *regions["link"]):
-        section["uris"] = [_without_login(uri) for uri in section["uris"]]
+        section["uris"] = [parse_uri(uri).shown for uri in section["uris"]]
     host = msgspec.to_builtins(config_.host)
     host["id"] = _host_id(config_)
     notify = msgspec.to_builtins(config_.notify)
@@ -227,11 +228,6 @@ def _without_values(profile: Profile) -> dict[str, Any]:
     view: dict[str, Any] = msgspec.to_builtins(profile)
     view["variables"] = sorted(view.pop("env"))
     return view
-
-
-def _without_login(uri: str) -> str:
-    parts = urlsplit(uri)
-    return parts._replace(netloc=parts.netloc.rpartition("@")[2], query="").geturl()
 
 
 def _without_path(url: str) -> str:
