@@ -9,6 +9,11 @@ FleetTrioError
 ├── StoreError             the store is full, corrupt, of a newer schema or locked by another daemon
 ├── SessionLost            ends one broker session; only the supervisor catches it
 │   ├── LoginRefused       the broker rejected the login; needs the operator
+│   │   └── VirtualHostRefused   the virtual host is missing or closed to this user
+│   ├── PermissionRefused  the user is logged in, but may not use one of this host's resources
+│   ├── CertificateRejected   the broker's certificate failed verification
+│   ├── TlsMismatch        only one side of the connection uses TLS
+│   ├── HostNotFound       the broker's host name does not resolve
 │   ├── TopologyMissing    a shared exchange or queue must be created by an administrator
 │   ├── QueueUnavailable   a queue exists, but its cluster node is down
 │   ├── CallTimedOut       the broker accepted the login, but left a request unanswered
@@ -26,6 +31,7 @@ __all__ = (
     "NODE_DOWN_FIX",
     "NO_BROKER",
     "NO_DAEMON",
+    "PERMISSIONS_FIX",
     "STOPPED",
     "TOPOLOGY_FIX",
     "UNKNOWN",
@@ -33,17 +39,22 @@ __all__ = (
     "WAITING",
     "BrokerUnavailable",
     "CallTimedOut",
+    "CertificateRejected",
     "ConfigError",
     "FleetTrioError",
+    "HostNotFound",
     "LoginRefused",
     "MalformedEnvelope",
+    "PermissionRefused",
     "PortRefused",
     "ProtocolMisuse",
     "QueueUnavailable",
     "SessionLost",
     "StoreError",
+    "TlsMismatch",
     "TopologyMissing",
     "UnsupportedVersion",
+    "VirtualHostRefused",
     "WireError",
     "first_of",
 )
@@ -54,6 +65,7 @@ STOPPED = 130
 """The exit code of a command interrupted by Ctrl-C."""
 
 NODE_DOWN_FIX = "start the broker nodes that `rabbitmqctl cluster_status` does not list as running"
+PERMISSIONS_FIX = "as the broker's administrator, run the commands that `fleettrio broker permissions HOST` prints"
 TOPOLOGY_FIX = "create the shared exchanges and queues as an administrator: `fleettrio broker plan --apply --user NAME`"
 
 
@@ -123,6 +135,38 @@ class LoginRefused(SessionLost):
     """The broker is reachable, but rejected the user, password or virtual host."""
 
     reason = "refused-login"
+
+
+class VirtualHostRefused(LoginRefused):
+    """The password was accepted, but the virtual host does not exist or the user has no access to it."""
+
+
+class PermissionRefused(SessionLost):
+    """The user is logged in, but may not declare, bind, consume or publish something that this host needs."""
+
+    def __init__(self, message: str, *, hint: str = PERMISSIONS_FIX) -> None:
+        super().__init__(message, hint=hint)
+
+
+class CertificateRejected(SessionLost):
+    """The broker's TLS certificate failed verification."""
+
+    def __init__(self, message: str, *, verify_code: int = 0, hint: str = "") -> None:
+        super().__init__(message, hint=hint)
+        self._verify_code = verify_code
+
+    @property
+    def verify_code(self) -> int:
+        """OpenSSL's `X509_V_ERR_*` code. An error that sums up several brokers has the code of its cause."""
+        return self._verify_code or getattr(self.__cause__, "verify_code", 0)
+
+
+class TlsMismatch(SessionLost):
+    """An `amqps://` URI names a plain port, or an `amqp://` URI names a TLS port."""
+
+
+class HostNotFound(SessionLost):
+    """The broker's host name could not be resolved."""
 
 
 class PortRefused(SessionLost):

@@ -159,7 +159,7 @@ class _Link:
         self._fast_path = (
             None if self._fallback_reason else FastPath(self._write, self._flush_soon, self._on_protocol_error)
         )
-        self._streams = Streams(
+        self.streams = Streams(
             tls_context(settings.ca_file) if address.secure else None, self._fast_path, self._on_data
         )
         self._pika: _Pika | None = None
@@ -171,11 +171,11 @@ class _Link:
 
     @property
     def last_received(self) -> Seconds:
-        return Seconds(0.0) if self._streams.reader is None else self._streams.reader.last_received
+        return Seconds(0.0) if self.streams.reader is None else self.streams.reader.last_received
 
     @property
     def traffic(self) -> Traffic:
-        return Traffic(*self._streams.byte_counts(), self.last_received)
+        return Traffic(*self.streams.byte_counts(), self.last_received)
 
     @property
     def io_path(self) -> tuple[str, str]:
@@ -204,11 +204,11 @@ class _Link:
         )
         properties = {"product": "fleettrio", "connection_name": f"fleettrio {self._role}"}
         self._pika = _Pika(url, loop=self.loop, client_properties=cast(Any, properties))
-        self._pika.kwargs["transport_factory"] = self._streams
+        self._pika.kwargs["transport_factory"] = self.streams
         await self._pika.connect()
-        if self._fast_path is not None and self._streams.writer is not None:
+        if self._fast_path is not None and self.streams.writer is not None:
             self._fallback_reason = connection_fallback_reason(
-                self._connection, self._streams.writer.writes_whole_frames
+                self._connection, self.streams.writer.writes_whole_frames
             )
             if not self._fallback_reason:
                 self._fast_path.set_frame_max(self._connection.connection_tune.frame_max)
@@ -218,7 +218,7 @@ class _Link:
             setattr(self._connection, LAST_FRAME_TIME, self.loop.time())  # rule 11
 
     def _write(self, data: bytes) -> None:
-        self._streams.write(data)
+        self.streams.write(data)
 
     def _flush_soon(self) -> None:
         if self._fast_path is not None:
@@ -270,7 +270,7 @@ class _Link:
 
     async def _wait_for_reply(self, call: asyncio.Task[T]) -> T:
         """Return the result of `call`. Raises `trio.TooSlowError` after `call_limit_s` without progress."""
-        done, reader = trio.Event(), self._streams.reader
+        done, reader = trio.Event(), self.streams.reader
         assert reader is not None
         give_up_at = trio.current_time() + self._max_call_s
         call.add_done_callback(lambda _: done.set())
@@ -340,7 +340,7 @@ class _Link:
         await self._connection.write_queue.join()
 
     def abort(self) -> None:
-        self._streams.abort()
+        self.streams.abort()
 
 
 # Calling asyncio from Trio -----------------------------------------------------------------------------------------
@@ -382,9 +382,9 @@ def _close_reason(closing: asyncio.Future[Any]) -> str:
 async def open_session(settings: BrokerSettings, epoch: int) -> AsyncIterator[BrokerSession]:
     """Open a session with the first available broker in `settings.uris`, starting at the last one that worked.
 
-    Raises `ConfigError` for invalid settings. If no broker is available, raises `LoginRefused` or `PortRefused` when
-    all of them failed in that way, and `SessionLost` otherwise. On exit, including cancellation, both connections close
-    within two seconds and every pending publish gets a result.
+    Raises `ConfigError` for invalid settings. If no broker is available, raises the subclass of `SessionLost` that
+    names the cause when all of them failed in the same way, and `SessionLost` otherwise. On exit, including
+    cancellation, both connections close within two seconds and every pending publish gets a result.
     """
     async with _open_sessions(settings, epoch) as (session,):
         yield session
@@ -465,7 +465,7 @@ async def _connect_all(
     links = [_Link(loop, role, address, settings, epoch) for epoch in epochs for role in ("publishing", "consuming")]
     try:
         for link in links:
-            with translate_connect_errors(address, settings):
+            with translate_connect_errors(address, settings, link.streams.peer_uses_tls):
                 await _run_on_loop(loop, link.aio_connect(), limit_s=settings.connect_limit_s, shield=False)
     except BaseException:
         await _close(links)

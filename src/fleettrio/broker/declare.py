@@ -16,7 +16,7 @@ import msgspec
 import trio
 
 from fleettrio.broker.connection import AmqpChannel, Link, Refused
-from fleettrio.broker.port import ConsumerLocked, QueueMismatch
+from fleettrio.broker.port import ConsumerLocked, QueueForbidden, QueueMismatch
 from fleettrio.config.broker import QueueType
 from fleettrio.core.model.topology import Binding, Exchange, Queue
 from fleettrio.errors import TOPOLOGY_FIX, QueueUnavailable, SessionLost, TopologyMissing
@@ -221,7 +221,8 @@ def translate_refusal(what: str, queue: str) -> Iterator[None]:
         if refused.code in (ACCESS_REFUSED, LOCKED):
             # RabbitMQ sends 403 for both an exclusive consumer and a missing permission. Only its text differs.
             in_use = refused.code == LOCKED or "in exclusive use" in str(refused)
-            raise ConsumerLocked(f"{what}: {refused}", queue=queue, in_use=in_use) from refused
+            kind = ConsumerLocked if in_use else QueueForbidden
+            raise kind(f"{what}: {refused}", queue=queue, in_use=in_use) from refused
         if refused.code == MISMATCH:
             raise QueueMismatch(f"{what}: {_describe_mismatch(refused)}") from refused
         if _is_node_down(refused):

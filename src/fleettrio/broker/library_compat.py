@@ -9,9 +9,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import importlib.metadata
+import socket
 import ssl
 import traceback
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 import aiormq
 import pamqp.decode
@@ -21,7 +22,16 @@ from aiormq.connection import Connection
 
 from fleettrio.broker.login import Address, is_connection_refused
 from fleettrio.config.broker import BrokerSettings
-from fleettrio.errors import ConfigError, LoginRefused, PortRefused, SessionLost
+from fleettrio.errors import (
+    CertificateRejected,
+    ConfigError,
+    HostNotFound,
+    LoginRefused,
+    PortRefused,
+    SessionLost,
+    TlsMismatch,
+    VirtualHostRefused,
+)
 from fleettrio.wire.headers import read_content_header
 
 __all__ = (
@@ -58,6 +68,16 @@ _INTERNAL_ERROR = 541
 _MIN_FRAME_MAX = 4096
 """The smallest `frame_max` that AMQP allows."""
 _HINT = "Reinstall fleettrio with the dependency versions in requirements.lock."
+_UNTRUSTED_HINT = "Set broker.ca_file to the certificate of the CA that signed the broker's certificate."
+_CERTIFICATE_HINTS = {
+    **dict.fromkeys((9, 10), "Check this machine's clock, and renew the broker's or the CA's certificate if expired."),
+    **dict.fromkeys((62, 64), "Use a host name in the broker URI that the broker's certificate lists, or reissue it."),
+    **dict.fromkeys(
+        (79, 85, 86, 89, 92),
+        "Reissue the certificates with key identifiers, and the CA's with keyUsage and critical basicConstraints.",
+    ),
+}
+"""Advice by OpenSSL's `X509_V_ERR_*` code: validity period, host name, and Python 3.13's strict checks."""
 
 
 def check_versions() -> None:
@@ -143,26 +163,51 @@ def _reply_code(error: aiormq.InvalidFrameError) -> int:
 
 
 @contextlib.contextmanager
-def translate_connect_errors(address: Address, settings: BrokerSettings) -> Iterator[None]:
+def translate_connect_errors(
+    address: Address, settings: BrokerSettings, peer_uses_tls: Callable[[], bool]
+) -> Iterator[None]:
     """Convert a connection failure to `SessionLost` or a subclass that names the broker but never its URL."""
     try:
         yield
     except trio.TooSlowError:
         raise SessionLost(f"{address}: no answer within {settings.connect_limit_s:g} s") from None
-    except aiormq.ProbableAuthenticationError as error:
-        raise LoginRefused(
-            f"{address}: login refused for user {address.user}",
-            hint="Check broker.user and broker.password_file against the broker's users.",
-        ) from error
-    except aiormq.InvalidFrameError as error:
-        # The broker sent Close instead of OpenOk. aiormq treats that as an invalid frame and drops the reason.
-        if _reply_code(error) == _INTERNAL_ERROR:
-            raise SessionLost(f"{address}: virtual host {address.vhost} is not running on this node") from error
-        raise LoginRefused(
-            f"{address}: user {address.user} has no access to virtual host {address.vhost}",
-            hint="Check that the virtual host exists and that this user has permissions in it.",
-        ) from error
     except (*FAILURES, asyncio.CancelledError) as error:
-        if is_connection_refused(error):
-            raise PortRefused(f"{address}: connection refused, no broker is listening") from error
-        raise SessionLost(f"{address}: {describe_error(error)}") from error
+        if peer_uses_tls():
+            raise TlsMismatch(
+                f"{address}: the port expects TLS, but the URI starts with amqp://",
+                hint="Start the URI with amqps://, and set broker.ca_file if the broker uses a private CA.",
+            ) from error
+        raise _connect_error(address, error) from error
+
+
+def _connect_error(address: Address, error: BaseException) -> SessionLost:
+    match error:
+        case aiormq.ProbableAuthenticationError():
+            return LoginRefused(
+                f"{address}: login refused for user {address.user}",
+                hint="Check broker.user and broker.password_file against the broker's users.",
+            )
+        # The broker sent Close instead of OpenOk. aiormq treats that as an invalid frame and drops the reason.
+        case aiormq.InvalidFrameError() if _reply_code(error) == _INTERNAL_ERROR:
+            return SessionLost(f"{address}: virtual host {address.vhost} is not running on this node")
+        case aiormq.InvalidFrameError() if _reply_code(error):
+            return VirtualHostRefused(
+                f"{address}: user {address.user} has no access to virtual host {address.vhost}",
+                hint="Check that the virtual host exists and that this user has permissions in it.",
+            )
+        case ssl.SSLCertVerificationError(verify_code=code):
+            hint = _CERTIFICATE_HINTS.get(code, _UNTRUSTED_HINT)
+            return CertificateRejected(f"{address}: {describe_error(error)}", verify_code=code, hint=hint)
+        case ssl.SSLError(reason="WRONG_VERSION_NUMBER" | "RECORD_LAYER_FAILURE"):  # the reply is not a TLS record
+            return TlsMismatch(
+                f"{address}: the port does not use TLS, but the URI starts with amqps://",
+                hint="Use the broker's TLS port, usually 5671, or enable TLS on the broker.",
+            )
+        case socket.gaierror():
+            return HostNotFound(
+                f"{address}: cannot resolve the host name: {describe_error(error)}",
+                hint="Check the host name in the broker URI, and this machine's network and DNS.",
+            )
+    if is_connection_refused(error):
+        return PortRefused(f"{address}: connection refused, no broker is listening")
+    return SessionLost(f"{address}: {describe_error(error)}")

@@ -19,7 +19,7 @@ import trio
 
 from fleettrio.config.broker import BrokerSettings, QueueType
 from fleettrio.core.model.topology import Binding, Exchange, Queue
-from fleettrio.errors import LoginRefused
+from fleettrio.errors import LoginRefused, PermissionRefused
 from fleettrio.ids import Seconds, Tag
 from fleettrio.wire.headers import RawHeaders
 
@@ -33,6 +33,7 @@ __all__ = (
     "LinkUnblocked",
     "PublishResult",
     "PublishStatus",
+    "QueueForbidden",
     "QueueMismatch",
     "RawDelivery",
     "RawHeaders",
@@ -134,6 +135,10 @@ class ConsumerLocked(Exception):
         super().__init__(message)
         self.queue = queue
         self.in_use = in_use
+
+
+class QueueForbidden(ConsumerLocked, PermissionRefused):
+    """This user lacks a permission on `queue`. It ends the session unless the caller handles `ConsumerLocked`."""
 
 
 class QueueMismatch(Exception):

@@ -23,7 +23,7 @@ import trio
 from fleettrio.broker.connection import AmqpChannel, Link, ResultCallback
 from fleettrio.broker.declare import close_channel
 from fleettrio.broker.port import PublishResult, PublishStatus, RawPublish
-from fleettrio.errors import CallTimedOut, ProtocolMisuse, SessionLost
+from fleettrio.errors import CallTimedOut, PermissionRefused, ProtocolMisuse, SessionLost
 
 __all__ = ("QueueProbe", "SessionPublisher")
 
@@ -107,7 +107,9 @@ class SessionPublisher:
 
     def _channel_closed(self, channel: AmqpChannel, reason: str) -> None:
         if channel is self._channel:
-            self._on_lost(SessionLost(f"the publishing channel was closed: {reason}"))
+            # A broker's reply text starts with the name of the reply code.
+            kind = PermissionRefused if reason.startswith("ACCESS_REFUSED") else SessionLost
+            self._on_lost(kind(f"the publishing channel was closed: {reason}"))
 
     def stop(self, reason: str) -> None:
         """Report all further messages as `UNKNOWN` without sending them."""

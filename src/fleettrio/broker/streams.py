@@ -22,6 +22,7 @@ __all__ = ("ABORT_S", "Streams")
 ABORT_S = 0.3
 """Seconds to wait for an unresponsive peer after its transport is aborted."""
 _PROGRESS_BYTES = 4096
+_TLS_ALERT = b"\x15\x03"
 _BYTES_ACKED = slice(120, 128)
 """The position of `tcpi_bytes_acked` in Linux's `struct tcp_info`."""
 
@@ -39,8 +40,12 @@ class _Reader(asyncio.StreamReader):
         self.last_progress = Seconds(0.0)
         """When another `_PROGRESS_BYTES` had last arrived. Heartbeats alone hardly advance it."""
         self._since_progress = 0
+        self.greeting = b""
+        """The first two bytes received, which identify the peer's protocol."""
 
     def feed_data(self, data: Any) -> None:
+        if len(self.greeting) < 2:
+            self.greeting = (self.greeting + data)[:2]
         self.last_received = Seconds(trio.current_time())
         self._since_progress += len(data)
         if self._since_progress >= _PROGRESS_BYTES:
@@ -100,6 +105,10 @@ class Streams(TransportFactory):
         self.transport, _ = await loop.create_connection(lambda: protocol, url.host, url.port, **tls)
         self.writer = _Writer(self.transport, protocol, self.reader, loop)
         return self.reader, self.writer
+
+    def peer_uses_tls(self) -> bool:
+        """Return whether the peer answered the AMQP greeting with a TLS alert."""
+        return self.reader is not None and self.reader.greeting == _TLS_ALERT
 
     def write(self, data: bytes) -> None:
         """Write complete frames immediately, bypassing aiormq's write queue and unordered relative to it."""

@@ -449,10 +449,10 @@ def _run(function: Callable[[], Awaitable[None]]) -> None:
     except* (FleetTrioError, ConsumerLocked) as group:
         error = first_of(group)
     match error:  # early Python 3.11 releases would wrap an exception raised inside `except*` in a group
-        case SessionLost():
-            raise BrokerUnavailable(str(error), hint=error.hint) from error
         case ConsumerLocked():
             raise FleetTrioError(str(error), hint="log in as an administrator with --user NAME") from error
+        case SessionLost():
+            raise BrokerUnavailable(str(error), hint=error.hint) from error
         case BaseException():
             raise error
 
