@@ -14,6 +14,7 @@ import msgspec
 
 from fleettrio import __version__
 from fleettrio.errors import NO_DAEMON, USAGE, FleetTrioError
+from fleettrio.locations import SocketAddress
 from fleettrio.schema import METHODS, Hello, Welcome
 
 __all__ = ("REQUEST_LIMIT", "CallFailed", "Client", "ConnectionLost", "DaemonEnded", "DaemonMissing", "SocketDenied")
@@ -222,7 +223,8 @@ def _open(path: pathlib.Path) -> socket.socket:
         with contextlib.ExitStack() as on_error:
             connection = on_error.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_STREAM))
             connection.settimeout(5.0)
-            connection.connect(str(path))
+            with SocketAddress(path) as address:
+                connection.connect(address)
             on_error.pop_all()
     except OSError as problem:
         if problem.errno == errno.EPERM:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import shlex
 import stat
@@ -9,14 +10,13 @@ from collections.abc import Mapping
 from pathlib import Path
 
 import msgspec
-import platformdirs
 
 from fleettrio.errors import ConfigError
+from fleettrio.files import make_folder
+from fleettrio.locations import SOCKET_NAME, SOCKET_PATH_LIMIT, home_folders
 
-__all__ = ("SOCKET_PATH_LIMIT", "Paths", "filesystem_of", "make_run_dir", "resolve_paths")
+__all__ = ("Paths", "filesystem_of", "make_run_dir", "resolve_paths")
 
-SOCKET_PATH_LIMIT = 100
-"""In bytes. macOS allows 104 including the terminating NUL, and Linux 108."""
 _MOUNTS = Path("/proc/self/mounts")
 
 
@@ -38,7 +38,7 @@ class Paths(msgspec.Struct, frozen=True):
 
     @property
     def socket(self) -> Path:
-        return self.run_dir / "fleettrio.sock"
+        return self.run_dir / SOCKET_NAME
 
     @property
     def lock(self) -> Path:
@@ -98,26 +98,15 @@ class _CoordinatorPaths(Paths, frozen=True):
 
 
 def resolve_paths(env: Mapping[str, str]) -> Paths:
-    """Return the paths under `FLEETTRIO_HOME`, or the platform's defaults if it is unset.
-
-    The socket is never in the platform's runtime folder. That folder is missing in some of a user's sessions (cron,
-    ssh, containers), and all sessions must find the same daemon.
-
-    Raise `ConfigError` if `FLEETTRIO_HOME` is relative or the socket path is too long.
-    """
-    home = env.get("FLEETTRIO_HOME", "")
-    if home:
-        root = Path(home).expanduser()
-        if not root.is_absolute():
-            raise ConfigError(
-                [f"FLEETTRIO_HOME: {home!r} is a relative path; it must be absolute"],
-                hint=f"export FLEETTRIO_HOME={shlex.quote(str(Path.cwd() / root))}",
-            )
-        paths = Paths(config_dir=root, state_dir=root / "state", run_dir=root / "run")
-    else:
-        dirs = platformdirs.PlatformDirs("fleettrio", appauthor=False)
-        state = dirs.user_state_path
-        paths = Paths(config_dir=dirs.user_config_path, state_dir=state, run_dir=state / "run")
+    """Return the paths under `FLEETTRIO_HOME`, or the platform's defaults. Raise `ConfigError` if they are relative."""
+    try:
+        paths = Paths(*map(Path, home_folders(env)))
+    except OSError as error:
+        hint = "set FLEETTRIO_HOME to an absolute path"
+        if (home := env.get("FLEETTRIO_HOME", "")) and not home.startswith("~"):
+            with contextlib.suppress(OSError):  # the working directory may have been deleted
+                hint = f"export FLEETTRIO_HOME={shlex.quote(os.path.abspath(home))}"
+        raise ConfigError([str(error.strerror)], hint=hint) from None
     length = len(os.fsencode(paths.socket))
     if length > SOCKET_PATH_LIMIT:
         raise ConfigError(
@@ -132,8 +121,7 @@ def make_run_dir(paths: Paths) -> None:
     folder = paths.run_dir
     problem = ""
     try:
-        folder.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        folder.mkdir(mode=0o700, exist_ok=True)
+        make_folder(folder)
         found = folder.lstat()
     except OSError as error:
         problem = f"cannot create the socket folder {folder}: {error.strerror}"

@@ -7,9 +7,9 @@ Invariants:
 1. It never obstructs the harness. If the daemon is absent or unresponsive, or its response is unreadable, the hook
    prints nothing and exits 0. The daemon has `ALIVE_S` to answer the greeting (override it with
    `FLEETTRIO_HOOK_ALIVE_S` on a busy machine), and then `ANSWER_S` to answer the event.
-2. It starts in a few milliseconds, so it imports only built-in modules: no `json`, no `re` and nothing else from
-   fleettrio. Text is therefore sent as base64, and the response is parsed by searching for quotes. Input is parsed only
-   if it is too large for the daemon, in order to drop its largest fields.
+2. It starts in a few milliseconds, so it imports only built-in modules: no `json`, no `re` and, from fleettrio, only
+   `locations`. Text is therefore sent as base64, and the response is parsed by searching for quotes. Input is parsed
+   only if it is too large for the daemon, in order to drop its largest fields.
 3. `wait` runs until the daemon has a message that wakes the agent, and survives daemon restarts. It exits when its
    parent does. An intermediate shell may outlive the harness, so it also exits when its standard error has no reader.
 4. An agent's event that the daemon did not answer is saved to a file, which the daemon replays (`api.hooks.spool`).
@@ -22,6 +22,8 @@ import os
 import sys
 from binascii import Error, a2b_base64, b2a_base64
 from time import monotonic, monotonic_ns, sleep
+
+from fleettrio.locations import SocketAddress, socket_path
 
 __all__ = ("main",)
 
@@ -42,7 +44,7 @@ FORWARDED_VARIABLES = ("TMUX", "TMUX_PANE", "HERDR_PANE_ID", "CLAUDE_PID", "CLAU
 
 
 def main() -> None:
-    """Run the hook and exit with 0, or with 2 if the daemon wants to wake the agent or block a prompt."""
+    """Run the hook and exit with 0, or with 2 if the daemon wants to wake the agent."""
     code = 0
     try:
         code = _run(sys.argv[1:])
@@ -84,7 +86,7 @@ def _is_headless() -> bool:
 
 
 def _spool_folder() -> str:
-    return os.path.dirname(_socket_path()) + "/hooks/"
+    return os.path.dirname(socket_path(os.environ)) + "/hooks/"
 
 
 def _is_agent(payload: bytes) -> bool:
@@ -198,7 +200,8 @@ def _is_harness_alive(parent: int) -> bool:
 
 def _connect(connection: _socket.socket, request: bytes, limit_s: float) -> None:
     connection.settimeout(limit_s)
-    connection.connect(_socket_path())
+    with SocketAddress(socket_path(os.environ)) as address:
+        connection.connect(address)
     connection.sendall(request)
 
 
@@ -212,17 +215,6 @@ def _print_response(response: bytes) -> int:
             text = text[os.write(file, text) :]
     code = response.partition(b'"code":')[2][:1]
     return int(code) if code in b"02" and code else 0
-
-
-def _socket_path() -> str:
-    """Return the same socket path as `fleettrio.config.paths`, without its slow imports."""
-    home = os.environ.get("FLEETTRIO_HOME", "")
-    if home:
-        return os.path.expanduser(home) + "/run/fleettrio.sock"
-    if sys.platform == "darwin":
-        return os.path.expanduser("~/Library/Application Support/fleettrio/run/fleettrio.sock")
-    state = os.environ.get("XDG_STATE_HOME", "").strip() or os.path.expanduser("~/.local/state")
-    return state + "/fleettrio/run/fleettrio.sock"
 
 
 def _read_stdin() -> bytes:

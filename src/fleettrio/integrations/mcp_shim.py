@@ -30,7 +30,7 @@ import time
 from collections.abc import Callable, Mapping
 
 from fleettrio.integrations import mcp_offline
-from fleettrio.integrations.socket_path import socket_path
+from fleettrio.locations import SocketAddress, socket_path
 
 TYPE_CHECKING = False  # type checkers recognise the name; importing `typing` costs a fifth of the start-up time
 if TYPE_CHECKING:
@@ -221,7 +221,8 @@ class Shim:
         self._connect_at = time.monotonic() + (HOLD_S if self._refused else _RETRY_S)
         connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         try:
-            connection.connect(socket_path(self._env))
+            with SocketAddress(socket_path(self._env)) as address:
+                connection.connect(address)
         except OSError:
             connection.close()
             return

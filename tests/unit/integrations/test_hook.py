@@ -19,9 +19,6 @@ from pathlib import Path
 
 import pytest
 
-from fleettrio.config.paths import resolve_paths
-from fleettrio.errors import ConfigError
-from fleettrio.integrations import hook
 from fleettrio.testing.hosts import clean_environment
 from fleettrio.testing.waiting import wait_until
 
@@ -115,11 +112,13 @@ def test_hook_imports_only_builtin_modules() -> None:
         "__future__",
         "_socket",
         "binascii",
+        "errno",
         "fleettrio",
         "fleettrio.clients",
         "fleettrio.clients.hook",
         "fleettrio.integrations",
         "fleettrio.integrations.hook",
+        "fleettrio.locations",
     }
 
 
@@ -286,21 +285,6 @@ def _is_running(pid: int) -> bool:
     except ProcessLookupError:
         return False
     return True
-
-
-@pytest.mark.parametrize(
-    "env", [{"FLEETTRIO_HOME": "/tmp/somewhere"}, {"HOME": "/tmp/h"}, {"XDG_STATE_HOME": "/tmp/s"}]
-)
-def test_hook_socket_path_matches_resolve_paths(env: dict[str, str], monkeypatch: pytest.MonkeyPatch) -> None:
-    for name in ("FLEETTRIO_HOME", "XDG_STATE_HOME"):
-        monkeypatch.delenv(name, raising=False)
-    for name, value in env.items():
-        monkeypatch.setenv(name, value)
-    try:
-        expected = str(resolve_paths(os.environ).socket)
-    except ConfigError:
-        pytest.fail("the test's paths must be valid")
-    assert hook._socket_path() == expected
 
 
 def test_invalid_arguments_print_usage_and_exit_zero(home: Path) -> None:

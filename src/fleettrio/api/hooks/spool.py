@@ -33,7 +33,7 @@ class Spool:
 
     def watch(self, sessions: set[str]) -> None:
         """Publish the sessions whose events are to be saved."""
-        if sessions == self._sessions:
+        if sessions == self._sessions and os.path.exists(self._folder / "sessions"):
             return
         self._sessions = sessions
         try:

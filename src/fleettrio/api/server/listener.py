@@ -3,7 +3,7 @@
 Invariants:
 
 1. The directory has mode 0700 and the socket 0600. A socket file is removed only if nothing listens on it, or if this
-   daemon created it.
+   daemon created it. If the file is removed while the daemon runs, the daemon binds it again.
 2. Each line is one request. A connection's requests run concurrently and are answered as they complete. The exception
    is `hello`, which identifies the caller and so finishes before later requests start. Requests for one method that are
    read together may run as a batch, and responses that are ready together share a write. Nothing is delayed to fill a
@@ -47,6 +47,9 @@ from fleettrio.api.server.service import (
     Stream,
 )
 from fleettrio.errors import FleetTrioError
+from fleettrio.files import make_folder
+from fleettrio.locations import SocketAddress
+from fleettrio.observe import get_logger
 
 __all__ = (
     "BatchHandler",
@@ -60,16 +63,19 @@ __all__ = (
     "accept",
     "listen",
     "peer_of",
-    "remover",
     "serve",
 )
 
 _CLOSE_LIMIT_S = 2.0
+_REBIND_S = 1.0
+"""How often the daemon checks that its socket file still exists."""
 OnClose = Callable[[Connection], Awaitable[None]]
 
 _TRANSIENT_ERRORS = frozenset(
     {errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOBUFS, errno.ECONNABORTED, errno.EPROTO, errno.EPERM}
 )
+
+log = get_logger("socket")
 
 
 async def serve(
@@ -92,18 +98,50 @@ async def serve(
 
     Cancellation closes every connection, cancels every running request and removes the socket file.
     """
-    listener = listen(path)
-    remove = remover(path)
     service = Service(methods, batch_handlers or {}, streams or {}, callers, on_call, limits or Limits())
     server = _Server(service, on_close)
-    try:
+    with contextlib.closing(_SocketFile(path)) as file:
         async with trio.open_nursery() as nursery:
             task_status.started()
             while True:
-                nursery.start_soon(server.handle, await accept(listener))
-    finally:
-        listener.close()
-        remove()
+                with trio.move_on_after(_REBIND_S):
+                    while True:
+                        nursery.start_soon(server.handle, await accept(file.listener))
+                file.rebind_if_removed()
+
+
+class _SocketFile:
+    """A listening socket and its file."""
+
+    def __init__(self, path: pathlib.Path) -> None:
+        self._path = path
+        self.listener = listen(path)
+        self._inode = path.stat().st_ino
+        self._has_warned = False
+
+    def rebind_if_removed(self) -> None:
+        """Listen on a new file if the old one is gone. A deleted home is not created again."""
+        if os.path.lexists(self._path) or not os.path.isdir(self._path.parent.parent):
+            return
+        try:
+            listener = listen(self._path)
+        except (OSError, FleetTrioError) as problem:
+            if not self._has_warned:
+                log.warning("the socket file was removed and cannot be created again", reason=str(problem))
+            self._has_warned = True
+            return
+        self.listener.close()
+        self.listener, self._has_warned = listener, False
+        with contextlib.suppress(OSError):  # removed again, which the next check finds
+            self._inode = self._path.stat().st_ino
+        log.warning("the socket file was removed and has been created again", socket=str(self._path))
+
+    def close(self) -> None:
+        """Stop listening and remove the file, unless another daemon has replaced it."""
+        self.listener.close()
+        with contextlib.suppress(FileNotFoundError, NotADirectoryError):
+            if self._path.stat().st_ino == self._inode:
+                self._path.unlink()
 
 
 class _Server:
@@ -157,7 +195,7 @@ class _Server:
 def listen(path: pathlib.Path) -> trio.socket.SocketType:
     """Create a listening socket at `path` that only this user can access. Raises `FleetTrioError` on failure."""
     folder = path.parent
-    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    make_folder(folder)
     info = folder.lstat()
     if not stat.S_ISDIR(info.st_mode) or info.st_uid != os.getuid():
         raise FleetTrioError(
@@ -168,7 +206,8 @@ def listen(path: pathlib.Path) -> trio.socket.SocketType:
     _remove_stale(path)
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
-        listener.bind(os.fspath(path))
+        with SocketAddress(path) as address:
+            listener.bind(address)
         # Clients cannot connect before listen(), so there is no window with the wrong mode.
         path.chmod(0o600)
         listener.listen(128)
@@ -177,7 +216,7 @@ def listen(path: pathlib.Path) -> trio.socket.SocketType:
         listener.close()
         raise FleetTrioError(
             f"cannot create the socket {path}: {problem.strerror or problem}",
-            hint="set FLEETTRIO_HOME to a writable directory with a short path",
+            hint="set FLEETTRIO_HOME to a writable directory",
         ) from problem
 
 
@@ -201,9 +240,9 @@ def _remove_stale(path: pathlib.Path) -> None:
         return
     if not stat.S_ISSOCK(mode):
         raise FleetTrioError(f"{path} exists and is not a socket", hint=f"move it away: mv {path} {path}.old")
-    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
+    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe, SocketAddress(path) as address:
         probe.settimeout(1.0)
-        result = probe.connect_ex(os.fspath(path))
+        result = probe.connect_ex(address)
     if result in (errno.ECONNREFUSED, errno.ENOENT):
         path.unlink(missing_ok=True)
         return
@@ -211,18 +250,6 @@ def _remove_stale(path: pathlib.Path) -> None:
         f"another fleettrio daemon is listening on {path}",
         hint="check it with `fleettrio status`, or stop it with `fleettrio down`",
     )
-
-
-def remover(path: pathlib.Path) -> Callable[[], None]:
-    """Return a function that removes the socket file, unless another daemon has replaced it."""
-    inode = path.stat().st_ino
-
-    def remove() -> None:
-        with contextlib.suppress(FileNotFoundError):
-            if path.stat().st_ino == inode:
-                path.unlink()
-
-    return remove
 
 
 def peer_of(client: trio.socket.SocketType) -> tuple[int, int]:

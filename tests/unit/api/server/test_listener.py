@@ -500,6 +500,44 @@ async def test_socket_of_a_running_daemon_is_left_alone(path: pathlib.Path) -> N
             assert "result" in await peer.answer()
 
 
+@pytest.mark.parametrize("removed", ["file", "folder"])
+async def test_removed_socket_is_bound_again(path, monkeypatch, removed):
+    monkeypatch.setattr("fleettrio.api.server.listener._REBIND_S", 0.01)
+    async with serving(path, {"down": done}), connected(path) as earlier:
+        await earlier.ask("down")
+        await earlier.answer()
+        path.unlink()
+        if removed == "folder":
+            path.parent.rmdir()
+        with trio.fail_after(TIMEOUT_S):
+            while not is_socket(path):  # noqa: ASYNC110  nothing signals a new file
+                await trio.sleep(0.01)
+        assert (mode_of(path), mode_of(path.parent)) == (0o600, 0o700)
+        async with connected(path) as later:
+            for peer in (earlier, later):
+                await peer.ask("down")
+                assert "result" in await peer.answer()
+    assert not is_socket(path)
+
+
+@pytest.mark.parametrize("obstacle", ["deleted home", "replaced file", "symlinked folder"])
+async def test_socket_is_not_bound_again_over_an_obstacle(path, autojump_clock, obstacle):
+    path = path.parent / "run" / path.name
+    home = path.parent.parent
+    async with serving(path, {}):
+        shutil.rmtree(home)
+        if obstacle == "replaced file":
+            path.parent.mkdir(parents=True)
+            path.write_text("precious")
+        elif obstacle == "symlinked folder":
+            home.mkdir()
+            path.parent.symlink_to(home)
+        await trio.sleep(10)
+        assert not is_socket(path)
+    assert home.exists() == (obstacle != "deleted home")
+    assert path.exists() == (obstacle == "replaced file")
+
+
 def test_regular_file_at_the_socket_path_is_left_alone(path: pathlib.Path) -> None:
     path.parent.mkdir(mode=0o700)
     path.write_text("precious")
