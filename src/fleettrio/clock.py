@@ -7,6 +7,7 @@ clock skew affects a fleet.
 from __future__ import annotations
 
 import os
+import sys
 import time
 from collections.abc import Callable, Mapping
 from typing import Protocol
@@ -51,13 +52,16 @@ class SystemClock:
         return Now(self.wall(), Seconds(trio.current_time()))
 
 
-_BOOT = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
-"""A clock that keeps counting during suspend, if the system has one."""
-
-
 def since_boot() -> tuple[Seconds, Seconds]:
-    """Return the time since boot, and how much of it the machine spent suspended."""
-    awake, boot = time.clock_gettime(time.CLOCK_MONOTONIC), time.clock_gettime(_BOOT)
+    """Return the time since boot, and how much of it the machine spent suspended.
+
+    Trio's clock stops during suspend on both systems, although CLOCK_MONOTONIC keeps counting on macOS.
+    """
+    if sys.platform == "darwin":
+        clocks = time.CLOCK_UPTIME_RAW, time.CLOCK_MONOTONIC_RAW  # both raw, so that they run at the same rate
+    else:
+        clocks = time.CLOCK_MONOTONIC, time.CLOCK_BOOTTIME
+    awake, boot = map(time.clock_gettime, clocks)
     return Seconds(boot), Seconds(boot - awake)
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -37,6 +38,29 @@ def test_real_clocks_show_no_stall() -> None:
     boot, slept = since_boot()
     assert boot > slept >= 0
     assert StallDetector(15.0).tick() is None
+
+
+@pytest.mark.parametrize(
+    ("platform", "counts_sleep"),
+    [
+        ("linux", {"CLOCK_MONOTONIC": False, "CLOCK_MONOTONIC_RAW": False, "CLOCK_BOOTTIME": True}),
+        ("darwin", {"CLOCK_MONOTONIC": True, "CLOCK_MONOTONIC_RAW": True, "CLOCK_UPTIME_RAW": False}),
+    ],
+)
+def test_suspend_is_measured_with_the_clocks_of_each_system(platform, counts_sleep, monkeypatch) -> None:
+    machine = Machine()
+
+    def clock_gettime(name):
+        return machine.boot if counts_sleep[name] else machine.boot - machine.slept
+
+    clocks = SimpleNamespace(clock_gettime=clock_gettime, **{name: name for name in counts_sleep})
+    monkeypatch.setattr("fleettrio.clock.time", clocks)
+    monkeypatch.setattr("fleettrio.clock.sys", SimpleNamespace(platform=platform))
+    detector = StallDetector(15.0)
+    machine.suspend(3600)
+    assert detector.tick() == Stall(3600, 3600)
+    machine.freeze(StallDetector.EVERY_S + 60)
+    assert detector.tick() == Stall(60, 0)
 
 
 def test_long_freeze_and_short_suspend_are_stalls() -> None:
