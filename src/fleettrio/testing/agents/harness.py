@@ -3,8 +3,8 @@
 It has an input box, hooks, a session file and a transcript. It honours the real programs' `--settings`, `--session-id`
 and `-c` options and ignores the rest. A turn lasts `--work` seconds or, with `--hold`, until SIGUSR2.
 
-SIGUSR1 opens a permission prompt, SIGUSR2 approves the prompt or ends the turn, and SIGRTMIN calls a tool. `/clear` and
-`/quit` are commands, Escape interrupts, and the Up key moves a queued prompt back into the input box.
+SIGUSR1 opens a permission prompt, SIGUSR2 approves the prompt or ends the turn, and SIGVTALRM calls a tool. `/clear`
+and `/quit` are commands, Escape interrupts, and the Up key moves a queued prompt back into the input box.
 
 The log has the events of `fleettrio.testing.agents.composer`, plus:
 
@@ -40,7 +40,7 @@ __all__ = ("main",)
 
 ESCAPE_S = 0.05
 """An escape byte counts as the Escape key if no input follows it within this time."""
-USE_TOOL = signal.SIGRTMIN
+USE_TOOL = signal.SIGVTALRM
 
 
 def run(agent: Agent, wake: int) -> None:

@@ -89,7 +89,7 @@ class StandIn:
 
     def use_tool(self) -> None:
         """Fire the PreToolUse and PostToolUse hooks. Only fake harnesses support this."""
-        os.kill(self.pid, signal.SIGRTMIN)
+        os.kill(self.pid, signal.SIGVTALRM)
 
     @property
     def pid(self) -> int:
