@@ -108,6 +108,7 @@ def _callers(gateway: Gateway, uses: TokenUse, operator_token: str) -> CallerRul
             if (token := worker_token(operator_token, entity, started=started(entity.gid) is not None))
         }
 
+    read_process(os.getpid())  # on macOS the first look-up imports psutil, which a hook has no time for
     return CallerRules(
         uid=os.getuid(),
         human=gateway.settings.me.human,

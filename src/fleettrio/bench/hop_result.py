@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import dataclasses
 import os
-import pathlib
 from collections.abc import Sequence
+
+import psutil
 
 __all__ = ("TICK_S", "HopResult", "cpu_s")
 
@@ -52,5 +53,5 @@ class HopResult:
 
 def cpu_s(pid: int) -> float:
     """Return the CPU seconds used by all threads of a process, at a resolution of `TICK_S`."""
-    fields = pathlib.Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
-    return (int(fields[11]) + int(fields[12])) * TICK_S
+    times = psutil.Process(pid).cpu_times()
+    return times.user + times.system

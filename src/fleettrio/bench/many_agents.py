@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 import pathlib
 import time
 from collections.abc import Iterator
+
+import psutil
 
 from fleettrio.bench.context import Context
 from fleettrio.bench.hop_result import cpu_s
@@ -58,11 +61,14 @@ def _one_round(context: Context, host: Host) -> tuple[float, float, float]:
 
 
 def rss_mib(pid: int, *, peak: bool = False) -> float:
-    """Return the current or peak resident memory of a process in MiB."""
-    for line in pathlib.Path(f"/proc/{pid}/status").read_text().splitlines():
-        if line.startswith("VmHWM:" if peak else "VmRSS:"):
-            return int(line.split()[1]) / 1024
-    raise MeasurementFailed(f"/proc/{pid}/status does not report the resident memory")
+    """Return the current or peak resident memory of a process in MiB. Only Linux reports the peak."""
+    if not peak:
+        return psutil.Process(pid).memory_info().rss / 2**20
+    with contextlib.suppress(FileNotFoundError):
+        for line in pathlib.Path(f"/proc/{pid}/status").read_text().splitlines():
+            if line.startswith("VmHWM:"):
+                return int(line.split()[1]) / 1024
+    raise MeasurementFailed(f"the system does not report the peak memory of process {pid}")
 
 
 def _are_open(host: Host) -> bool:

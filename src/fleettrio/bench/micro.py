@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
-import pathlib
 import subprocess
 import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
+
+import psutil
 
 from fleettrio import _accel, _pure
 from fleettrio.bench import sample_data
@@ -198,12 +198,10 @@ def _threaded_cases() -> dict[str, Callable[[], float]]:
 
 
 def _other_cpu_s() -> float:
-    """Return the CPU seconds used by all other processes, or 0 if the system does not report them."""
-    with contextlib.suppress(OSError, ValueError):
-        fields = pathlib.Path("/proc/stat").read_text().split("\n", 1)[0].split()[1:]
-        used = sum(map(int, (*fields[:3], *fields[5:8])))
-        return used / os.sysconf("SC_CLK_TCK") - time.process_time()
-    return 0.0
+    """Return the CPU seconds used by all other processes."""
+    times = psutil.cpu_times()._asdict()
+    busy = sum(times.get(kind, 0.0) for kind in ("user", "nice", "system", "irq", "softirq", "steal"))
+    return float(busy - time.process_time())
 
 
 # --- memory and pauses
@@ -243,4 +241,4 @@ def _longest(add: Callable[[bytes], bool], ids: list[bytes]) -> float:
 
 def _resident() -> int:
     """Return the resident memory of this process in bytes."""
-    return int(pathlib.Path("/proc/self/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+    return psutil.Process().memory_info().rss

@@ -7,13 +7,12 @@ import os
 import secrets
 import signal
 import subprocess
-import sys
 from collections.abc import Mapping
-from pathlib import Path
 
 from fleettrio.demo.narrate import Narrator, WaitTimeout
 from fleettrio.demo.workers import WorkerLog
 from fleettrio.errors import FleetTrioError
+from fleettrio.processes import is_running
 
 __all__ = ("WorkerPane",)
 
@@ -71,20 +70,8 @@ class WorkerPane:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGTERM)
         try:
-            self._narrator.until("the worker to exit", lambda: not any(map(_is_alive, pids)), _EXIT_TIMEOUT_S)
+            self._narrator.until("the worker to exit", lambda: not any(map(is_running, pids)), _EXIT_TIMEOUT_S)
         except WaitTimeout:
             for pid in pids:
                 with contextlib.suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGKILL)
-
-
-def _is_alive(pid: int) -> bool:
-    """Return whether a process is running. It is not our child, so we cannot reap it; a zombie counts as exited."""
-    try:
-        os.kill(pid, 0)
-        stat = Path(f"/proc/{pid}/stat").read_bytes()
-    except ProcessLookupError:
-        return False
-    except FileNotFoundError:  # The process has just exited, or the system has no /proc.
-        return sys.platform != "linux"
-    return stat[stat.rindex(b")") + 2 :].split()[0] != b"Z"

@@ -87,7 +87,7 @@ class Launched(msgspec.Struct, frozen=True, kw_only=True):
     tty: str = ""
     pid: int = 0
     started: int = 0
-    """Start time of `pid` (field 22 of /proc/PID/stat), or 0 for an agent that runs once per message."""
+    """Start time of `pid` (see `fleettrio.processes.Status`), or 0 for an agent that runs once per message."""
 
 
 def server_name(paths: Paths) -> str:

@@ -1,4 +1,4 @@
-"""Detection of a terminal's foreground program (through /proc on Linux) and of its input mode.
+"""Detection of a terminal's foreground program and of its input mode.
 
 An agent that exits leaves its shell at the prompt, where a pasted message would be executed as commands. An interactive
 shell must therefore be distinguished from an agent that happens to be a shell script. The input mode matters because a
@@ -11,11 +11,11 @@ import os
 import re
 import sys
 import termios
-from pathlib import Path
 
 import msgspec
 
 from fleettrio.panes.terminal import PaneFacts
+from fleettrio.processes import arguments_of, status_of
 
 __all__ = ("MAX_CANONICAL_LINE", "Foreground", "foreground", "is_canonical_mode", "unwrapped")
 
@@ -37,19 +37,17 @@ class Foreground(msgspec.Struct, frozen=True):
 
 
 def foreground(facts: PaneFacts) -> Foreground:
-    """Identify the program that receives the pane's input. Reads two small /proc files and never raises."""
-    try:
-        # Read field 8 of stat. The name in field 2 may contain spaces and brackets, so count from its end.
-        stat = Path(f"/proc/{facts.pid}/stat").read_text("utf-8", "replace")
-        group = int(stat.rpartition(")")[2].split()[5])
-        argv = Path(f"/proc/{group}/cmdline").read_text("utf-8", "replace").rstrip("\0").split("\0")
-    except (OSError, ValueError, IndexError):
-        return Foreground(0, unwrapped(facts.command.lstrip("-")) in SHELLS, (facts.command,))
+    """Identify the program that receives the pane's input. Never raises."""
+    status = status_of(facts.pid)
+    group = status.foreground_group if status else 0
+    argv = [os.fsencode(arg).decode("utf-8", "replace") for arg in arguments_of(group)]
+    if not argv:  # the group's leader has exited or, on macOS, belongs to another user
+        return Foreground(group, unwrapped(facts.command.lstrip("-")) in SHELLS, (facts.command,))
     name = unwrapped(argv[0].rpartition("/")[2].lstrip("-"))
     # `sh -c …` and `bash script` run programs. A shell that was given only flags is interactive.
     is_interactive = all(arg.startswith("-") for arg in argv[1:]) and "-c" not in argv
     names = argv[:1]
-    if name.rstrip("0123456789.") in INTERPRETERS:
+    if name.lower().rstrip("0123456789.") in INTERPRETERS:  # a framework build on macOS runs as `Python`
         names += [arg for arg in argv[1:] if not arg.startswith("-")][:1]
     return Foreground(group, name in SHELLS and is_interactive, tuple(arg.rpartition("/")[2] for arg in names))
 

@@ -27,7 +27,7 @@ import trio
 
 from fleettrio.errors import ConfigError, FleetTrioError
 from fleettrio.panes.terminal import PaneFacts, Screen
-from fleettrio.panes.tty import tty_of
+from fleettrio.processes import status_of
 
 __all__ = (
     "MAX_REQUEST_BYTES",
@@ -309,8 +309,8 @@ class Herdr:
 
     async def process(self, pane: str) -> HerdrProcess:
         process = (await self._call("pane.process_info", {"pane_id": pane}, _ProcessInfo)).process_info
-        if process.shell_pid and not process.tty:
-            process.tty = await trio.to_thread.run_sync(tty_of, process.shell_pid)
+        if process.shell_pid and not process.tty and (status := status_of(process.shell_pid)):
+            process.tty = status.tty
         return process
 
     async def open_workspace(self, label: str, cwd: str, env: Mapping[str, str]) -> tuple[HerdrWorkspace, str]:

@@ -9,43 +9,37 @@ from __future__ import annotations
 import os
 import shutil
 import signal
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 
 import msgspec
 import trio
+
+from fleettrio.processes import is_running, session_members, status_of
 
 __all__ = ("Process", "end_process", "process_of", "scope_prefix")
 
 GRACE_PERIOD_S = 5.0
 """Grace period between SIGHUP/SIGTERM and SIGKILL."""
 POLL_S = 0.05
-_PROC = Path("/proc")
 
 
 class Process(msgspec.Struct, frozen=True):
-    """A process identity. `started` is field 22 of /proc/PID/stat, in ticks since boot, or 0 without /proc."""
+    """A process identity. `started` is the start time from `fleettrio.processes.Status`, or 0 if unknown."""
 
     pid: int
     started: int
 
     @property
     def is_alive(self) -> bool:
-        """Whether this process, rather than another with the same pid, is still running. Reads one small file."""
-        stat = _stat(self.pid)
-        return stat is not None and stat.started == self.started and not stat.is_zombie
-
-
-class _Stat(msgspec.Struct, frozen=True):
-    started: int
-    session: int
-    is_zombie: bool
+        """Whether this process, rather than another with the same pid, is still running."""
+        return is_running(self.pid, self.started)
 
 
 def process_of(pid: int) -> Process | None:
     """Return the running process with this pid, or None."""
-    stat = _stat(pid) if pid > 1 else None
-    return Process(pid, stat.started) if stat is not None and not stat.is_zombie else None
+    status = status_of(pid) if pid > 1 else None
+    return Process(pid, status.started) if status is not None and not status.is_zombie else None
 
 
 def scope_prefix(env: Mapping[str, str]) -> tuple[str, ...]:
@@ -70,46 +64,21 @@ async def end_process(process: Process) -> None:
     _signal_session(process, signal.SIGHUP)
     _signal_session(process, signal.SIGTERM)
     with trio.move_on_after(GRACE_PERIOD_S):
-        while process.is_alive or any(_members(process)):  # noqa: ASYNC110 - only child processes can be awaited
+        while _remaining(process):  # noqa: ASYNC110 - only child processes can be awaited
             await trio.sleep(POLL_S)
         return
     _signal_session(process, signal.SIGKILL)
 
 
 def _signal_session(process: Process, signum: signal.Signals) -> None:
-    for pid in {process.pid, *_members(process)} if process.is_alive else set(_members(process)):
+    for pid in _remaining(process):
         try:
             os.kill(pid, signum)
         except (ProcessLookupError, PermissionError):
             continue
 
 
-def _members(process: Process) -> Iterator[int]:
-    """Yield the pids in the session that `process` leads. The kernel does not reuse the id of a non-empty session."""
-    leader = _stat(process.pid)
-    if leader is not None and leader.started != process.started:
-        return
-    for folder in _PROC.glob("[0-9]*"):
-        stat = _stat(int(folder.name))
-        if stat is not None and stat.session == process.pid and stat.started >= process.started and not stat.is_zombie:
-            yield int(folder.name)
-
-
-def _stat(pid: int) -> _Stat | None:
-    if not _PROC.is_dir():
-        return _stat_without_proc(pid)
-    try:
-        text = (_PROC / str(pid) / "stat").read_bytes()
-        # The name in field 2 may contain spaces and brackets, so count fields from its end.
-        fields = text.rpartition(b")")[2].split()
-        return _Stat(int(fields[19]), int(fields[3]), fields[0] == b"Z")
-    except (OSError, ValueError, IndexError):
-        return None
-
-
-def _stat_without_proc(pid: int) -> _Stat | None:
-    """Identify a process by pid alone. Outside Linux, reading its start time would require another program."""
-    try:
-        return _Stat(0, os.getsid(pid), False)
-    except OSError:
-        return None
+def _remaining(process: Process) -> set[int]:
+    """Return the pids of `process` and of the other members of its session, as far as they are still running."""
+    members = set(session_members(process.pid, process.started))
+    return members | {process.pid} if process.is_alive else members

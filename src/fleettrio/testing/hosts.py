@@ -28,6 +28,7 @@ from fleettrio.client.connection import Client, ConnectionLost, DaemonMissing
 from fleettrio.config.paths import resolve_paths
 from fleettrio.identity.private_files import make_private_folder, write_private
 from fleettrio.launch.launcher import server_name
+from fleettrio.processes import suspend
 from fleettrio.schema import AgentView, Empty, Status
 from fleettrio.testing.waiting import BOUND_S, HostTrouble, wait_until
 
@@ -275,8 +276,7 @@ class Host:
 
     def freeze(self) -> None:
         """Suspend the daemon and wait until it has stopped. `thaw` resumes it."""
-        os.kill(self.pid, signal.SIGSTOP)
-        os.waitid(os.P_PID, self.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+        suspend(self.pid)
 
     def thaw(self) -> None:
         os.kill(self.pid, signal.SIGCONT)

@@ -11,8 +11,8 @@ from pathlib import Path
 import trio
 
 from fleettrio.core.model.rows import Entity
-from fleettrio.environment import decode_environment
 from fleettrio.panes.foreground import unwrapped
+from fleettrio.processes import arguments_of, environment_of, status_of
 
 __all__ = ("client_environment", "client_version")
 
@@ -22,15 +22,13 @@ _VERSION_S = 4.0
 def client_environment(entity: Entity, fallback: Mapping[str, str]) -> dict[str, str]:
     """Return the client's own environment, with the directory it was run from first on PATH.
 
-    Without `/proc`, return `fallback`.
+    If that environment cannot be read, return `fallback`.
     """
-    try:
-        pid = entity.program or int(Path(f"/proc/{entity.pid}/stat").read_bytes().rpartition(b")")[2].split()[5])
-        argv, pairs = (Path(f"/proc/{pid}/{name}").read_bytes() for name in ("cmdline", "environ"))
-    except (OSError, ValueError, IndexError):
+    pid = entity.program or (pane.foreground_group if (pane := status_of(entity.pid)) else 0)
+    env = environment_of(pid)
+    if not env:
         return dict(fallback)
-    env = decode_environment(pairs)
-    paths = map(Path, os.fsdecode(argv).split("\0")[:2])
+    paths = map(Path, arguments_of(pid)[:2])
     own = [str(path.parent) for path in paths if path.is_absolute() and unwrapped(path.name) == entity.harness]
     return env | {"PATH": os.pathsep.join([*own, env.get("PATH", os.defpath)])}
 

@@ -11,6 +11,7 @@ from fleettrio.panes.terminal import PaneFacts
 from fleettrio.panes.tmux import Tmux, TmuxError, parse_target
 from fleettrio.testing.agents.room import TmuxRoom, until
 from fleettrio.transports.harness import harness_of
+from tests.support.macos import each_system  # noqa: F401 - a fixture
 
 
 def driver(room: TmuxRoom) -> Tmux:
@@ -117,6 +118,7 @@ async def test_missing_tmux_program_is_reported(room: TmuxRoom) -> None:
         (["cat"], False),
     ],
 )
+@pytest.mark.usefixtures("each_system")
 async def test_interactive_shell_is_distinguished_from_other_programs(
     room: TmuxRoom, argv: list[str], at_prompt: bool
 ) -> None:
@@ -138,9 +140,11 @@ async def test_interactive_shell_is_distinguished_from_other_programs(
         ("claude.exe cat", "claude"),
         ("opencode.real cat", "opencode"),
         ("node cat -u - /usr/lib/codex.js", "codex"),
+        ("/Python.app/Contents/MacOS/Python cat -u - /bin/codex", "codex"),
         ("claude-monitor cat", ""),
     ],
 )
+@pytest.mark.usefixtures("each_system")
 async def test_wrapped_programs_are_recognised(room: TmuxRoom, command: str, harness: str) -> None:
     pane = room.run(["bash", "-c", f"exec -a {command}"])
     command_line = Path("/proc", room.fact(pane, "pane_pid"), "cmdline")

@@ -118,8 +118,8 @@ def _is_same_location(known: Entity, location: Location) -> bool:
     if (location.tty, location.pid) != (known.tty, known.pid):
         return False
     # Two programs started from one shell are separate sessions, even if one is suspended.
-    program = Process(known.program, known.started)
-    return not known.program or program == location.program or not program.is_alive
+    is_same = location.program is not None and location.program.pid == known.program
+    return not known.program or is_same or not Process(known.program, known.started).is_alive
 
 
 def _same_harness_and_cwd(known: Entity, params: schema.Attach) -> bool:

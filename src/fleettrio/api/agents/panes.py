@@ -11,7 +11,6 @@
 
 from __future__ import annotations
 
-import os
 import re
 from collections.abc import Iterable
 from pathlib import Path
@@ -31,6 +30,7 @@ from fleettrio.panes.herdr import Herdr, HerdrError, parse_herdr_target
 from fleettrio.panes.processes import Process, process_of
 from fleettrio.panes.terminal import PaneFacts
 from fleettrio.panes.tmux import Tmux, TmuxError, parse_target
+from fleettrio.processes import environment_of
 from fleettrio.transports.base import NotReady, Transport
 from fleettrio.transports.harness import harness_names, harness_of, load_harness
 from fleettrio.transports.herdr import HerdrTransport
@@ -123,8 +123,8 @@ def check_free(location: Location, name: str, entities: Iterable[Entity]) -> Non
     for entity in entities:
         if entity.transport not in ("tmux", "herdr") or entity.name == name or entity.status in ("away", "gone"):
             continue
-        program = Process(entity.program, entity.started)
-        is_another = entity.program > 0 and (location.program not in (None, program) or not program.is_alive)
+        differs = location.program is not None and location.program.pid != entity.program
+        is_another = entity.program > 0 and (differs or not Process(entity.program, entity.started).is_alive)
         # A tmux pane has several names (`%3`, `socket:%3`), whereas a herdr terminal has only one.
         is_pane = (
             entity.transport == "tmux"
@@ -174,10 +174,8 @@ def _session_of(harness: str, pid: int) -> str:
     """Read Claude Code's session id from its per-process file, or return an empty string. May block."""
     if harness != "claude" or pid <= 0:
         return ""
+    folder = Path(environment_of(pid).get("CLAUDE_CONFIG_DIR") or Path.home() / ".claude")
     try:
-        environment = Path(f"/proc/{pid}/environ").read_bytes().split(b"\0")
-        named = [os.fsdecode(one.partition(b"=")[2]) for one in environment if one.startswith(b"CLAUDE_CONFIG_DIR=")]
-        folder = Path(named[0]) if named and named[0] else Path.home() / ".claude"
         with open(folder / "sessions" / f"{pid}.json", "rb") as file:
             record = msgspec.json.decode(file.read(_MAX_FILE_BYTES), type=_SessionFile)
     except (OSError, msgspec.MsgspecError):

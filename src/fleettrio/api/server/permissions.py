@@ -12,7 +12,6 @@
 from __future__ import annotations
 
 import os
-from pathlib import Path
 
 from fleettrio import schema
 from fleettrio.api.auth.callers import Caller, Process, is_terminal, lineage
@@ -20,6 +19,7 @@ from fleettrio.api.auth.processes import read_process
 from fleettrio.api.server.listener import CallError, Connection
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.ids import Gid
+from fleettrio.processes import user_of
 
 __all__ = ("check_caller", "check_pane", "check_process", "identity_of")
 
@@ -65,7 +65,7 @@ def check_pane(pane: str, tty: str, pid: int, caller: Caller, connection: Connec
 
 def check_process(pid: int, caller: Caller, connection: Connection) -> None:
     """Raise `CallError` unless the caller may attach this process. May block."""
-    if read_process(pid) is None or _user_of(pid) != os.getuid():
+    if user_of(pid) != os.getuid():
         raise CallError(USAGE, "bad-pid", f"process {pid} is not running as this user", "check the pid with ps")
     if pid == 1 or any(process.pid == pid for process in lineage(os.getpid(), read_process)):
         text = f"process {pid} is an ancestor of the daemon, so unrelated processes would be identified as the agent"
@@ -78,14 +78,3 @@ def _own_pids(ancestors: tuple[Process, ...]) -> set[int]:
     """Return the caller's pids up to and including the harness, the parent of the outermost marked process."""
     marked = [number for number, process in enumerate(ancestors) if process.marks]
     return {process.pid for process in ancestors[: marked[-1] + 2]} if marked else set()
-
-
-def _user_of(pid: int) -> int:
-    """Return a process's uid, or -1 if unknown. Without /proc, a process that accepts our signals counts as ours."""
-    try:
-        if Path("/proc/self").exists():
-            return Path(f"/proc/{pid}").stat().st_uid
-        os.kill(pid, 0)
-    except OSError:
-        return -1
-    return os.getuid()

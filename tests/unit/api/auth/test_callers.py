@@ -13,7 +13,7 @@ import msgspec
 import pytest
 
 from fleettrio.api.auth.callers import Caller, CallerRules, Process, TokenUse, hash_token, lineage
-from fleettrio.api.auth.processes import HARNESS_MARKS, _read_ps, read_process
+from fleettrio.api.auth.processes import HARNESS_MARKS, read_process
 from fleettrio.core.model.rows import Entity
 from fleettrio.ids import Gid
 
@@ -41,11 +41,6 @@ def decide(
         uid=UID, human=HUMAN, entities=lambda: entities, operator_hash=hash_token(operator), read=table.get
     )
     return rules.decide(rules.lineage(pid), uid, token)
-
-
-@pytest.fixture
-def long_ps_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("fleettrio.api.auth.processes.PS_LIMIT_S", 60.0)
 
 
 def processes(*chain: Process) -> dict[int, Process]:
@@ -196,12 +191,6 @@ def test_a_real_process_without_mark_or_terminal() -> None:
         assert (found.marks, found.tty) == ((), "")
 
 
-def test_ps_and_proc_agree(long_ps_timeout: None) -> None:
-    with real_process({"CODEX_THREAD_ID": "t"}) as child:
-        assert _read_ps(child.pid) == read_process(child.pid)
-    assert _read_ps(child.pid) is None
-
-
 def test_terminal_name_matches_ttyname() -> None:
     ours, theirs = pty.openpty()
     name = os.ttyname(theirs)
@@ -291,7 +280,7 @@ def test_child_of_a_harness_is_identified_without_a_terminal() -> None:
     assert decide(table, 52, worker).rule == "process"
 
 
-def test_codex_server_is_recognised_and_its_token_is_hashed(tmp_path: Path, long_ps_timeout: None) -> None:
+def test_codex_server_is_recognised_and_its_token_is_hashed(tmp_path: Path) -> None:
     program = tmp_path / "codex"
     program.write_text(f"#!{sys.executable} -S\nimport sys\nexec(sys.argv[-1])\n")
     program.chmod(0o755)
@@ -299,4 +288,3 @@ def test_codex_server_is_recognised_and_its_token_is_hashed(tmp_path: Path, long
         found = read_process(child.pid)
         assert found is not None
         assert (found.is_server, found.token) == (True, hash_token(FIRST))
-        assert _read_ps(child.pid) == found

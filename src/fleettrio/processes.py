@@ -1,0 +1,230 @@
+"""Inspect other processes on Linux and macOS, without running a subprocess. No other module reads `/proc/PID`.
+
+psutil is imported on first use, because the CLI imports this module. It does everything except the following:
+
+- `Status` comes straight from the kernel. psutil has no foreground process group, its `create_time` changes when the
+  wall clock is set, and its `terminal` knows only the terminals that existed at its first call.
+- On Linux, arguments and environments are read from `/proc`. psutil splits a lone argument at its spaces, and stops
+  reading an environment at the padding that a changed process title leaves.
+
+A process may exit at any moment, so no look-up raises an exception. Reading arguments or an environment may block.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import os
+import signal
+import stat
+import struct
+import sys
+import time
+from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING, TypeVar
+
+import msgspec
+
+if TYPE_CHECKING:
+    import ctypes
+
+    import psutil
+
+__all__ = (
+    "Status",
+    "arguments_of",
+    "descendants_of",
+    "environment_of",
+    "is_running",
+    "session_members",
+    "status_of",
+    "suspend",
+    "user_of",
+)
+
+T = TypeVar("T")
+
+
+class Status(msgspec.Struct, frozen=True):
+    """The kernel's record of a process."""
+
+    ppid: int
+    session: int
+    """The pid of the session leader."""
+    tty: str
+    """The path of the controlling terminal, or empty if there is none."""
+    foreground_group: int
+    """The process group that receives that terminal's input, or 0."""
+    started: int
+    """The start time, which never changes: ticks since boot on Linux, microseconds since the epoch on macOS.
+
+    Stores contain this value, so its units must stay the same.
+    """
+    is_zombie: bool
+
+
+def status_of(pid: int) -> Status | None:
+    """Look up a process of any user. Return None if there is none."""
+    if not 0 < pid < 2**31:
+        return None
+    read = _darwin_status if sys.platform == "darwin" else _linux_status
+    return read(pid)
+
+
+def is_running(pid: int, started: int | None = None) -> bool:
+    """Return whether the process has not exited and, if `started` is given, is the one that started at that time."""
+    status = status_of(pid)
+    # Release 0.1.0 stored 0 as every start time on macOS.
+    is_unknown = started is None or (sys.platform == "darwin" and started == 0)
+    return status is not None and not status.is_zombie and (is_unknown or status.started == started)
+
+
+def arguments_of(pid: int) -> list[str]:
+    """Return a process's command line without trailing empty arguments, or an empty list if it cannot be read."""
+    arguments: list[str]
+    if sys.platform == "linux":
+        arguments = os.fsdecode(_read_proc(pid, "cmdline")).split("\0")
+    else:
+        arguments = _ask_psutil(pid, lambda process: process.cmdline(), [])
+    while arguments and not arguments[-1]:  # a changed process title is padded with NUL bytes
+        arguments.pop()
+    return arguments
+
+
+def environment_of(pid: int) -> dict[str, str]:
+    """Return a process's initial environment, which is empty if it cannot be read."""
+    if sys.platform == "linux":
+        entries = (entry.partition("=") for entry in os.fsdecode(_read_proc(pid, "environ")).split("\0"))
+        return {name: value for name, equals, value in entries if name and equals}
+    else:
+        return _ask_psutil(pid, lambda process: process.environ(), {})
+
+
+def user_of(pid: int) -> int | None:
+    """Return a process's effective uid, or None if there is no such process."""
+    return _ask_psutil(pid, lambda process: process.uids().effective, None)
+
+
+def descendants_of(pid: int) -> list[int]:
+    """Return the pids of a process's children, their children and so on."""
+    return _ask_psutil(pid, lambda process: [child.pid for child in process.children(recursive=True)], [])
+
+
+def session_members(leader: int, started: int) -> Iterator[int]:
+    """Yield the running processes in the session of `leader`, which started at `started` and may have exited.
+
+    The kernel does not reuse the id of a non-empty session, but a stored leader may date from before a reboot.
+    """
+    import psutil
+
+    current = status_of(leader)
+    if not started or (current is not None and current.started != started):
+        return
+    # Start times on macOS are wall-clock times. They reveal an earlier boot, but a child's may precede its parent's.
+    is_wall_time = sys.platform == "darwin"
+    if is_wall_time and current is None and (init := status_of(1)) is not None and started < init.started:
+        return
+    for pid in psutil.pids():
+        member = status_of(pid) if _session_of(pid) == leader else None
+        if member is not None and not member.is_zombie and (is_wall_time or member.started >= started):
+            yield pid
+
+
+def suspend(child: int) -> None:
+    """Send SIGSTOP to a child process, and block until all its threads have stopped or it has exited."""
+    os.kill(child, signal.SIGSTOP)
+    if sys.platform == "linux":
+        os.waitid(os.P_PID, child, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+    else:  # macOS has no `os.waitid` before Python 3.13
+        while _ask_psutil(child, lambda process: process.status(), "dead") not in ("stopped", "zombie", "dead"):
+            time.sleep(0.005)
+
+
+def _ask_psutil(pid: int, read: Callable[[psutil.Process], T], default: T) -> T:
+    import psutil
+
+    try:
+        return read(psutil.Process(pid)) if pid > 0 else default
+    except (psutil.Error, OSError):
+        return default
+
+
+def _session_of(pid: int) -> int | None:
+    with contextlib.suppress(OSError):
+        return os.getsid(pid)
+    return None
+
+
+# --- Linux
+
+
+def _read_proc(pid: int, name: str) -> bytes:
+    try:
+        with open(f"/proc/{pid}/{name}", "rb", buffering=0) as file:
+            return file.readall()
+    except OSError:
+        return b""
+
+
+def _linux_status(pid: int) -> Status | None:
+    # See proc_pid_stat(5). The name in field 2 may contain spaces and brackets, so count from its end.
+    fields = _read_proc(pid, "stat").rpartition(b")")[2].split()
+    if len(fields) < 20:
+        return None
+    ppid, _group, session, device, foreground_group = map(int, fields[1:6])
+    return Status(ppid, session, _linux_tty(device), max(foreground_group, 0), int(fields[19]), fields[0] == b"Z")
+
+
+def _linux_tty(device: int) -> str:
+    if device == 0:
+        return ""
+    major, minor = os.major(device), os.minor(device)
+    if 136 <= major <= 143:  # the pseudo-terminals
+        return f"/dev/pts/{minor + (major - 136) * 256}"
+    return f"/dev/tty{minor}" if major == 4 else f"/dev/char/{major}:{minor}"
+
+
+# --- macOS
+
+_KERN_PROC_PID = (1, 14, 1)
+"""The sysctl name CTL_KERN, KERN_PROC, KERN_PROC_PID. Unlike `proc_pidinfo`, it also reports on root's processes."""
+_KINFO_PROC = struct.Struct("=qi 24x b 523x i 8x ii 68x")
+"""`struct kinfo_proc` of <sys/sysctl.h>, 648 bytes on x86-64 and arm64.
+
+The fields are `p_starttime` at offset 0, `p_stat` at 36, `e_ppid` at 560, `e_tdev` at 572 and `e_tpgid` at 576.
+"""
+_SZOMB, _NODEV = 5, -1
+_tty_paths: dict[int, str] = {}
+"""Terminal paths by device number. `devname_r` searches all of `/dev`, and a number always has the same name."""
+
+
+@functools.cache
+def _libc() -> ctypes.CDLL:
+    import ctypes
+
+    return ctypes.CDLL(None)
+
+
+def _darwin_status(pid: int) -> Status | None:
+    import ctypes
+
+    name = (ctypes.c_int * 4)(*_KERN_PROC_PID, pid)
+    record, size = ctypes.create_string_buffer(_KINFO_PROC.size), ctypes.c_size_t(_KINFO_PROC.size)
+    failed = _libc().sysctl(name, len(name), record, ctypes.byref(size), None, ctypes.c_size_t(0))
+    session = _session_of(pid)  # the record has no session id
+    if failed or size.value != _KINFO_PROC.size or session is None:  # an unknown pid succeeds with a size of 0
+        return None
+    seconds, microseconds, state, ppid, device, foreground_group = _KINFO_PROC.unpack(record.raw)
+    started = seconds * 1_000_000 + microseconds
+    return Status(ppid, session, _darwin_tty(device), max(foreground_group, 0), started, state == _SZOMB)
+
+
+def _darwin_tty(device: int) -> str:
+    import ctypes
+
+    if device != _NODEV and device not in _tty_paths:
+        name = ctypes.create_string_buffer(256)
+        _libc().devname_r(device, stat.S_IFCHR, name, len(name))
+        if name.value:
+            _tty_paths[device] = f"/dev/{os.fsdecode(name.value)}"
+    return _tty_paths.get(device, "")
