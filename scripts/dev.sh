@@ -11,8 +11,8 @@ fail() { printf 'set-up: %s\n' "$@" >&2; exit 1; }
 
 find_python() {
     local candidate
-    for candidate in ${PYTHON:-} python3.13 python3.12 python3.11 python3; do
-        if "$candidate" -c 'import sys; sys.exit(not (3, 11) <= sys.version_info < (3, 14))' 2> /dev/null; then
+    for candidate in ${PYTHON:-} python3.13 python3.12 python3.11 python3.14 python3; do
+        if "$candidate" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2> /dev/null; then
             command -v "$candidate"
             return
         fi
@@ -67,14 +67,14 @@ if [ ${#missing[@]} -gt 0 ]; then
     if [ -e /etc/debian_version ] && command -v apt-get > /dev/null; then
         install_debian "${missing[@]}"
         python=$(find_python)
-        [ -n "$python" ] || fail "Python 3.11, 3.12 or 3.13 not found; set PYTHON=/path/to/python3"
+        [ -n "$python" ] || fail "Python 3.11 or later not found; set PYTHON=/path/to/python3"
     else
         # On other systems, only the compiler is optional.
         say "this is not Debian, so nothing is installed for you. Missing here (Debian's names): ${missing[*]}"
         case "$(uname -s)" in
             Darwin) say "on macOS: brew install python@3.13 rabbitmq tmux; a compiler: xcode-select --install" ;;
         esac
-        [ -n "$python" ] || fail "Python 3.11, 3.12 or 3.13 is required"
+        [ -n "$python" ] || fail "Python 3.11 or later is required"
         has_broker && command -v tmux > /dev/null || fail "RabbitMQ and tmux are needed for the demo and the tests"
     fi
 fi

@@ -14,7 +14,7 @@ trap 'rm -rf "$tools"' EXIT
     --no-emit-index-url --no-emit-find-links --no-emit-trusted-host \
     --extra build --extra test --extra check --output-file "$tools/lock" pyproject.toml
 {
-    echo "# Every package that fleettrio runs, tests and checks with, pinned by hash for Python 3.11-3.13 (Linux, macOS)."
+    echo "# Every package that fleettrio runs, tests and checks with, pinned by hash for Python 3.11-3.14 (Linux, macOS)."
     echo '# Made by `scripts/relock.sh` from pyproject.toml; do not edit by hand.'
     sed '/^# The following packages are considered/d; /^$/d' "$tools/lock"
 } > requirements.lock

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from fleettrio.broker.amqp import FAST_PATH_DISABLED
-from fleettrio.broker.library_compat import library_fallback_reason
+from fleettrio.broker.library_compat import USES_TRIO_ASYNCIO, library_fallback_reason
 from fleettrio.config.broker import BrokerSettings
 
 __all__ = ("IO_PATHS", "expected_io_path")
 
-IO_PATHS = ("fast", "stock")
+IO_PATHS = ("fast", "stock", "stepped") if USES_TRIO_ASYNCIO else ("fast", "stock")
+"""`stepped` is the fast path on the event loop of Python 3.14 (`tests/integration/broker/conftest.py`)."""
 
 
 def expected_io_path(settings: BrokerSettings) -> tuple[str, str]:

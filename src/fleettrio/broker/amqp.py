@@ -1,7 +1,8 @@
 """The AMQP adapter: a Trio interface to the asyncio AMQP libraries.
 
-Only this module, `library_compat`, `standard_path` and `streams` use asyncio and those libraries. Functions that run on
-the asyncio loop are prefixed with `aio_`.
+Only this module, `library_compat`, `standard_path`, `streams` and the two event loops use asyncio and those libraries.
+Functions that run on the asyncio loop are prefixed with `aio_`. The loop runs in Trio's thread, so callbacks and Trio
+tasks share state without locks.
 
 Each rule works around a behaviour of aio-pika 10.2, aiormq 7.2, pamqp 4.0 or trio-asyncio 0.16:
 
@@ -21,7 +22,7 @@ Each rule works around a behaviour of aio-pika 10.2, aiormq 7.2, pamqp 4.0 or tr
  8. Use plain `connect`. `connect_robust` restores everything or nothing, and hides lost connections. TLS is configured
     in `fleettrio.broker.login`.
  9. An unresponsive broker surfaces as a bare `asyncio.CancelledError`. Always convert it to `SessionLost`.
-10. trio-asyncio runs one callback per Trio checkpoint, which is four times slower than asyncio. See `_DrainingLoop`.
+10. trio-asyncio cannot be imported on Python 3.14, where `stepped_loop` takes the place of `trio_asyncio_loop`.
 11. aiormq's heartbeat timeout counts only complete frames that reach it. One frame can take longer than that on a slow
     link, and the fast path consumes most frames. Restart the timeout on every read.
 """
@@ -43,10 +44,10 @@ import aio_pika.connection
 import aiormq
 import msgspec
 import trio
-import trio_asyncio
 from aiormq.channel import Channel
 from aiormq.connection import Connection
 
+from fleettrio.broker import library_compat
 from fleettrio.broker.connection import AmqpChannel, Refused, ResultCallback
 from fleettrio.broker.declare import TopologyChannel
 from fleettrio.broker.fast_path import FastChannel, FastPath
@@ -74,6 +75,7 @@ from fleettrio.broker.port import (
 )
 from fleettrio.broker.session import AmqpSession
 from fleettrio.broker.standard_path import StandardChannel, discard_result
+from fleettrio.broker.stepped_loop import SteppedLoop
 from fleettrio.broker.streams import ABORT_S, Streams
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.errors import CallTimedOut, ConfigError, ProtocolMisuse, QueueUnavailable, SessionLost
@@ -85,8 +87,6 @@ T = TypeVar("T")
 
 FAST_PATH_DISABLED = "the configuration sets fast_lane = false"
 
-_CALLBACKS_PER_TURN = 256
-"""Maximum number of ready asyncio callbacks to run before yielding to other Trio tasks."""
 _MAX_CALL_LIMITS = 8
 _PROBE_LIMIT_S = 1.5
 _FLUSH_S, _CLOSE_S = 0.3, 1.2
@@ -95,14 +95,22 @@ _FLUSH_S, _CLOSE_S = 0.3, 1.2
 # The asyncio loop of the daemon ------------------------------------------------------------------------------------
 
 
-class _DrainingLoop(trio_asyncio.TrioEventLoop):  # type: ignore[misc]
-    """A trio-asyncio loop that runs ready callbacks in batches instead of one per checkpoint."""
+@contextlib.asynccontextmanager
+async def _open_loop() -> AsyncIterator[asyncio.AbstractEventLoop]:
+    if library_compat.USES_TRIO_ASYNCIO:
+        from fleettrio.broker.trio_asyncio_loop import open_loop
 
-    async def _main_loop_one(self, no_wait: bool = False) -> None:
-        await super()._main_loop_one(no_wait)
-        with contextlib.suppress(trio.WouldBlock):
-            for _ in range(_CALLBACKS_PER_TURN):
-                await super()._main_loop_one(no_wait=True)
+        async with open_loop() as loop:
+            yield loop
+        return
+    # The shield keeps the loop running while cancelled sessions close their connections.
+    stepped, running = SteppedLoop(), trio.CancelScope(shield=True)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(stepped.run, running)
+        try:
+            yield stepped
+        finally:
+            running.cancel()
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -125,8 +133,7 @@ async def open_adapter() -> AsyncIterator[None]:
     for name, level in (("aiormq", logging.CRITICAL), ("aio_pika", logging.CRITICAL), ("asyncio", logging.ERROR)):
         # These libraries log URLs, and report routine events as warnings and errors.
         logging.getLogger(name).setLevel(level)
-    async with trio_asyncio.open_loop() as loop:
-        loop.__class__ = _DrainingLoop  # open_loop() accepts no loop class; this changes only our instance
+    async with _open_loop() as loop:
         token = _ADAPTER.set(_Adapter(loop, Failover()))
         try:
             yield

@@ -11,6 +11,7 @@ import contextlib
 import importlib.metadata
 import socket
 import ssl
+import sys
 import traceback
 from collections.abc import Callable, Iterator
 
@@ -42,6 +43,7 @@ __all__ = (
     "REFUSALS",
     "UNBLOCKED",
     "UNRESPONSIVE",
+    "USES_TRIO_ASYNCIO",
     "connection_fallback_reason",
     "describe_error",
     "install_reader",
@@ -62,7 +64,8 @@ REFUSALS: dict[type[Exception], int] = {
     aiormq.ChannelPreconditionFailed: 406,
 }
 UNRESPONSIVE = "the broker stopped answering"
-_SUPPORTED_VERSIONS = (("pamqp", "4."), ("aiormq", "7."), ("aio-pika", "10."), ("trio-asyncio", "0.16."))
+_SUPPORTED_VERSIONS = (("pamqp", "4."), ("aiormq", "7."), ("aio-pika", "10."))
+USES_TRIO_ASYNCIO = sys.version_info < (3, 14)
 FAST_PATH_VERSIONS = (("pamqp", "4.0.1"), ("aiormq", "7.2.4"))
 _INTERNAL_ERROR = 541
 _MIN_FRAME_MAX = 4096
@@ -82,7 +85,8 @@ _CERTIFICATE_HINTS = {
 
 def check_versions() -> None:
     """Raise `ConfigError` if a library has an unsupported major version."""
-    for package, required in _SUPPORTED_VERSIONS:
+    adapter = [("trio-asyncio", "0.16.")] if USES_TRIO_ASYNCIO else []
+    for package, required in (*_SUPPORTED_VERSIONS, *adapter):
         version = importlib.metadata.version(package)
         if not version.startswith(required):
             raise ConfigError([f"{package} {version} is installed, but fleettrio requires {required}x"], hint=_HINT)

@@ -38,7 +38,7 @@ def settings(request: pytest.FixtureRequest, broker: BrokerNode, vhost: str) -> 
     """Run each test on both the fast path and the standard path."""
     return BrokerSettings(
         uris=(broker.uri(vhost=vhost),),
-        fast_lane=request.param == "fast",
+        fast_lane=request.param != "stock",
         call_limit_s=TIMEOUT_S,
         connect_limit_s=TIMEOUT_S,
     )

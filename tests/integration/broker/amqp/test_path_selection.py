@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib.metadata
 import re
+import tomllib
 from types import SimpleNamespace
 from typing import Any, cast
 
@@ -43,6 +44,11 @@ def test_fast_path_versions_match_the_lock_file() -> None:
     assert {package: locked[package] for package, _ in library_compat.FAST_PATH_VERSIONS} == dict(
         library_compat.FAST_PATH_VERSIONS
     )
+
+
+def test_installations_are_pinned_to_the_fast_path_versions() -> None:
+    dependencies = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
+    assert {f"{package}=={version}" for package, version in library_compat.FAST_PATH_VERSIONS} <= set(dependencies)
 
 
 @pytest.mark.parametrize("package", ["aiormq", "pamqp"])

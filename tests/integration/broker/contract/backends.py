@@ -86,7 +86,7 @@ class _RabbitBackend:
     async def _open(self, settings: BrokerSettings, epoch: int) -> AsyncIterator[BrokerSession]:
         limits = {"call_limit_s": 30.0, "connect_limit_s": 30.0}
         settings = msgspec.structs.replace(
-            settings, fast_lane=self._io_path == "fast", queue_type=self._queue_type, **limits
+            settings, fast_lane=self._io_path != "stock", queue_type=self._queue_type, **limits
         )
         async with open_session(settings, epoch) as session:
             assert session.io_path == expected_io_path(settings)

@@ -1,0 +1,100 @@
+"""A standard asyncio event loop that a Trio task runs in steps, for Python versions without trio-asyncio.
+
+The loop never blocks. When it has nothing to do it stops, and the Trio task waits in its place: for its selector (an
+epoll or kqueue descriptor) to become readable, for its next timer, or for a Trio task to schedule a callback. So
+asyncio callbacks and Trio tasks share one thread and may call each other directly, as they do under trio-asyncio.
+
+No wake-up is lost, because the task waits only after an iteration that found no I/O and no ready callback. Work that
+arrives after that poll either makes the selector readable (sockets and other threads) or cancels the wait (`call_soon`
+and `call_at`).
+
+Importing trio-asyncio replaces asyncio's functions that find the running loop, so a process can use only one of them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import selectors
+from collections.abc import Callable
+from typing import Any
+
+import trio
+
+__all__ = ("SteppedLoop",)
+
+_POLLS_PER_STEP = 8
+"""Maximum number of loop iterations before yielding to other Trio tasks."""
+_SHUTDOWN_S = 1.0
+
+
+class _Selector(selectors.DefaultSelector):
+    """A selector that never blocks. It tells `on_poll` for how many seconds the loop would have slept."""
+
+    def __init__(self, on_poll: Callable[[float], None]) -> None:
+        super().__init__()
+        self._on_poll = on_poll
+
+    def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
+        events = super().select(0)
+        self._on_poll(0 if events else math.inf if timeout is None else timeout)
+        return events
+
+
+class SteppedLoop(asyncio.SelectorEventLoop):
+    """An event loop that works while a Trio task is in `run`."""
+
+    def __init__(self) -> None:
+        self._polls = 0
+        self._sleep_s = 0.0
+        self._wait = trio.CancelScope()
+        self._poller = _Selector(self._on_poll)
+        super().__init__(self._poller)
+
+    def _on_poll(self, sleep_s: float) -> None:
+        self._sleep_s = sleep_s
+        self._polls += 1
+        if sleep_s or self._polls >= _POLLS_PER_STEP:
+            self.stop()
+
+    def call_soon(self, *args: Any, **kwargs: Any) -> asyncio.Handle:  # type: ignore[override]
+        self._wake()
+        return super().call_soon(*args, **kwargs)
+
+    def call_at(self, *args: Any, **kwargs: Any) -> asyncio.TimerHandle:  # type: ignore[override]
+        self._wake()
+        return super().call_at(*args, **kwargs)
+
+    def _wake(self) -> None:
+        if self._sleep_s:
+            self._sleep_s = 0
+            self._wait.cancel()
+
+    @trio.lowlevel.enable_ki_protection  # Ctrl-C must leave the loop running, so that connections can close
+    async def run(self, scope: trio.CancelScope) -> None:
+        """Run the loop until `scope` is cancelled, then cancel its remaining tasks and close it."""
+        try:
+            with scope:
+                while True:
+                    self._step()
+                    await self._wait_for_work()
+            for task in asyncio.all_tasks(self):
+                task.cancel()
+            with trio.move_on_after(_SHUTDOWN_S, shield=True):
+                self._step()
+                while not self._sleep_s or asyncio.all_tasks(self):
+                    await self._wait_for_work()
+                    self._step()
+        finally:
+            self.close()
+
+    def _step(self) -> None:
+        self._polls = 0
+        self.run_forever()
+
+    async def _wait_for_work(self) -> None:
+        if not self._sleep_s:
+            await trio.lowlevel.checkpoint()
+            return
+        with trio.move_on_after(self._sleep_s) as self._wait:
+            await trio.lowlevel.wait_readable(self._poller.fileno())

@@ -1,0 +1,33 @@
+"""The asyncio event loop on Python 3.11 to 3.13, provided by trio-asyncio."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator
+
+import trio
+import trio_asyncio
+
+__all__ = ("open_loop",)
+
+_CALLBACKS_PER_TURN = 256
+"""Maximum number of ready asyncio callbacks to run before yielding to other Trio tasks."""
+
+
+class _DrainingLoop(trio_asyncio.TrioEventLoop):  # type: ignore[misc]
+    """A loop that runs ready callbacks in batches. One callback per checkpoint is four times slower than asyncio."""
+
+    async def _main_loop_one(self, no_wait: bool = False) -> None:
+        await super()._main_loop_one(no_wait)
+        with contextlib.suppress(trio.WouldBlock):
+            for _ in range(_CALLBACKS_PER_TURN):
+                await super()._main_loop_one(no_wait=True)
+
+
+@contextlib.asynccontextmanager
+async def open_loop() -> AsyncIterator[asyncio.AbstractEventLoop]:
+    """Run an asyncio loop in Trio's thread, and shut it down on exit."""
+    async with trio_asyncio.open_loop() as loop:
+        loop.__class__ = _DrainingLoop  # open_loop() accepts no loop class; this changes only our instance
+        yield loop
