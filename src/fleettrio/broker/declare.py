@@ -3,6 +3,10 @@
 Resources shared by the fleet are checked with a passive declare and created only if they are missing. This host's own
 resources are always declared. A refused call closes its AMQP channel, so these calls run one at a time on a dedicated
 channel, which is reopened after each refusal.
+
+RabbitMQ 4.2.6 and later refuse a passive declare, before looking for the resource, if the user has no permission on it
+(in 4.2.6 and 4.3.0, no configure permission). Such a resource is assumed to exist. If it does not, the first binding,
+consumer or publish that needs it raises `TopologyMissing`.
 """
 
 from __future__ import annotations
@@ -18,13 +22,22 @@ import trio
 from fleettrio.broker.connection import AmqpChannel, Link, Refused
 from fleettrio.broker.port import ConsumerLocked, QueueForbidden, QueueMismatch
 from fleettrio.config.broker import QueueType
-from fleettrio.core.model.topology import Binding, Exchange, Queue
+from fleettrio.core.model.topology import DEAD_LETTERS, REPORTED_DEAD_LETTERS, Binding, Exchange, Queue
 from fleettrio.errors import TOPOLOGY_FIX, QueueUnavailable, SessionLost, TopologyMissing
 
-__all__ = ("Inspection", "QueueCounts", "ResourceState", "TopologyChannel", "close_channel", "translate_refusal")
+__all__ = (
+    "Inspection",
+    "QueueCounts",
+    "ResourceState",
+    "TopologyChannel",
+    "close_channel",
+    "is_exchange_missing",
+    "translate_refusal",
+)
 
 ACCESS_REFUSED, NOT_FOUND, LOCKED, MISMATCH = 403, 404, 405, 406
 
+_SHARED_QUEUES = (DEAD_LETTERS, REPORTED_DEAD_LETTERS)
 _NODE_DOWN = ("is down or inaccessible", "due to timeout")
 """RabbitMQ sends 404 both for a missing queue and for one whose node is down. Only its text differs."""
 _TYPE_ARGUMENTS = ("'x-queue-type'", "'x-single-active-consumer'", "'x-delivery-limit'")
@@ -40,7 +53,7 @@ class ResourceState(enum.StrEnum):
     UNAVAILABLE = "unavailable"
     """The queue's cluster node is down."""
     HIDDEN = "cannot tell"
-    """The resource exists, but this user lacks the permission needed to compare it."""
+    """This user lacks the permission needed to find or compare the resource."""
 
 
 class Inspection(msgspec.Struct, frozen=True):
@@ -88,31 +101,30 @@ class TopologyChannel:
 
     async def declare(
         self, exchanges: Sequence[Exchange], queues: Sequence[Queue], bindings: Sequence[Binding]
-    ) -> None:
-        """See `BrokerSession.declare`."""
-        for exchange in exchanges:
-            await self._declare_exchange(exchange)
-        for queue in queues:
-            await self._declare_queue(queue)
+    ) -> list[str]:
+        """See `BrokerSession.declare`. Return the names of the shared resources that this user may not look up."""
+        hidden = []
+        resources: list[Exchange | Queue] = [*exchanges, *queues]
+        for resource in resources:
+            if isinstance(resource, Queue) and not resource.shared:
+                with translate_refusal(_describe(resource), resource.name):
+                    await self._declare(resource)
+            elif not await self._ensure_shared(resource):
+                hidden.append(resource.name)
         for binding in bindings:
             await self._bind(binding)
+        return hidden
 
     async def inspect(self, resource: Exchange | Queue) -> Inspection:
         """Compare `resource` with the broker's definition of it, without creating anything.
 
-        Any user may check that a resource exists. The broker compares type and arguments only when the resource is
-        redeclared, which needs the configure permission. Raises `SessionLost`.
+        The broker compares type and arguments only when the resource is redeclared, which needs the configure
+        permission. Raises `SessionLost`.
         """
-        if isinstance(resource, Exchange):
-            what, method, name = f"exchange {resource.name}", "exchange_declare", {"exchange": resource.name}
-            arguments: dict[str, Any] = _exchange_arguments(resource)
-        else:
-            what, method, name = f"queue {resource.name}", "queue_declare", {"queue": resource.name}
-            arguments = _queue_arguments(resource.of_type(self._queue_type))
         try:
-            if await self._call_if_exists(what, method, **name, passive=True) is None:
+            if not await self._exists(resource):
                 return Inspection(ResourceState.MISSING)
-            await self._call(what, method, **name, **arguments)
+            await self._declare(resource)
         except Refused as refused:
             if refused.code == MISMATCH:
                 return Inspection(ResourceState.DIFFERS, _describe_mismatch(refused))
@@ -123,23 +135,33 @@ class TopologyChannel:
             return Inspection(ResourceState.HIDDEN, str(refused))
         return Inspection(ResourceState.OK)
 
-    async def _declare_exchange(self, exchange: Exchange) -> None:
-        what = f"exchange {exchange.name}"
-        with _translate_shared_refusal(what):
-            if await self._call_if_exists(what, "exchange_declare", exchange=exchange.name, passive=True) is None:
-                await self._call(what, "exchange_declare", exchange=exchange.name, **_exchange_arguments(exchange))
+    async def _exists(self, resource: Exchange | Queue) -> bool:
+        kind = _kind(resource)
+        reply = await self._call_if_exists(
+            _describe(resource), f"{kind}_declare", **{kind: resource.name}, passive=True
+        )
+        return reply is not None
 
-    async def _declare_queue(self, queue: Queue) -> None:
-        what = f"queue {queue.name}"
-        with _translate_shared_refusal(what) if queue.shared else translate_refusal(what, queue.name):
-            if (
-                queue.shared
-                and await self._call_if_exists(what, "queue_declare", queue=queue.name, passive=True) is not None
-            ):
-                return
-            await self._call(
-                what, "queue_declare", queue=queue.name, **_queue_arguments(queue.of_type(self._queue_type))
-            )
+    async def _declare(self, resource: Exchange | Queue) -> None:
+        if isinstance(resource, Exchange):
+            arguments = _exchange_arguments(resource)
+        else:
+            arguments = _queue_arguments(resource.of_type(self._queue_type))
+        kind = _kind(resource)
+        await self._call(_describe(resource), f"{kind}_declare", **{kind: resource.name}, **arguments)
+
+    async def _ensure_shared(self, resource: Exchange | Queue) -> bool:
+        """Create a shared resource if it is missing. Return False if the broker does not say whether it is."""
+        with _translate_shared_refusal(_describe(resource)):
+            try:
+                exists = await self._exists(resource)
+            except Refused as refused:
+                if refused.code == ACCESS_REFUSED:
+                    return False
+                raise
+            if not exists:
+                await self._declare(resource)
+        return True
 
     async def _bind(self, binding: Binding) -> None:
         what = f"binding of {binding.queue} to {binding.exchange}"
@@ -185,6 +207,19 @@ async def close_channel(channel: AmqpChannel | None, what: str) -> None:
             await channel.call(what, "close")
 
 
+def is_exchange_missing(reply: str) -> bool:
+    """Return whether the broker's reason for closing a channel is a missing exchange, rather than a missing queue."""
+    return reply.startswith(("NOT_FOUND - no exchange", "NOT_FOUND - Exchange"))  # RabbitMQ, LavinMQ
+
+
+def _kind(resource: Exchange | Queue) -> str:
+    return "exchange" if isinstance(resource, Exchange) else "queue"
+
+
+def _describe(resource: Exchange | Queue) -> str:
+    return f"{_kind(resource)} {resource.name}"
+
+
 def _is_node_down(refused: Refused) -> bool:
     return refused.code == NOT_FOUND and any(text in str(refused) for text in _NODE_DOWN)
 
@@ -227,6 +262,8 @@ def translate_refusal(what: str, queue: str) -> Iterator[None]:
             raise QueueMismatch(f"{what}: {_describe_mismatch(refused)}") from refused
         if _is_node_down(refused):
             raise QueueUnavailable(f"a cluster node is down: {refused}") from refused
+        if refused.code == NOT_FOUND and (is_exchange_missing(str(refused)) or queue in _SHARED_QUEUES):
+            raise TopologyMissing(f"{what}: {refused}", hint=TOPOLOGY_FIX) from refused
         raise SessionLost(f"{what}: {refused}") from refused
 
 

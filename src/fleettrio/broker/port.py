@@ -179,8 +179,9 @@ class BrokerSession(Protocol):
     ) -> None:
         """Ensure that the exchanges, queues and bindings exist.
 
-        Shared resources are checked passively and declared only if missing. Raises `QueueMismatch` (406),
-        `ConsumerLocked` (403, 405) or `SessionLost`. If cancelled, some of the resources may have been created.
+        Shared resources are checked passively and declared only if missing; one that this user may not look up is
+        assumed to exist. Raises `QueueMismatch` (406), `ConsumerLocked` (403, 405) or `SessionLost`. If cancelled, some
+        of the resources may have been created.
         """
 
     async def consume(

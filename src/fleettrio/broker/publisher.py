@@ -21,9 +21,9 @@ from collections.abc import Awaitable, Callable, Sequence
 import trio
 
 from fleettrio.broker.connection import AmqpChannel, Link, ResultCallback
-from fleettrio.broker.declare import close_channel
+from fleettrio.broker.declare import close_channel, is_exchange_missing
 from fleettrio.broker.port import PublishResult, PublishStatus, RawPublish
-from fleettrio.errors import CallTimedOut, PermissionRefused, ProtocolMisuse, SessionLost
+from fleettrio.errors import TOPOLOGY_FIX, CallTimedOut, PermissionRefused, ProtocolMisuse, SessionLost, TopologyMissing
 
 __all__ = ("QueueProbe", "SessionPublisher")
 
@@ -57,6 +57,14 @@ class _Overtaking:
         latest = self._latest.get(message.exchange, {})
         keys = (message.routing_key, None) if message.mandatory else latest
         return any(latest.get(key, 0) > position for key in keys)
+
+
+def _closing_error(reason: str) -> SessionLost:
+    message = f"the publishing channel was closed: {reason}"
+    if is_exchange_missing(reason):
+        return TopologyMissing(message, hint=TOPOLOGY_FIX)
+    # A broker's reply text starts with the name of the reply code.
+    return PermissionRefused(message) if reason.startswith("ACCESS_REFUSED") else SessionLost(message)
 
 
 class SessionPublisher:
@@ -107,9 +115,7 @@ class SessionPublisher:
 
     def _channel_closed(self, channel: AmqpChannel, reason: str) -> None:
         if channel is self._channel:
-            # A broker's reply text starts with the name of the reply code.
-            kind = PermissionRefused if reason.startswith("ACCESS_REFUSED") else SessionLost
-            self._on_lost(kind(f"the publishing channel was closed: {reason}"))
+            self._on_lost(_closing_error(reason))
 
     def stop(self, reason: str) -> None:
         """Report all further messages as `UNKNOWN` without sending them."""

@@ -51,6 +51,8 @@ class DeadLetters(msgspec.Struct):
     """Total number of reported dead letters, including any beyond the limit."""
     waiting: int
     """Number of dead letters that have not been reported yet."""
+    counted: bool = True
+    """False if the broker refused to count the queues, so that the totals are lower bounds."""
 
 
 class ShowLetter(msgspec.Struct, forbid_unknown_fields=True):

@@ -31,10 +31,11 @@ _TURN_S = 0.005
 _CHUNKS_IN_TRANSIT = 4096
 _CONNECT_TIMEOUT_S = _JOIN_TIMEOUT_S = 30.0
 
-Tap = Callable[[bool], Callable[[bytes], None]]
+Tap = Callable[[bool], Callable[[bytes], bytes | None]]
 """A factory for traffic observers, called from a proxy thread once per direction of each connection.
 
-Its argument is True for the direction towards the broker. The function that it returns receives each forwarded chunk.
+Its argument is True for the direction towards the broker. The function that it returns receives each forwarded chunk,
+and may return bytes to forward in its place.
 """
 
 
@@ -204,8 +205,8 @@ class Proxy:
             self._forwarding.wait()
             if not data:
                 break
-            if observer:
-                observer(data)
+            if observer and (replacement := observer(data)) is not None:
+                data = replacement
             try:
                 sink.sendall(data)
             except OSError:

@@ -15,7 +15,7 @@ import trio
 from fleettrio.api.admin.doctor import reporter_permission_error
 from fleettrio.api.auth.callers import Caller
 from fleettrio.api.server.listener import CallError, Connection, Handler
-from fleettrio.broker.port import BrokerSession, ConsumerLocked, RawDelivery
+from fleettrio.broker.port import BrokerSession, ConsumerLocked, QueueForbidden, RawDelivery
 from fleettrio.core.inbound.control_summary import summarise_request
 from fleettrio.core.model.envelopes import EXPIRY_SLACK_MS, exchange_for
 from fleettrio.core.model.requests import RepublishRequested
@@ -56,8 +56,10 @@ class DeadLetterMethods:
         _require_operator(caller)
         realm = self._realm(params.coordinator)
         async with self._session(realm) as broker:
-            reported = await broker.message_count(REPORTED_DEAD_LETTERS)
-            waiting = await broker.message_count(DEAD_LETTERS)
+            try:
+                totals = [await broker.message_count(queue) or 0 for queue in (REPORTED_DEAD_LETTERS, DEAD_LETTERS)]
+            except QueueForbidden:  # RabbitMQ 4.2.6 and 4.3.0 let a reporter read these queues, but not count them
+                totals = []
             found: list[schema.DeadLetter] = []
             # A quorum queue shuffles the letters that earlier requests requeued, but keeps them ahead of the rest.
             while len(found) < max(params.limit, MAX_SCANNED) and (raw := await broker.get(REPORTED_DEAD_LETTERS)):
@@ -65,7 +67,8 @@ class DeadLetterMethods:
                 if len(found) >= params.limit and not (raw.redelivered and broker.queue_type == "quorum"):
                     break
         found.sort(key=lambda letter: (letter.at, letter.msg_id))
-        return schema.DeadLetters(found[: params.limit], reported or 0, waiting or 0)
+        reported, waiting = totals or (len(found), 0)
+        return schema.DeadLetters(found[: params.limit], reported, waiting, counted=bool(totals))
 
     async def show(self, params: schema.ShowLetter, caller: Caller, connection: Connection) -> schema.ShownLetter:
         _require_operator(caller)

@@ -32,9 +32,10 @@ from fleettrio.core.model.topology import (
     Queue,
     control_queue,
     coordinator_permissions_of,
+    for_lavinmq,
     inbox_queue,
+    permission_commands,
     permissions_of,
-    rabbitmqctl_lines,
     roster_queue,
     shared_queues,
 )
@@ -55,6 +56,7 @@ from fleettrio.wire.gids import NAME_RULE, is_name
 __all__ = ("broker",)
 
 _LIMIT_ARGUMENTS = ("x-max-length", "x-max-length-bytes", "x-message-ttl")
+_ADMIN_HINT = "log in as an administrator with --user NAME"
 _PROBLEMS = ("missing", "differs", "unavailable")
 _POLICIES = (("fleettrio-queues", r"^(agent|control)\."), ("fleettrio-dead-letters", r"^fleet\.dlq"))
 
@@ -240,6 +242,7 @@ def check(user: str | None, password_file: str | None, as_json: bool) -> int:
 )
 @click.option("--relay", is_flag=True, help="Print the permissions of a relay on its own region's broker.")
 @click.option("--link", is_flag=True, help="Print the permissions of a relay on a neighbouring region's broker.")
+@click.option("--lavinmq", is_flag=True, help="Print a lavinmqctl command, for a LavinMQ broker.")
 @click.option("--user", metavar="NAME", help="Broker user name (default: the host id).")
 @click.option("--vhost", default="", help="Virtual host (default: taken from this host's broker URI).")
 @json_option
@@ -249,6 +252,7 @@ def permissions(
     coordinator: str | None,
     relay: bool,
     link: bool,
+    lavinmq: bool,
     user: str | None,
     vhost: str,
     as_json: bool,
@@ -275,7 +279,9 @@ def permissions(
     elif link:
         rights = LINK_PERMISSIONS
     virtual_host = _vhost_of(config.coordinator if coordinator else config.broker_section, vhost)
-    lines = rabbitmqctl_lines(virtual_host, login, rights)
+    if lavinmq:
+        rights = for_lavinmq(rights)
+    lines = permission_commands("lavinmqctl" if lavinmq else "rabbitmqctl", virtual_host, login, rights)
     view = PermissionsView(
         host_id, login, virtual_host, rights.configure, rights.write, rights.read, rights.topic_write, lines
     )
@@ -362,7 +368,8 @@ def _declare_shared(settings: BrokerSettings, shared: _Shared) -> None:
 
     async def declare() -> None:
         async with open_adapter(), open_topology_channel(settings) as setup:
-            await setup.declare(shared.exchanges, shared.queues, shared.bindings)
+            if hidden := await setup.declare(shared.exchanges, shared.queues, shared.bindings):
+                raise FleetTrioError(f"this user may not check or create {', '.join(hidden)}", hint=_ADMIN_HINT)
             for queue in shared.queues:  # declaring leaves an existing queue as it is, even if it is not replicated
                 seen = await setup.inspect(queue)
                 if seen.state == "unavailable" or (seen.state == "differs" and settings.queue_type == "quorum"):
@@ -450,7 +457,7 @@ def _run(function: Callable[[], Awaitable[None]]) -> None:
         error = first_of(group)
     match error:  # early Python 3.11 releases would wrap an exception raised inside `except*` in a group
         case ConsumerLocked():
-            raise FleetTrioError(str(error), hint="log in as an administrator with --user NAME") from error
+            raise FleetTrioError(str(error), hint=_ADMIN_HINT) from error
         case SessionLost():
             raise BrokerUnavailable(str(error), hint=error.hint) from error
         case BaseException():

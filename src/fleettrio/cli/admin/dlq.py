@@ -50,7 +50,9 @@ def list_letters(limit: int, coordinator: bool, as_json: bool) -> int:
         print_table(("id", "kind", "from", "reason", "at", "size"), rows, keep_whole=("id", "at"))
     else:
         echo("no dead letters")
-    if found.reported > len(rows):
+    if not found.counted:
+        note("there may be more: this broker version does not let a restricted user count dead letters")
+    elif found.reported > len(rows):
         note(f"{found.reported} in total; use --limit to show more")
     if found.waiting:
         note(f"{found.waiting} more not yet reported; this needs a running host with the `report` grant")

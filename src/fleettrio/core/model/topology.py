@@ -43,13 +43,14 @@ __all__ = (
     "broadcast_key",
     "control_queue",
     "coordinator_permissions_of",
+    "for_lavinmq",
     "inbox_name",
     "inbox_of",
     "inbox_queue",
     "lead_key",
     "obsolete_bindings",
+    "permission_commands",
     "permissions_of",
-    "rabbitmqctl_lines",
     "roster_queue",
     "shared_queues",
 )
@@ -285,10 +286,19 @@ def coordinator_permissions_of(host: str, coord_id: str, *, is_reporter: bool = 
     )
 
 
-def rabbitmqctl_lines(vhost: str, user: str, rights: Permissions) -> list[str]:
-    """Return the shell commands that give `user` exactly these permissions in `vhost`."""
+def for_lavinmq(rights: Permissions) -> Permissions:
+    """Adapt permissions to LavinMQ, which has no topic permissions.
+
+    For a new queue with a dead-letter exchange, it matches the read pattern against the name of the connection
+    (`ADDRESS -> ADDRESS`) instead of the queue's. No queue or exchange of a fleet has such a name.
+    """
+    return Permissions(rights.configure, rights.write, rf"{rights.read}|^\S+ -> \S+$")
+
+
+def permission_commands(program: str, vhost: str, user: str, rights: Permissions) -> list[str]:
+    """Return the `program` commands that give `user` exactly these permissions in `vhost`."""
     lines = [["set_permissions", "-p", vhost, user, rights.configure, rights.write, rights.read]]
     if rights.topic_exchange:
         topics = [rights.topic_exchange, rights.topic_write, rights.topic_read]
         lines.append(["set_topic_permissions", "-p", vhost, user, *topics])
-    return [shlex.join(["rabbitmqctl", *line]) for line in lines]
+    return [shlex.join([program, *line]) for line in lines]
