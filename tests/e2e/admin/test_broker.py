@@ -193,7 +193,7 @@ def test_invalid_broker_commands_are_rejected(site: Site, tmp_path: Path) -> Non
 
 
 @pytest.mark.parametrize("command", [("check",), ("plan", "--apply")])
-@pytest.mark.parametrize(("loose", "mode"), [(".", 0o755), ("password", 0o644)])
+@pytest.mark.parametrize(("loose", "mode"), [(".", 0o777), ("password", 0o644)])
 def test_unsafe_password_file_is_an_error_with_its_remedy(site, tmp_path, command, loose, mode):
     write_private(tmp_path / "password", b"guest\n", replace=True)
     (tmp_path / loose).chmod(mode)

@@ -82,7 +82,7 @@ async def test_password_file_is_read_on_every_connect(
     write_private(file, b"new-password\n", replace=True)
     await connect(settings)
     await trio.Path(file).unlink()
-    with pytest.raises(LoginRefused, match=re.escape(str(file))):
+    with pytest.raises(ConfigError, match=re.escape(str(file))):
         await connect(settings)
 
 
