@@ -27,7 +27,7 @@ def load(data: bytes, what: str, limit: int) -> dict[str, Any]:
         return load_plain(data, what=what, limit=limit, depth=_DEPTH)
     except MalformedEnvelope as error:
         raise ConfigError(
-            [str(error)], hint="the file or line is damaged or has the wrong format; copy it again"
+            [str(error)], hint="export it again and copy it unchanged: it is binary, so pasting or editing damages it"
         ) from None
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import textwrap
 
 import nacl.signing
 import pytest
@@ -22,6 +23,37 @@ def test_host_line_round_trips() -> None:
     line = host_line(ALPHA, 4, b"\6" * 32)
     assert "\n" not in line
     assert read_host_line(f"  {line}\n") == HostKey(ALPHA, 4, bytes(nacl.signing.SigningKey(b"\6" * 32).verify_key))
+
+
+@pytest.mark.parametrize("width", [3, 40, 72, 80])
+@pytest.mark.parametrize("joint", ["\n", "\r\n> > ", " ", " \\\n  ", "=\r\n", "\u200b", "\xad", " │\n│ "])
+def test_wrapped_line_is_read(width: int, joint: str) -> None:
+    line = host_line(ALPHA, 1, b"\6" * 32)
+    assert read_host_line(joint.join(textwrap.wrap(line, width))) == read_host_line(line)
+
+
+@pytest.mark.parametrize("frame", ["`{}`", "“{}”.", "<{}>", "```\n{}\n```", "Hi, my key: {}\n\nThanks\n-- \nBob"])
+@pytest.mark.parametrize("host", ["a", "ab", "abc", "a" * 32])
+def test_text_around_the_line_is_ignored(frame: str, host: str) -> None:
+    assert read_host_line(frame.format(host_line(host, 1, b"\6" * 32))).host == host
+
+
+def test_automatic_corrections_are_reversed() -> None:
+    line = next(each for each in (host_line(ALPHA, gen, b"\6" * 32) for gen in range(1, 9999)) if "--" in each)
+    corrected = "F" + line[1:].replace("--", "—").replace("-", "‑").replace("_", "\\_")
+    assert read_host_line(corrected) == read_host_line(line)
+
+
+def test_truncated_line_is_called_incomplete() -> None:
+    line = host_line(ALPHA, 1, b"\6" * 32)
+    for length in range(len("ft-host-1:"), len(line)):
+        with pytest.raises(ConfigError, match=r"^host line: incomplete"):
+            read_host_line(line[:length] + "…")
+
+
+def test_two_lines_are_refused() -> None:
+    with pytest.raises(ConfigError):
+        read_host_line("\n".join(host_line(host, 1, b"\6" * 32) for host in (ALPHA, BETA)))
 
 
 def test_frozen_host_line() -> None:

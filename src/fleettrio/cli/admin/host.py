@@ -33,7 +33,6 @@ from fleettrio.wire.hostline import read_host_line
 
 __all__ = ("host",)
 
-"""Maximum size of an imported fleet file in bytes, enforced before parsing."""
 _NEXT_INDENT = " " * len("next: ")
 
 
@@ -107,7 +106,7 @@ def list_hosts(as_json: bool) -> None:
     epilog="\b\nExamples:\n  fleettrio host add ft-host-1:… --grants send,ask,reply,broadcast,report\n"
     "  fleettrio host add ft-host-1:… --coord-id lead-b"
 )
-@click.argument("line")
+@click.argument("line", metavar="LINE", nargs=-1, required=True)
 @click.option(
     "--grants",
     default=",".join(sorted(DEFAULT_GRANTS)),
@@ -116,7 +115,7 @@ def list_hosts(as_json: bool) -> None:
 )
 @click.option("--coord-id", metavar="ID", help="Id of the host's lead, when adding it to a coordinator's fleet.")
 @click.option("--yes", is_flag=True, help="Skip the prompt; you have already compared the fingerprint phrases.")
-def add(line: str, grants: str, coord_id: str | None, yes: bool) -> None:
+def add(line: tuple[str, ...], grants: str, coord_id: str | None, yes: bool) -> None:
     """Add a host to the fleet.
 
     Run this on the fleet owner's host. LINE is the public key line that `fleettrio init` printed on the new host. Signs
@@ -126,7 +125,7 @@ def add(line: str, grants: str, coord_id: str | None, yes: bool) -> None:
     require_operator(config.paths)
     if coord_id and not is_name(coord_id):
         raise click.UsageError(f"invalid lead id {coord_id!r} for --coord-id ({NAME_RULE})")
-    added = read_host_line(line)
+    added = read_host_line(" ".join(line))
     click.echo(f"host {added.host}, key generation {added.gen}:")
     _show_key(added.key)
     _confirm(f"Does this phrase match the one shown on {added.host}?", yes=yes)
