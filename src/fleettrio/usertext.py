@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import codecs
+import re
 import unicodedata
+from typing import Any
 
-__all__ = ("UnreadableText", "character_name", "decode_text", "first_invisible", "strip_invisible")
+__all__ = ("UnreadableText", "character_name", "decode_text", "first_invisible", "parse_toml", "strip_invisible")
 
 _MARKS = ((codecs.BOM_UTF8, "utf-8-sig"), (codecs.BOM_UTF16_LE, "utf-16"), (codecs.BOM_UTF16_BE, "utf-16"))
 _INVISIBLE = frozenset({"Zs", "Zl", "Zp", "Cf", "Cc"})
 """The Unicode categories of separators, format characters and control characters."""
+_QUOTES = "‘’‚‛“”„‟«»"
 
 
 class UnreadableText(ValueError):
@@ -22,8 +25,37 @@ def decode_text(data: bytes) -> str:
     try:
         return data.decode(encoding)
     except UnicodeDecodeError as error:
-        line = data.count(b"\n", 0, error.start) + 1
+        line = error.object.count(b"\n", 0, error.start) + 1
         raise UnreadableText(f"line {line} is not UTF-8; save the file as UTF-8") from None
+
+
+def parse_toml(text: str) -> dict[str, Any]:
+    """Parse TOML. Raise `UnreadableText`, naming the character if the error is one that an editor does not show."""
+    import tomllib  # not at start-up: most users of this module read no TOML
+
+    try:
+        return tomllib.loads(text)
+    except RecursionError:
+        raise UnreadableText("not valid TOML: it is nested too deeply") from None
+    except tomllib.TOMLDecodeError as error:
+        raise UnreadableText(f"not valid TOML: {error}{_hidden_cause(text, str(error))}") from None
+
+
+def _hidden_cause(text: str, message: str) -> str:
+    """Return a suffix for a `tomllib` error that names the nearest misleading character on its line, or ""."""
+    if "\0" in text:
+        return "; it has NUL bytes, as UTF-16 does: save the file as UTF-8"
+    lines = text.replace("\r\n", "\n").split("\n")
+    place = re.search(r"\(at line (\d+), column (\d+)\)\Z", message)
+    before = lines[int(place[1]) - 1][: int(place[2])] if place else lines[-1]
+    for character in reversed(before):
+        if character == "\r":
+            return "; the line ends with a lone carriage return: save the file with LF line endings"
+        if character in _QUOTES:
+            return f"; replace {character_name(character)} with a straight quote"
+        if first_invisible(character):
+            return f"; delete {character_name(character)}, or replace it with a plain space"
+    return ""
 
 
 def first_invisible(text: str) -> str:

@@ -1,56 +1,5 @@
-"""Edit TOML files in place. Comments, symlinks and modes are preserved."""
+"""The TOML editor, under the name that the benchmarks import."""
 
-from __future__ import annotations
+from fleettrio.cli.admin.editing import edit_toml
 
-import contextlib
-import tomllib
-from collections.abc import Iterable, Iterator, MutableMapping
-from pathlib import Path
-from typing import Any
-
-import tomlkit
-from tomlkit.exceptions import TOMLKitError
-
-from fleettrio.errors import ConfigError
-from fleettrio.integrations.setup.dotfiles import as_bytes, as_text, read_dotfile, write_dotfile
-
-__all__ = ("edit_toml", "extend", "subtable")
-
-_Table = MutableMapping[str, Any]
-
-
-@contextlib.contextmanager
-def edit_toml(path: Path) -> Iterator[_Table]:
-    """Yield the document in `path`, which may be missing, and write it back if it was changed."""
-    file = read_dotfile(path)
-    before = as_text(file)
-    try:
-        document = tomlkit.parse(before)
-        yield document
-        after = document.as_string()
-        if tomllib.loads(after) != document.unwrap():  # tomlkit can misplace a table among dotted keys
-            raise TOMLKitError("the edit would change other settings")
-    except (TOMLKitError, tomllib.TOMLDecodeError) as error:
-        raise ConfigError(
-            [f"{path} cannot be updated: {error}"], hint="write its tables as [sections], then try again"
-        ) from None
-    if after != before:
-        write_dotfile(file, as_bytes(after, file.data))
-
-
-def subtable(table: _Table, *keys: str) -> _Table:
-    """Return a nested table, creating it if it is missing."""
-    for depth, key in enumerate(keys, 1):
-        if key not in table:
-            table[key] = {} if depth == len(keys) else tomlkit.table(is_super_table=True)
-        table = table[key]
-    return table
-
-
-def extend(table: _Table, key: str, values: Iterable[str]) -> None:
-    """Append to a list the values that it lacks."""
-    for value in values:
-        if key not in table:
-            table[key] = [value]
-        elif value not in table[key]:
-            table[key].append(value)
+__all__ = ("edit_toml",)

@@ -20,6 +20,7 @@ from fleettrio.amq.root import Root
 from fleettrio.errors import ConfigError
 from fleettrio.files import read_regular
 from fleettrio.identity.private_files import READ_LIMIT, write_private
+from fleettrio.usertext import UnreadableText, decode_text, first_invisible, strip_invisible
 
 __all__ = (
     "Identity",
@@ -34,6 +35,8 @@ __all__ = (
 )
 
 _KEY = "[0-9a-fA-F]{64}"
+_DECORATION = " \t\r\n>|*\\'\"`‘’“”"
+"""What terminals, mail and chat programs add to a line that they wrap or quote."""
 
 
 class PublicKey(msgspec.Struct, frozen=True):
@@ -61,12 +64,16 @@ class Identity(msgspec.Struct, frozen=True):
 
 
 def parse_public_line(text: str) -> PublicKey:
-    """Parse the output of `identity public`, which a terminal, chat or mail program may have wrapped or quoted."""
-    compact = re.sub(r"[\s>\\'\"`‘’“”\u200b\ufeff]", "", text)
-    match = re.fullmatch(f"host=({NAME})generation=({GENERATION})public=({_KEY})", compact)
+    """Parse the output of `identity public`, which may be wrapped, quoted or surrounded by other text."""
+    kept = [index for index, c in enumerate(text) if c not in _DECORATION and not first_invisible(c)]
+    compact = "".join(text[index] for index in kept)
+    match = re.search(f"host=({NAME})generation=({GENERATION})public=({_KEY})", compact)
     hint = "copy the whole line that `fleettrio-bridge identity public` prints on the other host"
-    if match is None:
-        raise ConfigError(["not a public line; expected `host=NAME generation=N public=<64 hex digits>`"], hint=hint)
+    if compact.count("public=") > 1:
+        raise ConfigError(["the text has more than one public line"], hint="add one host at a time")
+    if match is None or text[kept[match.end() - 1] + 1 :][:1].isalnum():
+        problem = "the public line is incomplete or damaged" if "host=" in compact else "not a public line"
+        raise ConfigError([f"{problem}; expected `host=NAME generation=N public=<64 hex digits>`"], hint=hint)
     if not crypto_core_ed25519_is_valid_point(bytes.fromhex(match[3])):
         raise ConfigError([f"the key of {match[1]} is not a valid Ed25519 public key"], hint=hint)
     return PublicKey(match[1], match[2], match[3].lower())
@@ -83,22 +90,22 @@ def read_private_text(path: Path) -> str | None:
                 [f"{path} has mode {stat.S_IMODE(mode):04o}, but must have 0600"],
                 hint=f"chmod 600 {shlex.quote(str(path))}",
             )
-        return read_regular(path, READ_LIMIT).decode("utf-8-sig")
+        return decode_text(read_regular(path, READ_LIMIT))
     except FileNotFoundError:
         return None
     except OSError as error:
         raise ConfigError([f"{path} cannot be read: {error.strerror}"]) from None
-    except UnicodeDecodeError:
-        raise ConfigError([f"{path} is not UTF-8 text"], hint="save it as UTF-8") from None
+    except UnreadableText as error:
+        raise ConfigError([f"{path}: {error}"]) from None
 
 
 def read_host_id(root: Root) -> str:
     text = read_private_text(root.host_id_file)
     if text is None:
         raise ConfigError([f"{root.path} is not a bridge root"], hint="run `fleettrio-bridge init`, or check --root")
-    if not is_name(text.strip()):
+    if not is_name(host := strip_invisible(text)):
         raise ConfigError([f"{root.host_id_file} must contain only a host name ({NAME_RULE})"])
-    return text.strip()
+    return host
 
 
 def read_identity(root: Root) -> Identity:
@@ -118,7 +125,7 @@ def create_identity(root: Root, *, generation: str = "", replace: bool = False) 
             raise ConfigError([f"generation {current} is not a number"], hint="name the next one with --generation")
         generation = str(int(current) + 1)
     record = f"generation {generation or 1}\nseed {SigningKey.generate().encode().hex()}\n"
-    write_private(root.identity_file, record.encode(), replace=replace)
+    _write_key(root.identity_file, record.encode(), replace=replace)
     return read_identity(root)
 
 
@@ -134,11 +141,17 @@ def read_trusted(root: Root, host: str) -> PublicKey | None:
 
 
 def write_trusted(root: Root, key: PublicKey) -> None:
-    write_private(root.trusted / key.host, f"generation {key.generation}\npublic {key.public}\n".encode(), replace=True)
+    _write_key(root.trusted / key.host, f"generation {key.generation}\npublic {key.public}\n".encode(), replace=True)
+
+
+def _write_key(path: Path, data: bytes, *, replace: bool) -> None:
+    if path.is_symlink():  # keys are never read through one
+        raise ConfigError([f"{path} is a symlink; nothing was written"], hint=f"rm {shlex.quote(str(path))}")
+    write_private(path, data, replace=replace)
 
 
 def _parse_record(path: Path, text: str, field: str) -> tuple[str, str]:
-    lines = sorted(" ".join(line.split()) for line in text.splitlines() if line.strip())
+    lines = sorted(" ".join(map(strip_invisible, line.split())) for line in text.splitlines() if strip_invisible(line))
     match = re.fullmatch(f"generation ({GENERATION})\n{field} ({_KEY})", "\n".join(lines))
     if match is None:
         raise ConfigError(

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import os
 import re
-import tomllib
 from collections.abc import Collection, Iterator
+from pathlib import Path
 from typing import Annotated
 from urllib.parse import urlsplit
 
@@ -16,7 +16,9 @@ from fleettrio.amq.root import FLEET_HANDLE, Root
 from fleettrio.bridge.keys import read_host_id, read_private_text
 from fleettrio.config.addresses import is_loopback
 from fleettrio.config.decoding import decode_section, suggest
+from fleettrio.config.tilde import path_problems
 from fleettrio.errors import ConfigError
+from fleettrio.usertext import UnreadableText, parse_toml
 
 __all__ = ("Bridge", "Peer", "Settings", "load_settings", "open_bridge", "url_problem")
 
@@ -80,12 +82,12 @@ def open_bridge(root: Root, allow_source_hosts: Collection[str] = ()) -> Bridge:
 
 
 def load_settings(root: Root) -> Settings:
-    """Read `bridge.toml`, which may be missing. Raise `ConfigError` with one line for each invalid key."""
+    """Read `bridge.toml`, which may be missing or a symlink. Raise `ConfigError` with one line for each invalid key."""
     hint = f"edit {root.settings_file}"
     try:
-        table = tomllib.loads(read_private_text(root.settings_file) or "")
-    except (tomllib.TOMLDecodeError, RecursionError) as error:
-        raise ConfigError([f"bridge.toml is not valid TOML: {error}"], hint=hint) from None
+        table = parse_toml(read_private_text(Path(os.path.realpath(root.settings_file))) or "")
+    except UnreadableText as error:
+        raise ConfigError([f"bridge.toml: {error}"], hint=hint) from None
     problems: list[str] = []
     tables = table.pop("peers", {})
     if not isinstance(tables, dict) or not all(isinstance(peer, dict) for peer in tables.values()):
@@ -101,7 +103,7 @@ def load_settings(root: Root) -> Settings:
     )
     problems.extend(_problems(settings))
     if problems:
-        raise ConfigError([problem.removeprefix(".") for problem in problems], hint=hint)
+        raise ConfigError(problems, hint=hint)
     return msgspec.structs.replace(
         settings,
         rendezvous=settings.rendezvous.rstrip("/"),
@@ -113,6 +115,7 @@ def load_settings(root: Root) -> Settings:
 def _problems(settings: Settings) -> Iterator[str]:
     if settings.rendezvous and (problem := url_problem(settings.rendezvous)):
         yield f"rendezvous: {problem}"
+    yield from path_problems({"ca_file": settings.ca_file})
     bot_handles = {f"peers.{host}.bot_may_send": peer.bot_may_send for host, peer in settings.peers.items()}
     bot_handles["bot_handle"] = (settings.bot_handle,)
     for key, names in {"receive": settings.receive, "peers": tuple(settings.peers), **bot_handles}.items():
@@ -131,7 +134,8 @@ def url_problem(url: str) -> str:
             return "must be a URL such as https://relay.example/SECRET"
     except ValueError:
         return "has an invalid host or port"
-    if "@" in parts.netloc or "?" in url or "#" in url:
+    # A password with a slash puts the rest of the login, and the real host, in the path.
+    if re.search(r"@(localhost|[^/]*[.:])", parts.path) or "@" in parts.netloc or "?" in url or "#" in url:
         return "must not have a login, a query or a fragment"
     if parts.scheme == "http" and not is_loopback(parts.hostname):
         return "must use https, except on loopback"

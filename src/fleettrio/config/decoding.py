@@ -8,7 +8,7 @@ from __future__ import annotations
 import difflib
 import re
 from collections.abc import Iterable, Mapping
-from typing import Any, TypeVar
+from typing import Any, Literal, TypeVar, get_args, get_origin
 
 import msgspec
 
@@ -70,15 +70,36 @@ def decode_section(kind: type[_Section], name: str, table: Mapping[str, Any], pr
     fields = {field.name: field for field in msgspec.structs.fields(kind)}
     valid: dict[str, Any] = {}
     for key, value in table.items():
+        place = f"{name}.{key}" if name else key
         if key not in fields:
-            problems.append(f"{name}.{key}: no such key{suggest(key, fields)}")
+            problems.append(f"{place}: no such key{suggest(key, fields)}")
             continue
+        choices = _choices(fields[key].type)
         try:
-            valid[key] = msgspec.convert(value, fields[key].type)
+            valid[key] = msgspec.convert(_chosen(value, choices), fields[key].type)
         except msgspec.ValidationError as error:
-            message = describe_error(error, f"{name}.{key}")
+            message = describe_error(error, place)
+            if choices:
+                wanted = "one of" if get_origin(fields[key].type) is Literal else "a list with any of"
+                message = f"{place}: must be {wanted} {', '.join(choices)}"
             problems.append(f"{message} (got {msgspec.json.encode(value).decode()})" if _showable(value) else message)
     return kind(**valid)
+
+
+def _choices(kind: Any) -> tuple[str, ...]:
+    """Return the words that a `Literal` type, or a list of one, allows."""
+    if get_origin(kind) is Literal:
+        return get_args(kind)
+    return _choices(get_args(kind)[0]) if get_origin(kind) in (tuple, list) else ()
+
+
+def _chosen(value: Any, choices: tuple[str, ...]) -> Any:
+    """Replace a string, or each one in a list, with the choice that differs from it only in case or blanks."""
+    if isinstance(value, list) and choices:
+        return [_chosen(item, choices) for item in value]
+    if isinstance(value, str):
+        return next((choice for choice in choices if choice.lower() == value.strip().lower()), value)
+    return value
 
 
 def _showable(value: Any) -> bool:
@@ -89,5 +110,5 @@ def _showable(value: Any) -> bool:
 def suggest(word: str, known: Iterable[str]) -> str:
     """Return an error suffix that suggests the closest known word, or lists them all if none is close."""
     known = tuple(known)
-    near = difflib.get_close_matches(word, known, n=1, cutoff=0.6)
+    near = difflib.get_close_matches(word, known, n=1, cutoff=0.6) or [k for k in known if k == word.lower()]
     return f'; did you mean "{near[0]}"?' if near else f" (available: {' '.join(known)})"

@@ -70,9 +70,9 @@ def _from_text(default: object, text: str) -> Any:
 
 def _read_bool(text: str) -> bool:
     words = {"true": True, "yes": True, "1": True, "false": False, "no": False, "0": False}
-    if text.lower() not in words:
+    if text.strip().lower() not in words:
         raise ValueError(f"{text!r} is neither true nor false")
-    return words[text.lower()]
+    return words[text.strip().lower()]
 
 
 def _read_int(text: str) -> int:

@@ -5,6 +5,7 @@ A spawn request names a profile, never a command. Validation errors are reported
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Sequence
 from pathlib import Path
@@ -13,6 +14,7 @@ from typing import Annotated, Any, Literal
 import msgspec
 
 from fleettrio.config.decoding import decode_section
+from fleettrio.config.tilde import expand_command, expand_variable
 from fleettrio.wire.gids import is_name
 
 __all__ = ("PROFILES", "Profile", "read_profiles")
@@ -31,14 +33,14 @@ class Profile(msgspec.Struct, frozen=True, kw_only=True):
     name: str = ""
     """The name that spawn requests use: up to 32 lower-case letters, digits and hyphens. Required."""
     command: tuple[str, ...] = ()
-    """The program and its arguments, run without a shell. Required."""
+    """The program and its arguments, run without a shell. A leading `~` is expanded in each. Required."""
     cwd: str = ""
     """The working directory for requests that specify none. Defaults to the first of `roots`."""
     roots: tuple[str, ...] = ()
     """A requested working directory must be under one of these folders. Defaults to `cwd`; set at least one of the
     two."""
     env: dict[str, str] = {}
-    """Additional environment variables. Their names must not begin with `FLEETTRIO_`."""
+    """Additional environment variables. A leading `~` is expanded. Their names must not begin with `FLEETTRIO_`."""
     runtime: Literal["tmux", "process", "herdr"] = "tmux"
     """Where the agent runs. `tmux`: in a tmux pane. `process`: the command runs once per message, with the text on its
     standard input. `herdr`: in a workspace of the local herdr server, which must know the command by name."""
@@ -147,7 +149,7 @@ def _folder_errors(profile: Profile) -> list[str]:
         errors += [
             f"{key}: {folder!r} is a relative path; it must be absolute"
             for folder in folders
-            if not Path(folder).expanduser().is_absolute()
+            if not os.path.isabs(os.path.expanduser(folder))
         ]
     if not errors and profile.cwd and profile.roots and not _is_under_any(profile.cwd, profile.roots):
         errors.append(f"cwd: {profile.cwd} is outside the profile's roots ({' '.join(profile.roots)})")
@@ -177,6 +179,14 @@ def _ready_errors(profile: Profile) -> list[str]:
 
 
 def _expanded(profile: Profile) -> Profile:
-    cwd = str(Path(profile.cwd).expanduser()) if profile.cwd else ""
-    roots = tuple(str(Path(root).expanduser()) for root in profile.roots) or ((cwd,) if cwd else ())
-    return msgspec.structs.replace(profile, cwd=cwd or (roots[0] if roots else ""), roots=roots)
+    cwd = str(Path(os.path.expanduser(profile.cwd))) if profile.cwd else ""
+    roots = tuple(str(Path(os.path.expanduser(root))) for root in profile.roots) or ((cwd,) if cwd else ())
+    argv, wrapper = expand_command(profile.argv), len(profile.sandbox)
+    return msgspec.structs.replace(
+        profile,
+        cwd=cwd or (roots[0] if roots else ""),
+        roots=roots,
+        sandbox=argv[:wrapper],
+        command=argv[wrapper:],
+        env={name: expand_variable(name, value) for name, value in profile.env.items()},
+    )

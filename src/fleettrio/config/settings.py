@@ -9,7 +9,6 @@ from __future__ import annotations
 import os
 import re
 import socket
-import tomllib
 from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Literal, TypeVar
@@ -23,9 +22,11 @@ from fleettrio.config.env import apply_overrides
 from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.config.profiles import PROFILES, Profile, read_profiles
 from fleettrio.config.regions import RegionsSection, read_regions
+from fleettrio.config.tilde import expand_command, path_problems
 from fleettrio.config.uris import standard_uri
 from fleettrio.errors import ConfigError
 from fleettrio.ids import HostId
+from fleettrio.usertext import UnreadableText, decode_text, parse_toml
 from fleettrio.wire.gids import NAME_RULE, RESERVED_NAMES, is_name
 
 if TYPE_CHECKING:
@@ -67,7 +68,7 @@ class NotifySection(msgspec.Struct, frozen=True):
     command: tuple[str, ...] = ()
     """A program and its arguments, run without a shell for each notification.
 
-    `{text}`, `{what}` and `{host}` are substituted in the arguments.
+    `{text}`, `{what}` and `{host}` are substituted in the arguments, and a leading `~` is expanded.
     """
     bell: bool = False
     """Ring the bell of the terminal in which the operator last ran a command."""
@@ -86,6 +87,8 @@ def notify_problems(notify: NotifySection) -> list[str]:
     problems = []
     if notify.command and not notify.command[0].strip():
         problems.append("notify.command: the first item must name a program")
+    if any("\0" in word for word in notify.command):
+        problems.append("notify.command: contains a NUL byte")
     if not notify.url:
         return problems
     try:
@@ -215,6 +218,11 @@ class Config(msgspec.Struct, frozen=True):
     def is_standalone(self) -> bool:
         return not self.broker_section.uris
 
+    @property
+    def broker_sections(self) -> dict[str, BrokerSection]:
+        """Every section that can hold a broker login, by its key."""
+        return _by_key(self.broker_section, self.coordinator, self.regions)
+
     def broker(self) -> BrokerSettings | None:
         """Return the broker's connection settings, or None if the daemon is standalone."""
         return self.broker_section.settings()
@@ -222,6 +230,11 @@ class Config(msgspec.Struct, frozen=True):
     def coordinator_broker(self) -> BrokerSettings | None:
         """Return the coordinator's connection settings, or None if there is no coordinator."""
         return self.coordinator.settings()
+
+
+def _by_key(broker: BrokerSection, coordinator: BrokerSection, regions: RegionsSection) -> dict[str, BrokerSection]:
+    links = {f"regions.link[{index}]": link for index, link in enumerate(regions.link)}
+    return {"broker": broker, "coordinator": coordinator, **links}
 
 
 def default_host_id(name: str | None = None) -> HostId:
@@ -260,6 +273,12 @@ def load_config(env: Mapping[str, str] | None = None, paths: Paths | None = None
     problems.extend(notify_problems(notify))
     regions = read_regions(tables.get("regions"), broker, problems)
     profiles = read_profiles(entries, paths.harness_dir, problems)
+    files = {
+        f"{name}.{key}": getattr(section, key)
+        for name, section in _by_key(broker, coordinator, regions).items()
+        for key in ("password_file", "ca_file")
+    }
+    problems.extend(path_problems({**files, "bridge.root": bridge.root, "log.file": log.file}))
     if problems:
         raise ConfigError(
             problems, hint=f"edit {paths.config_file} or the variable named, then run `fleettrio config check`"
@@ -276,7 +295,7 @@ def load_config(env: Mapping[str, str] | None = None, paths: Paths | None = None
         limits=limits,
         timers=timers,
         clients=clients,
-        notify=notify,
+        notify=msgspec.structs.replace(notify, command=expand_command(notify.command)),
         log=log,
         profiles=profiles,
     )
@@ -291,13 +310,13 @@ def written_settings(file: Path) -> dict[str, Any] | None:
 
 def _read_document(file: Path, problems: list[str]) -> dict[str, Any]:
     try:
-        return tomllib.loads(file.read_text(encoding="utf-8"))
+        return parse_toml(decode_text(file.read_bytes()))
     except FileNotFoundError:
         pass
     except OSError as error:
         problems.append(f"{file}: cannot be read ({error.strerror})")
-    except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
-        problems.append(f"{file}: is not valid TOML: {error}")
+    except UnreadableText as error:
+        problems.append(f"{file}: {error}")
     return {}
 
 

@@ -16,6 +16,7 @@ from fleettrio.config.paths import Paths
 from fleettrio.errors import ConfigError
 from fleettrio.identity.private_files import FLEET_FILE_LIMIT, make_private_folder, read_private, write_private
 from fleettrio.ids import FleetId, HostId
+from fleettrio.usertext import decode_text
 from fleettrio.wire.fleet import Fleet, HostKey
 from fleettrio.wire.gids import solo_fleet_id
 
@@ -165,9 +166,9 @@ def _to_json(value: msgspec.Struct) -> bytes:
 def _from_json(data: bytes, kind: type[_File], file: Path, *, hex_fields: tuple[str, ...]) -> _File:
     """Decode a key file. The error for a damaged file never quotes its contents."""
     try:
-        value = msgspec.json.decode(data, type=kind)
+        value = msgspec.json.decode(decode_text(data), type=kind)
         if all(len(bytes.fromhex(getattr(value, name))) == 32 for name in hex_fields):
             return value
-    except ValueError:  # msgspec's errors and bad hex digits alike
+    except ValueError:  # bad text, bad JSON and bad hex digits alike
         pass
     raise ConfigError([f"{file} is damaged: it is not a valid key file"], hint="restore it from a backup")

@@ -22,11 +22,13 @@ from typing import Annotated, Literal
 
 import msgspec
 
+from fleettrio.config.decoding import decode_section
 from fleettrio.config.paths import resolve_paths
 from fleettrio.errors import ConfigError
 from fleettrio.panes.foreground import unwrapped
 from fleettrio.panes.terminal import EnterForm, Screen
 from fleettrio.transports.base import AgentState, NotReady
+from fleettrio.usertext import UnreadableText, decode_text, parse_toml
 
 __all__ = (
     "Harness",
@@ -49,11 +51,11 @@ _BORDER_ONLY = re.compile(r"[\s\u2500-\u259f]+")
 _Seconds = Annotated[float, msgspec.Meta(gt=0, le=120)]
 
 
-class _File(msgspec.Struct, forbid_unknown_fields=True, frozen=True, kw_only=True):
-    """The schema of a harness file."""
+class _File(msgspec.Struct, frozen=True, kw_only=True):
+    """The schema of a harness file. `about` and `composer` are required."""
 
-    about: str
-    composer: str
+    about: str = ""
+    composer: str = ""
     programs: list[str] = []
     stream: Literal["lines", "stream-json"] = "lines"
     bracketed_paste: bool = False
@@ -193,9 +195,13 @@ def harness_of(words: Iterable[str]) -> str:
 def parse_harness(name: str, data: bytes) -> Harness:
     """Parse a harness description from TOML. Raises `ConfigError` naming the invalid key and the problem."""
     try:
-        file = msgspec.toml.decode(data, type=_File)
-    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        table = parse_toml(decode_text(data))
+    except UnreadableText as error:
         raise ConfigError([f"harness {name}: {error}"]) from error
+    problems = [f"{key}: missing" for key in ("about", "composer") if key not in table]
+    file = decode_section(_File, "", table, problems)
+    if problems:
+        raise ConfigError([f"harness {name}: {problem}" for problem in problems])
     composer = _compile(name, "composer", [file.composer])
     if composer is None or "draft" not in composer.groupindex:
         raise ConfigError([f"harness {name}: the composer pattern must contain a group (?P<draft>…)"])

@@ -142,6 +142,37 @@ def test_pasted_public_lines(home):
         assert near("trust", "add", "--replace", text).code == 3
 
 
+def test_public_line_within_other_text(home):
+    near, far = pair(home)
+    for text in (f"My key: {far.line}\nBest, Ed", f"**{far.line}**.", "\xad".join(far.line)):
+        assert parse_public_line(text).line == far.line
+    assert "incomplete" in near("trust", "add", far.line[:60]).err
+    for encoding in ("utf-16", "cp1252"):
+        assert near("trust", "add", stdin=f"Grüße\r\n{far.line}\r\n".encode(encoding)).code == 0
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_files_as_windows_editors_save_them(home, encoding):
+    near, far = pair(home)
+    before = near.json("trust", "list")
+    for file in (near.root.settings_file, near.root.host_id_file, near.root.trusted / "far"):
+        blank = "" if file == near.root.settings_file else "\u200b"
+        file.write_text(file.read_text().replace("\n", f"{blank}\r\n"), encoding)
+    assert near.json("trust", "list") == before
+    near.json("trust", "add", far.line, "--wire", "1")
+    assert near.bridge.peer("far").wire == 1
+
+
+def test_settings_are_written_through_a_symlink_but_keys_are_not(home):
+    near, far = pair(home)
+    settings, key = near.root.settings_file, near.root.trusted / "far"
+    settings.symlink_to(settings.rename(home / "dotfile"))
+    near.json("trust", "add", far.line, "--wire", "1")
+    assert (settings.is_symlink(), near.bridge.peer("far").wire) == (True, 1)
+    key.symlink_to(key.rename(home / "key"))
+    assert (near("trust", "add", "--replace", far.line).code, key.is_symlink()) == (3, True)
+
+
 def test_no_command_prints_a_secret(home):
     near, _ = pair(home, "--rendezvous", "https://relay.example/hunter2")
     record = near.root.identity_file.read_text()
@@ -171,6 +202,8 @@ def test_url_policy():
         "http://relay.example",
         "http://127.0.0.1.example",
         "http://localhost@relay.example",
+        "https://me:12/secret@relay.example/x",
+        "https://me:/secret@localhost",
         "relay.example",
         "ftp://a",
         "https://",

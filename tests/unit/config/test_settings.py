@@ -272,7 +272,7 @@ def test_coordinator_errors_name_the_key(home: Path, text: str, key: str) -> Non
     assert problem.startswith(key)
 
 
-@pytest.mark.parametrize("text", ["[host", "host = 3", b"\xff\xfe".decode("latin-1")])
+@pytest.mark.parametrize("text", ["[host", "host = 3", "\xff\xfe[", "# Gr\xf6\xdfe"])
 def test_malformed_file_yields_one_error(home: Path, text: str) -> None:
     home.joinpath("fleettrio.toml").write_bytes(text.encode("latin-1"))
     assert len(problems(home)) == 1

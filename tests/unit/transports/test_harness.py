@@ -144,6 +144,9 @@ def test_unknown_harness_error_lists_the_available_ones() -> None:
         ("about = 'x'\ncomposer = '(?P<draft>x)'\nbusy = ['[']", "busy.*unterminated character set"),
         ("about = 'x'\ncomposer = '(?P<draft>x)'\nsettle_s = -1.0", "settle_s"),
         ("about = 'x'\ncomposer = '(?P<draft>x)'\nenter = 'Return'", "enter"),
+        ("about = 'x'\ncomposer = '(?P<draft>x)'\nstream = 'json'", "lines, stream-json"),
+        ("composer = '(?P<draft>x)'", "about"),
+        ("about =\xc2\xa0'x'", r"U\+00A0"),
         ("composer = ", "harness mine"),
         ("\xff", "harness mine"),
     ],
@@ -151,3 +154,10 @@ def test_unknown_harness_error_lists_the_available_ones() -> None:
 def test_invalid_harness_file_error_names_the_problem(text: str, expected: str) -> None:
     with pytest.raises(ConfigError, match=expected):
         parse_harness("mine", text.encode("latin-1"))
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_harness_file_as_windows_editors_save_it(encoding: str) -> None:
+    text = "about = 'x'\r\ncomposer = '❯ (?P<draft>.*)'\r\nenter = 'c-M'\r\n"
+    harness = parse_harness("mine", text.encode(encoding))
+    assert (harness.composer.search("❯ hi")["draft"], harness.enter) == ("hi", "C-m")

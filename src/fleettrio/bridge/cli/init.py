@@ -11,10 +11,10 @@ from fleettrio.amq.root import FLEET_HANDLE, Root
 from fleettrio.bridge.apply import make_mailbox
 from fleettrio.bridge.bot import write_wrapper
 from fleettrio.bridge.cli.common import RESTART, examples, name_list, one_name, root_option
-from fleettrio.bridge.editing import edit_toml, extend
 from fleettrio.bridge.keys import PublicKey, create_identity, read_host_id, read_identity
 from fleettrio.bridge.membership import daemon_host, is_daemon_root, route_hosts, set_daemon_root
 from fleettrio.bridge.settings import load_settings, url_problem
+from fleettrio.cli.admin.editing import edit_toml, extend
 from fleettrio.cli.common.group import Group
 from fleettrio.cli.common.options import json_option
 from fleettrio.cli.common.output import note, print_json
@@ -65,6 +65,7 @@ def init(
     """
     if rendezvous and (problem := url_problem(rendezvous)):
         raise click.BadParameter(problem, param_hint="--rendezvous")
+    ca_file = ca_file and os.path.expanduser(ca_file)
     if ca_file and not os.path.isfile(ca_file):
         raise click.BadParameter(f"{ca_file} is not a file", param_hint="--ca-file")
     config = load_config()

@@ -11,6 +11,7 @@ import click
 from fleettrio.bridge.cli.service import until_stopped
 from fleettrio.cli.common.output import note
 from fleettrio.config.addresses import is_loopback
+from fleettrio.usertext import strip_invisible
 
 __all__ = ("rendezvous",)
 
@@ -28,6 +29,7 @@ def _parse_address(_ctx: click.Context, _param: click.Parameter, value: str) -> 
 def _parse_prefix(_ctx: click.Context, _param: click.Parameter, value: str | None) -> str:
     """Refuse an empty prefix, which usually means that a script failed to read the secret."""
     prefix = os.environ.get(_PREFIX_VARIABLE) if value is None else value
+    prefix = prefix and strip_invisible(prefix)  # `$(cat FILE)` keeps a carriage return and a byte order mark
     if prefix is not None and not re.fullmatch(r"/?[\w-]{1,200}/?", prefix, re.ASCII):
         message = "use 1 to 200 letters, digits, - or _, such as the output of `openssl rand -hex 16`"
         raise click.BadParameter(message, param_hint=_PREFIX_VARIABLE if value is None else None)

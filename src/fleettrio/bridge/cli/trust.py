@@ -11,10 +11,10 @@ import msgspec
 from fleettrio.amq.names import is_name
 from fleettrio.amq.root import FLEET_HANDLE, Root
 from fleettrio.bridge.cli.common import RESTART, examples, name_list, one_name, root_option
-from fleettrio.bridge.editing import edit_toml, extend, subtable
 from fleettrio.bridge.keys import PublicKey, parse_public_line, read_host_id, read_trusted, write_trusted
 from fleettrio.bridge.membership import daemon_host, is_daemon_root, route_hosts
 from fleettrio.bridge.settings import Bridge, Peer, open_bridge
+from fleettrio.cli.admin.editing import edit_toml, extend, subtable
 from fleettrio.cli.common.group import Group
 from fleettrio.cli.common.options import json_option
 from fleettrio.cli.common.output import echo, note, print_json
@@ -22,6 +22,8 @@ from fleettrio.config.settings import load_config
 from fleettrio.errors import ConfigError
 from fleettrio.files import list_names, locked, sync_folder
 from fleettrio.identity.host import load_fleet
+from fleettrio.identity.private_files import READ_LIMIT
+from fleettrio.usertext import UnreadableText, decode_text
 
 __all__ = ("PeerView", "trust", "view_peers")
 
@@ -103,9 +105,7 @@ def add(
     if not line and sys.stdin.isatty():
         raise click.UsageError("missing LINE; `fleettrio-bridge identity public` prints it on the other host")
     bridge = open_bridge(root)
-    key = parse_public_line(
-        sys.stdin.buffer.read(4096).decode(errors="replace") if line in ((), ("-",)) else " ".join(line)
-    )
+    key = parse_public_line(_read_input() if line in ((), ("-",)) else " ".join(line))
     if key.host == bridge.host:
         raise ConfigError([f"{key.host} is this host"], hint="pass the line that the other host printed")
     with locked(root.bridge):
@@ -161,6 +161,14 @@ def remove(host: str, root: Root, as_json: bool) -> None:
         elif not (had_key or restart):
             raise ConfigError([f"{host} is not a trusted host"], hint="fleettrio-bridge trust list")
     _report(_Changed(host, False, restart), f"removed {host}", as_json)
+
+
+def _read_input() -> str:
+    data = sys.stdin.buffer.read(READ_LIMIT)
+    try:
+        return decode_text(data)
+    except UnreadableText:  # the line itself is ASCII
+        return data.decode("latin-1")
 
 
 def _check_replacement(root: Root, key: PublicKey, replace: bool) -> None:

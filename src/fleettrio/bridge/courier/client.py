@@ -21,6 +21,7 @@ from fleettrio.bridge.envelope import Envelope, encode
 from fleettrio.bridge.receipts import Receipt
 from fleettrio.bridge.rendezvous import protocol
 from fleettrio.config.addresses import is_loopback
+from fleettrio.config.uris import standard_uri
 from fleettrio.errors import ConfigError, FleetTrioError
 
 __all__ = ("Client", "RendezvousError")
@@ -209,7 +210,7 @@ def _proxy_for(url: httpx2.URL) -> httpx2.Proxy | None:
     if not address or is_loopback(url.host) or urllib.request.proxy_bypass(url.netloc.decode()):
         return None
     with contextlib.suppress(httpx2.InvalidURL, ValueError):
-        proxy = httpx2.Proxy(address if "://" in address else f"http://{address}")
+        proxy = httpx2.Proxy(standard_uri(address if "://" in address else f"http://{address}"))
         if proxy.url.scheme in ("http", "https") and proxy.url.host.encode("idna"):
             return proxy
     raise ConfigError(["the proxy is not an http or https URL"], hint="set HTTPS_PROXY to http://HOST:PORT")

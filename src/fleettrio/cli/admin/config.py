@@ -3,21 +3,23 @@
 from __future__ import annotations
 
 import os
+from pathlib import Path
 from typing import Any
-from urllib.parse import unquote, urlsplit
+from urllib.parse import urlsplit
 
 import click
 import msgspec
 
 from fleettrio.cli.common.group import Group
 from fleettrio.cli.common.options import json_option
+from fleettrio.config.broker import BrokerSettings
 from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.config.profiles import Profile
 from fleettrio.config.settings import Config, load_config
-from fleettrio.config.uris import parse_uri
+from fleettrio.config.uris import AMBIGUITY, ENCODING_FIX, parse_uri
 from fleettrio.errors import ConfigError
 from fleettrio.identity.keys import read_host_key
-from fleettrio.identity.private_files import write_private
+from fleettrio.identity.private_files import make_private_folder, write_private
 
 __all__ = ("add_broker", "broker_config_problems", "config")
 
@@ -97,15 +99,18 @@ def check() -> None:
 
     Lists every problem and exits with 3 if there are any.
     """
-    from fleettrio.api.admin.config_checks import relay_trust_problems
+    from fleettrio.api.admin.config_checks import file_problems, relay_trust_problems, setting_warnings
     from fleettrio.identity.host import load_fleet
 
     checked = load_config(os.environ)
-    problems = broker_config_problems(checked)
-    if checked.regions.name:
+    for warning in setting_warnings(checked):
+        click.echo(f"warning: {warning}", err=True)
+    unusable = file_problems(checked)
+    problems = [*broker_config_problems(checked), *unusable]
+    if checked.regions.name and not unusable:
         problems += relay_trust_problems(checked.regions, _host_id(checked), load_fleet(checked.paths))
     if problems:
-        raise ConfigError(problems, hint=f"edit {checked.paths.config_file}")
+        raise ConfigError(problems, hint=f"the settings are in {checked.paths.config_file}")
     file = checked.paths.config_file
     click.echo(f"ok: {file}" if file.exists() else f"ok: {file} not found; using the defaults")
 
@@ -141,47 +146,37 @@ def path(which: str | None, as_json: bool) -> None:
 def broker_config_problems(config_: Config) -> list[str]:
     """List the connection settings that the daemon would reject, for every configured broker."""
     # Imported lazily because it loads Trio, which the other commands in this module do not need.
-    from fleettrio.api.admin.config_checks import connection_problems, link_problems
+    from fleettrio.api.admin.config_checks import connection_problems
 
-    return [
-        *connection_problems(config_.broker_section, "broker"),
-        *connection_problems(config_.coordinator, "coordinator"),
-        *link_problems(config_.regions),
-    ]
+    return [line for name, section in config_.broker_sections.items() for line in connection_problems(section, name)]
 
 
-def add_broker(paths: Paths, uri: str) -> None:
-    """Write a `[broker]` section for `uri`, moving any password to a private file in the key directory.
+def add_broker(paths: Paths, text: str) -> None:
+    """Write a `[broker]` section for the URI `text`, moving any password to a private file in the key directory.
 
     Raise `ConfigError`, without changing anything, if a broker is already configured or the URI is invalid.
     """
-    before = load_config(os.environ)
-    if not before.is_standalone:
+    from fleettrio.broker.login import uri_problems
+    from fleettrio.cli.admin.editing import edit_toml
+
+    if not load_config(os.environ).is_standalone:
         raise ConfigError(["a broker is already configured"], hint=f"edit [broker] in {paths.config_file}")
-    try:
-        parts = urlsplit(uri)
-        netloc = f"{parts.hostname}:{parts.port}" if parts.port else str(parts.hostname)
-    except ValueError:
-        raise ConfigError(["--broker: invalid URI"], hint="example: amqps://user@broker.example:5671/fleet") from None
-    if parts.scheme not in ("amqp", "amqps") or not parts.hostname:
-        raise ConfigError(["--broker: must be amqps://HOST:PORT/VHOST"])
-    if ":" in (parts.hostname or ""):
-        netloc = f"[{parts.hostname}]" + (f":{parts.port}" if parts.port else "")
-    bare = parts._replace(netloc=netloc).geturl()
-    section = msgspec.structs.replace(before.broker_section, uris=(bare,))
-    problems = broker_config_problems(msgspec.structs.replace(before, broker_section=section))
-    if problems:
+    if problems := uri_problems(BrokerSettings(uris=(text,))):
         raise ConfigError([problem.replace("broker.uris[0]", "--broker") for problem in problems])
-    lines = ["[broker]", f"uris = [{_toml(bare)}]"]
-    if parts.username:
-        lines.append(f"user = {_toml(unquote(parts.username))}")
-    if parts.password:
-        secret = paths.keys_dir / "broker.password"
-        write_private(secret, unquote(parts.password).encode() + b"\n", replace=True)
-        lines.append(f"password_file = {_toml(str(secret))}")
-    text = paths.config_file.read_text(encoding="utf-8") if paths.config_file.exists() else ""
-    text = f"{text.rstrip()}\n\n" if text.strip() else ""
-    write_private(paths.config_file, (text + "\n".join(lines) + "\n").encode(), replace=True)
+    uri = parse_uri(text)
+    if uri.is_ambiguous:
+        raise ConfigError([f"--broker: {AMBIGUITY}"], hint=ENCODING_FIX)
+    secret = paths.keys_dir / "broker.password"
+    section: dict[str, Any] = {"uris": [uri.without_login]}
+    if uri.user or uri.password:
+        section["user"] = uri.user or "guest"
+    if uri.password:
+        section["password_file"] = str(secret)
+    make_private_folder(paths.config_dir)
+    with edit_toml(paths.config_file) as document:
+        document["broker"] = section
+    if uri.password:
+        write_private(Path(os.path.realpath(secret)), f"{uri.password}\n".encode(), replace=True)
 
 
 def _host_id(config_: Config) -> str:
@@ -233,6 +228,8 @@ def _without_values(profile: Profile) -> dict[str, Any]:
 def _without_path(url: str) -> str:
     """Redact the path of a notification URL, which often contains its secret."""
     parts = urlsplit(url)
+    if "@" in parts.path + parts.query + parts.fragment:  # the host could be the start of a login
+        return f"{parts.scheme}://…"
     return f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}/…" if url else ""
 
 

@@ -152,6 +152,13 @@ def test_proxy_is_skipped_for_no_proxy_and_loopback(monkeypatch, host, is_proxie
     assert (_proxy_for(httpx2.URL(f"https://{host}:8750")) is not None) == is_proxied
 
 
+@pytest.mark.parametrize("password", ["12/ab", "a#b", "a?b", "a@b"])
+def test_proxy_password_ends_at_the_last_at_sign(monkeypatch, password):
+    monkeypatch.setenv("HTTPS_PROXY", f"http://user:{password}@proxy.example:3128")
+    proxy = _proxy_for(httpx2.URL("https://relay.example"))
+    assert (proxy.url.host, proxy.auth) == ("proxy.example", ("user", password))
+
+
 @pytest.mark.parametrize(
     ("host", "ca_file", "proxy"),
     [("a..example", "", ""), ("a.example", __file__, ""), ("a.example", "", f"socks5://user:{SECRET}@proxy.example")],

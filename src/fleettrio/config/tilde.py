@@ -1,0 +1,46 @@
+"""Expand `~` in configured paths, commands and environment variables, which no shell reads."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterator, Mapping, Sequence
+
+__all__ = ("expand_command", "expand_variable", "path_problems")
+
+_HOME = re.compile(r"~([\w.-]*/|\Z)")
+_ASSIGNMENT = re.compile(r"[\w-]+=")
+_SHELLS = frozenset({"sh", "bash", "dash", "ksh", "zsh", "fish"})
+
+
+def expand_command(words: Sequence[str]) -> tuple[str, ...]:
+    """Expand `~` at the start of each word, and of the value in `--option=value`.
+
+    A script after `sh -c` and the arguments of `ssh` are left to those programs, which may use another home folder.
+    """
+    expanded: list[str] = []
+    programs: set[str] = set()
+    for previous, word in zip(("", *words), words, strict=False):
+        is_script = programs & _SHELLS and re.fullmatch(r"-[a-z]*c", previous)
+        start = found.end() if (found := _ASSIGNMENT.match(word)) else 0
+        expanded.append(word if is_script or "ssh" in programs else word[:start] + _expand(word[start:]))
+        programs.add(os.path.basename(word))
+    return tuple(expanded)
+
+
+def expand_variable(name: str, value: str) -> str:
+    """Expand `~` at the start of a value, or of each entry in a search path such as `PATH`."""
+    return ":".join(map(_expand, value.split(":"))) if name.endswith(("PATH", "_DIRS")) else _expand(value)
+
+
+def path_problems(paths: Mapping[str, str]) -> Iterator[str]:
+    """Yield an error for each key whose value cannot be expanded to a path."""
+    for key, path in paths.items():
+        if "\0" in path:
+            yield f"{key}: contains a NUL byte"
+        elif os.path.expanduser(path).startswith("~"):
+            yield f"{key}: {path.partition('/')[0]!r} is not a user's home folder; write ~/ for your own"
+
+
+def _expand(word: str) -> str:
+    return os.path.expanduser(word) if _HOME.match(word) else word
