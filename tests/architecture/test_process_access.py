@@ -14,7 +14,7 @@ ALLOWED = {
     "bench/many_agents.py": "peak memory, which psutil does not report",
     "testing/broker_process.py": "the test broker's child processes",
 }
-NOT_ABOUT_PROCESSES = {"/proc/cpuinfo", "/proc/self/mounts"}
+NOT_ABOUT_PROCESSES = {"/proc/cpuinfo", "/proc/self/fd", "/proc/self/mounts"}
 
 
 def unportable(tree):

@@ -88,9 +88,7 @@ def test_terminal_opened_after_the_first_lookup_is_found():
 
 @on_each_system
 def test_client_environment_is_that_of_the_foreground_job():
-    job = (
-        "extra = subprocess.Popen(['/opt/codex', '600'], 0, '/bin/sleep', process_group=0, env={'PATH': '/x'}).pid"
-    )
+    job = "extra = subprocess.Popen(['/opt/codex', '600'], 0, '/bin/sleep', process_group=0, env={'PATH': '/x'}).pid"
     with terminal() as tty, running(OWN_TERMINAL, job, "os.tcsetpgrp(0, extra)", stdin=tty) as shell:
         wait_until("the job has its environment", lambda: processes.environment_of(shell.extra))
         assert processes.status_of(shell.pid).foreground_group == shell.extra

@@ -3,20 +3,25 @@
 from __future__ import annotations
 
 import json
+import os
 import shlex
 import sys
 from pathlib import Path
 
 import pytest
 
+from fleettrio.api.agents.names import Location
+from fleettrio.api.agents.panes import check_free
 from fleettrio.api.auth.callers import Process
 from fleettrio.api.server.listener import CallError
+from fleettrio.core.model.rows import Entity
 from fleettrio.panes.processes import process_of
 from fleettrio.testing.agents.room import SOURCE, StandIn, TmuxRoom, until
 from fleettrio.testing.herdr_server import HerdrServer
+from tests.support.macos import each_system, macos
 from tests.unit.api.agents.test_attach import HARNESS, OPERATOR, ApiFactory, attach_api, in_pane, room
 
-__all__ = ("attach_api", "room")  # the fixtures
+__all__ = ("attach_api", "each_system", "macos", "room")  # the fixtures
 
 
 def claude(room: TmuxRoom, name: str = "claude") -> str:
@@ -36,6 +41,7 @@ async def pane_with(room: TmuxRoom, name: str = "claude") -> str:
     return pane
 
 
+@pytest.mark.usefixtures("each_system")
 async def test_running_harness_is_detected_and_its_processes_are_identified(
     attach_api: ApiFactory, room: TmuxRoom
 ) -> None:
@@ -52,6 +58,7 @@ async def test_running_harness_is_detected_and_its_processes_are_identified(
         assert api.identify(OPERATOR).is_operator
 
 
+@pytest.mark.usefixtures("each_system")
 async def test_session_id_is_read_from_claudes_status_file(attach_api: ApiFactory, room: TmuxRoom) -> None:
     pane = await pane_with(room)
     pid = int(room.fact(pane, "pane_pid"))
@@ -69,6 +76,7 @@ async def test_session_id_is_read_from_claudes_status_file(attach_api: ApiFactor
             assert "session" not in (await api.attach(OPERATOR, name="x", pane=f"{room.socket}:{pane}")).found
 
 
+@pytest.mark.usefixtures("each_system")
 async def test_agent_started_from_a_shell_is_tracked_by_its_own_process(attach_api: ApiFactory, room: TmuxRoom) -> None:
     pane = room.run(["env", "PS1=$ ", "bash", "--norc", "--noprofile", "-i"])
     await until("its prompt", lambda: "$" in room.screen(pane))
@@ -84,6 +92,14 @@ async def test_agent_started_from_a_shell_is_tracked_by_its_own_process(attach_a
         running = process_of(log.pid)
         assert running is not None
         assert (entity.program, entity.started) == (running.pid, running.started)
+
+
+def test_pane_stays_occupied_by_an_agent_stored_without_a_start_time(macos) -> None:
+    program = process_of(os.getpid())
+    stored = Entity(gid="g", name="x", salt=b"", transport="tmux", target="%1", program=program.pid, status="idle")
+    with pytest.raises(CallError) as refused:
+        check_free(Location("tmux", "%1", program=program), "y", [stored])
+    assert refused.value.reason == "place-held"
 
 
 async def test_attach_reports_the_agents_state_and_draft(attach_api: ApiFactory, room: TmuxRoom) -> None:
