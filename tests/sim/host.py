@@ -150,6 +150,8 @@ class Host:
             sent=contents.sent,
             peers=contents.peers,
             remote_entities=contents.peer_entities,
+            claims=contents.claims,
+            jobs=contents.jobs,
             seq=contents.next_seq - 1,
         )
         return settings, restored

@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from fleettrio.core import coordinator
+from fleettrio.core.control.cancels import Cancels
 from fleettrio.core.coordinator import CoordinatorReceiptQueue
 from fleettrio.core.fleet.peers import PeerTracker
 from fleettrio.core.fleet.roster import Roster
@@ -203,6 +204,15 @@ def _accept_lower_epoch(apply_heartbeat: Any) -> Any:
     return broken
 
 
+def _cancel_once(resend: Any) -> Any:
+    def broken(self: Cancels, host: Any, now: Any) -> Any:
+        actions = resend(self, host, now)
+        self._unacknowledged.clear()
+        return actions
+
+    return broken
+
+
 MUTANTS = (
     Mutant("ack before commit", ((Executor, "_perform", _ack_first),)),
     Mutant("injecting after the first byte", ((PushDelivery, "reserved", _inject_unrecorded),)),
@@ -232,6 +242,7 @@ MUTANTS = (
     Mutant("drain without confirmation", ((PullDelivery, "pull", _drain_immediately),)),
     Mutant("replay refused instead of acked", ((Verifier, "judge", _refuse_replays),)),
     Mutant("crash closed as failed", ((Ledger, "finish", _fail_after_crash),)),
+    Mutant("cancel not resent", ((Cancels, "resend", _cancel_once),)),
 )
 
 

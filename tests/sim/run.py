@@ -18,6 +18,7 @@ from fleettrio.core.model.topology import lead_key
 from fleettrio.ids import HostId
 from tests.sim.asker import Asker
 from tests.sim.checker import find_violations
+from tests.sim.claimant import Claimant
 from tests.sim.fault_plan import schedule_host_faults
 from tests.sim.forger import ROGUE_HOST, Forger, Inbox
 from tests.sim.host import Host
@@ -61,7 +62,7 @@ def run_world(world: World, simulate: Callable[[World], Awaitable[list[str] | No
     return Run(world.seed, violations, dict(world.faults.fault_counts), world.events, world.history.digest)
 
 
-async def _simulate(world: World) -> None:
+async def _simulate(world: World) -> list[str]:
     rng = world.rng
     names = NAMES[: rng.choice((2, 2, 3))]
     fleet = fleet_of((*names, ROGUE_HOST))
@@ -83,6 +84,8 @@ async def _simulate(world: World) -> None:
         world.after(rng.uniform(0.0, BUSY_S), world.ask_question)
     for _ in range(world.leads_rng.randint(2, 8) if world.has_leads else 0):
         world.after(world.leads_rng.uniform(0.0, BUSY_S), sender.coordinate)
+    claimant = Claimant(world, hosts)
+    claimant.schedule(BUSY_S)
     schedule_host_faults(world, hosts, 0.0, BUSY_S)
     await world.run_until(DISCOVERY_S + BUSY_S)
     await heal(world, hosts)
@@ -93,7 +96,9 @@ async def _simulate(world: World) -> None:
             await _clear_clone_error(host)
         await world.pass_time(HEALING_S)
     world.history.settled_at = world.now
+    violations = claimant.violations()
     await skip_past_expiry(world, hosts)
+    return violations
 
 
 def start_workload(world: World, hosts: list[Host]) -> Sender:

@@ -18,6 +18,7 @@ from fleettrio.core.asks.asker import Asker, PendingAsks
 from fleettrio.core.asks.long_poll import LongPolls
 from fleettrio.core.asks.responder import Responder
 from fleettrio.core.bridge import Bridge
+from fleettrio.core.control.cancels import CANCEL, Cancels
 from fleettrio.core.control.claims import ClaimGate, Claims
 from fleettrio.core.control.client import ControlClient, ImmediateSender
 from fleettrio.core.control.pause import Pauses
@@ -64,7 +65,7 @@ from fleettrio.core.state.loader import RowLoader
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.core.state.receipt_queue import ReceiptQueue
 from fleettrio.core.store_failure import StoreFailureHandler
-from fleettrio.ids import Gid, Now
+from fleettrio.ids import Gid, HostId, Now
 from fleettrio.wire.envelope import Kind
 
 __all__ = ("Components",)
@@ -166,7 +167,8 @@ class Components:
         self.control_server = ControlServer(me, self.inbox, self.receipts, self.loader)
         self.immediate = ImmediateSender(me, self.roster, self.links, self.outbox, self.calls)
         self.control_client = ControlClient(me, self.immediate, self.control_server)
-        self.rpc = Rpc(me, self.links, self.immediate, self.timers, self.control_server)
+        self.cancels = Cancels(me, self.links, self.timers, (job for job in restored.jobs if job.what == CANCEL))
+        self.rpc = Rpc(me, self.links, self.immediate, self.timers, self.control_server, self.loader, self.cancels)
         self.claims = Claims(me, self.roster, self.rpc, restored.claims)
         self.claim_gate = ClaimGate(me, self.roster, self.inbox, self.claims, self.rpc, self.timers)
         self.pauses = Pauses(
@@ -234,7 +236,7 @@ class Components:
             self.presence,
             self.offsets,
             trace_id=settings.trace_id,
-            on_peer_online=self.reconciler.peer_online,
+            on_peer_online=self._peer_online,
         )
         self.outbound = Sender(
             me,
@@ -251,7 +253,7 @@ class Components:
         )
         self.broadcasts = Broadcasts(me, self.roster, self.links, self.inbox, self.outbox, self.outbound, self.calls)
         self.spawn_client = SpawnClient(me, self.roster, self.control_client, self.outbox, self.outbound)
-        jobs = [job for job in restored.jobs if job.what != NUDGE]
+        jobs = [job for job in restored.jobs if job.what not in (NUDGE, CANCEL)]
         self.scheduler = Scheduler(
             me, self.roster, self.outbound, self.link, self.inbox, self.loader, self.timers, jobs
         )
@@ -328,7 +330,7 @@ class Components:
                 Kind.ABANDONED: self.abandon_notifier.resend,
                 Kind.RECALL: self.reconciler.recall_again,
             },
-            on_live=self.reconciler.peer_online,
+            on_live=self._peer_online,
         )
 
     def _build_coordinator(self) -> None:
@@ -374,13 +376,19 @@ class Components:
                 RecordSpawn: self.spawns.undo,
                 RecordClaim: self.claims.undo,
                 RecordJob: self._undo_job,
-                DropJob: self.scheduler.undo_drop,
+                DropJob: self._undo_drop,
             },
             on_recovered=(self.spawns.recovered, self.stops.recovered, self.bridge.start),
         )
 
     def _undo_job(self, action: RecordJob, now: Now) -> None:
         (self.nudges.undo if action.row.what == NUDGE else self.scheduler.undo_record)(action, now)
+
+    def _undo_drop(self, action: DropJob, now: Now) -> None:
+        (self.rpc.undo_drop if action.row.what == CANCEL else self.scheduler.undo_drop)(action, now)
+
+    def _peer_online(self, host: HostId, now: Now) -> list[Action]:
+        return [*self.cancels.resend(host, now), *self.reconciler.peer_online(host, now)]
 
     def _dispatcher(self) -> Dispatcher:
         receipts = (Kind.INJECTED, Kind.FAILED, Kind.OUTCOME, Kind.NO_WAITER, Kind.TOO_LATE)

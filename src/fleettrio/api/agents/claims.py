@@ -8,9 +8,14 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+import trio
+
 from fleettrio.api.auth.callers import Caller
 from fleettrio.api.server.listener import CallError, Connection, Handler
+from fleettrio.api.server.results import abandon_on_cancel
 from fleettrio.core.control.claims import key_problem, no_such_arbiter, split_key
+from fleettrio.core.control.rpc import RpcResult
+from fleettrio.core.model.requests import RpcRequested
 from fleettrio.core.model.rows import Entity
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.ids import Gid, HostId
@@ -38,21 +43,35 @@ class ClaimMethods:
         host, key = self._arbiter(params.key)
         check_key(key)
         args = {**self._claim_args(caller, key), "lapsed": params.lapsed}
-        return _claimed(await self._executor.call_gateway(host, "claim", args, LIMIT_S), host)
+        return _claimed(await self._call(host, "claim", args, connection), host)
 
     async def release(self, params: schema.Release, caller: Caller, connection: Connection) -> base.Done:
         host, key = self._arbiter(params.key)
         args = {**self._claim_args(caller, key), **({} if params.fence is None else {"fence": params.fence})}
-        await self._executor.call_gateway(host, "release", args, LIMIT_S)
+        await self._call(host, "release", args, connection)
         return base.Done(f"released {key!r} on {host}")
 
     async def claims(self, params: schema.ListClaims, caller: Caller, connection: Connection) -> schema.Claims:
         host = self._known_host(params.host) if params.host else self._gateway.settings.me.host
-        response = await self._executor.call_gateway(host, "claims", {}, LIMIT_S)
+        response = await self._call(host, "claims", {}, connection)
         listed = response.get("claims") if isinstance(response, dict) else None
         if not isinstance(listed, list | tuple):
             raise _not_understood(host)
         return schema.Claims(host, [_claimed(item, host) for item in listed], bool(response.get("cut")))
+
+    async def _call(self, host: HostId, name: str, args: Mapping[str, Any], connection: Connection) -> Any:
+        """Call a procedure of the arbiter. If the client leaves before it can be answered, the call is undone."""
+        executor = self._executor
+        call, msg_id, trace_id = executor.calls.new(), executor.new_msg_id(), executor.new_trace_id()
+        request = RpcRequested(
+            call=call, host=host, name=name, args=args, msg_id=msg_id, trace_id=trace_id, limit_s=LIMIT_S
+        )
+        async with abandon_on_cancel(executor, (call,), connection):
+            await executor.handle(request)
+            result = await executor.calls.result(call)
+            await trio.lowlevel.checkpoint_if_cancelled()  # the commit is shielded, so the client may be gone
+        assert isinstance(result, RpcResult)
+        return result.value
 
     def _arbiter(self, key: str) -> tuple[HostId, str]:
         named, bare = split_key(key)

@@ -17,7 +17,8 @@ Rules:
 3. Every grant has a fence (a fencing token) higher than all earlier ones on this host. Operations by a former holder or
    with an old fence fail.
 4. A claim is stored before it is reported.
-5. A grant is revoked if the claimant stopped waiting for the result, so that no entity holds a key unknowingly.
+5. A grant is revoked if the claimant stopped waiting for the result, so that no entity holds a key unknowingly. It
+   stands if the same entity has claimed the key again in the meantime.
 6. A message that carries a claim is delivered only to the holder, and fails as `claimed-by` for other recipients. If
    the arbiter is not in the fleet, the message is not sent, and one that arrives anyway fails as `claim-undecided`.
 """
@@ -25,12 +26,12 @@ Rules:
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import msgspec
 
-from fleettrio.core.control.rpc import ProcedureError, Response, Rpc
+from fleettrio.core.control.rpc import ProcedureError, Response, Rpc, Undo
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.gate import Decision, End, Hold
 from fleettrio.core.inbound.inbox import Inbox
@@ -78,12 +79,13 @@ def key_problem(key: str) -> str:
 class Claims:
     """The arbiter for this host's keys. Serves the RPC procedures `claim`, `release` and `claims`."""
 
-    def __init__(self, me: GatewayIdentity, roster: Roster, rpc: Rpc, restored: Iterable[Claim]) -> None:
+    def __init__(self, me: GatewayIdentity, roster: Roster, rpc: Rpc, restored: Sequence[Claim]) -> None:
         self._me = me
         self._roster = roster
-        self.rows: dict[str, Claim] = {claim.key: claim for claim in restored}
-        self._fence = max((claim.fence for claim in self.rows.values()), default=0)
-        rpc.register("claim", self._on_claim, self._undo_claim)
+        self.rows: dict[str, Claim] = {claim.key: claim for claim in restored if claim.holder}
+        """The claims that are held. A released claim stays only in the store, where it preserves the highest fence."""
+        self._fence = max((claim.fence for claim in restored), default=0)
+        rpc.register("claim", self._on_claim, Undo(_describe_grant, self._revoke))
         rpc.register("release", self._on_release)
         rpc.register("claims", self._on_list)
 
@@ -94,26 +96,24 @@ class Claims:
     ) -> tuple[Claim, list[Action]]:
         """Try to claim `key` for `gid`, and return the resulting claim, which may have another holder.
 
-        Raises `ProcedureError` if the key is new and this host already has `MAX_CLAIMS` claims.
+        Raises `ProcedureError` if the key is new and `MAX_CLAIMS` keys are already held.
         """
         known = self.rows.get(key)
-        if known is not None and known.holder and not self._is_gone(known, now):
+        if known is not None and not self._is_gone(known, now):
             if known.holder != gid and not (take_lapsed and self.is_lapsed(known, now)):
                 return known, []
             if known.holder == gid:
-                return self._record(msgspec.structs.replace(known, lease=_lease(now)), known)
-        elif known is None and len(self.rows) >= MAX_CLAIMS:
-            raise ProcedureError(
-                f"{self._me.host} has reached its limit of {MAX_CLAIMS} claim keys; reuse a released key"
-            )
+                lease = WallMs(max(_lease(now), known.lease + 1))  # `_revoke` detects a renewal by the changed lease
+                return self._record(msgspec.structs.replace(known, lease=lease), known)
+        freed = self._make_room(now) if known is None else []
         self._fence += 1
         granted = Claim(key=key, holder=gid, host=host, fence=self._fence, at=now.wall, lease=_lease(now))
-        return self._record(granted, known)
+        return granted, [*freed, *self._record(granted, known)[1]]
 
     def release(self, key: str, gid: Gid, fence: int | None, now: Now) -> list[Action]:
         """Release a claim. Raises `ProcedureError` if `gid` does not hold it or `fence` is out of date."""
         known = self.rows.get(key)
-        if known is None or not known.holder:
+        if known is None:
             raise ProcedureError(f"{key!r} is not claimed")
         if known.holder != gid:
             raise ProcedureError(f"{key!r} is held by {self._address(known)} (fence {known.fence})")
@@ -145,8 +145,16 @@ class Claims:
         return claim, [RecordClaim(claim, before)]
 
     def _free(self, claim: Claim, now: Now) -> list[Action]:
-        free = msgspec.structs.replace(claim, holder=Gid(""), at=now.wall, lease=now.wall)
-        return self._record(free, claim)[1]
+        del self.rows[claim.key]
+        return [RecordClaim(msgspec.structs.replace(claim, holder=Gid(""), at=now.wall, lease=now.wall), claim)]
+
+    def _make_room(self, now: Now) -> list[Action]:
+        """At the limit, release the claims of removed agents. Raises `ProcedureError` if there are none."""
+        if len(self.rows) < MAX_CLAIMS:
+            return []
+        if gone := [claim for claim in self.rows.values() if self._is_gone(claim, now)]:
+            return [action for claim in gone for action in self._free(claim, now)]
+        raise ProcedureError(f"{self._me.host} has reached its limit of {MAX_CLAIMS} held keys; release some first")
 
     def _last_seen(self, claim: Claim, now: Now) -> WallMs | None:
         """Return when the holder was last present, or None if the holder is unknown."""
@@ -183,12 +191,13 @@ class Claims:
         claim, actions = self.claim(key, gid, host, now, take_lapsed=args.get("lapsed") is True)
         return self._describe(claim, now) | {"granted": claim.holder == gid, "new": claim.fence > newest}, actions
 
-    def _undo_claim(self, result: Any, now: Now) -> list[Action]:
-        """Revoke a new grant unless it has been renewed since. `result` is the value that `_on_claim` returned."""
-        known = self.rows.get(result["key"])
-        if not result["new"] or known is None or not known.holder or known.fence != result["fence"]:
+    def _revoke(self, grant: str, now: Now) -> list[Action]:
+        """Revoke the grant that `_describe_grant` described, unless it has been renewed since."""
+        _, fence, _, key = grant.split(" ", 3)
+        known = self.rows.get(key)
+        if known is None or known.fence != int(fence) or known.lease != known.at + LEASE_MS:
             return []
-        return self._free(known, now) if known.lease == known.at + LEASE_MS else []
+        return self._free(known, now)
 
     def _on_release(self, host: HostId, args: Mapping[str, Any], now: Now) -> tuple[Any, list[Action]]:
         key, gid = self._parse_args(host, args)
@@ -197,7 +206,7 @@ class Claims:
         return {"key": key}, actions
 
     def _on_list(self, host: HostId, args: Mapping[str, Any], now: Now) -> tuple[Any, list[Action]]:
-        held = [claim for claim in self.rows.values() if claim.holder and not self._is_gone(claim, now)]
+        held = [claim for claim in self.rows.values() if not self._is_gone(claim, now)]
         listed = sorted(held, key=lambda claim: claim.key)[:MAX_LISTED]
         return {"claims": [self._describe(claim, now) for claim in listed], "cut": len(held) > len(listed)}, []
 
@@ -223,6 +232,11 @@ class Claims:
         }
 
 
+def _describe_grant(result: Any) -> str:
+    """Describe the result of the `claim` procedure if it is a new grant. The text is stored, so its form is fixed."""
+    return f"fence {result['fence']} on {result['key']}" if result["new"] else ""
+
+
 def _lease(now: Now) -> WallMs:
     return WallMs(now.wall + LEASE_MS)
 
@@ -238,6 +252,7 @@ class ClaimGate:
     3. An unresponsive arbiter is retried. The message stays queued and later messages overtake it, since ordering
        applies only to deliverable messages.
     4. If the arbiter is not in the fleet, the message fails as `claim-undecided`.
+    5. If the message ends before the decision is used, for example because it was recalled, the call is cancelled.
     """
 
     def __init__(
@@ -253,8 +268,10 @@ class ClaimGate:
         """Per message with a remote arbiter: None if granted, `End` if denied, `Hold` while undecided."""
         self._unanswered: set[Key] = set()
         """Messages whose latest call to the arbiter failed (rule 3)."""
+        self._calls: dict[Key, MsgId] = {}
+        """The call of each message whose decision is awaited, or granted but not yet used (rule 5)."""
         self._call_count = 0
-        self.timer_handlers: TimerHandlers = {"claim": self._retry}
+        self.timer_handlers: TimerHandlers = {"claim": self._retry, "claim-unused": self._cancel_unused}
 
     def check(self, row: InboxRow, _now: Now) -> Decision | None:
         """Hold a message while its claim is undecided, and fail it if the claim was denied or has no arbiter."""
@@ -275,6 +292,7 @@ class ClaimGate:
         row_key = row.key
         if row_key in self._decisions:  # granted, or the gate would have stopped the message
             self._forget(row_key)
+            self._calls.pop(row_key, None)
             return None, []
         if len(self._decisions) > MAX_CACHED_DECISIONS:
             for gone in self._decisions.keys() - self._inbox.rows.keys():  # messages that have since ended
@@ -320,11 +338,21 @@ class ClaimGate:
             is_granted = result.get("granted") is True
             self._decisions[row_key] = None if is_granted else self._denied(str(result.get("name", "another"))[:96])
             self._unanswered.discard(row_key)
+            if not is_granted:
+                self._calls.pop(row_key, None)
             return self._inbox.intake.release([row.gid], now)
 
         args = {"key": key, "gid": str(row.gid), "salt": entity.salt}
-        msg_id = new_msg_id(now.wall, seed)
+        msg_id = self._calls[row_key] = new_msg_id(now.wall, seed)
+        self._timers.set_if_unset(("claim-unused",), Seconds(now.mono + RETRY_S))
         return self._rpc.call(arbiter, "claim", args, on_result, now, msg_id=msg_id, trace_id=row.trace_id)
+
+    def _cancel_unused(self, _: tuple[str, ...], now: Now) -> list[Action]:
+        """Cancel the calls of the messages that have ended, and check the others again later."""
+        ended = [self._calls.pop(row_key) for row_key in list(self._calls) if row_key not in self._inbox.rows]
+        if self._calls:
+            self._timers.set(("claim-unused",), Seconds(now.mono + RETRY_S))
+        return [action for msg_id in ended for action in self._rpc.cancel(msg_id, now)]
 
     def _retry(self, name: tuple[str, ...], now: Now) -> list[Action]:
         """Drop the cached failure, so that the next delivery attempt calls the arbiter again."""

@@ -169,8 +169,9 @@ class PushDelivery:
         if self.is_suspended(gid, now):
             agent.in_flight = None
             return []
-        decision, claim_actions = self._gate.admit(row, now, is_drift_checked=True)
-        match drop_if_stale(row, event.drift) or decision:
+        dropped = drop_if_stale(row, event.drift)  # first, so that a dropped message acquires no claim
+        decision, claim_actions = (dropped, []) if dropped else self._gate.admit(row, now, is_drift_checked=True)
+        match decision:
             case End(state, reason, detail):
                 ended = self._ledger.finish_undelivered(row, now, state, reason, detail)
                 return [*claim_actions, *ended, *self._next(gid, now)]

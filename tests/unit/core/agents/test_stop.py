@@ -258,4 +258,4 @@ def test_stop_ends_open_tasks_and_releases_claims(is_spawned):
         world.settle()
 
     assert [row.answer for row in alpha.results[call].rows] == ["ended"]
-    assert not claims["key"].holder
+    assert "key" not in claims

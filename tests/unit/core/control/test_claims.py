@@ -277,7 +277,7 @@ def test_senders_host_is_default_arbiter_and_delivery_waits_for_it() -> None:
     world, alpha, beta = pair()
     sent = alpha.send("worker@beta", claim="issue-149")
     world.settle()
-    assert summarise(beta.ready(sent, "worker")) == ["publish RPC alpha"]
+    assert summarise(beta.ready(sent, "worker")) == ["recordjob", "publish RPC alpha"]
     status = beta.gateway.why_queued(beta.gid("worker"))[0]
     assert "alpha" in status
     assert "issue-149" in status

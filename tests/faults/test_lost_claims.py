@@ -1,0 +1,62 @@
+"""A claim whose claimant stopped waiting is revoked, even if the connection or a daemon is lost at that moment."""
+
+import json
+import socket
+
+import pytest
+
+from fleettrio.testing.fleet import Fleet
+from fleettrio.testing.proxy import Proxy
+from fleettrio.testing.waiting import wait_until
+
+
+def holders(host):
+    return [claim["holder"] for claim in host.ok("claim", "--list", "--json").json()["claims"]]
+
+
+def request(method, **params):
+    return json.dumps({"jsonrpc": "2.0", "id": 1, "method": method, "params": params}).encode() + b"\n"
+
+
+@pytest.mark.parametrize("fault", ["connection", "claimant's daemon", "connection and arbiter"])
+def test_abandoned_claim_is_revoked(broker, fault):
+    with Proxy(broker.port) as proxy, Fleet(broker, "alpha", "beta") as fleet:
+        alpha, beta = fleet["alpha"], fleet["beta"]
+        alpha.stop()
+        alpha.configure(fleet.uri(proxy.port), *fleet.logins["alpha"], more="[timers]\nbeat_s = 0.5\n")
+        alpha.up()
+        fleet.wait_heard()
+        broker.wait_idle()
+
+        beta.freeze()
+        with alpha.popen("claim", "beta:issue-1") as claim:
+            wait_until("the request is at the broker", lambda: broker.message_count("control.beta", fleet.vhost))
+            if fault == "claimant's daemon":
+                alpha.kill()
+            else:
+                proxy.refuse()
+                alpha.wait_broker("connecting")
+            claim.kill()
+        beta.thaw()
+        wait_until("the claim is granted", lambda: holders(beta) == ["human@alpha"])
+        if fault == "connection and arbiter":
+            beta.stop()
+            beta.up()
+
+        proxy.forward()
+        if not alpha.is_up:
+            alpha.up()
+        wait_until("the claim is revoked", lambda: holders(beta) == [])
+
+
+def test_local_claim_is_revoked_if_the_client_has_disconnected():
+    with Fleet(None, "solo") as fleet:
+        solo = fleet["solo"]
+        with socket.socket(socket.AF_UNIX) as client:
+            client.connect(str(solo.paths.socket))
+            client.sendall(request("hello", token=solo.operator_token))
+            client.recv(4_096)
+            solo.freeze()  # so that the request and the end of the stream arrive together
+            client.sendall(request("claim", key="issue-1"))
+        solo.thaw()
+        wait_until("the key is free", lambda: holders(solo) == [])

@@ -1,0 +1,89 @@
+"""The claim workload: entities claim keys on other hosts, and some stop waiting for the result."""
+
+from __future__ import annotations
+
+import dataclasses
+import random
+from typing import TYPE_CHECKING
+
+from fleettrio.core.control.rpc import RpcResult
+from fleettrio.core.model.requests import CallEnded, RpcRequested
+from fleettrio.wire.gids import new_msg_id
+from tests.support.core.builders import TRACE, salt_of
+
+if TYPE_CHECKING:
+    from tests.sim.host import Host
+    from tests.sim.world import World
+
+__all__ = ("Claimant",)
+
+CLAIMS_SHARE = 0.3
+"""The fraction of runs that have claims."""
+
+
+@dataclasses.dataclass(slots=True)
+class _Attempt:
+    key: str
+    arbiter: Host
+    is_granted: bool | None = None
+    """What the claimant concluded; None if its daemon crashed during the call, so that it cannot know."""
+
+
+class Claimant:
+    """Claims a new key each time, and checks that exactly the reported grants are held in the end."""
+
+    def __init__(self, world: World, hosts: list[Host]) -> None:
+        self._world = world
+        self._hosts = hosts
+        self._rng = random.Random(f"claims {world.seed}")
+        self._attempts: list[_Attempt] = []
+
+    def schedule(self, within_s: float) -> None:
+        for _ in range(self._rng.randint(4, 12) if self._rng.random() < CLAIMS_SHARE else 0):
+            self._world.after(self._rng.uniform(0.0, within_s), self._claim)
+
+    async def _claim(self) -> None:
+        host, arbiter = self._rng.sample(self._hosts, 2)
+        process, party = host.process, self._rng.choice(host.parties)
+        if process is None:
+            return
+        attempt, call = _Attempt(f"key-{len(self._attempts)}", arbiter), process.calls.new()
+        self._attempts.append(attempt)
+
+        async def on_result(result: object) -> None:
+            if attempt.is_granted is None:
+                attempt.is_granted = isinstance(result, RpcResult) and result.value["granted"]
+
+        async def give_up() -> None:
+            if attempt.is_granted is None:
+                attempt.is_granted = False
+                await process.executor.handle(CallEnded(call, "", gone=False))
+
+        async def request() -> None:
+            args = {"key": attempt.key, "gid": party.gid, "salt": salt_of(party.name)}
+            msg_id = new_msg_id(host.clock.now().wall, self._rng.randbytes(10))
+            if self._rng.random() < 0.5:
+                process.schedule(self._rng.choice((0.01, 0.05, 1.0)), give_up)
+            await process.executor.handle(
+                RpcRequested(
+                    call=call, host=arbiter.name, name="claim", args=args, msg_id=msg_id, trace_id=TRACE, limit_s=10.0
+                )
+            )
+
+        process.calls.callbacks[call] = on_result
+        await process.enter(request)
+
+    def violations(self) -> list[str]:
+        """Describe each key whose state differs from what its claimant concluded. Call this after healing."""
+        if self._world.history.has_clone or any(host.store_number != 1 for host in self._hosts):
+            return []
+        return [
+            f"claim: {attempt.key} is {'free' if attempt.is_granted else 'held'}, and its claimant does not know"
+            for attempt in self._attempts
+            if attempt.is_granted is not None and attempt.is_granted != _is_held(attempt)
+        ]
+
+
+def _is_held(attempt: _Attempt) -> bool:
+    query = "SELECT 1 FROM claim WHERE key = ? AND holder <> ''"
+    return attempt.arbiter.disk.execute(query, (attempt.key,)).fetchone() is not None
