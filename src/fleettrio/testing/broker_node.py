@@ -76,6 +76,10 @@ class BrokerNode(BrokerProcess):
             raise BrokerNodeError(f"{Path(command[0]).name} failed: {output or result.stderr.strip()}")
         return output
 
+    def version(self) -> str:
+        """Return the node's RabbitMQ version, such as `3.10.8`."""
+        return self.evaluate("rabbit_misc:version().").split('"')[1]
+
     def add_vhost(self, name: str) -> None:
         """Create a virtual host in which `guest` has all permissions."""
         self.evaluate(

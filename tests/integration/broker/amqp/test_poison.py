@@ -50,7 +50,7 @@ async def test_undecodable_values_are_skipped(session: BrokerSession, raw: RawCl
 
 @pytest.mark.parametrize("poison", AMBIGUOUS.values(), ids=AMBIGUOUS)
 async def test_ambiguous_headers_are_delivered_with_a_problem(
-    session: BrokerSession, raw: RawClient, poison: bytes
+    broker: BrokerNode, session: BrokerSession, raw: RawClient, poison: bytes
 ) -> None:
     received = await consume(session)
     with raw:
@@ -58,7 +58,10 @@ async def test_ambiguous_headers_are_delivered_with_a_problem(
         assert raw.publish(MSG, GID, properties(table(*ENVELOPE)), b"good") == "ack"
     got = await next_delivery(received)
     assert got.body == b"poison"
-    assert got.headers.problem
+    if b"another" in poison and not broker.version().startswith("3."):  # RabbitMQ 4 keeps only the first of each key
+        assert (got.headers.fleet, got.headers.sig, got.headers.problem) == (b"header", b"signature", "")
+    else:
+        assert got.headers.problem
     session.reject(got.tag)
     assert (await next_delivery(received)).body == b"good"
 

@@ -41,20 +41,20 @@ class RabbitRunner:
     """Runs scenarios on RabbitMQ through the I/O path `name`."""
 
     def __init__(self, broker: BrokerNode, vhost: str, name: str = "fast", queue_type: str = "classic") -> None:
-        self._queue_type = queue_type
-        self._broker, self._vhost, self.name = broker, vhost, name
+        self.queue_type = queue_type
+        self.broker, self._vhost, self.name = broker, vhost, name
 
     def add_logins(self, *hosts: str, reporter: str) -> None:
         """Import the fleet's shared topology and a least-privilege login for each host."""
         logins = {host: (f"{self._vhost}-{host}", PASSWORD) for host in hosts}
-        self._broker.import_definitions(definitions(self._vhost, logins, reporter=reporter, admin="guest"))
+        self.broker.import_definitions(definitions(self._vhost, logins, reporter=reporter, admin="guest"))
 
     def run(self, scenario: Scenario) -> list[Line]:
         return trio.run(self._run, scenario)
 
     async def _run(self, scenario: Scenario) -> list[Line]:
         async with open_adapter():
-            return await Context(_RabbitBackend(self._broker, self._vhost, self.name, self._queue_type)).run(scenario)
+            return await Context(_RabbitBackend(self.broker, self._vhost, self.name, self.queue_type)).run(scenario)
 
 
 class _RabbitBackend:

@@ -1,6 +1,13 @@
 """Each scenario produces its recorded RabbitMQ transcript, both on RabbitMQ and on the model.
 
-To record the transcripts again, run the `fast` cases with `FLEETTRIO_RECORD=1` and review the diff.
+The transcripts and the model follow RabbitMQ 3.10. Subfolders hold the transcripts that differ on RabbitMQ 4, which:
+
+- orders `x-death` fields differently, discards a publisher's `x-death`, and keeps `CC` on every dead letter;
+- applies topic permissions to `CC` keys;
+- marks a dead letter from a quorum queue as redelivered.
+
+To record the transcripts again, run the `fast` and quorum cases on each version, oldest first, with
+`FLEETTRIO_RECORD=1`, and review the diff.
 """
 
 from __future__ import annotations
@@ -60,21 +67,35 @@ QUORUM = [each for each in scenarios((dead_letters, deliveries, routes)) if each
 LOGINS = list(scenarios(RABBITMQ_ONLY))
 
 
-def recorded(module: str) -> dict[str, list[Line]]:
-    file = TRANSCRIPTS / f"{module}.json"
-    return json.loads(file.read_text()) if file.exists() else {}
+def folders(runner: Runner) -> list[Path]:
+    """Return the folders with the runner's transcripts. A later one overrides those before it."""
+    if not isinstance(runner, RabbitRunner) or runner.broker.version().startswith("3."):
+        return [TRANSCRIPTS]
+    variants = ("rabbitmq-4", "rabbitmq-4-quorum") if runner.queue_type == "quorum" else ("rabbitmq-4",)
+    return [TRANSCRIPTS, *(TRANSCRIPTS / variant for variant in variants)]
 
 
-def record(module: str, title: str, transcript: list[Line]) -> None:
-    known = {**recorded(module), title: transcript}
+def recorded(module: str, *layers: Path) -> dict[str, list[Line]]:
+    files = (folder / f"{module}.json" for folder in layers)
+    return {title: lines for file in files if file.exists() for title, lines in json.loads(file.read_text()).items()}
+
+
+def record(module: str, title: str, transcript: list[Line], layers: list[Path]) -> None:
+    *earlier, folder = layers
+    known = {**recorded(module, folder), title: transcript}
+    if transcript == recorded(module, *earlier).get(title):
+        del known[title]
     titles = [each for name, each, _ in (*ALL, *LOGINS) if name == module]
     lines = [
         f" {json.dumps(each)}: [\n" + ",\n".join(f"  {json.dumps(line)}" for line in known[each]) + "\n ]"
         for each in titles
         if each in known
     ]
-    TRANSCRIPTS.mkdir(exist_ok=True)
-    (TRANSCRIPTS / f"{module}.json").write_text("{\n" + ",\n".join(lines) + "\n}\n")
+    file = folder / f"{module}.json"
+    file.unlink(missing_ok=True)
+    if lines:
+        folder.mkdir(exist_ok=True)
+        file.write_text("{\n" + ",\n".join(lines) + "\n}\n")
 
 
 @pytest.mark.parametrize(("module", "title", "scenario"), ALL, ids=[title for _, title, _ in ALL])
@@ -95,18 +116,20 @@ def test_login_transcript_matches_recording(
 @pytest.mark.slow
 @pytest.mark.parametrize(("module", "title", "scenario"), QUORUM, ids=[title for _, title, _ in QUORUM])
 def test_quorum_queues_give_the_same_transcript(broker, vhost, module, title, scenario):
-    transcript = RabbitRunner(broker, vhost, "fast", "quorum").run(scenario)
-    assert json.loads(json.dumps(transcript)) == recorded(module)[title]
+    compare(RabbitRunner(broker, vhost, "fast", "quorum"), module, title, scenario)
 
 
 def compare(runner: Runner, module: str, title: str, scenario: Scenario) -> None:
-    transcript = json.loads(json.dumps(runner.run(scenario)))
-    if IS_RECORDING and runner.name == "fast":
-        record(module, title, transcript)
-    assert transcript == recorded(module)[title]
+    transcript, layers = json.loads(json.dumps(runner.run(scenario))), folders(runner)
+    # Quorum queues on 3.10 have no folder: they must match the classic recording.
+    if IS_RECORDING and runner.name == "fast" and (runner.queue_type == "classic" or len(layers) > 1):
+        record(module, title, transcript, layers)
+    assert transcript == recorded(module, *layers)[title]
 
 
 def test_scenarios_and_transcripts_correspond() -> None:
     assert len(ALL) >= 40
     defined = {(module, title) for module, title, _ in (*ALL, *LOGINS)}
-    assert {(file.stem, title) for file in TRANSCRIPTS.iterdir() for title in recorded(file.stem)} == defined
+    for pattern in ("*.json", "**/*.json"):
+        files = TRANSCRIPTS.glob(pattern)
+        assert {(file.stem, title) for file in files for title in recorded(file.stem, file.parent)} == defined

@@ -87,9 +87,10 @@ async def cc_bypasses_topic_permissions_but_is_visible(ctx: Context) -> None:
     alpha = await _boot(ctx, "alpha")
     await alpha.consume("roster.alpha.nonce")
     async with ctx.raw(login="beta") as raw:
-        ctx.record(await raw.publish(ROSTER, "roster.beta.x", headers={"CC": ["roster.alpha._gateway"]}))
-    (got,) = await alpha.receive("roster.alpha.nonce")
-    ctx.record("says CC", got.headers.has_cc)
+        ctx.record(responses := await raw.publish(ROSTER, "roster.beta.x", headers={"CC": ["roster.alpha._gateway"]}))
+    if responses == ["ack"]:
+        (got,) = await alpha.receive("roster.alpha.nonce")
+        ctx.record("says CC", got.headers.has_cc)
 
 
 async def only_a_reporter_can_read_dead_letters(ctx: Context) -> None:
