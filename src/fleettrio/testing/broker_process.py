@@ -19,7 +19,10 @@ from pathlib import Path
 from types import TracebackType
 from typing import Self
 
+import psutil
+
 from fleettrio.errors import FleetTrioError
+from fleettrio.processes import suspend
 from fleettrio.testing import certificates
 from fleettrio.testing.ports import held_port
 
@@ -200,9 +203,7 @@ class BrokerProcess:
 
     def freeze(self) -> None:
         """Suspend the node until `thaw`. Its sockets stay open but do not respond."""
-        os.kill(self.pid, signal.SIGSTOP)
-        # Sending the signal is not enough: a thread on another core may answer one more frame.
-        os.waitid(os.P_PID, self.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+        suspend(self.pid)
 
     def thaw(self) -> None:
         os.kill(self.pid, signal.SIGCONT)
@@ -211,8 +212,9 @@ class BrokerProcess:
         server, self._server = self._server, None
         if server is None:
             return
-        children = _descendants(server.pid)
+        children = []
         if server.poll() is None:
+            children = psutil.Process(server.pid).children(recursive=True)
             server.send_signal(signum)
             with contextlib.suppress(ProcessLookupError):
                 server.send_signal(signal.SIGCONT)
@@ -222,8 +224,8 @@ class BrokerProcess:
             server.kill()
             server.wait()
         for child in children:
-            with contextlib.suppress(ProcessLookupError):
-                os.kill(child, signal.SIGKILL)
+            with contextlib.suppress(psutil.NoSuchProcess):
+                child.kill()
 
     def close(self) -> None:
         """Stop the node and its port mapper, and release the ports. The directory is kept."""
@@ -264,13 +266,3 @@ def _answers_amqp(port: int) -> bool:
             return connection.recv(1) == b"\x01"
     except OSError:
         return False
-
-
-def _descendants(pid: int) -> list[int]:
-    """Return the pids of all descendants of `pid`."""
-    listing = subprocess.run(["ps", "-A", "-o", "pid=,ppid="], capture_output=True, text=True, check=True).stdout
-    pairs = [tuple(map(int, line.split())) for line in listing.splitlines()]
-    found = [pid]
-    for parent in found:
-        found += [child for child, ppid in pairs if ppid == parent]
-    return found[1:]
