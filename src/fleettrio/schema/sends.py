@@ -58,7 +58,7 @@ class Send(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     key: Line = ""
     """Idempotency key: repeating the request with the same key sends only once."""
     after_s: float = 0.0
-    """Seconds to delay the send. The message is created when it is due."""
+    """Seconds to delay the send. The message is created when it is due, but its snapshot is taken now."""
     remind_s: float = 0.0
     """Remind the sender if there is no reply this many seconds after sending; 0 disables the reminder."""
 
@@ -131,6 +131,8 @@ class SentStatus(msgspec.Struct, omit_defaults=True):
     reason: str = ""
     detail: str = ""
     exit_code: int = 0
+    at: int = 0
+    """When a scheduled message is due, in Unix milliseconds; omitted for other messages."""
 
 
 class NotSent(msgspec.Struct):

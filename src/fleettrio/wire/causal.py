@@ -14,7 +14,7 @@ from typing import Annotated, Self
 
 from fleettrio.errors import MalformedEnvelope
 from fleettrio.wire.plain import dump_plain, load_plain
-from fleettrio.wire.records import Record, bytes_of, form, list_of
+from fleettrio.wire.records import Record, a_number, bytes_of, form, list_of
 
 __all__ = (
     "MAX_BRANCH",
@@ -75,6 +75,8 @@ class Causal(Record, frozen=True, kw_only=True):
     """The sender's branch. Empty if `own_head` is empty."""
     paths: Annotated[tuple[Annotated[str, _a_tree_path], ...], list_of(MAX_PATHS)] = ()
     fingerprints: Annotated[tuple[Annotated[bytes, bytes_of(32)], ...], list_of(MAX_PATHS)] = ()
+    age_ms: Annotated[int, a_number] = 0
+    """How long before the message's timestamp the snapshot was taken. Set only for a scheduled send."""
 
     def to_bytes(self) -> bytes:
         """Encode the snapshot as canonical CBOR. Raises `MalformedEnvelope` if `from_bytes` would reject it."""

@@ -326,7 +326,8 @@ class SendMethods:
 
     def _compact_result(self, _: _Event, result: object, now: WallMs) -> schema.Sent:
         if isinstance(result, ScheduledJob):
-            return schema.Sent([schema.SentStatus(v.msg_id, v.gid, v.state) for v in self._scheduled.views([result])])
+            views = self._scheduled.views([result])
+            return schema.Sent([schema.SentStatus(view.msg_id, view.gid, view.state, at=view.at) for view in views])
         return schema.Sent([sent_status(row) for row in self._rows(result)])
 
     def _rows(self, result: object) -> list[SentRow]:

@@ -44,6 +44,10 @@ class WorktreeSnapshot(msgspec.Struct, frozen=True):
     fingerprints: tuple[bytes, ...] = ()
     branch: str = ""
     """Empty if HEAD is detached or the branch name is too long to transmit."""
+    age_ms: int = 0
+    """For a scheduled send, the time since the snapshot was taken."""
+    announced: dict[str, tuple[str, str]] = {}
+    """For a scheduled send, the repository and HEAD that each recipient had announced at that time, by gid."""
 
     def causal(self, head: str) -> Causal:
         """Build the `causal` header field for a recipient whose last known HEAD is `head`."""
@@ -55,6 +59,7 @@ class WorktreeSnapshot(msgspec.Struct, frozen=True):
             own_branch=self.branch if heads_differ else "",
             paths=self.paths,
             fingerprints=self.fingerprints,
+            age_ms=self.age_ms,
         )
 
     def causal_for(self, repo: str, head: str, *, is_shared: bool) -> Causal | None:
@@ -133,8 +138,9 @@ class Drift(msgspec.Struct, frozen=True):
 def drift(causal: Causal, seen: TreeState, written: WallMs) -> Drift | None:
     """Return the drift for a message, or None if there is nothing to report.
 
-    `written` is the time at which the message was written, on the recipient's clock.
+    `written` is the message's timestamp, on the recipient's clock.
     """
+    written = WallMs(written - causal.age_ms)
     changed = [file for file in seen.files if _has_changed(file, seen.relation, written)]
     names = _names(causal.paths)
     parts = [_describe_file(file, names[file.path], seen.base, written) for file in changed]

@@ -6,7 +6,7 @@
 
 Invariants:
 1. A delayed message is built when it is due. Its lifetime starts then, and the conditions at that time decide its
-   outcome. Its id, trace and hop depth come from the turn that scheduled it.
+   outcome. Its id, trace, hop depth and worktree snapshot come from the turn that scheduled it.
 2. Each job runs once: it is deleted in the transaction that records its result. A job that fell due while the daemon
    was down runs at start-up; a message to another host then waits up to 10 s for the first broker session.
 3. If a due message cannot be sent, the gateway sends its sender a one-line warning, as it does for a reminder.
@@ -18,12 +18,15 @@ import hashlib
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
+import msgspec
+
 from fleettrio.core.fleet.link import BrokerLink
 from fleettrio.core.fleet.roster import Roster, Target
 from fleettrio.core.inbound.inbox import Inbox
 from fleettrio.core.model.actions import Action, DropJob, Fail, Publish, RecordJob, RecordSent, Resolve
 from fleettrio.core.model.calls import NO_CALL, UNANSWERABLE_STATES
 from fleettrio.core.model.depth import HopContext
+from fleettrio.core.model.drift import WorktreeSnapshot
 from fleettrio.core.model.envelopes import GatewayIdentity, message
 from fleettrio.core.model.handlers import Handlers, TimerHandlers
 from fleettrio.core.model.requests import ScheduleCancelled, ScheduleRequested, SendRequested
@@ -142,12 +145,11 @@ class Scheduler:
     def _on_requested(self, event: ScheduleRequested, now: Now) -> list[Action]:
         send = event.send
         found = self._outbound.recipients.resolve(send)
-        error = found if isinstance(found, Fail) else None
-        if error is None and len(self._jobs) >= MAX_JOBS:
+        if isinstance(found, Fail):
+            return [found]
+        if len(self._jobs) >= MAX_JOBS:
             text = f"this host has reached its limit of {MAX_JOBS} scheduled messages and reminders"
-            error = Fail(send.call, FAILED, "too-many", text, "fleettrio cancel ID")
-        if error is not None:
-            return [error]
+            return [Fail(send.call, FAILED, "too-many", text, "fleettrio cancel ID")]
         step = self._outbound.next_hop(self._roster.entities[send.sender])
         request: dict[str, Any] = {
             "to": list(send.to),
@@ -159,6 +161,10 @@ class Scheduler:
         }
         if send.remind_ms is not None:
             request["remind_ms"] = send.remind_ms
+        if send.worktree is not None:
+            announced = {target.gid: self._roster.repo_and_head(target.gid) for target in found}
+            request["worktree"] = {**msgspec.structs.asdict(send.worktree), "announced": announced}
+            request["shared"] = sorted(send.shared)
         recorded = self._record(send.sender, SEND, send.msg_ids[0], event.after_ms, request, now)
         return [*recorded, Resolve(send.call, self._jobs[send.msg_ids[0]])]
 
@@ -222,6 +228,8 @@ class Scheduler:
             trace_id=TraceId(request["trace"]),
             step=HopContext(request["depth"], TraceId(request["trace"])),
             remind_ms=request.get("remind_ms"),
+            worktree=_stored_snapshot(request, age_ms=max(0, now.wall - job.made_at)),
+            shared=frozenset(request.get("shared", ())),
             **{name: request[name] for name in _STORED_OPTIONS if name in request},
         )
         actions: list[Action] = []
@@ -274,3 +282,9 @@ class Scheduler:
         body = text.encode()
         header = encode_envelope(envelope)
         return self._inbox.intake.receive(VerifiedEnvelope.of_neighbour(envelope, header, body), job.sender, now)
+
+
+def _stored_snapshot(request: dict[str, Any], *, age_ms: int) -> WorktreeSnapshot | None:
+    if "worktree" not in request:
+        return None
+    return msgspec.convert({**request["worktree"], "age_ms": age_ms}, WorktreeSnapshot)

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 from fleettrio.core.model import events as ev
+from fleettrio.core.model.drift import WorktreeSnapshot
 from fleettrio.core.model.requests import DetachRequested, ScheduleCancelled, ScheduleRequested, SendRequested
 from fleettrio.core.model.rows import ScheduledJob
 from fleettrio.ids import MsgId
+from fleettrio.wire.causal import read_causal
+from fleettrio.wire.envelope import decode_envelope
 from tests.support.core.builders import TRACE, Host, pair, summarise
 from tests.unit.core.inbound.test_loop_guard import deliver, row_at_depth
 
@@ -44,6 +47,22 @@ def test_scheduled_message_is_built_only_when_due() -> None:
     assert deliver(world, beta, msg_id, "worker")
     alpha.wait(3600)
     assert not alpha.jobs
+
+
+def test_snapshot_survives_a_restart_and_reports_its_age() -> None:
+    world, alpha, beta = pair()
+    snapshot = WorktreeSnapshot("/src", "a" * 40, "b" * 40, ("a.py",), (bytes(32),), "main")
+    with_snapshot = schedule(alpha, "worker@beta", 600, worktree=snapshot, on_stale="drop")
+    without = schedule(alpha, "worker@beta", 600)
+    alpha.start()
+    alpha.open()
+    alpha.wait(600)
+    world.settle()
+    envelopes = {row.msg_id: decode_envelope(row.header) for row in alpha.outbox.values()}
+    causal = read_causal(envelopes[with_snapshot].causal)
+    assert (causal.paths, causal.age_ms // 1000, envelopes[with_snapshot].on_stale) == (("a.py",), 600, "drop")
+    assert envelopes[without].causal is None
+    assert beta.row(without, "worker")
 
 
 def test_overdue_message_is_sent_once_across_restarts() -> None:
