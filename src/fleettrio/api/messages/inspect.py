@@ -88,7 +88,7 @@ class InspectMethods:
         limit = max(1, min(params.limit, 1_000))
         if params.sent:
             scheduled = self._scheduled.views(self._scheduled.visible_to(gid))
-            views = scheduled[:limit] + await self._viewer.sent(await self._store.sent_rows(gid, limit=limit))
+            views = (scheduled + await self._viewer.sent(await self._store.sent_rows(gid, limit=limit)))[:limit]
             total = len(scheduled) + await self._store.count_sent(gid)
         else:
             rows = await self._store.inbox_rows(gid, open_only=not params.all, limit=limit)
