@@ -6,7 +6,7 @@ import dataclasses
 import difflib
 import functools
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -18,6 +18,14 @@ from fleettrio.core.agents.spawn_client import WORKER
 from fleettrio.transports.text.sanitise import one_line
 
 __all__ = ("TOOLS", "Tool", "find_tool", "tools_for")
+
+
+class _Ignored(NamedTuple):
+    """The arguments in `names`, separated by spaces, have no effect if `applies` is true for the call's arguments."""
+
+    names: str
+    condition: str
+    applies: Callable[[Any], object]
 
 
 @dataclasses.dataclass(frozen=True)
@@ -35,6 +43,7 @@ class Tool:
     """The optional tool set that this tool belongs to; empty for a standard tool."""
     manual_ack: bool = False
     """Calling the tool does not acknowledge earlier results, because the client does that explicitly."""
+    ignores: tuple[_Ignored, ...] = ()
 
     @functools.cached_property
     def schema(self) -> dict[str, Any]:
@@ -69,6 +78,18 @@ class Tool:
             return f"{name} is a number of seconds {minimum}{maximum}, for example 30"
         return f"arguments: {', '.join(self.schema['properties']) or 'none'}"
 
+    def warning(self, arguments: Any) -> str:
+        """Name the arguments that have no effect in this call. Defaults do not count: models often repeat them."""
+        changed = [
+            field.encode_name
+            for field in msgspec.structs.fields(arguments)
+            if getattr(arguments, field.name) not in (field.default, [])
+        ]
+        found = ((rule, [name for name in rule.names.split() if name in changed]) for rule in self.ignores)
+        return "; ".join(
+            f"ignored {', '.join(names)} {rule.condition}" for rule, names in found if names and rule.applies(arguments)
+        )
+
     def confirms(self, arguments: Any) -> int | None:
         """Return the cursor up to which this call acknowledges earlier results, or None for all of them."""
         return getattr(arguments, "cursor", 0) or (0 if self.manual_ack else None)
@@ -102,12 +123,17 @@ TOOLS = (
         "Send a task, question or message to other agents. Use wait=answer to get the reply as the result.",
         args.SendArgs,
         message_tools.send,
+        ignores=(
+            _Ignored("to when wants_reply claim paths supersedes remind_s", "with coord", lambda given: given.coord),
+            _Ignored("wait_s", "without wait", lambda given: given.wait == "no" and given.wait_s),
+        ),
     ),
     Tool(
         "fleet_poll",
         "Fetch new messages, waiting up to wait_s. Call it again only if the result says so.",
         args.PollArgs,
         message_tools.poll,
+        ignores=(_Ignored("from limit", "with re", lambda given: given.re),),
     ),
     Tool(
         "fleet_reply",
@@ -156,6 +182,10 @@ TOOLS = (
         "Send a message or reply.",
         compat_tools.MsgSendArgs,
         compat_tools.msg_send,
+        ignores=(
+            _Ignored("to when expires_s claim", "with kind=reply", lambda given: given.kind == "reply"),
+            _Ignored("reply_to", "without kind=reply", lambda given: given.kind != "reply"),
+        ),
         names="seed4",
         manual_ack=True,
     ),

@@ -90,6 +90,10 @@ class _Client:
             result = await self._run(ctx, tool, arguments, caller)
         except Refusal as refusal:
             return _result(refusal.to_result(self.registered.interface))
+        if warning := tool.warning(arguments):
+            result = ToolResult(
+                {**result.data, "warning": warning}, f"{result.text}\nwarning: {warning}", result.is_error
+            )
         return _result(result)
 
     async def _run(self, ctx: _Context, tool: Tool, arguments: Any, caller: Caller) -> ToolResult:
