@@ -1,0 +1,143 @@
+"""Parse durations and times as people type them.
+
+Text with two plausible meanings is refused, unless one of them is an established convention. The result then carries a
+warning that says how the text was read.
+"""
+
+from __future__ import annotations
+
+import datetime as dt
+import re
+import time
+from typing import NamedTuple
+
+__all__ = ("Reading", "parse_due", "parse_duration")
+
+_UNITS = {
+    name: seconds
+    for seconds, names in (
+        (0.001, "ms msec millisecond milliseconds"),
+        (1, "s sec secs second seconds"),
+        (60, "m min mins minute minutes"),
+        (3_600, "h hr hrs hour hours"),
+        (86_400, "d day days"),
+        (604_800, "w week weeks"),
+    )
+    for name in names.split()
+}
+_NUMBER = r"\d{1,9}(?:[.,]\d{1,9})?|\.\d{1,9}"
+_TERM = re.compile(rf"({_NUMBER}) ?([a-z]+)")
+_TERMS = re.compile(rf"(?:in |\+)?{_TERM.pattern}(?:,? ?(?:and )?{_TERM.pattern})*")
+_THOUSANDS = re.compile(r"(?<![\d.])[1-9]\d{0,2},\d{3}(?!\d)")
+_CLOCK_LIKE = re.compile(r"([01]?\d|2[0-3])([.,]?)([0-5]\d)")
+_DAY = r"today|tomorrow|\d{4}-\d\d-\d\d"
+_TIME = re.compile(
+    rf"(?:(?P<day>{_DAY})(?:t|,? ))?(?P<at>at )?"
+    r"(?P<hour>\d{1,2})(?:(?P<separator>[:.])(?P<minute>\d\d)(?::(?P<second>\d\d)(?:[.,]\d+)?)?)?"
+    r" ?(?:(?P<half>[ap])\.?m\.?)? ?(?P<zone>z|utc|[+-]\d\d:?\d\d)?"
+    rf"(?: (?P<day_after>{_DAY}))?"
+)
+_DURATION_EXAMPLES = "a number of seconds or a duration such as 30s, 10m, 1h30m or 2d"
+_DUE_EXAMPLES = "a delay (10m, 1h30m) or a time (14:30, 2:30pm, 'tomorrow 9:00', '2031-05-17 09:00')"
+
+
+class Reading(NamedTuple):
+    """A parsed duration or time."""
+
+    seconds: float
+    """The length of a duration, or a Unix time if `is_absolute`."""
+    is_absolute: bool = False
+    warning: str = ""
+
+
+def parse_duration(text: str) -> Reading:
+    """Parse a duration such as `50`, `1h 30m` or `90 minutes`. Raise `ValueError` if it is invalid or ambiguous."""
+    found = _duration(text)
+    if found is None:
+        raise ValueError(f"{text!r} is not a valid duration; use {_DURATION_EXAMPLES}")
+    return found
+
+
+def parse_due(text: str, now: float) -> Reading:
+    """Parse a delay, or a time after the Unix time `now`. Raise `ValueError` if it is invalid, ambiguous or past.
+
+    A time without a zone is local. Without a day, it is the next time that the clock shows it.
+    """
+    found = _duration(text) or _time(text, now)
+    if found is None:
+        raise ValueError(f"{text!r} is not a valid time; use {_DUE_EXAMPLES}")
+    clock = _CLOCK_LIKE.fullmatch(text.strip())
+    if clock is None or (len(clock[0]) == 3 and found.seconds % 60 == 0):  # 300 and 600 are usual delays
+        return found
+    advice = f"for a time of day, write {clock[1]:0>2}:{clock[3]}"
+    if clock[2] == ",":
+        raise ValueError(f"{text!r} is ambiguous; for a delay, add a unit; {advice}")
+    return found._replace(warning=f"{text!r} was read as {found.seconds:g} seconds; {advice}")
+
+
+def _normalise(text: str) -> str:
+    return " ".join(text.lower().split())
+
+
+def _duration(text: str) -> Reading | None:
+    plain = _normalise(text)
+    if re.fullmatch(_NUMBER, plain):
+        plain += "s"
+    if not _TERMS.fullmatch(plain):
+        return None
+    terms = [(float(number.replace(",", ".")), _UNITS.get(unit, 0)) for number, unit in _TERM.findall(plain)]
+    units = [unit for _, unit in terms]
+    if not all(units) or units != sorted(set(units), reverse=True):
+        return None
+    if _THOUSANDS.search(plain):
+        raise ValueError(f"the comma in {text!r} is ambiguous; omit it, or use a decimal point")
+    may_be_months = len(terms) == 1 and text.rstrip().endswith("M")
+    warning = f"{text!r} was read as minutes, not months" if may_be_months else ""
+    return Reading(sum(number * unit for number, unit in terms), warning=warning)
+
+
+def _time(text: str, now: float) -> Reading | None:
+    found = _TIME.fullmatch(_normalise(text).replace("noon", "12pm").replace("midnight", "12am"))
+    if found is None or (found["day"] and found["day_after"]):
+        return None
+    day, hour = found["day"] or found["day_after"], int(found["hour"])
+    if found["half"]:
+        if not 1 <= hour <= 12:
+            return None
+        hour = hour % 12 + 12 * (found["half"] == "p")
+    elif not (found["separator"] == ":" or (found["minute"] and (day or found["at"]))):
+        return None  # `at 9` could be morning or evening
+    try:
+        zone = dt.datetime.strptime(found["zone"].replace("utc", "z").upper(), "%z").tzinfo if found["zone"] else None
+        clock = dt.time(hour, int(found["minute"] or 0), int(found["second"] or 0), tzinfo=zone)
+        days = _days(day, dt.datetime.fromtimestamp(now, zone).date())
+        readings = [reading for date in days for reading in _occurrences(dt.datetime.combine(date, clock))]
+    except (ValueError, OverflowError):  # a field is out of range
+        return None
+    due = next((reading for reading in readings if reading.seconds > now), None)
+    if due is None:
+        raise ValueError(f"{text!r} is in the past; give a later time")
+    if day and found["half"] and clock.hour == clock.minute == 0:
+        return due._replace(warning=f"{text!r} was read as the start of that day, not its end")
+    return due
+
+
+def _days(day: str | None, today: dt.date) -> list[dt.date]:
+    """Return the dates that `day` can mean, earliest first."""
+    tomorrow = today + dt.timedelta(days=1)
+    if day is None:
+        return [today, tomorrow]
+    return [today if day == "today" else tomorrow if day == "tomorrow" else dt.date.fromisoformat(day)]
+
+
+def _occurrences(moment: dt.datetime) -> list[Reading]:
+    """Return the instants at which the clock shows `moment`. A time that the clock skips moves forward with it."""
+    first, second = moment.timestamp(), moment.replace(fold=1).timestamp()
+    if first == second:
+        return [Reading(first, is_absolute=True)]
+    change = "occurs twice" if first < second else "does not exist"
+    cause = f"{moment:%H:%M} {change} on {moment:%Y-%m-%d} because the clocks change"
+    return [
+        Reading(at, is_absolute=True, warning=f"{cause}; using {time.strftime('%H:%M %Z', time.localtime(at))}")
+        for at in ((first, second) if first < second else (first,))
+    ]
