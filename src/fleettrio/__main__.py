@@ -16,6 +16,10 @@ def main() -> None:
         _run()
     except KeyboardInterrupt:
         sys.exit(130)
+    except OSError as problem:
+        from fleettrio.cli.main import report_os_error
+
+        sys.exit(report_os_error(problem))
 
 
 def _run() -> None:

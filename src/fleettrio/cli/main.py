@@ -8,7 +8,7 @@ Exit codes: 0 success, 2 usage error, 3 failed, 4 expired, 5 unknown outcome, 6 
 
 from __future__ import annotations
 
-import errno
+import contextlib
 import importlib
 import os
 import sys
@@ -17,10 +17,14 @@ from collections.abc import Mapping, Sequence
 import click
 
 from fleettrio import __version__
+from fleettrio.cli.common.arguments import takes_body
 from fleettrio.cli.common.group import Group
-from fleettrio.errors import FAILED, STOPPED, USAGE, FleetTrioError
+from fleettrio.cli.common.output import print_error
+from fleettrio.cli.common.paths import DirectoryDeleted, working_directory
+from fleettrio.cli.common.streams import flush_or_drop, prepare_streams
+from fleettrio.errors import FAILED, STOPPED, USAGE, FleetTrioError, first_of
 
-__all__ = ("COMMANDS", "cli", "main", "run")
+__all__ = ("COMMANDS", "cli", "main", "report_os_error", "run")
 
 _PACKAGE = "fleettrio"
 COMMANDS = {
@@ -72,8 +76,6 @@ HELP_SECTIONS = {
 """The headings of `fleettrio --help` and their commands, in display order."""
 _ATTRIBUTES = {"list": "list_agents"}
 """Function names that differ from their command's name."""
-_WRITE_ERRORS = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO})
-"""Errors from writing standard output to a full or failing disk."""
 
 
 class _LazyGroup(Group):
@@ -122,6 +124,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
 
 def run(arguments: list[str], group: click.Group = cli, program: str = "fleettrio") -> int:
     """Run one command and return its exit code. Print expected errors as `error:` and `hint:` lines."""
+    prepare_streams()
     try:
         code = group.main(args=arguments, prog_name=program, standalone_mode=False)
         sys.stdout.flush()
@@ -134,35 +137,54 @@ def run(arguments: list[str], group: click.Group = cli, program: str = "fleettri
         return USAGE
     except click.UsageError as problem:
         message = " ".join(problem.format_message().split())  # click puts each choice on its own line
-        return _fail(message, f"{problem.ctx.command_path if problem.ctx else program} --help", USAGE)
+        return _fail(message, _usage_hint(problem, program), USAGE)
     except click.ClickException as problem:
         return _fail(problem.format_message(), "", USAGE)
     except FleetTrioError as problem:
         return _fail(str(problem), problem.hint, problem.exit_code)
-    except (BrokenPipeError, SystemExit) as problem:  # click converts a broken pipe to SystemExit(1)
-        if isinstance(problem, SystemExit) and not problem.code:  # shell completion
-            return 0
-        _drop_output()
-        return FAILED
-    except OSError as problem:
-        if problem.errno not in _WRITE_ERRORS or problem.filename is not None:
+    except SystemExit as problem:  # click exits with 0 after shell completion, and with 1 for a broken pipe
+        return report_os_error(BrokenPipeError()) if problem.code else 0
+    except UnicodeError as problem:  # the text is not shown, because it may be a password
+        encoding = getattr(problem, "encoding", "text")
+        message = f"an argument, a variable, a directory name or the input is not valid {encoding}"
+        return _fail(message, "set LANG to the encoding of your terminal, or use UTF-8 throughout", USAGE)
+    except (OSError, ExceptionGroup) as problem:
+        if not isinstance(cause := first_of(problem), OSError):
             raise
-        _drop_output()
-        return _fail(
-            f"cannot write output: {problem.strerror}",
-            "free some space or redirect the output, then try again; unacknowledged messages are redelivered",
-            FAILED,
-        )
+        return report_os_error(cause)
     return code if isinstance(code, int) else 0
 
 
-def _drop_output() -> None:
-    """Discard unwritten output, so that Python's flush at exit does not report the error again."""
-    os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+def _usage_hint(problem: click.UsageError, program: str) -> str:
+    if problem.ctx is None:
+        return f"{program} --help"
+    hint, command = f"{problem.ctx.command_path} --help", problem.ctx.command
+    if isinstance(problem, click.NoSuchOption | click.BadOptionUsage):
+        if takes_body(command):
+            return f"{hint}; to send text that starts with a dash, put -- before it"
+        if any(param.type is click.UNPROCESSED for param in command.params):
+            return f"{hint}; put -- before the arguments for {command.name} itself"
+    return hint
+
+
+def report_os_error(problem: OSError) -> int:
+    """Print an operating system error that no command handled, and return the exit code."""
+    reason = problem.strerror or str(problem) or type(problem).__name__
+    subject = problem.filename2 or problem.filename
+    if not flush_or_drop(sys.stdout):
+        subject = subject or "cannot write output"
+    if isinstance(problem, BrokenPipeError):
+        flush_or_drop(sys.stderr)
+        return FAILED
+    if isinstance(problem, FileNotFoundError) and not os.path.isabs(str(subject)) and not working_directory():
+        return _fail(str(deleted := DirectoryDeleted()), deleted.hint, FAILED)
+    hint = "check the path, its permissions and the free space, then run the command again"
+    return _fail(f"{subject}: {reason}" if subject else reason, hint, FAILED)
 
 
 def _fail(message: str, hint: str, code: int) -> int:
-    from fleettrio.cli.common.output import print_error
-
-    print_error(message, hint)
+    flush_or_drop(sys.stdout)
+    with contextlib.suppress(OSError):
+        print_error(message, hint)
+    flush_or_drop(sys.stderr)
     return code

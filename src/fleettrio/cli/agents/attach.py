@@ -13,6 +13,7 @@ from fleettrio.cli.common.current_pane import qualify_pane
 from fleettrio.cli.common.group import Group
 from fleettrio.cli.common.options import json_option, not_blank
 from fleettrio.cli.common.output import echo, note, print_json
+from fleettrio.cli.common.paths import expand_home, reportable_directory
 from fleettrio.schema import Attach, Attached, Detach, Done, Token
 from fleettrio.transports.text.sanitise import one_line
 
@@ -109,7 +110,7 @@ def attach(
         transport=transport,
         target=target,
         harness=harness,
-        cwd=os.getcwd(),
+        cwd=reportable_directory(required=command is not None),
         pid=pid or 0,
         reply=reply or "",
         take=take,
@@ -155,7 +156,7 @@ def _herdr_target(name: str) -> str:
     # Imported lazily: only --herdr needs it.
     from fleettrio.panes.herdr import find_herdr_socket
 
-    return name if "#" in name else f"{find_herdr_socket(os.environ)}#{name}"
+    return expand_home(name) if "#" in name else f"{find_herdr_socket(os.environ)}#{name}"
 
 
 def _parse_command(command: str | None) -> list[str]:
@@ -167,7 +168,7 @@ def _parse_command(command: str | None) -> list[str]:
         raise click.UsageError(f"--command: {problem}") from None
     if not argv or not argv[0]:
         raise click.UsageError("--command must name a program, for example --command './work.sh --quiet'")
-    return argv
+    return [expand_home(argv[0]), *argv[1:]]
 
 
 def _print_token(attached: Attached, summary: str, *, as_json: bool) -> int:

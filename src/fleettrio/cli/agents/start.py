@@ -17,8 +17,10 @@ import click
 
 from fleettrio.cli.common.connect import TOKEN_VARIABLE, attach_with_env, connect, try_connect
 from fleettrio.cli.common.current_pane import current_pane
+from fleettrio.cli.common.ignored import given_options
 from fleettrio.cli.common.options import not_blank
-from fleettrio.cli.common.output import note, print_json
+from fleettrio.cli.common.output import note, print_json, warn_ignored
+from fleettrio.cli.common.paths import reportable_directory
 from fleettrio.client.connection import Client
 from fleettrio.errors import FleetTrioError
 from fleettrio.integrations.harnesses.launch import INSTALL, Launch, plan
@@ -69,6 +71,8 @@ def _command(harness: str, title: str, example: str) -> click.Command:
             raise FleetTrioError(f"{harness} is not installed, or not on PATH", hint=f"install it: {INSTALL[harness]}")
         launch = plan(harness, program, arguments, os.environ)
         if not launch.is_agent:
+            if given := given_options(click.get_current_context()):
+                warn_ignored(", ".join(given), f"because these arguments do not start a {harness} session")
             _exec(program, launch, {})
         if detach and here:
             raise click.UsageError("--detach cannot be combined with --here")
@@ -81,7 +85,7 @@ def _command(harness: str, title: str, example: str) -> click.Command:
             role=role,
             groups=list(groups) or None,
             harness=harness,
-            cwd=os.getcwd(),
+            cwd=reportable_directory(required=True),
             take=take,
             program=os.getpid(),
             session=launch.session,
@@ -150,7 +154,7 @@ def _start_in_new_session(
         flags = ["--name", request.name] if request.name else []
         flags += ["--role", request.role] if request.role else []
         flags += [flag for group in request.groups or () for flag in ("--group", group)]
-        flags += ["--take"] if request.take else []
+        flags += ["--take"] if request.take and request.name else []
         pane = NewPane(harness, [sys.executable, "-P", "-m", "fleettrio", harness, "--here", *flags, "--", *arguments])
         if not detach:
             return pane.show()

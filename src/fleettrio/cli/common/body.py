@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import codecs
 import sys
 from collections.abc import Iterable
 from typing import BinaryIO
@@ -9,10 +10,11 @@ from typing import BinaryIO
 import click
 import msgspec
 
+from fleettrio.cli.common.output import warn
 from fleettrio.schema import InboxMessage
 from fleettrio.transports.text.sanitise import BODY_MARK, changes, clean, clean_unframed
 
-__all__ = ("BODY_LIMIT", "flush", "quote_body", "read_body", "with_text", "write_body")
+__all__ = ("BODY_LIMIT", "flush", "quote_body", "read_body", "warn_unless_utf8", "with_text", "write_body")
 
 BODY_LIMIT = 1024 * 1024
 """Maximum body size in bytes. The daemon's limit (`[limits] body_bytes`) may be lower."""
@@ -22,8 +24,29 @@ def read_body(argument: str | None, file: str | None) -> bytes:
     """Read the body from `file`, `argument` or standard input (for `-`, or if neither is given).
 
     Raise `click.UsageError` if both are given, if neither is given and standard input is a terminal, or if the body
-    exceeds 1 MiB.
+    exceeds 1 MiB. The bytes are never converted; a body that is not UTF-8 causes a warning.
     """
+    body = _read(argument, file)
+    warn_unless_utf8(body, "the body")
+    return body
+
+
+def warn_unless_utf8(body: bytes, subject: str) -> None:
+    """Warn if agents, which read bodies as UTF-8, will not see `body` as its author did."""
+    # ASCII text in UTF-16 without a byte order mark is also valid UTF-8, with a NUL in every other byte.
+    if body.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) or 4 * body.count(0) > len(body) > 1:
+        problem = "looks like UTF-16 or binary data, not UTF-8"
+    else:
+        try:
+            body.decode()
+        except UnicodeDecodeError as error:
+            problem = f"is not UTF-8 (byte 0x{body[error.start]:02x} at offset {error.start})"
+        else:
+            return
+    warn(f"{subject} {problem}; it is sent unchanged, but agents may not be able to read it; save text as UTF-8")
+
+
+def _read(argument: str | None, file: str | None) -> bytes:
     if file is not None and argument is not None:
         raise click.UsageError("--file cannot be combined with a body argument")
     if file is not None and file != "-":

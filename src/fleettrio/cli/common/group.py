@@ -2,15 +2,23 @@
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Mapping, Sequence
+from typing import Any
 
 import click
+
+from fleettrio.cli.common.arguments import normalise
+from fleettrio.cli.common.ignored import warn_about_ignored_options
 
 __all__ = ("Group",)
 
 
 class Group(click.Group):
-    """A command group that never truncates summaries and suggests a command for a mistyped name."""
+    """A command group that never truncates summaries and suggests a command for a mistyped name.
+
+    It also normalises the arguments of its commands, and warns about options that have no effect.
+    """
 
     def sections(self, ctx: click.Context) -> Mapping[str, Sequence[str]]:
         """Return the command names to list under each help heading."""
@@ -36,4 +44,18 @@ class Group(click.Group):
 
             matches = difflib.get_close_matches(args[0], self.list_commands(ctx), n=1)
             ctx.fail(f"unknown command {args[0]!r}" + (f"; did you mean {matches[0]!r}?" if matches else ""))
-        return super().resolve_command(ctx, args)
+        name, command, args = super().resolve_command(ctx, args)
+        if command is None or isinstance(command, click.Group) or ctx.resilient_parsing:
+            return name, command, args
+        return name, _with_warnings(command), normalise(command, click.Context(command, ctx, name), args)
+
+
+def _with_warnings(command: click.Command) -> click.Command:
+    def callback(**params: Any) -> Any:
+        assert command.callback is not None
+        warn_about_ignored_options(click.get_current_context())
+        return command.callback(**params)
+
+    checked = copy.copy(command)
+    checked.callback = callback
+    return checked

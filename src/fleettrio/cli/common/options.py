@@ -2,19 +2,23 @@
 
 from __future__ import annotations
 
-import datetime as dt
-import re
+import time
 from collections.abc import Callable
 from typing import Any, TypeVar
 
 import click
 
+from fleettrio.cli.common.output import warn
+from fleettrio.cli.common.times import Reading, parse_due, parse_duration
+
 __all__ = (
-    "DELAY",
+    "DUE",
     "DURATION",
+    "BodyArgument",
+    "TimeType",
+    "WaitOption",
     "delivery_options",
     "file_option",
-    "is_duration",
     "json_option",
     "key_option",
     "not_blank",
@@ -23,52 +27,44 @@ __all__ = (
 
 _F = TypeVar("_F", bound=Callable[..., Any])
 
-_UNITS = {"": 1, "s": 1, "m": 60, "min": 60, "h": 3_600, "d": 86_400}
-_DURATION = re.compile(r"(?P<number>\d{1,9}(\.\d{1,3})?)(?P<unit>s|m|min|h|d|)")
-_TIME = re.compile(r"(?P<hour>\d{1,2}):(?P<minute>\d{2})")
+
+class TimeType(click.ParamType[float | Reading]):
+    """A duration, converted to seconds, or a delay or time, converted to a `Reading`."""
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float | Reading:
+        try:
+            reading = parse_due(value, time.time()) if self is DUE else parse_duration(str(value))
+        except ValueError as problem:
+            self.fail(str(problem), param, ctx)
+        if reading.warning and param is not None:
+            warn(f"{param.opts[0]}: {reading.warning}")
+        return reading if self is DUE else reading.seconds
+
+    @staticmethod
+    def accepts(text: str) -> bool:
+        """Return whether `text` is a duration or a time."""
+        try:
+            parse_due(text, time.time())
+        except ValueError:
+            return False
+        return True
 
 
-class _Duration(click.ParamType[float]):
-    """A duration such as `50`, `30s`, `30m`, `2h` or `1d`, converted to seconds."""
-
-    name = "duration"
-    examples = "50, 30s, 30m, 2h or 1d"
-
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
-        if isinstance(value, int | float):
-            return float(value)
-        found = _DURATION.fullmatch(str(value).strip())
-        if found is None:
-            self.fail(f"{value!r} is not a valid {self.name}; use {self.examples}", param, ctx)
-        return float(found["number"]) * _UNITS[found["unit"]]
+DURATION = TimeType("duration")
+DUE = TimeType("time")
 
 
-class _Delay(_Duration):
-    """A duration or the next occurrence of a time of day, converted to seconds from now."""
-
-    name = "time"
-    examples = "a delay (10m, 2h, 1d) or a time of day (14:30)"
-
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
-        found = _TIME.fullmatch(str(value).strip())
-        if found is None:
-            return super().convert(value, param, ctx)
-        now = dt.datetime.now().astimezone()
-        hour, minute = int(found["hour"]), int(found["minute"])
-        if hour > 23 or minute > 59:
-            self.fail(f"{value!r} is not a valid time of day; use HH:MM, such as 14:30", param, ctx)
-        target = now.replace(hour=hour, minute=minute, second=0, microsecond=0)
-        return (target + dt.timedelta(days=target <= now) - now).total_seconds()
+class BodyArgument(click.Argument):
+    """An argument that ends with free text, which may start with `-` unless it looks like an option."""
 
 
-DURATION = _Duration()
-DELAY = _Delay()
+class WaitOption(click.Option):
+    """`--wait`, which takes a value only after `=` and never consumes the next argument."""
 
-
-def is_duration(text: str) -> bool:
-    """Return whether `text` is a number with a unit, such as `30s`, and so unlikely to be a message body."""
-    found = _DURATION.fullmatch(text)
-    return found is not None and bool(found["unit"])
+    bare_value = "answer"
 
 
 def not_blank(_ctx: click.Context, _param: click.Parameter, value: str | None) -> str:
@@ -101,6 +97,7 @@ def delivery_options(command: _F) -> _F:
     options: list[Callable[[_F], _F]] = [
         click.option(
             "--wait",
+            cls=WaitOption,
             type=click.Choice(["answer", "delivered"]),
             help="Wait for every recipient to reply, or only for delivery with --wait=delivered.",
         ),

@@ -6,6 +6,8 @@ terminal. Results go to standard output; notes, errors and progress go to standa
 
 from __future__ import annotations
 
+import codecs
+import json
 import os
 import re
 import sys
@@ -29,7 +31,10 @@ __all__ = (
     "print_error",
     "print_json",
     "print_table",
+    "warn",
+    "warn_ignored",
     "width",
+    "write_json",
 )
 
 WIDTH = 80
@@ -59,6 +64,16 @@ def note(text: str) -> None:
     print(_wrap(text, "  "), file=sys.stderr)
 
 
+def warn(text: str) -> None:
+    """Print a warning to standard error."""
+    note(f"warning: {text}")
+
+
+def warn_ignored(options: str, condition: str) -> None:
+    """Warn that `options` have no effect. `condition` continues the sentence, as in "without --wait"."""
+    warn(f"ignoring {options} {condition}")
+
+
 def print_error(message: str, hint: str = "") -> None:
     """Print each line of `message` with an `error:` prefix, then the hint, to standard error."""
     for line in message.splitlines() or ["failed"]:
@@ -70,8 +85,13 @@ def print_error(message: str, hint: str = "") -> None:
 def print_json(result: msgspec.Struct) -> None:
     """Print JSON, indented on a terminal and on a single line otherwise."""
     data = msgspec.json.encode(result)
-    if sys.stdout.isatty():
-        data = msgspec.json.format(data, indent=2)
+    write_json(msgspec.json.format(data, indent=2) if sys.stdout.isatty() else data)
+
+
+def write_json(data: bytes) -> None:
+    """Write encoded JSON and a newline. Outside a UTF-8 locale, escape it to ASCII, which all readers agree on."""
+    if not data.isascii() and codecs.lookup(sys.stdout.encoding).name != "utf-8":
+        data = re.sub(r"[^\x00-\x7f]+", lambda found: json.dumps(found[0])[1:-1], data.decode()).encode()
     sys.stdout.buffer.write(data + b"\n")
     sys.stdout.buffer.flush()
 

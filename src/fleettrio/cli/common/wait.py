@@ -22,13 +22,14 @@ from fleettrio.ids import short_id
 from fleettrio.schema import Confirm, InboxMessage, MessageView, Wait, Waited
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("Waiter", "describe", "reconnect", "wait_for", "worst_code", "worst_exit")
+__all__ = ("Waiter", "describe", "has_failed", "print_retry_hints", "reconnect", "wait_for", "worst_code", "worst_exit")
 
 _MAX_CALL_S = 50.0
 """The maximum duration of one `wait` call in the socket API."""
 _REFRESH_S = 2.0
 """Interval between status updates on a terminal, and anywhere while a message is queued."""
 _QUEUED = frozenset({"accepted", "written", "outcome-unknown", "waiting", "held", "unknown"})
+_INBOX_FULL = frozenset({"partly", "inbox-full"})
 _WORST_FIRST = (FAILED, NO_BROKER, USAGE, EXPIRED, UNKNOWN)
 _CONTROL_KINDS = frozenset({"SPAWN", "STOP"})
 """Requests addressed to a host. They get no reply, and their outcome is shown as full status text."""
@@ -48,8 +49,26 @@ def describe(message: MessageView) -> str:
     """Format a message's recipient and state. Broadcasts and control requests show their status text instead."""
     if message.is_head or message.kind in _CONTROL_KINDS:
         return f"{one_line(message.recipient, 40)}: {one_line(message.sentence, 300)}"
+    if message.state == "scheduled":
+        due = time.strftime("%Y-%m-%d %H:%M:%S %Z", time.localtime(message.at / 1000))
+        delay = format_duration((message.at - message.ts) / 1000)
+        return f"{one_line(message.recipient, 40)}  scheduled for {due} (in {delay})"
     reason = f"({message.reason})" if message.reason else ""
     return f"{one_line(message.recipient, 40)}  {one_line(message.state + reason, 28)}"
+
+
+def print_retry_hints(messages: Iterable[MessageView]) -> None:
+    """Explain how to complete each broadcast that a full inbox kept from some of its recipients."""
+    missed = (view for view in messages if view.to and not view.is_head and view.reason in _INBOX_FULL)
+    for short in dict.fromkeys(view.short for view in missed):
+        sys.stdout.flush()
+        note(f"{short}: a full inbox refused the broadcast; a new one would reach the other recipients twice")
+        note(f"hint: fleettrio send --retry {short}, with the same body, once the inbox has room")
+
+
+def has_failed(view: MessageView) -> bool:
+    """Return whether waiting is pointless. An unknown or unconfirmed message may still get a receipt or a reply."""
+    return worst_exit([view]) not in (0, UNKNOWN)
 
 
 def wait_for(client: Client, sent: Sequence[MessageView], until: str, timeout_s: float, *, as_json: bool) -> int:
@@ -95,7 +114,7 @@ class Waiter:
         self._until = until
         self._as_json = as_json
         self._views = {_key(view): view for view in sent}
-        self._pending = {_key(view) for view in sent if not view.is_head and not worst_exit([view])}
+        self._pending = {_key(view) for view in sent if not view.is_head and not has_failed(view)}
         self._initial_status = {_key(view): describe(view) for view in sent}
         """Initial status lines, kept to avoid printing them twice."""
         self._answered: set[_Key] = set()
@@ -155,8 +174,7 @@ class Waiter:
         self._received |= {key for answer in waited.answers for key in self._views if self._is_answer(answer, key)}
         self._answered |= self._received | {_key(view) for view in waited.messages if view.answered_by}
         self._pending -= self._answered
-        # An unknown or unconfirmed message may still get a reply, so only the daemon ends the wait for it.
-        self._pending -= {_key(view) for view in waited.messages if worst_exit([view]) not in (0, UNKNOWN)}
+        self._pending -= {_key(view) for view in waited.messages if has_failed(view)}
 
     def _show_questions(self, waited: Waited) -> None:
         """Print incoming questions to standard error, since standard output is reserved for the reply."""
@@ -222,6 +240,7 @@ class Waiter:
                 echo(f"{view.short}  {describe(view)}", indent=" " * 10)
             elif view.is_head and not self._as_json and self._initial_status[_key(view)] != describe(view):
                 note(f"{view.short}  {describe(view)}")
+        print_retry_hints(failed)
         if self._pending:
             self.print_follow_up_hints()
         return worst_exit(failed) or (WAITING if self._pending else 0)

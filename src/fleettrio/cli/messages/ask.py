@@ -12,9 +12,9 @@ import click
 
 from fleettrio.cli.common.body import read_body
 from fleettrio.cli.common.connect import connect
-from fleettrio.cli.common.options import DURATION, file_option, json_option
+from fleettrio.cli.common.options import DURATION, BodyArgument, file_option, json_option
 from fleettrio.cli.common.output import note, print_error, print_json
-from fleettrio.cli.common.wait import Waiter, worst_exit
+from fleettrio.cli.common.wait import Waiter, has_failed, worst_exit
 from fleettrio.client.connection import Client, ConnectionLost
 from fleettrio.errors import STOPPED
 from fleettrio.schema import MessageView, SendResult, Wait, Waited
@@ -59,9 +59,9 @@ class _AnswerWaiter(Waiter):
     "  git diff | fleettrio ask lead@alpha -"
 )
 @click.argument("to", metavar="NAME")
-@click.argument("body", required=False, metavar="[QUESTION|-]")
+@click.argument("body", cls=BodyArgument, required=False, metavar="[QUESTION|-]")
 @file_option
-@click.option("--timeout", type=DURATION, default="10m", show_default=True, help="How long to wait for the answer.")
+@click.option("--timeout", type=DURATION, default="10m", show_default=True, help="How long the question stays open.")
 @click.option("--no-wait", is_flag=True, help="Return immediately; the answer is injected into your current turn.")
 @json_option
 def ask(to: str, body: str | None, file: str | None, timeout: float, no_wait: bool, as_json: bool) -> int:
@@ -94,7 +94,7 @@ def _interrupt(_number: int, _frame: FrameType | None) -> None:
     epilog="\b\nExamples:\n  fleettrio answer 9f31c2d4 '4711, and keep it'\n  ./lookup.sh | fleettrio answer 9f31c2d4 -"
 )
 @click.argument("message_id", metavar="ID")
-@click.argument("body", required=False, metavar="[ANSWER|-]")
+@click.argument("body", cls=BodyArgument, required=False, metavar="[ANSWER|-]")
 @file_option
 @json_option
 def answer(message_id: str, body: str | None, file: str | None, as_json: bool) -> int:
@@ -106,7 +106,7 @@ def answer(message_id: str, body: str | None, file: str | None, as_json: bool) -
     with connect() as client:
         result: SendResult = client.call("answer", Answer(message_id, text))
         view = result.messages[0]
-        if not worst_exit([view]):
+        if not has_failed(view):
             receipt: Waited = client.call("wait", Wait([view.msg_id], "delivered", _RECEIPT_TIMEOUT_S))
             view = receipt.messages[0]
     if as_json:

@@ -6,23 +6,22 @@ import click
 
 from fleettrio.cli.common.body import read_body
 from fleettrio.cli.common.connect import connect
-from fleettrio.cli.common.options import DURATION, delivery_options, file_option, json_option, key_option
+from fleettrio.cli.common.options import DURATION, BodyArgument, delivery_options, file_option, json_option, key_option
 from fleettrio.cli.common.output import note
 from fleettrio.cli.common.wait import describe, wait_for
-from fleettrio.cli.messages.send import WaitCommand, report, submit
+from fleettrio.cli.messages.send import report, submit
 from fleettrio.schema import Broadcast
 
 __all__ = ("broadcast",)
 
 
 @click.command(
-    cls=WaitCommand,
     epilog="\b\nExamples:\n"
     "  fleettrio broadcast 'main is frozen until 15:00' --intent warning\n"
     "  fleettrio broadcast --group ui 'who has src/core?' --wait --timeout 5m\n"
     "  fleettrio broadcast --group ui --file task.md --wait=delivered",
 )
-@click.argument("body", required=False, metavar="[BODY|-]")
+@click.argument("body", cls=BodyArgument, required=False, metavar="[BODY|-]")
 @click.option("--group", default="all", show_default=True, help="Group to send to; `all` is the whole fleet.")
 @file_option
 @delivery_options

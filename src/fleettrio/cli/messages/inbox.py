@@ -47,16 +47,20 @@ _TOO_LATE = frozenset({"injecting", "injected", "drained", "unconfirmed", "faile
     "  fleettrio inbox\n"
     "  fleettrio inbox --take --wait 50\n"
     "  fleettrio inbox --take --from worker@beta\n"
-    "  fleettrio inbox --sent --all",
+    "  fleettrio inbox --sent",
 )
 @click.option("--take", is_flag=True, help="Print queued messages and acknowledge them.")
 @click.option("--wait", type=DURATION, default="0", help="With --take, wait this long for a message (50, 30s, 5m).")
 @click.option("--from", "sender", default="", metavar="AGENT", help="With --take, read only messages from AGENT.")
 @click.option(
-    "--limit", type=click.IntRange(1, 1000), help="Maximum number of messages (default: 50, or 20 with --take)."
+    "--limit",
+    type=click.IntRange(1, 1000),
+    help=f"Maximum number of messages (default: 50). With --take: at most {_MAX_PULL} (default: 20).",
 )
 @click.option("--sent", is_flag=True, help="List sent messages instead of received ones.")
-@click.option("--all", "with_final", is_flag=True, help="Include messages that have reached a final state.")
+@click.option(
+    "--all", "with_final", is_flag=True, help="Include messages that have reached a final state (implied by --sent)."
+)
 @click.option("--json", "as_json", is_flag=True, help="Output as JSON, with bodies in base64.")
 def inbox(take: bool, wait: float, sender: str, limit: int | None, sent: bool, with_final: bool, as_json: bool) -> int:
     """List or read your queued messages.
@@ -84,7 +88,7 @@ def inbox(take: bool, wait: float, sender: str, limit: int | None, sent: bool, w
             note(f"showing the newest {len(rows.messages)} of {rows.total}; use --limit to show more")
     else:
         summary = "no messages from" if sent else "no messages for"
-        note(f"{summary} {rows.owner}" + ("" if with_final else " (use --all to include completed ones)"))
+        note(f"{summary} {rows.owner}" + ("" if with_final or sent else " (use --all to include completed ones)"))
     return 0
 
 

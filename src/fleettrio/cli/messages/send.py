@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import itertools
-import os
 import sys
+import time
 from collections.abc import Sequence
 from typing import Any
 
@@ -14,38 +13,27 @@ from click.core import ParameterSource
 from fleettrio.cli.common.body import read_body
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.options import (
-    DELAY,
+    DUE,
     DURATION,
+    BodyArgument,
     delivery_options,
     file_option,
-    is_duration,
     json_option,
     key_option,
     not_blank,
 )
 from fleettrio.cli.common.output import echo, note, print_error, print_json
-from fleettrio.cli.common.wait import describe, wait_for, worst_exit
+from fleettrio.cli.common.paths import reportable_directory
+from fleettrio.cli.common.times import Reading
+from fleettrio.cli.common.wait import describe, print_retry_hints, wait_for, worst_exit
 from fleettrio.client.connection import CallFailed, Client, ConnectionLost
 from fleettrio.errors import UNKNOWN
 from fleettrio.schema import Broadcast, Coord, MessageView, Reply, Retry, Send, SendResult
 
-__all__ = ("WaitCommand", "reply", "report", "send", "submit")
-
-
-class WaitCommand(click.Command):
-    """A command on which a bare `--wait` means `--wait=answer` and does not consume the next argument."""
-
-    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        end = args.index("--") if "--" in args else len(args)
-        for arg, after in itertools.pairwise(args[:end]):
-            if arg == "--wait" and is_duration(after):  # the duration would otherwise be sent as the body
-                raise click.UsageError(f"--wait does not take a duration; use --wait --timeout {after}", ctx)
-        bare = ["--wait=answer" if arg == "--wait" else arg for arg in args[:end]]
-        return super().parse_args(ctx, bare + args[end:])
+__all__ = ("reply", "report", "send", "submit")
 
 
 @click.command(
-    cls=WaitCommand,
     epilog="\b\nExamples:\n"
     "  fleettrio send worker@beta 'please review src/core' --wait\n"
     "  git diff | fleettrio send reviewer@beta -\n"
@@ -57,12 +45,16 @@ class WaitCommand(click.Command):
     "  fleettrio send --retry 9f31c2d4 --file task.md\n"
     "  fleettrio send --lines < messages.ndjson > sent.ndjson",
 )
-@click.argument("arguments", nargs=-1, metavar="TO... [BODY|-]")
+@click.argument("arguments", cls=BodyArgument, nargs=-1, metavar="TO... [BODY|-]")
 @file_option
 @delivery_options
 @click.option("--expires", type=DURATION, help="Discard the message if not delivered in this time (30m, 2h, 1d).")
 @click.option(
-    "--after", type=DELAY, default="0", metavar="WHEN", help="Send after a delay (10m) or at a time of day (14:30)."
+    "--after",
+    type=DUE,
+    default="0",
+    metavar="WHEN",
+    help="Send after a delay (10m) or at a time (14:30, 'tomorrow 9am').",
 )
 @click.option("--remind", type=DURATION, default="0", help="Remind you if there is no reply within this time (30m).")
 @click.option("--no-reply", is_flag=True, help="Do not request a reply.")
@@ -102,7 +94,7 @@ def send(
     no_reply: bool,
     expires: float | None,
     no_causal: bool,
-    after: float,
+    after: Reading,
     remind: float,
     paths: tuple[str, ...],
     **options: Any,
@@ -130,7 +122,7 @@ def send(
       {"line": 1, "messages": [{"msg_id", "gid", "state"}]}
       {"line": 2, "error": {"reason", "message", "hint", "exit_code"}}
 
-    A DURATION is a number of seconds (50) or a number with a unit: 30s, 30m, 2h, 1d.
+    A DURATION is a number of seconds (50) or has units: 30s, 30m, 2h, 1d, 1h30m, '90 minutes'.
     """
     if lines:
         if _explicit_params() - _LINES_PARAMS:
@@ -139,7 +131,7 @@ def send(
 
         with connect() as client:
             return send_lines(client, sys.stdin.buffer)
-    if after and (wait or options["key"] or retry):
+    if after.seconds and (wait or options["key"] or retry):
         raise click.UsageError("--after cannot be combined with --wait, --key or --retry")
     if no_causal and (paths or options["on_stale"] == "drop"):
         raise click.UsageError("--no-causal cannot be combined with --path or --on-stale drop")
@@ -160,9 +152,9 @@ def send(
                 body=body,
                 expires_s=expires,
                 wants_reply=False if no_reply else None,
-                cwd="" if no_causal else _cwd(),
+                cwd="" if no_causal else reportable_directory(required=bool(paths) or options["on_stale"] == "drop"),
                 paths=list(paths),
-                after_s=after,
+                after_s=max(0.001, after.seconds - time.time()) if after.is_absolute else after.seconds,
                 remind_s=remind,
                 **options,
             )
@@ -209,14 +201,6 @@ def _explicit_params() -> set[str]:
     return {name for name in context.params if context.get_parameter_source(name) is ParameterSource.COMMANDLINE}
 
 
-def _cwd() -> str:
-    """Return the working directory, or an empty string if it has been deleted."""
-    try:
-        return os.getcwd()
-    except OSError:
-        return ""
-
-
 def _split(arguments: tuple[str, ...], *, has_file: bool, is_retry: bool) -> tuple[list[str], str | None]:
     """Split the positional arguments into recipients and body."""
     if is_retry:
@@ -241,7 +225,7 @@ def _recipients(arguments: Sequence[str]) -> list[str]:
     "  ./review.sh | fleettrio reply 9f31c2d4 -",
 )
 @click.argument("message_id", metavar="ID")
-@click.argument("body", required=False, metavar="[BODY|-]")
+@click.argument("body", cls=BodyArgument, required=False, metavar="[BODY|-]")
 @file_option
 @key_option
 @json_option
@@ -289,4 +273,5 @@ def _print_failures(messages: Sequence[MessageView]) -> int:
             print_error(
                 f"{message.short} to {message.recipient}: {message.sentence}", f"fleettrio show {message.short}"
             )
+    print_retry_hints(messages)
     return worst_exit(messages)

@@ -6,13 +6,14 @@ Available lines are sent as a batch, without waiting for more input. An invalid 
 from __future__ import annotations
 
 import base64
-import sys
+import codecs
 from collections.abc import Iterator
 from typing import Any, BinaryIO
 
 import msgspec
 
-from fleettrio.cli.common.output import note
+from fleettrio.cli.common.body import warn_unless_utf8
+from fleettrio.cli.common.output import note, write_json
 from fleettrio.cli.common.wait import worst_code
 from fleettrio.client.connection import REQUEST_LIMIT, CallFailed, Client, ConnectionLost
 from fleettrio.config.decoding import describe_error
@@ -27,7 +28,6 @@ _REQUEST_OVERHEAD = 1_024
 """Bytes of a request reserved for everything but the messages."""
 _CHUNK = 256 * 1024
 _EXAMPLE = '{"to": "worker@beta", "text": "please review"}'
-_BYTE_ORDER_MARK = b"\xef\xbb\xbf"
 
 
 class _LineResult(msgspec.Struct, omit_defaults=True):
@@ -47,8 +47,7 @@ class _Outcomes:
         """Whether any message was created but then failed."""
 
     def report(self, number: int, sent: Sent) -> None:
-        sys.stdout.buffer.write(msgspec.json.encode(_LineResult(number, sent.messages, sent.error)) + b"\n")
-        sys.stdout.buffer.flush()
+        write_json(msgspec.json.encode(_LineResult(number, sent.messages, sent.error)))
         if sent.error:
             self.codes.add(sent.error.exit_code)
         codes = {message.exit_code for message in sent.messages}
@@ -74,6 +73,7 @@ def send_lines(client: Client, stream: BinaryIO) -> int:
                 batch = []
                 outcomes.report(number, _bad_line(str(problem)))
                 continue
+            warn_unless_utf8(request.body, f"the body on line {number}")
             if len(batch) == MAX_BATCH or size > bytes_left:
                 _send(client, batch, outcomes)
                 batch, bytes_left = [], REQUEST_LIMIT - _REQUEST_OVERHEAD
@@ -125,6 +125,8 @@ def _parse_line(line: bytes) -> tuple[Send, int]:
     except msgspec.ValidationError:  # JSON has no bounds for numbers
         raise ValueError("a number is out of range") from None
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as problem:
+        if isinstance(problem, UnicodeDecodeError) or b"\0" in line:  # NUL bytes indicate UTF-16
+            raise ValueError("the line is not UTF-8; convert the input, or put exact bytes in `body`") from None
         raise ValueError(f"invalid JSON: {str(problem).removeprefix('JSON is malformed: ')}") from None
     if not isinstance(fields, dict):
         raise ValueError("expected a JSON object")
@@ -161,15 +163,16 @@ def _to_params(fields: dict[str, Any]) -> dict[str, Any]:
 
 def _read_batches(stream: BinaryIO) -> Iterator[list[tuple[int, bytes]]]:
     """Yield batches of numbered lines as input becomes available, skipping blank lines."""
-    number, rest, is_open = 0, b"", True
+    number, rest, is_open = 0, bytearray(), True
     while is_open:
         data = stream.read1(_CHUNK)  # type: ignore[attr-defined]  # all buffered streams have read1
         is_open = bool(data)
-        *lines, rest = (rest + data).split(b"\n")
-        if not is_open:
-            lines.append(rest)
+        *lines, start = (data or b"\n").split(b"\n")
+        if lines:
+            lines[0] = bytes(rest) + lines[0]
+            rest.clear()
         if lines and not number:
-            lines[0] = lines[0].removeprefix(_BYTE_ORDER_MARK)
-        rest = rest[:REQUEST_LIMIT]  # bound memory use; a line this long is rejected anyway
+            lines[0] = lines[0].removeprefix(codecs.BOM_UTF8)
+        rest += start[: REQUEST_LIMIT - len(rest)]  # bound memory use; a line this long is rejected anyway
         yield [(number + offset, line) for offset, line in enumerate(lines, 1) if line.strip()]
         number += len(lines)

@@ -6,6 +6,7 @@ import base64
 import json
 import re
 import threading
+import tracemalloc
 from typing import Any
 
 import msgspec
@@ -13,6 +14,7 @@ import pytest
 
 from fleettrio import schema
 from fleettrio.api.server.listener import CallError
+from fleettrio.cli.messages.send_lines import _read_batches
 from fleettrio.client.connection import REQUEST_LIMIT
 from tests.support.cli.fake_daemon import Cli, FakeDaemon
 
@@ -184,3 +186,23 @@ def test_help_lists_every_key_and_errors_refer_to_it(cli: Cli, daemon: FakeDaemo
     assert {field.name for field in msgspec.structs.fields(schema.Send)} <= words
     [bad] = parse_results(cli("send", "--lines", stdin=b'{"to": "a", "text": "x", "colour": "red"}').text)
     assert "fleettrio send --help" in bad["error"]["hint"]
+
+
+def test_rest_of_an_overlong_line_is_discarded_without_copying() -> None:
+    """The memory allocated for each further read must not depend on the part of the line that is kept."""
+    chunk, peaks = b"x" * 65_536, []
+
+    class Pipe:
+        def read1(self, _size: int) -> bytes:
+            current, peak = tracemalloc.get_traced_memory()
+            peaks.append(peak - current)
+            tracemalloc.reset_peak()
+            return chunk if len(peaks) < 100 else b"\nnext" if len(peaks) == 100 else b""
+
+    tracemalloc.start()
+    try:
+        lines = [line for batch in _read_batches(Pipe()) for line in batch]
+    finally:
+        tracemalloc.stop()
+    assert [(number, len(line)) for number, line in lines] == [(1, REQUEST_LIMIT), (2, 4)]
+    assert max(peaks[50:99]) <= 2 * len(chunk)

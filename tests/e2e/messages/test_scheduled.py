@@ -1,0 +1,48 @@
+"""A scheduled message is checked for drift against the worktree as it was when the message was written."""
+
+from __future__ import annotations
+
+import json
+import os
+import time
+
+import pytest
+
+from fleettrio.testing.waiting import wait_until
+from tests.support.repositories import Repo
+
+pytestmark = pytest.mark.slow
+
+
+def test_scheduled_message_keeps_its_paths_and_stale_policy(fleet, tmp_path):
+    alpha = fleet["alpha"]
+    repo = Repo.new(tmp_path / "project", a_py="one\n", b_py="one\n")
+    token = alpha.ok("attach", "--name", "w", "--json", cwd=repo.folder).json()["token"]
+
+    def schedule(text, *options):
+        return alpha.ok("send", "w", text, "--after", "1h", *options, cwd=repo.folder).text.split()[0]
+
+    dropped = schedule("dropped", "--path", "a.py", "--on-stale", "drop")
+    schedule("noted", "--path", "a.py")
+    schedule("unchanged", "--path", "b.py", "--on-stale", "drop")
+    repo.write(0, a_py="two\n")
+    os.utime(repo.folder / "a.py")  # after the message was written, but long before it is due
+    alpha.stop()
+    alpha.up({"FLEETTRIO_CLOCK_OFFSET_MS": str(2 * 3_600_000)})
+    notes = {}
+
+    def both_arrived():
+        taken = alpha.ok("inbox", "--take", "--json", token=token).json()["messages"]
+        notes.update((message["text"], "a.py" in message["stale"]) for message in taken)
+        return {"noted", "unchanged"} <= set(notes)
+
+    wait_until("the messages arrive", both_arrived)
+    wait_until("the stale one is dropped", lambda: "stale-dropped" in alpha.ok("show", dropped).text)
+    assert notes == {"noted": True, "unchanged": False}
+
+
+def test_lines_reports_the_due_time(fleet):
+    line = json.dumps({"to": "human", "text": "x", "after_s": 600}).encode()
+    before = time.time()
+    [status] = fleet["beta"].ok("send", "--lines", given=line).json()["messages"]
+    assert int(before) + 600 <= status["at"] / 1000 <= time.time() + 600
