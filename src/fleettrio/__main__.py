@@ -23,10 +23,12 @@ def main() -> None:
 
 
 def _run() -> None:
-    if sys.argv[1:2] == ["mcp"]:
+    if sys.argv[1:2] == ["mcp"] and sys.stdout is not None:
         from fleettrio.integrations.mcp_shim import main as serve
 
-        sys.exit(serve(sys.argv[2:]))
+        code = serve(sys.argv[2:])
+        sys.stdout.flush()
+        sys.exit(code)
     if sys.argv[1:2] == ["hook"]:
         from fleettrio.integrations.hook import main as hook
 

@@ -87,6 +87,8 @@ def test_send_works_in_a_directory_whose_name_is_not_utf8(cli, mail, monkeypatch
         ("inbox --take --json >&-", 3),
         ("inbox --take >/dev/full 2>/dev/full", 3),
         ("--help >/dev/full", 3),
+        ("mcp --help >/dev/full", 3),
+        ("mcp --help >&-", 3),
         ("nonsense 2>/dev/full", 2),
         ("nonsense 2>&-", 2),
         ("send w x >/dev/null <&-", 0),
