@@ -48,6 +48,8 @@ def _hidden_cause(text: str, message: str) -> str:
     lines = text.replace("\r\n", "\n").split("\n")
     place = re.search(r"\(at line (\d+), column (\d+)\)\Z", message)
     before = lines[int(place[1]) - 1][: int(place[2])] if place else lines[-1]
+    if before.lstrip() == "`":
+        return "; remove the Markdown code fence"
     for character in reversed(before):
         if character == "\r":
             return "; the line ends with a lone carriage return: save the file with LF line endings"

@@ -40,6 +40,7 @@ def test_invisible_characters_are_found_named_and_stripped():
         ("a = ‘x’\n", "U+2018"),
         ('a = "x”\n', "U+201D"),
         ('a = "x”', "U+201D"),
+        ("```toml\na = 1\n```\n", "Markdown"),
         ("a = 1\rb = 2\r", "carriage return"),
         (decode_text("a = 1".encode("utf-16-le")), "UTF-16"),
         (decode_text("a = 1".encode("utf-32")), "UTF-8"),

@@ -3,6 +3,7 @@ import textwrap
 
 import pytest
 
+from fleettrio.bridge.cli.rendezvous import rendezvous
 from fleettrio.bridge.keys import parse_public_line
 from fleettrio.bridge.settings import load_settings, url_problem
 from fleettrio.cli.main import run as fleettrio
@@ -171,6 +172,11 @@ def test_settings_are_written_through_a_symlink_but_keys_are_not(home):
     assert (settings.is_symlink(), near.bridge.peer("far").wire) == (True, 1)
     key.symlink_to(key.rename(home / "key"))
     assert (near("trust", "add", "--replace", far.line).code, key.is_symlink()) == (3, True)
+
+
+def test_prefix_read_from_a_windows_file(monkeypatch):
+    monkeypatch.setenv("FLEETTRIO_RENDEZVOUS_PREFIX", "\ufeffsecret\r")
+    assert rendezvous.make_context("rendezvous", ["--store", "unused"]).params["prefix"] == "secret"
 
 
 def test_no_command_prints_a_secret(home):
