@@ -135,7 +135,7 @@ def url_problem(url: str) -> str:
     except ValueError:
         return "has an invalid host or port"
     # A password with a slash puts the rest of the login, and the real host, in the path.
-    if re.search(r"@(localhost|[^/]*[.:])", parts.path) or "@" in parts.netloc or "?" in url or "#" in url:
+    if re.search(r"[^/]@|@(localhost|[^/]*[.:])", parts.path) or "@" in parts.netloc or "?" in url or "#" in url:
         return "must not have a login, a query or a fragment"
     if parts.scheme == "http" and not is_loopback(parts.hostname):
         return "must use https, except on loopback"

@@ -209,7 +209,7 @@ def test_url_policy():
         "http://127.0.0.1.example",
         "http://localhost@relay.example",
         "https://me:12/secret@relay.example/x",
-        "https://me:/secret@localhost",
+        "https://me:/secret@relay/x",
         "relay.example",
         "ftp://a",
         "https://",
