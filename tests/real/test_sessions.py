@@ -53,3 +53,16 @@ def test_waiting_hook_does_not_keep_a_headless_run_alive(desk, command):
     finally:
         print(client.screen())
         client.tmux("kill-server")
+
+
+@pytest.mark.parametrize("harness", PROMPTS)
+def test_launch_after_setup_delivers_each_message_once(desk, harness):
+    client = Client(harness, *desk)
+    with client.running("setup"):
+        client.assert_answers()
+    client.name = "launched"
+    with client.running("launch"):
+        for _ in range(2):
+            client.wait_status("idle")
+            client.assert_answers()
+        assert client.send("REPLY tool").result() == (0, [("tool", False)])

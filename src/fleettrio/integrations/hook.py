@@ -56,7 +56,7 @@ def main() -> None:
 def _run(arguments: list[str]) -> int:
     waits = arguments[:1] == ["wait"]
     names = arguments[1:] if waits else arguments
-    if len(names) != 1 or not names[0].replace("-", "").isalnum():
+    if len(names) != 1 or names[0].startswith("-") or not names[0].replace("-", "").isalnum():
         os.write(2, b"usage: fleettrio-hook [wait] claude|codex|opencode, with the hook's input on stdin\n")
         return 0
     stamp = f"{monotonic_ns():020}"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-import shlex
+import os
 import subprocess
 import sys
 import tomllib
@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from fleettrio.integrations.harnesses import claude, codex, opencode, programs
+from fleettrio.integrations.harnesses.programs import Style
 
 HOOK = "/opt/fleettrio/bin/fleettrio-hook"
 CODEX_HASHES = {
@@ -31,14 +32,33 @@ def installed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(programs, "_installed", lambda script, _: [f"/opt/fleettrio/bin/{script}"])
 
 
+def hashes(hooks: dict) -> dict[str, str]:
+    return {event: codex.trusted_hash(event, groups[0]["hooks"][0]) for event, groups in hooks.items()}
+
+
 def run(command: str, stdin: str = "{}") -> subprocess.CompletedProcess[str]:
     return subprocess.run(["/bin/sh", "-c", command], input=stdin, capture_output=True, text=True, timeout=90)
 
 
-def test_hook_command_exits_silently_after_uninstall(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    monkeypatch.setattr(programs, "_installed", lambda script, _: [str(tmp_path / "it's gone" / script)])
-    done = run(programs.hook_command("claude"))
+@pytest.mark.parametrize("waits", [False, True])
+@pytest.mark.parametrize("style", [Style.DIRECT, Style.PORTABLE])
+@pytest.mark.parametrize(
+    "script",
+    [None, "#!/gone/python\n", '#!/bin/sh\nexec "/gone/py thon" "$0"\n', f"#!{sys.executable}\nimport gone\n"],
+    ids=["no program", "no Python", "no Python behind pip's wrapper", "another Python"],
+)
+def test_hook_command_of_a_broken_installation_exits_silently(monkeypatch, tmp_path, script, style, waits):
+    program = tmp_path / "it's broken" / "fleettrio-hook"
+    program.parent.mkdir()
+    if script:
+        program.write_text(script)
+        program.chmod(0o755)
+    monkeypatch.setattr(programs, "_installed", lambda *_: [str(program)])
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.setenv("PATH", f"{program.parent}:/usr/bin:/bin")
+    done = run(programs.hook_command("claude", style, waits=waits))
     assert (done.returncode, done.stdout, done.stderr) == (0, "", "")
+    assert not programs.can_run(programs.hook_argv("claude", style), os.environ)
 
 
 def test_hook_command_quotes_its_path_and_propagates_the_exit_code(
@@ -46,7 +66,7 @@ def test_hook_command_quotes_its_path_and_propagates_the_exit_code(
 ) -> None:
     program = tmp_path / "a folder; with $odd 'names'" / "fleettrio-hook"
     program.parent.mkdir()
-    program.write_text('#!/bin/sh\ncat\necho "$*" >&2\nexit 2\n')
+    program.write_text('#!/bin/sh\ntest $# = 0 && exit 0\ncat\necho "$*" >&2\nexit 2\n')
     program.chmod(0o755)
     monkeypatch.setattr(programs, "_installed", lambda *_: [str(program)])
     done = run(programs.hook_command("claude", waits=True), "what the harness says")
@@ -79,10 +99,12 @@ def test_claude_gets_hooks_a_waiting_hook_and_the_mcp_server() -> None:
     settings = claude.settings()
     assert settings["permissions"] == {"allow": ["mcp__fleet__*"]}
     commands = {
-        event: [shlex.split(handler["command"])[2] for group in groups for handler in group["hooks"]]
+        event: [handler["command"] for group in groups for handler in group["hooks"]]
         for event, groups in settings["hooks"].items()
     }
-    plain, waiting = (f"test -x {HOOK} && exec {HOOK} {words} || exit 0" for words in ("claude", "wait claude"))
+    plain, waiting = (programs.hook_command("claude", waits=waits) for waits in (False, True))
+    assert f"{HOOK} claude" in plain
+    assert f"exec {HOOK} wait claude" in waiting
     assert commands["StopFailure"] == commands["PermissionRequest"] == commands["SessionEnd"] == [plain]
     assert commands["Stop"] == commands["SessionStart"] == commands["UserPromptSubmit"] == [plain, waiting]
     (woken,) = [h for h in settings["hooks"]["Stop"][0]["hooks"] if h.get("asyncRewake")]
@@ -93,8 +115,15 @@ def test_claude_gets_hooks_a_waiting_hook_and_the_mcp_server() -> None:
 
 @pytest.mark.usefixtures("installed")
 def test_trust_hashes_match_those_reported_by_codex() -> None:
-    hashes = {event: codex.trusted_hash(event, groups[0]["hooks"][0]) for event, groups in codex.hooks().items()}
-    assert hashes == {event: f"sha256:{value}" for event, value in CODEX_HASHES.items()}
+    assert hashes(codex.hooks(Style.RELEASED)) == {event: f"sha256:{value}" for event, value in CODEX_HASHES.items()}
+
+
+def test_installed_hook_line_never_changes() -> None:
+    """Codex would silently skip a changed hook until each user approved it again."""
+    assert programs.hook_command("codex", Style.PORTABLE) == (
+        "sh -c 'PATH=$HOME/.local/state/fleettrio/launchers/codex:$PATH:$HOME/.fleettrio/bin; "
+        "fleettrio-hook codex 2>/dev/null || exit 0'"
+    )
 
 
 @pytest.mark.usefixtures("installed")
@@ -103,9 +132,7 @@ def test_codex_overrides_are_toml_and_trust_exactly_our_hooks() -> None:
     hooks = {event: groups for table in read for event, groups in table.get("hooks", {}).items() if event != "state"}
     assert hooks == codex.hooks()
     (state,) = [table["hooks"]["state"] for table in read if "state" in table.get("hooks", {})]
-    assert sorted(entry["trusted_hash"] for entry in state.values()) == sorted(
-        f"sha256:{v}" for v in CODEX_HASHES.values()
-    )
+    assert sorted(entry["trusted_hash"] for entry in state.values()) == sorted(hashes(hooks).values())
     (servers,) = [table["mcp_servers"] for table in read if "mcp_servers" in table]
     assert servers == {"fleet": codex.mcp_entry()}
     assert servers["fleet"]["default_tools_approval_mode"] == "approve"

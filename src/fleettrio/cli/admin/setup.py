@@ -12,7 +12,7 @@ import click
 from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.output import echo, note
 from fleettrio.config.paths import resolve_paths
-from fleettrio.integrations.setup.changes import Change, Setup
+from fleettrio.integrations.setup.changes import Change, Setup, require_writable
 from fleettrio.integrations.setup.conflicts import find_conflicts
 from fleettrio.integrations.setup.plans import HARNESSES
 from fleettrio.integrations.setup.undo_log import UndoLog
@@ -48,7 +48,7 @@ def setup(harness: str, undo: bool, yes: bool, dry_run: bool) -> int:
 
 def _set_up(installer: Setup, *, yes: bool, dry_run: bool) -> int:
     changes, conflicting = installer.plan_install(), find_conflicts(installer.plan)
-    _print_diff(changes)
+    _preview(changes, dry_run=dry_run)
     for conflict in conflicting:
         note(f"warning: {display_path(conflict.file)} {conflict.detail}")
     if not changes:
@@ -73,7 +73,7 @@ def _undo(installer: Setup, *, yes: bool, dry_run: bool) -> int:
             installer.undo([])
         echo(f"{installer.plan.title} is not set up; nothing to undo")
         return 0
-    _print_diff(changes)
+    _preview(changes, dry_run=dry_run)
     if dry_run:
         return 0
     confirm("Apply these changes?", yes=yes)
@@ -98,6 +98,14 @@ def confirm(question: str, *, yes: bool) -> None:
     if not sys.stdin.isatty():
         raise click.UsageError("cannot prompt without a terminal; pass --yes to confirm")
     click.confirm(question, abort=True)
+
+
+def _preview(changes: list[Change], *, dry_run: bool) -> None:
+    """Print the changes. A dry run prints even those to read-only files, which the user then makes at their source."""
+    if not dry_run:
+        require_writable(changes)
+    _print_diff(changes)
+    require_writable(changes)
 
 
 def _print_diff(changes: list[Change]) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from fleettrio.integrations.harnesses.programs import MCP_NAME, hook_command, mcp_command
+from fleettrio.integrations.harnesses.programs import MCP_NAME, Style, hook_command, mcp_command
 
 __all__ = ("EVENTS", "PERMISSIONS", "hooks", "mcp_entry", "settings")
 
@@ -30,27 +30,27 @@ _LABELS = {"rewakeSummary": "Fleet message received", "rewakeMessage": "A fleet 
 """Shown to the user and to the model at a wake-up, which Claude Code otherwise presents as a hook error."""
 
 
-def hooks() -> dict[str, list[dict[str, Any]]]:
+def hooks(style: Style = Style.DIRECT) -> dict[str, list[dict[str, Any]]]:
     """Return the handler groups to add for each event."""
-    return {event: [{"hooks": _handlers(event)}] for event in EVENTS}
+    return {event: [{"hooks": _handlers(event, style)}] for event in EVENTS}
 
 
-def _handlers(event: str) -> list[dict[str, Any]]:
+def _handlers(event: str, style: Style) -> list[dict[str, Any]]:
     # Claude Code kills a SessionEnd hook after 1.5 s.
     limit = _END_S if event == "SessionEnd" else _HOOK_S
-    handlers: list[dict[str, Any]] = [{"type": "command", "command": hook_command("claude"), "timeout": limit}]
+    handlers: list[dict[str, Any]] = [{"type": "command", "command": hook_command("claude", style), "timeout": limit}]
     if event in WAKING:
-        waiting = hook_command("claude", waits=True)
+        waiting = hook_command("claude", style, waits=True)
         handlers.append({"type": "command", "command": waiting, "asyncRewake": True, "timeout": _WAKE_S} | _LABELS)
     return handlers
 
 
-def settings() -> dict[str, Any]:
+def settings(style: Style = Style.DIRECT) -> dict[str, Any]:
     """Return the settings for `--settings` or `settings.json`."""
-    return {"hooks": hooks(), "permissions": {"allow": list(PERMISSIONS)}}
+    return {"hooks": hooks(style), "permissions": {"allow": list(PERMISSIONS)}}
 
 
-def mcp_entry() -> dict[str, Any]:
+def mcp_entry(style: Style = Style.DIRECT) -> dict[str, Any]:
     """Return the entry for `mcpServers`. Without `alwaysLoad`, the model would see only the tools' names."""
-    program, *arguments = mcp_command()
+    program, *arguments = mcp_command("claude", style)
     return {"type": "stdio", "command": program, "args": arguments, "alwaysLoad": True}

@@ -12,7 +12,7 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
-from fleettrio.integrations.harnesses.programs import MCP_NAME, forwarded_variables, hook_command, mcp_command
+from fleettrio.integrations.harnesses.programs import MCP_NAME, Style, forwarded_variables, hook_command, mcp_command
 
 __all__ = ("EVENTS", "hooks", "mcp_entry", "overrides", "toml", "trusted_hash")
 
@@ -33,27 +33,27 @@ _FLAGS = "/<session-flags>/config.toml"
 """The file name that Codex attributes `-c` overrides to."""
 
 
-def hooks() -> dict[str, list[dict[str, Any]]]:
+def hooks(style: Style = Style.DIRECT) -> dict[str, list[dict[str, Any]]]:
     """Return the handler groups to add for each event, in `hooks.json` or `config.toml`."""
-    return {event: [{"hooks": [_handler(event)]}] for event in EVENTS}
+    return {event: [{"hooks": [_handler(event, style)]}] for event in EVENTS}
 
 
-def _handler(event: str) -> dict[str, Any]:
+def _handler(event: str, style: Style = Style.DIRECT) -> dict[str, Any]:
     limit = _SHORT_S if event in _SHORT else _HOOK_S
-    return {"type": "command", "command": hook_command("codex"), "timeout": limit}
+    return {"type": "command", "command": hook_command("codex", style), "timeout": limit}
 
 
-def mcp_entry(*, required: bool = False) -> dict[str, Any]:
+def mcp_entry(style: Style = Style.DIRECT, *, required: bool = False) -> dict[str, Any]:
     """Return the table for `mcp_servers`. Without `approve`, non-interactive sessions refuse the tools.
 
     With `required`, Codex waits for the server and does not start without it. Otherwise the first turn can begin
     without the tools. `setup` must not set it, or Codex would no longer start once fleettrio is removed.
     """
-    program, *arguments = mcp_command()
+    program, *arguments = mcp_command("codex", style)
     return {
         "command": program,
         "args": arguments,
-        "env_vars": forwarded_variables(),
+        "env_vars": forwarded_variables(style),
         "default_tools_approval_mode": "approve",
         **({"required": True} if required else {}),
     }

@@ -6,7 +6,7 @@ import json
 from pathlib import Path
 from typing import Any
 
-from fleettrio.integrations.harnesses.programs import MCP_NAME, hook_argv, mcp_command
+from fleettrio.integrations.harnesses.programs import MCP_NAME, Style, hook_argv, mcp_command
 
 __all__ = ("HOOK_VARIABLE", "PLUGIN", "config", "environment", "mcp_entry", "plugin_text")
 
@@ -17,9 +17,9 @@ HOOK_VARIABLE = "FLEETTRIO_HOOK"
 _DEFAULT_HOOK = """'["fleettrio-hook"]'"""
 
 
-def plugin_text() -> str:
-    """Return the plugin source for `setup` to install, with this installation's hook command embedded."""
-    return PLUGIN.read_text("utf-8").replace(_DEFAULT_HOOK, json.dumps(json.dumps(hook_argv())))
+def plugin_text(style: Style = Style.DIRECT) -> str:
+    """Return the plugin source for `setup` to install, with the hook command embedded."""
+    return PLUGIN.read_text("utf-8").replace(_DEFAULT_HOOK, json.dumps(json.dumps(hook_argv("opencode", style))))
 
 
 def environment() -> dict[str, str]:
@@ -27,9 +27,9 @@ def environment() -> dict[str, str]:
     return {HOOK_VARIABLE: json.dumps(hook_argv())}
 
 
-def mcp_entry() -> dict[str, Any]:
+def mcp_entry(style: Style = Style.DIRECT) -> dict[str, Any]:
     """Return the server entry for opencode's `mcp` setting."""
-    return {"type": "local", "command": mcp_command(), "enabled": True}
+    return {"type": "local", "command": mcp_command("opencode", style), "enabled": True}
 
 
 def config() -> dict[str, Any]:

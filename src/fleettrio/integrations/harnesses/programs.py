@@ -1,26 +1,34 @@
 """The command lines with which a harness runs fleettrio's hook and MCP server.
 
 Invariants:
-1. Paths are absolute and stable across versions, because Codex trusts a hook by a hash of its command line.
-2. Uninstalling fleettrio must not break a prompt: if the program is missing, the hook command silently exits 0.
+1. The lines that `setup` writes are the same on every machine and in every version. People share settings files between
+   machines, and Codex trusts a hook by a hash of its command line.
+2. A broken installation must not break a prompt: if the hook or its Python is missing, the command silently exits 0.
 3. A command line never contains a token, because Claude Code shows the model the command of a blocking hook.
 """
 
 from __future__ import annotations
 
+import enum
 import os
 import shlex
 import shutil
+import subprocess
 import sys
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 __all__ = (
     "MCP_NAME",
     "TOKEN_VARIABLE",
+    "Style",
+    "can_run",
+    "finds_programs",
     "forwarded_variables",
     "hook_argv",
     "hook_command",
     "hook_program",
+    "launchers",
     "mcp_command",
 )
 
@@ -37,35 +45,94 @@ _FORWARDED = (
     "HERDR_PANE_ID",
 )
 """The variables that the MCP server reads. Codex passes its servers only the variables listed for them."""
+_LAUNCHERS = ".local/state/fleettrio/launchers"
+"""Relative to HOME, whatever the platform and the other variables, because it is part of the portable lines."""
+_MODULES = {"fleettrio": "fleettrio", "fleettrio-hook": "fleettrio.clients.hook"}
+_START_LIMIT_S = 30.0
 
 
-def hook_command(harness: str, *, waits: bool = False) -> str:
+class Style(enum.Enum):
+    """How a command line finds fleettrio's programs."""
+
+    DIRECT = enum.auto()
+    """By this installation's absolute paths, for a single session."""
+    PORTABLE = enum.auto()
+    """Through this machine's launchers, then PATH, then the README's virtual environment."""
+    RELEASED = enum.auto()
+    """As release 0.1.0 wrote it into settings files. Used only to recognise those lines."""
+
+
+def hook_command(harness: str, style: Style = Style.DIRECT, *, waits: bool = False) -> str:
     """Return the shell command for a hook. With `waits`, return the long-running hook that wakes the agent."""
-    program, *rest = hook_argv()
-    argv = [program, *rest, *(["wait"] if waits else []), harness]
-    script = f"test -x {shlex.quote(program)} && exec {shlex.join(argv)} || exit 0"
-    return f"sh -c {shlex.quote(script)}"
+    is_portable = style is Style.PORTABLE
+    hook = "fleettrio-hook" if is_portable else shlex.join(hook_argv())
+    call = f"{hook} wait {harness}" if waits else f"{hook} {harness}"
+    if style is Style.RELEASED:
+        script = f"test -x {shlex.quote(hook_program())} && exec {call} || exit 0"
+    elif waits:
+        # This hook needs the harness's own standard error and a failed `exec` is fatal, so a trial run comes first.
+        script = f"{hook} 2>/dev/null && exec {call} || exit 0"
+    else:
+        script = f"{call} 2>/dev/null || exit 0"
+    return f"sh -c {shlex.quote(_with_search(harness, script) if is_portable else script)}"
 
 
 def hook_program() -> str:
-    """Return the executable that the hook commands test for and run."""
+    """Return the executable of this installation's hook."""
     return hook_argv()[0]
 
 
-def mcp_command() -> list[str]:
-    """Return the program and arguments of the MCP server."""
-    return [*_installed("fleettrio", "fleettrio"), "mcp"]
-
-
-def forwarded_variables() -> list[str]:
-    """Return the names of the variables that a harness must forward to the MCP server."""
-    is_module = "-m" in mcp_command()
-    return [*_FORWARDED, *(["PYTHONPATH"] if is_module else [])]
-
-
-def hook_argv() -> list[str]:
+def hook_argv(harness: str = "", style: Style = Style.DIRECT) -> list[str]:
     """Return the program and leading arguments of the hook."""
-    return _installed("fleettrio-hook", "fleettrio.clients.hook")
+    return _argv("fleettrio-hook", harness, style)
+
+
+def mcp_command(harness: str = "", style: Style = Style.DIRECT) -> list[str]:
+    """Return the program and arguments of the MCP server."""
+    return [*_argv("fleettrio", harness, style), "mcp"]
+
+
+def forwarded_variables(style: Style = Style.DIRECT) -> list[str]:
+    """Return the names of the variables that a harness must forward to the MCP server."""
+    may_be_module = style is Style.PORTABLE or "-m" in mcp_command()
+    return [*_FORWARDED, *(["PYTHONPATH"] if may_be_module else [])]
+
+
+def launchers(harness: str, home: Path) -> dict[Path, bytes]:
+    """Return the scripts that lead the portable lines to this installation. Each harness has its own, for undo."""
+    return {
+        home / _LAUNCHERS / harness / script: os.fsencode(
+            "#!/bin/sh\n# Written by `fleettrio setup`. Do not copy it to other machines.\n"
+            f'exec {shlex.join(_installed(script, module))} "$@"\n'
+        )
+        for script, module in _MODULES.items()
+    }
+
+
+def finds_programs(harness: str, env: Mapping[str, str]) -> bool:
+    """Return whether the portable lines lead to a hook and an MCP server that start."""
+    commands = hook_argv(harness, Style.PORTABLE), mcp_command(harness, Style.PORTABLE)
+    return all(can_run(argv, env) for argv in commands)
+
+
+def can_run(argv: Sequence[str], env: Mapping[str, str]) -> bool:
+    """Return whether the hook or the MCP server starts. An executable script may have lost its Python."""
+    try:
+        subprocess.run([*argv, "--help"], input=b"", capture_output=True, env=env, timeout=_START_LIMIT_S, check=True)
+    except (OSError, subprocess.SubprocessError):
+        return False
+    return True
+
+
+def _argv(script: str, harness: str, style: Style) -> list[str]:
+    if style is Style.PORTABLE:
+        return ["sh", "-c", _with_search(harness, f'exec {script} "$@"'), script]
+    return _installed(script, _MODULES[script])
+
+
+def _with_search(harness: str, script: str) -> str:
+    """Set the search path for `script`. Avoid braces: Claude Code and opencode expand those themselves."""
+    return f"PATH=$HOME/{_LAUNCHERS}/{harness}:$PATH:$HOME/.fleettrio/bin; {script}"
 
 
 def _installed(script: str, module: str) -> list[str]:

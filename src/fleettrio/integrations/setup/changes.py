@@ -5,6 +5,7 @@ Changes are computed first, so that they can be shown, and then applied all or n
 Invariants:
 1. Setup is idempotent: entries that are already correct stay untouched, wherever they are in the file.
 2. Entries from another version are removed before the new ones are added. Undo still restores the original contents.
+   The exception is hooks that work and that the harness trusts by hash.
 3. Undo restores a file's original bytes if it is unchanged since setup. Otherwise it removes only fleettrio's entries.
    If the user edited a file that fleettrio owns, a copy is kept.
 """
@@ -12,19 +13,20 @@ Invariants:
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 
 import msgspec
 
 from fleettrio import __version__
 from fleettrio.errors import ConfigError
+from fleettrio.integrations.harnesses.programs import Style, finds_programs
 from fleettrio.integrations.setup.dotfiles import Dotfile, missing_folders, read_dotfile, write_dotfile, write_error
 from fleettrio.integrations.setup.entries import Created, Edit, FileEdit
-from fleettrio.integrations.setup.plans import Plan, plan
+from fleettrio.integrations.setup.plans import HARNESSES, Plan, plan
 from fleettrio.integrations.setup.undo_log import FileRecord, Record, UndoLog, digest
 
-__all__ = ("Change", "Setup")
+__all__ = ("Change", "Setup", "require_writable")
 
 
 class Change(msgspec.Struct, frozen=True):
@@ -45,6 +47,8 @@ class Setup:
 
     def __init__(self, harness: str, env: Mapping[str, str], undo_log: UndoLog) -> None:
         self.plan: Plan = plan(harness, env)
+        self._released = {edit.path: edit for edit in plan(harness, env, Style.RELEASED).edits}
+        self._env = env
         self._undo_log = undo_log
         self._record = undo_log.read(harness)
 
@@ -58,30 +62,44 @@ class Setup:
         return any(edit.revert(file, []) != file.data for edit, file in files)
 
     def missing(self) -> list[Path]:
-        """Return the files that lack some of fleettrio's entries. May raise `ConfigError`."""
-        return [edit.path for edit in self.plan.edits if not edit.is_complete(read_dotfile(edit.path))]
+        """Return the files that setup must write before the harness works here. May raise `ConfigError`."""
+        outdated = [edit.path for edit in self.plan.edits if not _is_complete(edit)]
+        missing = [path for path in outdated if not _is_complete(self._released[path])]
+        if all(map(_is_complete, self._released.values())):  # they need no launcher
+            return missing
+        launchers = [edit.path for edit in self.plan.launchers if not _is_complete(edit)]
+        return missing + launchers if launchers and not finds_programs(self.plan.harness, self._env) else missing
 
     # Installing
 
     def plan_install(self) -> list[Change]:
-        """Return the changes that setup would make. Raise `ConfigError` if any of them is impossible."""
-        changes = [change for edit in self.plan.edits if (change := self._install_change(edit)) is not None]
-        _raise_unless_writable(changes)
-        return changes
+        """Return the changes that setup would make. Raise `ConfigError` if a file cannot be parsed or merged."""
+        edits = (*self.plan.launchers, *self.plan.edits)
+        return [change for edit in edits if (change := self._install_change(edit)) is not None]
 
     def _install_change(self, edit: Edit) -> Change | None:
         file = read_dotfile(edit.path)
-        if edit.is_complete(file):
+        if edit.is_complete(file) or (edit.path == self.plan.hashed and self._released[edit.path].is_complete(file)):
             return None
         written = self._record_of(edit.path)
         before = edit.revert(file, [] if written is None else written.made)
         if written is not None and not written.before and _is_blank(before):
             before = None
         after, made = edit.apply(msgspec.structs.replace(file, data=before))
-        return Change(file, after, before, made, folders=missing_folders(file))
+        return Change(file, after, before, made, folders=(*missing_folders(file), *self._shared_folders(file)))
+
+    def _shared_folders(self, file: Dotfile) -> list[str]:
+        """Return the file's parents that another harness's setup created, so that the last undo can remove them."""
+        created: set[str] = set()
+        for harness in HARNESSES.keys() - {self.plan.harness}:
+            with contextlib.suppress(ConfigError):
+                if record := self._undo_log.read(harness):
+                    created.update(*(written.folders for written in record.files))
+        return [folder for folder in map(str, file.target.parents) if folder in created]
 
     def install(self, changes: list[Change]) -> list[Path]:
         """Apply the changes and return the paths of the backups. On `ConfigError`, every file is rolled back."""
+        require_writable(changes)
         harness = self.plan.harness
         copies: dict[str, bytes] = {}
         files: list[FileRecord] = []
@@ -115,6 +133,8 @@ class Setup:
         except ConfigError:
             for change in reversed(done):
                 write_dotfile(read_dotfile(change.file.path), change.file.data)
+            for change in reversed(changes):
+                _remove_empty(change.folders)
             if self._record is None:
                 self._undo_log.forget(harness)
             raise
@@ -123,18 +143,16 @@ class Setup:
     # Undoing
 
     def plan_undo(self) -> list[Change]:
-        """Return the changes that undo would make. Raise `ConfigError` if any of them is impossible."""
-        changes = [change for edit in self._all_edits() if (change := self._undo_change(edit)) is not None]
-        _raise_unless_writable(changes)
-        return changes
+        """Return the changes that undo would make. Raise `ConfigError` if a file cannot be parsed."""
+        return [change for edit in self._all_edits() if (change := self._undo_change(edit)) is not None]
 
     def _all_edits(self) -> list[Edit]:
         """Return the plan's edits, plus those at paths that an earlier setup used with other environment variables."""
-        edits = list(self.plan.edits)
+        edits = [*self.plan.edits, *self.plan.launchers]
         for written in self._record.files if self._record else []:
             path = Path(written.path)
             if all(edit.path != path for edit in edits):
-                edits += [edit.at(path) for edit in self.plan.edits if edit.path.stem == path.stem]
+                edits += [edit.at(path) for edit in edits if edit.path.stem == path.stem][:1]
         return edits
 
     def _undo_change(self, edit: Edit) -> Change | None:
@@ -158,6 +176,7 @@ class Setup:
 
         May raise `ConfigError`.
         """
+        require_writable(changes)
         saved = []
         ours = {edit.path: edit.content for edit in self._all_edits() if isinstance(edit, FileEdit)}
         for change in changes:
@@ -168,11 +187,7 @@ class Setup:
         for change in changes:
             write_dotfile(change.file, change.after)
         for written in self._record.files if self._record else []:
-            for folder in written.folders:
-                try:
-                    Path(folder).rmdir()
-                except OSError:  # not empty, or already deleted
-                    break
+            _remove_empty(written.folders)
         self._undo_log.forget(self.plan.harness)
         return saved
 
@@ -185,11 +200,22 @@ class Setup:
         return [written for written in (self._record.files if self._record else []) if written.path not in changing]
 
 
+def _is_complete(edit: Edit) -> bool:
+    return edit.is_complete(read_dotfile(edit.path))
+
+
+def _remove_empty(folders: Iterable[str]) -> None:
+    for folder in folders:
+        with contextlib.suppress(OSError):  # not empty, or already deleted
+            Path(folder).rmdir()
+
+
 def _is_blank(data: bytes | None) -> bool:
     return data is not None and data.strip() in (b"", b"{}")
 
 
-def _raise_unless_writable(changes: list[Change]) -> None:
+def require_writable(changes: list[Change]) -> None:
+    """Raise `ConfigError` unless every one of the files may be changed."""
     for change in changes:
         problem = write_error(change.file)
         if problem is not None:

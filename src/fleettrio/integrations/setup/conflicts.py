@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import json
-import tomllib
 from collections.abc import Iterator
 from fnmatch import fnmatchcase
 from pathlib import Path
@@ -20,6 +19,7 @@ from fleettrio.integrations.harnesses.programs import MCP_NAME
 from fleettrio.integrations.setup.dotfiles import as_text, read_dotfile
 from fleettrio.integrations.setup.json_edit import EditError, read_json
 from fleettrio.integrations.setup.plans import Plan
+from fleettrio.integrations.setup.toml_edit import read_toml
 
 __all__ = ("Conflict", "find_conflicts")
 
@@ -61,8 +61,8 @@ def _claude_conflicts(text: str) -> Iterator[str]:
 
 
 def _codex_conflicts(text: str) -> Iterator[str]:
-    with contextlib.suppress(tomllib.TOMLDecodeError):
-        if _lookup(tomllib.loads(text), "features", "hooks") is False:
+    with contextlib.suppress(EditError):
+        if _lookup(read_toml(text), "features", "hooks") is False:
             yield "sets hooks = false in [features], so fleettrio's hooks do not run"
 
 

@@ -16,9 +16,11 @@ from pathlib import Path
 import msgspec
 
 from fleettrio.errors import ConfigError
-from fleettrio.files import flush_to_disk
+from fleettrio.files import flush_to_disk, make_folder
+from fleettrio.usertext import UnreadableText, decode_text
 
 __all__ = (
+    "SHEBANG",
     "Dotfile",
     "as_bytes",
     "as_text",
@@ -29,6 +31,8 @@ __all__ = (
 )
 
 SIZE_LIMIT = 64 * 1024 * 1024
+SHEBANG = b"#!"
+"""A file that starts with these bytes is made executable."""
 _NEW_MODE = 0o600
 """The mode of new files. Users may later add secrets to their settings."""
 
@@ -64,15 +68,24 @@ def read_dotfile(path: Path) -> Dotfile:
 def write_error(file: Dotfile) -> ConfigError | None:
     """Return the error that prevents changing the file, or None if it may be written."""
     quoted = shlex.quote(str(file.path))
+
+    def advice(command: str) -> str:
+        if file.target == file.path.absolute():
+            return command
+        return (
+            f"it links to {file.target}; if a tool such as Nix home-manager generates that, make the change in its "
+            f"source (`fleettrio setup` shows it with --dry-run); otherwise: {command}"
+        )
+
     if file.data is not None and not file.target.stat().st_mode & stat.S_IWUSR:
         # A rename would succeed regardless of the mode, but the user made the file read-only on purpose.
-        return ConfigError([f"{file.path} is read-only; nothing was written"], hint=f"chmod u+w {quoted}")
+        return ConfigError([f"{file.path} is read-only; nothing was written"], hint=advice(f"chmod u+w {quoted}"))
     folder = file.target.parent
     while not folder.exists():
         folder = folder.parent
     if not folder.is_dir() or not os.access(folder, os.W_OK | os.X_OK):
         return ConfigError(
-            [f"{folder} is not writable; nothing was written"], hint=f"ls -ld {shlex.quote(str(folder))}"
+            [f"{folder} is not writable; nothing was written"], hint=advice(f"ls -ld {shlex.quote(str(folder))}")
         )
     return None
 
@@ -97,7 +110,7 @@ def write_dotfile(file: Dotfile, data: bytes | None) -> None:
         if data is None:
             file.target.unlink(missing_ok=True)
             return
-        file.target.parent.mkdir(parents=True, exist_ok=True)
+        make_folder(file.target.parent)
         _write_new(temporary, data, file)
         os.replace(temporary, file.target)
     except OSError as error:
@@ -116,6 +129,8 @@ def _write_new(temporary: Path, data: bytes, file: Dotfile) -> None:
             if (before.st_uid, before.st_gid) != (os.geteuid(), os.getegid()):
                 with contextlib.suppress(PermissionError):
                     os.fchown(output.fileno(), before.st_uid, before.st_gid)
+        if data.startswith(SHEBANG):
+            os.fchmod(output.fileno(), 0o700)
         output.write(data)
         output.flush()
         flush_to_disk(output.fileno())
@@ -123,12 +138,15 @@ def _write_new(temporary: Path, data: bytes, file: Dotfile) -> None:
 
 def as_text(file: Dotfile) -> str:
     """Decode the file, keeping line endings and dropping a byte order mark. Raise `ConfigError` unless it is UTF-8."""
+    data = file.data or b""
     try:
-        return (file.data or b"").removeprefix(codecs.BOM_UTF8).decode("utf-8")
-    except UnicodeDecodeError as problem:
+        # `decode_text` accepts UTF-16, but the file is written back as UTF-8.
+        if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) or b"\0" in data[:4]:
+            raise UnreadableText("it is UTF-16 or binary; save the file as UTF-8")
+        return decode_text(data)
+    except UnreadableText as problem:
         raise ConfigError(
-            [f"{file.path} is not UTF-8 text (byte {problem.start}); nothing was written"],
-            hint="convert it to UTF-8, then run this again",
+            [f"{file.path}: {problem}"], hint="nothing was written; convert the file, then run this again"
         ) from None
 
 

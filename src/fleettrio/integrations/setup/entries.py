@@ -7,7 +7,9 @@ All three methods raise `ConfigError` if the file cannot be parsed.
 
 from __future__ import annotations
 
+import codecs
 import contextlib
+import os
 import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -16,7 +18,7 @@ from typing import Any, Protocol
 import msgspec
 
 from fleettrio.errors import ConfigError
-from fleettrio.integrations.setup.dotfiles import Dotfile, as_bytes, as_text
+from fleettrio.integrations.setup.dotfiles import SHEBANG, Dotfile, as_bytes, as_text
 from fleettrio.integrations.setup.json_edit import EditError, Entry, add_entries, containers, has_all, remove_entries
 from fleettrio.integrations.setup.toml_edit import has_table, table_of, with_table, without_table
 
@@ -138,7 +140,10 @@ class FileEdit(msgspec.Struct, frozen=True):
         return msgspec.structs.replace(self, path=path)
 
     def is_complete(self, file: Dotfile) -> bool:
-        return file.data == self.content
+        if self.content.startswith(SHEBANG):
+            return file.data == self.content and os.access(file.target, os.X_OK)
+        # Git or an editor may have converted a shared file.
+        return (file.data or b"").removeprefix(codecs.BOM_UTF8).replace(b"\r\n", b"\n") == self.content
 
     def apply(self, file: Dotfile) -> tuple[bytes, Created]:
         if file.data is not None:

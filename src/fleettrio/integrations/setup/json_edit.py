@@ -19,6 +19,8 @@ from typing import Any
 
 import msgspec
 
+from fleettrio.usertext import character_name
+
 __all__ = (
     "EditError",
     "Entry",
@@ -28,6 +30,7 @@ __all__ = (
     "add_entries",
     "containers",
     "has_all",
+    "odd_character",
     "read_json",
     "remove_entries",
     "skip_trivia",
@@ -50,6 +53,11 @@ _INDENT = "  "
 
 class EditError(Exception):
     """A settings file cannot be parsed or edited. For a syntax error, the message includes the line."""
+
+
+def odd_character(found: str) -> str:
+    """Name the character at a syntax error if it may be invisible or a look-alike, such as a curly quote."""
+    return f", at {character_name(found)}" if found.strip("\t\r\n") and not " " <= found <= "~" else ""
 
 
 @dataclasses.dataclass(slots=True)
@@ -102,7 +110,9 @@ class _Parser:
         self._text = text
 
     def error(self, at: int, message: str) -> EditError:
-        return EditError(f"line {self._text.count(chr(10), 0, at) + 1}: {message}")
+        return EditError(
+            f"line {self._text.count(chr(10), 0, at) + 1}: {message}{odd_character(self._text[at : at + 1])}"
+        )
 
     def trivia(self, at: int) -> int:
         end = skip_trivia(self._text, at)

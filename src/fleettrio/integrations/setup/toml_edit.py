@@ -1,11 +1,15 @@
 """Append or remove fleettrio's table in a user's TOML file while preserving every other line.
 
+A section is edited as text, because tomlkit does not restore the original: it leaves blank lines behind, ignores CRLF,
+and deletes the comment above the next section. tomlkit edits servers that are written as one inline table.
+
 After each change the text is parsed again, and must differ from the original only by that table. Otherwise the change
-is refused, as happens when the servers are written as one inline table.
+is refused.
 """
 
 from __future__ import annotations
 
+import contextlib
 import re
 import tomllib
 from collections.abc import Mapping
@@ -13,9 +17,10 @@ from typing import Any
 
 import msgspec
 
-from fleettrio.integrations.setup.json_edit import EditError
+from fleettrio.integrations.harnesses.codex import toml
+from fleettrio.integrations.setup.json_edit import EditError, odd_character
 
-__all__ = ("has_table", "table_of", "with_table", "without_table")
+__all__ = ("has_table", "read_toml", "table_of", "with_table", "without_table")
 
 _HEADER = re.compile(r"[ \t]*\[")
 _TOKEN = re.compile(r"""\"{3}|'{3}|"(?:\\.|[^"\\\n])*"|'[^'\n]*'|\#.*""")
@@ -25,7 +30,7 @@ _ENDS = {'"""': re.compile(r'(?:\\.|[^\\])*?"{3}', re.DOTALL), "'''": re.compile
 
 def table_of(text: str, path: tuple[str, str]) -> Any:
     """Return the value at `path`, or None. May raise `EditError`."""
-    found: Any = _parse(text)
+    found: Any = read_toml(text)
     for name in path:
         found = found.get(name) if isinstance(found, dict) else None
     return found
@@ -42,26 +47,27 @@ def with_table(text: str, path: tuple[str, str], values: Mapping[str, Any]) -> t
 
     May raise `EditError`.
     """
-    before = _parse(text)
+    before = read_toml(text)
     if table_of(text, path) is not None:
         raise EditError(f"a different [{'.'.join(path)}] already exists")
+    if not isinstance(before.get(path[0], {}), dict):
+        raise EditError(f"{path[0]} should be a table")
     newline = "\r\n" if "\r\n" in text else "\n"
     lacks_newline = bool(text) and not text.endswith("\n")
     lines = [f"[{'.'.join(path)}]", *(f"{key} = {_value(value)}" for key, value in values.items())]
     after = text + newline * lacks_newline + newline * bool(text) + newline.join(lines) + newline
     wanted = {**before, path[0]: {**before.get(path[0], {}), path[1]: dict(values)}}
-    try:
-        is_valid = tomllib.loads(after) == wanted
-    except tomllib.TOMLDecodeError:
-        is_valid = False
-    if not is_valid:
-        raise EditError(f"[{'.'.join(path)}] cannot be added: {path[0]} is written as an inline value")
-    return after, lacks_newline
+    if _means(after, wanted):
+        return after, lacks_newline
+    after = _edit_inline(text, path, values)
+    if not _means(after, wanted):
+        raise EditError(f"[{'.'.join(path)}] cannot be added without changing other settings")
+    return after, False
 
 
 def without_table(text: str, path: tuple[str, str], *, lacked_newline: bool = False) -> str:
     """Return the text without the table and its subtables. Raise `EditError` if that needs a manual edit."""
-    before = _parse(text)
+    before = read_toml(text)
     if table_of(text, path) is None:
         return text
     ours = re.compile(rf"[ \t]*\[+[ \t]*[\"']?{path[0]}[\"']?[ \t]*\.[ \t]*[\"']?{path[1]}[\"']?[ \t]*[.\]]")
@@ -83,12 +89,14 @@ def without_table(text: str, path: tuple[str, str], *, lacked_newline: bool = Fa
         else:
             held.append(line)
     after = "".join([*kept, *held])
-    if lacked_newline and not held:
+    if after == text:
+        after = _edit_inline(text, path, None)
+    elif lacked_newline and not held:
         after = after.removesuffix("\n").removesuffix("\r")
     wanted = {**before, path[0]: {name: value for name, value in before[path[0]].items() if name != path[1]}}
-    if not wanted[path[0]] and path[0] not in _parse(after):
+    if not wanted[path[0]] and path[0] not in read_toml(after):
         del wanted[path[0]]
-    if _parse(after) != wanted:
+    if not _means(after, wanted):
         raise EditError(f"[{'.'.join(path)}] cannot be removed without changing other settings; remove it by hand")
     return after
 
@@ -109,11 +117,39 @@ def _string_after(line: str, string: str) -> str:
         string = token[0] if token[0] in _ENDS else ""
 
 
-def _parse(text: str) -> dict[str, Any]:
+def _edit_inline(text: str, path: tuple[str, str], values: Mapping[str, Any] | None) -> str:
+    """Add the table to an inline table, or remove it if `values` is None."""
+    import tomlkit  # slow to import, and rarely needed
+
+    document: Any = tomlkit.parse(text)
+    if values is None:
+        del document[path[0]][path[1]]
+    else:
+        document[path[0]][path[1]] = tomlkit.value(toml(values))
+    return tomlkit.dumps(document)
+
+
+def _means(text: str, wanted: dict[str, Any]) -> bool:
     try:
-        return tomllib.loads(text)
+        return read_toml(text) == wanted
+    except EditError:
+        return False
+
+
+def read_toml(text: str) -> dict[str, Any]:
+    """Parse `text`, or raise `EditError`. Codex accepts TOML 1.1, which tomllib does not."""
+    try:
+        return tomllib.loads(text, parse_float=str)  # as floats, two `nan` would differ
+    except RecursionError:
+        raise EditError("values are nested too deeply") from None
     except tomllib.TOMLDecodeError as problem:
-        raise EditError(str(problem)) from None
+        import tomlkit
+
+        with contextlib.suppress(tomlkit.exceptions.TOMLKitError, RecursionError):
+            return tomlkit.parse(text).unwrap()
+        at = re.search(r"line (\d+), column (\d+)", str(problem))
+        found = text.split("\n")[int(at[1]) - 1][int(at[2]) - 1 :][:1] if at else ""
+        raise EditError(f"{problem}{odd_character(found)}") from None
 
 
 def _value(value: object) -> str:

@@ -17,6 +17,7 @@ from fleettrio.config.paths import resolve_paths
 from fleettrio.integrations.setup.changes import Setup
 from fleettrio.integrations.setup.json_edit import read_json
 from fleettrio.integrations.setup.plans import plan
+from fleettrio.integrations.setup.toml_edit import read_toml
 from fleettrio.integrations.setup.undo_log import UndoLog
 from tests.architecture.sources import ROOT
 from tests.support.cli.fake_daemon import Cli
@@ -50,9 +51,7 @@ class User:
 
     def add_settings(self, harness: str, form: str = "unchanged") -> None:
         for name, location in LOCATIONS[harness].items():
-            # Codex rejects a TOML file that starts with a byte order mark.
-            change = FORMS["unchanged" if form == "BOM" and name.endswith(".toml") else form]
-            self.write(location, change((FILES / name).read_bytes()))
+            self.write(location, FORMS[form]((FILES / name).read_bytes()))
 
     def tree(self) -> dict[str, bytes | str]:
         """Map the path of every file, symlink and directory to its content."""
@@ -118,7 +117,6 @@ def test_claude_setup_adds_hooks_server_and_permission(user: User) -> None:
     state = json.loads((user.folder / ".claude.json").read_bytes())
     server = state["mcpServers"]["fleet"]
     assert server["alwaysLoad"] is True
-    assert os.path.isabs(server["command"])
     assert state["projects"]["/home/ann/src/parser"]["mcpServers"]["fleet"]["command"] == "/opt/ships/fleet"
     assert (user.folder / ".claude/skills/fleet/SKILL.md").read_text("utf-8").startswith("---\nname: fleet\n")
 
@@ -257,7 +255,15 @@ def test_undo_works_without_setup_record(user: User) -> None:
         ("claude", ".claude.json", b'{"mcpServers": {"fleet": {"command": "ships"}}}', "mcpServers.fleet"),
         ("claude", ".claude/skills/fleet/SKILL.md", b"all about ships", "SKILL.md"),
         ("codex", ".codex/config.toml", b'model = "x"\nmodel = "y"\n', "Cannot overwrite a value"),
-        ("codex", ".codex/config.toml", b'mcp_servers = { docs = { command = "x" } }\n', "mcp_servers"),
+        ("codex", ".codex/config.toml", b"mcp_servers = 5\n", "mcp_servers"),
+        ("codex", ".codex/config.toml", 'model = "x"\n'.encode("utf-16-le"), "UTF-16"),
+        ("codex", ".codex/config.toml", b"a = 1\n# caf\xe9\n", "line 2"),
+        ("codex", ".codex/config.toml", 'model =\xa0"x"\n'.encode(), "U+00A0"),
+        ("codex", ".codex/config.toml", "model = “x”\n".encode(), "U+201C"),
+        ("claude", ".claude/settings.json", '{"model":\xa0"x"}'.encode(), "U+00A0"),
+        ("claude", ".claude/settings.json", "{“model”: 1}".encode(), "U+201C"),
+        ("claude", ".claude/settings.json", "\ufeff\ufeff{}".encode(), "U+FEFF"),
+        ("opencode", ".config/opencode/opencode.json", "{}\u200b".encode(), "U+200B"),
         ("codex", ".codex/hooks.json", b'{"hooks": {"Stop": {}}}', "hooks.Stop"),
         ("opencode", ".config/opencode/opencode.json", b'{"mcp": {}} /* no end', "comment"),
     ],
@@ -288,6 +294,60 @@ def test_setup_writes_nothing_if_one_file_is_read_only(user: User) -> None:
     assert user.tree() == before
 
 
+@pytest.mark.parametrize("harness", LOCATIONS)
+def test_generated_settings_are_changed_at_their_source(user: User, harness: str) -> None:
+    """Nix home-manager links each file to a read-only copy."""
+    user.add_settings(harness)
+    link = user.folder / next(iter(LOCATIONS[harness].values()))
+    generated = user.write("store/settings", link.read_bytes())
+    user.ok("setup", harness, "--yes")
+    with_entries = link.read_bytes()
+    user.ok("setup", harness, "--undo", "--yes")
+    link.unlink()
+    link.symlink_to(generated)
+    generated.chmod(0o444)
+    before = user.tree()
+    refused, shown = user.cli("setup", harness, "--yes"), user.cli("setup", harness, "--dry-run")
+    assert (refused.code, refused.out, shown.code) == (3, b"", 3)
+    assert {"--dry-run", str(generated)} <= set(re.split(r"[\s;)]+", refused.err))
+    assert has_diff(shown.text)
+    assert user.tree() == before
+    generated.unlink()
+    user.write("store/settings", with_entries).chmod(0o444)
+    user.ok("setup", harness, "--yes")
+    assert Setup(harness, os.environ, UndoLog(resolve_paths(os.environ))).missing() == []
+
+
+@pytest.mark.parametrize("newline", ["\n", "\r\n"])
+@pytest.mark.parametrize(
+    "servers",
+    [
+        'mcp_servers = { docs = { command = "x" } } # mine\n',
+        'mcp_servers={docs={command="x"}}',
+        "mcp_servers = {}\n",
+        'mcp_servers = {\n  docs = { command = "x" } # TOML 1.1\n}\n',
+        'mcp_servers.docs.command = "x"\nother = 1\n[features]\n',
+        '[mcp_servers]\ndocs = { command = "x" }\n\n# mine\n[features]\n',
+    ],
+)
+def test_servers_in_any_toml_form_are_restored_exactly(user: User, servers: str, newline: str) -> None:
+    original = f'model = "a"\n{servers}'.replace("\n", newline).encode()
+    file = user.write(".codex/config.toml", original)
+    user.ok("setup", "codex", "--yes")
+    assert "fleet" in read_toml(file.read_bytes().decode())["mcp_servers"]
+    assert not has_diff(user.ok("setup", "codex", "--yes"))
+    file.write_bytes(file.read_bytes().replace(b'"a"', b'"b"'))  # so that undo cannot use the backup
+    user.ok("setup", "codex", "--undo", "--yes")
+    assert file.read_bytes() == original.replace(b'"a"', b'"b"')
+
+
+def test_skill_converted_by_git_is_still_current(user: User) -> None:
+    user.ok("setup", "claude", "--yes")
+    skill = user.folder / ".claude/skills/fleet/SKILL.md"
+    skill.write_bytes(FORMS["CRLF"](skill.read_bytes()))
+    assert not has_diff(user.ok("setup", "claude", "--yes"))
+
+
 def test_setup_preserves_symlinks_and_file_modes(user: User) -> None:
     kept = user.write("dotfiles/claude/settings.json", (FILES / "claude-settings.json").read_bytes())
     kept.chmod(0o640)
@@ -312,7 +372,7 @@ def test_setup_rolls_back_after_partial_failure(user: User, monkeypatch: pytest.
     def fail_second_write(source: str, target: pathlib.Path) -> None:
         if str(target).startswith(str(user.folder)):
             done.append(target)
-            if len(done) == 2:
+            if len(done) == 4:
                 raise OSError(28, "No space left on device")
         replace(source, target)
 
