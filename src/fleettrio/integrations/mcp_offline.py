@@ -62,7 +62,8 @@ def answer(request: dict[str, Any], names: str, refused: str) -> dict[str, Any]:
             listed = [*tools[""], *(tools[names] if names else ())]
             return _result(request, {"tools": listed, "ttlMs": 0, "cacheScope": "private"})
         case "ping":
-            return _result(request, {})
+            # Only the handshake revisions have `ping`, and their clients reject any key in its result.
+            return {"jsonrpc": "2.0", "id": request["id"], "result": {}}
         case "tools/call" | "subscriptions/listen":
             return failure(request, refused or DAEMON_DOWN)
         case _:
@@ -122,7 +123,7 @@ def _error(request_id: str | int | None, code: int, message: str) -> dict[str, A
 
 
 def _result(request: dict[str, Any], result: dict[str, Any]) -> dict[str, Any]:
-    """Build a success response. The newer protocol requires `resultType`, and older ones ignore it."""
+    """Build a success response. The newer protocol requires `resultType`, and older ones allow it here."""
     return {"jsonrpc": "2.0", "id": request["id"], "result": {**result, "resultType": "complete"}}
 
 

@@ -155,7 +155,7 @@ def test_request_with_invalid_id_is_refused_not_treated_as_notification(
         response = shim.read()
         assert (response["id"], response["error"]["code"]) == (None, -32600), invalid_id
     shim.send(b'{"jsonrpc":"2.0","id":null,"error":{"code":-32600,"message":"what?"}}\n')
-    assert shim.request("ping")["result"] is not None
+    assert shim.request("ping")["result"] == {}
 
 
 def test_client_started_before_daemon_gets_tools_that_work_once_it_starts(stopped_host: Host, token: str) -> None:
