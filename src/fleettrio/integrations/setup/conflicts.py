@@ -6,6 +6,7 @@ parsed yields no conflicts, because setup reports that error itself.
 
 from __future__ import annotations
 
+import codecs
 import contextlib
 import json
 from collections.abc import Iterator
@@ -16,7 +17,7 @@ from typing import Any
 import msgspec
 
 from fleettrio.integrations.harnesses.programs import MCP_NAME
-from fleettrio.integrations.setup.dotfiles import as_text, read_dotfile
+from fleettrio.integrations.setup.dotfiles import Dotfile, as_text, read_dotfile
 from fleettrio.integrations.setup.json_edit import EditError, read_json
 from fleettrio.integrations.setup.plans import Plan
 from fleettrio.integrations.setup.toml_edit import read_toml
@@ -40,8 +41,11 @@ def find_conflicts(plan: Plan) -> list[Conflict]:
         file = plan.folder / "settings.json"
         return [Conflict(file, detail) for detail in _claude_conflicts(as_text(read_dotfile(file)))]
     if plan.harness == "codex":
-        file = plan.folder / "config.toml"
-        return [Conflict(file, detail) for detail in _codex_conflicts(as_text(read_dotfile(file)))]
+        file, hooks = plan.folder / "config.toml", plan.folder / "hooks.json"
+        return [
+            *(Conflict(file, detail) for detail in _codex_conflicts(as_text(read_dotfile(file)))),
+            *(Conflict(hooks, detail) for detail in _codex_hook_conflicts(read_dotfile(hooks))),
+        ]
     return []
 
 
@@ -64,6 +68,16 @@ def _codex_conflicts(text: str) -> Iterator[str]:
     with contextlib.suppress(EditError):
         if _lookup(read_toml(text), "features", "hooks") is False:
             yield "sets hooks = false in [features], so fleettrio's hooks do not run"
+
+
+def _codex_hook_conflicts(file: Dotfile) -> Iterator[str]:
+    effect = "Codex ignores the whole file, including fleettrio's hooks"
+    if (file.data or b"").startswith(codecs.BOM_UTF8):
+        yield f"starts with a byte order mark: {effect}"
+    with contextlib.suppress(EditError):
+        read_json(text := as_text(file))
+        if text.strip() and not _is_strict_json(text):
+            yield f"has comments or a trailing comma: {effect}"
 
 
 def _is_strict_json(text: str) -> bool:

@@ -38,7 +38,7 @@ __all__ = (
 
 MAX_DEPTH = 100
 """The maximum nesting depth: far more than any settings file needs, and within Python's recursion limit."""
-_TRIVIA = re.compile(r"(?:[ \t\r\n]+|//[^\n]*|/\*.*?\*/)*", re.DOTALL)
+_TRIVIA = re.compile(r"(?:[ \t\r\n]+|//[^\r\n]*|/\*.*?\*/)*", re.DOTALL)
 _STRING = re.compile(r'"(?:[^"\\\x00-\x1f]|\\.)*"')
 _PLAIN = re.compile(r"-?[0-9][0-9eE.+-]*|[A-Za-z]+")
 

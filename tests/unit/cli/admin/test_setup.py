@@ -341,6 +341,12 @@ def test_servers_in_any_toml_form_are_restored_exactly(user: User, servers: str,
     assert file.read_bytes() == original.replace(b'"a"', b'"b"')
 
 
+def test_comment_ends_at_a_lone_carriage_return(user: User) -> None:
+    file = user.write(".config/opencode/opencode.jsonc", b'// mine\r{\r  "model": "m" // cheap\r}\r')
+    user.ok("setup", "opencode", "--yes")
+    assert list(read_json(file.read_bytes().decode()).value) == ["model", "mcp"]
+
+
 def test_skill_converted_by_git_is_still_current(user: User) -> None:
     user.ok("setup", "claude", "--yes")
     skill = user.folder / ".claude/skills/fleet/SKILL.md"

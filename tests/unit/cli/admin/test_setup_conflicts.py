@@ -21,8 +21,11 @@ CONFLICTS = [
     ("claude", SETTINGS, '{"permissions": {"deny": ["mcp__*"]}}', "mcp__*"),
     ("claude", SETTINGS, '{\n  // mine\n  "model": "opus"\n}\n', "comments"),
     ("codex", ".codex/config.toml", "[features]\nhooks = false\n", "hooks = false"),
+    ("codex", ".codex/hooks.json", "\ufeff{}", "byte order mark"),
+    ("codex", ".codex/hooks.json", "// mine\n{}", "comments"),
 ]
 HARMLESS = [
+    ("claude", SETTINGS, "\ufeff{}"),
     (
         "claude",
         SETTINGS,
