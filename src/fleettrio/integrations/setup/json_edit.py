@@ -30,7 +30,6 @@ __all__ = (
     "add_entries",
     "containers",
     "has_all",
-    "odd_character",
     "read_json",
     "remove_entries",
     "skip_trivia",
@@ -55,7 +54,7 @@ class EditError(Exception):
     """A settings file cannot be parsed or edited. For a syntax error, the message includes the line."""
 
 
-def odd_character(found: str) -> str:
+def _odd_character(found: str) -> str:
     """Name the character at a syntax error if it may be invisible or a look-alike, such as a curly quote."""
     return f", at {character_name(found)}" if found.strip("\t\r\n") and not " " <= found <= "~" else ""
 
@@ -111,7 +110,7 @@ class _Parser:
 
     def error(self, at: int, message: str) -> EditError:
         return EditError(
-            f"line {self._text.count(chr(10), 0, at) + 1}: {message}{odd_character(self._text[at : at + 1])}"
+            f"line {self._text.count(chr(10), 0, at) + 1}: {message}{_odd_character(self._text[at : at + 1])}"
         )
 
     def trivia(self, at: int) -> int:

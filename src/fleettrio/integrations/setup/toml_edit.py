@@ -11,14 +11,14 @@ from __future__ import annotations
 
 import contextlib
 import re
-import tomllib
 from collections.abc import Mapping
 from typing import Any
 
 import msgspec
 
 from fleettrio.integrations.harnesses.codex import toml
-from fleettrio.integrations.setup.json_edit import EditError, odd_character
+from fleettrio.integrations.setup.json_edit import EditError
+from fleettrio.usertext import UnreadableText, parse_toml
 
 __all__ = ("has_table", "read_toml", "table_of", "with_table", "without_table")
 
@@ -139,17 +139,13 @@ def _means(text: str, wanted: dict[str, Any]) -> bool:
 def read_toml(text: str) -> dict[str, Any]:
     """Parse `text`, or raise `EditError`. Codex accepts TOML 1.1, which tomllib does not."""
     try:
-        return tomllib.loads(text, parse_float=str)  # as floats, two `nan` would differ
-    except RecursionError:
-        raise EditError("values are nested too deeply") from None
-    except tomllib.TOMLDecodeError as problem:
+        return parse_toml(text)
+    except UnreadableText as problem:
         import tomlkit
 
         with contextlib.suppress(tomlkit.exceptions.TOMLKitError, RecursionError):
             return tomlkit.parse(text).unwrap()
-        at = re.search(r"line (\d+), column (\d+)", str(problem))
-        found = text.split("\n")[int(at[1]) - 1][int(at[2]) - 1 :][:1] if at else ""
-        raise EditError(f"{problem}{odd_character(found)}") from None
+        raise EditError(str(problem)) from None
 
 
 def _value(value: object) -> str:
