@@ -102,7 +102,9 @@ class SpawnMethods:
             return Gid(name), self._host(host)
         try:
             row = await self._lookup.sent(target, sender)
-        except CallError:
+        except CallError as problem:
+            if problem.reason == "ambiguous":
+                raise
             raise CallError(FAILED, "no-such-recipient", found.message, found.hint, found.tool_hint) from None
         spawn_id = decode_envelope(row.header).spawn_id if row.kind == Kind.SPAWN else None
         if spawn_id is None:
