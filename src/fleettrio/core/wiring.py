@@ -56,6 +56,7 @@ from fleettrio.core.outbound.send import Sender
 from fleettrio.core.receipts.abandoned import AbandonNotifier
 from fleettrio.core.receipts.confirms import ConfirmHandler
 from fleettrio.core.receipts.dead_letters import DeadLetterReporter
+from fleettrio.core.receipts.hold_reports import HoldReports
 from fleettrio.core.receipts.incoming import LocalReceipts, ReceiptHandler
 from fleettrio.core.receipts.reconcile import Reconciler
 from fleettrio.core.receipts.refusals import Refusals
@@ -226,7 +227,7 @@ class Components:
             self.outbox,
             self.loader,
             self.timers,
-            hold_reason=self.pauses.hold_reason,
+            HoldReports(self.roster, self.inbox, self.receipts, hold_reason=self.pauses.hold_reason),
         )
         self.peer_tracker = PeerTracker(
             me,

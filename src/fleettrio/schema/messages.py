@@ -64,7 +64,7 @@ class MessageView(msgspec.Struct, kw_only=True):
     via: str
     """How the message was delivered to the agent."""
     size: int
-    """Body size in bytes, or 0 if this record has no body."""
+    """Body size in bytes, or 0 if it was not recorded, as for a control request or a message sent by release 0.1.0."""
     re: str | None
     """The id of the message that this one replies to."""
     answered_by: str | None
@@ -83,7 +83,7 @@ class MessageView(msgspec.Struct, kw_only=True):
     """The host that supplied this record, which in a trace may be a remote one."""
     sender_gid: str = ""
     preview: str = ""
-    """The first line of the body, sanitised and truncated. Set only if the body is on this host."""
+    """The start of the body, sanitised and truncated. Set only on the sender's and the recipient's own hosts."""
     bridge: str = ""
     """The stage of a pending message to a bridged host: `spooled`, `exported` or `accepted` (by the rendezvous)."""
 

@@ -49,8 +49,14 @@ def in_order(rows: Sequence[SentRow]) -> list[SentRow]:
 
 
 def _count_outcomes(rows: Iterable[SentRow]) -> dict[str, int]:
-    counts = Counter("answered" if row.answered_by else _LABELS.get(row.state, str(row.state)) for row in rows)
+    counts = Counter(map(_label, rows))
     return dict(sorted(counts.items(), key=lambda item: (_rank(item[0]), item[0])))
+
+
+def _label(row: SentRow) -> str:
+    if row.answered_by:
+        return "answered"
+    return "expired" if row.expired_in_transit else _LABELS.get(row.state, str(row.state))
 
 
 def _rank(label: str) -> int:

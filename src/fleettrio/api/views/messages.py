@@ -9,6 +9,7 @@ from collections.abc import Sequence
 
 from fleettrio.api.views.broadcast import group_name, in_order, tally
 from fleettrio.api.views.lookup import Lookup
+from fleettrio.api.views.reasons import HELD
 from fleettrio.api.views.status_text import inbox_status_text, sent_status_text
 from fleettrio.api.views.times import dated
 from fleettrio.core.gateway import Gateway
@@ -61,6 +62,8 @@ def sent_view(
     state, exit_code = _state_and_exit_code(row)
     if row.is_head and members and row.state is not SentState.FAILED:
         exit_code = 0
+    reason, detail = _progress(row, gateway) or (_reason(row), row.detail)
+    preview, size = row.preview_and_size
     return MessageView(
         msg_id=row.msg_id,
         short=short_id(row.msg_id),
@@ -70,15 +73,15 @@ def sent_view(
         recipient=recipient,
         gid=row.gid,
         state=state,
-        reason=_reason(row),
-        detail=row.detail,
+        reason=reason,
+        detail=detail,
         sentence=sentence,
         trace_id=row.trace_id,
         ts=row.ts,
         expires_at=row.expires_at,
         at=row.at,
         via=row.via,
-        size=0,
+        size=size,
         re=row.re,
         answered_by=row.answered_by,
         exit_code=exit_code,
@@ -89,7 +92,7 @@ def sent_view(
         is_head=row.is_head,
         late=row.late,
         bridge=str(gateway.outbox.bridge_stage(row.key) or ""),
-        preview=one_line(row.about, PREVIEW),
+        preview=one_line(preview, PREVIEW),
     )
 
 
@@ -109,7 +112,15 @@ def _state_and_exit_code(row: SentRow) -> tuple[str, int]:
 
 
 def _reason(row: SentRow) -> str:
-    return row.reason or _NO_ANSWER.get(row.answer, "")
+    return "expired" if row.expired_in_transit else row.reason or _NO_ANSWER.get(row.answer, "")
+
+
+def _progress(row: SentRow, gateway: Gateway) -> tuple[str, str] | None:
+    """Return the reason and detail that the recipient's host last gave for a message that is still waiting."""
+    note = gateway.outbox.progress_note(row.key)
+    if row.state is SentState.CONFIRMED and (note in HELD or gateway.outbox.is_absent(row)):
+        return note, gateway.outbox.progress_detail(row.key)
+    return None
 
 
 def inbox_view(row: InboxRow, gateway: Gateway, now: WallMs, preview: str = "", *, tools: bool = False) -> MessageView:
@@ -139,6 +150,7 @@ def inbox_view(row: InboxRow, gateway: Gateway, now: WallMs, preview: str = "", 
         stale=row.stale,
         host=gateway.settings.me.host,
         sender_gid=row.sender,
+        to=row.to if row.kind == Kind.BROADCAST else "",
         preview=one_line(row.about, PREVIEW) or preview,
     )
 

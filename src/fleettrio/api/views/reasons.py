@@ -69,7 +69,7 @@ FAILED: Mapping[str, str] = {
     "store": "this host could not store the message; free some disk space and run `fleettrio doctor`",
     "too-late": "the answer was dropped because {who} is no longer waiting for it",
     "ttl": "the route to {host} has too many relays; check `fleettrio regions route {host}` and `[regions] ttl`",
-    "unroutable": "{who} has no queue on the broker; {list} shows the known agents",
+    "unroutable": "{who} has no queue on the broker; if {list} shows it and {host} is online, resend with {retry}",
 }
 """Reasons for a failed delivery. Failed messages are not retried automatically."""
 
@@ -104,6 +104,7 @@ REFUSALS: Mapping[str, str] = {
 HELD: Mapping[str, str] = {
     "claim": "the claim has not been granted to any recipient yet",
     "loop": "agents are replying to each other in a loop; to continue, run `fleettrio resume {id}` on {host}",
+    "not-ready": "it cannot be delivered yet",
     "paused": "delivery is paused; `fleettrio status` on {host} shows who paused it and how to resume",
     "screen": "delivery is blocked; run `fleettrio doctor` on {host}",
     "look": "the worktree is being checked for changes",

@@ -36,6 +36,7 @@ from fleettrio.wire.signing import SKEW_MS
 __all__ = ("describe_pause", "inbox_status_text", "sent_status_text")
 
 _BUSY = ("working", "blocked", "away", "stopping")
+_RETRYABLE = (Kind.SEND, Kind.REPLY, Kind.BROADCAST)
 _BRIDGE_STAGES = {
     None: "no longer in the bridge's spool",
     BridgeStage.SPOOLED: "waiting for the bridge",
@@ -153,6 +154,12 @@ def _special_case(row: SentRow, recipient: str, gateway: Gateway) -> str:
         return f"recall pending: {why}; the recall will be retried, but the message may be delivered first"
     if row.reason == SLOW_LINK and row.state is SentState.OUTCOME_UNKNOWN:
         return "still being sent to the broker over a slow link; do not resend it, and keep the daemon running"
+    if row.expired_in_transit:
+        return f"expired: it never arrived at {row.to_host}, so it was not delivered to {recipient}"
+    if row.kind in _RETRYABLE and row.to_host not in gateway.roster.bridged and gateway.outbox.is_absent(row):
+        # No tool can resend under the same id, and a new message could be delivered as well as this one.
+        retry = f"it is safe to resend the same body: fleettrio send --retry {short_id(row.msg_id)}"
+        return f"not received by {row.to_host} yet: still at the broker, or lost; {retry}"
     formatter = _BY_KIND.get(row.kind)
     return formatter(row, recipient) if formatter else ""
 
@@ -179,6 +186,8 @@ def _bridged(row: SentRow, gateway: Gateway, now: WallMs) -> str:
 def _held(row: SentRow, recipient: str, gateway: Gateway, now: WallMs, tools: bool) -> str:
     if (local := gateway.ledger.get(row.key)) and local.state is InboxState.WAITING:
         return inbox_status_text(local, recipient, gateway, now, tools=tools)
+    if gateway.outbox.progress_note(row.key) in ("waiting", *HELD):  # the recipient has changed to push delivery
+        return _waiting(row, recipient, gateway, now, tools)
     why = _reason(HELD, row, recipient) if row.reason else _undecided_sent_claim(row, gateway, now)
     return f"held at {row.to_host}: {why or f'{recipient} has not received it yet'}"
 

@@ -131,7 +131,7 @@ class Pauses:
         if self._loop_guard.is_operator(row.sender, row.from_host):
             by = f"human@{row.from_host}"
         if body.on:
-            actions = self._pause(Pause(body.target, by, now.wall))
+            actions = self._pause(Pause(body.target, by, now.wall), now)
             detail = ""
         else:
             is_held = bool(self._held(body.target)) or self._is_paused(body.target)
@@ -144,11 +144,12 @@ class Pauses:
         )
         return [note, *actions, *self._control_server.finish(row, now, InboxState.DONE, detail=detail)]
 
-    def _pause(self, pause: Pause) -> list[Action]:
+    def _pause(self, pause: Pause, now: Now) -> list[Action]:
         if pause.target not in self._pauses and len(self._pauses) >= MAX_PAUSES:
             raise Refused("too-many", f"this host has reached its limit of {MAX_PAUSES} pauses; resume some first")
         self._pauses.setdefault(pause.target, pause)
-        return [self._record()]
+        gids = dict.fromkeys(row.gid for row in self._held(pause.target))
+        return [self._record(), *self._inbox.pump_all(gids, now)]  # so that their senders learn of the pause
 
     def _resume(self, target: str, now: Now) -> tuple[list[Action], int]:
         held = self._held(target)

@@ -169,7 +169,10 @@ def describe_received(row: InboxRow, name: str) -> TraceRow:
 
 def describe_sent(row: SentRow, name: str) -> TraceRow:
     """Describe a message sent by the local entity whose address is `name`."""
-    return _describe_message(row, "out", name, toHost=row.to_host, answeredBy=row.answered_by or "", late=row.late)
+    _, size = row.preview_and_size
+    return _describe_message(
+        row, "out", name, toHost=row.to_host, answeredBy=row.answered_by or "", late=row.late, size=size
+    )
 
 
 def describe_journal_entry(step: JournalRow, roster: Roster) -> TraceRow:

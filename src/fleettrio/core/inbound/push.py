@@ -34,9 +34,11 @@ from fleettrio.core.state.clock_guard import ClockGuard
 from fleettrio.core.state.ledger import Ledger, RecipientQueue, urgency
 from fleettrio.ids import Gid, Now, Seconds, WallMs
 
-__all__ = ("SCREEN", "PushDelivery")
+__all__ = ("HOLD_TIMER", "SCREEN", "PushDelivery")
 
 SCREEN = "screen"
+HOLD_TIMER, HOLD_REPORT_S = "hold-report", 2.0
+"""The timer that makes `core.receipts.hold_reports` check an inbox, and its delay."""
 RETRY_FIRST_S, RETRY_MAX_S = 0.1, 2.0
 UNAVAILABLE_STATUSES = ("away", "stopping", "gone")
 """Agent statuses in which no message is injected."""
@@ -96,9 +98,13 @@ class PushDelivery:
     def pump(self, gid: Gid, now: Now) -> list[Action]:
         """Start the next delivery to a push entity, unless one is in flight or the agent is unavailable."""
         entity = self._roster.entities.get(gid)
-        if entity is None or entity.takes != "push":
+        if entity is None:
             return []
-        agent, queued = self._agent(gid), self._ledger.queue(gid)
+        if (queued := self._ledger.queue(gid)).count:  # every arrival and every lifted hold comes through here
+            self._timers.set_if_unset((HOLD_TIMER, gid), Seconds(now.mono + HOLD_REPORT_S))
+        if entity.takes != "push":
+            return []
+        agent = self._agent(gid)
         hook_actions = self._serve_hooks(gid, now) if queued.count else []
         if agent.in_flight or not queued.count:
             return hook_actions
@@ -163,7 +169,7 @@ class PushDelivery:
         """Inject a message now that its agent is ready. `injecting` is committed before the first byte is written."""
         gid = event.gid
         row = self._ledger.rows.get((event.msg_id, gid))
-        if row is None or row.state is not InboxState.WAITING:
+        if row is None or row.state is not InboxState.WAITING or self._roster.delivery_mode(gid) != "push":
             return self._next(gid, now)
         agent = self._agent(gid)
         if self.is_suspended(gid, now):
@@ -185,7 +191,7 @@ class PushDelivery:
 
     def not_ready(self, gid: Gid, reason: str, now: Now) -> None:
         """Schedule another attempt, with exponential backoff, for an agent that was not ready."""
-        if gid not in self._roster.entities:
+        if gid not in self._roster.entities or self._roster.delivery_mode(gid) != "push":
             self.forget(gid)
             return
         agent = self._agent(gid)
@@ -250,6 +256,12 @@ class PushDelivery:
         if agent.in_flight == row.key:
             agent.in_flight = None
             self._timers.set(("gate", row.gid), Seconds(now.mono + RETRY_MAX_S))
+
+    def reattached(self, gid: Gid, now: Now) -> list[Action]:
+        """Discard the reasons for waiting that applied to the agent's previous attachment."""
+        if agent := self._agents.get(gid):
+            agent.backoff_s, agent.wait_reason, agent.since = RETRY_FIRST_S, "", WallMs(0)
+        return self.report_screen(gid, "", now)
 
     def forget(self, gid: Gid) -> None:
         self._agents.pop(gid, None)

@@ -13,7 +13,7 @@ import msgspec
 from fleettrio._accel import leaf_of
 from fleettrio.core.model import topology
 from fleettrio.core.model.actions import Fail
-from fleettrio.core.model.rows import Entity, SentRow, SentState
+from fleettrio.core.model.rows import SIZE_SEPARATOR, Entity, SentRow, SentState
 from fleettrio.errors import USAGE
 from fleettrio.ids import FleetId, Gid, HostId, Leaf, MsgId, Now, TraceId, WallMs
 from fleettrio.wire.envelope import Envelope, Kind, default_lifetime_ms, longest_lifetime_ms
@@ -109,9 +109,9 @@ def sent_row(envelope: Envelope, header: bytes, body: bytes, gid: Gid, host: Hos
 
 
 def body_preview(body: bytes) -> str:
-    """Return at most 60 characters from the start of a body, for listings of sent messages."""
+    """Return the `SentRow.about` of a message: at most 60 characters from the start of its body, and its size."""
     text = body[:_PREVIEW_LENGTH].decode("utf-8", "ignore")
-    return text if len(body) <= _PREVIEW_LENGTH else text[:-1] + "…"
+    return f"{text if len(body) <= _PREVIEW_LENGTH else text[:-1] + '…'}{SIZE_SEPARATOR}{len(body)}"
 
 
 def control(

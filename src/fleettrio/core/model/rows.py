@@ -18,6 +18,7 @@ __all__ = (
     "CALL",
     "DEFERRED",
     "ENDED",
+    "SIZE_SEPARATOR",
     "BridgeStage",
     "Claim",
     "Entity",
@@ -41,6 +42,8 @@ Key = tuple[MsgId, Gid]
 
 DEFERRED = "starting"
 """The reason on an accepted message that is deferred until its recipient is ready (`core.agents.spawn_client`)."""
+SIZE_SEPARATOR = "\x1f"
+"""Precedes the size in `SentRow.about`, since the outbox has no column for it."""
 CALL = "call"
 """The `InboxRow.when` of questions and answers, which are delivered only to a waiting call."""
 
@@ -222,7 +225,10 @@ class SentRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     stale: str = ""
     """The worktree changes that the recipient's host found at delivery."""
     about: str = ""
-    """A preview of the body, or the summary of a control request (`core.inbound.control_summary`)."""
+    """The body's preview and size, joined by `SIZE_SEPARATOR`, or the summary of a control request.
+
+    Release 0.1.0 stored no size.
+    """
     late: bool = False
     """The recipient sent a receipt for a broadcast, but was not a known member when it was published."""
 
@@ -234,6 +240,22 @@ class SentRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     def is_head(self) -> bool:
         """Whether this is the parent row of a broadcast. Unlike the rows of its members, it has no destination host."""
         return not self.to_host
+
+    @property
+    def preview_and_size(self) -> tuple[str, int]:
+        """The two parts of `about`. The size is 0 if it was not recorded."""
+        preview, separator, size = self.about.rpartition(SIZE_SEPARATOR)
+        return (preview, int(size)) if separator and size.isdecimal() and len(size) < 10 else (self.about, 0)
+
+    @property
+    def expired_in_transit(self) -> bool:
+        """Whether the message had expired, without arriving, by the time that it was recalled."""
+        return self.state is SentState.RECALLED and not self.reason and self.at >= self.expires_at
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether the message ended undelivered, other than at its sender's request."""
+        return self.state in (SentState.FAILED, SentState.EXPIRED) or self.expired_in_transit
 
     @property
     def is_deferred(self) -> bool:

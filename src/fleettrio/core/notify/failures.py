@@ -16,7 +16,7 @@ from collections.abc import Iterable, Sequence
 from fleettrio.core.model.actions import Action, RecordSent, RecordSetting, StoreAction
 from fleettrio.core.model.events import Event
 from fleettrio.core.model.handlers import Handlers
-from fleettrio.core.model.rows import Key, SentRow, SentState
+from fleettrio.core.model.rows import Key, SentRow
 from fleettrio.core.notify.operator import has_failed, reported_keys
 from fleettrio.core.state.outbox import Outbox
 from fleettrio.ids import Gid, Now, WallMs
@@ -50,7 +50,7 @@ class Failures:
         """Return a sender's unreported failures, oldest first."""
         tracked = self._rows.get(sender, {})
         rows = [self._outbox.get(key) or row for key, row in tracked.items()]
-        return [row for row in rows if row.state in (SentState.FAILED, SentState.EXPIRED) and not row.answered_by]
+        return [row for row in rows if row.has_failed and not row.answered_by]
 
     def observe(self, records: Sequence[StoreAction], effects: Sequence[Action]) -> list[Action]:
         """Track the failures in a batch of actions, and mark those that the batch returns to a call as reported."""

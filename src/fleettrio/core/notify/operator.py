@@ -24,7 +24,7 @@ from fleettrio.core.model.calls import NO_CALL, Accepted, Offered, WaitResult
 from fleettrio.core.model.envelopes import GatewayIdentity
 from fleettrio.core.model.events import Event
 from fleettrio.core.model.handlers import Handlers, TimerHandlers
-from fleettrio.core.model.rows import Entity, InboxRow, Key, Peer, SentRow, SentState
+from fleettrio.core.model.rows import Entity, InboxRow, Key, Peer, SentRow
 from fleettrio.core.model.timers import Timers, at_wall
 from fleettrio.ids import Gid, HostId, Now, Seconds, WallMs, short_id
 from fleettrio.wire.envelope import Kind
@@ -35,7 +35,6 @@ HOST = "host"
 """Notification kind and journal step (`AppendJournal.what`) for a peer that leaves, stops responding or returns."""
 MIN_INTERVAL_S = 600.0
 MAX_SUBJECTS = 1_024
-_FAILED = frozenset({SentState.FAILED, SentState.EXPIRED})
 _WATCHED_ACTIONS = frozenset({RecordEntity, AppendJournal, RecordPeer})
 _VERBS = {
     Kind.REPLY: "replied",
@@ -50,7 +49,7 @@ RECORD_EVERY_MS = 60_000
 
 def has_failed(action: RecordSent) -> bool:
     """Return whether this action newly marks a sent message as failed or expired."""
-    return action.row.state in _FAILED and (action.before is None or action.before.state not in _FAILED)
+    return action.row.has_failed and (action.before is None or not action.before.has_failed)
 
 
 def reported_keys(actions: Iterable[Action]) -> set[Key]:
@@ -150,7 +149,8 @@ class OperatorAlerts:
     def _failure_text(self, row: SentRow) -> str:
         sender, to = self._roster.address(row.sender, self._me.host), self._roster.address(row.gid, row.to_host)
         cause = ": ".join(part for part in (row.reason, row.detail) if part)
-        return f"{short_id(row.msg_id)} from {sender} to {to} {row.state}" + (f": {cause}" if cause else "")
+        state = "expired and never arrived" if row.expired_in_transit else row.state
+        return f"{short_id(row.msg_id)} from {sender} to {to} {state}" + (f": {cause}" if cause else "")
 
     def _message_text(self, row: InboxRow) -> str:
         sender = self._roster.address(row.sender, row.from_host)

@@ -265,8 +265,8 @@ class Sender:
             tool_hint = "call fleet_ask or fleet_answer again"
             return [Fail(event.call, USAGE, "not-retryable", text, hint, tool_hint=tool_hint)]
         is_settled = row.said_by == "peer" and not row.reason.startswith(REFUSED)
-        if is_settled or row.state in _IN_PROGRESS:
-            text = f"the message is {row.state}; it can be retried only if sending failed or the outcome is unknown"
+        if is_settled or (row.state in _IN_PROGRESS and not self._outbox.is_absent(row)):
+            text = f"the message is {row.state}; it can be retried only if it failed, is absent or has no known outcome"
             hint = "run `fleettrio show` to see its status"
             tool_hint = "call fleet_trace to see its status"
             return [Fail(event.call, USAGE, "not-retryable", text, hint, tool_hint=tool_hint)]

@@ -4,7 +4,8 @@ QUERY asks a host for the status of messages, RECALL asks it to cancel them, and
 
 A RECALL that is unresolved after a minute is repeated with exponential backoff, because the request or its answer may
 have hit a full queue and a session can last for weeks. A QUERY about an open question or answer is repeated too: after
-a connection failure, it is the only way for the waiting caller to learn that the message was lost.
+a connection failure, it is the only way for the waiting caller to learn that the message was lost. So is a QUERY that
+was answered `absent`, since the message may only have been waiting in the broker's queue.
 
 A RECALL to a bridged host is not repeated on a timer, because its answer may take days.
 
@@ -14,9 +15,7 @@ could only be answered `absent`, so it omits messages that still await the broke
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-
-import msgspec
+from collections.abc import Sequence
 
 from fleettrio.core.fleet.link import ForControl
 from fleettrio.core.fleet.links import Links
@@ -37,6 +36,7 @@ from fleettrio.core.model.envelopes import GatewayIdentity, control
 from fleettrio.core.model.handlers import TimerHandlers
 from fleettrio.core.model.rows import InboxRow, InboxState, Key, SentRow
 from fleettrio.core.model.timers import Timers
+from fleettrio.core.receipts.hold_reports import HoldReports
 from fleettrio.core.state.loader import RowLoader
 from fleettrio.core.state.outbox import PARTLY, Outbox
 from fleettrio.core.state.receipt_queue import MAX_RECEIPTS_PER_BATCH, outcome_of
@@ -66,8 +66,7 @@ class Reconciler:
         outbox: Outbox,
         loader: RowLoader,
         timers: Timers,
-        *,
-        hold_reason: Callable[[InboxRow], str],
+        hold_reports: HoldReports,
     ) -> None:
         self._timers = timers
         self._retry_delays: dict[tuple[str, HostId], float] = {}
@@ -80,12 +79,13 @@ class Reconciler:
         self._outbox = outbox
         self._loader = loader
         self._recall_limiter = RateLimiter(RECALL_RATE)
-        self._hold_reason = hold_reason
+        self._hold_reports = hold_reports
         self.timer_handlers: TimerHandlers = {
+            **hold_reports.timer_handlers,
             "bound": self._on_deadline,
             "look": self._scan_outbox,
             "partly": self._query_member,
-            "live": lambda name, now: self._query_live(HostId(name[0]), now),
+            "live": lambda name, now: self._query_again(HostId(name[0]), now),
             "recall-due": lambda name, now: self.recall(HostId(name[0]), now),
             "recall": lambda name, now: self._recall(HostId(name[0]), now),
         }
@@ -101,14 +101,15 @@ class Reconciler:
         self._retry_delays["live", host] = LIVE_FIRST_S
         return self._query(host, self._outbox.to_query(host), now)
 
-    def _query_live(self, host: HostId, now: Now) -> list[Action]:
-        return self._query(host, [row for row in self._outbox.to_query(host) if row.kind in LIVE_KINDS], now)
+    def _query_again(self, host: HostId, now: Now) -> list[Action]:
+        rows = [row for row in self._outbox.to_query(host) if row.kind in LIVE_KINDS or self._outbox.is_absent(row)]
+        return self._query(host, rows, now)
 
     def _query(self, host: HostId, rows: list[SentRow], now: Now) -> list[Action]:
         in_transit = self._links.broker.unconfirmed_keys() if rows else set()
         rows = [row for row in rows if row.key not in in_transit]
         actions = self._send_request(Kind.QUERY, host, rows, now)
-        if actions and any(row.kind in LIVE_KINDS for row in rows):
+        if actions:
             self._schedule_retry("live", host, now)
         return actions
 
@@ -229,8 +230,7 @@ class Reconciler:
         self, item: QuestionItem, row: InboxRow | None, host: HostId, now: Now, absent_reason: str = ""
     ) -> OutcomeEntry:
         if row is not None:
-            row = msgspec.structs.replace(row, held=self._hold_reason(row))
-            return outcome_of(row, mode=self._roster.delivery_mode(row.gid))
+            return outcome_of(self._hold_reports.explained(row, now), mode=self._roster.delivery_mode(row.gid))
         lost = self._predates_store(item, host)
         return OutcomeEntry(
             msg_id=item.msg_id,

@@ -102,7 +102,7 @@ class Outbox:
 
     def accept(self, row: SentRow, now: Now) -> None:
         """Track a new or retried message. Its row is stored as part of the publish."""
-        self._put(row)
+        self._progress.pop(self._put(row), None)
         if row.expires_at + GRACE_MS - now.wall < 2 * 1000 * SCAN_INTERVAL_S:
             self._arm(row, now)
         else:
@@ -127,6 +127,10 @@ class Outbox:
 
     def progress_detail(self, key: Key) -> str:
         return self._progress.get(key, ("", ""))[1]
+
+    def is_absent(self, row: SentRow) -> bool:
+        """Return whether the recipient's host last reported that it has not received a message that is still wanted."""
+        return row.state in WAITING_STATES and not row.recalling and self.progress_note(row.key) == "absent"
 
     def bridge_stage(self, key: Key) -> BridgeStage | None:
         """Return how far the parcel of an open message has travelled, or None if it has no known parcel."""
@@ -259,6 +263,7 @@ class Outbox:
         changes = receipt_changes(row, receipt, source)
         if isinstance(changes, AppendJournal):
             return [changes]
+        self._progress.pop(row.key, None)
         return self._change(row, now, **changes) if changes else []
 
     def answered(self, row: SentRow, by: MsgId, now: Now, *, auto: bool = False) -> list[Action]:

@@ -299,7 +299,7 @@ def test_clock_rollback_suspends_delivery_until_clock_catches_up() -> None:
     reason, _ = beta.gateway.why_queued(beta.gid("worker"))
     assert "40 s" in reason
     assert "fleettrio doctor --fix clock" in reason
-    assert summarise(beta.wait(11)) == ["reserve"]
+    assert summarise(beta.wait(11)) == ["publish OUTCOME alpha waiting(not-ready)", "reserve"]
     assert summarise(beta.ready(msg_id, "worker")) == ["record injecting", "inject"]
 
 

@@ -1,0 +1,26 @@
+"""A message that the broker confirmed and then lost is reported as absent, and can be retried."""
+
+from fleettrio.testing.definitions import definitions
+from fleettrio.testing.fleet import Fleet
+from fleettrio.testing.waiting import wait_until
+
+
+def view(host, short):
+    return host.ok("show", short, "--json").json()["messages"][0]
+
+
+def test_message_lost_with_the_brokers_data_can_be_retried(broker):
+    with Fleet(broker, "alpha", "beta") as fleet:
+        alpha, beta = fleet["alpha"], fleet["beta"]
+        beta.stop()
+        short = alpha.ok("send", "human@beta", "hello", "--json").json()["messages"][0]["short"]
+        assert alpha.cli("send", "--retry", short, "hello").code == 2, "it may still be at the broker"
+
+        broker.delete_vhost(fleet.vhost)
+        broker.import_definitions(definitions(fleet.vhost, fleet.logins, reporter="alpha", admin="guest"))
+        beta.up()
+        wait_until("beta reports the message as absent", lambda: view(alpha, short)["reason"] == "absent")
+
+        alpha.ok("send", "--retry", short, "hello")
+        wait_until("the message has arrived", lambda: view(alpha, short)["state"] == "held")
+        assert [message["short"] for message in beta.ok("inbox", "--json").json()["messages"]] == [short]
