@@ -20,13 +20,13 @@ from fleettrio.api.auth.callers import Caller, TokenUse, hash_token
 from fleettrio.api.server import permissions
 from fleettrio.api.server.listener import CallError, Connection, Handler
 from fleettrio.core.fleet.roster import UnknownRecipient
-from fleettrio.core.model import calls
 from fleettrio.core.model.requests import AttachRequested, DetachRequested
 from fleettrio.core.model.rows import Entity
 from fleettrio.core.model.topology import ALL_GROUP
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.ids import Gid
 from fleettrio.panes.processes import Process, process_of
+from fleettrio.processes import is_running
 from fleettrio.runtime.executor import Executor
 from fleettrio.runtime.tasks.drift import announce_worktree
 from fleettrio.transports.base import NotReady
@@ -87,10 +87,7 @@ class AttachMethods:
         token = secrets.token_hex(32)
         entity = self._entity(name, existing, params, location, token)
         self._environments.save(entity.gid, params.env or b"")
-        call = self._executor.calls.new()
-        await self._executor.handle(AttachRequested(call, entity))
-        attached = await self._executor.calls.result(call)
-        assert isinstance(attached, calls.AttachedAs)
+        await self._register(entity, existing)
         await announce_worktree(entity.gid, self._executor)
         return schema.Attached(
             entity.gid, name, self._gateway.settings.me.host, token, existing is None, location.description
@@ -126,14 +123,38 @@ class AttachMethods:
         if existing is None:
             return await self.attach(schema.Attach(name=params.name), caller, connection)
         token = secrets.token_hex(32)
-        call = self._executor.calls.new()
-        await self._executor.handle(
-            AttachRequested(call, msgspec.structs.replace(existing, token_hash=hash_token(token)))
-        )
-        await self._executor.calls.result(call)
+        entity = self._as_pull_client(existing) or existing
+        await self._register(msgspec.structs.replace(entity, token_hash=hash_token(token)), existing)
         return schema.Attached(existing.gid, existing.name, self._gateway.settings.me.host, token, False)
 
+    def reviving(self, pull: Handler) -> Handler:
+        """Wrap `pull`, so that an agent whose session has ended returns as a pull client when it uses its token."""
+
+        async def handler(params: schema.Pull, caller: Caller, connection: Connection) -> object:
+            known = self._gateway.roster.entities.get(Gid(caller.gid)) if caller.rule == "token" else None
+            if known is not None and (entity := self._as_pull_client(known)):
+                await self._register(entity, known)
+            return await pull(params, caller, connection)
+
+        return handler
+
     # --- helpers
+
+    async def _register(self, entity: Entity, known: Entity | None) -> None:
+        if known is not None and (known.target, known.pid) != (entity.target, entity.pid):
+            self._executor.agent_states.forget(entity.gid)  # those reports came from its previous session
+        call = self._executor.calls.new()
+        await self._executor.handle(AttachRequested(call, entity))
+        await self._executor.calls.result(call)
+
+    def _as_pull_client(self, known: Entity) -> Entity | None:
+        """Return an away agent as a pull client, or None if it is not away or may still return to its transport."""
+        if known.status != "away" or self._gateway.spawns.active_row(known.gid) is not None:
+            return None
+        if known.target and (not known.process or is_running(known.process, known.started if known.program else None)):
+            return None
+        kept = ("gid", "name", "salt", "role", "groups", "harness", "cwd", "repo", "head", "token_hash", "reply")
+        return Entity(**{name: getattr(known, name) for name in kept}, since=self._executor.clock.now().wall)
 
     async def _locate(self, params: schema.Attach, caller: Caller, connection: Connection) -> Location:
         if params.harness:

@@ -79,6 +79,10 @@ class AgentRegistry:
         actions: list[Action] = [RecordEntity(entity), WatchEntity(entity, present=True)]
         if known is None or queue_owner(known) != queue_owner(entity):
             actions.append(OpenInbox(queue_owner(entity)))
+        actions += self._inbox.push_delivery.reattached(entity.gid, now)
+        if known is not None and (known.takes, entity.takes) == ("push", "pull"):  # its messages now count as `held`
+            queued = [row for rows in self._inbox.ledger.queue(entity.gid).queues() for row in rows]
+            actions += [action for row in queued for action in self._inbox.ledger.change_and_notify(row, now)]
         return [*actions, Resolve(event.call, AttachedAs(entity)), *self._inbox.push_delivery.pump(entity.gid, now)]
 
     def unbound(self, gid: Gid, keys: tuple[str, ...]) -> list[Action]:
@@ -169,6 +173,8 @@ class AgentRegistry:
     def not_ready(self, event: AgentNotReady, now: Now) -> list[Action]:
         """Handle a delivery that could not start, and apply the status observed during the attempt."""
         self._inbox.push_delivery.not_ready(event.gid, event.why, now)
+        if self._roster.delivery_mode(event.gid) != "push":  # the attempt belongs to an earlier attachment
+            return []
         receipts = self._inbox.push_delivery.report_screen(event.gid, event.why if event.unrecognised else "", now)
         if event.gone:
             return [*receipts, *self.on_agent_seen(AgentSeen(event.gid, "away"), now)]

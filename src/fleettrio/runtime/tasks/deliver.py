@@ -159,7 +159,7 @@ async def _report_state(gid: Gid, transport: Transport, executor: Executor) -> N
         await _report_turns(gid, transport, executor)
     status = _status(state)
     known = executor.gateway.roster.entities.get(gid)
-    await executor.handle(AgentSeen(gid, status, observed=state is not AgentState.UNKNOWN))
+    await executor.handle(*_seen(gid, status, state is not AgentState.UNKNOWN, executor))
     if known is not None and known.status != status:
         await announce_worktree(gid, executor)
 
@@ -252,7 +252,7 @@ async def _report_delivery(row: InboxRow, delivery: Delivery, transport: Transpo
     via = delivery.via or transport.name
     injected = Injected(row.gid, row.msg_id, str(delivery.outcome), via, delivery.detail)
     if delivery.outcome is DeliveryOutcome.SUBMITTED:
-        await executor.handle(AgentSeen(row.gid, "working", observed=delivery.saw_work), injected)
+        await executor.handle(*_seen(row.gid, "working", delivery.saw_work, executor), injected)
     else:
         await executor.handle(injected)
 
@@ -266,7 +266,7 @@ async def nudge(request: Nudge, transport: Transport, executor: Executor) -> Non
     finally:
         with trio.CancelScope(shield=True, deadline=trio.current_time() + NUDGE_WRITE_LIMIT_S):
             if delivery.outcome is DeliveryOutcome.SUBMITTED:
-                await executor.handle(AgentSeen(request.gid, "working", observed=delivery.saw_work))
+                await executor.handle(*_seen(request.gid, "working", delivery.saw_work, executor))
             await executor.handle(Nudged(request.gid, str(delivery.outcome)))
 
 
@@ -284,6 +284,13 @@ def nudge_text(request: Nudge, interface: Interface = SHELL) -> Text:
     counted = one_line(summarise_queued(request.waiting), LINE_LIMIT)
     line = f"[fleettrio {nonce}] {counted}; fetch: {interface.fetch()}"
     return Text(framed=line, notice=line, short_id=nonce, nonce=nonce)
+
+
+def _seen(gid: Gid, status: str, observed: bool, executor: Executor) -> list[AgentSeen]:
+    """Report a status, unless the agent has since become a plain pull client: nothing would ever correct it."""
+    entity = executor.gateway.roster.entities.get(gid)
+    is_unwatched = entity is not None and entity.transport == "pull" and not entity.target
+    return [] if is_unwatched else [AgentSeen(gid, status, observed=observed)]
 
 
 def _status(state: AgentState) -> str:
