@@ -1,0 +1,44 @@
+"""Cancelled claims and the reasons for queued messages cross between the released version and the current code."""
+
+import pytest
+
+from fleettrio.testing.agents.room import TmuxRoom
+from fleettrio.testing.waiting import wait_until
+from tests.compat.test_release import ReleasedFleet, call, wait_state
+from tests.faults.test_lost_claims import holders
+from tests.support.e2e.workers import attach_fake_agent
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.mark.parametrize("upgraded", ["alpha", "beta"])
+def test_claims_and_hold_reasons_between_releases(broker, released, current, upgraded):
+    with (
+        TmuxRoom() as room,
+        ReleasedFleet(broker, "alpha", "beta", env={**room.env, "PYTHONPATH": str(released)}) as fleet,
+    ):
+        alpha, beta = fleet["alpha"], fleet["beta"]
+        fleet[upgraded].stop()
+        fleet[upgraded].env["PYTHONPATH"] = str(current)
+        fleet[upgraded].up()
+        fleet.wait_heard()
+        broker.wait_idle()
+
+        beta.freeze()
+        with alpha.popen("claim", "beta:abandoned") as claim:
+            wait_until("the request is at the broker", lambda: broker.message_count("control.beta", fleet.vhost))
+            claim.kill()
+        wait_until("so is the cancel", lambda: broker.message_count("control.beta", fleet.vhost) > 1)
+        beta.thaw()
+        fleet.wait_heard()
+        alpha.ok("claim", "beta:kept")
+        assert holders(beta) == ["human@alpha"]
+
+        agent = attach_fake_agent(room, beta, "worker")
+        room.tmux("send-keys", "-t", agent.pane, "half a thought")
+        wait_until("alpha lists the agent", lambda: alpha.agent("worker@beta"))
+        msg_id = call(alpha, "send", "worker@beta", "hello")["messages"][0]["msg_id"]
+        if upgraded == "beta":
+            wait_until("alpha has the reason", lambda: "not-ready" in alpha.ok("show", msg_id).text)
+        room.tmux("send-keys", "-t", agent.pane, "Enter")
+        wait_state(alpha, None, msg_id, "injected")
