@@ -19,10 +19,8 @@ from pathlib import Path
 from types import TracebackType
 from typing import Self
 
-import psutil
-
 from fleettrio.errors import FleetTrioError
-from fleettrio.processes import suspend
+from fleettrio.processes import descendants_of, suspend
 from fleettrio.testing import certificates
 from fleettrio.testing.ports import held_port
 
@@ -212,9 +210,8 @@ class BrokerProcess:
         server, self._server = self._server, None
         if server is None:
             return
-        children = []
+        children = descendants_of(server.pid)
         if server.poll() is None:
-            children = psutil.Process(server.pid).children(recursive=True)
             server.send_signal(signum)
             with contextlib.suppress(ProcessLookupError):
                 server.send_signal(signal.SIGCONT)
@@ -224,8 +221,8 @@ class BrokerProcess:
             server.kill()
             server.wait()
         for child in children:
-            with contextlib.suppress(psutil.NoSuchProcess):
-                child.kill()
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(child, signal.SIGKILL)
 
     def close(self) -> None:
         """Stop the node and its port mapper, and release the ports. The directory is kept."""
