@@ -23,9 +23,9 @@ from fleettrio.bench.many_agents import rss_mib
 from fleettrio.bench.processes import MeasurementFailed, Process, run_process
 from fleettrio.bench.results import Row, at_least, at_most, ratio_at_least, row
 from fleettrio.bench.samples import Samples, interleaved
-from fleettrio.bridge.editing import edit_toml
 from fleettrio.bridge.keys import create_identity, write_trusted
 from fleettrio.bridge.receipts import COMMITTED
+from fleettrio.cli.admin.editing import edit_toml
 from fleettrio.files import make_folder
 from fleettrio.identity.private_files import write_private
 from fleettrio.testing.rendezvous import BRIDGE, RendezvousProcess
