@@ -12,12 +12,15 @@ import os
 import sys
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
-from typing import TextIO
+from pathlib import Path
+from typing import TextIO, cast
 
 import structlog
 from structlog.typing import EventDict, FilteringBoundLogger, Processor, WrappedLogger
 
 from fleettrio.config.settings import LogSection
+from fleettrio.errors import ConfigError
+from fleettrio.logfile import RepeatCollapser, RotatingFile
 
 __all__ = (
     "COUNTERS",
@@ -43,15 +46,19 @@ def escaped(text: str) -> str:
     return "".join(char if char.isprintable() else ascii(char)[1:-1] for char in text)
 
 
-def set_up_log(section: LogSection, stream: TextIO | None = None, *, clean: Callable[[str], str] = escaped) -> TextIO:
+def set_up_log(
+    section: LogSection,
+    stream: TextIO | None = None,
+    *,
+    clean: Callable[[str], str] = escaped,
+    default_file: Path | None = None,
+) -> TextIO:
     """Direct the log to `section.file`, or else to `stream` (by default standard error), and return the target.
 
-    Every logged string passes through `clean`, because it may come from a peer.
+    A file is rotated. So is `default_file`, if standard error has been redirected to it. Every logged string passes
+    through `clean`, because it may come from a peer. Raise `ConfigError` if the file cannot be opened.
     """
-    if section.file:
-        target: TextIO = open(section.file, "a", encoding="utf-8", buffering=1)  # noqa: SIM115  lives as long as the process
-    else:
-        target = sys.stderr if stream is None else stream
+    target = _open_log(section.file, default_file) or stream or sys.stderr
     as_console = section.format == "console" or (section.format == "auto" and target.isatty())
     # Use plain tracebacks: richer ones show local variables, which may hold message bodies.
     as_lines = structlog.dev.ConsoleRenderer(
@@ -67,12 +74,33 @@ def set_up_log(section: LogSection, stream: TextIO | None = None, *, clean: Call
         _cleaner(clean),
     ]
     structlog.configure(
-        processors=[*processors, renderer],
+        processors=[*processors, RepeatCollapser(renderer)],
         wrapper_class=structlog.make_filtering_bound_logger(_LEVELS[section.level]),
         logger_factory=structlog.WriteLoggerFactory(target),
         cache_logger_on_first_use=False,
     )
     return target
+
+
+def _open_log(file: str, default_file: Path | None) -> TextIO | None:
+    """Open the log's file, or return None if the log goes to a stream that is not ours to rotate."""
+    path = Path(file) if file else default_file
+    followers = [descriptor for descriptor in (1, 2) if path and _is_open_as(path, descriptor)]
+    if path is None or not (file or 2 in followers):
+        return None
+    try:
+        return cast("TextIO", RotatingFile(path, followers))
+    except OSError as error:
+        raise ConfigError(
+            [f"log.file: {path} cannot be opened: {error.strerror}"], hint="create its folder, or choose another file"
+        ) from error
+
+
+def _is_open_as(path: Path, descriptor: int) -> bool:
+    try:
+        return os.path.samestat(path.stat(), os.fstat(descriptor))
+    except OSError:
+        return False
 
 
 def get_logger(part: str) -> FilteringBoundLogger:
