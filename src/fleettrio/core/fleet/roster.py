@@ -447,8 +447,8 @@ class Roster:
     def apply_heartbeat(self, peer: Peer) -> tuple[Peer, bool, bool] | None:
         """Apply a heartbeat, or return None if it duplicates the previous one.
 
-        Returns the peer to store, whether this is its first heartbeat of the session, and whether its roster revision
-        differs from the known one.
+        Returns the peer to store, whether this is its first heartbeat in this session or since it restarted, and
+        whether its roster revision differs from the known one.
         """
         known = self.peers.get(peer.host)
         if known and (peer.epoch, peer.seq) == (known.epoch, known.seq):
@@ -461,7 +461,7 @@ class Roster:
             we_refuse="",
         )
         self.peers[peer.host] = merged
-        is_first = peer.host not in self._seen_this_session
+        is_first = known is None or known.epoch != peer.epoch or peer.host not in self._seen_this_session
         self._seen_this_session.add(peer.host)
         return merged, is_first, rev_differs
 
