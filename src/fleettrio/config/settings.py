@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     from fleettrio.config.broker import BrokerSettings
 
 __all__ = (
+    "RETENTION_DAYS",
     "SECTIONS",
     "Config",
     "HostSection",
@@ -54,6 +55,7 @@ _LOOPBACK = ("127.0.0.1", "::1", "localhost")
 
 
 _KIB, _MIB = 1024, 1024 * 1024
+RETENTION_DAYS = 14
 
 
 class NotifySection(msgspec.Struct, frozen=True):
@@ -137,6 +139,16 @@ class LimitsSection(msgspec.Struct, frozen=True):
     """The maximum total size of the messages queued on this host for one agent, in bytes."""
 
 
+class StoreSection(msgspec.Struct, frozen=True):
+    """`[store]`: this host's SQLite database."""
+
+    retention_days: Annotated[int, msgspec.Meta(ge=1, le=3650)] = RETENTION_DAYS
+    """How many days finished sent messages, idempotency keys and the journal are kept.
+
+    It also limits how long the body of a finished received message is kept. Queued messages are not affected.
+    """
+
+
 class ClientsSection(msgspec.Struct, frozen=True):
     """`[clients]`: Claude Code, Codex and opencode."""
 
@@ -167,6 +179,7 @@ class LogSection(msgspec.Struct, frozen=True):
     """The path of the log file, relative to the configuration folder.
 
     If empty, the log goes to standard error, which `fleettrio up` redirects to `daemon.log` in the state folder.
+    Either file is rotated at 10 MiB, and two older files are kept.
     """
 
 
@@ -178,6 +191,7 @@ SECTIONS: Mapping[str, type[msgspec.Struct]] = {
     "bridge": BridgeSection,
     "regions": RegionsSection,
     "limits": LimitsSection,
+    "store": StoreSection,
     "timers": TimersSection,
     "clients": ClientsSection,
     "notify": NotifySection,
@@ -203,6 +217,7 @@ class Config(msgspec.Struct, frozen=True):
     clients: ClientsSection = ClientsSection()
     bridge: BridgeSection = BridgeSection()
     regions: RegionsSection = RegionsSection()
+    store: StoreSection = StoreSection()
 
     @property
     def bridge_root(self) -> Path:
@@ -261,6 +276,7 @@ def load_config(env: Mapping[str, str] | None = None, paths: Paths | None = None
     coordinator = decode_section(CoordinatorSection, "coordinator", tables.get("coordinator", {}), problems)
     bridge = decode_section(BridgeSection, "bridge", tables.get("bridge", {}), problems)
     limits = decode_section(LimitsSection, "limits", tables.get("limits", {}), problems)
+    store = decode_section(StoreSection, "store", tables.get("store", {}), problems)
     timers = decode_section(TimersSection, "timers", tables.get("timers", {}), problems)
     clients = decode_section(ClientsSection, "clients", tables.get("clients", {}), problems)
     notify = decode_section(NotifySection, "notify", tables.get("notify", {}), problems)
@@ -293,6 +309,7 @@ def load_config(env: Mapping[str, str] | None = None, paths: Paths | None = None
         bridge=bridge,
         regions=msgspec.structs.replace(regions, link=tuple(_resolve_login(paths, link) for link in regions.link)),
         limits=limits,
+        store=store,
         timers=timers,
         clients=clients,
         notify=msgspec.structs.replace(notify, command=expand_command(notify.command)),

@@ -23,9 +23,10 @@ from pathlib import Path
 import msgspec
 import trio
 
-from fleettrio.errors import ConfigError, FleetTrioError, StoreError
+from fleettrio.errors import ConfigError, FleetTrioError
 from fleettrio.identity.private_files import write_private
 from fleettrio.ids import WallMs
+from fleettrio.store.lock import open_store_file
 
 __all__ = ("SLOTS", "CrashGuard", "InFlightSlot", "header_digest", "open_crash_guard")
 
@@ -133,11 +134,7 @@ def open_crash_guard(store: Path, now: WallMs, limit: int) -> Iterator[CrashGuar
     clean shutdown unless an unexpected exception caused it. Raise `StoreError` if the file cannot be opened.
     """
     slots_path, history_path = store.with_name(f"{store.name}.in-hand"), store.with_name(f"{store.name}.deaths")
-    try:
-        file = os.open(slots_path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
-    except OSError as error:
-        hint = "check the owner and permissions of its directory"
-        raise StoreError(f"cannot open {slots_path}: {error.strerror}", hint=hint) from error
+    file = open_store_file(slots_path)
     try:
         previous = os.pread(file, len(_RUNNING) + SLOTS * _SLOT_BYTES, 0)
         guard = CrashGuard(file, history_path, _read(history_path))

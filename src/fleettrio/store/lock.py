@@ -10,8 +10,9 @@ from pathlib import Path
 
 from fleettrio.config.paths import filesystem_of
 from fleettrio.errors import StoreError
+from fleettrio.store.errors import store_error
 
-__all__ = ("hold_lock", "lock_path")
+__all__ = ("hold_lock", "lock_holder", "lock_path", "open_store_file")
 
 _SHARED = frozenset({"nfs", "nfs4", "cifs", "smb3", "smbfs", "9p", "afs", "ceph", "fuse.sshfs", "fuse.glusterfs"})
 """Filesystems whose locks and shared memory SQLite's WAL cannot rely on."""
@@ -21,16 +22,33 @@ def lock_path(path: Path) -> Path:
     return path.with_name(f"{path.name}.lock")
 
 
+def open_store_file(path: Path) -> int:
+    """Open or create the store or a file next to it, and return its descriptor. May raise `StoreError`."""
+    try:
+        return os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
+    except OSError as error:
+        raise store_error(error, f"opening {path}") from error
+
+
+def lock_holder(path: Path) -> int | None:
+    """Return the pid of the process that holds the lock of the store at `path`: None if it is free, 0 if unknown."""
+    try:
+        with lock_path(path).open("rb") as lock:
+            try:
+                fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
+            except BlockingIOError:
+                pid = lock.read(32).strip()
+                return int(pid) if pid.isdigit() else 0
+    except OSError:
+        pass
+    return None
+
+
 @contextlib.contextmanager
 def hold_lock(path: Path) -> Iterator[None]:
     """Hold the lock for the store at `path`. Raise `StoreError` immediately if another process holds it."""
     _refuse_shared(path)
-    lock = lock_path(path)
-    try:
-        handle = os.open(lock, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
-    except OSError as error:
-        hint = "check the owner and permissions of its directory"
-        raise StoreError(f"cannot open {lock}: {error.strerror}", hint=hint) from error
+    handle = open_store_file(lock_path(path))
     try:
         try:
             fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)

@@ -14,14 +14,17 @@ from collections.abc import Iterable, Sequence
 
 import msgspec
 
+from fleettrio._accel import leaf_of
 from fleettrio.core.model.rows import Entity, InboxRow, Key, SentRow
 from fleettrio.ids import Gid, MsgId, WallMs
+from fleettrio.store.errors import is_corrupt
 from fleettrio.store.schema import DELIVERED, OF_AGENT, OPEN
 from fleettrio.store.tables import BUS, ENTITY, LEDGER, OUTBOX, StoredMessage
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.gids import is_msg_id
 
 __all__ = (
+    "BODIES_WITH_LEAVES",
     "MIN_ID_CHARS",
     "ActivitySummary",
     "activity_since",
@@ -29,6 +32,7 @@ __all__ = (
     "entity_by_token",
     "find",
     "inbox_rows",
+    "is_intact",
     "key",
     "last_delivered",
     "last_sent",
@@ -68,9 +72,12 @@ def _by_keys_sql(table: str, columns: str) -> str:
     )
 
 
+_SAME_KEY = "ledger.msg_id = bus.msg_id AND ledger.gid = bus.gid"
 _RECEIVED = _by_keys_sql("ledger", LEDGER.columns)
 _SENT = _by_keys_sql("outbox", OUTBOX.columns)
-_MESSAGES = _by_keys_sql("bus", BUS.columns)
+_MESSAGES = _by_keys_sql("bus", f"{BUS.columns}, (SELECT leaf FROM ledger WHERE {_SAME_KEY})")
+BODIES_WITH_LEAVES = f"SELECT bus.msg_id, bus.gid, header, body, leaf FROM bus CROSS JOIN ledger ON {_SAME_KEY}"
+"""Selects each stored message's key, followed by the arguments of `is_intact`."""
 
 
 def received(connection: sqlite3.Connection, keys: Sequence[Key]) -> list[InboxRow | None]:
@@ -88,9 +95,26 @@ def sent(connection: sqlite3.Connection, keys: Sequence[Key]) -> list[SentRow | 
     return [None if values[0] is None else OUTBOX.row(values) for values in found]
 
 
-def messages(connection: sqlite3.Connection, keys: Sequence[Key]) -> list[StoredMessage | None]:
-    found = connection.execute(_MESSAGES, (json.dumps(keys),))
-    return [None if values[0] is None else BUS.row(values) for values in found]
+def is_intact(header: object, body: object, leaf: bytes | None) -> bool:
+    """Return whether a stored message matches the hash in its ledger row. An outgoing body has neither."""
+    return (
+        type(header) is bytes and type(body) is bytes and (leaf is None or not header or leaf_of(header, body) == leaf)
+    )
+
+
+def messages(connection: sqlite3.Connection, keys: Sequence[Key]) -> tuple[list[StoredMessage | None], list[Key]]:
+    """Return the message for each key, or None if it is missing or damaged, and the keys of the damaged ones."""
+    try:
+        rows = connection.execute(_MESSAGES, (json.dumps(keys),)).fetchall()
+    except sqlite3.DatabaseError as error:
+        if not is_corrupt(error):
+            raise
+        if len(keys) == 1:
+            return [None], [*keys]
+        singly = [messages(connection, [key]) for key in keys]
+        return [message for (message,), _ in singly], [key for _, bad in singly for key in bad]
+    found = [StoredMessage(*row[:4]) if is_intact(row[0], *row[3:]) else None for row in rows]
+    return found, [key for key, row, message in zip(keys, rows, found, strict=True) if not message and any(row)]
 
 
 _INBOX = {

@@ -28,7 +28,7 @@ __all__ = (
     "Migration",
     "backup_path",
     "migrate",
-    "newer_schema_error",
+    "schema_version",
 )
 
 Migration = tuple[str, ...]
@@ -201,34 +201,36 @@ def backup_path(path: Path, version: int) -> Path:
     return path.with_name(f"{path.name}.v{version}")
 
 
-def newer_schema_error(path: Path, version: int, newest: int) -> StoreError:
-    """Build the error for a store whose schema `version` is higher than `newest`, the latest one supported."""
-    return StoreError(
-        f"{path} was written by a newer fleettrio (schema {version}; this version supports up to {newest})",
-        reason="newer-schema",
-        hint="run the newer fleettrio, or restore the backup that it saved next to the store before migrating",
-    )
-
-
-def migrate(connection: sqlite3.Connection, path: Path, migrations: Sequence[Migration], at: WallMs) -> None:
-    """Upgrade the file to the latest schema in a single transaction.
-
-    Raise `StoreError` (`newer-schema` or `foreign`) before changing anything, or `sqlite3.Error` after rolling back.
-    """
+def schema_version(connection: sqlite3.Connection, path: Path, newest: int = len(MIGRATIONS)) -> int:
+    """Return the file's schema version, or 0 if it is empty. Raise `StoreError` (`newer-schema` or `foreign`)."""
     version = int(connection.execute("PRAGMA user_version").fetchone()[0])
-    newest = len(migrations)
     if version > newest:
-        raise newer_schema_error(path, version, newest)
-    if version == newest:
-        return
-    if version > 0:
-        _back_up(connection, backup_path(path, version))
-    elif connection.execute("SELECT count(*) FROM sqlite_master").fetchone()[0]:
+        raise StoreError(
+            f"{path} was written by a newer fleettrio (schema {version}; this version supports up to {newest})",
+            reason="newer-schema",
+            hint="run the newer fleettrio, or restore the backup that it saved next to the store before migrating",
+        )
+    names = {name for (name,) in connection.execute("SELECT name FROM sqlite_master")}
+    if names and not (version and "ledger" in names):
         raise StoreError(
             f"{path} is another program's database",
             reason="foreign",
             hint="move the file elsewhere, or set a different FLEETTRIO_HOME",
         )
+    return version
+
+
+def migrate(connection: sqlite3.Connection, path: Path, migrations: Sequence[Migration], at: WallMs) -> int:
+    """Upgrade the file to the latest schema in a single transaction, and return its previous version.
+
+    Raise `StoreError` (`newer-schema` or `foreign`) before changing anything, or `sqlite3.Error` after rolling back.
+    """
+    newest = len(migrations)
+    version = schema_version(connection, path, newest)
+    if version == newest:
+        return version
+    if version > 0:
+        _back_up(connection, backup_path(path, version))
     connection.execute("BEGIN IMMEDIATE")
     try:
         for step in migrations[version:]:
@@ -241,6 +243,7 @@ def migrate(connection: sqlite3.Connection, path: Path, migrations: Sequence[Mig
     finally:
         if connection.in_transaction:
             connection.execute("ROLLBACK")
+    return version
 
 
 def _back_up(connection: sqlite3.Connection, target: Path) -> None:

@@ -1,17 +1,15 @@
 """Read the state of a store as a whole.
 
-`load_contents` returns a consistent snapshot for a gateway to restore at start-up. `check_store` and `pending_work`
-open the file read-only, so they work whether or not a daemon is running.
+`load_contents` returns a consistent snapshot for a gateway to restore at start-up. `pending_work` opens the file
+read-only, so it works whether or not a daemon is running.
 """
 
 # ruff: noqa: S608  (SQL is built from this package's constants; values are always bound)
 
 from __future__ import annotations
 
-import contextlib
 import sqlite3
 from pathlib import Path
-from urllib.parse import quote
 
 import msgspec
 
@@ -19,11 +17,13 @@ from fleettrio.core.model.rows import Claim, Entity, InboxRow, Key, Peer, PeerEn
 from fleettrio.core.notify.failures import REPORTED_PREFIX
 from fleettrio.core.state.clock_guard import CREATED_SETTING
 from fleettrio.ids import WallMs
+from fleettrio.store import queries
 from fleettrio.store.errors import STATEMENT_ERRORS, store_error
-from fleettrio.store.schema import DELIVERED, MIGRATIONS, OPEN, UNANSWERED, UNFINISHED, newer_schema_error
+from fleettrio.store.integrity import open_read_only
+from fleettrio.store.schema import DELIVERED, OPEN, UNANSWERED, UNFINISHED
 from fleettrio.store.tables import CLAIM, ENTITY, JOB, LEDGER, OUTBOX, PEER, PEER_ENTITY, SPAWN
 
-__all__ = ("PROBE", "PendingWork", "StoreContents", "check_store", "load_contents", "pending_work")
+__all__ = ("PROBE", "PendingWork", "StoreContents", "load_contents", "pending_work")
 
 REPORT_WINDOW_MS = 2 * 86_400_000
 """Failures of messages older than this are no longer reported to their sender."""
@@ -90,9 +90,7 @@ _UNREPORTED = (
     f"SELECT {OUTBOX.columns} FROM outbox WHERE ts > ? AND state IN ('failed','expired') AND at > coalesce("
     "(SELECT CAST(value AS INTEGER) FROM setting WHERE key = ? || outbox.sender), 0) ORDER BY at"
 )
-_PENDING_BODIES = (
-    "SELECT bus.msg_id, bus.gid, bus.body FROM outbox JOIN bus USING (msg_id, gid) WHERE outbox.owes <> ''"
-)
+_PENDING_KEYS = "SELECT msg_id, gid FROM outbox WHERE owes <> ''"
 
 
 def load_contents(connection: sqlite3.Connection, now: WallMs) -> StoreContents:
@@ -114,13 +112,19 @@ def load_contents(connection: sqlite3.Connection, now: WallMs) -> StoreContents:
             jobs=tuple(map(JOB.row, run(_JOBS))),
             claims=tuple(map(CLAIM.row, run(_CLAIMS))),
             unreported=tuple(map(OUTBOX.row, run(_UNREPORTED, (now - REPORT_WINDOW_MS, REPORTED_PREFIX)))),
-            resend_bodies={(msg_id, gid): body for msg_id, gid, body in run(_PENDING_BODIES)},
+            resend_bodies=_resend_bodies(connection),
             settings=settings,
             created_at=WallMs(int(settings[CREATED_SETTING])),
             next_seq=int(run(_NEXT_SEQ).fetchone()[0]),
         )
     finally:
         run("COMMIT")
+
+
+def _resend_bodies(connection: sqlite3.Connection) -> dict[Key, bytes]:
+    keys = connection.execute(_PENDING_KEYS).fetchall()
+    found, _ = queries.messages(connection, keys)
+    return {key: message.body for key, message in zip(keys, found, strict=True) if message}
 
 
 class PendingWork(msgspec.Struct, frozen=True):
@@ -142,30 +146,12 @@ _WAITING = (
 _SCHEDULED = "SELECT count(*) FROM due WHERE what = 'send'"
 
 
-def check_store(path: Path) -> None:
-    """Raise `StoreError` if the store at `path` is unreadable or too new. A missing file is not an error."""
-    if not path.exists():
-        return
-    try:
-        with _open_read_only(path) as connection:
-            version = int(connection.execute("PRAGMA user_version").fetchone()[0])
-            connection.execute("SELECT count(*) FROM sqlite_master").fetchone()
-    except STATEMENT_ERRORS as error:
-        raise store_error(error, f"opening {path}") from error
-    if version > len(MIGRATIONS):
-        raise newer_schema_error(path, version, len(MIGRATIONS))
-
-
-def _open_read_only(path: Path) -> contextlib.closing[sqlite3.Connection]:
-    return contextlib.closing(sqlite3.connect(f"file:{quote(str(path))}?mode=ro", uri=True))
-
-
 def pending_work(path: Path) -> PendingWork:
     """Return the work that deleting the store at `path` would lose. Raise `StoreError` if it is unreadable."""
     if not path.exists():
         return PendingWork()
     try:
-        with _open_read_only(path) as connection:
+        with open_read_only(path) as connection:
             return PendingWork(
                 tuple(name for (name,) in connection.execute(_AGENTS)),
                 tuple(connection.execute(_WAITING)),

@@ -18,22 +18,26 @@ from typing import TypeVar
 import trio
 
 from fleettrio.clock import SystemClock
+from fleettrio.config.settings import RETENTION_DAYS
 from fleettrio.core.model.actions import StoreAction
 from fleettrio.core.model.rows import Entity, InboxRow, JournalRow, Key, SentRow
 from fleettrio.errors import StoreError
 from fleettrio.files import SQLITE_DURABILITY
 from fleettrio.identity.private_files import make_private_folder
-from fleettrio.ids import Gid, MsgId, TraceId, WallMs
+from fleettrio.ids import Gid, MsgId, TraceId, WallMs, short_id
 from fleettrio.store import journal, queries
 from fleettrio.store.cache import WriteCache
 from fleettrio.store.crash_guard import CrashGuard, open_crash_guard
-from fleettrio.store.errors import store_error
-from fleettrio.store.lock import hold_lock
+from fleettrio.store.errors import damaged, store_error
+from fleettrio.store.health import StoreHealth
+from fleettrio.store.lock import hold_lock, open_store_file
 from fleettrio.store.queries import ActivitySummary
 from fleettrio.store.reader import Reader
 from fleettrio.store.retention import Pruned, prune_batch
+from fleettrio.store.rollback import CommitCounter, open_counter
 from fleettrio.store.schema import MIGRATIONS, Migration, migrate
 from fleettrio.store.snapshot import PROBE, StoreContents, load_contents
+from fleettrio.store.space import enable_incremental_vacuum, reclaim_batch
 from fleettrio.store.statements import Transaction
 from fleettrio.store.tables import StoredMessage
 from fleettrio.store.writer import Ticket, Writer
@@ -70,6 +74,7 @@ class Store:
         self._reader = reader
         self._crash_guard = crash_guard
         self._cache = WriteCache()
+        self.health = writer.health
 
     @property
     def crash_guard(self) -> CrashGuard:
@@ -95,15 +100,21 @@ class Store:
         await self._writer.submit(_write_probe).done()
         await self._writer.submit(_remove_probe).done()
 
-    async def prune(self, now: WallMs, bridged: Sequence[str] = ()) -> Pruned:
-        """Delete old rows (see `store.retention`) in small transactions, so that deliveries can commit in between."""
+    async def prune(self, now: WallMs, bridged: Sequence[str] = (), days: int = RETENTION_DAYS) -> Pruned:
+        """Delete old rows (see `store.retention`) and shrink the file.
+
+        Both happen in small transactions, so that deliveries can commit in between.
+        """
         total = Pruned()
         while True:
-            pruned = await self._writer.submit(partial(prune_batch, now=now, bridged=bridged)).done()
+            pruned = await self._writer.submit(partial(prune_batch, now=now, bridged=bridged, days=days)).done()
             if not isinstance(pruned, Pruned) or pruned.is_empty:
-                return total
+                break
             self._cache.forget_messages()
             total += pruned
+        while await self._writer.submit(reclaim_batch).done():
+            pass
+        return total
 
     # --- reading --------------------------------------------------------------------------------
 
@@ -111,7 +122,11 @@ class Store:
         if self._writer.has_deferred and not allow_stale:
             with contextlib.suppress(StoreError):  # a failed write leaves nothing to read
                 await self.submit((), WallMs(0)).done()
-        return await self._reader.read(query)
+        try:
+            return await self._reader.read(query)
+        except StoreError as error:
+            self.health.on_error(error)
+            raise
 
     async def load(self, now: WallMs | None = None) -> StoreContents:
         """Load the state to restore at start-up. `now` decides which rows have expired and defaults to the clock."""
@@ -164,13 +179,18 @@ class Store:
         return await self._read(partial(queries.by_trace, part=part))
 
     async def message(self, msg_id: MsgId, gid: Gid) -> StoredMessage | None:
-        """Return the bytes of a received message, or None if they were never stored or have been pruned."""
+        """Return the bytes of a received message, or None if they were never stored, are pruned or are damaged."""
         return (await self.messages([(msg_id, gid)]))[0]
 
     async def messages(self, keys: Sequence[Key]) -> list[StoredMessage | None]:
         """Return the result of `message` for each key, in order."""
         cached = self._cache.messages(keys)
-        return [*cached] if cached is not None else await self._read(partial(queries.messages, keys=keys))
+        if cached is not None:
+            return [*cached]
+        found, unreadable = await self._read(partial(queries.messages, keys=keys))
+        if unreadable:
+            self.health.on_error(damaged(f"message {short_id(unreadable[0][0])} is damaged in the store"))
+        return found
 
     async def last_delivered(self, gid: Gid) -> InboxRow | None:
         """Return the message most recently injected into or offered to `gid`."""
@@ -237,15 +257,16 @@ async def open_store(
     `at` is the current time, which becomes the creation time of a new store. `crash_limit` crashes within a minute turn
     on safe mode (`CrashGuard.safe_mode_reason`); 0 disables this.
 
-    Raise `StoreError` if another daemon has the store, its schema is newer, the file is corrupt or the disk is full. A
-    store is never rebuilt. On exit, even when cancelled, pending writes get up to 30 s to finish and the file is
-    closed.
+    A store that is older than this host's history is made safe first (`store.rollback`).
+
+    Raise `StoreError` if another daemon has the store, its schema is newer, the file is corrupt or the disk is full. On
+    exit, even when cancelled, pending writes get up to 30 s to finish and the file is closed.
     """
     make_private_folder(path.parent)
     now = SystemClock().wall() if at is None else at
-    with hold_lock(path), open_crash_guard(path, now, crash_limit) as crash_guard:
-        writing, reading = await trio.to_thread.run_sync(_connect, path, migrations, now)
-        writer = Writer(writing, path, trio.lowlevel.current_trio_token())
+    with hold_lock(path), open_crash_guard(path, now, crash_limit) as crash_guard, open_counter(path) as counter:
+        writing, reading = await trio.to_thread.run_sync(_connect, path, migrations, now, counter)
+        writer = Writer(writing, path, trio.lowlevel.current_trio_token(), counter)
         reader = Reader(reading)
         writer.start()
         try:
@@ -255,10 +276,12 @@ async def open_store(
             await writer.close()
 
 
-def _connect(path: Path, migrations: Sequence[Migration], now: WallMs) -> tuple[sqlite3.Connection, sqlite3.Connection]:
+def _connect(
+    path: Path, migrations: Sequence[Migration], now: WallMs, counter: CommitCounter
+) -> tuple[sqlite3.Connection, sqlite3.Connection]:
     opened: list[sqlite3.Connection] = []
     try:
-        os.close(os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600))
+        os.close(open_store_file(path))
         for pragmas, mode in ((_WRITER_PRAGMAS, "rw"), (_READER_PRAGMAS, "ro")):
             connection = sqlite3.connect(
                 f"{path.absolute().as_uri()}?mode={mode}", uri=True, isolation_level=None, check_same_thread=False
@@ -267,7 +290,9 @@ def _connect(path: Path, migrations: Sequence[Migration], now: WallMs) -> tuple[
             for pragma in pragmas:
                 connection.execute(pragma).fetchall()
             if connection is opened[0]:
-                migrate(connection, path, migrations, now)
+                is_new = migrate(connection, path, migrations, now) == 0
+                counter.check(connection, StoreHealth(path), now, is_new=is_new)
+                enable_incremental_vacuum(connection, path)
         return opened[0], opened[1]
     except (sqlite3.Error, OSError, StoreError) as error:
         for connection in opened:

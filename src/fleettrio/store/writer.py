@@ -25,6 +25,8 @@ import trio
 
 from fleettrio.errors import StoreError
 from fleettrio.store.errors import STATEMENT_ERRORS, is_fatal, store_error
+from fleettrio.store.health import StoreHealth
+from fleettrio.store.rollback import CommitCounter
 from fleettrio.store.statements import Statements, Transaction
 
 __all__ = ("GROUP_LIMIT", "Ticket", "Writer")
@@ -86,7 +88,15 @@ class Ticket:
 class Writer:
     """Owns the write connection and its thread from `start` to `close`."""
 
-    def __init__(self, connection: sqlite3.Connection, path: Path, token: trio.lowlevel.TrioToken) -> None:
+    def __init__(
+        self,
+        connection: sqlite3.Connection,
+        path: Path,
+        token: trio.lowlevel.TrioToken,
+        counter: CommitCounter | None = None,
+    ) -> None:
+        self.health = StoreHealth(path)
+        self._counter = counter
         self._connection = connection
         self._wal = path.with_name(f"{path.name}-wal")
         self._token = token
@@ -174,16 +184,23 @@ class Writer:
             if self._connection.in_transaction:  # a disk error made the previous rollback fail
                 self._connection.execute("ROLLBACK")
             self._connection.execute("BEGIN IMMEDIATE")
+            changes = self._connection.total_changes
             if not self._write_batched(group):
                 for ticket in group:
                     self._write_isolated(ticket)
+            counter = self._counter if self._connection.total_changes != changes else None  # or an empty commit syncs
+            if counter:
+                counter.increment(self._connection)
             self._connection.execute("COMMIT")
+            if counter:
+                counter.committed()
             self.commits += 1
             self._needs_checkpoint = True
         except sqlite3.Error as error:
             for ticket in group:
                 ticket.fail(store_error(error, "writing the store"))
             self._roll_back()
+            self.health.on_error(store_error(error, "writing the store"))
 
     def _write_batched(self, group: list[Ticket]) -> bool:
         """Write the whole group with batched statements, or write nothing and return False if that is not possible.
@@ -239,7 +256,12 @@ class Writer:
     def _checkpoint(self) -> None:
         # If the disk is full or a reader is active, the WAL stays valid until the next checkpoint.
         with contextlib.suppress(sqlite3.Error):
-            (is_busy, *_), *_ = self._connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
+            (timeout_ms,) = self._connection.execute("PRAGMA busy_timeout").fetchone()
+            self._connection.execute("PRAGMA busy_timeout = 0")  # waiting for a backup to finish would delay commits
+            try:
+                (is_busy, *_), *_ = self._connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
+            finally:
+                self._connection.execute(f"PRAGMA busy_timeout = {timeout_ms}")
             self._needs_checkpoint = bool(is_busy)
 
     def wal_bytes(self) -> int:

@@ -6,6 +6,7 @@ from typing import Any
 
 import msgspec
 
+from fleettrio._accel import leaf_of
 from fleettrio.core.model.actions import StoreMessage
 from fleettrio.core.model.rows import Entity, InboxRow, InboxState, Peer, PeerEntity, SentRow, SentState
 from fleettrio.ids import Gid, HostId, Leaf, MsgId, TraceId, WallMs
@@ -27,7 +28,7 @@ def inbox_row(number: int, **changes: Any) -> InboxRow:
     row = InboxRow(
         msg_id=msg_id(number),
         gid=WORKER,
-        leaf=Leaf(number.to_bytes(32, "big")),
+        leaf=Leaf(leaf_of(b"header %d" % number, b"body %d" % number)),
         state=InboxState.WAITING,
         kind="SEND",
         sender=LEAD,
@@ -43,8 +44,9 @@ def inbox_row(number: int, **changes: Any) -> InboxRow:
     return msgspec.structs.replace(row, **changes)
 
 
-def commit(number: int, **changes: Any) -> StoreMessage:
-    return StoreMessage(inbox_row(number, **changes), b"header %d" % number, b"body %d" % number, b"s" * 64, b"")
+def commit(number: int, body: bytes = b"", **changes: Any) -> StoreMessage:
+    header, body = b"header %d" % number, body or b"body %d" % number
+    return StoreMessage(inbox_row(number, **{"leaf": leaf_of(header, body), **changes}), header, body, b"s" * 64, b"")
 
 
 def sent_row(number: int, **changes: Any) -> SentRow:

@@ -18,6 +18,7 @@ from fleettrio.config.paths import filesystem_of
 from fleettrio.core.model.rows import Entity
 from fleettrio.errors import StoreError
 from fleettrio.store import Store, open_store
+from fleettrio.store.errors import REPAIR_FIX
 from fleettrio.store.schema import MIGRATIONS, backup_path
 from fleettrio.store.tables import ENTITY
 from tests.unit.store.rows import NOW, WORKER, commit, inbox_row, msg_id
@@ -130,7 +131,7 @@ async def test_a_damaged_file_is_refused_and_kept(path: Path) -> None:
     make_file(path, b"this is no database" * 500)
     error = await open_error(path)
     assert error.reason == "corrupt"
-    assert "integrity_check" in error.hint
+    assert error.hint == REPAIR_FIX
     assert content(path) == b"this is no database" * 500
 
 

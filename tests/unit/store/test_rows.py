@@ -10,6 +10,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from fleettrio._accel import leaf_of
 from fleettrio.core.model.actions import (
     AppendJournal,
     DropEntity,
@@ -50,6 +51,7 @@ from tests.unit.store.rows import (
 async def test_commit_keeps_the_message_and_its_row(store: Store) -> None:
     row = inbox_row(
         1,
+        leaf=leaf_of(b"header", b"\x00body"),
         re=msg_id(9),
         when="now",
         priority=1,
@@ -406,7 +408,7 @@ async def test_the_journal_is_capped(store: Store, monkeypatch: pytest.MonkeyPat
 
 async def test_probe_leaves_nothing_behind(store: Store) -> None:
     await store.probe()
-    assert (await store.load()).settings == {"born": str(NOW)}
+    assert (await store.load()).settings.keys() == {"born", "commits"}
 
 
 async def test_each_table_has_a_column_per_field(store: Store) -> None:

@@ -23,7 +23,7 @@ from fleettrio.identity.private_files import make_private_folder, write_private
 
 __all__ = ("add_broker", "broker_config_problems", "config")
 
-_SECTIONS = ("host", "broker", "coordinator", "limits", "timers", "clients", "notify", "log")
+_SECTIONS = ("host", "broker", "coordinator", "limits", "store", "timers", "clients", "notify", "log")
 
 
 class ConfigView(msgspec.Struct):
@@ -37,6 +37,7 @@ class ConfigView(msgspec.Struct):
     coordinator: dict[str, Any]
     regions: dict[str, Any]
     limits: dict[str, Any]
+    store: dict[str, Any]
     timers: dict[str, Any]
     clients: dict[str, Any]
     notify: dict[str, Any]
@@ -210,6 +211,7 @@ def _view(config_: Config) -> ConfigView:
         coordinator=coordinator,
         regions=regions,
         limits=msgspec.to_builtins(config_.limits),
+        store=msgspec.to_builtins(config_.store),
         timers=msgspec.to_builtins(config_.timers),
         clients=msgspec.to_builtins(config_.clients),
         notify=notify,

@@ -22,6 +22,7 @@ from fleettrio.files import list_messages, list_names
 from fleettrio.integrations.setup.changes import Setup
 from fleettrio.integrations.setup.plans import HARNESSES
 from fleettrio.integrations.setup.undo_log import UndoLog
+from fleettrio.store.rollback import counter_path
 from fleettrio.store.snapshot import pending_work
 
 __all__ = ("uninstall",)
@@ -110,6 +111,7 @@ def _owned_paths(paths: Paths) -> list[Path]:
         paths.config_file,
         paths.keys_dir,
         *sorted(state.glob(f"{store.name}*")),
+        counter_path(store),
         paths.lock,
         *sorted(state.glob(f"{paths.log_file.name}*")),
         paths.fleet_file,

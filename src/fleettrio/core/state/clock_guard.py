@@ -4,7 +4,8 @@ While the clock is more than 30 s behind the highest time seen, the gateway cann
 were already delivered. Push delivery stops until the clock catches up or the operator confirms that it is correct.
 
 That confirmation also moves a store creation time in the future back to the present, because messages older than the
-store are treated as possibly injected already (`ledger-lost`).
+store are treated as possibly injected already (`ledger-lost`). If the clock was more than a day ahead, pruning may have
+deleted deduplication records early, so the creation time moves forward to the present.
 """
 
 from __future__ import annotations
@@ -13,13 +14,16 @@ from fleettrio.core.model.actions import Action, RecordSetting
 from fleettrio.core.model.timers import at_wall
 from fleettrio.ids import Now, Seconds, WallMs
 
-__all__ = ("CREATED_SETTING", "SETTING", "ClockGuard")
+__all__ = ("CREATED_SETTING", "LEDGER_LOST", "SETTING", "ClockGuard")
 
 SETTING = "highest-wall"
 CREATED_SETTING = "born"
 """The keys of the high-water mark and the store creation time in the `setting` table."""
+LEDGER_LOST = "ledger-lost"
+"""Reason code: the message predates this store, so an earlier delivery cannot be ruled out."""
 SLACK_MS = 30_000
 RECORD_EVERY_MS = 60_000
+FAR_AHEAD_MS = 86_400_000
 
 
 class ClockGuard:
@@ -52,9 +56,10 @@ class ClockGuard:
 
     def accept(self, now: Now) -> list[Action]:
         """Reset the high-water mark after the operator has confirmed that the clock is correct."""
+        was_far_ahead = self.highest > now.wall + FAR_AHEAD_MS
         self.highest = self._recorded = now.wall
         accepted: list[Action] = [RecordSetting(SETTING, str(now.wall))]
-        if self.store_created_at > now.wall:
+        if was_far_ahead or self.store_created_at > now.wall:
             self.store_created_at = now.wall
             accepted.append(RecordSetting(CREATED_SETTING, str(now.wall)))
         return accepted
