@@ -212,6 +212,7 @@ class Gateway:
                 ev.AgentFoundReady: self.components.inbox.push_delivery.found_ready,
                 ev.AgentReserved: self.components.inbox.push_delivery.reserved,
                 ev.DriftChecked: self.components.inbox.on_drift_checked,
+                ev.MessagesUnreadable: self.components.inbox.on_unreadable,
                 ev.Injected: self._injected,
                 ev.SessionOpened: self._session_opened,
                 ev.SessionClosed: self._session_closed,

@@ -256,7 +256,7 @@ class Components:
         self.spawn_client = SpawnClient(me, self.roster, self.control_client, self.outbox, self.outbound)
         jobs = [job for job in restored.jobs if job.what not in (NUDGE, CANCEL)]
         self.scheduler = Scheduler(
-            me, self.roster, self.outbound, self.link, self.inbox, self.loader, self.timers, jobs
+            me, self.roster, self.outbound, self.link, self.inbox, self.loader, self.timers, self.clock_guard, jobs
         )
 
     def _build_asks(self, settings: Settings) -> None:

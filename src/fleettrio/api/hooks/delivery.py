@@ -131,7 +131,7 @@ class HookDeliverer:
         for number, row in enumerate(rows, 1):
             try:
                 text = await framed(row, self._executor, max(0, budget - FRAME_OVERHEAD * (len(rows) - number)))
-            except StoreError as error:  # the message stays marked and will be reported as unconfirmed
+            except StoreError as error:  # unless it has failed as damaged, it will be reported as unconfirmed
                 log.error("cannot load message for hook delivery", msg_id=row.msg_id, reason=str(error))
                 continue
             budget -= len(text.framed.encode()) + _SEPARATOR_SIZE

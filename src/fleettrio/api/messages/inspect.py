@@ -143,7 +143,7 @@ class InspectMethods:
         stored = await self._store.message(row.msg_id, row.gid)
         if stored is None:
             text = f"the body of {short_id(row.msg_id)} is no longer stored"
-            raise CallError(FAILED, "no-body", text, "bodies are kept until two days after the message expired")
+            raise CallError(FAILED, "no-body", text, "it was pruned, or is damaged; `fleettrio doctor` tells which")
         return row, stored.body
 
     def _now(self) -> WallMs:

@@ -25,6 +25,7 @@ from fleettrio.core.model.rows import Key
 from fleettrio.errors import FAILED, USAGE
 from fleettrio.ids import Gid, short_id
 from fleettrio.runtime.executor import Executor
+from fleettrio.runtime.tasks.bodies import load_for_delivery
 from fleettrio.runtime.tasks.drift import announce_worktree
 from fleettrio.runtime.tasks.framing import frame_for_display
 from fleettrio.transports.tools import SHELL, Interface
@@ -74,6 +75,12 @@ class WaitMethods:
         return schema.Waited(False, await self._viewer.sent(rows, tools=caller.uses_tools), [], 0)
 
     async def pull(self, params: schema.Pull, caller: Caller, connection: Connection) -> schema.Pulled:
+        while (pulled := await self._pull(params, caller, connection)) is None:
+            pass
+        return pulled
+
+    async def _pull(self, params: schema.Pull, caller: Caller, connection: Connection) -> schema.Pulled | None:
+        """Fetch one batch. Return None if all of its messages were damaged: others may be queued behind them."""
         gid = identity_of(caller)
         sender = self._sender_gid(params.sender) if params.sender else None
         limit = max(1, min(params.limit, 200))
@@ -86,8 +93,10 @@ class WaitMethods:
         if (result := await result_within(self._executor, call, connection, trio.move_on_after(limit_s))) is not None:
             assert isinstance(result, calls.Offered)
             async with abandon_on_cancel(self._executor, (call,), connection):
-                failed = await self._digests.take_failures(gid, interface)
-                return schema.Pulled(await self._load_messages(result.keys), result.cursor, failed)
+                messages = await self._load_messages(result.keys)
+                if messages or not result.keys:
+                    return schema.Pulled(messages, result.cursor, await self._digests.take_failures(gid, interface))
+            return None
         if wait:
             await self._executor.handle(ask.CallAgain(connection.session, gid))
         return schema.Pulled([], 0, await self._digests.take_failures(gid, interface))
@@ -109,7 +118,7 @@ class WaitMethods:
         """Load messages and their bodies for a client. With `is_framed`, add the framed text that an agent reads."""
         cached = [self._gateway.ledger.get(key) for key in keys]
         rows = cached if all(cached) else await self._store.lookup_inbox(keys)
-        stored = await self._store.messages(keys) if keys else []
+        stored = await load_for_delivery(keys, self._executor)
         return [
             schema.InboxMessage(
                 msg_id=row.msg_id,

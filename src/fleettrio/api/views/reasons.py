@@ -49,10 +49,11 @@ FAILED: Mapping[str, str] = {
     "claim-undecided": "the message's claim could not be decided",
     "crash-suspect": "{host} crashed twice on this message and dead-lettered it; run `fleettrio dlq list` there",
     "crashed-mid-spawn": "{host} crashed while starting the agent; spawn it again",
+    "damaged": "the message was damaged in the store on {host}; send it again",
     "delivery-limit": "the broker's redelivery limit was reached; resend with {retry}",
     "host-silent": "{host} is unresponsive; check with `fleettrio ping {host}`",
     "inbox-full": "the inbox of {who} is full; try again after it has read some messages",
-    "ledger-lost": "the store on {host} was recreated after the message was sent, so it may have been delivered",
+    "ledger-lost": "the store on {host} was replaced after the message was sent, so it may have been delivered",
     "loop": "the relays sent it in a loop; check `fleettrio regions route {host}`, then resend with {retry}",
     "lost-with-broker": "the question was lost when the broker connection closed; ask again",
     "nacked": "the broker queue of {who} is full; try again later",
@@ -113,7 +114,7 @@ HELD: Mapping[str, str] = {
 
 UNCONFIRMED: Mapping[str, str] = {
     "crashed": "the daemon stopped during delivery",
-    "ledger-lost": "the recipient's store was recreated, so the message may have been delivered earlier",
+    "ledger-lost": "the recipient's store was restored or recreated, so the message may have been delivered earlier",
     "mid-turn": "it was typed while the agent was working",
     "not-observed": "the agent was not seen to start a turn",
     "offered": "the client fetched it but did not acknowledge it",

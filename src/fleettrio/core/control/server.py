@@ -18,11 +18,11 @@ import msgspec
 
 from fleettrio.core.inbound.deduplication import is_duplicate
 from fleettrio.core.inbound.inbox import Inbox
-from fleettrio.core.inbound.intake import LEDGER_LOST
 from fleettrio.core.model.actions import Action, StoreMessage
 from fleettrio.core.model.envelopes import GatewayIdentity
 from fleettrio.core.model.handlers import Refused
 from fleettrio.core.model.rows import InboxRow, InboxState, Key, SentRow
+from fleettrio.core.state.clock_guard import LEDGER_LOST
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.state.loader import RowLoader
 from fleettrio.core.state.receipt_queue import ReceiptQueue

@@ -298,6 +298,11 @@ class HookDelivery:
             *(action for number in cursors for action in self._mark_unconfirmed(number, "the agent was stopped", now)),
         ]
 
+    def drop(self, row: InboxRow, now: Now) -> list[Action]:
+        """Stop waiting for the confirmation of a message that could not be passed to the agent."""
+        self._forget(row.key)
+        return self._after_delivery(row.gid, now)
+
     def undo(self, row: InboxRow) -> None:
         """Stop tracking `row` after a failed store write.
 

@@ -24,11 +24,11 @@ from fleettrio.core.inbound.push import PushDelivery
 from fleettrio.core.inbound.selection import Selector
 from fleettrio.core.model.actions import Action
 from fleettrio.core.model.calls import CallRegistry, HookDeliveryCall, PullCall
-from fleettrio.core.model.events import DriftChecked
+from fleettrio.core.model.events import DriftChecked, MessagesUnreadable
 from fleettrio.core.model.handlers import CoreCallbacks
 from fleettrio.core.model.rows import InboxRow, InboxState, Key
 from fleettrio.core.model.timers import Timers, at_wall
-from fleettrio.core.state.clock_guard import ClockGuard
+from fleettrio.core.state.clock_guard import LEDGER_LOST, ClockGuard
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.state.loader import RowLoader
 from fleettrio.core.state.outbox import Outbox
@@ -128,12 +128,14 @@ class Inbox:
     def start(self, rows: Iterable[InboxRow], now: Now) -> list[Action]:
         """Restore the stored rows at start-up.
 
-        Interrupted injections are never repeated. Unacknowledged offers are queued again.
+        Interrupted injections are never repeated; a restored store marks its queued messages as such. Unacknowledged
+        offers are queued again.
         """
         actions: list[Action] = []
         for row in sorted(rows, key=lambda r: r.seq):
             if row.state is InboxState.INJECTING:
-                actions += self.ledger.finish(row, now, InboxState.UNCONFIRMED, reason="crashed")
+                reason = LEDGER_LOST if row.reason == LEDGER_LOST else "crashed"
+                actions += self.ledger.finish(row, now, InboxState.UNCONFIRMED, reason=reason)
             elif row.state is InboxState.OFFERED:
                 actions += self.ledger.requeue(row, now, repeat=True)
             elif row.state is InboxState.WAITING:
@@ -243,6 +245,15 @@ class Inbox:
             actions += self.ledger.finish_undelivered(row, now, InboxState.FAILED, "revoked")
         for gid in {row.gid for row in revoked}:
             actions += self.ledger.check_full(gid, now)
+        return actions
+
+    def on_unreadable(self, event: MessagesUnreadable, now: Now) -> list[Action]:
+        """Fail the messages that are damaged in the store, and continue with the next ones."""
+        actions: list[Action] = []
+        for row in filter(None, map(self.rows.get, event.keys)):
+            self.pull_delivery.forget(row)
+            actions += self.ledger.finish_undelivered(row, now, InboxState.FAILED, "damaged")
+            actions += [*self.hook_delivery.drop(row, now), *self.ledger.check_full(row.gid, now)]
         return actions
 
     def undo(self, row: InboxRow, before: InboxRow | None, now: Now) -> None:

@@ -23,7 +23,7 @@ from fleettrio.core.model.actions import Action, AppendJournal, RecordInbox, Sto
 from fleettrio.core.model.calls import CallRegistry
 from fleettrio.core.model.rows import AUTO, InboxRow, InboxState, Key, SentRow
 from fleettrio.core.model.timers import Timers
-from fleettrio.core.state.clock_guard import ClockGuard
+from fleettrio.core.state.clock_guard import LEDGER_LOST, ClockGuard
 from fleettrio.core.state.ledger import Ledger
 from fleettrio.core.state.loader import RowLoader
 from fleettrio.core.state.outbox import Outbox
@@ -33,11 +33,9 @@ from fleettrio.wire.causal import read_causal
 from fleettrio.wire.envelope import Kind
 from fleettrio.wire.signing import VerifiedEnvelope
 
-__all__ = ("LEDGER_LOST", "Intake")
+__all__ = ("Intake",)
 
 DEFAULT_PRIORITY = 4
-LEDGER_LOST = "ledger-lost"
-"""Reason code: the message predates this store, so an earlier delivery cannot be ruled out."""
 
 
 class Intake:

@@ -48,6 +48,7 @@ __all__ = (
     "LinkUnblocked",
     "LoadFailed",
     "Loaded",
+    "MessagesUnreadable",
     "ParcelsSeen",
     "ProcessStalled",
     "PromptTyped",
@@ -84,7 +85,20 @@ class SessionOpened(Event, frozen=True):
     epoch: int
 
 
-CloseCause = Literal["", "login-refused", "host-id-in-use", "queue-unavailable", "queue-mismatch", "topology-missing"]
+CloseCause = Literal[
+    "",
+    "settings-unusable",
+    "host-not-found",
+    "tls-mismatch",
+    "certificate-rejected",
+    "login-refused",
+    "virtual-host-refused",
+    "permission-refused",
+    "host-id-in-use",
+    "queue-unavailable",
+    "queue-mismatch",
+    "topology-missing",
+]
 """The causes of a lost session for which `doctor` has specific advice."""
 
 
@@ -94,6 +108,8 @@ class SessionClosed(Event, frozen=True):
     epoch: int
     reason: str
     cause: CloseCause = ""
+    fix: str = ""
+    """The remedy, if the error came with one."""
 
 
 class LinkBlocked(Event, frozen=True):
@@ -421,6 +437,12 @@ class StoreFailed(Event, frozen=True):
     reason: str
     undone: tuple[StoreAction, ...] = ()
     calls: tuple[int, ...] = ()
+
+
+class MessagesUnreadable(Event, frozen=True):
+    """These messages are damaged in the store, so nothing of them was passed to their recipient."""
+
+    keys: tuple[Key, ...]
 
 
 class StoreRecovered(Event, frozen=True):

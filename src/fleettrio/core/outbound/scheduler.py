@@ -10,6 +10,7 @@ Invariants:
 2. Each job runs once: it is deleted in the transaction that records its result. A job that fell due while the daemon
    was down runs at start-up; a message to another host then waits up to 10 s for the first broker session.
 3. If a due message cannot be sent, the gateway sends its sender a one-line warning, as it does for a reminder.
+4. A message that fell due before the store was restored may have been sent already, so it only gets such a warning.
 """
 
 from __future__ import annotations
@@ -33,6 +34,7 @@ from fleettrio.core.model.requests import ScheduleCancelled, ScheduleRequested, 
 from fleettrio.core.model.rows import Entity, InboxRow, ScheduledJob, SentRow
 from fleettrio.core.model.timers import Timers, at_wall
 from fleettrio.core.outbound.send import Sender
+from fleettrio.core.state.clock_guard import ClockGuard
 from fleettrio.core.state.loader import RowLoader
 from fleettrio.errors import FAILED, MalformedEnvelope
 from fleettrio.ids import Gid, MsgId, Now, Seconds, TraceId, WallMs, short_id
@@ -73,6 +75,7 @@ class Scheduler:
         inbox: Inbox,
         loader: RowLoader,
         timers: Timers,
+        clock_guard: ClockGuard,
         jobs: Iterable[ScheduledJob],
     ) -> None:
         self._me = me
@@ -83,6 +86,7 @@ class Scheduler:
         self._inbox = inbox
         self._loader = loader
         self._timers = timers
+        self._clock_guard = clock_guard
         self._jobs = {job.id: job for job in jobs}
         self.handlers: Handlers = {
             ScheduleRequested: self._on_requested,
@@ -219,6 +223,9 @@ class Scheduler:
         return needs_broker and now.mono < self._first_session_deadline
 
     def _send_now(self, job: ScheduledJob, request: dict[str, Any], now: Now) -> list[Action]:
+        if job.at < self._clock_guard.store_created_at:
+            text = f"scheduled message {short_id(job.id)} was due before the store was restored; not sending it again"
+            return self._warn_sender(job, text, HopContext(request["depth"], TraceId(request["trace"])), now)
         event = SendRequested(
             call=NO_CALL,
             sender=job.sender,

@@ -21,7 +21,6 @@ from fleettrio.core.fleet.link import ForControl
 from fleettrio.core.fleet.links import Links
 from fleettrio.core.fleet.roster import Roster
 from fleettrio.core.inbound.inbox import Inbox
-from fleettrio.core.inbound.intake import LEDGER_LOST
 from fleettrio.core.inbound.rate_limit import RateLimiter
 from fleettrio.core.inbound.tombstones import (
     RECALL_LIMIT,
@@ -37,6 +36,7 @@ from fleettrio.core.model.handlers import TimerHandlers
 from fleettrio.core.model.rows import InboxRow, InboxState, Key, SentRow
 from fleettrio.core.model.timers import Timers
 from fleettrio.core.receipts.hold_reports import HoldReports
+from fleettrio.core.state.clock_guard import LEDGER_LOST
 from fleettrio.core.state.loader import RowLoader
 from fleettrio.core.state.outbox import PARTLY, Outbox
 from fleettrio.core.state.receipt_queue import MAX_RECEIPTS_PER_BATCH, outcome_of

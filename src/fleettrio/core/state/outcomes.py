@@ -18,6 +18,7 @@ import msgspec
 from fleettrio.core.model.actions import AppendJournal
 from fleettrio.core.model.calls import AWAITING_CONFIRM
 from fleettrio.core.model.rows import ENDED, Key, SentRow, SentState
+from fleettrio.core.state.clock_guard import LEDGER_LOST
 from fleettrio.ids import Gid, Leaf, MsgId, WallMs
 from fleettrio.wire.envelope import Kind
 
@@ -148,7 +149,9 @@ def _later_receipt_changes(row: SentRow, new: SentState, receipt: Receipt) -> di
         is_drained = new is SentState.DRAINED
         return {"state": new, "via": receipt.via, "at": receipt.at, "stale": receipt.stale} if is_drained else {}
     if new not in PEER_TRANSITIONS.get(row.state, ()):
-        return contradiction(row, new)
+        return (
+            {} if receipt.reason == LEDGER_LOST else contradiction(row, new)
+        )  # a restored store knows less than we do
     return _receipt_fields(row, new, receipt, "peer")
 
 

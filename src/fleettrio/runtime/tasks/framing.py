@@ -7,6 +7,7 @@ from fleettrio.core.model.rows import InboxRow
 from fleettrio.errors import StoreError
 from fleettrio.ids import Gid, Now, short_id
 from fleettrio.runtime.executor import Executor
+from fleettrio.runtime.tasks.bodies import load_for_delivery
 from fleettrio.transports.base import Text
 from fleettrio.transports.nonces import new_nonce
 from fleettrio.transports.text.frame import FrameInfo, frame
@@ -22,10 +23,10 @@ def interface_of(gid: Gid, executor: Executor) -> Interface:
 
 
 async def framed(row: InboxRow, executor: Executor, room: int | None = None) -> Text:
-    """Read the body and frame it for delivery, in at most `room` bytes. Raise `StoreError` if it is missing."""
-    stored = await executor.store.message(row.msg_id, row.gid)
+    """Read the body and frame it for delivery, in at most `room` bytes. Raise `StoreError` if it is unreadable."""
+    (stored,) = await load_for_delivery([row.key], executor)
     if stored is None:
-        raise StoreError("the message is not in the store", reason="refused")
+        raise StoreError("the message is damaged in the store", reason="corrupt")
     nonce = executor.nonces.issue(row.msg_id, row.gid)
     facts = frame_metadata(row, executor, executor.clock.now(), nonce)
     return frame(facts, stored.body, room)
