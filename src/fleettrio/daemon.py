@@ -34,7 +34,6 @@ from fleettrio.api.hooks.spool import Spool
 from fleettrio.api.hooks.transcript import TranscriptWatcher, run_transcript_watcher
 from fleettrio.api.server.sessions import Sessions
 from fleettrio.api.views.digest import Digests
-from fleettrio.broker.amqp import open_adapter, open_lanes, open_session
 from fleettrio.clock import StallDetector, SystemClock, stall_limit
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.config.settings import Config, load_config
@@ -65,6 +64,7 @@ from fleettrio.runtime.tasks.drift import DRIFT_CAPACITY, run_drift_checks
 from fleettrio.runtime.tasks.isolation import isolated
 from fleettrio.runtime.tasks.launch import LaunchRunner
 from fleettrio.runtime.tasks.notify import NOTIFY_CAPACITY, Notifier, run_notify
+from fleettrio.runtime.tasks.pruning import run_pruning
 from fleettrio.runtime.tasks.stall_watch import watch_stalls
 from fleettrio.runtime.tasks.store_reads import run_reads
 from fleettrio.runtime.tasks.sweep import run_sweep
@@ -83,7 +83,6 @@ __all__ = ("build_gateway", "main", "run_daemon")
 WATCH_CAPACITY = 4_096
 READ_CAPACITY = 4_096
 LAUNCH_CAPACITY = 4_096
-PRUNE_EVERY_S = 3600.0
 LOG_LIMIT = 2_000
 """The maximum length of one logged value, in characters."""
 GC_THRESHOLD = 20_000
@@ -97,7 +96,7 @@ def main(env: Mapping[str, str] | None = None) -> int:
     environment = os.environ if env is None else env
     try:
         config = load_config(environment)
-        set_up_log(config.log, clean=lambda text: one_line(text, LOG_LIMIT))
+        set_up_log(config.log, clean=lambda text: one_line(text, LOG_LIMIT), default_file=config.paths.log_file)
         os.chdir("/")  # the directory it was started in may be deleted or unmounted
         trio.run(run_daemon, config, environment)
     except FleetTrioError as error:
@@ -137,7 +136,7 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
         trust = TrustReloader(config, identity, verifier, executor)
         stopping = trio.Event()
         gateway.set_safe_mode(store.crash_guard.safe_mode_reason)
-        _log_problems(identity, gateway)
+        _log_problems(identity, gateway, store)
         token = read_operator_token(config.paths) or ""
         bridge = _add_bridge(config, identity, executor, verifier)
         relay = _relay(config, identity, executor, verifier, contents.settings)
@@ -159,7 +158,7 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
             launcher = Launcher(config.paths, env)
             launches = LaunchRunner(launcher, profiles, executor, env, token)
             local.start_soon(_run_launches, launch_recv, launches)
-            local.start_soon(_run_pruning, store, clock, config.bridge.hosts)
+            local.start_soon(run_pruning, store, clock, config)
             notifier = Notifier(config.notify, executor, env)
             await local.start(run_notify, notify_recv, notifier)
             if bridge is not None:
@@ -184,7 +183,9 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
             local.cancel_scope.cancel()
 
 
-def _log_problems(identity: Identity, gateway: Gateway) -> None:
+def _log_problems(identity: Identity, gateway: Gateway, store: Store) -> None:
+    for kind, detail in store.health.incidents().items():
+        log.error("store incident", kind=kind, problem=detail, hint="fleettrio doctor")
     if identity.problem:
         log.error("identity", problem=identity.problem)
     if gateway.safe_mode_reason:
@@ -208,6 +209,8 @@ def _relay(
     home = config.broker()
     if not config.regions.name or home is None:
         return None
+    from fleettrio.broker.amqp import open_session  # a standalone daemon never loads the AMQP libraries
+
     signer = Signer(identity.fleet_id, identity.host, identity.key_gen, identity.seed)
     return RelayService(config.regions, home, open_session, executor, signer, verifier, stored)
 
@@ -316,6 +319,10 @@ async def _run_sessions(
     """Supervise a session with each configured broker (fleet and coordinator) until `stopping` is set."""
     sessions = []
     fleet, leads, settings = config.broker(), config.coordinator_broker(), executor.gateway.settings.coordinator
+    if fleet is None and leads is None:
+        await stopping.wait()
+        return
+    from fleettrio.broker.amqp import open_adapter, open_lanes  # a standalone daemon never loads the AMQP libraries
 
     def session(settings: BrokerSettings, realm: Realm, fleet_id: FleetId, verifier: Verifier) -> Session:
         return Session(
@@ -448,12 +455,3 @@ def _needs_delivery_task(entity: Entity) -> bool:
     if (entity.transport == "pull" and not entity.target) or entity.status == "gone":
         return False
     return entity.status != "away" or entity.wakes
-
-
-async def _run_pruning(store: Store, clock: SystemClock, bridged: tuple[str, ...]) -> None:
-    """Delete records that are past their retention time, once an hour."""
-    while True:
-        await trio.sleep(PRUNE_EVERY_S)
-        pruned = await store.prune(clock.wall(), bridged)
-        if not pruned.is_empty:
-            log.info("pruned", inbox=pruned.inbox, sent=pruned.sent, journal=pruned.journal)
