@@ -1,0 +1,165 @@
+"""A store that is restored, rolled back or damaged never delivers twice, never blocks an inbox, and is reported."""
+
+from __future__ import annotations
+
+import contextlib
+import shutil
+import sqlite3
+from collections.abc import Iterator
+
+import pytest
+
+from fleettrio.testing.fleet import Fleet
+from fleettrio.testing.hosts import Host
+from fleettrio.testing.waiting import wait_until
+from tests.faults.pair import Pair, attach
+from tests.support.e2e.diagnoses import reasons
+from tests.support.store_damage import zero_page
+
+LARGE = b"large" * 12_000
+
+
+@pytest.fixture
+def pair(broker, room) -> Iterator[Pair]:
+    with Fleet(broker, "alpha", "beta", env=room.env) as fleet:
+        yield Pair(fleet, room)
+
+
+@pytest.fixture
+def solo() -> Iterator[Host]:
+    with Fleet(None, "solo") as fleet:
+        yield fleet["solo"]
+
+
+def send(host: Host, to: str, body: bytes, *options: str) -> str:
+    return host.ok("send", to, "-", "--json", *options, given=body).json()["messages"][0]["short"]
+
+
+def outcome(host: Host, short: str) -> tuple[str, str]:
+    view = host.cli("show", short, "--json").json()["messages"][0]
+    return view["state"], view["reason"]
+
+
+def take(host: Host, token: str, limit: int = 200) -> list[dict]:
+    return host.ok("inbox", "--take", "--limit", str(limit), "--json", token=token).json()["messages"]
+
+
+@pytest.mark.parametrize("how", ["restore", "copy"])
+def test_older_store_injects_nothing_twice_and_senders_are_told(pair: Pair, tmp_path, how) -> None:
+    alpha, beta, file = pair.alpha, pair.beta, tmp_path / "backup.db"
+    reader = attach(beta, "reader")
+    wait_until("alpha lists reader", lambda: alpha.agent("reader@beta"))
+    beta.ok("pause", "worker")
+    remote, local = pair.send("first").short, send(beta, "worker", b"local")
+    pair.wait_outcome(pair.send("kept", "reader@beta").msg_id, "held")
+    wait_until("beta has queued all three", lambda: beta.status().waiting == 3)
+    if how == "restore":
+        beta.ok("backup", str(file))
+    beta.stop()
+    if how == "copy":
+        shutil.copy(beta.paths.store, file)
+
+    beta.up()
+    beta.ok("resume", "worker")
+    wait_until("both are delivered", lambda: pair.turns_of(remote) and pair.turns_of(local))
+    unread = pair.send("lost", "reader@beta")
+    pair.wait_outcome(unread.msg_id, "held")
+    beta.kill()
+    if how == "restore":
+        beta.ok("restore", str(file))
+    else:
+        for leftover in beta.paths.state_dir.glob("store.db-*"):
+            leftover.unlink()
+        shutil.copy(file, beta.paths.store)
+
+    beta.up()
+    beta.ok("resume", "worker")
+    assert pair.wait_outcome(unread.msg_id, "unconfirmed").reason == "ledger-lost"
+    assert outcome(beta, local) == ("unconfirmed", "ledger-lost")
+    pair.wait_outcome(pair.send("new").msg_id, "injected")
+    assert (pair.turns_of(remote), pair.turns_of(local)) == (1, 1)
+    assert [message["repeat"] for message in take(beta, reader)] == [True]
+    assert reasons(beta) == ([] if how == "restore" else ["rolled-back"])
+    assert '"contradiction"' not in alpha.log
+    beta.ok("doctor", "--fix", "store")
+    beta.ok("status", "--check")
+
+
+def test_message_that_fell_due_after_the_backup_is_not_sent_again(solo: Host, tmp_path) -> None:
+    reader, an_hour_later = attach(solo, "reader"), {"FLEETTRIO_CLOCK_OFFSET_MS": "3600000"}
+    solo.ok("send", "reader", "once", "--after", "30m")
+    solo.ok("backup", str(tmp_path / "backup.db"))
+    solo.stop()
+    solo.up(an_hour_later)
+    assert len(wait_until("it is sent", lambda: take(solo, reader))) == 1
+    assert solo.cli("restore", str(tmp_path / "backup.db")).code == 3
+    solo.stop()
+    solo.ok("restore", str(tmp_path / "backup.db"))
+    solo.up(an_hour_later)
+    (warning,) = wait_until("the sender is warned", lambda: take(solo, solo.operator_token))
+    assert (warning["intent"], take(solo, reader)) == ("warning", [])
+
+
+def test_backup_refuses_agents_and_existing_files(solo: Host, tmp_path) -> None:
+    file = tmp_path / "notes.txt"
+    file.write_text("mine")
+    assert solo.cli("backup", str(tmp_path / "new.db"), token=attach(solo, "reader")).code != 0
+    for arguments in ([file], [solo.paths.store, "--force"], [tmp_path / "missing" / "backup.db"]):
+        assert solo.cli("backup", *map(str, arguments)).code == 3
+    assert ([*tmp_path.iterdir()], file.read_text()) == ([file], "mine")
+    solo.ok("backup", str(file), "--force")
+    assert file.read_bytes().startswith(b"SQLite")
+
+
+def test_damaged_message_fails_alone_for_a_pull_client(solo: Host) -> None:
+    reader = attach(solo, "reader")
+    damaged, *sound = (send(solo, "reader", body) for body in (LARGE, b"two", b"three"))
+    solo.stop()
+    zero_page(solo.paths.store, b"large" * 1000)
+    assert reasons(solo) == ["corrupt"]
+    solo.up()
+    assert [message["short"] for message in take(solo, reader, 1) + take(solo, reader)] == sound
+    assert outcome(solo, damaged) == ("failed", "damaged")
+    assert solo.cli("status", "--check").code == 3
+    assert solo.cli("doctor", "--fix", "store").code == 3
+    solo.stop()
+    solo.ok("doctor", "--fix", "store")
+    solo.up()
+    solo.ok("status", "--check")
+    assert (reasons(solo), outcome(solo, sound[0])[0]) == ([], "drained")
+
+
+def test_damaged_message_fails_alone_for_a_pane_and_its_sender_is_told(pair: Pair) -> None:
+    pair.beta.ok("pause", "worker")
+    damaged, sound = pair.send(LARGE.decode()), pair.send("sound")
+    wait_until("beta has queued both", lambda: pair.beta.status().waiting == 2)
+    pair.beta.stop()
+    zero_page(pair.beta.paths.store, b"large" * 1000)
+    pair.beta.up()
+    pair.beta.ok("resume", "worker")
+    assert pair.wait_outcome(damaged.msg_id, "failed").reason == "damaged"
+    pair.wait_outcome(sound.msg_id, "injected")
+    assert len(pair.worker.turns()) == 1
+
+
+def test_old_messages_are_pruned_at_start_up(solo: Host) -> None:
+    reader = attach(solo, "reader")
+    for _ in range(8):
+        send(solo, "reader", 4 * LARGE)
+    take(solo, reader)
+    solo.stop()
+    before = solo.paths.store.stat().st_size
+    solo.up({"FLEETTRIO_CLOCK_OFFSET_MS": str(60 * 86_400_000)})
+    wait_until("the file shrinks", lambda: solo.paths.store.stat().st_size < before / 4)
+
+
+def test_daemon_survives_a_write_error_while_pruning(solo: Host) -> None:
+    reader = attach(solo, "reader")
+    send(solo, "reader", LARGE)
+    take(solo, reader)
+    solo.stop()
+    with contextlib.closing(sqlite3.connect(solo.paths.store)) as other_program:
+        other_program.execute("BEGIN IMMEDIATE")
+        solo.begin({"FLEETTRIO_CLOCK_OFFSET_MS": str(60 * 86_400_000)})
+        wait_until("pruning fails", lambda: '"pruning failed"' in solo.log)
+    wait_until("sends succeed again", lambda: solo.cli("send", "reader", "new").code == 0)
