@@ -92,7 +92,7 @@ class StoreFailureHandler:
     def refuse(self, call: int) -> Fail:
         """Return the error for a request that needs a writable store."""
         text = f"this host cannot record messages: {self.error}"
-        return Fail(call, FAILED, "store", text, "free some disk space, then run `fleettrio doctor`")
+        return Fail(call, FAILED, "store", text, "run `fleettrio doctor` for the remedy")
 
     def _failed(self, event: StoreFailed, now: Now) -> list[Action]:
         actions = self._suspend(event.reason, now)

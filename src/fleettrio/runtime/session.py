@@ -24,9 +24,7 @@ from fleettrio.broker.port import (
     LinkBlocked,
     LinkUnblocked,
     OpenLanes,
-    QueueMismatch,
     RawDelivery,
-    is_login_refused,
 )
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.core.model import actions as do
@@ -42,9 +40,10 @@ from fleettrio.core.model.topology import (
     roster_queue,
     shared_queues,
 )
-from fleettrio.errors import CallTimedOut, QueueUnavailable, SessionLost, TopologyMissing, first_of
+from fleettrio.errors import SessionLost, first_of
 from fleettrio.ids import HostId
 from fleettrio.observe import get_logger
+from fleettrio.runtime.close_cause import session_closed
 from fleettrio.runtime.executor import Executor, LanePorts, SessionPorts
 from fleettrio.runtime.realm import CoordinatorRealm, Realm
 from fleettrio.runtime.tasks.consume import Consumer
@@ -56,7 +55,7 @@ from fleettrio.runtime.tasks.publish import PublishQueue, report_confirms, run_c
 from fleettrio.runtime.window import WINDOW_BYTES, PublishWindow
 from fleettrio.wire.signing import Signer, Verifier
 
-__all__ = ("Session", "close_cause", "run_session")
+__all__ = ("Session", "run_session")
 
 INTAKE_CAPACITY = 16_384
 """At least twice the combined prefetch of all inboxes (`runtime.tasks.inboxes.SHARED_PREFETCH`), plus headroom."""
@@ -184,7 +183,7 @@ async def _run_connected(session: Session, lanes: Lanes, epoch: int) -> None:
                 await realm.confirms_settled()
             outbound.cancel_scope.cancel()
     except BaseException as error:
-        closed = ev.SessionClosed(epoch, _close_reason(error), close_cause(first_of(error)))
+        closed = session_closed(epoch, first_of(error), _close_reason(error))
         raise
     finally:
         realm.set_session(None)
@@ -265,19 +264,6 @@ async def _run_events(
                 elif realm.session is not None and owner.gid in realm.gateway.roster.entities:
                     log.warning("consumer ended", queue=queue, reason=reason)
                     realm.session.inboxes.send_nowait(do.OpenInbox(owner))
-
-
-def close_cause(error: BaseException) -> ev.CloseCause:
-    """Classify the error that ended a session."""
-    if isinstance(error, ConsumerLocked) and error.in_use:
-        return "host-id-in-use"  # a locked inbox does not end the session, so this is one of the host's own queues
-    if isinstance(error, QueueUnavailable | CallTimedOut):
-        return "queue-unavailable"
-    if isinstance(error, QueueMismatch):
-        return "queue-mismatch"
-    if isinstance(error, TopologyMissing):
-        return "topology-missing"
-    return "login-refused" if is_login_refused(error) else ""
 
 
 def _close_reason(error: BaseException) -> str:

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import trio
 
-from fleettrio.core.model.events import SessionClosed
 from fleettrio.errors import first_of
 from fleettrio.observe import get_logger
 from fleettrio.runtime.backoff import MAX_RETRY_S, SESSION_ERRORS, Backoff
-from fleettrio.runtime.session import Session, close_cause, run_session
+from fleettrio.runtime.close_cause import session_closed
+from fleettrio.runtime.session import Session, run_session
 
 __all__ = ("run_supervisor",)
 
@@ -39,7 +39,7 @@ async def run_supervisor(session: Session, *, task_status: trio.TaskStatus[None]
         if lost is None:
             continue
         log.warning("session lost", epoch=epoch, coordinator=session.is_coordinator, reason=str(lost))
-        await session.realm.handle(SessionClosed(epoch, str(lost), close_cause(lost)))
+        await session.realm.handle(session_closed(epoch, lost, str(lost)))
         await _pause(backoff.next_delay(lost), session.stopping)
 
 

@@ -162,6 +162,8 @@ class Check(msgspec.Struct):
     detail: str
     fix: str = ""
     """The command or action that fixes the problem."""
+    reason: str = ""
+    """For problems with the store, the disk or a broker connection, a code for the cause."""
 
 
 class DoctorReport(msgspec.Struct):

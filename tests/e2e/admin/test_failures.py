@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from fleettrio.api.admin.doctor import RESTART
+from fleettrio.store.errors import SPACE_FIX
 from fleettrio.testing.agents.room import TmuxRoom
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.hosts import Host, Outcome
@@ -114,6 +115,7 @@ def test_sends_fail_on_a_full_disk_and_recover(tmp_path: Path) -> None:
             )
             assert "full" in failed or "space" in failed
             wait_until("status reports the full disk", lambda: _reports_full_disk(solo))
+            assert solo.status().next_step == SPACE_FIX
             filler.unlink()
             wait_until("sends succeed again", lambda: solo.cli("send", "reader", "after").code == 0)
         finally:

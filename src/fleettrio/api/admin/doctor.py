@@ -6,24 +6,26 @@ hooks are running and which agents could read this host's key.
 
 from __future__ import annotations
 
-import shutil
 from collections.abc import Mapping
+
+import msgspec
 
 from fleettrio.api.admin.bridge import bridge_checks
 from fleettrio.api.admin.hosts import TrustReloader
+from fleettrio.api.admin.link_checks import QUEUE_FIXES, link_problem
 from fleettrio.api.admin.relay import RelayAdmin
+from fleettrio.api.admin.store_checks import disk_problems, incident_problems, store_problem
 from fleettrio.api.views.messages import is_revoked
 from fleettrio.api.views.reasons import REVOKED
 from fleettrio.api.views.status_text import describe_pause
 from fleettrio.api.views.times import ago
+from fleettrio.config.broker import BrokerSection
 from fleettrio.config.settings import Config, written_settings
 from fleettrio.core.fleet.link import BrokerLink, LinkState
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.inbound.loop_guard import LOOP
-from fleettrio.core.model.events import CloseCause
 from fleettrio.core.model.rows import Entity, InboxRow, Peer
-from fleettrio.core.model.topology import control_queue
-from fleettrio.errors import NODE_DOWN_FIX, TOPOLOGY_FIX
+from fleettrio.errors import NODE_DOWN_FIX, StoreError
 from fleettrio.ids import HostId, WallMs
 from fleettrio.runtime.executor import Executor
 from fleettrio.runtime.tasks.notify import Notifier
@@ -32,7 +34,6 @@ from fleettrio.wire.gids import HUMAN_SALT, derive_gid
 
 __all__ = ("Diagnostics", "agent_checks", "broker_status", "reporter_permission_error")
 
-DISK_LOW = 200 * 1024 * 1024
 STUCK_MS = 60_000
 """Report a message that has been undeliverable for this long."""
 
@@ -43,16 +44,6 @@ SCREEN_FIX = (
     "client's own channel, and update fleettrio (docs/reference/clients.md)"
 )
 CLONE_FIX = "stop the cloned host or give it its own host id, then run here: fleettrio doctor --fix clone"
-MISMATCH_FIX = "make queue_type in fleettrio.toml match the existing queues; `fleettrio broker check` compares them"
-_QUEUE_FIXES = {"unavailable": NODE_DOWN_FIX, "mismatch": MISMATCH_FIX}
-_CLOSE_FIXES: dict[CloseCause, str] = {
-    "": "start the broker, or correct [broker] uris in fleettrio.toml",
-    "host-id-in-use": "stop the other daemon, or give this one a different host id",
-    "login-refused": "correct [broker] user and the password in its password_file",
-    "queue-unavailable": NODE_DOWN_FIX,
-    "queue-mismatch": MISMATCH_FIX,
-    "topology-missing": TOPOLOGY_FIX,
-}
 
 _LINK_STATES = {
     LinkState.STANDALONE: "standalone",
@@ -70,7 +61,7 @@ def broker_status(link: BrokerLink, *, is_kept_off: bool = False) -> str:
     """Return the value for `schema.Status.broker`. `is_kept_off` means that no connection is being attempted."""
     if link.state is LinkState.DOWN and is_kept_off:
         return KEPT_OFF
-    if link.state is LinkState.DOWN and link.close_cause == "login-refused":
+    if link.state is LinkState.DOWN and link.close_cause in ("login-refused", "virtual-host-refused"):
         return "refused-login"
     return _LINK_STATES[link.state]
 
@@ -94,6 +85,7 @@ class Diagnostics:
         self._trust = trust
         self._notifier = notifier
         self._relay = relay
+        self._started_at = executor.clock.now().wall
         self._settings = written_settings(config.paths.config_file) or {}
 
     def passing(self) -> list[Check]:
@@ -106,25 +98,27 @@ class Diagnostics:
             lane, why = self._executor.session.broker.io_path
             checks.append(Check("lane", True, f"{lane}: {why}" if why else lane))
         leads = gateway.leads
-        if leads.is_configured and not self._coordinator_problems():
+        if leads.is_configured and not self._coordinator_problems() and not self._offline_fix:
             reporters = ", ".join(leads.reporters()) or "no host"
             detail = f"this fleet's lead is {leads.coord_id}; dead letters are reported by {reporters}"
             checks.append(Check("coordinator", True, f"{broker_status(self._gateway.coordination.link)}; {detail}"))
         checks += [check for check in self._route_checks() if check.ok]
-        if not gateway.store_error:
+        if not self._store_problems():
             checks.append(Check("store", True, f"{self._executor.store.size_bytes() // 1024} KiB"))
         return checks
 
     def failing(self) -> list[Check]:
         """Return the failing checks."""
         return [
+            *self._store_problems(),  # first: they also take the host offline
             *self._start_problems(),
             *self._identity_problems(),
             *self._link_problems(),
             *self._coordinator_problems(),
             *(check for check in self._route_checks() if not check.ok),
             *self._reporter_problems(),
-            *self._store_problems(),
+            *self._clock_problems(),
+            *disk_problems(self._config.paths.state_dir),
             *self._peer_problems(),
             *self._old_agent_problems(),
             *self._held_problems(),
@@ -172,30 +166,16 @@ class Diagnostics:
     @property
     def _offline_fix(self) -> str:
         """The fix for a host that is deliberately disconnected from the broker; empty otherwise."""
+        if self._gateway.store_error:
+            return self._store_problems()[0].fix
         return CLONE_FIX if self._clone_error else SAFE_FIX if self._gateway.safe_mode_reason else ""
 
     def link_fix(self) -> str:
         """Suggest a fix for an unusable broker connection. Return an empty string if it is up."""
-        link = self._gateway.link
-        match link.state:
-            case _ if self._offline_fix:
-                return self._offline_fix
-            case LinkState.UP:
-                return ""
-            case LinkState.STANDALONE:
-                fix = "configure a broker with `fleettrio init --broker URI`, or a bridge (docs/how-to/bridge.md)"
-                return RESTART if self.out_of_date() else fix
-            case LinkState.BLOCKED:
-                return "free memory or disk on the broker's machine"
-            case LinkState.SUSPECT:
-                return "check whether the broker's machine has frozen"
-            case _:
-                return _CLOSE_FIXES[link.close_cause]
-
-    def _is_name_taken(self) -> bool:
-        """Return whether another connection has exclusive use of this host's control queue."""
-        link = self._gateway.link
-        return link.state is LinkState.DOWN and link.close_cause == "host-id-in-use"
+        if self._gateway.link.is_standalone and not self._offline_fix:
+            fix = "configure a broker with `fleettrio init --broker URI`, or a bridge (docs/how-to/bridge.md)"
+            return RESTART if self.out_of_date() else fix
+        return self._offline_fix or next((check.fix for check in self._link_problems()), "")
 
     def _identity_problems(self) -> list[Check]:
         if self._gateway.safe_mode_reason:
@@ -215,22 +195,15 @@ class Diagnostics:
         return []
 
     def _link_problems(self) -> list[Check]:
-        link = self._gateway.link
-        match link.state:
-            case _ if self._offline_fix:
-                return []
-            case LinkState.UP | LinkState.STANDALONE:
-                return []
-            case LinkState.BLOCKED:
-                detail = f"the broker is not accepting messages: {link.detail}"
-            case LinkState.SUSPECT:
-                detail = "the broker is connected but not responding"
-            case _ if self._is_name_taken():
-                queue, _ = control_queue(self._gateway.settings.me.host)
-                detail = f"another daemon uses this host's id and is consuming {queue.name}"
-            case _:
-                detail = link.detail or "not connected yet"
-        return [Check("broker", False, detail, self.link_fix())]
+        since = self._executor.link_changed_at or self._started_at
+        return self._connection_problems("broker", self._gateway.link, self._config.broker_section, since)
+
+    def _connection_problems(self, section: str, link: BrokerLink, config: BrokerSection, since: WallMs) -> list[Check]:
+        """Diagnose a broker connection, unless the host is deliberately offline, which a separate check reports."""
+        if self._offline_fix:
+            return []
+        problem = link_problem(section, link, config, (self._executor.clock.now().wall - since) / 1000)
+        return [problem] if problem else []
 
     def _coordinator_problems(self) -> list[Check]:
         """Check the connection to the coordinator's broker, and the identity and mailbox of this fleet's lead."""
@@ -240,12 +213,14 @@ class Diagnostics:
             return [Check("coordinator", False, settings.coordinator_error, fix)]
         if leads.problem:
             return [Check("coordinator", False, *leads.problem)]
-        if (why := self._gateway.coordination.link.send_error()) and leads.is_configured:
-            fix = "start that broker, or correct [coordinator] in fleettrio.toml"
-            return [Check("coordinator", False, why[1], fix)]
-        if self._gateway.coordination.mailbox.state not in ("open", ""):
-            detail = f"the mailbox of {leads.coord_id} is {self._gateway.coordination.mailbox.state}"
-            return [Check("coordinator", False, detail, "stop the other daemon that uses this coordId")]
+        link, state = self._gateway.coordination.link, self._gateway.coordination.mailbox.state
+        if link.send_error() and leads.is_configured:
+            found = self._connection_problems("coordinator", link, self._config.coordinator, self._started_at)
+            return [msgspec.structs.replace(check, detail=f"coordinator: {check.detail}") for check in found]
+        if state not in ("open", ""):
+            is_taken = state == "owned-elsewhere"
+            fix = "stop the other daemon that uses this coordId" if is_taken else QUEUE_FIXES.get(state, "")
+            return [Check("coordinator", False, f"the mailbox of {leads.coord_id} is {state}", fix, state)]
         return []
 
     def _reporter_problems(self) -> list[Check]:
@@ -266,20 +241,19 @@ class Diagnostics:
         ]
 
     def _store_problems(self) -> list[Check]:
-        problems = []
+        health = self._executor.store.health
+        incidents = incident_problems(health)
+        if not self._gateway.store_error:
+            return incidents
+        error = health.last_error or StoreError(self._gateway.store_error, hint="check the disk")
+        return [store_problem(error), *(check for check in incidents if check.reason != error.reason)]
+
+    def _clock_problems(self) -> list[Check]:
         guard, now = self._gateway.clock_guard, self._executor.clock.now()
-        if guard.is_clock_behind(now):
-            detail = f"the clock went back by {(guard.highest - now.wall) // 1000} s, so delivery is suspended"
-            problems.append(
-                Check("clock", False, detail, "correct the clock, or accept it: fleettrio doctor --fix clock")
-            )
-        if self._gateway.store_error:
-            problems.append(Check("store", False, self._gateway.store_error, "free some disk space"))
-        free = shutil.disk_usage(self._config.paths.state_dir).free
-        if free < DISK_LOW:
-            detail = f"only {free // (1024 * 1024)} MiB are free on the disk that holds the store"
-            problems.append(Check("disk", False, detail, "free some disk space"))
-        return problems
+        if not guard.is_clock_behind(now):
+            return []
+        detail = f"the clock went back by {(guard.highest - now.wall) // 1000} s, so delivery is suspended"
+        return [Check("clock", False, detail, "correct the clock, or accept it: fleettrio doctor --fix clock")]
 
     def _peers(self) -> list[Peer]:
         """Return the peers to check, excluding those that the local fleet file revokes."""
@@ -337,8 +311,8 @@ class Diagnostics:
         for gid, state in self._gateway.inbox_state.items():
             entity = self._gateway.roster.entities.get(gid)
             if entity is not None and state != "open":
-                fix = _QUEUE_FIXES.get(state, "stop the other daemon that uses this host's id")
-                problems.append(Check(f"inbox {entity.name}", False, f"its broker queue is {state}", fix))
+                detail = f"the broker queue of {entity.name} is {state}"
+                problems.append(Check(f"inbox {entity.name}", False, detail, QUEUE_FIXES.get(state, ""), state))
         now = self._executor.clock.now().wall
         for entity in self._gateway.roster.entities.values():
             if problem := self._executor.agent_states.screen_problems.get(entity.gid):

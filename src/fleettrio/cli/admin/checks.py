@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import fcntl
 import os
 import pathlib
 import re
@@ -12,12 +11,13 @@ import socket
 import subprocess
 import sys
 from collections.abc import Iterator, Mapping
-from urllib.parse import urlsplit
 
+from fleettrio.api.admin.store_checks import disk_problems, incident_problems, store_problem
 from fleettrio.cli.admin.config import broker_config_problems
 from fleettrio.cli.admin.setup import display_path
 from fleettrio.config.paths import Paths, resolve_paths
 from fleettrio.config.settings import Config, load_config
+from fleettrio.config.uris import parse_uri
 from fleettrio.errors import ConfigError, StoreError
 from fleettrio.identity.private_files import private_problem
 from fleettrio.integrations.harnesses.programs import hook_program, mcp_command
@@ -26,8 +26,9 @@ from fleettrio.integrations.setup.conflicts import find_conflicts
 from fleettrio.integrations.setup.plans import HARNESSES
 from fleettrio.integrations.setup.undo_log import UndoLog
 from fleettrio.schema import Check
-from fleettrio.store.lock import lock_path
-from fleettrio.store.snapshot import check_store
+from fleettrio.store.health import StoreHealth
+from fleettrio.store.integrity import check_store
+from fleettrio.store.lock import lock_holder
 
 __all__ = ("offline_checks",)
 
@@ -61,9 +62,7 @@ def offline_checks(env: Mapping[str, str]) -> list[Check]:
 
 
 def _check_python() -> Check:
-    found = sys.version.split()[0]
-    ok = (3, 11) <= sys.version_info[:2] < (3, 14)
-    return Check("python", ok=ok, detail=found, fix="" if ok else "install Python 3.11, 3.12 or 3.13")
+    return Check("python", ok=True, detail=sys.version.split()[0])
 
 
 def _check_extension() -> Check:
@@ -169,10 +168,10 @@ def _check_brokers(config: Config) -> list[Check]:
 
 def _check_broker(uri: str) -> Check:
     """Check that the broker's port responds, without logging in. Never show the URI, which may hold a password."""
-    parts = urlsplit(uri)
-    host, is_tls = parts.hostname or "", parts.scheme == "amqps"
-    port = parts.port or (5671 if is_tls else 5672)
-    name, fix = f"{host}:{port}", "start the broker, or correct `uris` in [broker]"
+    parts = parse_uri(uri)
+    host, port, is_tls = parts.host, parts.port, parts.secure
+    name = parts.shown if parts.is_ambiguous else f"{host}:{port}"
+    fix = "start the broker, or correct `uris` in [broker]"
     try:
         with socket.create_connection((host, port), timeout=_CONNECT_TIMEOUT_S) as link:
             if not is_tls:
@@ -198,28 +197,19 @@ def _check_lock(paths: Paths) -> Check:
         probe.settimeout(_CONNECT_TIMEOUT_S)
         if probe.connect_ex(str(paths.socket)) == 0:
             return Check("home", ok=True, detail=str(paths.state_dir))
-    file = lock_path(paths.store)
-    if not file.exists():
+    holder = lock_holder(paths.store)
+    if holder is None:
         return Check("home", ok=True, detail=str(paths.state_dir))
-    with file.open("rb") as lock:
-        try:
-            fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
-        except OSError:
-            holder = lock.read(32).decode("ascii", "replace").strip()
-            process = f" (process {holder})" if holder.isdigit() else ""
-            return Check(
-                "home",
-                ok=False,
-                detail=f"another daemon{process} has locked {file} but is not listening on {paths.socket}",
-                fix=f"stop it: kill {holder}" if holder.isdigit() else "stop that daemon",
-            )
-    return Check("home", ok=True, detail=str(paths.state_dir))
+    process = f" (process {holder})" if holder else ""
+    detail = f"another daemon{process} has locked {paths.store} but is not listening on {paths.socket}"
+    return Check("home", ok=False, detail=detail, fix="fleettrio down", reason="locked")
 
 
 def _check_store(paths: Paths) -> list[Check]:
-    """Report a store that cannot be opened. A running daemon reports on a usable one in more detail."""
+    """Check the whole store file and its disk, and report the incidents that the daemon has recorded."""
+    problems = incident_problems(StoreHealth(paths.store))
     try:
         check_store(paths.store)
-    except StoreError as problem:
-        return [Check("store file", ok=False, detail=str(problem), fix=problem.hint)]
-    return []
+    except StoreError as error:
+        problems = [store_problem(error, "store file"), *(one for one in problems if one.reason != error.reason)]
+    return [*(disk_problems(paths.state_dir) if paths.state_dir.exists() else ()), *problems]

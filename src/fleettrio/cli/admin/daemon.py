@@ -5,6 +5,7 @@ from __future__ import annotations
 import fcntl
 import os
 import pathlib
+import signal
 import subprocess
 import sys
 import time
@@ -14,14 +15,16 @@ import click
 
 from fleettrio.cli.common.connect import try_connect
 from fleettrio.cli.common.fleet_view import format_broker
+from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.output import ProgressLine, echo, note, print_error
 from fleettrio.client.connection import Client, ConnectionLost
-from fleettrio.config.paths import Paths, make_run_dir
+from fleettrio.config.paths import Paths, make_run_dir, resolve_paths
 from fleettrio.config.settings import load_config
 from fleettrio.environment import inheritable, login_environment
 from fleettrio.errors import FAILED, NO_BROKER, FleetTrioError
 from fleettrio.identity.private_files import make_private_folder
 from fleettrio.schema import KEPT_OFF, Done, Empty, Status
+from fleettrio.store.lock import lock_holder, lock_path
 
 __all__ = ("daemon_environment", "demo", "down", "stop_daemon", "up")
 
@@ -177,17 +180,10 @@ def stop_daemon() -> str:
     # Imported lazily: the other commands do not need it.
     from fleettrio.panes.processes import process_of
 
-    client = try_connect()
-    if client is None:
+    pid, detail = _request_stop()
+    if not pid:
         return ""
-    with client, ProgressLine() as line:
-        pid = client.welcome.pid
-        try:
-            done: Done = client.call("down", Empty())
-            detail = done.detail
-        except ConnectionLost:  # the daemon exited before responding
-            detail = ""
-        client.close()
+    with ProgressLine() as line:
         started = time.monotonic()
         while process_of(pid) is not None:
             if time.monotonic() - started > _STOP_TIMEOUT_S:
@@ -198,6 +194,37 @@ def stop_daemon() -> str:
             line.show("stopping")
             time.sleep(_POLL_S)
     return detail or "the daemon has stopped"
+
+
+def _request_stop() -> tuple[int, str]:
+    """Ask the daemon to stop, and return its pid and its summary. The pid is 0 if no daemon is running."""
+    if client := try_connect():
+        with client:
+            try:
+                done: Done = client.call("down", Empty())
+            except ConnectionLost:  # the daemon exited before responding
+                return client.welcome.pid, ""
+            return client.welcome.pid, done.detail
+    paths = resolve_paths(os.environ)
+    pid = lock_holder(paths.store)
+    if pid is None:
+        return 0, ""
+    require_operator(paths)
+    # A daemon in a container records a pid that names some other process here.
+    if not pid or not _has_open(pid, lock_path(paths.store)):
+        message = f"a daemon that does not respond on {paths.socket} has locked {paths.store}"
+        raise FleetTrioError(message, hint="stop it where it runs, which may be a container")
+    os.kill(pid, signal.SIGTERM)
+    return pid, ""
+
+
+def _has_open(pid: int, file: pathlib.Path) -> bool:
+    import psutil  # not at start-up: only a daemon without a socket needs it
+
+    try:
+        return any(one.path == str(file.resolve()) for one in psutil.Process(pid).open_files())
+    except psutil.Error:
+        return False
 
 
 @click.command(

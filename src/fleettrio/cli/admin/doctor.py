@@ -10,6 +10,7 @@ import click
 from fleettrio.cli.admin.checks import offline_checks
 from fleettrio.cli.admin.probe import probe
 from fleettrio.cli.admin.setup import display_path
+from fleettrio.cli.admin.store import fix_store
 from fleettrio.cli.common.connect import connect, try_connect
 from fleettrio.cli.common.operator import require_operator
 from fleettrio.cli.common.options import DURATION, json_option
@@ -28,7 +29,7 @@ __all__ = ("doctor",)
 
 _FIXES = {"clock": "accept_clock", "clone": "copy_ended", "safe": "leave_safe"}
 """Maps each `--fix` value to its socket method."""
-_SETUP = "setup"
+_SETUP, _STORE = "setup", "store"
 _NAME_LIMIT = 40
 """Maximum displayed length of a check name."""
 
@@ -40,10 +41,11 @@ _NAME_LIMIT = 40
 @json_option
 @click.option(
     "--fix",
-    type=click.Choice([*_FIXES, _SETUP]),
+    type=click.Choice([*_FIXES, _SETUP, _STORE]),
     help="Apply a fix. clock: confirm that the clock is correct after it was ahead. clone: confirm that no other "
     "machine still uses this host's key. safe: leave safe mode after fixing the cause of repeated crashes. "
-    "setup: restore missing entries written by `fleettrio setup`.",
+    "setup: restore missing entries written by `fleettrio setup`. store: repair a damaged store, or confirm "
+    "that a lost or replaced one has been dealt with.",
 )
 @click.option(
     "--probe",
@@ -64,12 +66,15 @@ def doctor(as_json: bool, fix: str | None, harness: str | None, limit: float) ->
         return probe(harness, limit_s=limit, as_json=as_json)
     if fix == _SETUP:
         return _fix_setup()
+    if fix == _STORE:
+        return fix_store()
     if fix:
         with connect() as client:
             done: Done = client.call(_FIXES[fix], Empty())
         echo(done.detail)
         return 0
-    checks = offline_checks(os.environ) + _daemon_checks()
+    offline = offline_checks(os.environ)
+    checks = _merge(offline, _daemon_checks())
     if as_json:
         print_json(DoctorReport(checks))
     else:
@@ -94,6 +99,14 @@ def _restore_setups(env: Mapping[str, str], paths: Paths) -> list[str]:
             setup.install(changes)
             written += [display_path(change.file.path) for change in changes]
     return written
+
+
+def _merge(offline: list[Check], online: list[Check]) -> list[Check]:
+    """Join both lists, without the daemon's checks that repeat or contradict a problem that was found offline."""
+    reasons = {check.reason for check in offline if check.reason}
+    has_store_problem = any(check.name.startswith("store") for check in offline)
+    fresh = (check for check in online if check.reason not in reasons)
+    return offline + [check for check in fresh if not (has_store_problem and check.name == "store" and check.ok)]
 
 
 def _daemon_checks() -> list[Check]:

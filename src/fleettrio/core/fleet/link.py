@@ -30,6 +30,7 @@ from fleettrio.wire.envelope import Envelope, Kind
 
 __all__ = (
     "CONFIRM_LIMIT_S",
+    "QUEUES_IN_USE",
     "BrokerLink",
     "ForAbandon",
     "ForCall",
@@ -47,6 +48,7 @@ CONFIRM_LIMIT_S = 4.0
 SEND_LIMIT_S = 45.0
 """Less than the call timeouts of the socket client and of MCP clients."""
 SETTLING_S = 2 * HEARTBEAT_INTERVAL_S
+QUEUES_IN_USE = "another connection is still using this host's queues"
 
 
 class LinkState(enum.StrEnum):
@@ -112,6 +114,7 @@ class BrokerLink:
         self.state = LinkState.STANDALONE if standalone else LinkState.DOWN
         self.close_cause: CloseCause = ""
         """The cause of the last disconnection. Only meaningful while the link is down."""
+        self.close_fix = ""
         self.detail = ""
         self.opened_at: Seconds | None = None
         self._timers = timers
@@ -165,22 +168,26 @@ class BrokerLink:
             case _:
                 return "broker-unreachable", f"no connection to {self._broker} ({self.detail or 'not yet connected'})"
 
-    def explain(self, detail: str) -> None:
-        """Set the explanation shown while no connection is being attempted."""
-        self.detail, self.close_cause = detail, ""
+    def explain(self, detail: str, cause: CloseCause = "") -> None:
+        """Set the explanation shown while there is no session."""
+        self.detail, self.close_cause, self.close_fix = detail, cause, ""
+
+    def locked(self) -> None:
+        """Record that the session cannot open yet, because another connection holds this host's control queue."""
+        self.explain(QUEUES_IN_USE, "host-id-in-use")
 
     def opened(self, now: Now) -> None:
         self.state, self.detail, self.opened_at = LinkState.UP, "", now.mono
         self._last_activity = now.mono
         self._pending = {publish_id: entry for publish_id, entry in self._pending.items() if not entry.session_ended}
 
-    def closed(self, reason: str, cause: CloseCause) -> list[tuple[Purpose, bool]]:
+    def closed(self, reason: str, cause: CloseCause, fix: str = "") -> list[tuple[Purpose, bool]]:
         """End the session and return `(purpose, was_written)` for each publish that has no result.
 
         An unwritten publish is never sent. A written one may have arrived, and its result may still be in flight.
         """
         self.state, self.detail, self.opened_at = LinkState.DOWN, reason, None
-        self.close_cause = cause
+        self.close_cause, self.close_fix = cause, fix
         ended = [
             (entry.purpose, entry.written_at is not None) for entry in self._pending.values() if not entry.session_ended
         ]

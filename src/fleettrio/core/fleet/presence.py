@@ -134,7 +134,10 @@ class HeartbeatSender:
         If that connection belongs to a clone, the clone detects this heartbeat and stops, as we do on receiving its
         own.
         """
-        return [] if self._epochs.clone_error else self._publish_heartbeat(now)
+        if self._epochs.clone_error:
+            return []
+        self._link.locked()
+        return self._publish_heartbeat(now)
 
     def _leave(self, now: Now) -> list[Action]:
         """Send this process's final heartbeat."""

@@ -90,7 +90,7 @@ class ConfirmHandler:
     def session_closed(self, event: SessionClosed, now: Now) -> list[Action]:
         """Resolve all open publishes. Written ones may have arrived, so their outcome is unknown; the rest fail."""
         actions: list[Action] = []
-        for purpose, was_written in self._link.closed(event.reason, event.cause):
+        for purpose, was_written in self._link.closed(event.reason, event.cause, event.fix):
             if isinstance(purpose, ForSent) and not was_written:
                 actions += self._fail(purpose, "broker-unreachable", "the session ended", now)
             else:

@@ -19,7 +19,7 @@ import random
 import msgspec
 import trio
 
-from fleettrio.broker.port import BrokerSession, ConsumerLocked, QueueMismatch, RawDelivery
+from fleettrio.broker.port import BrokerSession, ConsumerLocked, QueueForbidden, QueueMismatch, RawDelivery
 from fleettrio.core.model.actions import CloseInbox, OpenInbox, PauseInbox
 from fleettrio.core.model.events import InboxBound, InboxFailed
 from fleettrio.core.model.topology import InboxQueue, LeadQueue, inbox_name, inbox_queue, obsolete_bindings
@@ -28,7 +28,7 @@ from fleettrio.ids import Gid, HostId
 from fleettrio.observe import get_logger
 from fleettrio.runtime.realm import Realm
 
-__all__ = ("CONCURRENCY", "InboxRequests", "Inboxes", "run_inboxes")
+__all__ = ("CONCURRENCY", "InboxRequests", "Inboxes", "lock_wait_s", "run_inboxes")
 
 CONCURRENCY = 8
 """The number of inboxes that are opened concurrently."""
@@ -103,6 +103,15 @@ class Inboxes:
         return max(MIN_PREFETCH, min(MAX_PREFETCH, SHARED_PREFETCH // max(1, len(self._owners))))
 
 
+def lock_wait_s(heartbeat_s: float) -> float:
+    """Return how long a dead connection can keep a queue locked. A lock that lasts longer belongs to a live daemon."""
+    return 3 * heartbeat_s + 10
+
+
+def _lock_state(error: ConsumerLocked, if_in_use: str) -> str:
+    return "forbidden" if isinstance(error, QueueForbidden) else if_in_use
+
+
 async def run_inboxes(
     requests: trio.MemoryReceiveChannel[Request],
     inboxes: Inboxes,
@@ -117,7 +126,7 @@ async def run_inboxes(
     """Serve requests and retry locked inboxes until cancelled. `SessionLost` propagates."""
     task_status.started()
     locked: dict[Gid, _Locked] = {}
-    give_up_s = 3 * heartbeat_s + 10
+    give_up_s = lock_wait_s(heartbeat_s)
 
     async def open_one(owner: InboxQueue, since: float | None) -> None:
         queue, bindings = inbox_queue(host, owner)
@@ -132,12 +141,12 @@ async def run_inboxes(
             if now - first > give_up_s:
                 locked.pop(owner.gid, None)
                 log.error("inbox owned elsewhere", queue=queue.name, detail=str(error))
-                await realm.handle(InboxFailed(owner.gid, "owned-elsewhere", str(error)))
+                await realm.handle(InboxFailed(owner.gid, _lock_state(error, "owned-elsewhere"), str(error)))
                 return
             entry = locked.setdefault(owner.gid, _Locked(owner, first, now))
             entry.retry_at = now + entry.wait_s * random.uniform(0.8, 1.2)  # noqa: S311 - not for secrets
             entry.wait_s = min(entry.wait_s * 2, MAX_RETRY_S)
-            await realm.handle(InboxFailed(owner.gid, "waiting-for-lock", str(error)))
+            await realm.handle(InboxFailed(owner.gid, _lock_state(error, "waiting-for-lock"), str(error)))
         except QueueUnavailable as error:
             now = trio.current_time()
             locked[owner.gid] = _Locked(owner, now, now + MAX_RETRY_S)

@@ -24,8 +24,8 @@ from fleettrio.core.model.requests import DetachRequested
 from fleettrio.core.model.settings import InboxLimits
 from fleettrio.identity.host import load_identity
 from fleettrio.ids import Now, WallMs
+from fleettrio.runtime.close_cause import session_closed
 from fleettrio.runtime.executor import Executor
-from fleettrio.runtime.session import close_cause
 from fleettrio.runtime.tasks.notify import Notifier
 from fleettrio.store.store import open_store
 from fleettrio.transports.base import AgentState
@@ -170,12 +170,11 @@ async def test_ping_from_a_standalone_host_suggests_configuring_a_broker(tmp_pat
 # --- broker connection
 
 
-async def test_second_daemon_with_the_same_host_id_is_diagnosed(tmp_path: Path, snapshot) -> None:
+async def test_locked_control_queue_is_first_blamed_on_an_earlier_connection(tmp_path: Path) -> None:
     _, _, beta = pair()
-    beta.run(ev.SessionClosed(1, QUEUE_IN_USE, close_cause(ConsumerLocked(QUEUE_IN_USE, in_use=True))))
+    beta.run(session_closed(1, ConsumerLocked(QUEUE_IN_USE, in_use=True), QUEUE_IN_USE))
     async with status_api(beta, tmp_path) as api:
-        check = (await api.doctor())["broker"]
-        snapshot("doctor_duplicate_host", f"{check.detail}\n{check.fix}\n")
+        assert (await api.doctor())["broker"].reason == "lock-pending"
 
 
 async def test_other_broker_errors_are_not_diagnosed_as_a_second_daemon(tmp_path: Path) -> None:
@@ -184,7 +183,7 @@ async def test_other_broker_errors_are_not_diagnosed_as_a_second_daemon(tmp_path
         "login.example: connection refused",
         "access to queue 'control.beta' in vhost '/' refused for user 'x'",
     ):
-        beta.run(ev.SessionClosed(1, detail, close_cause(ConsumerLocked(detail))))
+        beta.run(session_closed(1, ConsumerLocked(detail), detail))
         async with status_api(beta, tmp_path / str(len(detail))) as api:
             assert "[broker] uris" in (await api.doctor())["broker"].fix
 
