@@ -19,7 +19,7 @@ from collections.abc import Callable
 from typing import Any
 
 from fleettrio.client.connection import Client
-from fleettrio.integrations.socket_path import socket_path
+from fleettrio.locations import socket_path
 from fleettrio.schema import Confirm, Pull, Reply
 from fleettrio.testing.hosts import COMMAND
 

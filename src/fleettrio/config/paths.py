@@ -13,11 +13,9 @@ import msgspec
 
 from fleettrio.errors import ConfigError
 from fleettrio.files import make_folder
-from fleettrio.locations import SOCKET_NAME, SOCKET_PATH_LIMIT, home_folders
+from fleettrio.locations import SOCKET_NAME, home_folders
 
 __all__ = ("Paths", "filesystem_of", "make_run_dir", "resolve_paths")
-
-_MOUNTS = Path("/proc/self/mounts")
 
 
 class Paths(msgspec.Struct, frozen=True):
@@ -100,20 +98,13 @@ class _CoordinatorPaths(Paths, frozen=True):
 def resolve_paths(env: Mapping[str, str]) -> Paths:
     """Return the paths under `FLEETTRIO_HOME`, or the platform's defaults. Raise `ConfigError` if they are relative."""
     try:
-        paths = Paths(*map(Path, home_folders(env)))
+        return Paths(*map(Path, home_folders(env)))
     except OSError as error:
         hint = "set FLEETTRIO_HOME to an absolute path"
         if (home := env.get("FLEETTRIO_HOME", "")) and not home.startswith("~"):
             with contextlib.suppress(OSError):  # the working directory may have been deleted
                 hint = f"export FLEETTRIO_HOME={shlex.quote(os.path.abspath(home))}"
         raise ConfigError([str(error.strerror)], hint=hint) from None
-    length = len(os.fsencode(paths.socket))
-    if length > SOCKET_PATH_LIMIT:
-        raise ConfigError(
-            [f"the socket path is {length} bytes long, but the limit is {SOCKET_PATH_LIMIT}: {paths.socket}"],
-            hint="set FLEETTRIO_HOME to a folder with a shorter path",
-        )
-    return paths
 
 
 def make_run_dir(paths: Paths) -> None:
@@ -136,18 +127,13 @@ def make_run_dir(paths: Paths) -> None:
 
 def filesystem_of(path: Path) -> str:
     """Return the type of the filesystem that contains `path`, or "" if it cannot be determined."""
+    import psutil  # not at start-up: most commands never need it
+
     try:
-        lines = _MOUNTS.read_text(encoding="utf-8", errors="surrogateescape").splitlines()
+        mounts = psutil.disk_partitions(all=True)
     except OSError:
         return ""
-    target, best_depth, kind = path.absolute().resolve(), -1, ""
-    for line in lines:
-        _device, mount, this_kind, *_ = line.split(" ")
-        for code, character in (("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")):
-            mount = mount.replace(code, character)
-        depth = len(Path(mount).parts)
-        if depth >= best_depth and target.is_relative_to(
-            mount
-        ):  # a later mount on the same directory hides an earlier one
-            best_depth, kind = depth, this_kind
-    return kind
+    target = Path(os.path.realpath(path))
+    # Reversed, because a later mount on the same directory hides an earlier one.
+    above = [mount for mount in reversed(mounts) if target.is_relative_to(mount.mountpoint)]
+    return max(above, key=lambda mount: len(mount.mountpoint)).fstype if above else ""

@@ -244,8 +244,7 @@ def test_every_invalid_setting_is_reported_by_key(home):
 )
 def test_status_warnings(home, monkeypatch, filesystem, expected):
     near, _ = pair(home)
-    (home / "mounts").write_text(f"none / {filesystem} rw 0 0\n")
-    monkeypatch.setattr("fleettrio.config.paths._MOUNTS", home / "mounts")
+    monkeypatch.setattr("fleettrio.bridge.cli.status.filesystem_of", lambda _: filesystem)
     assert [each["reason"] for each in near.json("status")["warnings"]] == expected
     near.root.identity_file.chmod(0o644)
     (near.root.trusted / "far").unlink()

@@ -9,7 +9,7 @@ import pytest
 
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.config.env import override_keys
-from fleettrio.config.paths import SOCKET_PATH_LIMIT, make_run_dir, resolve_paths
+from fleettrio.config.paths import make_run_dir, resolve_paths
 from fleettrio.config.settings import SECTIONS, Config, NotifySection, default_host_id, load_config
 from fleettrio.errors import ConfigError
 from fleettrio.wire.gids import is_name
@@ -307,10 +307,3 @@ def test_errors_never_quote_a_misplaced_password(home: Path) -> None:
 def test_a_host_name_becomes_a_valid_id(machine: str, expected: str) -> None:
     assert default_host_id(machine) == expected
     assert is_name(expected)
-
-
-def test_overlong_socket_path_is_refused_with_a_hint(tmp_path: Path) -> None:
-    deep = tmp_path / ("d" * SOCKET_PATH_LIMIT)
-    with pytest.raises(ConfigError) as caught:
-        resolve_paths({"FLEETTRIO_HOME": str(deep)})
-    assert "FLEETTRIO_HOME" in caught.value.hint

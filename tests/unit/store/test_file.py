@@ -9,6 +9,7 @@ import sqlite3
 import stat
 import subprocess
 import sys
+import types
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -210,9 +211,9 @@ def test_filesystem_of(tmp_path: Path) -> None:
 
 
 async def test_a_shared_filesystem_is_refused(path: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    mounts = tmp_path / "mounts"
-    mounts.write_text(f"/dev/vda / ext4 rw 0 0\nserver:/home {tmp_path} nfs4 rw 0 0\n")
-    monkeypatch.setattr("fleettrio.config.paths._MOUNTS", mounts)
+    table = [("/", "ext4"), (str(tmp_path), "autofs"), (str(tmp_path), "nfs4"), (f"{tmp_path}-other", "ext4")]
+    mounts = [types.SimpleNamespace(mountpoint=folder, fstype=kind) for folder, kind in table]
+    monkeypatch.setattr("psutil.disk_partitions", lambda **_: mounts)
     error = await open_error(path)
     assert "nfs4" in str(error)
     assert "FLEETTRIO_HOME" in error.hint

@@ -25,6 +25,7 @@ from fleettrio.integrations.setup.changes import Setup
 from fleettrio.integrations.setup.conflicts import find_conflicts
 from fleettrio.integrations.setup.plans import HARNESSES
 from fleettrio.integrations.setup.undo_log import UndoLog
+from fleettrio.locations import SocketAddress
 from fleettrio.schema import Check
 from fleettrio.store.health import StoreHealth
 from fleettrio.store.integrity import check_store
@@ -193,9 +194,9 @@ def _check_broker(uri: str) -> Check:
 
 def _check_lock(paths: Paths) -> Check:
     """Detect a daemon that holds the store lock but is unreachable, because it hangs or is in another namespace."""
-    with contextlib.closing(socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)) as probe:
+    with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX) as probe, SocketAddress(paths.socket) as address:
         probe.settimeout(_CONNECT_TIMEOUT_S)
-        if probe.connect_ex(str(paths.socket)) == 0:
+        if probe.connect_ex(address) == 0:
             return Check("home", ok=True, detail=str(paths.state_dir))
     holder = lock_holder(paths.store)
     if holder is None:
