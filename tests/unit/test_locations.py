@@ -12,6 +12,7 @@ from platformdirs.unix import Unix
 from fleettrio import locations
 from fleettrio.config.paths import make_run_dir, resolve_paths
 from fleettrio.errors import ConfigError
+from fleettrio.identity.private_files import make_private_folder
 
 HOMES = [None, "", "ann", "/home/ann", "/home/ann/", "/", "/home/zoë and ann"]
 XDG_VALUES = [None, "", " ", "state", "./state", "~", "~/state", " /srv/x", "/srv/x", "/srv/x/", "/srv//x ", "/"]
@@ -66,7 +67,8 @@ def test_user_without_a_home_directory_is_told_what_to_set(monkeypatch):
 
 def test_every_created_folder_is_private(home):
     make_run_dir(resolve_paths({"FLEETTRIO_HOME": str(home / "a/b")}))
-    assert [path.stat().st_mode & 0o777 for path in home.rglob("*")] == [0o700] * 3
+    make_private_folder(resolve_paths({"FLEETTRIO_HOME": str(home / "c")}).keys_dir)
+    assert [path.stat().st_mode & 0o777 for path in home.rglob("*")] == [0o700] * 6
 
 
 @pytest.mark.parametrize("descriptors", ["/proc/self/fd", "/no/proc"])

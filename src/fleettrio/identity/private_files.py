@@ -14,7 +14,7 @@ import stat
 from pathlib import Path
 
 from fleettrio.errors import ConfigError
-from fleettrio.files import flush_to_disk, sync_folder
+from fleettrio.files import flush_to_disk, make_folder, sync_folder
 
 __all__ = ("FLEET_FILE_LIMIT", "make_private_folder", "private_problem", "read_private", "read_secret", "write_private")
 
@@ -24,13 +24,12 @@ READ_LIMIT = 64 * 1024
 
 
 def make_private_folder(folder: Path) -> None:
-    """Create `folder` with mode 0700, and its parents. An existing folder keeps its mode, which reads check.
+    """Create `folder` and its parents with mode 0700. An existing folder keeps its mode, which reads check.
 
     Raise `ConfigError` if it cannot be created, or if it is world-writable and its files could have been replaced.
     """
     try:
-        folder.parent.mkdir(parents=True, exist_ok=True)
-        folder.mkdir(mode=0o700, exist_ok=True)
+        make_folder(folder)
         mode = folder.stat().st_mode
     except OSError as error:
         raise ConfigError(
