@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import os
 import pathlib
 import re
 import shutil
@@ -20,7 +19,7 @@ from fleettrio.config.settings import Config, load_config
 from fleettrio.config.uris import parse_uri
 from fleettrio.errors import ConfigError, StoreError
 from fleettrio.identity.private_files import private_problem
-from fleettrio.integrations.harnesses.programs import hook_program, mcp_command
+from fleettrio.integrations.harnesses.programs import can_run, hook_argv, mcp_command
 from fleettrio.integrations.setup.changes import Setup
 from fleettrio.integrations.setup.conflicts import find_conflicts
 from fleettrio.integrations.setup.plans import HARNESSES
@@ -127,7 +126,7 @@ def _check_password(file: pathlib.Path) -> Check:
 def _check_harnesses(env: Mapping[str, str], paths: Paths) -> list[Check]:
     """Check each harness that is installed or set up, and the fleettrio programs that harnesses run."""
     checks = [check for harness in HARNESSES for check in _check_harness(harness, env, paths)]
-    return [*checks, *_check_programs()] if checks else []
+    return [*checks, *_check_programs(env)] if checks else []
 
 
 def _check_harness(harness: str, env: Mapping[str, str], paths: Paths) -> Iterator[Check]:
@@ -145,19 +144,19 @@ def _check_harness(harness: str, env: Mapping[str, str], paths: Paths) -> Iterat
         yield Check(harness, ok=True, detail=f"set up for every session, in {display_path(setup.plan.folder)}")
     elif is_installed:
         files = ", ".join(display_path(path) for path in missing)
-        yield Check(harness, ok=False, detail=f"set up, but fleettrio entries are missing from {files}", fix=command)
+        yield Check(harness, ok=False, detail=f"set up, but missing or outdated: {files}", fix=command)
     elif shutil.which(harness, path=env.get("PATH")):
         yield Check(
             harness, ok=True, detail=f"not set up: use `fleettrio {harness}` for one session or `{command}` for all"
         )
 
 
-def _check_programs() -> Iterator[Check]:
-    """Check that the hook and MCP programs are executable. A missing hook would otherwise fail silently."""
-    for name, program in (("hook program", hook_program()), ("MCP program", mcp_command()[0])):
-        ok = os.access(program, os.X_OK)
+def _check_programs(env: Mapping[str, str]) -> Iterator[Check]:
+    """Check that the hook and MCP programs start. A broken hook would otherwise fail silently."""
+    for name, argv in (("hook program", hook_argv()), ("MCP program", mcp_command())):
+        program, ok = argv[0], can_run(argv, env)
         fix = "" if ok else "reinstall fleettrio, then run `fleettrio doctor --fix setup`"
-        detail = program if ok else f"{program} is missing or not executable"
+        detail = program if ok else f"{program} cannot start: it or its Python is missing"
         yield Check(name, ok=ok, detail=detail, fix=fix)
 
 

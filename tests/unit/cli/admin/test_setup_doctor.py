@@ -77,12 +77,15 @@ def test_unparsable_settings_file_is_reported(cli: Cli, folder: pathlib.Path) ->
     assert found.fix
 
 
-def test_missing_hook_program_is_reported(cli: Cli, folder: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_hook_without_python_is_reported(cli: Cli, folder: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
     install(folder, "claude")
-    monkeypatch.setattr("fleettrio.cli.admin.checks.hook_program", lambda: "/nonexistent/fleettrio-hook")
+    program = folder / "fleettrio-hook"
+    program.write_text("#!/gone/python\n", "utf-8")
+    program.chmod(0o755)
+    monkeypatch.setattr("fleettrio.cli.admin.checks.hook_argv", lambda: [str(program)])
     found = checks(cli)["hook program"]
     assert not found.ok
-    assert "/nonexistent/fleettrio-hook" in found.detail
+    assert str(program) in found.detail
     assert "doctor --fix setup" in found.fix
 
 
