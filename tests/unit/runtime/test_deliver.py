@@ -155,11 +155,25 @@ async def test_polling_detects_an_idle_agent_leaving_and_returning(
     assert len(pane.texts) == 1
 
 
-async def test_nothing_is_typed_when_the_body_is_missing(beta: RuntimeHost, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def nothing(*_: object) -> None:
-        return None
+async def test_message_fails_untyped_when_its_body_is_lost(beta: RuntimeHost, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def lost(keys: list) -> list:
+        return [None] * len(keys)
 
-    monkeypatch.setattr(beta.store, "message", nothing)
+    monkeypatch.setattr(beta.store, "messages", lost)
+    pane = Pane()
+    async with delivering(beta, pane):
+        msg_id = await send_task(beta)
+        await until_stored(lambda: beta.is_state(msg_id, "worker", "failed"))
+    assert pane.texts == []
+
+
+async def test_message_stays_queued_while_the_store_is_unreadable(
+    beta: RuntimeHost, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def unreadable(_: list) -> None:
+        raise StoreError("reading the store failed (io)")
+
+    monkeypatch.setattr(beta.store, "messages", unreadable)
     pane = Pane()
     async with delivering(beta, pane):
         msg_id = await send_task(beta)
