@@ -223,7 +223,7 @@ class Scheduler:
         return needs_broker and now.mono < self._first_session_deadline
 
     def _send_now(self, job: ScheduledJob, request: dict[str, Any], now: Now) -> list[Action]:
-        if job.at < self._clock_guard.store_created_at:
+        if job.at < self._clock_guard.store_created_at <= now.wall:
             text = f"scheduled message {short_id(job.id)} was due before the store was restored; not sending it again"
             return self._warn_sender(job, text, HopContext(request["depth"], TraceId(request["trace"])), now)
         event = SendRequested(

@@ -36,6 +36,17 @@ def test_injecting_is_recorded_before_hook_returns(fleet: Fleet) -> None:
     assert summarise(client.last) == ["record injecting", "resolve offered 1"]
 
 
+def test_damaged_message_fails_and_the_hook_gets_the_next_one(fleet: Fleet) -> None:
+    world, alpha, beta, client = fleet
+    (damaged, _), (sound, _) = send_task(alpha, beta), send_task(alpha, beta)
+    assert client.fetch() == [damaged]
+    beta.run(ev.MessagesUnreadable(((damaged, beta.gid("worker")),)))
+    assert client.fetch() == [sound]
+    beta.wait(60)
+    world.settle()
+    assert alpha.sent_state(damaged) == "failed(damaged)"
+
+
 def test_hook_returns_immediately_when_queue_is_empty(fleet: Fleet) -> None:
     *_, client = fleet
     assert client.fetch() == []

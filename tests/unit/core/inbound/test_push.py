@@ -336,6 +336,16 @@ def test_accepting_clock_resets_store_creation_time_in_the_future() -> None:
     assert summarise(send_task(alpha, beta)[1])[0] == "commit waiting"
 
 
+def test_accepting_a_clock_that_was_days_ahead_doubts_older_messages() -> None:
+    """Pruning has run with the wrong time, so the record of a delivered message may be gone."""
+    _, alpha, beta = pair()
+    beta.clock.shift_wall(60 * 86_400)
+    beta.run(ev.AgentSeen(beta.gid("worker"), "idle"))
+    beta.clock.shift_wall(-60 * 86_400)
+    beta.run(ev.ClockAccepted())
+    assert int(beta.settings["born"]) == beta.clock.wall
+
+
 def test_message_older_than_store_is_not_injected() -> None:
     world = World("alpha", "beta", store_created_at=None)
     alpha, beta = world.hosts
