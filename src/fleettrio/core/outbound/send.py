@@ -212,7 +212,8 @@ class Sender:
     def _with_snapshot(self, envelope: Envelope, snapshot: WorktreeSnapshot, event: SendRequested) -> Envelope:
         """Attach the data for drift detection, including the commit that the recipient last announced."""
         to = Gid(envelope.to)
-        causal = snapshot.causal_for(*self._roster.repo_and_head(to), is_shared=to in event.shared)
+        repo, head = snapshot.announced.get(to) or self._roster.repo_and_head(to)
+        causal = snapshot.causal_for(repo, head, is_shared=to in event.shared)
         if causal is None:
             return envelope
         return msgspec.structs.replace(envelope, causal=causal.to_bytes(), on_stale=event.on_stale)

@@ -65,6 +65,16 @@ def test_snapshot_survives_a_restart_and_reports_its_age() -> None:
     assert beta.row(without, "worker")
 
 
+def test_snapshot_names_the_head_that_the_recipient_had_when_it_was_taken() -> None:
+    _, alpha, _ = pair()
+    repo, before, after = "a" * 40, "b" * 40, "c" * 40
+    alpha.run(ev.TreeMoved(alpha.gid("lead"), repo, before))
+    msg_id = schedule(alpha, "lead@alpha", 600, worktree=WorktreeSnapshot("/src", repo, "d" * 40))
+    alpha.run(ev.TreeMoved(alpha.gid("lead"), repo, after))
+    alpha.wait(600)
+    assert read_causal(decode_envelope(alpha.outbox[msg_id, alpha.gid("lead")].header).causal).head == before
+
+
 def test_overdue_message_is_sent_once_across_restarts() -> None:
     _, alpha, _ = pair()
     msg_id = schedule(alpha, "worker@beta", 600)
