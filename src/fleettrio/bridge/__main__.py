@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import io
 import sys
 
 from fleettrio.errors import FAILED, STOPPED
@@ -16,8 +15,6 @@ def main() -> None:
     if not getattr(sys.stdout, "buffer", None):
         print("error: standard output is closed", file=sys.stderr)
         sys.exit(FAILED)
-    if not getattr(sys.stdin, "buffer", None):
-        sys.stdin = io.TextIOWrapper(io.BytesIO())
     try:
         from fleettrio.bridge.cli.main import run
 
