@@ -27,7 +27,7 @@ REFUSED = [
     *("claude", "codex -d", "opencode -d", "attach --command cat", "spawn none --cwd sub", "send human x --path a"),
     *("send human x --on-stale drop", "send human --file a", "reply @last --file ./a", "broadcast --file=a"),
     *("ask human --file a", "answer 0000 --file a", "host import a", "broker check --user u --password-file a"),
-    *("bench micro --json a", "bench plot a.csv"),
+    *("bench micro --json a", "bench plot a.csv", "backup a", "restore a"),
 ]
 
 

@@ -46,6 +46,7 @@ def test_second_daemon_on_same_home_exits_and_names_the_first(fleet: Fleet) -> N
     assert f"pid {alpha.pid}" in done.err
     assert "fleettrio down" in done.err
     assert str(alpha.pid) in alpha.ok("up").text
+    assert "--keep-env" in alpha.ok("up", "--keep-env").err
     assert alpha.status().broker == "connected"
 
 

@@ -16,7 +16,7 @@ import click
 from fleettrio.cli.common.connect import try_connect
 from fleettrio.cli.common.fleet_view import format_broker
 from fleettrio.cli.common.operator import require_operator
-from fleettrio.cli.common.output import ProgressLine, echo, note, print_error
+from fleettrio.cli.common.output import ProgressLine, echo, note, print_error, warn_ignored
 from fleettrio.client.connection import Client, ConnectionLost
 from fleettrio.config.paths import Paths, make_run_dir, resolve_paths
 from fleettrio.config.settings import load_config
@@ -66,6 +66,8 @@ def up(foreground: bool, wait_ready: bool, keep_env: bool) -> int:
             line.clear()
             state = "is already running" if was_running else "is up"
             echo(f"fleettrio {state} on {client.welcome.host} (process {client.welcome.pid})")
+            if was_running and keep_env:
+                warn_ignored("--keep-env", "because the daemon is already running")
             status: Status = client.call("status", Empty())
             if status.out_of_date:
                 note(f"{status.out_of_date}: run `fleettrio down`, then `fleettrio up`")

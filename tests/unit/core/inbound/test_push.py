@@ -338,7 +338,7 @@ def test_accepting_clock_resets_store_creation_time_in_the_future() -> None:
 
 def test_accepting_a_clock_that_was_days_ahead_doubts_older_messages() -> None:
     """Pruning has run with the wrong time, so the record of a delivered message may be gone."""
-    _, alpha, beta = pair()
+    _, _, beta = pair()
     beta.clock.shift_wall(60 * 86_400)
     beta.run(ev.AgentSeen(beta.gid("worker"), "idle"))
     beta.clock.shift_wall(-60 * 86_400)
