@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import pathlib
 
@@ -18,6 +19,7 @@ from fleettrio.store.health import StoreHealth
 from fleettrio.store.integrity import check_store
 from fleettrio.store.lock import lock_holder
 from fleettrio.store.repair import repair
+from fleettrio.store.snapshot import pending_work
 
 __all__ = ("backup", "fix_store", "restore")
 
@@ -62,7 +64,7 @@ def restore(file: pathlib.Path) -> int:
     _require_stopped(paths)
     kept = backups.restore(paths.store, source, host)
     echo(f"restored the store of {host} from {source}")
-    _print_outcome(kept, is_in_doubt=True)
+    _print_outcome(paths, kept, is_in_doubt=True)
     return 0
 
 
@@ -76,8 +78,8 @@ def fix_store() -> int:
             raise
         _require_stopped(paths)
         repaired = repair(paths.store, host, SystemClock().wall())
-        echo("rebuilt the store from its readable rows; messages whose bodies are lost will fail")
-        _print_outcome(repaired.damaged_file, is_in_doubt=repaired.lost_state)
+        echo("rebuilt the store from its readable rows; messages without a body will fail")
+        _print_outcome(paths, repaired.damaged_file, is_in_doubt=repaired.lost_state)
     else:
         StoreHealth(paths.store).clear()
         echo("the store is intact, and its earlier problems are no longer reported")
@@ -100,7 +102,10 @@ def _require_stopped(paths: Paths) -> None:
         raise StoreError("the daemon is using the store", reason="locked", hint="run `fleettrio down` first")
 
 
-def _print_outcome(previous: pathlib.Path | None, *, is_in_doubt: bool) -> None:
+def _print_outcome(paths: Paths, previous: pathlib.Path | None, *, is_in_doubt: bool) -> None:
+    with contextlib.suppress(StoreError):  # an old backup has to be migrated first
+        work = pending_work(paths.store)
+        echo(f"  agents: {len(work.agents)}; queued messages: {sum(count for _, count in work.queued)}")
     if previous:
         echo(f"  the previous store is now {previous}", indent="  ")
     if is_in_doubt:
