@@ -12,7 +12,6 @@ from tests.architecture.sources import package
 ALLOWED = {
     "processes.py": "the one implementation",
     "bench/many_agents.py": "peak memory, which psutil does not report",
-    "testing/broker_process.py": "the test broker's child processes",
 }
 NOT_ABOUT_PROCESSES = {"/proc/cpuinfo", "/proc/self/fd", "/proc/self/mounts"}
 
