@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-import contextlib
-
 from tests.fuzz.harness import compare, fast, fuzz, pure
 
 # isort: split
-from fleettrio.errors import MalformedEnvelope
 from fleettrio.wire import envelope as wire
 from fleettrio.wire.envelope import Envelope, Kind
 from tests.support.envelopes import BETA, WORKER, envelope, presence, reply_id
@@ -68,8 +65,9 @@ def seeds():
     yield PURE_LAYOUT.write(envelope(auto=False, causal=b"\xa0", claim="beta:build", supersedes=reply_id()))
     for kind in (*Kind, "LATER"):
         for to in (WORKER, BETA, "broadcast.all", "lead.prod", f"roster.beta.{WORKER}"):
-            with contextlib.suppress(MalformedEnvelope):  # each kind allows one of these destinations
-                yield PURE_LAYOUT.write(envelope(kind=kind, to=to, re=reply_id(), turn_id="t", spawn_id=WORKER))
+            fields = VALID | {"kind": str(kind), "to": to}  # invalid combinations too, which `write` would refuse
+            yield pure.encode_header(fields)
+            yield pure.encode_header(fields | {"re": reply_id(), "turnId": "t", "spawnId": WORKER})
 
 
 if __name__ == "__main__":
