@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from fleettrio.api.views.messages import PREVIEW
 from fleettrio.api.views.times import dated
 from fleettrio.core.fleet.roster import Target
 from fleettrio.core.model.requests import ScheduleCancelled
@@ -13,6 +14,7 @@ from fleettrio.ids import Gid, short_id
 from fleettrio.runtime.executor import Executor
 from fleettrio.schema import MessageView
 from fleettrio.store.queries import MIN_ID_CHARS
+from fleettrio.transports.text.sanitise import one_line
 
 __all__ = ("ScheduledSends",)
 
@@ -55,8 +57,9 @@ class ScheduledSends:
     def _job_views(self, job: ScheduledJob, *, is_cancelled: bool) -> list[MessageView]:
         roster, me = self._gateway.roster, self._gateway.settings.me
         at = dated(job.at, self._executor.clock.now().wall)
-        views = []
-        for msg_id, address in Scheduler.recipients(job):
+        views, recipients = [], Scheduler.recipients(job)
+        body = Scheduler.body(job) if recipients else b""
+        for msg_id, address in recipients:
             target = roster.resolve(address)
             recipient = f"{target.name}@{target.host}" if isinstance(target, Target) else address
             sentence = f"scheduled for {recipient} at {at}; cancel with `fleettrio cancel {short_id(msg_id)}`"
@@ -80,10 +83,13 @@ class ScheduledSends:
                     expires_at=0,
                     at=job.at,
                     via="",
-                    size=0,
+                    size=len(body),
                     re=None,
                     answered_by=None,
                     exit_code=0,
+                    host=me.host,
+                    sender_gid=job.sender,
+                    preview=one_line(body[:400], PREVIEW),
                 )
             )
         return views

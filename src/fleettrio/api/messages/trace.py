@@ -232,7 +232,7 @@ class _RemoteRow:
         view = sent_view(row, self._gateway, self._now, tools=tools)
         sender = self._roster_address(row.sender, self._host) or self._reported_address() or view.sender
         sentence = f"sent to {group_name(row.to)}; {self._host} has the totals" if row.is_head else view.sentence
-        return msgspec.structs.replace(view, sender=sender, sentence=sentence)
+        return msgspec.structs.replace(view, sender=sender, sentence=sentence, size=self._number("size"))
 
     def _received(self, tools: bool) -> MessageView:
         row = InboxRow(

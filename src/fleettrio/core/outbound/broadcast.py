@@ -124,7 +124,9 @@ class Broadcasts:
         parent = next(row for row in rows.values() if row.is_head)
         if parent.expires_at <= now.wall:
             return [Fail(event.call, EXPIRED, "expired", "the broadcast has expired", "send a new broadcast")]
-        missing = [row for row in rows.values() if not row.is_head and _needs_retry(row)]
+        missing = [
+            row for row in rows.values() if not row.is_head and (_needs_retry(row) or self._outbox.is_absent(row))
+        ]
         if parent.state is SentState.DONE and not missing:
             text = "nothing to retry: every known member has received the broadcast or can no longer receive it"
             hint = "run `fleettrio show` to see each member's status"

@@ -106,6 +106,11 @@ class Scheduler:
             return []
         return [(MsgId(msg_id), str(to)) for msg_id, to in zip(request["ids"], request["to"], strict=True)]
 
+    @staticmethod
+    def body(job: ScheduledJob) -> bytes:
+        """Return the body of a scheduled send that has recipients."""
+        return bytes(load_plain(job.request, what="scheduled job", limit=MAX_REQUEST_BYTES, depth=4)["body"])
+
     def start(self, now: Now) -> list[Action]:
         self._first_session_deadline = Seconds(now.mono + FIRST_SESSION_S)
         return self.session_opened(now)

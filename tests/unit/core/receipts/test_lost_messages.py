@@ -73,3 +73,15 @@ def test_recall_at_expiry_is_reported_as_a_failure_and_a_cancellation_is_not(is_
     shown = view(alpha, msg_id)
     assert (shown.state, shown.reason, shown.exit_code) == ("recalled", reason, FAILED)
     assert bool(alpha.gateway.unreported_failures(alpha.gid("human"))) is not is_cancelled
+
+
+def test_absent_broadcast_can_be_retried():
+    world, alpha, beta = pair()
+    msg_id = alpha.broadcast()
+    (publish,) = alpha.pop_publishes()
+    alpha.write_publish(publish)
+    alpha.settle_publish(publish)
+    reconnect(world)
+    alpha.run(ask.BroadcastRetryRequested(alpha.call(), tuple(alpha.outbox.values()), b"hear"))
+    world.settle()
+    assert beta.state(msg_id, "worker") == "waiting"
