@@ -1,5 +1,6 @@
 """A message that the broker confirmed and then lost is reported as absent, and can be retried."""
 
+from fleettrio.schema import Attach, Send
 from fleettrio.testing.definitions import definitions
 from fleettrio.testing.fleet import Fleet
 from fleettrio.testing.waiting import wait_until
@@ -24,3 +25,22 @@ def test_message_lost_with_the_brokers_data_can_be_retried(broker):
         alpha.ok("send", "--retry", short, "hello")
         wait_until("the message has arrived", lambda: view(alpha, short)["state"] == "held")
         assert [message["short"] for message in beta.ok("inbox", "--json").json()["messages"]] == [short]
+
+
+def test_host_is_connected_only_once_its_inboxes_exist_again(broker):
+    names = [f"agent-{number}" for number in range(30)]
+    with Fleet(broker, "alpha", "beta") as fleet:
+        alpha, beta = fleet["alpha"], fleet["beta"]
+        with beta.client() as client:
+            for name in names:
+                client.call("attach", Attach(name=name))
+        wait_until("alpha lists the agents", lambda: all(alpha.agent(f"{name}@beta") for name in names))
+        alpha.stop()
+        beta.stop()
+        broker.delete_vhost(fleet.vhost)
+        broker.import_definitions(definitions(fleet.vhost, fleet.logins, reporter="alpha", admin="guest"))
+        alpha.up()
+        with alpha.client() as client:
+            beta.up()
+            sent = client.call("send", Send(to=[f"{name}@beta" for name in names], body=b"hello"))
+        assert [message.reason for message in sent.messages if message.state == "failed"] == []

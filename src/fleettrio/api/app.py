@@ -62,9 +62,10 @@ async def run_local_socket(
     """
     uses = TokenUse()
     messages, operator = InspectMethods(executor), OperatorMethods(executor, notifier)
+    attach = AttachMethods(executor, uses, environments)
     handlers = (
         messages,
-        AttachMethods(executor, uses, environments),
+        attach,
         StatusMethods(executor, config, executor.clock.now().wall, trust, stop, notifier, hooks.last_seen, relay),
         RegionMethods(executor, relay),
         HostMethods(executor),
@@ -79,6 +80,7 @@ async def run_local_socket(
         hooks,
     )
     methods = {name: method for handler in handlers for name, method in handler.methods().items()}
+    methods["pull"] = attach.reviving(methods["pull"])
     on_disconnect = messages.waiting.on_disconnect
     mcp = McpEndpoint(McpContext(methods, executor, sessions, on_disconnect))
     methods["attach"] = mcp.preloading(methods["attach"])

@@ -58,6 +58,8 @@ class Gateway:
         self.handlers, self.timer_handlers = self._handlers(), self._timer_handlers()
         self.inbox_state: dict[Gid, str] = {}
         """`open` or an error code for each inbox in this session. An inbox that is still opening has no entry."""
+        self.undeclared_inboxes: set[Gid] = set()
+        """The inboxes that this session has yet to declare. After a loss of broker data, sends to them would fail."""
 
     # --- driving the state machine
 
@@ -305,6 +307,7 @@ class Gateway:
         self.link.opened(now)
         self.inbox_state.clear()
         inboxes = [OpenInbox(queue_owner(e)) for e in self.roster.entities.values() if not self.ledger.is_full(e.gid)]
+        self.undeclared_inboxes = {inbox.owner.gid for inbox in inboxes}
         presence = [*self.components.presence.session_opened(now), *self.components.peer_tracker.session_opened(now)]
         resends = [
             *self.components.abandon_notifier.session_opened(now),
@@ -324,10 +327,12 @@ class Gateway:
 
     def _inbox_bound(self, event: ev.InboxBound, now: Now) -> list[Action]:
         self.inbox_state[event.gid] = "open"
+        self.undeclared_inboxes.discard(event.gid)
         return [*self.components.agents.unbound(event.gid, event.unbound), *self.spawns.inbox_open(event.gid, now)]
 
     def _inbox_failed(self, event: ev.InboxFailed, now: Now) -> list[Action]:
         self.inbox_state[event.gid] = event.error
+        self.undeclared_inboxes.discard(event.gid)
         return []
 
     def _injected(self, event: ev.Injected, now: Now) -> list[Action]:

@@ -18,7 +18,7 @@ Invariants:
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Protocol, TypeVar
 
 import msgspec
@@ -26,7 +26,6 @@ import trio
 
 from fleettrio.broker.port import CONTENT_TYPE, BrokerSession, RawPublish
 from fleettrio.clock import Clock, StallDetector
-from fleettrio.core.control.rpc import RpcResult
 from fleettrio.core.fleet.link import BrokerLink
 from fleettrio.core.gateway import Gateway
 from fleettrio.core.model import actions as do
@@ -49,12 +48,11 @@ from fleettrio.core.model.events import (
     StoreFailed,
     TraceRead,
 )
-from fleettrio.core.model.requests import CallEnded, RpcRequested
 from fleettrio.core.model.rows import InboxState
 from fleettrio.core.model.tiers import Lane, Tier, lane_of
 from fleettrio.core.notify.nudges import Nudged
 from fleettrio.errors import ProtocolMisuse, StoreError
-from fleettrio.ids import BRIDGE_EPOCH, Gid, HostId, MsgId, Now, Seconds, TraceId, WallMs
+from fleettrio.ids import BRIDGE_EPOCH, Gid, MsgId, Now, Seconds, TraceId, WallMs
 from fleettrio.observe import COUNTERS, FAILPOINT_ARMED, failpoint, get_logger
 from fleettrio.runtime.calls import PendingCalls
 from fleettrio.runtime.window import PublishWindow
@@ -314,27 +312,6 @@ class Executor:
         """Fire the core's timers that are due."""
         now = self.clock.now()
         await self._perform(self.gateway.expire(now), now)
-
-    async def call_gateway(self, host: HostId, name: str, args: Mapping[str, Any], limit_s: float = 30.0) -> Any:
-        """Call the procedure `name` on the gateway of `host`, which may be this host, and return its result.
-
-        Raise `CallFailed` if the gateway refuses or does not answer within `limit_s`. On cancellation, the core is told
-        that the call has ended.
-        """
-        call = self.calls.new()
-        msg_id, trace_id = self.new_msg_id(), self.new_trace_id()
-        request = RpcRequested(
-            call=call, host=host, name=name, args=args, msg_id=msg_id, trace_id=trace_id, limit_s=limit_s
-        )
-        try:
-            await self.handle(request)
-            answer = await self.calls.result(call)
-        except trio.Cancelled:
-            with trio.CancelScope(shield=True, deadline=trio.current_time() + COMMIT_LIMIT_S):
-                await self.handle(CallEnded(call, "", gone=False))
-            raise
-        assert isinstance(answer, RpcResult)
-        return answer.value
 
     async def confirms_settled(self, link: BrokerLink | None = None) -> None:
         """Wait until every publish on `link` (by default the fleet's) has a result. Safe to cancel."""

@@ -87,7 +87,8 @@ _LAST_TWO = (
     " ) WHERE number <= 2) ORDER BY at, seq"
 )
 _UNREPORTED = (
-    f"SELECT {OUTBOX.columns} FROM outbox WHERE ts > ? AND state IN ('failed','expired') AND at > coalesce("
+    f"SELECT {OUTBOX.columns} FROM outbox WHERE ts > ? AND (state IN ('failed','expired')"
+    " OR (state = 'recalled' AND reason = '' AND at >= expires_at)) AND at > coalesce("
     "(SELECT CAST(value AS INTEGER) FROM setting WHERE key = ? || outbox.sender), 0) ORDER BY at"
 )
 _PENDING_KEYS = "SELECT msg_id, gid FROM outbox WHERE owes <> ''"

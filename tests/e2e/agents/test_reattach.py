@@ -35,6 +35,14 @@ def test_pane_agent_returns_as_a_pull_client(fleet, room):
     wait_until("alpha sees it", lambda: (agent := alpha.agent("tokened@beta")) and agent.takes == "pull")
 
 
+def test_agent_without_its_pane_returns_by_fetching_with_its_token(fleet, room):
+    beta = fleet["beta"]
+    token, short = lose_pane(room, beta, "fetcher")
+    assert [each["short"] for each in beta.ok("inbox", "--take", "--json", token=token).json()["messages"]] == [short]
+    agent = beta.agent("fetcher@beta")
+    assert (agent.status, agent.takes) == ("idle", "pull")
+
+
 def test_detached_agent_that_still_runs_keeps_its_pane(fleet, room):
     beta = fleet["beta"]
     attach_fake_agent(room, beta, "parked")

@@ -57,8 +57,13 @@ _MAX_NAMES_SHOWN = 4
 _HOOKED = frozenset({"claude", "codex", "opencode"})
 
 
-def broker_status(link: BrokerLink, *, is_kept_off: bool = False) -> str:
-    """Return the value for `schema.Status.broker`. `is_kept_off` means that no connection is being attempted."""
+def broker_status(link: BrokerLink, *, is_kept_off: bool = False, is_declaring: bool = False) -> str:
+    """Return the value for `schema.Status.broker`. `is_kept_off` means that no connection is being attempted.
+
+    `is_declaring` means that the session's inbox queues may not exist yet.
+    """
+    if link.state is LinkState.UP and is_declaring:
+        return _LINK_STATES[LinkState.DOWN]
     if link.state is LinkState.DOWN and is_kept_off:
         return KEPT_OFF
     if link.state is LinkState.DOWN and link.close_cause in ("login-refused", "virtual-host-refused"):

@@ -228,7 +228,9 @@ class StatusMethods:
             started_at=self._started_at,
             home=_home(self._config.paths),
             implementation=_accel.IMPLEMENTATION,
-            broker=broker_status(gateway.link, is_kept_off=bool(gateway.offline_reason)),
+            broker=broker_status(
+                gateway.link, is_kept_off=bool(gateway.offline_reason), is_declaring=bool(gateway.undeclared_inboxes)
+            ),
             broker_detail=link.detail,
             broker_since=self._executor.link_changed_at or self._started_at,
             lane=self._executor.session.broker.io_path[0] if self._executor.session else "",
