@@ -232,8 +232,8 @@ class Failover:
                 continue
             self._last_good[settings.uris] = index
             return connected
-        kinds = {type(refusal) for refusal in refusals}
-        kind = kinds.pop() if len(kinds) == 1 else SessionLost
+        shared = (kind for kind in type(refusals[0]).__mro__ if all(isinstance(each, kind) for each in refusals))
+        kind: type[SessionLost] = next(shared)
         # Prefer a refused login as the cause, so that `is_login_refused` finds it among mixed failures.
         cause = next((refusal for refusal in refusals if isinstance(refusal, LoginRefused)), refusals[0])
         raise kind("; ".join(map(str, refusals)), hint=refusals[0].hint) from cause

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from fleettrio.broker.login import Failover, addresses, password_warning, tls_context
 from fleettrio.config.broker import BrokerSettings
 from fleettrio.config.uris import parse_uri, standard_uri
-from fleettrio.errors import ConfigError, LoginRefused
+from fleettrio.errors import ConfigError, LoginRefused, VirtualHostRefused
 
 AWKWARD = [
     "12/abc",
@@ -158,6 +158,14 @@ async def test_byte_order_mark_may_be_part_of_the_password(file, on_broker):
 
     file.write_bytes(codecs.BOM_UTF8 + b"s3cret\n")
     assert await Failover().connect_any(settings_for(file), connect)
+
+
+async def test_brokers_that_refuse_the_login_in_different_ways_are_one_refused_login():
+    async def connect(address):
+        raise (LoginRefused if address.host == "a" else VirtualHostRefused)("refused")
+
+    with pytest.raises(LoginRefused):
+        await Failover().connect_any(BrokerSettings(uris=("amqps://u:p@a", "amqps://u:p@b")), connect)
 
 
 @pytest.mark.parametrize("name", ["absent", "password", "."])
