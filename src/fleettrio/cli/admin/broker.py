@@ -11,7 +11,7 @@ import os
 import shlex
 import sys
 from collections.abc import Awaitable, Callable, Sequence
-from urllib.parse import quote, unquote, urlsplit
+from urllib.parse import quote, urlsplit
 
 import click
 import msgspec
@@ -22,6 +22,7 @@ from fleettrio.cli.common.options import json_option
 from fleettrio.cli.common.output import echo, print_json, print_table
 from fleettrio.config.broker import BrokerSection, BrokerSettings, QueueType
 from fleettrio.config.settings import Config, load_config
+from fleettrio.config.uris import AMBIGUITY, parse_uri, standard_uri
 from fleettrio.core.model.topology import (
     COORDINATOR_EXCHANGES,
     EXCHANGES,
@@ -485,7 +486,10 @@ def _vhost_of(section: BrokerSection, requested: str) -> str:
         return requested
     if not section.uris:
         raise click.UsageError("--vhost is required because this broker is not configured")
-    return unquote(urlsplit(section.uris[0]).path[1:]) or "/"
+    uri = parse_uri(section.uris[0])
+    if uri.is_ambiguous:  # the virtual host may be part of a password
+        raise click.UsageError(f"--vhost is required because in the broker's URI, {AMBIGUITY}")
+    return uri.vhost
 
 
 def _settings(
@@ -509,6 +513,6 @@ def _settings(
 
 
 def _with_login(uri: str, user: str, password: str) -> str:
-    parts = urlsplit(uri)
+    parts = urlsplit(standard_uri(uri))
     login = f"{quote(user, safe='')}:{quote(password, safe='')}"
     return parts._replace(netloc=f"{login}@{parts.netloc.rpartition('@')[2]}").geturl()

@@ -36,7 +36,14 @@ def test_init_moves_any_password_out_of_the_uri(cli, file, password):
 @pytest.mark.parametrize("uri", ["amqps://hub:7351/s3cret@mq", "amqps://hub:s3cret/fleet", "amqps://u:s3cret\udce4@mq"])
 def test_init_refuses_an_unclear_uri_without_quoting_it(cli, file, uri):
     done = cli("init", "--broker", uri)
-    assert (done.code, "s3cret" in done.err, file.exists()) == (3, False, False)
+    assert (done.code, "s3cret" in done.err, file.exists()) == (2 if "\udce4" in uri else 3, False, False)
+
+
+def test_broker_permissions_does_not_print_a_possible_password(cli, file):
+    file.parent.mkdir(exist_ok=True)
+    file.write_text('[broker]\nuris = ["amqps://hub:7351/s3cret@mq"]\n')
+    done = cli("broker", "permissions", "beta")
+    assert (done.code, "s3cret" in done.text + done.err) == (2, False)
 
 
 @pytest.mark.parametrize("rest", ["mq.example:5671/fleet", "mq.example"])
