@@ -13,7 +13,7 @@ PYTEST := $(BIN)/python -m pytest -p tests.support.plugins.suites -n $(WORKERS) 
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help dev demo test test-all test-pure check format docs faults panes inspector real sim mutants gate peers bench lock clean
+.PHONY: help dev demo test test-all test-pure check format docs faults panes inspector real sim mutants matrix fuzz gate peers bench lock clean
 
 help: ## list the targets
 	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## /  \1\t/' | expand -t 14
@@ -77,6 +77,13 @@ sim: dev ## run the simulation with many seeds: make sim SEEDS=20000
 mutants: dev ## check that the simulation detects each deliberate protocol bug
 	$(BIN)/python -m tests.sim.mutants
 
+matrix: dev ## install the package and send a message on each supported Python and RabbitMQ; needs micromamba
+	$(BIN)/python scripts/matrix.py
+
+FUZZ_SECONDS := 600
+fuzz: dev ## fuzz the compiled decoders under AddressSanitizer, FUZZ_SECONDS each; needs clang
+	bash scripts/fuzz.sh $(FUZZ_SECONDS)
+
 gate: dev ## check performance against benchmarks/gates.toml; PLANT=fast or PLANT=hop must fail
 	$(BIN)/python -m fleettrio.bench.gate $(if $(PLANT),--plant $(PLANT))
 	$(if $(PLANT),,$(BIN)/python -m pytest -q -m timing tests)
@@ -96,7 +103,7 @@ lock: dev ## regenerate requirements.lock from pyproject.toml
 	@bash scripts/relock.sh
 
 clean: ## remove environments, caches and build output
-	rm -rf .clients .venv .venv-peers $(PURE) build dist src/*.egg-info src/fleettrio/_fast.c src/fleettrio/_fast.html
+	rm -rf .clients .matrix .venv .venv-fuzz .venv-peers $(PURE) build dist src/*.egg-info src/fleettrio/_fast.c src/fleettrio/_fast.html
 	rm -rf .mypy_cache .ruff_cache .hypothesis .import_linter_cache
 	find src -name '_fast*.so' -delete
 	find src tests benchmarks -name __pycache__ -prune -exec rm -rf {} + 2> /dev/null || true
