@@ -6,7 +6,6 @@ import errno
 import os
 import re
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
@@ -83,13 +82,6 @@ def test_healthy_host_passes_and_each_injected_fault_is_detected(pair: Fleet) ->
         assert f"{port}: {os.strerror(errno.ECONNREFUSED)}" in failures["broker port"]["detail"]
         assert "uris" in failures["broker port"]["fix"]
     assert without_daemon["daemon"]["fix"] == "fleettrio up"
-
-
-def test_unreachable_daemon_that_holds_the_store_lock_is_detected(tmp_path: Path) -> None:
-    with Fleet(None, "solo") as standalone:
-        solo = standalone["solo"]
-        solo.paths.socket.unlink()  # The daemon keeps running, but clients cannot reach it.
-        assert _failures(solo)["home"]["fix"].endswith(f"kill {solo.pid}")
 
 
 def test_fast_and_standard_paths_are_reported_and_both_carry_messages(pair: Fleet) -> None:

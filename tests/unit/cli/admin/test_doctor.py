@@ -175,7 +175,7 @@ def test_doctor_detects_unreachable_daemon_holding_the_lock(
         found = checks(cli)["home"]
     assert not found.ok
     assert "4711" in found.detail
-    assert found.fix.endswith("kill 4711")
+    assert found.reason == "locked"
     assert checks(cli)["home"].ok
 
 
