@@ -250,3 +250,8 @@ async def test_longer_retention_keeps_sent_messages(store):
     await store.submit([RecordSent(sent_row(1, state=SentState.DRAINED)), RecordSent(sent_row(2))], NOW).done()
     assert (await store.prune(NOW + 60 * DAY, days=90)).sent == 0
     assert (await store.prune(NOW + 91 * DAY, days=90)).sent == 2
+
+
+async def test_commits_ask_for_a_full_flush(store):
+    ticket = store._writer.submit(lambda connection: connection.execute("PRAGMA fullfsync").fetchone())
+    assert await ticket.done() == (1,)
