@@ -6,7 +6,7 @@ import os
 import subprocess
 from collections.abc import Mapping
 
-from fleettrio.api.auth.processes import read_process
+from fleettrio.processes import status_of
 
 __all__ = ("current_pane", "qualify_pane")
 
@@ -20,7 +20,7 @@ def current_pane(env: Mapping[str, str]) -> str:
     tty must therefore match this process's.
     """
     socket, pane = env.get("TMUX", "").rsplit(",", 2)[0], env.get("TMUX_PANE", "")
-    process = read_process(os.getpid())
+    process = status_of(os.getpid())
     if not socket or not pane or process is None or not process.tty:
         return ""
     command = ["tmux", "-u", "-S", socket, "display-message", "-p", "-t", pane, "#{pane_tty}"]
