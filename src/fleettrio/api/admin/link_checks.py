@@ -10,14 +10,14 @@ from fleettrio.errors import NODE_DOWN_FIX, PERMISSIONS_FIX, TOPOLOGY_FIX
 from fleettrio.runtime.tasks.inboxes import lock_wait_s
 from fleettrio.schema import Check
 
-__all__ = ("QUEUE_FIXES", "link_problem")
+__all__ = ("MISMATCH_FIX", "QUEUE_FIXES", "link_problem")
 
-_MISMATCH_FIX = "make queue_type in fleettrio.toml match the existing queues; `fleettrio broker check` compares them"
+MISMATCH_FIX = "make queue_type in fleettrio.toml match the existing queues; `fleettrio broker check` compares them"
 _OTHER_DAEMON_FIX = "stop the other daemon, or give this one a different host id"
 _LOCK_FIX = "wait; fleettrio retries until the broker drops the earlier connection"
 QUEUE_FIXES = {
     "unavailable": NODE_DOWN_FIX,
-    "mismatch": _MISMATCH_FIX,
+    "mismatch": MISMATCH_FIX,
     "forbidden": PERMISSIONS_FIX,
     "waiting-for-lock": _LOCK_FIX,
     "owned-elsewhere": _OTHER_DAEMON_FIX,
@@ -27,7 +27,7 @@ _CLOSE_FIXES: dict[CloseCause, str] = {
     "": "start the broker, or correct [{section}] uris in fleettrio.toml",
     "login-refused": "correct [{section}] user and the password in its password_file",
     "queue-unavailable": NODE_DOWN_FIX,
-    "queue-mismatch": _MISMATCH_FIX,
+    "queue-mismatch": MISMATCH_FIX,
     "topology-missing": TOPOLOGY_FIX,
 }
 """The advice for the causes whose error carries none of its own."""
