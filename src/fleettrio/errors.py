@@ -57,6 +57,7 @@ __all__ = (
     "VirtualHostRefused",
     "WireError",
     "first_of",
+    "is_failure",
 )
 
 USAGE, FAILED, EXPIRED, UNKNOWN, WAITING, NO_DAEMON, NO_BROKER = 2, 3, 4, 5, 6, 7, 8
@@ -190,6 +191,11 @@ class CallTimedOut(SessionLost):
 
 class ProtocolMisuse(FleetTrioError):
     """The I/O layer passed the core an event that its state does not allow. The state is unchanged."""
+
+
+def is_failure(exit_code: int) -> bool:
+    """Return whether a message's exit code ends the wait for it. An unknown outcome may still be resolved."""
+    return exit_code not in (0, UNKNOWN, WAITING)
 
 
 def first_of(error: BaseException) -> BaseException:

@@ -9,7 +9,7 @@ import msgspec
 
 from fleettrio.api.mcp.context import Call, ToolResult
 from fleettrio.core.model.rows import InboxRow
-from fleettrio.errors import UNKNOWN
+from fleettrio.errors import is_failure
 from fleettrio.ids import Gid, MsgId, short_id
 from fleettrio.runtime.tasks.framing import frame_metadata
 from fleettrio.schema import InboxMessage, MessageView
@@ -22,7 +22,6 @@ __all__ = (
     "POLL_AGAIN",
     "all_failed",
     "budget_for",
-    "has_failed",
     "max_messages",
     "messages_result",
     "page",
@@ -150,12 +149,7 @@ def report(call: Call, views: Sequence[MessageView]) -> ToolResult:
 
 def all_failed(views: Sequence[MessageView]) -> bool:
     """Return whether there is at least one message and all of them failed."""
-    return bool(views) and all(map(has_failed, views))
-
-
-def has_failed(view: MessageView) -> bool:
-    """Return whether waiting is pointless. An unknown or unconfirmed message may still get a receipt or a reply."""
-    return view.exit_code not in (0, UNKNOWN)
+    return bool(views) and all(is_failure(view.exit_code) for view in views)
 
 
 def _failure_lines(data: dict[str, Any]) -> list[str]:

@@ -12,7 +12,6 @@ from fleettrio.api.mcp.formatting import (
     POLL_AGAIN,
     all_failed,
     budget_for,
-    has_failed,
     max_messages,
     messages_result,
     page,
@@ -22,6 +21,7 @@ from fleettrio.api.mcp.formatting import (
     wakes,
 )
 from fleettrio.api.views.lookup import Lookup
+from fleettrio.errors import is_failure
 from fleettrio.ids import Gid, short_id
 from fleettrio.schema import Body, Pulled, Waited
 from fleettrio.transports.nonces import new_nonce
@@ -78,7 +78,9 @@ async def wait_for(call: Call, ids: list[str], until: str, wait_s: float) -> Too
 async def _wait_result(call: Call, waited: Waited, until: str = "answer") -> ToolResult:
     """Format the outcome of a wait: replies, questions that must be answered first, or a timeout."""
     sent: dict[str, Any] = {"sent": sent_entries(call, waited.messages)}
-    pending = [view.short for view in waited.messages if not (view.answered_by or has_failed(view) or view.is_head)]
+    pending = [
+        view.short for view in waited.messages if not (view.answered_by or is_failure(view.exit_code) or view.is_head)
+    ]
     ids = sorted(set(pending))
     if until != "answer":
         next_step = f"To check later, call fleet_trace with id {', '.join(ids)}."

@@ -10,9 +10,9 @@ from fleettrio.cli.common.body import read_body
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.options import BodyArgument, json_option, not_blank, timeout_option
 from fleettrio.cli.common.output import echo, note, print_error, print_json
-from fleettrio.cli.common.wait import describe, has_failed, wait_for, worst_exit
+from fleettrio.cli.common.wait import describe, wait_for, worst_exit
 from fleettrio.client.connection import Client
-from fleettrio.errors import WAITING
+from fleettrio.errors import WAITING, is_failure
 from fleettrio.schema import ControlResult, Empty, Fleet, Prune, Pruned, Spawn, Stop
 from fleettrio.transports.text.sanitise import one_line
 
@@ -110,7 +110,7 @@ def _report_outcome(client: Client, result: ControlResult, timeout: float, *, wa
     message = result.message
     code = worst_exit([message])
     # An agent that stops itself loses its identity, so it cannot wait for the result.
-    if wait and not has_failed(message) and result.gid != message.sender_gid:
+    if wait and not is_failure(message.exit_code) and result.gid != message.sender_gid:
         note(f"{message.short} to {message.recipient}")
         return wait_for(client, [message], "delivered", timeout, as_json=as_json)
     if as_json:

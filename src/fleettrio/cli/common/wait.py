@@ -17,12 +17,12 @@ from collections.abc import Collection, Iterable, Sequence
 from fleettrio.cli.common.body import flush, quote_body, with_text, write_body
 from fleettrio.cli.common.output import ProgressLine, echo, format_duration, format_time, note, print_error, print_json
 from fleettrio.client.connection import Client, ConnectionLost, DaemonEnded
-from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, UNKNOWN, USAGE, WAITING
+from fleettrio.errors import EXPIRED, FAILED, NO_BROKER, UNKNOWN, USAGE, WAITING, is_failure
 from fleettrio.ids import short_id
 from fleettrio.schema import Confirm, InboxMessage, MessageView, Wait, Waited
 from fleettrio.transports.text.sanitise import one_line
 
-__all__ = ("Waiter", "describe", "has_failed", "print_retry_hints", "reconnect", "wait_for", "worst_code", "worst_exit")
+__all__ = ("Waiter", "describe", "print_retry_hints", "reconnect", "wait_for", "worst_code", "worst_exit")
 
 _MAX_CALL_S = 50.0
 """The maximum duration of one `wait` call in the socket API."""
@@ -64,11 +64,6 @@ def print_retry_hints(messages: Iterable[MessageView]) -> None:
         sys.stdout.flush()
         note(f"{short}: a full inbox refused the broadcast; a new one would reach the other recipients twice")
         note(f"hint: fleettrio send --retry {short}, with the same body, once the inbox has room")
-
-
-def has_failed(view: MessageView) -> bool:
-    """Return whether waiting is pointless. An unknown or unconfirmed message may still get a receipt or a reply."""
-    return worst_exit([view]) not in (0, UNKNOWN)
 
 
 def wait_for(client: Client, sent: Sequence[MessageView], until: str, timeout_s: float, *, as_json: bool) -> int:
@@ -114,7 +109,7 @@ class Waiter:
         self._until = until
         self._as_json = as_json
         self._views = {_key(view): view for view in sent}
-        self._pending = {_key(view) for view in sent if not view.is_head and not has_failed(view)}
+        self._pending = {_key(view) for view in sent if not view.is_head and not is_failure(view.exit_code)}
         self._initial_status = {_key(view): describe(view) for view in sent}
         """Initial status lines, kept to avoid printing them twice."""
         self._answered: set[_Key] = set()
@@ -174,7 +169,7 @@ class Waiter:
         self._received |= {key for answer in waited.answers for key in self._views if self._is_answer(answer, key)}
         self._answered |= self._received | {_key(view) for view in waited.messages if view.answered_by}
         self._pending -= self._answered
-        self._pending -= {_key(view) for view in waited.messages if has_failed(view)}
+        self._pending -= {_key(view) for view in waited.messages if is_failure(view.exit_code)}
 
     def _show_questions(self, waited: Waited) -> None:
         """Print incoming questions to standard error, since standard output is reserved for the reply."""

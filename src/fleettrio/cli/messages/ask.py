@@ -14,9 +14,9 @@ from fleettrio.cli.common.body import read_body
 from fleettrio.cli.common.connect import connect
 from fleettrio.cli.common.options import DURATION, BodyArgument, file_option, json_option
 from fleettrio.cli.common.output import note, print_error, print_json
-from fleettrio.cli.common.wait import Waiter, has_failed, worst_exit
+from fleettrio.cli.common.wait import Waiter, worst_exit
 from fleettrio.client.connection import Client, ConnectionLost
-from fleettrio.errors import STOPPED
+from fleettrio.errors import STOPPED, is_failure
 from fleettrio.schema import MessageView, SendResult, Wait, Waited
 from fleettrio.schema.asks import Answer, Ask
 
@@ -106,7 +106,7 @@ def answer(message_id: str, body: str | None, file: str | None, as_json: bool) -
     with connect() as client:
         result: SendResult = client.call("answer", Answer(message_id, text))
         view = result.messages[0]
-        if not has_failed(view):
+        if not is_failure(view.exit_code):
             receipt: Waited = client.call("wait", Wait([view.msg_id], "delivered", _RECEIPT_TIMEOUT_S))
             view = receipt.messages[0]
     if as_json:
