@@ -35,6 +35,7 @@ __all__ = (
     "arguments_of",
     "descendants_of",
     "environment_of",
+    "has_open",
     "is_running",
     "session_members",
     "status_of",
@@ -103,6 +104,11 @@ def environment_of(pid: int) -> dict[str, str]:
 def user_of(pid: int) -> int | None:
     """Return a process's effective uid, or None if there is no such process."""
     return _ask_psutil(pid, lambda process: process.uids().effective, None)
+
+
+def has_open(pid: int, path: str) -> bool:
+    """Return whether a process is known to have the regular file at the resolved `path` open."""
+    return _ask_psutil(pid, lambda process: any(file.path == path for file in process.open_files()), False)
 
 
 def descendants_of(pid: int) -> list[int]:

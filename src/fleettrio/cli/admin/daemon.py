@@ -23,6 +23,7 @@ from fleettrio.config.settings import load_config
 from fleettrio.environment import inheritable, login_environment
 from fleettrio.errors import FAILED, NO_BROKER, FleetTrioError
 from fleettrio.identity.private_files import make_private_folder
+from fleettrio.processes import has_open
 from fleettrio.schema import KEPT_OFF, Done, Empty, Status
 from fleettrio.store.lock import lock_holder, lock_path
 
@@ -213,20 +214,11 @@ def _request_stop() -> tuple[int, str]:
         return 0, ""
     require_operator(paths)
     # A daemon in a container records a pid that names some other process here.
-    if not pid or not _has_open(pid, lock_path(paths.store)):
+    if not pid or not has_open(pid, os.path.realpath(lock_path(paths.store))):
         message = f"a daemon that does not respond on {paths.socket} has locked {paths.store}"
         raise FleetTrioError(message, hint="stop it where it runs, which may be a container")
     os.kill(pid, signal.SIGTERM)
     return pid, ""
-
-
-def _has_open(pid: int, file: pathlib.Path) -> bool:
-    import psutil  # not at start-up: only a daemon without a socket needs it
-
-    try:
-        return any(one.path == str(file.resolve()) for one in psutil.Process(pid).open_files())
-    except psutil.Error:
-        return False
 
 
 @click.command(
