@@ -65,7 +65,6 @@ def init(
     """
     if rendezvous and (problem := url_problem(rendezvous)):
         raise click.BadParameter(problem, param_hint="--rendezvous")
-    ca_file = ca_file and os.path.expanduser(ca_file)
     if ca_file and not os.path.isfile(ca_file):
         raise click.BadParameter(f"{ca_file} is not a file", param_hint="--ca-file")
     config = load_config()

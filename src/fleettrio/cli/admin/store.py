@@ -36,7 +36,7 @@ def backup(file: pathlib.Path, force: bool) -> int:
     settings.
     """
     paths, host = _this_host()
-    target = file.expanduser().resolve()
+    target = file.resolve()
     if not paths.store.exists():
         raise FleetTrioError(f"there is no store at {paths.store}", hint="the first `fleettrio up` creates it")
     if target.parent == paths.store.parent.resolve() and target.name.startswith(paths.store.name):
@@ -58,7 +58,7 @@ def restore(file: pathlib.Path) -> int:
     marked as repeats.
     """
     paths, host = _this_host()
-    source = file.expanduser().resolve()
+    source = file.resolve()
     if not source.is_file():
         raise FleetTrioError(f"there is no file {file}", hint="name a file that `fleettrio backup` wrote")
     _require_stopped(paths)
