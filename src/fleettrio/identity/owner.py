@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
+from collections.abc import Callable, Iterator
+
 import msgspec
 
 from fleettrio.config.paths import Paths
 from fleettrio.errors import ConfigError
+from fleettrio.files import locked
 from fleettrio.identity.host import load_fleet
 from fleettrio.identity.keys import OwnerKeyFile, make_owner_key, public_key, read_host_key, read_owner_key, write_pin
 from fleettrio.identity.private_files import FLEET_FILE_LIMIT, read_private, write_private
@@ -13,7 +17,7 @@ from fleettrio.ids import FleetId, HostId, WallMs
 from fleettrio.wire.fleet import DEFAULT_GRANTS, Fleet, FleetHost, HostKey
 from fleettrio.wire.fleetfile import sign_fleet
 
-__all__ = ("FLEET_LIFE_MS", "add_host", "create_fleet", "revoke_host")
+__all__ = ("FLEET_LIFE_MS", "add_host", "create_fleet", "owned_fleet", "revising", "revoke_host")
 
 FLEET_LIFE_MS = 365 * 24 * 60 * 60 * 1000
 """How long a signed fleet file is valid. Expiry causes warnings, but stops nothing."""
@@ -51,45 +55,48 @@ def add_host(paths: Paths, added: HostKey, grants: frozenset[str], now: WallMs, 
 
     In a coordinator's fleet, `coord_id` names the lead on that host. None keeps the current name.
     """
-    owner, fleet = _owned_fleet(paths)
-    known = fleet.hosts.get(added.host)
-    new_id = "the machine needs another host id: run `fleettrio init --host ID` there with a new FLEETTRIO_HOME"
-    if (added.host, added.gen) in fleet.revoked:
-        raise ConfigError([f"host {added.host!r} was revoked"], hint=new_id)
-    if known is not None and added not in known.keys:
-        raise ConfigError(
-            [f"host {added.host!r} is already in the fleet with a different key"],
-            hint=new_id,
+    with revising(paths, now) as (fleet, sign):
+        known = fleet.hosts.get(added.host)
+        new_id = "the machine needs another host id: run `fleettrio init --host ID` there with a new FLEETTRIO_HOME"
+        if (added.host, added.gen) in fleet.revoked:
+            raise ConfigError([f"host {added.host!r} was revoked"], hint=new_id)
+        if known is not None and added not in known.keys:
+            raise ConfigError(
+                [f"host {added.host!r} is already in the fleet with a different key"],
+                hint=new_id,
+            )
+        entry = FleetHost(
+            host=added.host,
+            keys=known.keys if known is not None else (added,),
+            grants=grants,
+            not_after=WallMs(now + FLEET_LIFE_MS),
+            coord_id=coord_id if coord_id is not None else known.coord_id if known else "",
         )
-    entry = FleetHost(
-        host=added.host,
-        keys=known.keys if known is not None else (added,),
-        grants=grants,
-        not_after=WallMs(now + FLEET_LIFE_MS),
-        coord_id=coord_id if coord_id is not None else known.coord_id if known else "",
-    )
-    paired = fleet.host_of_lead(entry.coord_id)
-    if paired not in (None, added.host):
-        raise ConfigError([f"coordId {coord_id!r} already belongs to the lead on {paired}"], hint="fleettrio host list")
-    return _sign_next(paths, owner, msgspec.structs.replace(fleet, hosts={**fleet.hosts, added.host: entry}), now)
+        paired = fleet.host_of_lead(entry.coord_id)
+        if paired not in (None, added.host):
+            raise ConfigError(
+                [f"coordId {coord_id!r} already belongs to the lead on {paired}"], hint="fleettrio host list"
+            )
+        return sign(msgspec.structs.replace(fleet, hosts={**fleet.hosts, added.host: entry}))
 
 
 def revoke_host(paths: Paths, host: HostId, now: WallMs) -> Fleet:
     """Revoke every key of `host` and sign the next revision. Raise `ConfigError` without the owner key."""
-    owner, fleet = _owned_fleet(paths)
-    entry = fleet.hosts.get(host)
-    if entry is None:
-        raise ConfigError([f"no host {host!r} in this fleet (hosts: {' '.join(sorted(fleet.hosts))})"])
-    if all((host, key.gen) in fleet.revoked for key in entry.keys):
-        raise ConfigError([f"host {host!r} is already revoked"], hint="fleettrio host export > fleet.cbor")
-    own = read_host_key(paths)
-    if own is not None and own.host == host:
-        raise ConfigError([f"cannot revoke {host!r}: it is the owner's host"])
-    revoked = {(key.host, key.gen) for key in entry.keys}
-    return _sign_next(paths, owner, msgspec.structs.replace(fleet, revoked=fleet.revoked | revoked), now)
+    with revising(paths, now) as (fleet, sign):
+        entry = fleet.hosts.get(host)
+        if entry is None:
+            raise ConfigError([f"no host {host!r} in this fleet (hosts: {' '.join(sorted(fleet.hosts))})"])
+        if all((host, key.gen) in fleet.revoked for key in entry.keys):
+            raise ConfigError([f"host {host!r} is already revoked"], hint="fleettrio host export > fleet.cbor")
+        own = read_host_key(paths)
+        if own is not None and own.host == host:
+            raise ConfigError([f"cannot revoke {host!r}: it is the owner's host"])
+        revoked = {(key.host, key.gen) for key in entry.keys}
+        return sign(msgspec.structs.replace(fleet, revoked=fleet.revoked | revoked))
 
 
-def _owned_fleet(paths: Paths) -> tuple[OwnerKeyFile, Fleet]:
+def owned_fleet(paths: Paths) -> tuple[OwnerKeyFile, Fleet]:
+    """Return the owner key and the current revision. Raise `ConfigError` unless this is the owner's host."""
     owner, fleet = read_owner_key(paths), load_fleet(paths)
     if owner is None or fleet is None:
         raise ConfigError(
@@ -99,7 +106,18 @@ def _owned_fleet(paths: Paths) -> tuple[OwnerKeyFile, Fleet]:
     return owner, fleet
 
 
-def _sign_next(paths: Paths, owner: OwnerKeyFile, changed: Fleet, now: WallMs) -> Fleet:
-    signed = msgspec.structs.replace(changed, rev=changed.rev + 1, not_after=WallMs(now + FLEET_LIFE_MS))
-    write_private(paths.fleet_file, sign_fleet(signed, owner.seed_bytes), replace=True)
-    return signed
+@contextlib.contextmanager
+def revising(paths: Paths, now: WallMs) -> Iterator[tuple[Fleet, Callable[[Fleet], Fleet]]]:
+    """Yield the current revision and a function that signs and installs a changed copy as the next one.
+
+    Commands and the daemon both sign revisions. The lock keeps two of them from getting the same number.
+    """
+
+    def sign(changed: Fleet) -> Fleet:
+        signed = msgspec.structs.replace(changed, rev=fleet.rev + 1, not_after=WallMs(now + FLEET_LIFE_MS))
+        write_private(paths.fleet_file, sign_fleet(signed, owner.seed_bytes), replace=True)
+        return signed
+
+    with locked(paths.keys_dir):
+        owner, fleet = owned_fleet(paths)
+        yield fleet, sign

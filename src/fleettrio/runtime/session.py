@@ -12,6 +12,7 @@ and dead letters on the data lane.
 from __future__ import annotations
 
 import secrets
+from collections.abc import Awaitable, Callable
 
 import msgspec
 import trio
@@ -78,6 +79,8 @@ class Session(msgspec.Struct, frozen=True, kw_only=True):
     grace_s: float
     stopping: trio.Event
     """Set to request a graceful shutdown."""
+    tasks: tuple[Callable[[Lanes], Awaitable[None]], ...] = ()
+    """Further tasks to run while a session is open."""
 
     @property
     def is_coordinator(self) -> bool:
@@ -174,6 +177,8 @@ async def _run_connected(session: Session, lanes: Lanes, epoch: int) -> None:
                 await _consume_own(session, lanes.control, list(owners), control_send)
                 await realm.handle(ev.SessionOpened(epoch))
                 await intake.start(run_dead_letters, lanes.data, realm, session.verifier, session.body_limit)
+                for task in session.tasks:
+                    intake.start_soon(task, lanes)
                 lane, why = lanes.data.io_path
                 log.info("session open", epoch=epoch, coordinator=session.is_coordinator, lane=lane, lane_why=why)
                 await session.stopping.wait()
