@@ -88,6 +88,11 @@ class Fleet(msgspec.Struct, frozen=True):
             return "unknown-host"
         return next((key.key for key in entry.keys if key.gen == gen), "key-generation")
 
+    def trusts(self, host: str) -> bool:
+        """Return whether `host` has a key that is not revoked."""
+        entry = self.hosts.get(HostId(host))
+        return entry is not None and any((host, key.gen) not in self.revoked for key in entry.keys)
+
     def grants(self, host: str) -> frozenset[str]:
         """Return the grants of `host`, or an empty set if it is not in the fleet."""
         entry = self.hosts.get(HostId(host))

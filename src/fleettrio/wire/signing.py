@@ -88,14 +88,21 @@ class QueueOwner(Protocol):
 
 
 class Signer:
-    """Signs for one host with one generation of its key."""
+    """Signs for one host. `key_gen` and `public_key` describe the newest generation of its key."""
 
     def __init__(self, fleet_id: FleetId, host: HostId, key_gen: int, seed: bytes) -> None:
         """Create a signer from the 32-byte seed of the host's Ed25519 key."""
         self.fleet_id = fleet_id
         self.host = host
         self.key_gen = key_gen
-        self.public_key, self._secret_key = crypto_sign_seed_keypair(seed)
+        self._secret_keys: dict[int, bytes] = {}
+        self.add_key(key_gen, seed)
+
+    def add_key(self, key_gen: int, seed: bytes) -> None:
+        """Add another generation of the host's key."""
+        public_key, self._secret_keys[key_gen] = crypto_sign_seed_keypair(seed)
+        if key_gen >= self.key_gen:
+            self.key_gen, self.public_key = key_gen, public_key
 
     def sign(self, messages: Sequence[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
         """Sign 1 to 256 `(header, body)` pairs with one signature and return `(signature, proof)` for each.
@@ -104,10 +111,14 @@ class Signer:
         """
         return self.sign_leaves(leaves_of(messages))
 
-    def sign_leaves(self, leaves: Sequence[bytes]) -> list[tuple[bytes, bytes]]:
-        """Sign like `sign`, given the messages' Merkle leaves."""
+    def sign_leaves(self, leaves: Sequence[bytes], key_gen: int = 0) -> list[tuple[bytes, bytes]]:
+        """Sign like `sign`, given the messages' Merkle leaves and the generation that their headers name.
+
+        The newest key signs in place of a missing one. That one is revoked, so the recipient refuses the message.
+        """
+        secret_key = self._secret_keys.get(key_gen) or self._secret_keys[self.key_gen]
         root, proofs = merkle(leaves)
-        signature = crypto_sign(_signed_bytes(self.fleet_id, len(leaves), root), self._secret_key)[:64]
+        signature = crypto_sign(_signed_bytes(self.fleet_id, len(leaves), root), secret_key)[:64]
         return [(signature, proof) for proof in proofs]
 
 

@@ -47,14 +47,18 @@ _EXCHANGES: dict[str, str] = {
 EXPIRY_SLACK_MS = 60_000
 
 
-class GatewayIdentity(msgspec.Struct, frozen=True):
-    """The identifiers with which this gateway signs and addresses messages."""
+class GatewayIdentity(msgspec.Struct):
+    """The identifiers with which this gateway signs and addresses messages. All components share one instance."""
 
     host: HostId
     fleet_id: FleetId
     gid: Gid
     human: Gid
     key_gen: int
+
+    def switch_key(self, key_gen: int) -> None:
+        """Name this key generation in new envelopes."""
+        self.key_gen = key_gen
 
 
 def message(

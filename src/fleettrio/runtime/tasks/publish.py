@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import os
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 import msgspec
 import trio
@@ -154,7 +154,7 @@ async def sign_and_record(batch: list[Publish], store: Store, signer: Signer, no
     batch = [publish if publish.sent else _with_msg_id(publish, now) for publish in batch]
     headers = [publish.sent[0].header if publish.sent else encode_envelope(publish.envelope) for publish in batch]
     leaves = [p.sent[0].leaf if p.sent else leaf_of(header, p.body) for p, header in zip(batch, headers, strict=True)]
-    signed = signer.sign_leaves(leaves)
+    signed = _sign(signer, leaves, [publish.envelope.key_gen for publish in batch])
     records: list[StoreAction] = []
     for publish, (sig, proof) in zip(batch, signed, strict=True):
         records += [RecordSent(msgspec.structs.replace(row, sig=sig, proof=proof)) for row in publish.sent]
@@ -164,6 +164,16 @@ async def sign_and_record(batch: list[Publish], store: Store, signer: Signer, no
         await store.submit(records, now.wall).done()
         failpoint("S1-recorded")
     return list(zip(batch, headers, signed, strict=True))
+
+
+def _sign(signer: Signer, leaves: Sequence[bytes], generations: list[int]) -> list[tuple[bytes, bytes]]:
+    """Sign each leaf with the key generation that its header names. They differ only after a key rotation."""
+    distinct = set(generations)
+    if len(distinct) == 1:
+        return signer.sign_leaves(leaves, generations[0])
+    pairs = list(zip(leaves, generations, strict=True))
+    signed = {gen: iter(signer.sign_leaves([leaf for leaf, its in pairs if its == gen], gen)) for gen in distinct}
+    return [next(signed[gen]) for gen in generations]
 
 
 def _with_msg_id(publish: Publish, now: Now) -> Publish:
