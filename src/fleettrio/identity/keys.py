@@ -1,4 +1,4 @@
-"""The files in `keys/`: the host key, the operator token, the owner key and the owner pin.
+"""The files in `keys/`: the host keys, the operator token, the owner key and the owner pin.
 
 All of them are private files (`identity.private_files`), and error messages never quote their contents.
 """
@@ -22,8 +22,10 @@ from fleettrio.wire.gids import solo_fleet_id
 
 __all__ = (
     "HostKeyFile",
+    "OldKey",
     "OwnerKeyFile",
     "OwnerPin",
+    "Rotation",
     "make_host_key",
     "make_operator_token",
     "make_owner_key",
@@ -32,15 +34,18 @@ __all__ = (
     "read_operator_token",
     "read_owner_key",
     "read_pin",
+    "read_rotation",
     "rename_host",
+    "write_host_key",
     "write_pin",
+    "write_rotation",
 )
 
 _File = TypeVar("_File", bound=msgspec.Struct)
 
 
 class HostKeyFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """`keys/host.json`: the host's permanent signing key. `solo` is its fleet id until it joins a fleet."""
+    """`keys/host.json`: the host's current signing key. `solo` is its fleet id until it joins a fleet."""
 
     host: str
     gen: int
@@ -50,6 +55,26 @@ class HostKeyFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     @property
     def seed_bytes(self) -> bytes:
         return bytes.fromhex(self.seed)
+
+
+class OldKey(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A replaced host key, and the time from which it is to be revoked."""
+
+    key: HostKeyFile
+    retire_at: int
+
+
+class Rotation(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """`keys/rotation.json`: the state of a key rotation (`identity.rotation`). Exists only while one is unfinished."""
+
+    next: HostKeyFile | None = None
+    listed_in: int = 0
+    """The first revision of the fleet file in which this host saw `next`."""
+    old: tuple[OldKey, ...] = ()
+    force: bool = False
+    """Switch to `next` without waiting for other hosts."""
+    retire: bool = False
+    """Revoke the old keys right after the switch."""
 
 
 class OwnerKeyFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -98,13 +123,44 @@ def rename_host(paths: Paths, host: HostId) -> HostKeyFile:
             hint=f"omit --host to continue as {key.host!r}, or use another FLEETTRIO_HOME for another host",
         )
     renamed = msgspec.structs.replace(key, host=host)
-    write_private(paths.key_file, _to_json(renamed), replace=True)
+    write_host_key(paths, renamed)
     return renamed
 
 
 def read_host_key(paths: Paths) -> HostKeyFile | None:
     data = read_private(paths.key_file)
     return None if data is None else _from_json(data, HostKeyFile, paths.key_file, hex_fields=("seed",))
+
+
+def write_host_key(paths: Paths, key: HostKeyFile) -> None:
+    write_private(paths.key_file, _to_json(key), replace=True)
+
+
+def read_rotation(paths: Paths, current: HostKeyFile) -> Rotation:
+    """Return the state of the rotation. `current` decides whether an interrupted switch took place."""
+    file = _rotation_file(paths)
+    data = read_private(file)
+    if data is None:
+        return Rotation()
+    found = _from_json(data, Rotation, file, hex_fields=())
+    for key in filter(None, (found.next, *(old.key for old in found.old))):
+        _from_json(_to_json(key), HostKeyFile, file, hex_fields=("seed",))
+    old = tuple(one for one in found.old if one.key.gen < current.gen)
+    if found.next is not None and found.next.gen > current.gen:
+        return msgspec.structs.replace(found, old=old)
+    return Rotation(old=old, retire=found.retire and bool(old))
+
+
+def write_rotation(paths: Paths, rotation: Rotation) -> None:
+    """Store the state of the rotation, or delete its file if no key is left in it."""
+    if rotation.next is None and not rotation.old:
+        _rotation_file(paths).unlink(missing_ok=True)
+    else:
+        write_private(_rotation_file(paths), _to_json(rotation), replace=True)
+
+
+def _rotation_file(paths: Paths) -> Path:
+    return paths.keys_dir / "rotation.json"
 
 
 def read_owner_key(paths: Paths) -> OwnerKeyFile | None:
