@@ -56,6 +56,7 @@ from fleettrio.runtime.bridge.task import BridgeTask
 from fleettrio.runtime.executor import Executor, StoreRequest
 from fleettrio.runtime.realm import CoordinatorRealm, Realm
 from fleettrio.runtime.relay.service import RelayService
+from fleettrio.runtime.rotation import KeyRotator
 from fleettrio.runtime.session import Session
 from fleettrio.runtime.supervisor import run_supervisor
 from fleettrio.runtime.tasks.agent import AgentTask
@@ -134,12 +135,13 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
         )
         verifier = Verifier(identity.fleet)
         trust = TrustReloader(config, identity, verifier, executor)
+        rotator = KeyRotator(config.paths, identity, executor, trust.reload)
         stopping = trio.Event()
         gateway.set_safe_mode(store.crash_guard.safe_mode_reason)
         _log_problems(identity, gateway, store)
         token = read_operator_token(config.paths) or ""
-        bridge = _add_bridge(config, identity, executor, verifier)
-        relay = _relay(config, identity, executor, verifier, contents.settings)
+        bridge = _add_bridge(config, rotator.signer(identity.fleet_id), executor, verifier)
+        relay = _relay(config, rotator.signer(identity.fleet_id), executor, verifier, contents.settings)
         relay_admin = RelayAdmin(relay, gateway, config.paths, env) if relay else None
         await executor.start()
         environments = Environments(config.paths, env)
@@ -159,6 +161,7 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
             launches = LaunchRunner(launcher, profiles, executor, env, token)
             local.start_soon(_run_launches, launch_recv, launches)
             local.start_soon(run_pruning, store, clock, config)
+            local.start_soon(rotator.run)
             notifier = Notifier(config.notify, executor, env)
             await local.start(run_notify, notify_recv, notifier)
             if bridge is not None:
@@ -168,6 +171,7 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
                 config,
                 executor,
                 trust,
+                rotator,
                 relay_admin,
                 launcher,
                 notifier,
@@ -178,7 +182,7 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
                 token,
             )
             log.info("serving", host=identity.host, fleet=identity.fleet_id, socket=str(config.paths.socket))
-            await _run_sessions(config, identity, executor, verifier, trust, relay, stopping)
+            await _run_sessions(config, identity, executor, verifier, trust, rotator, relay, stopping)
             log.info("stopping")
             local.cancel_scope.cancel()
 
@@ -192,18 +196,17 @@ def _log_problems(identity: Identity, gateway: Gateway, store: Store) -> None:
         log.error("safe mode", reason=gateway.safe_mode_reason, hint="fleettrio doctor --fix safe")
 
 
-def _add_bridge(config: Config, identity: Identity, executor: Executor, verifier: Verifier) -> BridgeTask | None:
+def _add_bridge(config: Config, signer: Signer, executor: Executor, verifier: Verifier) -> BridgeTask | None:
     """Create and register the bridge's task if any host is bridged."""
     if not executor.gateway.roster.bridged:
         return None
-    signer = Signer(identity.fleet_id, identity.host, identity.key_gen, identity.seed)
     bridge = BridgeTask(Root(config.bridge_root), executor, signer, verifier)
     executor.set_bridge(bridge)
     return bridge
 
 
 def _relay(
-    config: Config, identity: Identity, executor: Executor, verifier: Verifier, stored: Mapping[str, str]
+    config: Config, signer: Signer, executor: Executor, verifier: Verifier, stored: Mapping[str, str]
 ) -> RelayService | None:
     """Create the relay if this host is one."""
     home = config.broker()
@@ -211,7 +214,6 @@ def _relay(
         return None
     from fleettrio.broker.amqp import open_session  # a standalone daemon never loads the AMQP libraries
 
-    signer = Signer(identity.fleet_id, identity.host, identity.key_gen, identity.seed)
     return RelayService(config.regions, home, open_session, executor, signer, verifier, stored)
 
 
@@ -313,6 +315,7 @@ async def _run_sessions(
     executor: Executor,
     verifier: Verifier,
     trust: TrustReloader,
+    rotator: KeyRotator,
     relay: RelayService | None,
     stopping: trio.Event,
 ) -> None:
@@ -329,12 +332,13 @@ async def _run_sessions(
             settings=settings,
             open_lanes=open_lanes,
             realm=realm,
-            signer=Signer(fleet_id, identity.host, identity.key_gen, identity.seed),
+            signer=rotator.signer(fleet_id),
             verifier=verifier,
             body_limit=config.limits.body_bytes,
             beat_s=config.timers.beat_s,
             grace_s=config.timers.grace_s,
             stopping=stopping,
+            tasks=(rotator.serve_owner,) if realm is executor else (),
         )
 
     if fleet is not None:

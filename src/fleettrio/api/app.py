@@ -13,6 +13,7 @@ from fleettrio.api.admin.operator import OperatorMethods
 from fleettrio.api.admin.pause import PauseMethods
 from fleettrio.api.admin.regions import RegionMethods
 from fleettrio.api.admin.relay import RelayAdmin
+from fleettrio.api.admin.rotation import RotationMethods
 from fleettrio.api.admin.status import StatusMethods
 from fleettrio.api.agents.attach import AttachMethods
 from fleettrio.api.agents.claims import ClaimMethods
@@ -34,6 +35,7 @@ from fleettrio.core.model.rows import Entity
 from fleettrio.ids import Gid
 from fleettrio.launch.launcher import Launcher
 from fleettrio.runtime.executor import Executor
+from fleettrio.runtime.rotation import KeyRotator
 from fleettrio.runtime.tasks.notify import Notifier
 from fleettrio.transports.environments import Environments
 from fleettrio.transports.worker_token import worker_token
@@ -45,6 +47,7 @@ async def run_local_socket(
     config: Config,
     executor: Executor,
     trust: TrustReloader,
+    rotator: KeyRotator,
     relay: RelayAdmin | None,
     launcher: Launcher,
     notifier: Notifier,
@@ -69,6 +72,7 @@ async def run_local_socket(
         StatusMethods(executor, config, executor.clock.now().wall, trust, stop, notifier, hooks.last_seen, relay),
         RegionMethods(executor, relay),
         HostMethods(executor),
+        RotationMethods(rotator),
         TraceMethods(executor),
         ClaimMethods(executor),
         AskMethods(executor, messages),

@@ -22,6 +22,7 @@ from fleettrio.schema import (
     operator,
     pauses,
     regions,
+    rotation,
     sends,
     spawns,
 )
@@ -151,6 +152,7 @@ METHODS: base.Methods = {
     **messages.METHODS,
     **agents.METHODS,
     **fleet.METHODS,
+    **rotation.METHODS,
     **regions.METHODS,
     **pauses.METHODS,
     **claims.METHODS,
