@@ -35,7 +35,7 @@ from fleettrio.core.state.outcomes import REFUSED, Receipt
 from fleettrio.core.state.receipt_queue import NO_WAITER, TOO_LATE, is_ended, reason_of
 from fleettrio.ids import Gid, HostId, Leaf, MsgId, Now, Tag, WallMs
 from fleettrio.wire.bodies import Failed, Injected, Outcome, TurnNotice
-from fleettrio.wire.envelope import Envelope, Kind
+from fleettrio.wire.envelope import Envelope, Kind, decode_envelope
 from fleettrio.wire.signing import VerifiedEnvelope
 
 __all__ = ("REPORT", "TRUST_REASONS", "LocalReceipts", "ReceiptHandler", "decode_receipts", "receipt_source")
@@ -144,7 +144,8 @@ class ReceiptHandler:
             pass  # a report says nothing about the recipient's host
         elif receipt.reason.startswith(REFUSED):
             reason = _refusal_reason(receipt)
-            if reason in TRUST_REASONS:
+            # The refusal of a key that was since replaced says nothing about this host.
+            if reason in TRUST_REASONS and not self._has_old_key(row):
                 actions.append(RecordPeer(self._roster.note_refusal(host, by_them=reason)))
         else:
             actions += self._pings.clear_refusal(host)
@@ -155,6 +156,9 @@ class ReceiptHandler:
             *actions,
             *self._outbox.apply_receipt(row, receipt, source, now),
         ]
+
+    def _has_old_key(self, row: SentRow) -> bool:
+        return self._me.key_gen > 1 and bool(row.header) and decode_envelope(row.header).key_gen < self._me.key_gen
 
 
 def receipt_source(receipt: Receipt, row: SentRow, envelope: Envelope, grants: frozenset[str]) -> str:
