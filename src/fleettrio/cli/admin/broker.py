@@ -16,6 +16,7 @@ from urllib.parse import quote, urlsplit
 import click
 import msgspec
 
+from fleettrio.cli.admin.managed_broker import run
 from fleettrio.cli.common.connect import try_connect
 from fleettrio.cli.common.group import Group
 from fleettrio.cli.common.options import json_option
@@ -146,7 +147,10 @@ _PASSWORD = click.option(
 
 @click.group(cls=Group, epilog="\b\nExample:\n  fleettrio broker check")
 def broker() -> None:
-    """Set up and check the RabbitMQ broker."""
+    """Set up, run and check the RabbitMQ broker."""
+
+
+broker.add_command(run)
 
 
 @broker.command(

@@ -1,0 +1,253 @@
+"""Set up, start and stop the managed broker, for `up`, `down` and `broker run`."""
+
+from __future__ import annotations
+
+import contextlib
+import datetime
+import os
+import secrets
+import shutil
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Sequence
+
+import click
+import msgspec
+
+from fleettrio.cli.common.output import ProgressLine, echo, note
+from fleettrio.config.paths import Paths, resolve_paths
+from fleettrio.config.settings import Config, load_config
+from fleettrio.environment import inheritable
+from fleettrio.errors import BrokerUnavailable, ConfigError, FleetTrioError
+from fleettrio.files import locked
+from fleettrio.identity.private_files import make_private_folder, read_private, write_private
+from fleettrio.managed import running
+from fleettrio.managed.installation import server_folder
+from fleettrio.managed.node import log_tail
+from fleettrio.managed.settings import BrokerFiles, Settings, advertised_name, files_of
+
+__all__ = ("broker_pid", "run", "set_up_broker", "start_broker", "stop_broker", "wait_for_broker")
+
+_START_LIMIT_S = 180.0
+_LAUNCH_LIMIT_S = 20.0
+"""How long a service manager may take to start the supervisor."""
+_POLL_S = 0.05
+
+
+@click.command(epilog="\b\nExample:\n  fleettrio broker run")
+def run() -> int:
+    """Run the managed broker in the foreground (for service managers).
+
+    Set it up first with `fleettrio up --with-broker`. Stops cleanly on SIGTERM or Ctrl-C, and exits with 3 if RabbitMQ
+    fails.
+    """
+    from fleettrio.managed.supervisor import Supervisor
+
+    def log(text: str) -> None:
+        with contextlib.suppress(OSError):  # the terminal may be gone
+            print(f"{time.strftime('%Y-%m-%dT%H:%M:%S%z')} broker: {text}", file=sys.stderr, flush=True)
+
+    supervisor = Supervisor(files_of(resolve_paths(os.environ)), log)
+    for signum in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+        if signal.getsignal(signum) != signal.SIG_IGN:
+            signal.signal(signum, lambda *_: supervisor.stop())
+    supervisor.run()
+    return 0
+
+
+def set_up_broker(advertise: Sequence[str] | None, port: int | None) -> None:
+    """Found a fleet if this host has none, and write the broker's files and the `[broker]` section.
+
+    An option that is None or empty keeps its earlier value. A running broker restarts by itself if one changes. All
+    checks precede the first change, and an interrupted set-up can be repeated.
+    """
+    from fleettrio.cli.common.operator import require_operator
+    from fleettrio.managed.certificates import ensure_certificates
+    from fleettrio.managed.configuration import check_port
+
+    config = load_config(os.environ)
+    paths, files = config.paths, files_of(config.paths)
+    require_operator(paths)
+    _refuse_other_set_up(config, files)
+    before = files.read_settings()
+    settings = _choose_settings(config, before, advertise, port)
+    record = running.read_record(files)
+    if record is None or record.settings.port != settings.port or not running.live_processes(files, record):
+        check_port(settings)
+    make_private_folder(files.folder)
+    with locked(files.folder):
+        if not read_private(files.password_file):
+            write_private(files.password_file, f"{secrets.token_urlsafe(32)}\n".encode(), replace=True)
+        ensure_certificates(files, settings.certificate_names, datetime.datetime.now(datetime.UTC))
+        _write_section(paths, files, settings)
+        _found_fleet(paths, settings.user)
+        files.write_settings(settings)
+    if before is not None and before.advertise:
+        old, new = (each.uri(each.advertise[0]) for each in (before, settings))
+        if before.port != settings.port or before.advertise[0] not in settings.certificate_names:
+            note(f"the broker's address has changed: on hosts that have joined, replace {old} with {new} in [broker]")
+
+
+def _refuse_other_set_up(config: Config, files: BrokerFiles) -> None:
+    from fleettrio.identity.host import load_fleet
+    from fleettrio.identity.keys import read_owner_key
+
+    fleet = load_fleet(config.paths)
+    if fleet is not None and read_owner_key(config.paths) is None:
+        raise ConfigError(
+            [f"this host is a member of fleet {fleet.fleet_id}, and only the owner's host can run its managed broker"],
+            hint="run `fleettrio up` without --with-broker, or use another FLEETTRIO_HOME for a new fleet",
+        )
+    ca_file = config.broker_section.ca_file
+    if not config.is_standalone and not (ca_file and os.path.realpath(ca_file) == os.path.realpath(files.ca_file)):
+        raise ConfigError(
+            [f"another broker is already configured in {config.paths.config_file}"],
+            hint="run `fleettrio up` without --with-broker, or remove the [broker] section first",
+        )
+
+
+def _choose_settings(
+    config: Config, before: Settings | None, advertise: Sequence[str] | None, port: int | None
+) -> Settings:
+    from fleettrio.identity.keys import read_host_key
+
+    if port is not None and not 0 < port < 65536:
+        raise click.UsageError(f"--port {port} is not between 1 and 65535")
+    names = []
+    for text in advertise or ():
+        try:
+            names.append(advertised_name(text))
+        except ValueError as error:
+            raise click.UsageError(
+                f"--advertise {text!r} {error}: give a name such as desk.example or 192.0.2.7, without a scheme or port"
+            ) from None
+    key = read_host_key(config.paths)
+    user = config.host_id if key is None else key.host
+    settings = before or Settings(user=user)
+    server, erlang = server_folder(settings.server_folder), settings.erlang_folder
+    if server != settings.server_folder or not shutil.which("erl", path=erlang):
+        erlang = os.path.dirname(os.path.abspath(found)) if (found := shutil.which("erl")) else ""
+    return msgspec.structs.replace(
+        settings,
+        user=user,
+        port=port or settings.port,
+        advertise=tuple(dict.fromkeys(names)) or settings.advertise,
+        server_folder=server,
+        erlang_folder=erlang,
+    )
+
+
+def _write_section(paths: Paths, files: BrokerFiles, settings: Settings) -> None:
+    """Point `[broker]` at the managed broker, and keep the section's other settings."""
+    from fleettrio.cli.admin.editing import edit_toml, subtable
+
+    wanted = {
+        "uris": [settings.uri("127.0.0.1")],
+        "user": settings.user,
+        "password_file": str(files.password_file),
+        "ca_file": str(files.ca_file),
+    }
+    make_private_folder(paths.config_dir)
+    with edit_toml(paths.config_file) as document:
+        section = subtable(document, "broker")
+        section.update({key: value for key, value in wanted.items() if section.get(key) != value})
+
+
+def _found_fleet(paths: Paths, host: str) -> None:
+    from fleettrio.clock import SystemClock
+    from fleettrio.identity.host import load_fleet
+    from fleettrio.identity.keys import make_host_key, make_operator_token, read_owner_key
+    from fleettrio.identity.owner import create_fleet
+    from fleettrio.ids import FleetId, HostId
+    from fleettrio.wire.fingerprint import words
+
+    make_host_key(paths, HostId(host))
+    make_operator_token(paths)
+    if load_fleet(paths) is None:
+        owner = read_owner_key(paths)  # left by an interrupted attempt
+        name = f"fleet-{secrets.token_hex(3)}" if owner is None else owner.fleet
+        fleet = create_fleet(paths, FleetId(name), SystemClock().wall())
+        echo(f"fleet {fleet.fleet_id}: created, owned by {host}. Owner phrase:")
+        echo(f"  {words(fleet.owner_key)}")
+
+
+def broker_pid(paths: Paths) -> int:
+    """Return the pid of `fleettrio broker run`, or 0 if it is not running."""
+    return running.supervisor_pid(files_of(paths))
+
+
+def start_broker(paths: Paths) -> None:
+    """Start `fleettrio broker run` in the background unless it is running, and wait until the broker is ready."""
+    files = files_of(paths)
+    if files.read_settings() is None:
+        raise ConfigError(["this host has no managed broker"], hint="fleettrio up --with-broker")
+    if broker_pid(paths):
+        _wait(files, lambda: not broker_pid(paths))
+        return
+    with open(os.open(files.log_file, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600), "ab") as output:
+        offset = output.tell()
+        # -P prevents imports from the current directory.
+        child = subprocess.Popen(
+            [sys.executable, "-P", "-m", "fleettrio", "broker", "run"],
+            stdin=subprocess.DEVNULL,
+            stdout=output,
+            stderr=output,
+            env=inheritable(os.environ),
+            start_new_session=True,
+        )
+    # The child also exits if it loses the lock to the child of a concurrent command.
+    _wait(files, lambda: child.poll() is not None and not broker_pid(paths), offset)
+    if broker_pid(paths) != child.pid:
+        child.terminate()
+        child.wait()
+    child.returncode = child.returncode or 0  # it outlives this process, which is no reason for a ResourceWarning
+
+
+def wait_for_broker(paths: Paths) -> None:
+    """Wait until the broker, which a service manager may still be starting, is ready. May raise `BrokerUnavailable`."""
+    deadline = time.monotonic() + _LAUNCH_LIMIT_S
+    _wait(files_of(paths), lambda: time.monotonic() > deadline and not broker_pid(paths))
+
+
+def _wait(files: BrokerFiles, has_exited: Callable[[], bool], log_offset: int | None = None) -> None:
+    started = time.monotonic()
+    with ProgressLine() as line:
+        while not running.is_ready(files):
+            waited = time.monotonic() - started
+            if has_exited():
+                line.clear()
+                if log_offset is None:
+                    raise BrokerUnavailable(
+                        "the managed broker is not running", hint="run `fleettrio broker run` to see why"
+                    )
+                print(log_tail(files.log_file, offset=log_offset), file=sys.stderr)
+                raise BrokerUnavailable("the managed broker did not start", hint=f"see the logs in {files.folder}")
+            if waited > _START_LIMIT_S:
+                raise BrokerUnavailable(
+                    f"the managed broker was not ready within {_START_LIMIT_S:.0f} s",
+                    hint=f"see the logs in {files.folder}",
+                )
+            line.show(f"starting the broker ({waited:.0f} s)")
+            time.sleep(_POLL_S)
+
+
+def stop_broker(paths: Paths) -> bool:
+    """Stop the managed broker, even if its supervisor was killed, and return whether it was running."""
+    files = files_of(paths)
+    pid = broker_pid(paths)
+    with ProgressLine() as line:
+        if pid:
+            line.show("stopping the broker")
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGTERM)
+            if not running.wait_for_exit(pid, 2 * running.STOP_LIMIT_S):
+                raise FleetTrioError(
+                    f"the managed broker (process {pid}) is still running after {2 * running.STOP_LIMIT_S:.0f} s",
+                    hint=f"wait, or run `kill -9 {pid}` and then `fleettrio down`",
+                )
+        if running.read_record(files) is None:
+            return bool(pid)
+        with running.hold_lock(files):
+            return running.stop_node(files) or bool(pid)

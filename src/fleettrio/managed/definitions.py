@@ -1,0 +1,81 @@
+"""Build RabbitMQ definitions, in its import format, from `fleettrio.core.model.topology`."""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import secrets
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from fleettrio.core.model.topology import EXCHANGES, Exchange, Permissions, shared_queues
+
+__all__ = ("password_hash", "permission_definitions", "topology_definitions", "user_definitions")
+
+_FIXED: Mapping[str, Any] = {"auto_delete": False, "arguments": {}}
+
+
+def password_hash(password: str) -> str:
+    """Hash a password as RabbitMQ does: base64 of a random salt and the SHA-256 of the salt and the password."""
+    salt = secrets.token_bytes(4)
+    return base64.b64encode(salt + hashlib.sha256(salt + password.encode()).digest()).decode()
+
+
+def topology_definitions(
+    vhost: str, exchanges: Iterable[Exchange] = EXCHANGES, queue_type: str = "classic"
+) -> dict[str, Any]:
+    """Define a virtual host with the shared exchanges and queues."""
+    queues, bindings = shared_queues()
+    return {
+        "vhosts": [{"name": vhost}],
+        "exchanges": [
+            {"name": e.name, "vhost": vhost, "type": e.type, "durable": e.durable, **_FIXED, "internal": False}
+            for e in exchanges
+        ],
+        "queues": [
+            {
+                "name": q.name,
+                "vhost": vhost,
+                "durable": q.durable,
+                **_FIXED,
+                "arguments": dict(q.of_type(queue_type).arguments),
+            }
+            for q in queues
+        ],
+        "bindings": [
+            {
+                "source": b.exchange,
+                "vhost": vhost,
+                "destination": b.queue,
+                "destination_type": "queue",
+                "routing_key": b.routing_key,
+                "arguments": {},
+            }
+            for b in bindings
+        ],
+    }
+
+
+def user_definitions(hashes: Mapping[str, str]) -> dict[str, Any]:
+    """Define users without tags, given their password hashes by name."""
+    return {
+        "users": [
+            {"name": name, "password_hash": hashed, "hashing_algorithm": "rabbit_password_hashing_sha256", "tags": ""}
+            for name, hashed in hashes.items()
+        ]
+    }
+
+
+def permission_definitions(vhost: str, rights: Mapping[str, Permissions]) -> dict[str, Any]:
+    """Define the permissions in `vhost` of each named user."""
+    return {
+        "permissions": [
+            {"user": user, "vhost": vhost, "configure": r.configure, "write": r.write, "read": r.read}
+            for user, r in rights.items()
+        ],
+        "topic_permissions": [
+            {"user": user, "vhost": vhost, "exchange": r.topic_exchange, "write": r.topic_write, "read": r.topic_read}
+            for user, r in rights.items()
+            if r.topic_exchange
+        ],
+    }
