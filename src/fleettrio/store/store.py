@@ -24,17 +24,19 @@ from fleettrio.core.model.rows import Entity, InboxRow, JournalRow, Key, SentRow
 from fleettrio.errors import StoreError
 from fleettrio.files import SQLITE_DURABILITY
 from fleettrio.identity.private_files import make_private_folder
-from fleettrio.ids import Gid, MsgId, TraceId, WallMs, short_id
-from fleettrio.store import journal, queries
+from fleettrio.ids import FleetId, Gid, HostId, MsgId, TraceId, WallMs, short_id
+from fleettrio.store import former_gids, journal, queries
 from fleettrio.store.cache import WriteCache
 from fleettrio.store.crash_guard import CrashGuard, open_crash_guard
 from fleettrio.store.errors import damaged, store_error
+from fleettrio.store.former_gids import FormerGids
 from fleettrio.store.health import StoreHealth
 from fleettrio.store.lock import hold_lock, open_store_file
 from fleettrio.store.queries import ActivitySummary
 from fleettrio.store.reader import Reader
+from fleettrio.store.rekey import HostIds, Rekeying, plan_rekeying, rekey
 from fleettrio.store.retention import Pruned, prune_batch
-from fleettrio.store.rollback import CommitCounter, open_counter
+from fleettrio.store.rollback import CommitCounter, open_counter, read_setting
 from fleettrio.store.schema import MIGRATIONS, Migration, migrate
 from fleettrio.store.snapshot import PROBE, StoreContents, load_contents
 from fleettrio.store.space import enable_incremental_vacuum, reclaim_batch
@@ -75,6 +77,8 @@ class Store:
         self._crash_guard = crash_guard
         self._cache = WriteCache()
         self.health = writer.health
+        self.former_gids = FormerGids()
+        """The earlier gids of local entities. Set by `load`."""
 
     @property
     def crash_guard(self) -> CrashGuard:
@@ -116,6 +120,14 @@ class Store:
             pass
         return total
 
+    async def rekey(self, plan: Rekeying) -> None:
+        """Apply the result of `plan_rekeying` in one transaction. Call this before `load`."""
+        try:
+            await self._writer.submit(partial(rekey, plan=plan)).done()
+        except StoreError:
+            if plan.gids:  # otherwise no row is affected, and a daemon can still start on a full disk
+                raise
+
     # --- reading --------------------------------------------------------------------------------
 
     async def _read(self, query: Callable[[sqlite3.Connection], T], *, allow_stale: bool = False) -> T:
@@ -131,7 +143,16 @@ class Store:
     async def load(self, now: WallMs | None = None) -> StoreContents:
         """Load the state to restore at start-up. `now` decides which rows have expired and defaults to the clock."""
         at = SystemClock().wall() if now is None else now
-        return await self._read(partial(load_contents, now=at))
+        contents = await self._read(partial(load_contents, now=at))
+        self.former_gids = FormerGids.decode(contents.settings.get(former_gids.SETTING))
+        return contents
+
+    async def plan_rekeying(self, ids: HostIds, solo: FleetId, likely_hosts: Sequence[HostId]) -> Rekeying | None:
+        """Return the changes that move the store to `ids`, or None if it already uses them (see `store.rekey`)."""
+        return await self._read(partial(plan_rekeying, ids=ids, solo=solo, likely_hosts=likely_hosts))
+
+    async def setting(self, key: str) -> str | None:
+        return await self._read(partial(read_setting, key=key))
 
     async def lookup_inbox(self, keys: Sequence[Key]) -> list[InboxRow | None]:
         """Return the ledger row for each key, or None where there is none."""

@@ -30,7 +30,6 @@ from fleettrio.ids import HostId, WallMs
 from fleettrio.runtime.executor import Executor
 from fleettrio.runtime.tasks.notify import Notifier
 from fleettrio.schema import CLOCK_WARN_MS, KEPT_OFF, Check
-from fleettrio.wire.gids import HUMAN_SALT, derive_gid
 
 __all__ = ("Diagnostics", "agent_checks", "broker_status", "reporter_permission_error")
 
@@ -125,7 +124,6 @@ class Diagnostics:
             *self._clock_problems(),
             *disk_problems(self._config.paths.state_dir),
             *self._peer_problems(),
-            *self._old_agent_problems(),
             *self._held_problems(),
             *self._agent_problems(),
             *self._notify_problems(),
@@ -280,15 +278,6 @@ class Diagnostics:
                 detail = f"the clock of {host} is {abs(peer.offset_ms) / 1000:.0f} s {ahead} ours"
                 problems.append(Check(f"clock {host}", False, detail, "set both clocks: timedatectl set-ntp true"))
         return problems
-
-    def _old_agent_problems(self) -> list[Check]:
-        """Report agents whose gids derive from the fleet id that this host had before it joined."""
-        me, roster = self._gateway.settings.me, self._gateway.roster
-        agents = (entity for entity in roster.entities.values() if entity.salt != HUMAN_SALT)
-        names = sorted(entity.name for entity in agents if derive_gid(me.fleet_id, me.host, entity.salt) != entity.gid)
-        detail = f"other hosts cannot reach agents attached before this host joined the fleet: {', '.join(names)}"
-        fix = "let each finish its messages, run `fleettrio detach NAME --forget`, then attach or start it again"
-        return [Check("agent ids", False, detail, fix)] if names and len(roster.fleet_hosts) > 1 else []
 
     def _held_problems(self) -> list[Check]:
         """Report active pauses, and messages held by the loop guard until the operator resumes them."""

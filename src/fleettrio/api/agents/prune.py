@@ -32,6 +32,7 @@ class PruneMethods:
         self._executor = executor
         self._gateway = executor.gateway
         self._launcher = launcher
+        self._former_gids = executor.store.former_gids
 
     def methods(self) -> dict[str, Handler]:
         return {"prune": self.prune}
@@ -47,7 +48,7 @@ class PruneMethods:
     async def _panes(self, remove: bool) -> list[schema.Orphan]:
         found = []
         for spawn_id, pane in (await self._launcher.running()).items():
-            if self._gateway.spawns.active_row(spawn_id) is not None:
+            if self._gateway.spawns.active_row(self._former_gids.current(spawn_id)) is not None:
                 continue
             orphan = schema.Orphan("pane", pane.pane, f"process {pane.pid}, of {spawn_id}")
             if remove:
@@ -57,7 +58,8 @@ class PruneMethods:
         return found
 
     async def _worktrees(self, remove: bool) -> list[schema.Orphan]:
-        alive = {row.spawn_id[:8] for row in self._gateway.spawns.rows.values() if row.state is not SpawnState.ENDED}
+        rows = (row for row in self._gateway.spawns.rows.values() if row.state is not SpawnState.ENDED)
+        alive = {gid[:8] for row in rows for gid in self._former_gids.all_of(row.spawn_id)}
         found = []
         for path in await trio.to_thread.run_sync(self._launcher.worktrees):
             if path.name.rpartition("-")[2] in alive:

@@ -110,7 +110,7 @@ class SpawnMethods:
         if spawn_id is None:
             hint, tool_hint = "`fleettrio list` shows the agents", "fleet_list shows the agents"
             raise CallError(USAGE, "usage", f"{target} is a message, not an agent", hint, tool_hint)
-        return Gid(spawn_id), row.to_host
+        return self._executor.store.former_gids.current(Gid(spawn_id)), row.to_host
 
     def _host(self, host: str) -> HostId:
         me = self._gateway.settings.me

@@ -10,6 +10,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any
 
+import msgspec
+
 from fleettrio import schema
 from fleettrio._accel import leaf_of
 from fleettrio.api.agents.claims import check_key
@@ -22,15 +24,17 @@ from fleettrio.api.server.permissions import identity_of
 from fleettrio.api.server.results import abandon_on_cancel, result_of
 from fleettrio.api.views.lookup import Lookup
 from fleettrio.api.views.messages import Viewer, sent_status, sent_view
+from fleettrio.core.control.claims import split_key
 from fleettrio.core.fleet.roster import Target
 from fleettrio.core.model import calls
 from fleettrio.core.model import requests as ask
 from fleettrio.core.model.actions import Fail
-from fleettrio.core.model.rows import ScheduledJob, SentRow
+from fleettrio.core.model.rows import ScheduledJob, SentRow, SentState
 from fleettrio.errors import USAGE, FleetTrioError
 from fleettrio.ids import Gid, TraceId, WallMs, short_id
 from fleettrio.runtime.calls import CallFailed
 from fleettrio.runtime.executor import Executor
+from fleettrio.wire.envelope import decode_envelope, encode_envelope
 from fleettrio.wire.kinds import Kind, format_duration_ms, longest_lifetime_ms
 
 __all__ = ("SendMethods", "delay_ms", "lifetime_ms")
@@ -277,12 +281,29 @@ class SendMethods:
         if leaf_of(row.header, params.body) != row.leaf:
             text = f"cannot retry {short_id(row.msg_id)} with a different body"
             raise CallError(USAGE, "other-body", text, "pass the original body, or send a new message")
+        row = self._under_current_ids(row, params.body)
         call = self._executor.calls.new()
         retry = ask.BroadcastRetryRequested(call, (row, *members), params.body)
         await self._executor.handle(retry if row.is_head else ask.RetryRequested(call, row, params.body))
         return await self.accepted(await result_of(self._executor, call, connection), caller)
 
     # --- helpers
+
+    def _under_current_ids(self, row: SentRow, body: bytes) -> SentRow:
+        """Give a failed message from before this host joined its fleet a header with the current gids and host id."""
+        envelope, me = decode_envelope(row.header), self._gateway.settings.me
+        if row.kind == Kind.COORD or envelope.sender == row.sender:
+            return row
+        if row.state is not SentState.FAILED or row.kind not in (Kind.SEND, Kind.REPLY):
+            text = f"cannot retry {short_id(row.msg_id)}, which was sent before this host joined fleet {me.fleet_id}"
+            raise CallError(USAGE, "not-retryable", text, "send a new message")
+        arbiter, key = split_key(envelope.claim or "")
+        claim = f"{me.host}:{key}" if arbiter == envelope.host else envelope.claim
+        current = msgspec.structs.replace(
+            envelope, sender=row.sender, to=row.gid, host=me.host, key_gen=me.key_gen, claim=claim
+        )
+        header = encode_envelope(current)
+        return msgspec.structs.replace(row, header=header, leaf=leaf_of(header, body))
 
     def _expand_roles(self, params: schema.Send) -> list[str]:
         """Expand `role:` addresses. A message with a claim is sent to every match and delivered to one."""

@@ -175,7 +175,8 @@ class LaunchRunner:
         note = ""
         with isolated("stop", row.spawn_id) as outcome:
             try:
-                note = await self._launcher.end(row.spawn_id, worktree=row.tree)
+                started_as = self._executor.store.former_gids.all_of(row.spawn_id)[0]  # which marks its pane
+                note = await self._launcher.end(started_as, worktree=row.tree)
             except (FleetTrioError, OSError) as error:
                 log.error("failed to stop agent", spawn_id=row.spawn_id, problem=str(error))
                 note = f"the agent's program could not be stopped: {error}"
