@@ -14,6 +14,7 @@ writes to agents are finished. A second signal cancels everything immediately.
 from __future__ import annotations
 
 import contextlib
+import functools
 import gc
 import os
 import secrets
@@ -52,6 +53,7 @@ from fleettrio.identity.keys import read_operator_token
 from fleettrio.ids import FleetId, Gid, HostId, TraceId, WallMs
 from fleettrio.launch.launcher import Launcher
 from fleettrio.observe import get_logger, set_up_log
+from fleettrio.runtime.adoption import adopt_identity, remove_former_inboxes
 from fleettrio.runtime.bridge.task import BridgeTask
 from fleettrio.runtime.executor import Executor, StoreRequest
 from fleettrio.runtime.realm import CoordinatorRealm, Realm
@@ -113,6 +115,7 @@ async def run_daemon(config: Config, env: Mapping[str, str]) -> None:
     clock = SystemClock(env)
     identity = load_identity(config.paths, config)
     async with open_store(config.paths.store, at=clock.wall(), crash_limit=config.limits.deaths) as store:
+        await adopt_identity(store, identity, config.paths)
         contents = await store.load(clock.wall())
         gateway = build_gateway(config, identity, contents, clock.wall())
         watch_send, watch_recv = trio.open_memory_channel[do.WatchEntity](WATCH_CAPACITY)
@@ -338,7 +341,9 @@ async def _run_sessions(
             beat_s=config.timers.beat_s,
             grace_s=config.timers.grace_s,
             stopping=stopping,
-            tasks=(rotator.serve_owner,) if realm is executor else (),
+            tasks=(rotator.serve_owner, functools.partial(remove_former_inboxes, executor))
+            if realm is executor
+            else (),
         )
 
     if fleet is not None:

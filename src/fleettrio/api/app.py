@@ -37,6 +37,7 @@ from fleettrio.launch.launcher import Launcher
 from fleettrio.runtime.executor import Executor
 from fleettrio.runtime.rotation import KeyRotator
 from fleettrio.runtime.tasks.notify import Notifier
+from fleettrio.store.former_gids import FormerGids
 from fleettrio.transports.environments import Environments
 from fleettrio.transports.worker_token import worker_token
 
@@ -91,7 +92,7 @@ async def run_local_socket(
     await serve(
         config.paths.socket,
         methods,
-        _callers(executor.gateway, uses, operator_token),
+        _callers(executor.gateway, executor.store.former_gids, uses, operator_token),
         batch_handlers=messages.sending.batch_handlers(),
         streams={"mcp": mcp.serve},
         on_close=on_disconnect,
@@ -100,7 +101,7 @@ async def run_local_socket(
     )
 
 
-def _callers(gateway: Gateway, uses: TokenUse, operator_token: str) -> CallerRules:
+def _callers(gateway: Gateway, former: FormerGids, uses: TokenUse, operator_token: str) -> CallerRules:
     """Build the rules that identify the operator and the local agents, including agents that are still starting."""
     roster, started = gateway.roster, gateway.spawns.active_row
 
@@ -111,7 +112,8 @@ def _callers(gateway: Gateway, uses: TokenUse, operator_token: str) -> CallerRul
         return {
             hash_token(token): entity.gid
             for entity in entities()
-            if (token := worker_token(operator_token, entity, started=started(entity.gid) is not None))
+            for gid in former.all_of(entity.gid)
+            if (token := worker_token(operator_token, entity, started=started(entity.gid) is not None, gid=gid))
         }
 
     read_process(os.getpid())  # on macOS the first look-up imports psutil, which a hook has no time for
