@@ -78,7 +78,7 @@ class Gateway:
         actions += self.components.responder.start((row for row in restored.inbox if row.kind in LIVE_KINDS), now)
         self.components.auto_replier.start(restored.sent, restored.resend_bodies)
         messages = [row for row in restored.inbox if row.gid != gateway_gid and row.kind not in LIVE_KINDS]
-        actions += self.components.inbox.start(messages, now)
+        actions += [*self.components.inbox.start(messages, now), *self.components.trust.start(now)]
         actions += self.components.control_server.start([row for row in restored.inbox if row.gid == gateway_gid], now)
         actions += [*self.spawns.start(now), *self.components.stops.start(now), *self.scheduler.start(now)]
         self.components.alerts.start(now)
@@ -138,6 +138,11 @@ class Gateway:
     def fleet(self) -> Fleet:
         """The fleet file that is in force."""
         return self.components.trust.fleet
+
+    @property
+    def awaits_fleet_file(self) -> bool:
+        """Whether messages from other hosts are still held for the first `FleetFileChecked`."""
+        return self.components.trust.awaits_fleet_file
 
     @property
     def store_error(self) -> str:

@@ -68,6 +68,7 @@ from fleettrio.core.state.receipt_queue import ReceiptQueue
 from fleettrio.core.store_failure import StoreFailureHandler
 from fleettrio.ids import Gid, HostId, Now
 from fleettrio.wire.envelope import Kind
+from fleettrio.wire.kinds import FLEET_FILE
 
 __all__ = ("Components",)
 
@@ -92,6 +93,7 @@ class Components:
         # The first policy that holds or ends a message decides, so a paused message is never checked for drift.
         self.policies: Sequence[Policy] = (
             check_expiry,
+            self.trust.check,
             self.pauses.check,
             self.loop_guard.check,
             self.inbox.drift_checks.check,
@@ -144,7 +146,7 @@ class Components:
             gate=Gate(policies=self),
             callbacks=self,
         )
-        self.trust = Trust(settings.fleet, self.roster, self.inbox, self.links.bridge)
+        self.trust = Trust(settings, self.roster, self.inbox, self.outbox, self.links.bridge)
 
     def _build_fleet(self, settings: Settings) -> None:
         me = settings.me
@@ -159,7 +161,7 @@ class Components:
             self.epochs,
             version=settings.version,
             trace_id=settings.trace_id,
-            kinds=SUPPORTED_KINDS,
+            kinds=(*SUPPORTED_KINDS, FLEET_FILE),
             profiles=tuple(profile.name for profile in settings.profiles),
         )
 

@@ -14,6 +14,7 @@ from collections.abc import Callable
 from fleettrio.config.paths import Paths
 from fleettrio.config.settings import Config
 from fleettrio.errors import ConfigError
+from fleettrio.files import locked
 from fleettrio.identity.keys import (
     HostKeyFile,
     make_host_key,
@@ -28,7 +29,7 @@ from fleettrio.ids import FleetId, HostId
 from fleettrio.wire.fleet import Fleet, solo_fleet
 from fleettrio.wire.fleetfile import read_fleet
 
-__all__ = ("Identity", "find_identity", "import_fleet", "load_fleet", "load_identity")
+__all__ = ("Identity", "find_identity", "import_fleet", "load_fleet", "load_identity", "update_fleet")
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -105,22 +106,37 @@ def import_fleet(paths: Paths, data: bytes, accept_owner: Callable[[Fleet], bool
     Raise `ConfigError`, without writing anything, if the file has another fleet or owner, has a lower revision, or is
     not approved.
     """
-    pin = read_pin(paths)
-    fleet = read_fleet(data, pinned_owner=None if pin is None else bytes.fromhex(pin.key))
-    if pin is not None and fleet.fleet_id != pin.fleet:
-        raise ConfigError([f"the file is for fleet {fleet.fleet_id!r}, but this host is in fleet {pin.fleet!r}"])
-    current = load_fleet(paths) if pin is not None else None
-    if current is not None and fleet.rev < current.rev:
-        raise ConfigError(
-            [f"the fleet file is revision {fleet.rev}, but this host already has revision {current.rev}"],
-            hint="export it again on the owner's host: fleettrio host export > fleet.cbor",
-        )
-    if pin is None:
-        if not accept_owner(fleet):
-            raise ConfigError(["the owner was not accepted; nothing was changed"])
-        write_pin(paths, fleet)
-    write_private(paths.fleet_file, data, replace=True)
+    with locked(paths.keys_dir):
+        pin = read_pin(paths)
+        fleet = read_fleet(data, pinned_owner=None if pin is None else bytes.fromhex(pin.key))
+        if pin is not None and fleet.fleet_id != pin.fleet:
+            raise ConfigError([f"the file is for fleet {fleet.fleet_id!r}, but this host is in fleet {pin.fleet!r}"])
+        current = load_fleet(paths) if pin is not None else None
+        if current is not None and fleet.rev < current.rev:
+            raise ConfigError(
+                [f"the fleet file is revision {fleet.rev}, but this host already has revision {current.rev}"],
+                hint="export it again on the owner's host: fleettrio host export > fleet.cbor",
+            )
+        if pin is None:
+            if not accept_owner(fleet):
+                raise ConfigError(["the owner was not accepted; nothing was changed"])
+            write_pin(paths, fleet)
+        write_private(paths.fleet_file, data, replace=True)
     return fleet
+
+
+def update_fleet(paths: Paths, data: bytes) -> None:
+    """Install a fleet file that arrived unrequested, if it is a newer revision of the pinned owner's fleet.
+
+    Raise `ConfigError` if another key signed it. A host that has joined no fleet installs nothing.
+    """
+    with locked(paths.keys_dir):
+        current = load_fleet(paths)
+        if current is None:
+            return
+        fleet = read_fleet(data, pinned_owner=current.owner_key)
+        if fleet.fleet_id == current.fleet_id and fleet.rev > current.rev:
+            write_private(paths.fleet_file, data, replace=True)
 
 
 def _membership_problem(fleet: Fleet, key: HostKeyFile) -> str:

@@ -511,7 +511,8 @@ def _republish(action: do.Republish, session: SessionPorts | None) -> Event | No
         headers=action.headers,
         body=action.body,
     )
-    refused = session.data.window.publish([(Tier.BULK, raw)], Seconds(trio.current_time()))
+    lane, tier = (session.data, Tier.BULK) if action.lane is Lane.DATA else (session.control, Tier.CONTROL)
+    refused = lane.window.publish([(tier, raw)], Seconds(trio.current_time()))
     return backlog_full(action.id) if refused else PublishWritten((action.id,))
 
 

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Awaitable, Callable
+from functools import partial
 
 import msgspec
 import trio
@@ -45,6 +46,7 @@ from fleettrio.errors import SessionLost, first_of
 from fleettrio.ids import HostId
 from fleettrio.observe import get_logger
 from fleettrio.runtime.close_cause import session_closed
+from fleettrio.runtime.distribution import Distributor
 from fleettrio.runtime.executor import Executor, LanePorts, SessionPorts
 from fleettrio.runtime.realm import CoordinatorRealm, Realm
 from fleettrio.runtime.tasks.consume import Consumer
@@ -79,6 +81,8 @@ class Session(msgspec.Struct, frozen=True, kw_only=True):
     grace_s: float
     stopping: trio.Event
     """Set to request a graceful shutdown."""
+    distributor: Distributor | None = None
+    """Exchanges fleet files over this broker. The coordinator's fleet file is always imported by hand."""
     tasks: tuple[Callable[[Lanes], Awaitable[None]], ...] = ()
     """Further tasks to run while a session is open."""
 
@@ -158,8 +162,7 @@ async def _run_connected(session: Session, lanes: Lanes, epoch: int) -> None:
                     (intake_recv, inboxes.owner_of, realm.in_flight_slots[0]),
                     (control_recv, owners.get, realm.in_flight_slots[1]),
                 ):
-                    consumer = Consumer(realm, owner_of, session.verifier, session.body_limit)
-                    await intake.start(consumer.run, deliveries, slot)
+                    await intake.start(_consumer(session, lanes, owner_of).run, deliveries, slot)
                 for requests in inbox_requests.requests:
                     await intake.start(
                         run_inboxes,
@@ -177,7 +180,7 @@ async def _run_connected(session: Session, lanes: Lanes, epoch: int) -> None:
                 await _consume_own(session, lanes.control, list(owners), control_send)
                 await realm.handle(ev.SessionOpened(epoch))
                 await intake.start(run_dead_letters, lanes.data, realm, session.verifier, session.body_limit)
-                for task in session.tasks:
+                for task in (*session.tasks, *([session.distributor.run] if session.distributor else [])):
                     intake.start_soon(task, lanes)
                 lane, why = lanes.data.io_path
                 log.info("session open", epoch=epoch, coordinator=session.is_coordinator, lane=lane, lane_why=why)
@@ -193,6 +196,11 @@ async def _run_connected(session: Session, lanes: Lanes, epoch: int) -> None:
     finally:
         realm.set_session(None)
         await _report_closed(lanes, realm, closed)
+
+
+def _consumer(session: Session, lanes: Lanes, owner_of: Callable[[str], QueueOwner | None]) -> Consumer:
+    fetch_fleet_file = partial(session.distributor.fetch, lanes.control) if session.distributor else None
+    return Consumer(session.realm, owner_of, session.verifier, session.body_limit, fetch_fleet_file)
 
 
 async def _report_closed(lanes: Lanes, realm: Realm, closed: ev.SessionClosed) -> None:
@@ -221,12 +229,14 @@ async def _declare_own(broker: BrokerSession, host_id: HostId, is_coordinator: b
 async def _consume_own(
     session: Session, broker: BrokerSession, queues: list[str], deliveries: trio.MemorySendChannel[list[RawDelivery]]
 ) -> None:
-    """Start consuming the roster queue, then the control queue.
+    """Apply waiting fleet files, then start consuming the roster queue and the control queue.
 
     If another connection holds the control queue, keep trying for two heartbeats before raising `ConsumerLocked`. In
     that time a dead connection's lock may expire, or this host and a clone with the same key detect each other and both
     disconnect (`core.fleet.epochs`).
     """
+    if session.distributor:
+        await session.distributor.open(broker)
     *roster, control = queues
     for queue in roster:
         await broker.consume(queue, prefetch=CONTROL_PREFETCH, deliveries=deliveries)
@@ -238,6 +248,8 @@ async def _consume_own(
                 raise
             await session.realm.handle(ev.ControlLocked())
             await trio.sleep(session.beat_s)
+            if session.distributor:
+                await session.distributor.fetch(broker)
         else:
             return
 

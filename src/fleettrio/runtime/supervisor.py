@@ -28,7 +28,7 @@ async def run_supervisor(session: Session, *, task_status: trio.TaskStatus[None]
     backoff, epoch = Backoff(), 0
     while not session.stopping.is_set():
         if session.realm.gateway.offline_reason:
-            await _pause(MAX_RETRY_S / 5, session.stopping)
+            await _wait_offline(session, MAX_RETRY_S / 5)
             continue
         epoch += 1
         lost: BaseException | None = None
@@ -40,9 +40,12 @@ async def run_supervisor(session: Session, *, task_status: trio.TaskStatus[None]
             continue
         log.warning("session lost", epoch=epoch, coordinator=session.is_coordinator, reason=str(lost))
         await session.realm.handle(session_closed(epoch, lost, str(lost)))
-        await _pause(backoff.next_delay(lost), session.stopping)
+        await _wait_offline(session, backoff.next_delay(lost))
 
 
-async def _pause(seconds: float, stopping: trio.Event) -> None:
+async def _wait_offline(session: Session, seconds: float) -> None:
+    """Wait for the next attempt. Stored messages are delivered meanwhile, under the fleet file that this host has."""
+    if session.distributor:
+        await session.distributor.stop_holding()
     with trio.move_on_after(seconds):
-        await stopping.wait()
+        await session.stopping.wait()

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 
 __all__ = (
     "CONTROL_KINDS",
+    "FLEET_FILE",
     "MESSAGE_KINDS",
     "NOTICE_KINDS",
     "RECEIPT_KINDS",
@@ -16,6 +17,9 @@ __all__ = (
     "longest_lifetime_ms",
     "span_text",
 )
+
+FLEET_FILE = "FLEET_FILE"
+"""Listed among a heartbeat's `kinds` by a host that receives fleet files from the broker."""
 
 
 class Kind(enum.StrEnum):

@@ -12,6 +12,7 @@ from fleettrio.core.model.events import FromCoordinator, TrustChanged
 from fleettrio.errors import FAILED
 from fleettrio.identity.host import Identity, load_fleet, load_identity
 from fleettrio.ids import HostId
+from fleettrio.runtime.distribution import Distributor
 from fleettrio.runtime.executor import Executor
 from fleettrio.wire.fleet import Fleet
 from fleettrio.wire.signing import Verifier
@@ -81,12 +82,19 @@ class TrustReloader:
         coordinator = executor.gateway.settings.coordinator
         self.coordinator = Verifier(coordinator.fleet) if coordinator else None
         """Verifies messages from the coordinator's broker."""
+        self.distributor = Distributor(config.paths, executor, self._apply, config.timers.beat_s)
 
     async def reload(self) -> Fleet:
-        """Reload the fleet files. If one is invalid, raise `ConfigError` and change nothing.
+        """Reload the fleet files, and publish a new revision to the other hosts.
 
-        Once the files have been read, the new trust applies even if the call is cancelled.
+        If a file is invalid, raise `ConfigError` and change nothing. Once the files have been read, the new trust
+        applies even if the call is cancelled.
         """
+        fleet = await self._apply()
+        await self.distributor.publish()
+        return fleet
+
+    async def _apply(self) -> Fleet:
         identity = load_identity(self._config.paths, self._config)
         leads = load_fleet(self._config.paths.of_coordinator) if self.coordinator else None
         self.problem = identity.problem

@@ -170,6 +170,8 @@ class Roster:
         """The hosts that send directories instead of presence (`core.fleet.directory`)."""
         self.fleet_hosts = frozenset(fleet_hosts)
         """The hosts listed in the fleet file, whether or not they have been seen."""
+        self.removed_hosts = frozenset[HostId]()
+        """The hosts that the owner has removed from the fleet. They are never recorded as peers."""
         self.trust_rev = 0
         """The revision of the fleet file."""
         local = {e.gid: e for e in entities}
@@ -391,9 +393,10 @@ class Roster:
     def _local_target(self, entity: Entity) -> Target:
         return Target(entity.gid, self._me.host, entity.name, entity.takes)
 
-    def set_fleet(self, rev: int, hosts: Iterable[HostId]) -> None:
+    def set_fleet(self, rev: int, hosts: Iterable[HostId], removed: Iterable[HostId] = ()) -> None:
         """Record the revision and the hosts of the fleet file."""
         self.trust_rev, self.fleet_hosts = rev, frozenset(hosts)
+        self.removed_hosts = frozenset(removed) - {self._me.host}
 
     # --- local entities
 

@@ -4,10 +4,14 @@ from __future__ import annotations
 
 from fleettrio.core.fleet.links import BridgeLink
 from fleettrio.core.fleet.roster import Roster
+from fleettrio.core.inbound.gate import Hold
 from fleettrio.core.inbound.inbox import Inbox
-from fleettrio.core.model.actions import Action, RecordPeer
-from fleettrio.core.model.events import TrustChanged
+from fleettrio.core.model.actions import Action, ForgetPeer, RecordPeer
+from fleettrio.core.model.events import FleetFileChecked, TrustChanged
 from fleettrio.core.model.handlers import Handlers
+from fleettrio.core.model.rows import InboxRow
+from fleettrio.core.model.settings import Settings
+from fleettrio.core.state.outbox import Outbox
 from fleettrio.ids import HostId, Now
 from fleettrio.wire.fleet import Fleet
 
@@ -17,15 +21,49 @@ __all__ = ("Trust", "revoked_hosts")
 class Trust:
     """Holds the current fleet file, which lists the trusted hosts and their grants."""
 
-    def __init__(self, fleet: Fleet, roster: Roster, inbox: Inbox, bridge: BridgeLink) -> None:
+    def __init__(self, settings: Settings, roster: Roster, inbox: Inbox, outbox: Outbox, bridge: BridgeLink) -> None:
+        fleet = settings.fleet
+        self.awaits_fleet_file = settings.awaits_fleet_file
+        self._outbox = outbox
         self._fleet_id = fleet.fleet_id
         self.fleet = fleet
         self._roster = roster
         self._inbox = inbox
         self._bridge = bridge
-        roster.set_fleet(fleet.rev, fleet.hosts)
+        roster.set_fleet(fleet.rev, fleet.hosts, _removed_hosts(fleet))
         bridge.set_trusted(self._trusted_hosts())
-        self.handlers: Handlers = {TrustChanged: self.changed}
+        self.handlers: Handlers = {TrustChanged: self.changed, FleetFileChecked: self._checked}
+
+    def start(self, now: Now) -> list[Action]:
+        """Apply the revocations and removals that were installed while the daemon was stopped."""
+        revoked = {host for host, _ in self.fleet.revoked if not _is_trusted(self.fleet, host)}
+        return self._cut_off(sorted(revoked), now)
+
+    def check(self, row: InboxRow, now: Now) -> Hold | None:
+        """Hold another host's message until the first check for a revocation. This is a delivery policy."""
+        if self.awaits_fleet_file and not self._roster.is_local(row.from_host):
+            return Hold("checking for a newer fleet file", allows_overtaking=True)
+        return None
+
+    def _checked(self, _: FleetFileChecked, now: Now) -> list[Action]:
+        self.awaits_fleet_file = False
+        return self._inbox.intake.release(list(self._roster.entities), now)
+
+    def _cut_off(self, revoked: list[HostId], now: Now) -> list[Action]:
+        """Fail the queued messages from `revoked`, and finish all business with removed hosts.
+
+        Messages between local agents do not depend on this host's key, so they outlive its revocation.
+        """
+        actions: list[Action] = []
+        for host in revoked:
+            if not self._roster.is_local(host):
+                actions += self._inbox.revoke(host, now)
+        for host in sorted(self._roster.removed_hosts):
+            actions += self._outbox.host_removed(host, now)
+            if host in self._roster.peers:
+                self._roster.forget(host)
+                actions.append(ForgetPeer(host))
+        return actions
 
     def grants(self, host: HostId) -> frozenset[str]:
         return self.fleet.grants(host)
@@ -41,11 +79,9 @@ class Trust:
         The fleet id never changes while the daemon is running.
         """
         before, self.fleet = self.fleet, event.fleet
-        self._roster.set_fleet(event.fleet.rev, event.fleet.hosts)
+        self._roster.set_fleet(event.fleet.rev, event.fleet.hosts, _removed_hosts(event.fleet))
         self._bridge.set_trusted(self._trusted_hosts())
-        actions: list[Action] = []
-        for host in revoked_hosts(before, self.fleet):
-            actions += self._inbox.revoke(host, now)
+        actions = self._cut_off(revoked_hosts(before, self.fleet), now)
         for peer in list(self._roster.peers.values()):
             if peer.we_refuse and _is_trusted(self.fleet, peer.host):
                 actions.append(RecordPeer(self._roster.note_refusal(peer.host, by_us="")))
@@ -55,6 +91,11 @@ class Trust:
 def revoked_hosts(before: Fleet, after: Fleet) -> list[HostId]:
     """Return the hosts that are trusted in `before` but not in `after`."""
     return [host for host in before.hosts if _is_trusted(before, host) and not _is_trusted(after, host)]
+
+
+def _removed_hosts(fleet: Fleet) -> set[HostId]:
+    """Return the hosts of which only the revoked keys remain."""
+    return {host for host, _ in fleet.revoked if host not in fleet.hosts}
 
 
 def _is_trusted(fleet: Fleet, host: HostId) -> bool:

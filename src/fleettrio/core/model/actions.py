@@ -13,6 +13,7 @@ from typing import cast, final
 import msgspec
 
 from fleettrio.core.model.rows import Claim, Entity, InboxRow, Peer, PeerEntity, ScheduledJob, SentRow, SpawnRow
+from fleettrio.core.model.tiers import Lane
 from fleettrio.core.model.topology import InboxQueue
 from fleettrio.ids import Gid, HostId, MsgId, Tag, TraceId
 from fleettrio.wire.envelope import Envelope
@@ -278,6 +279,7 @@ class Republish(msgspec.Struct, frozen=True):
     expiration_ms: int
     headers: Mapping[str, bytes | str]
     body: bytes
+    lane: Lane = Lane.DATA
 
 
 class OpenInbox(msgspec.Struct, frozen=True):

@@ -35,6 +35,7 @@ __all__ = (
     "DriftChecked",
     "DuplicateArrived",
     "Event",
+    "FleetFileChecked",
     "FromCoordinator",
     "HeartbeatDue",
     "HookDeliveryObserved",
@@ -240,6 +241,10 @@ class TrustChanged(Event, frozen=True):
     """A new fleet file was verified and loaded."""
 
     fleet: Fleet
+
+
+class FleetFileChecked(Event, frozen=True):
+    """The broker was asked for a newer fleet file for the first time, or could not be reached."""
 
 
 class ClockAccepted(Event, frozen=True):

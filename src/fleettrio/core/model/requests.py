@@ -9,6 +9,7 @@ from fleettrio.core.model.depth import HopContext
 from fleettrio.core.model.drift import WorktreeSnapshot
 from fleettrio.core.model.events import Event
 from fleettrio.core.model.rows import Entity, InboxRow, Report, SentRow
+from fleettrio.core.model.tiers import Lane
 from fleettrio.ids import Gid, HostId, MsgId, TraceId, TurnId
 
 __all__ = (
@@ -337,6 +338,7 @@ class RepublishRequested(Request, frozen=True):
     expiration_ms: int
     headers: Mapping[str, bytes | str]
     body: bytes
+    lane: Lane = Lane.DATA
 
 
 class AttachRequested(Request, frozen=True):

@@ -71,6 +71,8 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     """The events that the operator wants to be notified of (`core.notify.operator`)."""
     bridged: frozenset[HostId] = frozenset()
     """The hosts that are reached through the bridge instead of the broker."""
+    awaits_fleet_file: bool = False
+    """Hold messages from other hosts until `FleetFileChecked`, because the broker may have a revocation."""
     coordinator: CoordinatorSettings | None = None
     coordinator_error: str = ""
     """The reason why a configured coordinator cannot be used."""

@@ -26,6 +26,7 @@ __all__ = (
     "DEAD_LETTERS",
     "DLX",
     "EXCHANGES",
+    "FLEET_FILES_KEPT",
     "MSG",
     "OPS",
     "REPORTED_DEAD_LETTERS",
@@ -43,6 +44,8 @@ __all__ = (
     "broadcast_key",
     "control_queue",
     "coordinator_permissions_of",
+    "fleet_file_key",
+    "fleet_file_queues",
     "for_lavinmq",
     "inbox_name",
     "inbox_of",
@@ -61,6 +64,8 @@ ALL_GROUP = "all"
 """The group that every push entity is in. No other group may have the name."""
 
 DEAD_LETTERS, REPORTED_DEAD_LETTERS, REPORTED_KEY = "fleet.dlq", "fleet.dlq.reported", "dlq.reported"
+
+FLEET_FILES_KEPT = 64
 
 _DAY_MS = 24 * 60 * 60 * 1000
 _MIB = 1024 * 1024
@@ -174,6 +179,12 @@ _OWN_ARGUMENTS: Mapping[str, str | int] = {
     "x-max-length-bytes": 64 * _MIB,
     "x-message-ttl": 15 * _DAY_MS,
 }
+_FLEET_FILE_ARGUMENTS: Mapping[str, str | int] = {
+    "x-queue-type": "classic",
+    "x-overflow": "drop-head",
+    "x-max-length": FLEET_FILES_KEPT,
+    "x-max-length-bytes": 16 * _MIB,
+}
 _DEAD_LETTER_ARGUMENTS: Mapping[str, str | int] = {
     "x-queue-type": "classic",
     "x-max-length": 100_000,
@@ -235,6 +246,22 @@ def roster_queue(host: HostId, nonce: str) -> tuple[Queue, tuple[Binding, ...]]:
     arguments: Mapping[str, str | int] = {"x-max-length": 20_000, "x-overflow": "drop-head"}
     queue = Queue(name, arguments, durable=False, exclusive=True, auto_delete=True)
     return queue, (Binding(name, ROSTER, "roster.#"),)
+
+
+def fleet_file_key(host: str = "") -> str:
+    """Return the routing key of a fleet file for `host`, or for all hosts. No host id contains a dot."""
+    return f"fleet.file.{host}" if host else "fleet.file"
+
+
+def fleet_file_queues(host: HostId, nonce: str) -> tuple[tuple[Queue, Queue], tuple[Binding, ...]]:
+    """Return the queue that keeps fleet files for a host, the one that signals their arrival, and their bindings.
+
+    Both are named like roster queues, which a host's login has always been permitted to declare.
+    """
+    stored = Queue(f"roster.{host}.fleet", _FLEET_FILE_ARGUMENTS, browsed=True)
+    signal = Queue(f"roster.{host}.fleet-{nonce}", {"x-max-length": 1}, durable=False, exclusive=True, auto_delete=True)
+    keys = (fleet_file_key(), fleet_file_key(host))
+    return (stored, signal), tuple(Binding(queue.name, CONTROL, key) for queue in (stored, signal) for key in keys)
 
 
 def shared_queues() -> tuple[tuple[Queue, ...], tuple[Binding, ...]]:

@@ -105,12 +105,13 @@ class DeadLetterReporter:
         if not self._link.is_open:
             return [Resolve(event.call, "outcome-unknown")]
         action = Republish(
-            id=self._link.register(ForCall(event.call)),
+            id=self._link.register(ForCall(event.call), event.lane),
             exchange=event.exchange,
             routing_key=event.routing_key,
             persistent=event.persistent,
             expiration_ms=event.expiration_ms,
             headers=event.headers,
             body=event.body,
+            lane=event.lane,
         )
         return [self._link.route(action)]

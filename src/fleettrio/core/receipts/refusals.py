@@ -101,6 +101,8 @@ class Refusals:
         envelope = refusal.envelope
         if self._roster is None or envelope is None or envelope.host == self._me.host:
             return []
+        if envelope.host in self._roster.removed_hosts:
+            return []
         if refusal.reason in TRUST_REASONS:
             known = self._roster.peers.get(envelope.host)
             if known and known.we_refuse == refusal.reason:

@@ -44,6 +44,7 @@ from fleettrio.wire.envelope import Kind
 
 __all__ = (
     "GRACE_MS",
+    "HOST_REMOVED",
     "PARTLY",
     "RECALLABLE_KINDS",
     "SCAN_INTERVAL_S",
@@ -61,6 +62,7 @@ UNDO_RETRY_S = 5.0
 MIN_RESCAN_S = 1.0
 FORGET_MS = 31 * 24 * 60 * 60 * 1000
 PARTIAL_QUERY_DELAY_S = 2.0
+HOST_REMOVED = "host-removed"
 PARTLY = "partly"
 """The reason on a broadcast that may have reached only some members, because one member's broker queue was full."""
 SLOW_LINK = "slow-link"
@@ -239,6 +241,16 @@ class Outbox:
     def lost(self, row: SentRow, reason: str, detail: str, now: Now) -> list[Action]:
         """Fail a message that the broker confirmed and then lost. A later receipt from the recipient overrides this."""
         return self._change(row, now, state=SentState.FAILED, reason=reason, detail=detail, said_by="own")
+
+    def host_removed(self, host: HostId, now: Now) -> list[Action]:
+        """Finish the open messages to a host that was removed from the fleet, since no receipt can arrive.
+
+        The host may have delivered them before its removal, so they are unconfirmed and not failed.
+        """
+        rows = [row for row in self.rows.values() if row.to_host == host and row.kind != Kind.COORD]
+        detail = f"{host} was removed from the fleet before it reported an outcome"
+        outcome = {"state": SentState.UNCONFIRMED, "reason": HOST_REMOVED, "detail": detail, "said_by": "own"}
+        return [action for row in rows for action in self._change(row, now, recalling=False, **outcome)]
 
     def finish_ask(
         self, row: SentRow, state: SentState, reason: str, detail: str, now: Now, *, owes: str = ""

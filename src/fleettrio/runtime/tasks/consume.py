@@ -15,12 +15,12 @@ from functools import partial
 
 import trio
 
-from fleettrio.broker.port import RawDelivery
+from fleettrio.broker.port import ConsumerLocked, RawDelivery
 from fleettrio.core.inbound.deduplication import known_leaf
 from fleettrio.core.model.events import Arrived, DuplicateArrived, Event, RefusedArrival, StoreFailed
 from fleettrio.core.model.rows import InboxRow
 from fleettrio.core.model.topology import ControlQueue, InboxQueue, QueueOwner
-from fleettrio.errors import StoreError
+from fleettrio.errors import SessionLost, StoreError
 from fleettrio.ids import BRIDGE_EPOCH, Gid, MsgId
 from fleettrio.observe import COUNTERS, FAILPOINT_ARMED, failpoint, get_logger
 from fleettrio.runtime.executor import INTERNAL_ERROR
@@ -63,7 +63,7 @@ class _PoisonFilter:
     ) -> None:
         """Pass the batch to `handle`, one delivery at a time if any of them was in flight during an earlier crash.
 
-        Cancellation clears the in-flight marks. An exception leaves them in place, because it stops the daemon.
+        The end of the session clears the in-flight marks. Any other exception leaves them, because it stops the daemon.
         """
         names = [header_digest(raw.headers.fleet) for raw in batch]
         if not self._guard.has_suspects or not any(map(self._guard.crash_count, names)):
@@ -81,7 +81,7 @@ class _PoisonFilter:
         self._slot.begin(names)
         try:
             await handle()
-        except trio.Cancelled:
+        except (trio.Cancelled, SessionLost, ConsumerLocked):
             self._slot.done()
             raise
         self._slot.done()
@@ -113,8 +113,15 @@ class Consumer:
     """Handles deliveries from the queues that `owner_of` recognises, for one session of `realm`."""
 
     def __init__(
-        self, realm: Realm, owner_of: Callable[[str], QueueOwner | None], verifier: Verifier, body_limit: int
+        self,
+        realm: Realm,
+        owner_of: Callable[[str], QueueOwner | None],
+        verifier: Verifier,
+        body_limit: int,
+        fetch_fleet_file: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
+        """`fetch_fleet_file` is awaited before a message is refused for a reason that a newer fleet file may remove."""
+        self._fetch_fleet_file = fetch_fleet_file
         self._realm = realm
         self._owner_of = owner_of
         self._verifier = verifier
@@ -154,8 +161,8 @@ class Consumer:
         """
         try:
             events = await self._to_events(batch)
-        except StoreError:
-            raise  # A disk failure is not the delivery's fault (`runtime.executor`, invariant 5).
+        except (StoreError, SessionLost, ConsumerLocked):
+            raise  # A disk or broker failure is not the delivery's fault (`runtime.executor`, invariant 5).
         except Exception as error:
             if len(batch) > 1:
                 for raw in batch:
@@ -177,6 +184,8 @@ class Consumer:
         parsed = [
             (raw, owner, item) for (raw, owner), item in zip(owned, read, strict=True) if isinstance(item, Parsed)
         ]
+        if self._fetch_fleet_file and self._needs_newer_fleet_file(parsed):
+            await self._fetch_fleet_file()
         try:
             known = await self._known(parsed)
         except StoreError as error:
@@ -196,6 +205,15 @@ class Consumer:
             if isinstance(event, RefusedArrival):
                 log_refusal(event)
         return events
+
+    def _needs_newer_fleet_file(self, parsed: list[_ParsedDelivery]) -> bool:
+        """Return whether a delivery claims a host, key or grant that the fleet file lacks."""
+        fleet = self._verifier.fleet
+        claims = {(item.envelope.host, item.envelope.key_gen, item.envelope.kind) for _, _, item in parsed}
+        return any(
+            (key := fleet.key(host, gen)) != "revoked" and (isinstance(key, str) or not fleet.allows(host, kind))
+            for host, gen, kind in claims
+        )
 
     def _verify(self, parsed: list[_ParsedDelivery], known: list[InboxRow | None]) -> list[Event]:
         """Check the signatures and senders of all deliveries in one call, and return an event for each."""

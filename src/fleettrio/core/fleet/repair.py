@@ -1,0 +1,41 @@
+"""Decide when to send the fleet file to a peer whose heartbeats keep announcing an older revision.
+
+A new revision normally reaches every host at once, so nothing is sent for the first two heartbeats. After that, the
+hosts that have it take turns in the order of their ids, and the first success ends the repair.
+"""
+
+from __future__ import annotations
+
+from fleettrio.core.fleet.roster import Roster
+from fleettrio.ids import HostId, Now
+from fleettrio.wire.kinds import FLEET_FILE
+
+__all__ = ("RepairSchedule",)
+
+TURN_BEATS = 2
+REPEAT_S = 60.0
+
+
+class RepairSchedule:
+    """The time at which each outdated peer is next sent this host's revision."""
+
+    def __init__(self, host: HostId, roster: Roster, beat_s: float) -> None:
+        self._host = host
+        self._roster = roster
+        self._turn_s = TURN_BEATS * beat_s
+        self._due_at: dict[tuple[HostId, int], float] = {}
+
+    def due(self, now: Now) -> list[HostId]:
+        """Return the peers to send the file to now. Call this about once per heartbeat."""
+        roster, rev = self._roster, self._roster.trust_rev
+        online = [
+            peer
+            for peer in roster.peers.values()
+            if FLEET_FILE in peer.kinds and not roster.is_offline(peer.host, now.wall)
+        ]
+        turn = 1 + sum(peer.trust_rev >= rev and peer.host < self._host for peer in online)
+        outdated = [(peer.host, rev) for peer in online if peer.trust_rev < rev]
+        self._due_at = {key: self._due_at.get(key, now.mono + turn * self._turn_s) for key in outdated}
+        due = [key for key, at in self._due_at.items() if at <= now.mono]
+        self._due_at.update(dict.fromkeys(due, now.mono + REPEAT_S))
+        return [host for host, _ in due]

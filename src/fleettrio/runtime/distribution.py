@@ -1,0 +1,171 @@
+"""Distribute the fleet file over the broker.
+
+Each host has a durable queue of signed fleet files (`core.model.topology.fleet_file_queues`). Any broker login can
+publish to it, so only the owner's signature and the revision decide whether a file is installed.
+
+Invariants:
+1. A file is installed only if the pinned owner signed it, for this fleet, with a higher revision.
+2. A session reads the queue before it consumes any other, so a revocation precedes the revoked host's messages.
+3. The queue has no consumer. An empty fetch therefore proves that no file is on its way, and a dead connection cannot
+   keep a file from the next session. A transient queue receives copies, which only signal that it is time to fetch.
+4. A revision that was signed or imported here is published to all hosts once. A host that misses it gets it from a
+   peer (`core.fleet.repair`).
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Awaitable, Callable
+
+import trio
+
+from fleettrio.broker.port import BrokerSession, Lanes, QueueMismatch, RawDelivery
+from fleettrio.config.paths import Paths
+from fleettrio.core.fleet.link import CONFIRM_LIMIT_S
+from fleettrio.core.fleet.repair import RepairSchedule
+from fleettrio.core.model.events import FleetFileChecked, HeartbeatDue
+from fleettrio.core.model.requests import RepublishRequested
+from fleettrio.core.model.tiers import Lane
+from fleettrio.core.model.topology import CONTROL, FLEET_FILES_KEPT, fleet_file_key, fleet_file_queues
+from fleettrio.errors import ConfigError, SessionLost
+from fleettrio.identity.host import update_fleet
+from fleettrio.identity.private_files import FLEET_FILE_LIMIT, read_private
+from fleettrio.ids import HostId
+from fleettrio.observe import COUNTERS, get_logger
+from fleettrio.runtime.calls import CallFailed
+from fleettrio.runtime.executor import Executor
+from fleettrio.wire.fleetfile import read_fleet
+
+__all__ = ("Distributor",)
+
+_NEVER_EXPIRES = 0
+
+log = get_logger("distribution")
+
+
+class Distributor:
+    """Receives and publishes fleet files for the life of the daemon."""
+
+    def __init__(
+        self, paths: Paths, executor: Executor, reload: Callable[[], Awaitable[object]], beat_s: float
+    ) -> None:
+        """`reload` applies the fleet file on disk, without publishing it."""
+        self._paths = paths
+        self._executor = executor
+        self._reload = reload
+        self._beat_s = beat_s
+        self._host = executor.gateway.settings.me.host
+        self._queue = ""
+        self._signals: trio.MemoryReceiveChannel[list[RawDelivery]] = trio.open_memory_channel[list[RawDelivery]](0)[1]
+        self._fetching = trio.Lock()
+        self._published_rev = executor.fleet.rev
+        """The highest revision that this host need not publish to all."""
+        self._repairs = RepairSchedule(self._host, executor.gateway.roster, beat_s)
+        self.unreachable: set[HostId] = set()
+        """The hosts that had no queue on this broker when a file was last sent to them."""
+
+    async def open(self, broker: BrokerSession) -> None:
+        """Declare this host's queues for a new session, and apply the files that are waiting."""
+        (stored, signal), bindings = fleet_file_queues(self._host, secrets.token_hex(4))
+        self._queue = stored.name
+        try:
+            await broker.declare((), (stored, signal), bindings)
+        except QueueMismatch:  # `queue_type` has changed
+            await self.fetch(broker)
+            await broker.release(stored.name)
+            await broker.delete_queue(stored.name, if_empty=False)
+            await broker.declare((), (stored, signal), bindings)
+        send, self._signals = trio.open_memory_channel[list[RawDelivery]](2)
+        await broker.consume(signal.name, prefetch=1, deliveries=send)
+        await self.fetch(broker)
+        await self.stop_holding()
+        if self._paths.owner_key_file.exists():
+            self._published_rev = 0  # it may have been signed while the daemon was stopped
+
+    async def stop_holding(self) -> None:
+        """Release the stored messages that have waited since start-up for a newer fleet file."""
+        if self._executor.gateway.awaits_fleet_file:
+            await self._executor.handle(FleetFileChecked())
+
+    async def run(self, lanes: Lanes) -> None:
+        """Fetch new files and repair peers that have missed one, until the session ends."""
+        broker = lanes.control
+        await self.publish()
+        while True:
+            with trio.move_on_after(self._beat_s) as idle:
+                signals = await self._signals.receive()
+            if not idle.cancelled_caught:
+                for signal in signals:
+                    broker.ack(signal.tag)
+                await self.fetch(broker)
+            await self.publish()
+            for host in self._repairs.due(self._executor.clock.now()):
+                await self._repair(host)
+
+    async def fetch(self, broker: BrokerSession) -> None:
+        """Apply the files in this host's queue. Raise `SessionLost` if a valid one cannot be installed."""
+        async with self._fetching:
+            before = self._executor.fleet.rev
+            for _ in range(2 * FLEET_FILES_KEPT):  # a flood must not keep the session from opening
+                delivery = await broker.get(self._queue)
+                if delivery is None:
+                    break
+                await self._receive(delivery.body)
+                broker.ack(delivery.tag)
+            if self._executor.fleet.rev != before:
+                await self._executor.handle(HeartbeatDue())
+
+    async def _receive(self, data: bytes) -> None:
+        current = self._executor.fleet
+        try:
+            fleet = read_fleet(data, pinned_owner=current.owner_key)
+        except ConfigError as error:
+            _refuse("forged", str(error))
+            return
+        if fleet.fleet_id != current.fleet_id:
+            _refuse("wrong-fleet", f"it is for fleet {fleet.fleet_id}")
+        elif fleet.rev < current.rev:
+            _refuse("older", f"it is revision {fleet.rev}, and this host has revision {current.rev}")
+        elif fleet.rev > current.rev:
+            try:
+                await trio.to_thread.run_sync(update_fleet, self._paths, data)
+                self._published_rev = max(self._published_rev, fleet.rev)
+                await self._reload()
+            except (ConfigError, OSError) as error:
+                raise SessionLost(f"cannot install revision {fleet.rev} of the fleet file: {error}") from error
+            log.info("fleet file installed", rev=fleet.rev)
+
+    async def publish(self) -> None:
+        """Publish a new revision to all hosts and wait briefly for the confirm. `run` repeats a failed attempt."""
+        rev = self._executor.fleet.rev
+        if rev > self._published_rev and await self._send(fleet_file_key()) == "confirmed":
+            self._published_rev = max(self._published_rev, rev)
+            log.info("fleet file published", rev=rev)
+            await self._executor.handle(HeartbeatDue())
+
+    async def _repair(self, host: HostId) -> None:
+        result = await self._send(fleet_file_key(host))
+        log.info("fleet file sent", host=host, rev=self._executor.fleet.rev, result=result)
+        (self.unreachable.add if result == "unroutable" else self.unreachable.discard)(host)
+
+    async def _send(self, key: str) -> object:
+        """Publish the fleet file on disk. Return the result, or None if there is none in time."""
+        executor = self._executor
+        if executor.link.send_error():
+            return None
+        try:
+            data = read_private(self._paths.fleet_file, FLEET_FILE_LIMIT)
+            if data is None:
+                return None
+            call = executor.calls.new()
+            await executor.handle(RepublishRequested(call, CONTROL, key, True, _NEVER_EXPIRES, {}, data, Lane.CONTROL))
+            with trio.move_on_after(CONFIRM_LIMIT_S):
+                return await executor.calls.result(call)
+        except (ConfigError, CallFailed) as error:
+            log.error("fleet file not published", problem=str(error))
+        return None
+
+
+def _refuse(reason: str, detail: str) -> None:
+    COUNTERS.count("fleet-file-refused", reason)
+    log.warning("fleet file refused", reason=reason, detail=detail)

@@ -1,0 +1,18 @@
+"""Build fleet files that the owner's commands would not, and observe the revisions of hosts."""
+
+import msgspec
+
+from fleettrio.identity.keys import read_owner_key
+from fleettrio.wire.fleetfile import read_fleet, sign_fleet
+
+
+def resigned(owner, data, *, revisions, seed=None, **changes):
+    """Return the fleet file `data`, that many revisions later, signed by `owner` or with another `seed`."""
+    fleet = read_fleet(data, pinned_owner=None)
+    changed = msgspec.structs.replace(fleet, rev=fleet.rev + revisions, **changes)
+    return sign_fleet(changed, seed or read_owner_key(owner.paths).seed_bytes)
+
+
+def revision(host):
+    """Return the revision of the fleet file that `host` has installed."""
+    return read_fleet(host.paths.fleet_file.read_bytes(), pinned_owner=None).rev
